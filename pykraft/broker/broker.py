@@ -1,4 +1,4 @@
-"""`SimulatedBroker`: assembles a fake broker from its parts, and is the blocking handle that tests use.
+"""`SimulatedBroker`, the blocking handle through which tests use a fake broker.
 
 Simulated brokers need no JVM, and hundreds of them run in one thread. Each sends the requests that a real broker of its
 release sends. They work with pykraft and with Apache Kafka's controller.
@@ -6,13 +6,14 @@ release sends. They work with pykraft and with Apache Kafka's controller.
 
 from __future__ import annotations
 
-import logging
-import socket
+import threading
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 from functools import partial
-from typing import Any, Final, NoReturn
+from operator import attrgetter
+from typing import Any, Final, TypeVar
 
 import trio
 
@@ -21,22 +22,22 @@ from pykraft.broker.clients import ClientService
 from pykraft.broker.controller_client.channel import (
     BACKOFF_S_MIN,
     REQUEST_TIMEOUT_S,
-    ControllerChannel,
     is_from_standby,
 )
-from pykraft.broker.controller_client.lifecycle import BrokerLifecycle
-from pykraft.broker.controller_client.metadata_fetcher import MetadataFetcher
-from pykraft.broker.network.listener import BrokerListener
+from pykraft.broker.metadata.followed_log import FollowedLog
+from pykraft.broker.metadata.zk_replicas import SimulatedReplicas
+from pykraft.broker.mode import BrokerMode
 from pykraft.broker.replication.isr import expand_isrs
-from pykraft.broker.state import BrokerState, known_release
+from pykraft.broker.server import WAIT_TIMEOUT_S, BrokerServer, start_servers
+from pykraft.broker.state import HOST, Answers, BrokerState, Partition, Tap, known_release
 from pykraft.broker.state import SimulatedBrokerError as SimulatedBrokerError
 from pykraft.broker.switch_interval import short_switch_interval
 from pykraft.common import real_time
 from pykraft.common.descriptors import require_descriptors
 from pykraft.controller.releases import Release
-from pykraft.errors import root_causes
 from pykraft.faults.requests import api_key, is_true
 from pykraft.gate import Gate
+from pykraft.image.metadata_image import MetadataImage
 from pykraft.protocol.api import ApiKey, response_class
 from pykraft.protocol.errors import error_name
 from pykraft.protocol.message import Message
@@ -49,15 +50,27 @@ from pykraft.protocol.messages.create_topics_request import (
 from pykraft.server.running_clock import Stalls
 from pykraft.transport import BlockingConnection
 
-WAIT_TIMEOUT_S: Final = 10.0
 DESCRIPTORS_PER_CONNECTION: Final = 2
 """Both ends, since the controller is usually in the same process. A broker has a listener and two connections."""
 
-log = logging.getLogger(__name__)
+T = TypeVar("T")
 
 
+def _fields_in_state(cls: type[T]) -> type[T]:
+    """Make each public field of a dataclass read and write the field of that name in the object's `_state`."""
+
+    def store(broker: SimulatedBroker, value: object, name: str) -> None:
+        setattr(broker._state, name, value)  # noqa: SLF001
+
+    for name in cls.__annotations__:
+        if not name.startswith("_"):
+            setattr(cls, name, property(attrgetter(f"_state.{name}"), partial(store, name=name), doc=""))
+    return cls
+
+
+@_fields_in_state
 @dataclass(slots=True, eq=False)
-class SimulatedBroker(BrokerState):
+class SimulatedBroker:
     """A broker without a JVM: it registers, sends heartbeats, fetches the metadata log and responds to the controller.
 
     `pykraft.testing.simulated_brokers` runs several in a thread; in trio, `serve` runs one.
@@ -77,18 +90,49 @@ class SimulatedBroker(BrokerState):
     `is_metadata_stale`.
     """
 
-    _channel: ControllerChannel = field(init=False, repr=False)
-    _lifecycle: BrokerLifecycle = field(init=False, repr=False)
-    _fetcher: MetadataFetcher = field(init=False, repr=False)
-    _listener: BrokerListener = field(init=False, repr=False)
-    _clients: ClientService | None = field(init=False, default=None, repr=False)
-    _error: BaseException | None = field(init=False, default=None, repr=False)
-    _last_failure: str | None = field(init=False, default=None, repr=False)
-    """Outlasts a restart, and is raised at the end unless it is the `_raised_failure` of a `wait`."""
-    _raised_failure: str | None = field(init=False, default=None, repr=False)
-    _port_holder: ExitStack = field(init=False, default_factory=ExitStack, repr=False)
-    _scope: trio.CancelScope = field(init=False, default_factory=trio.CancelScope, repr=False)
-    _loop: BackgroundLoop | None = field(init=False, default=None, repr=False)
+    _state: BrokerState = field(init=False, default_factory=lambda: BrokerState(-1, "", (HOST, 0)), repr=False)
+    """Comes first, because the constructor stores the following fields in it."""
+    broker_id: int
+    cluster_id: str
+    controller: tuple[str, int]
+    _: KW_ONLY
+    controllers: Sequence[tuple[str, int]] = ()
+    release: str = "3.9.1"
+    kind: BrokerMode = "kraft"
+    rack: str | None = None
+    seed: int = 0
+    heartbeat_interval_s: float = 0.5
+    fetches: bool = True
+    tap: Tap | None = None
+    silent: bool = False
+    answers: dict[str, Callable[[Any, Any], Message]] = field(default_factory=Answers)
+    epoch: int = -1
+    fenced: bool = True
+    port: int = 0
+    running: bool = False
+    failure: str | None = None
+    refusals: Counter[str] = field(default_factory=Counter)
+    requests: Counter[str] = field(default_factory=Counter)
+    changed: threading.Condition = field(default_factory=threading.Condition, repr=False)
+    """Notified after each change of the state; several brokers may share one."""
+    listener_name: str = "PLAINTEXT"
+    """The name under which the broker registers its listener."""
+    inter_broker_protocol_level: int | None = None
+    """The metadata.version level of a broker in ZooKeeper mode; by default the highest of its release."""
+    host: str = HOST
+    """The address that the listener binds."""
+    advertised_host: str | None = None
+    """The host that the broker registers for clients and other brokers; by default `host`."""
+    advertised_port: int | None = None
+    """The port that the broker registers, such as that of a proxy; by default `port`."""
+    peer_host: str | None = None
+    """The host at which this broker reaches the other brokers; by default the one that each advertises."""
+    is_cut_off: bool = field(init=False)
+    is_replication_paused: bool = field(init=False)
+    is_metadata_stale: bool = field(init=False)
+    metadata_log: FollowedLog = field(init=False, repr=False)
+    zk_replicas: SimulatedReplicas = field(init=False, repr=False)
+    _server: BrokerServer = field(init=False, repr=False)
     _peers: list[SimulatedBroker] = field(init=False, default_factory=list, repr=False)
     """The brokers in the same thread, which share the list."""
 
@@ -99,10 +143,48 @@ class SimulatedBroker(BrokerState):
         self.release = known_release(self.release)
         for api in self.answers:
             api_key(api)
-        self._channel = ControllerChannel(self)
-        self._lifecycle = BrokerLifecycle(self, self._channel)
-        self._fetcher = MetadataFetcher(self, self._channel, self._lifecycle)
-        self._listener = BrokerListener(self)
+        self._server = BrokerServer(self._state)
+
+    @property
+    def is_zk_broker(self) -> bool:
+        """Whether the broker is in ZooKeeper mode."""
+        return self._state.is_zk_broker
+
+    @property
+    def address(self) -> str:
+        """The advertised listener as `host:port`."""
+        return self._state.address
+
+    def read(self, fn: Callable[[MetadataImage], T]) -> T:
+        """Call `fn` with the metadata image that this broker has replayed from the log, and return its result.
+
+        The result does not change when the broker replays more records.
+        """
+        return self._state.read(fn)
+
+    @property
+    def partitions(self) -> Mapping[tuple[str, int], Partition]:
+        """The state of this broker's replicas by (topic, partition), according to its own metadata."""
+        return self._state.partitions
+
+    @property
+    def leaders(self) -> Mapping[tuple[str, int], int]:
+        """The leader of every partition in the cluster, according to this broker's metadata; -1 for no leader."""
+        return self._state.leaders
+
+    @property
+    def live_brokers(self) -> frozenset[int]:
+        """The ids of the unfenced brokers, according to this broker's metadata."""
+        return self._state.live_brokers
+
+    @property
+    def fetched_offset(self) -> int:
+        """The offset after the last committed metadata record that this broker has fetched."""
+        return self._state.fetched_offset
+
+    def notify(self) -> None:
+        """Wake the threads that wait for a change of the state."""
+        self._state.notify()
 
     def serve_clients(
         self,
@@ -116,15 +198,7 @@ class SimulatedBroker(BrokerState):
         `properties` are Kafka's settings. Requests to the broker pass `gate`. Past `stored_bytes_max` of records,
         producers get POLICY_VIOLATION. Raises ConfigError for a setting that the broker would not obey.
         """
-        if self._clients is None:
-            parts = self._channel, self._lifecycle, self._fetcher, self._listener
-            self._clients = ClientService(self, *parts, properties or {})
-        elif properties is not None:
-            raise SimulatedBrokerError(f"broker {self.broker_id} has its settings already: give them in the first call")
-        self._listener.gate = gate or self._listener.gate
-        if stored_bytes_max is not None:
-            self._clients.replicas.stored_bytes_max = stored_bytes_max
-        return self._clients
+        return self._server.serve_clients(properties, gate, stored_bytes_max)
 
     # -- in trio -------------------------------------------------------------------------------------------------
 
@@ -134,51 +208,11 @@ class SimulatedBroker(BrokerState):
         Reports started once the broker listens. Calling it again restarts the same broker. Raises SimulatedBrokerError
         when the controller rejects the registration with an error that no retry can fix.
         """
-        self._lifecycle.reset()
-        self.failure, self.running, self._scope = None, True, trio.CancelScope()
-        try:
-            with self._scope, ExitStack() as sockets:
-                await self._listener.bind(sockets)
-                async with trio.open_nursery() as nursery:
-                    if self._clients is not None:
-                        self._clients.start(nursery)
-                    nursery.start_soon(self._listener.serve)
-                    task_status.started()
-                    if self.fetches:
-                        nursery.start_soon(self._fetcher.run)
-                    await self._lifecycle.run()
-                    nursery.cancel_scope.cancel()
-        finally:
-            self.running = False
-            self.notify()
+        await self._server.serve(task_status)
 
     def begin_shutdown(self) -> None:
         """Begin a controlled shutdown, after which `serve` returns. From another thread, call `shut_down` instead."""
-        self._lifecycle.begin_shutdown()
-
-    async def _serve_in_group(self, task_status: trio.TaskStatus[None]) -> None:
-        """Like `serve`, but an error goes to `failure` and leaves the other brokers of the thread running.
-
-        The stopped broker keeps its port bound, without listening, so that no other socket gets it before a restart.
-        """
-        if self.port or self._listener_setup.additional:  # Otherwise it holds on, so that the free port is another.
-            self._port_holder.close()
-        try:
-            await self.serve(task_status=task_status)
-        except* Exception as errors:
-            self._error = errors
-            causes = ", ".join(map(repr, root_causes(errors)))
-            self.failure = self._last_failure = self.failure or f"broker {self.broker_id} failed: {causes}"
-            log.error("%s", self.failure)
-            self.notify()
-        self._port_holder.close()
-        for each in self._listener_addresses():
-            with suppress(OSError):
-                holder = self._port_holder.enter_context(
-                    socket.socket(socket.AF_INET6 if ":" in each.host else socket.AF_INET)
-                )
-                holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                holder.bind((each.host, each.port))
+        self._server.lifecycle.begin_shutdown()
 
     # -- from any thread -----------------------------------------------------------------------------------------
 
@@ -189,11 +223,11 @@ class SimulatedBroker(BrokerState):
         """
         if self.running:
             raise SimulatedBrokerError(f"broker {self.broker_id} is running: call kill() or shut_down() first")
-        _start(self._in_thread(), [self])
+        start_servers(self._server.in_thread(), [self._server])
 
     def kill(self) -> None:
         """Stop the broker as SIGKILL would: its connections close, and it is fenced when its session expires."""
-        self._in_thread().call(self._scope.cancel)
+        self._server.in_thread().call(self._server.scope.cancel)
         self.wait(lambda _: not self.running)
 
     def cut_off(self) -> None:
@@ -201,11 +235,11 @@ class SimulatedBroker(BrokerState):
 
         The broker is fenced when its session expires, but does not learn that, and goes on with outdated metadata.
         """
-        self._in_thread().call(self._channel.cut_off)
+        self._server.in_thread().call(self._server.channel.cut_off)
 
     def reconnect(self) -> None:
         """Let the broker reach the controller again after `cut_off`."""
-        self._in_thread().call(self._channel.reconnect)
+        self._server.in_thread().call(self._server.channel.reconnect)
 
     def pause_replication(self) -> None:
         """Stop fetching from leaders until `resume_replication`, as a follower that lags.
@@ -222,18 +256,18 @@ class SimulatedBroker(BrokerState):
         self._set_replication(is_enabled=True)
 
     def _set_replication(self, *, is_enabled: bool) -> None:
-        if self._clients is None:
+        if self._server.clients is None:
             raise SimulatedBrokerError(f"broker {self.broker_id} has no records to replicate: use cluster() instead")
-        self._in_thread().call(setattr, self._clients.replica_fetcher, "is_enabled", is_enabled)
+        self._server.in_thread().call(setattr, self._server.clients.replica_fetcher, "is_enabled", is_enabled)
         if is_enabled:
-            self._in_thread().call(self._clients.replicas.release_held)
+            self._server.in_thread().call(self._server.clients.replicas.release_held)
 
     def shut_down(self, timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Stop the broker as SIGTERM would, with a controlled shutdown that moves its leaders to other brokers first.
 
         Raises SimulatedBrokerError when the shutdown is not complete after `timeout_s`.
         """
-        self._in_thread().call(self.begin_shutdown)
+        self._server.in_thread().call(self.begin_shutdown)
         self.wait(lambda _: not self.running, timeout_s)
 
     def wait(self, condition: Callable[[SimulatedBroker], bool], timeout_s: float = WAIT_TIMEOUT_S) -> None:
@@ -255,31 +289,10 @@ class SimulatedBroker(BrokerState):
         with self.changed:
             self.changed.wait_for(is_over, timeout_s)
         if not is_met:
-            self._raised_failure = self.failure or self._raised_failure
+            self._server.raised_failure = self.failure or self._server.raised_failure
             raise SimulatedBrokerError(
-                self.failure or f"timed out after {timeout_s} s waiting for {self._described()}{missing}"
+                self.failure or f"timed out after {timeout_s} s waiting for {self._state.described()}{missing}"
             )
-
-    def _raise_failure(self) -> NoReturn:
-        """Raise the `failure` now, and not again at the end of `running`."""
-        with self.changed:  # A rejected broker sets its `failure` before its tasks have ended.
-            self.changed.wait_for(lambda: self._last_failure is self.failure, WAIT_TIMEOUT_S)
-        self._raised_failure, self.failure = self.failure, None
-        raise SimulatedBrokerError(self._raised_failure)
-
-    def _described(self) -> str:
-        """Return the id and the state that can explain a timeout."""
-        facts = {
-            "stopped": not self.running,
-            "running and not registered": self.running and self.epoch < 0,
-            f"running and {'fenced' if self.fenced else 'unfenced'}": self.running and self.epoch >= 0,
-            "cut off from the controller": self.is_cut_off,
-            "silent": self.silent,
-            "stale metadata": self.is_metadata_stale,
-            "replication paused": self.is_replication_paused,
-            f"registrations rejected with {', '.join(self.refusals)}": self.refusals,
-        }
-        return f"broker {self.broker_id} ({'; '.join(fact for fact, holds in facts.items() if holds)})"
 
     def wait_unfenced(self, timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Wait until the controller has unfenced the broker. Raises SimulatedBrokerError."""
@@ -293,7 +306,7 @@ class SimulatedBroker(BrokerState):
         """
         if self.is_cut_off:
             raise ConnectionError(f"broker {self.broker_id} is cut off from the controller: call reconnect() first")
-        version, deadline_s = self._channel.version(request.API_KEY), real_time.monotonic() + timeout_s
+        version, deadline_s = self._server.channel.version(request.API_KEY), real_time.monotonic() + timeout_s
         while True:
             tried, is_last = self.controller, not self.controllers or real_time.monotonic() >= deadline_s
             with suppress(*() if is_last else (OSError,)):
@@ -301,7 +314,7 @@ class SimulatedBroker(BrokerState):
                     response = connection.ask(request, version, response_class(request.API_KEY))
                 if is_last or not is_from_standby(response):
                     return response
-            self._channel.try_next_controller(tried)
+            self._server.channel.try_next_controller(tried)
             real_time.sleep(BACKOFF_S_MIN)
 
     def catch_up(self, timeout_s: float = WAIT_TIMEOUT_S) -> None:
@@ -313,9 +326,9 @@ class SimulatedBroker(BrokerState):
         self.wait_unfenced(timeout_s)
         end_offset = self.fetched_offset
         for leader in self._peers:
-            if leader is not self and leader.running and leader._clients is None:
+            if leader is not self and leader.running and server_of(leader).clients is None:
                 leader.wait(lambda each: each.fetched_offset >= end_offset, timeout_s)
-                version = leader._channel.version(ApiKey.ALTER_PARTITION)
+                version = server_of(leader).channel.version(ApiKey.ALTER_PARTITION)
                 request = leader.read(
                     partial(expand_isrs, leader_id=leader.broker_id, broker_id=self.broker_id, version=version)
                 )
@@ -347,12 +360,17 @@ class SimulatedBroker(BrokerState):
         if result.error_code:
             raise SimulatedBrokerError(f"topic {name}: {error_name(result.error_code)}: {result.error_message}")
 
-    def _in_thread(self) -> BackgroundLoop:
-        if self._loop is None:
-            raise SimulatedBrokerError(
-                f"broker {self.broker_id} was not started by simulated_brokers(): start or cancel its serve() instead"
-            )
-        return self._loop
+
+def server_of(broker: SimulatedBroker) -> BrokerServer:
+    """Return the components behind a broker's handle, for pykraft's own code."""
+    return broker._server  # noqa: SLF001
+
+
+def clients_of(broker: SimulatedBroker) -> ClientService:
+    """Return the component that `serve_clients` has added to a broker."""
+    clients = server_of(broker).clients
+    assert clients is not None, f"broker {broker.broker_id} serves no clients"
+    return clients
 
 
 @contextmanager
@@ -365,40 +383,30 @@ def running(brokers: Iterable[SimulatedBroker], stalls: Stalls | None = None) ->
     brokers = list(brokers)
     needed = sum(DESCRIPTORS_PER_CONNECTION * (1 + broker.fetches) + 1 for broker in brokers)
     require_descriptors(needed, f"{len(brokers)} simulated brokers")
-    lifecycles = [broker._lifecycle for broker in brokers]
+    lifecycles = [server_of(broker).lifecycle for broker in brokers]
     with ExitStack() as stack:
         stack.enter_context(short_switch_interval())
         stack.callback(_release_ports, brokers)
         loop = BackgroundLoop("simulated-brokers", stalls)
         stack.callback(loop.close)
         for broker in brokers:
-            broker._loop, broker._peers, broker._lifecycle.peers = loop, brokers, lifecycles
-        _start(loop, brokers)
+            server = server_of(broker)
+            server.loop, server.lifecycle.peers, broker._peers = loop, lifecycles, brokers  # noqa: SLF001
+        start_servers(loop, [server_of(each) for each in brokers])
         yield
     for broker in brokers:
-        if broker.failure is not None or broker._last_failure is not broker._raised_failure:
-            raise SimulatedBrokerError(broker.failure or broker._last_failure) from broker._error
+        server_of(broker).check()
 
 
 def join(broker: SimulatedBroker, peer: SimulatedBroker) -> None:
     """Start a broker in the thread of a `peer`, until the end of that one's block. Raises SimulatedBrokerError."""
-    broker._loop, broker._peers, broker._lifecycle.peers = peer._in_thread(), peer._peers, peer._lifecycle.peers
-    broker._peers.append(broker)
-    broker._lifecycle.peers.append(broker._lifecycle)
-    _start(broker._loop, [broker])
+    server, other = server_of(broker), server_of(peer)
+    server.loop, server.lifecycle.peers, broker._peers = other.in_thread(), other.lifecycle.peers, peer._peers  # noqa: SLF001
+    broker._peers.append(broker)  # noqa: SLF001
+    server.lifecycle.peers.append(server.lifecycle)
+    start_servers(server.loop, [server])
 
 
 def _release_ports(brokers: Iterable[SimulatedBroker]) -> None:
     for broker in brokers:
-        broker._port_holder.close()
-
-
-def _start(loop: BackgroundLoop, brokers: Sequence[SimulatedBroker]) -> None:
-    """Return when the brokers listen. Raises SimulatedBrokerError if one cannot."""
-    try:
-        loop.start(*(broker._serve_in_group for broker in brokers))
-    except* RuntimeError as errors:  # A task has ended before it reported its start.
-        failed = next((each for each in brokers if each.failure), None)
-        if failed is None:
-            raise
-        raise SimulatedBrokerError(f"{failed.failure} (listening on {failed.host}:{failed.port})") from errors
+        server_of(broker).port_holder.close()

@@ -151,8 +151,8 @@ def broker_config(broker: BrokerState, properties: Mapping[str, str]) -> Control
 
 def with_listener(config: ControllerConfig, broker: BrokerState) -> ControllerConfig:
     """Return the configuration with the addresses of a broker that has bound its ports."""
-    bound = (f"{each.listener_name}://{HostPort(each.host, each.port)}" for each in broker._listener_addresses())
-    advertised = (f"{each.name}://{HostPort(each.host, each.port)}" for each in broker._endpoints())
+    bound = (f"{each.listener_name}://{HostPort(each.host, each.port)}" for each in broker.listener_addresses())
+    advertised = (f"{each.name}://{HostPort(each.host, each.port)}" for each in broker.endpoints())
     listeners = {"listeners": ",".join(bound), "advertised.listeners": ",".join(advertised)}
     return replace(config, properties=config.properties | listeners)
 

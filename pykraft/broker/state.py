@@ -57,7 +57,7 @@ class Answers(dict[str, Callable[[Any, Any], Message]]):
 
 @dataclass(slots=True, eq=False)
 class BrokerState:
-    """The fields of `SimulatedBroker`, which documents them, and its view of the cluster metadata."""
+    """The state that a broker's components share. `SimulatedBroker` documents the fields that tests see."""
 
     broker_id: int
     cluster_id: str
@@ -81,26 +81,19 @@ class BrokerState:
     refusals: Counter[str] = field(default_factory=Counter)
     requests: Counter[str] = field(default_factory=Counter)
     changed: threading.Condition = field(default_factory=threading.Condition, repr=False)
-    """Notified after each change of the state; several brokers may share one."""
     listener_name: str = "PLAINTEXT"
-    """The name under which the broker registers its listener."""
     inter_broker_protocol_level: int | None = None
-    """The metadata.version level of a broker in ZooKeeper mode; by default the highest of its release."""
     host: str = HOST
-    """The address that the listener binds."""
     advertised_host: str | None = None
-    """The host that the broker registers for clients and other brokers; by default `host`."""
     advertised_port: int | None = None
-    """The port that the broker registers, such as that of a proxy; by default `port`."""
     peer_host: str | None = None
-    """The host at which this broker reaches the other brokers; by default the one that each advertises."""
     is_cut_off: bool = field(init=False, default=False)
     is_replication_paused: bool = field(init=False, default=False)
     is_metadata_stale: bool = field(init=False, default=False)
     metadata_log: FollowedLog = field(init=False, default_factory=FollowedLog, repr=False)
     zk_replicas: SimulatedReplicas = field(init=False, default_factory=SimulatedReplicas, repr=False)
-    _listener_setup: ListenerSetup = field(init=False, default_factory=ListenerSetup, repr=False)
-    _before_markers: list[Callable[[str], Awaitable[None]]] = field(init=False, default_factory=list, repr=False)
+    listener_setup: ListenerSetup = field(init=False, default_factory=ListenerSetup, repr=False)
+    before_markers: list[Callable[[str], Awaitable[None]]] = field(init=False, default_factory=list, repr=False)
     """Awaited with the transactional id between a coordinator's decision to commit and its markers."""
 
     @property
@@ -113,17 +106,18 @@ class BrokerState:
         """The advertised listener as `host:port`."""
         return str(HostPort(self.advertised_host or self.host, self.advertised_port or self.port))
 
-    def _listener_addresses(self) -> list[ListenerAddress]:
-        return [self, *self._listener_setup.additional]
+    def listener_addresses(self) -> list[ListenerAddress]:
+        """Return the address of each listener, the main one first."""
+        return [self, *self.listener_setup.additional]
 
-    def _endpoints(self) -> list[Endpoint]:
+    def endpoints(self) -> list[Endpoint]:
         """Return the listeners as the broker registers them."""
         return [
             Endpoint(
                 each.listener_name, each.advertised_host or each.host, each.advertised_port or each.port,
-                self._listener_setup.protocol_of(each.listener_name),
+                self.listener_setup.protocol_of(each.listener_name),
             )
-            for each in self._listener_addresses()
+            for each in self.listener_addresses()
         ]  # fmt: skip
 
     def read(self, fn: Callable[[MetadataImage], T]) -> T:
@@ -162,6 +156,20 @@ class BrokerState:
     def fetched_offset(self) -> int:
         """The offset after the last committed metadata record that this broker has fetched."""
         return self.metadata_log.committed_offset + 1
+
+    def described(self) -> str:
+        """Return the id and the state that can explain a timeout."""
+        facts = {
+            "stopped": not self.running,
+            "running and not registered": self.running and self.epoch < 0,
+            f"running and {'fenced' if self.fenced else 'unfenced'}": self.running and self.epoch >= 0,
+            "cut off from the controller": self.is_cut_off,
+            "silent": self.silent,
+            "stale metadata": self.is_metadata_stale,
+            "replication paused": self.is_replication_paused,
+            f"registrations rejected with {', '.join(self.refusals)}": self.refusals,
+        }
+        return f"broker {self.broker_id} ({'; '.join(fact for fact, holds in facts.items() if holds)})"
 
     def notify(self) -> None:
         """Wake the threads that wait for a change of the state."""

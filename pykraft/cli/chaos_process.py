@@ -26,8 +26,9 @@ from pykraft.cli.signals import until_signal
 from pykraft.common import real_time
 from pykraft.common.polling import async_poll
 from pykraft.common.terminal import one_line
-from pykraft.testing.chaos_run import ChaosRun
-from pykraft.testing.cluster_handle import SEEDS_DRAWN, Cluster
+from pykraft.testing.chaos_run import ChaosDriver
+from pykraft.testing.cluster_faults import SEEDS_DRAWN
+from pykraft.testing.cluster_handle import Cluster, faults_of
 
 TERMINATION_S: Final = 10.0
 """The time between SIGTERM and SIGKILL."""
@@ -76,7 +77,7 @@ class _Runs:
 
     async def _use(self, cluster: Cluster) -> None:
         options, seed = self._options, self._first_seed + len(self.reports) if self._schedule is None else None
-        run = cluster._chaos_run(
+        run = faults_of(cluster).chaos_driver(
             seed, self._schedule, options.duration, options.allow, options.recreate_topics, options.catch_up,
             options.start_timeout,
         )  # fmt: skip
@@ -86,7 +87,7 @@ class _Runs:
         if options.html and not any(each.findings for each in self.reports):
             from pykraft.ui.clients_page import exported_clients
 
-            view = await trio.to_thread.run_sync(cluster._clients_view)
+            view = await trio.to_thread.run_sync(faults_of(cluster).clients_view)
             assert view is not None
             options.html.write_text(exported_clients(view), encoding="utf-8")
         self.reports.append(report)
@@ -131,7 +132,7 @@ def _fit_cluster(options: argparse.Namespace, schedule: Schedule | None) -> None
 
 
 async def _run_application(
-    run: ChaosRun, words: Sequence[str], values: Mapping[str, str], *, quiet: bool
+    run: ChaosDriver, words: Sequence[str], values: Mapping[str, str], *, quiet: bool
 ) -> ChaosReport:
     """Run a command in a session of its own, so that signals reach all its processes, until it or the run ends.
 
@@ -142,7 +143,7 @@ async def _run_application(
         command = [each.replace(f"{{{name}}}", value) for each in command]
         environment[f"KAFKA_{name.upper()}"] = value
     crash, ended_s, process = None, 0.0, None
-    await trio.to_thread.run_sync(run._begin, lambda at_s, text: say(f"{at_s:6.1f} s  {one_line(text)}"))
+    await trio.to_thread.run_sync(run.begin, lambda at_s, text: say(f"{at_s:6.1f} s  {one_line(text)}"))
     try:
         try:
             process = await trio.lowlevel.open_process(
@@ -150,7 +151,7 @@ async def _run_application(
             )
         except OSError as error:
             raise UsageError(f"{command[0]} cannot be run: {error.strerror}") from None
-        while run.is_running and process.poll() is None:  # noqa: ASYNC110 - the run has its own threads
+        while not run.done.is_set() and process.poll() is None:  # noqa: ASYNC110 - the run has its own threads
             await trio.sleep(CHECK_INTERVAL_S)
         if (code := process.poll()) is not None:
             how = f"exited with code {code}" if code >= 0 else f"was ended by signal {-code}"
@@ -158,10 +159,10 @@ async def _run_application(
             say(f"The application {how}.")
     finally:
         with trio.CancelScope(shield=True):
-            run._runner.interrupted.set()
+            run.runner.interrupted.set()
             if process is not None:
                 await _terminate(process)
-            report = await trio.to_thread.run_sync(partial(run._finish, crash, ended_s, Path()))
+            report = await trio.to_thread.run_sync(partial(run.finish, crash, ended_s, Path()))
     return report
 
 

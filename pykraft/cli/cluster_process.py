@@ -20,7 +20,7 @@ from pykraft.journal.file import JournalFile
 from pykraft.journal.journal import REQUESTS_KEPT_MAX, Journal
 from pykraft.server.events import Emit
 from pykraft.server.node import Node
-from pykraft.testing.cluster_handle import Cluster
+from pykraft.testing.cluster_handle import Cluster, faults_of
 from pykraft.testing.cluster_layout import first_controller_id
 
 CHECK_INTERVAL_S: Final = 1.0
@@ -60,7 +60,7 @@ async def run_cluster(options: argparse.Namespace, emit: Emit, use: Callable[[Cl
             broker_ids = options.shape.brokers if options.shape else options.broker_ids or ()
             shown = Shown("pykraft", directory / str(first_controller_id(broker_ids)))
             await run_with_pages(
-                shown, options.ui, journal, run, emit, lambda: started[0]._clients_view() if started else None
+                shown, options.ui, journal, run, emit, lambda: faults_of(started[0]).clients_view() if started else None
             )
 
 

@@ -13,7 +13,6 @@ from typing import Any, Final
 
 from pykraft import __version__
 from pykraft.cli.common import Parser, group_commands, run
-from pykraft.cli.completion import completion_script, subparsers
 from pykraft.common import collector
 from pykraft.errors import MissingExtraError
 
@@ -54,6 +53,8 @@ SHELLS: Final = ("bash", "zsh", "tcsh", "fish")
 
 class _PrintCompletion(argparse.Action):
     def __call__(self, parser: argparse.ArgumentParser, namespace: object, shell: Any, option: object = None) -> None:
+        from pykraft.cli.completion import completion_script  # needs every command
+
         try:
             print(completion_script(make_parser(COMMANDS), shell))
         except MissingExtraError as error:
@@ -103,6 +104,8 @@ def parse(given: Sequence[str]) -> argparse.Namespace:
 
 def _commands_named(word: str) -> list[str]:
     """Return the subcommands with this name, such as `log diagnose` for `diagnose`."""
+    from pykraft.cli.completion import subparsers  # needs every command
+
     names = (each.prog.split()[1:] for each in subparsers(make_parser(COMMANDS)))
     return [" ".join(name) for name in names if name[1:] == [word]]
 

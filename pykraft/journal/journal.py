@@ -99,7 +99,7 @@ class Journal:
     def of_node(self, node_id: int, is_standby: Callable[[], bool] = lambda: False) -> Journal:
         """Return one node's part of this journal, for that node's gate. The parts share numbers and limits."""
         part = copy.copy(self)
-        part._node_id, part._is_standby = node_id, is_standby
+        part._node_id, part._is_standby = node_id, is_standby  # noqa: SLF001
         return part
 
     @property

@@ -12,6 +12,7 @@ from pykraft.controller.releases import Release
 from pykraft.lab import jars
 from pykraft.lab.errors import LabError
 from pykraft.lab.quorum import FIRST_ID
+from pykraft.testing.migration.handle import stages_of
 from pykraft.testing.migration.stages import Stages
 from pykraft.testing.migration.start import Layout, real_migration, simulated_migration
 from pykraft.zookeeper.fake.small_cluster import BROKERS, small_zookeeper
@@ -31,4 +32,4 @@ def scenario_cluster(release: str | None = None) -> Iterator[Stages]:
     )
     start = real_migration if release else simulated_migration
     with tempfile.TemporaryDirectory(prefix="pykraft-scenario-") as name, start(Path(name), layout) as migration:
-        yield migration._stages
+        yield stages_of(migration)

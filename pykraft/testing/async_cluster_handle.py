@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Coroutine, Mapping
+from collections.abc import AsyncIterator, Coroutine, Mapping, Sequence
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from pykraft.broker.broker import SimulatedBroker
-from pykraft.testing.async_handle import AsyncQuorum, Attribute, _Calls, _Front, asynchronous, awaitable, in_thread
+from pykraft.testing.async_handle import AsyncQuorum, Attribute, Calls, Front, asynchronous, awaitable, in_thread
 from pykraft.testing.cluster_handle import Cluster, cluster
 
 if TYPE_CHECKING:
@@ -15,10 +15,10 @@ if TYPE_CHECKING:
     from pykraft.testing.fault_injector import InjectedFault
 
 
-class AsyncFault(_Front):
+class AsyncFault(Front):
     """A fault of an `AsyncCluster`: await its `end()`, or use `async with`. `sync` is the `InjectedFault`."""
 
-    def __init__(self, fault: InjectedFault, calls: _Calls) -> None:
+    def __init__(self, fault: InjectedFault, calls: Calls) -> None:
         self.sync: InjectedFault = fault
         self._calls = calls
 
@@ -33,10 +33,10 @@ class AsyncFault(_Front):
         return self._calls.make("end", self.sync.end)
 
 
-class AsyncBroker(_Front):
+class AsyncBroker(Front):
     """A broker of an `AsyncCluster`, whose faults and waits are awaitable. `sync` is the `SimulatedBroker`."""
 
-    def __init__(self, broker: SimulatedBroker, calls: _Calls) -> None:
+    def __init__(self, broker: SimulatedBroker, calls: Calls) -> None:
         self.sync: SimulatedBroker = broker
         self._calls = calls
 
@@ -66,6 +66,7 @@ class AsyncCluster(AsyncQuorum):
     bootstrap_servers = Attribute[str]()
     listeners = Attribute["Mapping[str, str]"]()
     faults = Attribute["list[InjectedFault]"]()
+    left_out = Attribute[Sequence[str]]()
     compact = awaitable(Cluster.compact)
     apply_retention = awaitable(Cluster.apply_retention)
     end_faults = awaitable(Cluster.end_faults)

@@ -19,9 +19,10 @@ from pykraft.journal.journal import Journal
 from pykraft.journal.request import Request, RequestT, ResponseT
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import RequestMessage
+from pykraft.testing.controller_group import LEADER_TIMEOUT_S
 from pykraft.testing.controller_handle import Controller
 from pykraft.testing.errors import ControllerError
-from pykraft.testing.handle import LEADER_TIMEOUT_S, Handle
+from pykraft.testing.handle import Handle
 from pykraft.testing.history import Mark
 from pykraft.testing.migration_control import MigrationControl
 from pykraft.testing.quorum_handle import Quorum, quorum
@@ -56,7 +57,7 @@ async def in_thread(function: Callable[[], T]) -> T:
     return await done
 
 
-class _Calls:
+class Calls:
     """Makes the coroutines of a handle, and remembers those that nobody has awaited: such a wait would test nothing."""
 
     def __init__(self) -> None:
@@ -82,11 +83,11 @@ class _Calls:
             raise ControllerError(f"{names} was never awaited, so it did nothing: write `await` before the call")
 
 
-class _Front:
+class Front:
     """The base of asynchronous fronts. `sync` is the blocking object."""
 
     sync: Any
-    _calls: _Calls
+    _calls: Calls
 
     def _front_of(self, result: Any) -> Any:
         """Return the asynchronous front of a result that has blocking methods."""
@@ -97,7 +98,7 @@ def awaitable(method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[
     """Return the awaitable form of a blocking method, for the class of a front."""
 
     @wraps(method)
-    def call(self: _Front, /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, T]:
+    def call(self: Front, /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, T]:
         blocking = getattr(self.sync, method.__name__)
         return self._calls.make(method.__name__, lambda: self._front_of(blocking(*args, **kwargs)))
 
@@ -108,7 +109,7 @@ def immediate(method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[
     """Return a method that does not block as it is, for the class of a front."""
 
     @wraps(method)
-    def call(self: _Front, /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def call(self: Front, /, *args: P.args, **kwargs: P.kwargs) -> T:
         result: T = self._front_of(getattr(self.sync, method.__name__)(*args, **kwargs))
         return result
 
@@ -125,16 +126,16 @@ class Attribute(Generic[T]):
     def __set_name__(self, owner: type, name: str) -> None:
         self._name = name
 
-    def __get__(self, front: _Front | None, owner: type | None = None) -> T:
+    def __get__(self, front: Front | None, owner: type | None = None) -> T:
         return cast("T", self if front is None else getattr(front.sync, self._name))
 
 
-class AsyncRule(_Front):
+class AsyncRule(Front):
     """A rule of an asynchronous handle, whose `wait` is awaitable. `sync` is the underlying rule."""
 
-    def __init__(self, rule: Rule[Any], calls: _Calls | None = None) -> None:
+    def __init__(self, rule: Rule[Any], calls: Calls | None = None) -> None:
         self.sync: Rule[Any] = rule
-        self._calls = calls or _Calls()
+        self._calls = calls or Calls()
 
     def __repr__(self) -> str:
         return repr(self.sync)
@@ -153,10 +154,10 @@ class AsyncRule(_Front):
     requests = Attribute[list[Request]]()
 
 
-class AsyncMigrationControl(_Front):
+class AsyncMigrationControl(Front):
     """`MigrationControl` with awaitable methods."""
 
-    def __init__(self, control: MigrationControl, calls: _Calls) -> None:
+    def __init__(self, control: MigrationControl, calls: Calls) -> None:
         self.sync: MigrationControl = control
         self._calls = calls
 
@@ -168,16 +169,16 @@ class AsyncMigrationControl(_Front):
     go = awaitable(MigrationControl.go)
 
 
-class AsyncHandle(_Front):
+class AsyncHandle(Front):
     """The members of `Handle` for asyncio and trio. Methods that wait or reach a controller are awaitable.
 
     Adding a rule, `mark`, `requests`, `find_events` and `check` need no `await`. A call that lacks its `await` fails
     the test at the end of the block. `sync` is the blocking handle.
     """
 
-    def __init__(self, handle: Handle, calls: _Calls | None = None) -> None:
+    def __init__(self, handle: Handle, calls: Calls | None = None) -> None:
         self.sync: Handle = handle
-        self._calls = calls or _Calls()
+        self._calls = calls or Calls()
         self.migration = AsyncMigrationControl(handle.migration, self._calls)
 
     address = Attribute[str]()
@@ -344,8 +345,8 @@ def asynchronous(
         try:
             front = wrap(value)
             yield front
-            if isinstance(front, _Front):
-                front._calls.check()
+            if isinstance(front, Front):
+                front._calls.check()  # noqa: SLF001
         except BaseException as error:
             await _uninterrupted(partial(manager.__exit__, type(error), error, error.__traceback__))
             raise

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from pykraft.broker.broker import SimulatedBroker
+from pykraft.broker.broker import SimulatedBroker, clients_of
 from pykraft.broker.network.conditions import Conditions
 from pykraft.chaos import faults as f
 from pykraft.testing.cluster_brokers import ClusterBrokers
@@ -114,7 +114,7 @@ class BrokerConditions:
 
 def _apply(broker: SimulatedBroker, old: Sequence[Impairment], new: Sequence[Impairment]) -> None:
     """Change a broker in its thread. A test's own `cut_off()` or `pause_replication()` outlasts unrelated faults."""
-    clients = broker.serve_clients()
+    clients = clients_of(broker)
     conditions = Conditions(
         is_frozen=any(each.is_frozen for each in new),
         delay_s=sum(each.delay_s for each in new),

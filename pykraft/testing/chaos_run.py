@@ -17,6 +17,7 @@ from typing import Final
 
 import msgspec
 
+from pykraft.broker.broker import clients_of
 from pykraft.chaos import consumers
 from pykraft.chaos.consumers import Behind, Bounds, PartitionName
 from pykraft.chaos.evidence import KINDS, Evidence
@@ -58,7 +59,7 @@ def chosen_schedule(
 ) -> Schedule:
     """Return the schedule in `source`, or else that of the seed for this cluster. Raises FaultError."""
     if source is None:
-        log_dirs = min(len(each.serve_clients().log_dirs.ids) for each in brokers)
+        log_dirs = min(len(clients_of(each).log_dirs.ids) for each in brokers)
         return seeded_schedule(
             seed, DURATION_S if duration_s is None else duration_s, brokers=list(brokers.by_id), log_dirs=log_dirs,
             controllers=controllers, session_timeout_s=session_timeout_s, recreate_topics=recreate_topics,
@@ -70,7 +71,29 @@ def chosen_schedule(
 
 
 class ChaosRun:
-    """The run of a `Cluster.chaos` block. `report` is the verdict, once the block has ended."""
+    """The run of a `Cluster.chaos` block."""
+
+    def __init__(self, driver: ChaosDriver) -> None:
+        self._driver = driver
+
+    @property
+    def report(self) -> ChaosReport | None:
+        """The verdict, once the block has ended."""
+        return self._driver.report
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the application should go on: the schedule, the healing or the catching up has not ended."""
+        return not self._driver.done.is_set()
+
+    def wait(self, timeout_s: float | None = None) -> bool:
+        """Wait until the run has ended, for an application that runs in other threads or processes. Returns whether it
+        has, so `while not run.wait(0.01)` paces a loop."""
+        return self._driver.done.wait(timeout_s)
+
+
+class ChaosDriver:
+    """Drives one run from `begin` to `finish`. `done` is set when the application may end."""
 
     def __init__(
         self,
@@ -91,45 +114,37 @@ class ChaosRun:
         self._catch_up_s = converted("catch_up_s", catch_up_s, Seconds)
         self._start_timeout_s = converted("start_timeout_s", start_timeout_s, Seconds)
         self._injector, self._brokers, self._seed = injector, brokers, seed
-        self._runner = ScheduleRunner(injector, schedule)
-        self._ledger = Ledger(brokers.leader_of)
+        self.runner = ScheduleRunner(injector, schedule)
+        self.ledger = Ledger(brokers.leader_of)
         self._progress: Progress = lambda *_: None
-        self._begun_s = self._ledger.now_s()
+        self.begun_s = self.ledger.now_s()
         self._faults_before = max((each.number for each in injector.faults), default=0)
         self._expired_before = Counter[str]()
         self._stalled: list[Evidence] = []
         self._notes: list[str] = []
         self._failure: BaseException | None = None
         self._is_complete = False
-        self._done, self._closed = threading.Event(), threading.Event()
+        self.done, self._closed = threading.Event(), threading.Event()
         self._threads = [
             threading.Thread(target=self._guarded, args=(task,), name="pykraft chaos", daemon=True)
             for task in (self._drive, self._tick)
         ]
 
-    @property
-    def is_running(self) -> bool:
-        """Whether the application should go on: the schedule, the healing or the catching up has not ended."""
-        return not self._done.is_set()
-
-    def wait(self, timeout_s: float | None = None) -> bool:
-        """Wait until the run has ended, for an application that runs in other threads or processes. Returns whether it
-        has, so `while not run.wait(0.01)` paces a loop."""
-        return self._done.wait(timeout_s)
-
     # -- the course of a run -----------------------------------------------------------------------------------------
 
-    def _begin(self, progress: Progress | None = None) -> None:
+    def begin(self, progress: Progress | None = None) -> None:
+        """Observe the clients, and start the schedule when the first one produces or fetches."""
+
         def observe() -> None:
-            self._brokers.observe(self._ledger)
+            self._brokers.observe(self.ledger)
             self._expired_before = self._expired_sessions()
             was_read = any(each.requests["OffsetFetch"] for each in self._brokers)
             for key, leader in self._brokers.leaders().items():
-                self._ledger.begin_at(key, leader.log.high_watermark, may_be_read=was_read)
+                self.ledger.begin_at(key, leader.log.high_watermark, may_be_read=was_read)
 
         self._brokers.call(observe)
         self._progress = progress or self._progress
-        self._injector.effects.before_deletion = self._ledger.follow_logs
+        self._injector.effects.before_deletion = self.ledger.follow_logs
         self._injector.watchers.append(self._on_fault)
         for each in self._threads:
             each.start()
@@ -139,12 +154,12 @@ class ChaosRun:
             task()
         except BaseException as error:
             self._failure = self._failure or error
-            self._runner.interrupted.set()
+            self.runner.interrupted.set()
         finally:
-            self._done.set()
+            self.done.set()
 
     def _say(self, text: str) -> None:
-        self._progress(self._ledger.now_s() - self._begun_s, text)
+        self._progress(self.ledger.now_s() - self.begun_s, text)
 
     def _on_fault(self, fault: InjectedFault) -> None:
         if fault.skipped is not None:
@@ -155,60 +170,58 @@ class ChaosRun:
 
     def _sleep_until(self, condition: Callable[[], object], timeout_s: float) -> bool:
         """Return whether a condition, which runs in the brokers' thread, came true in time and without interruption."""
-        deadline_s = self._ledger.now_s() + timeout_s
+        deadline_s = self.ledger.now_s() + timeout_s
         while not self._brokers.call(condition):
-            if self._ledger.now_s() >= deadline_s or self._runner.interrupted.wait(TICK_S / 2):
+            if self.ledger.now_s() >= deadline_s or self.runner.interrupted.wait(TICK_S / 2):
                 return False
         return True
 
     def _drive(self) -> None:
-        if not self._sleep_until(lambda: self._ledger.first_use_s, self._start_timeout_s):
+        if not self._sleep_until(lambda: self.ledger.first_use_s, self._start_timeout_s):
             return
-        self._sleep_until(lambda: self._ledger.consumers.clients or not self._ledger.expects_consumer, JOIN_S)
-        self._begun_s = self._ledger.now_s()
-        self._say(
-            f"the application has begun; {self._runner.schedule.name} lasts {self._runner.schedule.duration_s:g} s"
-        )
-        self._runner.run()
+        self._sleep_until(lambda: self.ledger.consumers.clients or not self.ledger.expects_consumer, JOIN_S)
+        self.begun_s = self.ledger.now_s()
+        self._say(f"the application has begun; {self.runner.schedule.name} lasts {self.runner.schedule.duration_s:g} s")
+        self.runner.run()
         self._say("healing the cluster")
         try:
-            self._runner.heal()
+            self.runner.heal()
         except WaitTimeoutError as error:
             self._notes.append(f"The cluster did not heal, so no client was checked for a stall: {error}.")
         else:
             self._catch_up()
-        self._is_complete = not self._runner.interrupted.is_set()
+        self._is_complete = not self.runner.interrupted.is_set()
 
     def _tick(self) -> None:
         def tick() -> None:
-            self._ledger.follow_logs()
-            self._ledger.consumers.sample(self._read_bounds(), self._first_fault_s(), self._ledger.now_s())
+            self.ledger.follow_logs()
+            self.ledger.consumers.sample(self._read_bounds(), self._first_fault_s(), self.ledger.now_s())
 
         while not self._closed.wait(TICK_S):
             self._brokers.call(tick)
-            if self._ledger.attempts > ATTEMPTS_MAX and not self._runner.interrupted.is_set():
+            if self.ledger.attempts > ATTEMPTS_MAX and not self.runner.interrupted.is_set():
                 self._notes.append(f"The verdict holds at most {ATTEMPTS_MAX:,} batches, so the run was cut short.")
-                self._runner.interrupted.set()
+                self.runner.interrupted.set()
 
     def _topic_ids(self) -> dict[str, bytes]:
-        return max(self._brokers, key=lambda each: each.fetched_offset).serve_clients().replicas.topic_ids
+        return clients_of(max(self._brokers, key=lambda each: each.fetched_offset)).replicas.topic_ids
 
     def _read_bounds(self) -> dict[PartitionName, Bounds]:
-        return self._ledger.read_bounds(self._topic_ids())
+        return self.ledger.read_bounds(self._topic_ids())
 
     def _faults(self) -> list[InjectedFault]:
         return [each for each in self._injector.faults if each.number > self._faults_before]
 
     def _first_fault_s(self) -> float:
         """Return the time since which a consumer that was polling at the first fault has had a response."""
-        steps = self._runner.schedule.steps
-        return self._begun_s + steps[0].at_s - POLL_S_MAX if steps else -math.inf
+        steps = self.runner.schedule.steps
+        return self.begun_s + steps[0].at_s - POLL_S_MAX if steps else -math.inf
 
     def _catch_up(self) -> None:
         """Wait until producers succeed again and end their transactions, and then until consumers have what the
         partitions hold by then."""
-        ledger, healed_s = self._ledger, self._ledger.now_s()
-        if self._runner.interrupted.is_set():
+        ledger, healed_s = self.ledger, self.ledger.now_s()
+        if self.runner.interrupted.is_set():
             return
         self._say("waiting for the application to catch up")
 
@@ -231,7 +244,7 @@ class ChaosRun:
         self._sleep_until(lambda: not behind(), RESUME_S)
         self._sleep_until(lambda: not advancing(), CATCH_UPS_MAX * self._catch_up_s)
         self._sleep_until(lambda: not failing(), self._catch_up_s - (ledger.now_s() - healed_s))
-        if self._runner.interrupted.is_set():
+        if self.runner.interrupted.is_set():
             return
         failed, slow, late, quiet = self._brokers.call(lambda: (failing(), advancing(), behind(), silent()))
         stuck = [(wanted[each.name], each) for each in late if each not in slow]
@@ -248,10 +261,10 @@ class ChaosRun:
 
     def _interrupt(self) -> None:
         """End the schedule now, unless it has ended, and return when the cluster is healed."""
-        self._runner.interrupted.set()
+        self.runner.interrupted.set()
         self._threads[0].join()
 
-    def _finish(self, crash: str | None = None, ended_s: float = 0.0, directory: Path | None = None) -> ChaosReport:
+    def finish(self, crash: str | None = None, ended_s: float = 0.0, directory: Path | None = None) -> ChaosReport:
         """End the run. `ended_s` is the time at which the application has ended by itself, and `crash` says how it has
         failed. The schedule of a run with a finding is saved in `directory`, by default a temporary one. Raises the
         error that has ended the run, if any."""
@@ -263,12 +276,12 @@ class ChaosRun:
         self._brokers.call(self._close_ledger)
         if self._failure is not None:
             raise self._failure
-        evidence = [*self._ledger.evidence(), *self._brokers.call(self._ledger.skipped), *self._stalled]
+        evidence = [*self.ledger.evidence(), *self._brokers.call(self.ledger.skipped), *self._stalled]
         if crash is not None:
             advice = "retry after errors that pass; the application's output has the error"
             evidence.append(Evidence("crashed", crash, advice, ended_s, ended_s))
         elif ended_s and not self._is_complete:
-            left = self._brokers.call(self._ledger.left_open, math.inf)
+            left = self._brokers.call(self.ledger.left_open, math.inf)
             evidence += [each._replace(suspects=None) for each in left]
         self._note_transactions(evidence)
         for client, closed in sorted((self._brokers.call(self._expired_sessions) - self._expired_before).items()):
@@ -276,7 +289,7 @@ class ChaosRun:
                 f"Client {client!r} did not authenticate again before its SASL session expired (KIP-368), and brokers"
                 f" closed {closed:,} of its connections."
             )
-        report = self._report(evidence)
+        report = self.report_with(evidence)
         if report.ended_early and report.was_used:
             report.notes.append("The application ended before the run did, so it was not checked for a stall.")
         if skipped := sum(each.skipped is not None for each in report.faults):
@@ -287,10 +300,10 @@ class ChaosRun:
         return report
 
     def _expired_sessions(self) -> Counter[str]:
-        return sum((each.serve_clients().listener.expired_sessions for each in self._brokers), Counter())
+        return sum((clients_of(each).listener.expired_sessions for each in self._brokers), Counter())
 
     def _note_transactions(self, evidence: list[Evidence]) -> None:
-        left, aborted = self._brokers.call(lambda: (self._ledger.left_open(math.inf), self._ledger.sent_aborted()))
+        left, aborted = self._brokers.call(lambda: (self.ledger.left_open(math.inf), self.ledger.sent_aborted()))
         reported = {each.client for each in evidence if each.kind == "left_open"}
         for client in sorted(
             {each.client or "" for each in left if each.client not in reported and not self._is_complete}
@@ -304,12 +317,12 @@ class ChaosRun:
 
     def _close_ledger(self) -> None:
         self._brokers.observe(None)
-        self._ledger.follow_logs()
+        self.ledger.follow_logs()
         self._read_bounds()
 
-    def _report(self, evidence: list[Evidence]) -> ChaosReport:
+    def report_with(self, evidence: list[Evidence]) -> ChaosReport:
         """Return a report with the figures so far. While the run lasts, call this in the brokers' thread."""
-        ledger, faults, begun_s = self._ledger, self._faults(), self._begun_s
+        ledger, faults, begun_s = self.ledger, self._faults(), self.begun_s
         found = findings_of(evidence, faults, begun_s) if ledger.first_use_s else []
         figures = Figures(
             sorted(ledger.producers.clients), sorted(ledger.consumers.clients), ledger.acknowledged.total(),
@@ -320,15 +333,15 @@ class ChaosRun:
             findings=[each for each in found if each.kind not in self._allow],
             allowed=[each for each in found if each.kind in self._allow],
             was_used=ledger.first_use_s is not None, ended_early=not self._is_complete,
-            schedule=self._runner.schedule.name, seed=self._seed, schedule_file=None, began_ms=int(begun_s * 1000),
+            schedule=self.runner.schedule.name, seed=self._seed, schedule_file=None, began_ms=int(begun_s * 1000),
             duration_s=round(ledger.now_s() - begun_s, 1), faults=[fault_row(each, begun_s) for each in faults],
             figures=figures, notes=list(self._notes),
         )  # fmt: skip
 
     def _save_schedule(self, directory: Path | None, notes: list[str]) -> str | None:
         """Write the schedule to a file whose name is free, or has the same schedule."""
-        text = self._runner.schedule.to_toml()
-        stem = "pykraft-chaos-" + re.sub(r"[^\w-]+", "-", Path(self._runner.schedule.name).stem)
+        text = self.runner.schedule.to_toml()
+        stem = "pykraft-chaos-" + re.sub(r"[^\w-]+", "-", Path(self.runner.schedule.name).stem)
         try:
             directory = directory or Path(tempfile.mkdtemp(prefix="pykraft-chaos-"))
             paths = (directory / f"{stem}{f'.{number}' * (number > 1)}.toml" for number in count(1))
@@ -352,16 +365,16 @@ def fault_row(fault: InjectedFault, begun_s: float) -> FaultRow:
 
 
 @contextmanager
-def around_block(run: ChaosRun) -> Iterator[ChaosRun]:
+def around_block(run: ChaosDriver) -> Iterator[ChaosRun]:
     """Make a test's block the application of a run. Raises ChaosError for a finding, or if no client came."""
-    run._begin()
+    run.begin()
     try:
-        yield run
+        yield ChaosRun(run)
     except BaseException as error:
-        report = run._finish(f"the block raised {type(error).__name__}", run._ledger.now_s())
+        report = run.finish(f"the block raised {type(error).__name__}", run.ledger.now_s())
         error.add_note(str(report))
         raise
-    report = run._finish()
+    report = run.finish()
     if report.findings or not report.was_used:
         raise ChaosError(str(report), report)
     if report.ended_early:

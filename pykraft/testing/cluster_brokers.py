@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from typing import Any, TypeVar
 
-from pykraft.broker.broker import SimulatedBroker, join
+from pykraft.broker.broker import SimulatedBroker, clients_of, join, server_of
 from pykraft.broker.groups.coordinator import GroupCoordinator
 from pykraft.broker.groups.shard import AnyGroup
 from pykraft.broker.network.connection import Observer
@@ -39,16 +39,16 @@ class ClusterBrokers:
 
     def call(self, function: Callable[..., T], *arguments: Any) -> T:
         """Call a function in the brokers' thread."""
-        return next(iter(self))._in_thread().call(function, *arguments)
+        return server_of(next(iter(self))).in_thread().call(function, *arguments)
 
     def start(self, task: Callable[..., Awaitable[object]]) -> None:
         """Start a task in the brokers' thread, and return when it has reported that it has started."""
-        next(iter(self))._in_thread().start(task)
+        server_of(next(iter(self))).in_thread().start(task)
 
     def add(self, place: BrokerPlace, release: str | None) -> SimulatedBroker:
         """Start another broker, and return it once it listens."""
         broker = self._build(place, release or self.release)
-        broker.serve_clients().listener.observer = self._observer
+        clients_of(broker).listener.observer = self._observer
         join(broker, next(iter(self)))
         self.by_id = {**self.by_id, broker.broker_id: broker}
         return broker
@@ -63,13 +63,13 @@ class ClusterBrokers:
             raise FaultError("the cluster is in a chaos run already: end that first")
         self._observer = observer
         for each in self:
-            each.serve_clients().listener.observer = observer
+            clients_of(each).listener.observer = observer
 
     # -- in the brokers' thread --------------------------------------------------------------------------------------
 
     def serving(self) -> list[BrokerListener]:
         """Return the listeners of the brokers that a readiness probe would accept."""
-        return [each.serve_clients().listener for each in self if each.running and not each.fenced]
+        return [clients_of(each).listener for each in self if each.running and not each.fenced]
 
     def leader_of(self, key: TopicPartition) -> SimulatedPartition | None:
         """Return the running leader of a partition in the latest epoch that any broker knows."""
@@ -84,11 +84,11 @@ class ClusterBrokers:
 
     def groups(self) -> list[tuple[AnyGroup, Mapping[tuple[str, int], OffsetCommitValue]]]:
         """Return the consumer groups of all running coordinators, each with its committed offsets."""
-        parts = (broker.serve_clients().services for broker in self if broker.running)
+        parts = (clients_of(broker).services for broker in self if broker.running)
         coordinators = [each.part(GroupCoordinator) for each in parts if each is not None]
         found = {group.id: (group, each) for each in coordinators for group in each.groups()}
         return [(group, each.shard(group.id).offsets.committed(group.id)) for group, each in found.values()]
 
 
 def _replicas(broker: SimulatedBroker) -> dict[TopicPartition, SimulatedPartition]:
-    return broker.serve_clients().replicas.partitions
+    return clients_of(broker).replicas.partitions

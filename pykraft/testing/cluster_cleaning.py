@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
+from pykraft.broker.broker import clients_of
 from pykraft.broker.context import BrokerServices
 from pykraft.broker.groups.coordinator import GroupCoordinator
 from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC
@@ -114,7 +115,7 @@ def _wait(brokers: ClusterBrokers, condition: Callable[[], bool]) -> None:
 
 
 def _find(brokers: ClusterBrokers, keys: list[TopicPartition]) -> list[_Partition]:
-    running = [services for each in brokers if each.running and (services := each.serve_clients().services)]
+    running = [services for each in brokers if each.running and (services := clients_of(each).services)]
     partitions = []
     for key in keys:
         if (leader := brokers.leader_of(key)) is None:

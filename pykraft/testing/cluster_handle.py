@@ -6,21 +6,18 @@ import errno
 import inspect
 import logging
 import os
-import random
 import socket
 import sys
-import threading
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-import trio
 from msgspec.structs import replace
 
 from pykraft.broker import broker as fake_broker
-from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError
+from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, server_of
 from pykraft.broker.endpoints import NODE_LISTENER, NODE_PRINCIPAL
 from pykraft.broker.network.bootstrap import BootstrapAddress
 from pykraft.broker.settings import STORED_BYTES_MAX
@@ -41,17 +38,16 @@ from pykraft.server.node import Node
 from pykraft.server.running_clock import Stalls
 from pykraft.testing import cluster_layout as layout
 from pykraft.testing.admin import set_scram_passwords
-from pykraft.testing.chaos_run import ChaosRun, around_block, chosen_schedule
+from pykraft.testing.chaos_run import ChaosRun, around_block
 from pykraft.testing.client_settings import ClientCredentials, client_settings
 from pykraft.testing.cluster_brokers import ClusterBrokers
 from pykraft.testing.cluster_cleaning import apply_retention, compact
+from pykraft.testing.cluster_faults import ClusterFaults
 from pykraft.testing.cluster_listeners import ClusterListeners
 from pykraft.testing.cluster_security import secured_settings
-from pykraft.testing.cluster_view import clients_view
 from pykraft.testing.controller_thread import START_TIMEOUT_S
 from pykraft.testing.errors import ControllerError
-from pykraft.testing.fault_effects import FaultEffects
-from pykraft.testing.fault_injector import FaultInjector, InjectedFault
+from pykraft.testing.fault_injector import InjectedFault
 from pykraft.testing.quorum_handle import HOST, Quorum, quorum_nodes
 from pykraft.testing.schedule_runner import ScheduleRunner
 from pykraft.testing.start import directory_or_temporary, running
@@ -63,9 +59,10 @@ if TYPE_CHECKING:
     from pykraft.testing.from_log.source import LogSource
     from pykraft.ui.clients_view import ClientsView
 
+BROKERS: Final = 3
+RELEASE: Final = "3.9-IV0"
 METADATA_TIMEOUT_S: Final = 30.0
 HOLD_CHECK_INTERVAL_S: Final = 0.05
-SEEDS_DRAWN: Final = 1_000_000
 ALWAYS: Final = Frequency(times=None)
 
 log = logging.getLogger(__name__)
@@ -84,9 +81,9 @@ class Cluster(Quorum):
         directory: Path,
         settings: Mapping[str, str],
         *,
-        brokers: int | Iterable[int] = 3,
+        brokers: int | Iterable[int] | None = None,
         controllers: int = 1,
-        release: str = "3.9-IV0",
+        release: str | None = None,
         cluster_id: str | None = None,
         host: str = HOST,
         advertised_host: str | None = None,
@@ -108,7 +105,8 @@ class Cluster(Quorum):
         its starts, and a `shape` replaces `brokers`, `racks` and `release`. Raises ConfigError. Not a stable API: tests
         use `cluster`."""
         if shape is None:
-            places = layout.broker_places(brokers, port, racks, advertised_port)
+            places = layout.broker_places(BROKERS if brokers is None else brokers, port, racks, advertised_port)
+            release = RELEASE if release is None else release
         else:
             places = shape.places(port, advertised_port)
             release, settings = shape.release, shape.settings_with(settings)
@@ -169,10 +167,7 @@ class Cluster(Quorum):
             layout.check_number("the bootstrap port", bootstrap_port, 0, PORT_MAX)
             self._bootstrap = BootstrapAddress(first.host, bootstrap_port, self._brokers.serving)
         self._advertised_host = first.advertised_host or first.host
-        self._fault_injector: FaultInjector | None = None
-        self._latest_run: ChaosRun | None = None
-        self._started_s = time.time()
-        self._injector_lock = threading.Lock()
+        self._faults = ClusterFaults(self, self._brokers, self._after_change, has_bootstrap=bootstrap_port is not None)
         self._broker_thread: ExitStack | None = None
         self._broker_stalls = Stalls()
         for thread in self._threads:
@@ -201,7 +196,7 @@ class Cluster(Quorum):
     def listeners(self) -> Mapping[str, str]:
         """The `bootstrap.servers` of each of the brokers' listeners, by name. The first is `bootstrap_servers`."""
         found: dict[str, list[str]] = {}
-        for each in (each for broker in self.brokers.values() for each in broker._endpoints()):
+        for each in (each for broker in self.brokers.values() for each in server_of(broker).state.endpoints()):
             if each.name != NODE_LISTENER:
                 found.setdefault(each.name, []).append(str(HostPort(each.host, each.port)))
         return {name: ",".join(each) for name, each in found.items()} | {next(iter(found)): self.bootstrap_servers}
@@ -270,17 +265,16 @@ class Cluster(Quorum):
         >>> with c.inject("freeze", broker="leader", topic="orders", partition=0):
         ...     producer.flush()
         """
-        return self._injector().inject(fault_named(fault, options))
+        return self._faults.injector().inject(fault_named(fault, options))
 
     @property
     def faults(self) -> list[InjectedFault]:
         """The faults of `inject` and of schedules so far, oldest first."""
-        return [] if self._fault_injector is None else self._fault_injector.faults
+        return self._faults.injected
 
     def end_faults(self) -> None:
         """End all faults of `inject` and of schedules. Returns when the brokers that they had stopped serve again."""
-        if self._fault_injector is not None:
-            self._fault_injector.end_all()
+        self._faults.end_all()
 
     def run_schedule(self, schedule: str | os.PathLike[str] | Schedule, *, heal: bool = True) -> list[InjectedFault]:
         """Go through a schedule, given as a file or by the name of a shipped one, and return its faults.
@@ -289,7 +283,7 @@ class Cluster(Quorum):
         FaultError for an invalid schedule, and WaitTimeoutError if the cluster does not heal.
         """
         runner = ScheduleRunner(
-            self._injector(), schedule if isinstance(schedule, Schedule) else load_schedule(schedule)
+            self._faults.injector(), schedule if isinstance(schedule, Schedule) else load_schedule(schedule)
         )
         runner.run()
         if heal:
@@ -325,58 +319,18 @@ class Cluster(Quorum):
         ...         producer.produce("orders", next(orders))
         """
         return around_block(
-            self._chaos_run(seed, schedule, duration_s, allow, recreate_topics, catch_up_s, start_timeout_s)
+            self._faults.chaos_driver(seed, schedule, duration_s, allow, recreate_topics, catch_up_s, start_timeout_s)
         )
 
-    def _chaos_run(
-        self,
-        seed: int | None,
-        source: str | os.PathLike[str] | Schedule | None,
-        duration_s: float | None,
-        allow: Collection[str],
-        recreate_topics: bool,
-        catch_up_s: float,
-        start_timeout_s: float,
-    ) -> ChaosRun:
-        if source is not None and seed is not None:
-            raise FaultError("give either a seed or a schedule")
-        if source is None and seed is None:
-            seed = random.randrange(SEEDS_DRAWN)
-        schedule = chosen_schedule(
-            self._brokers, seed or 0, source, duration_s, recreate_topics=recreate_topics,
-            controllers=len(self.controllers), session_timeout_s=self.broker_session_timeout_ms / 1000,
-        )  # fmt: skip
-        if schedule.moves_ports and self._bootstrap is None:
-            raise FaultError(f"{schedule.name} moves brokers to other ports: start the cluster with bootstrap_port=0")
-        self._latest_run = ChaosRun(
-            self._injector(), self._brokers, schedule, seed=seed, allow=allow, catch_up_s=catch_up_s,
-            start_timeout_s=start_timeout_s,
-        )  # fmt: skip
-        return self._latest_run
-
-    def _clients_view(self) -> ClientsView | None:
-        """Return what the clients' page shows; None while the brokers' thread does not run."""
-        with suppress(trio.RunFinishedError, trio.Cancelled, SimulatedBrokerError):
-            return self._brokers.call(clients_view, self._brokers, self.faults, self._latest_run, self._started_s)
-        return None
-
     def _page_of_clients(self) -> Callable[[], ClientsView | None]:
-        return self._clients_view
-
-    def _injector(self) -> FaultInjector:
-        with self._injector_lock:
-            if self._broker_thread is None:
-                raise ControllerError("the cluster has stopped; start() starts it again")
-            if self._fault_injector is None:
-                self._fault_injector = FaultInjector(FaultEffects(self, self._brokers))
-            return self._fault_injector
+        return self._faults.clients_view
 
     def start(self, timeout_s: float | None = START_TIMEOUT_S) -> None:
         """Start the controllers that do not run. The first time, and after `stop`, also start the brokers, and wait
         until they are unfenced and know each other."""
         if self._broker_thread is None:
             for each in self.brokers.values():
-                for listener in each._listener_addresses():
+                for listener in server_of(each).state.listener_addresses():
                     _check_address(f"broker {each.broker_id}", listener.host, listener.port)
             if self._bootstrap is not None:
                 _check_address("the bootstrap address", self._bootstrap.host, self._bootstrap.port)
@@ -386,6 +340,7 @@ class Cluster(Quorum):
             if shape is not None:
                 shape.prepare(self.brokers)
             self._broker_thread = ExitStack()
+            self._faults.open()
             self._broker_thread.enter_context(fake_broker.running(self.brokers.values(), self._broker_stalls))
             if self._bootstrap is not None:
                 self._brokers.start(self._bootstrap.serve)
@@ -393,18 +348,16 @@ class Cluster(Quorum):
             if shape is not None:
                 self._load(shape)
             self._create_users()
-            self._started_s = time.time()
+            self._faults.started_s = time.time()
 
     def stop(self) -> None:
         """End the brokers and the controllers, and remove all rules. Raises the error of a node that failed."""
         thread, self._broker_thread = self._broker_thread, None
-        injector, self._fault_injector = self._fault_injector, None
         with ExitStack() as stack:
             stack.callback(super().stop)
             if thread is not None:
                 stack.callback(thread.close)
-            if injector is not None:
-                injector.close()
+            self._faults.close()
 
     def reset(self) -> None:
         """Prepare for the next test: also end the faults of all brokers, and start those that are down. Topics,
@@ -437,7 +390,7 @@ class Cluster(Quorum):
 
         for each in shape.fenced:
             self.brokers[each].shut_down(START_TIMEOUT_S)
-        self._call(lambda node: node.writer.write(lambda ctx: load_shape(ctx, shape), name="load"))
+        self._group.call(lambda node: node.writer.write(lambda ctx: load_shape(ctx, shape), name="load"))
         self._after_change(METADATA_TIMEOUT_S + shape.load_timeout_s)
 
     def _create_users(self) -> None:
@@ -469,7 +422,9 @@ class Cluster(Quorum):
             if each.failure is not None:
                 each.wait(is_done, 0)
             elif not is_done(each):
-                raise SimulatedBrokerError(f"timed out after {timeout_s} s waiting for {each._described()}")
+                raise SimulatedBrokerError(
+                    f"timed out after {timeout_s} s waiting for {server_of(each).state.described()}"
+                )
 
     def _is_held(self, broker_id: int) -> bool:
         """Return whether a controller's rule keeps the metadata log from a broker until the test ends that."""
@@ -480,6 +435,11 @@ class Cluster(Quorum):
                 if any(each.broker == broker_id and (is_lasting or (rule.held and not each.answer)) for each in latest):
                     return True
         return False
+
+
+def faults_of(handle: Cluster) -> ClusterFaults:
+    """Return the faults and chaos runs behind a cluster's handle, for pykraft's own code."""
+    return handle._faults  # noqa: SLF001
 
 
 def _check_address(name: str, host: str, port: int) -> None:
@@ -495,10 +455,10 @@ def _check_address(name: str, host: str, port: int) -> None:
 
 @contextmanager
 def cluster(
-    brokers: int | Iterable[int] = 3,
+    brokers: int | Iterable[int] | None = None,
     *,
     controllers: int = 1,
-    release: str = "3.9-IV0",
+    release: str | None = None,
     cluster_id: str | None = None,
     host: str = HOST,
     advertised_host: str | None = None,
@@ -523,6 +483,8 @@ def cluster(
     given in the same way, for clients that come through a proxy or a container's mapped ports. `racks` are assigned
     round-robin. With `authorizer`, ACLs are enforced on the resources that have any. Each broker keeps at most
     `stored_bytes_max` of records. `overrides` are Kafka's keys with `_` for `.`, such as `min_insync_replicas=2`.
+
+    By default the cluster has 3 brokers and the release `3.9-IV0`, or those of `from_log`.
 
     Each broker has `log_dirs` log directories. With a `bootstrap_port`, 0 for a free one, `bootstrap_servers` is one
     address that leads to any running broker, and stays when brokers move to other ports.
@@ -550,9 +512,11 @@ def cluster(
         from pykraft.testing.from_log.shape import Shape
         from pykraft.testing.from_log.source import recorded_image
 
-        if brokers != 3 or racks:
+        if brokers not in (None, BROKERS) or racks:
             raise ConfigError("the log has the brokers and their racks: leave out `brokers` and `racks`")
-        shape = Shape(recorded_image(from_log, until), None if release == "3.9-IV0" else release, authorizer=authorizer)
+        if brokers is not None:  # 0.3.0 accepted this number.
+            log.warning("brokers=%s has no effect: the cluster has the brokers of the log", brokers)
+        shape = Shape(recorded_image(from_log, until), release, authorizer=authorizer)
         for each in shape.left_out:
             log.warning("%s", each)
     elif until is not None:

@@ -13,7 +13,7 @@ from pykraft.chaos.report import UNSEEN, figure_lines, headline
 from pykraft.common import real_time
 from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.controller.errors import ApiError
-from pykraft.testing.chaos_run import ChaosRun, fault_row
+from pykraft.testing.chaos_run import ChaosDriver, fault_row
 from pykraft.testing.cluster_brokers import ClusterBrokers
 from pykraft.testing.fault_injector import InjectedFault
 from pykraft.testing.fault_targets import Found, Targets
@@ -27,7 +27,7 @@ LATEST_RECORDS_MAX: Final = 30
 
 
 def clients_view(
-    brokers: ClusterBrokers, faults: Sequence[InjectedFault], run: ChaosRun | None, started_s: float
+    brokers: ClusterBrokers, faults: Sequence[InjectedFault], run: ChaosDriver | None, started_s: float
 ) -> ClientsView:
     """Return the view since the start of the latest chaos run, or else of the cluster. Runs in the brokers' thread."""
     everything, leaders = Targets(brokers).everything(), brokers.leaders()
@@ -42,7 +42,7 @@ def clients_view(
         )
         for group, offsets in sorted(brokers.groups(), key=lambda each: each[0].id)[:ROWS_MAX]
     ]  # fmt: skip
-    begun_s = started_s if run is None else run._begun_s
+    begun_s = started_s if run is None else run.begun_s
     view = ClientsView(
         int(begun_s * 1000), real_time.time() - begun_s, None, (), (),
         [_bar(each, begun_s) for each in faults[-ROWS_MAX:] if (each.ended_ms or math.inf) >= begun_s * 1000], {},
@@ -52,9 +52,9 @@ def clients_view(
     return view if run is None else _with_run(view, run)
 
 
-def _with_run(view: ClientsView, run: ChaosRun) -> ClientsView:
-    report, ledger = run.report or run._report([]), run._ledger
-    seconds = range(round(run._begun_s), round(run._begun_s + report.duration_s) + 1)
+def _with_run(view: ClientsView, run: ChaosDriver) -> ClientsView:
+    report, ledger = run.report or run.report_with([]), run.ledger
+    seconds = range(round(run.begun_s), round(run.begun_s + report.duration_s) + 1)
     counts = {"acknowledged": ledger.acknowledged, "failed batches": ledger.failed, "consumed": ledger.delivered}
     return view._replace(
         duration_s=report.duration_s,

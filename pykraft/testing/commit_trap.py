@@ -6,7 +6,7 @@ from functools import partial
 
 import trio
 
-from pykraft.broker.broker import SimulatedBroker
+from pykraft.broker.broker import SimulatedBroker, clients_of, server_of
 from pykraft.broker.context import BrokerServices
 from pykraft.testing.cluster_brokers import ClusterBrokers
 
@@ -23,22 +23,22 @@ class CommitTrap:
     def arm(self) -> None:
         """Begin to wait; in the brokers' thread."""
         for broker, hook in self._hooks:
-            broker._before_markers.append(hook)
+            server_of(broker).state.before_markers.append(hook)
 
     def disarm(self) -> None:
         """Stop waiting; in the brokers' thread."""
         for broker, hook in self._hooks:
-            broker._before_markers.remove(hook)
+            server_of(broker).state.before_markers.remove(hook)
 
     @property
     def has_stopped(self) -> bool:
         """Whether the victim has ended, even if it runs again."""
         victim = self.victim
-        return victim is not None and (not victim.running or victim.serve_clients().services is not self._incarnation)
+        return victim is not None and (not victim.running or clients_of(victim).services is not self._incarnation)
 
     async def _spring(self, broker: SimulatedBroker, transactional_id: str) -> None:
         if self.victim is None and self.transactional_id in (None, transactional_id):
             self.victim, self.transactional_id = broker, transactional_id
-            self._incarnation = broker.serve_clients().services
-            broker._scope.cancel()
+            self._incarnation = clients_of(broker).services
+            server_of(broker).scope.cancel()
             await trio.sleep_forever()

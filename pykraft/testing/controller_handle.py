@@ -11,7 +11,7 @@ from pykraft.server.events import Emit
 from pykraft.server.node import Node
 from pykraft.server.settings import NodeSettings
 from pykraft.testing.controller_thread import ControllerThread
-from pykraft.testing.handle import Handle
+from pykraft.testing.handle import Handle, group_of
 from pykraft.testing.history import History
 from pykraft.testing.state import HandleState, QuorumState
 
@@ -62,3 +62,8 @@ class Controller(Handle):
 
     def _serving(self) -> ControllerThread | None:
         return self._thread if self._thread.is_ready else None
+
+
+def thread_of(controller: Controller) -> ControllerThread:
+    """Return the thread behind a controller's handle, for pykraft's own code."""
+    return group_of(controller).threads[0]

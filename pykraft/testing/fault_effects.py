@@ -8,7 +8,7 @@ from contextlib import suppress
 from functools import partial, singledispatchmethod
 from typing import Final, NamedTuple
 
-from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError
+from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, clients_of
 from pykraft.broker.state import known_release
 from pykraft.chaos import faults as f
 from pykraft.common.polling import poll
@@ -28,6 +28,7 @@ from pykraft.testing.cluster_brokers import ClusterBrokers
 from pykraft.testing.commit_trap import CommitTrap
 from pykraft.testing.errors import ControllerError, RejectedError, WaitTimeoutError
 from pykraft.testing.fault_targets import Found, Targets, all_partitions
+from pykraft.testing.handle import group_of
 from pykraft.testing.quorum_handle import Quorum
 from pykraft.testing.replica_effects import drop_from_isrs, elect, listed, named
 
@@ -61,11 +62,12 @@ def _subject(fault: f.OfPartitions, found: Sequence[Found]) -> str:
 class FaultEffects:
     """Plans the effect of each kind of fault. Any method may be called from any thread but a node's."""
 
-    def __init__(self, handle: Quorum, brokers: ClusterBrokers) -> None:
+    def __init__(self, handle: Quorum, brokers: ClusterBrokers, wait_for_metadata: Callable[[], None]) -> None:
+        """`wait_for_metadata` returns when the brokers know all committed changes."""
         self.targets = Targets(brokers)
         self.before_deletion: Callable[[], None] = lambda: None
         """Called in the brokers' thread before a fault deletes records."""
-        self._handle, self._brokers = handle, brokers
+        self._handle, self._brokers, self._wait_for_metadata = handle, brokers, wait_for_metadata
         self._conditions = BrokerConditions(brokers)
         self._wait_s = WAIT_S + handle.broker_session_timeout_ms / 1000
         self._closed = threading.Event()
@@ -137,7 +139,7 @@ class FaultEffects:
         def end() -> None:
             self._conditions.remove(impaired)
             if isinstance(fault, f.StaleMetadata) and self._handle.is_active:
-                self._handle._after_change()
+                self._wait_for_metadata()
 
         return Effect(_named(ids), tuple(ids), partial(self._conditions.add, impaired), end)
 
@@ -223,7 +225,7 @@ class FaultEffects:
         return f"broker {broker.broker_id} did not shut down in time, and was killed" if is_clean else None
 
     def _start(self, broker: SimulatedBroker, fault: f.Comeback) -> str | None:
-        clients, note = broker.serve_clients(), None
+        clients, note = clients_of(broker), None
         if fault.empty_disk or isinstance(fault, f.PowerOff):
             if fault.only_if_replicated and (last := self._only_in_sync_on(broker.broker_id)):
                 note = f"broker {broker.broker_id} kept its records, as the last in-sync replica of {last}"
@@ -258,7 +260,7 @@ class FaultEffects:
 
         self._wait(lambda: all(map(is_settled, brokers)), f"{_named([each.broker_id for each in brokers])} serves")
         if self._handle.is_active:
-            self._handle._after_change()
+            self._wait_for_metadata()
 
     def wait_in_sync(self, broker_id: int | None = None) -> None:
         """Wait until a broker's replicas, or all, are in their ISRs. Raises WaitTimeoutError."""
@@ -296,7 +298,7 @@ class FaultEffects:
 
         def fail() -> None:
             for broker, directory in failing:
-                log_dirs = broker.serve_clients().log_dirs
+                log_dirs = clients_of(broker).log_dirs
                 is_known = broker.read(lambda image: image.metadata_version.is_directory_assignment_supported)
                 if is_known and set(log_dirs.ids) - log_dirs.offline - {directory}:
                     self._brokers.call(log_dirs.fail, directory)
@@ -313,7 +315,7 @@ class FaultEffects:
         return Effect(_named(ids), tuple(ids), fail, repair, waits_for_controller=True)
 
     def _directory(self, broker: SimulatedBroker, fault: f.FailLogDir) -> bytes:
-        log_dirs = broker.serve_clients().log_dirs
+        log_dirs = clients_of(broker).log_dirs
         if not broker.running:
             raise FaultError(f"broker {broker.broker_id} is down")
         if fault.directory is not None:
@@ -365,7 +367,8 @@ class FaultEffects:
             )
             note = self._stop(broker, is_clean=True) if (broker := self._brokers[ids[0]]).running else None
             self._brokers.remove(ids[0])
-            self._handle._set_up(f"broker {ids[0]}", UnregisterBrokerRequestData(ids[0]))
+            group_of(self._handle).set_up(f"broker {ids[0]}", UnregisterBrokerRequestData(ids[0]))
+            self._wait_for_metadata()
             return note
 
         return Effect(_named(ids), tuple(ids), remove)
@@ -436,7 +439,7 @@ class FaultEffects:
 
     @plan.register
     def _of_replicas(self, fault: f.OfReplicas) -> Effect:
-        found, replicas = listed(self.targets, fault.partitions), self._brokers[fault.broker].serve_clients().replicas
+        found, replicas = listed(self.targets, fault.partitions), clients_of(self._brokers[fault.broker]).replicas
         keys = [each.key for each in found]
 
         def hold() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from pykraft.broker.broker import clients_of
 from pykraft.broker.coordinator.records import partition_for
 from pykraft.broker.groups.offsets_topic import OFFSETS_TOPIC
 from pykraft.broker.transactions.coordinator import TRANSACTIONS_TOPIC, TransactionCoordinator
@@ -71,7 +72,7 @@ class Targets:
 
     def check_sasl(self) -> None:
         """Raise FaultError unless a listener has SASL."""
-        listeners = (each for broker in self._brokers for each in broker.serve_clients().listener.securities.values())
+        listeners = (each for broker in self._brokers for each in clients_of(broker).listener.securities.values())
         if not any(each.mechanisms for each in listeners):
             raise FaultError(
                 "expire_sessions needs a listener with SASL: start the cluster with the security sasl_plaintext or"
@@ -86,9 +87,7 @@ class Targets:
         """Return the partition of `__transaction_state` for an id, or for the latest one. Raises FaultError."""
 
         def latest() -> str | None:
-            running = [
-                services for each in self._brokers if each.running and (services := each.serve_clients().services)
-            ]
+            running = [services for each in self._brokers if each.running and (services := clients_of(each).services)]
             known = (found for each in running for found in each.part(TransactionCoordinator).transactions())
             return max(known, key=lambda each: each[1].update_ms, default=[None])[0]
 

@@ -9,13 +9,12 @@ from __future__ import annotations
 import logging
 import math
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Literal, Never, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Literal, Never, TypeVar, cast, overload
 
-from pykraft.common import real_time
 from pykraft.controller.errors import ApiError
 from pykraft.faults.crash import CrashRule, crash_rule
 from pykraft.faults.disk import DiskRule, disk_rule
@@ -30,14 +29,12 @@ from pykraft.journal.journal import Journal
 from pykraft.journal.request import Request, RequestT, ResponseT
 from pykraft.protocol.errors import ErrorCode
 from pykraft.server.diagnostics import diagnostic_interceptor
-from pykraft.server.node import Node
 from pykraft.testing import admin
+from pykraft.testing.controller_group import ControllerGroup
 from pykraft.testing.controller_thread import START_TIMEOUT_S, ControllerThread
 from pykraft.testing.errors import (
     ControllerEndedError,
-    ControllerError,
     ImpossibleWaitError,
-    RejectedError,
     WaitTimeoutError,
 )
 from pykraft.testing.history import Mark
@@ -54,19 +51,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-LEADER_TIMEOUT_S: Final = 30.0
-ENDING_TIMEOUT_S: Final = 10.0
-_ALREADY_DONE: Final = frozenset(
-    {
-        ErrorCode.TOPIC_ALREADY_EXISTS,
-        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-        ErrorCode.INVALID_PARTITIONS,
-        ErrorCode.NO_REASSIGNMENT_IN_PROGRESS,
-        ErrorCode.ELECTION_NOT_NEEDED,
-    }
-)
-"""The errors of set-up operations that are repeated after they took effect."""
-
 T = TypeVar("T")
 
 
@@ -80,6 +64,7 @@ class Handle(ABC):
     def __init__(self, threads: Sequence[ControllerThread], state: HandleState) -> None:
         self._threads = threads
         self._state = state
+        self._group = ControllerGroup(threads, state, self._serving, self.check)
         self.broker_session_timeout_ms = threads[0].config.broker_session_timeout_ms
         self.rules: Rules = state.rules
         """The fault rules of this handle."""
@@ -87,7 +72,7 @@ class Handle(ABC):
         """The latest requests, oldest first."""
         self.events: list[dict[str, object]] = state.timeline.events
         """The latest 10,000 events, as `pykraft controller` prints them."""
-        self.migration = MigrationControl(threads, self._migration_state, self._wait_for)
+        self.migration = MigrationControl(threads, self._group.migration_state, self._group.wait_for)
         """Pauses and resumes the migration from ZooKeeper."""
 
     @abstractmethod
@@ -285,7 +270,7 @@ class Handle(ABC):
         The broker's next heartbeat unfences it; with `hold`, only a heartbeat after `unfence` does. Raises FaultError
         for a broker that is not registered.
         """
-        self._call(lambda node: self._state.fenced.fence(node.writer, broker, hold=hold))
+        self._group.call(lambda node: self._state.fenced.fence(node.writer, broker, hold=hold))
 
     def unfence(self, broker: int) -> None:
         """End the hold of `fence(…, hold=True)`, so that the next heartbeat unfences the broker. Raises FaultError."""
@@ -408,7 +393,7 @@ class Handle(ABC):
         """Like `wait_request`, but return all `count` requests."""
         check_count(count)
         search = RequestSearch(self._state, match_requests(api, **options), since, error)
-        found = self._wait_for(partial(search.handled, count), timeout_s)
+        found = self._group.wait_for(partial(search.handled, count), timeout_s)
         if not found:
             raise search.timeout(count, timeout_s)
         return found
@@ -451,7 +436,7 @@ class Handle(ABC):
             search = EventSearch(self._state, event, since, fields)
         except FaultError as error:
             raise ImpossibleWaitError(f"no event can match within {timeout_s} s: {error}") from None
-        found = self._wait_for(partial(search.first, count), timeout_s)
+        found = self._group.wait_for(partial(search.first, count), timeout_s)
         if not found:
             raise search.timeout(count, timeout_s)
         return found
@@ -469,7 +454,7 @@ class Handle(ABC):
                 errors.append(error)
                 return None
 
-        result = self._call(lambda node: node.writer.read(guarded))
+        result = self._group.call(lambda node: node.writer.read(guarded))
         if errors:
             raise errors[0]
         return cast("T", result)
@@ -485,7 +470,7 @@ class Handle(ABC):
         watched = ImageCondition(condition)
 
         def is_decided() -> bool:
-            if not watched.is_decided and (thread := self._available()) is not None:
+            if not watched.is_decided and (thread := self._group.available()) is not None:
                 with suppress(ControllerEndedError, ApiError):  # The next call knows whether another one takes over.
                     thread.call(lambda node: node.writer.read(watched.evaluate))
             return watched.is_decided
@@ -548,24 +533,7 @@ class Handle(ABC):
         return self.read(lambda image: image.topics_by_name[topic].partitions[partition].leader)
 
     def _set_up(self, subject: str, request: Message) -> None:
-        was_written = False
-
-        async def execute(node: Node) -> None:
-            nonlocal was_written
-            is_repeated, offset = was_written, node.writer.next_offset
-            try:
-                await admin.execute(node, request)
-            except ApiError as error:
-                # A leader that was lost after it had written the change may have passed it on to this one.
-                if not (is_repeated and error.code in _ALREADY_DONE):
-                    raise
-            finally:
-                was_written |= node.writer.next_offset > offset
-
-        try:
-            self._call(execute)
-        except ApiError as error:
-            raise RejectedError(f"{subject}: {error}".removesuffix(": "), error.code) from None
+        self._group.set_up(subject, request)
         self._after_change()
 
     def _after_change(self) -> None:  # noqa: B027 - only a cluster with its own brokers has something to do
@@ -603,7 +571,7 @@ class Handle(ABC):
         from pykraft.ui.beside import Shown, show_beside
         from pykraft.ui.serve import Place, open_in_browser
 
-        thread = self._wait_available()
+        thread = self._group.wait_available()
         place = thread.call(lambda _: Place.at("127.0.0.1", 0))
         shown = Shown(f"controller {thread.config.node_id}", thread.data_directory, thread.address)
         show_beside(place, shown, self.journal, thread.call, self._page_of_clients())
@@ -687,69 +655,15 @@ class Handle(ABC):
     def _states(self) -> set[HandleState]:
         return {self._state, *(each.state for each in self._threads)}
 
+    def _one(self) -> ControllerThread:
+        return self._threads[0] if len(self._threads) == 1 else self._group.wait_available()
+
     def _end(self, end: Callable[[ControllerThread], None]) -> None:
         with ExitStack() as stack:  # The active controller comes last, so that nobody holds an election.
             for each in sorted(self._threads, key=lambda each: not each.is_active):
                 stack.callback(end, each)
 
-    # -- finding the controller --------------------------------------------------------------------------------------
 
-    def _require_running(self) -> None:
-        if not self._state.is_restarting:
-            self.check()
-            if not self.is_running:
-                raise ControllerError(f"the controller at {self.address} has stopped; start() starts it again")
-
-    def _available(self) -> ControllerThread | None:
-        """Like `_serving`, but raises ControllerError if there will be none."""
-        self._require_running()
-        return self._serving()
-
-    def _wait_available(self, timeout_s: float = LEADER_TIMEOUT_S) -> ControllerThread:
-        thread = self._state.history.changes.wait_for(self._available, timeout_s)
-        if thread is None:
-            raise ControllerError(f"no controller was active within {LEADER_TIMEOUT_S} s: is a majority running?")
-        return thread
-
-    def _one(self) -> ControllerThread:
-        return self._threads[0] if len(self._threads) == 1 else self._wait_available()
-
-    def _call(self, function: Callable[[Node], Awaitable[T]]) -> T:
-        """Call a function in the thread of the serving controller, and again in the next one's after a failover."""
-        deadline_s = real_time.monotonic() + LEADER_TIMEOUT_S
-        while True:
-            thread = self._wait_available(deadline_s - real_time.monotonic())
-            epoch = thread.leader_epoch
-            try:
-                return thread.call(function)
-            except (ApiError, ControllerEndedError) as error:
-                is_lost = not isinstance(error, ApiError) or error.code is ErrorCode.NOT_CONTROLLER
-                if not (is_lost and self._is_replaced(thread, epoch)):
-                    raise
-
-    def _is_replaced(self, thread: ControllerThread, epoch: int) -> bool:
-        """Whether another leader can repeat a call that this one has failed in `epoch`."""
-        if len(self._threads) == 1:
-            return self._serving() is not thread and self._state.is_restarting
-        # A controller that crashes fails its calls before it has ended.
-        return self._state.history.changes.wait_for(
-            lambda: self._serving() is not thread or thread.leader_epoch != epoch, ENDING_TIMEOUT_S
-        )
-
-    def _wait_for(self, found: Callable[[], T], timeout_s: float) -> T:
-        """Call `found` after each event and request, and return its first true result; a false one at the timeout."""
-
-        def found_while_running() -> T:
-            try:
-                self._require_running()
-            except ControllerError:
-                if result := found():
-                    return result
-                raise
-            return found()
-
-        return self._state.history.changes.wait_for(found_while_running, timeout_s)
-
-    def _migration_state(self) -> str:
-        thread = self._threads[0] if len(self._threads) == 1 else self._serving()
-        return "UNINITIALIZED" if thread is None else thread.migration_state
+def group_of(handle: Handle) -> ControllerGroup:
+    """Return the controllers' threads and the state behind a handle, for pykraft's own code."""
+    return handle._group  # noqa: SLF001

@@ -24,10 +24,11 @@ from pykraft.protocol.uuids import random_uuid, uuid_to_text
 from pykraft.server.events import Emit
 from pykraft.server.node import Node
 from pykraft.server.settings import NodeSettings
-from pykraft.testing.controller_handle import Controller
+from pykraft.testing.controller_group import LEADER_TIMEOUT_S
+from pykraft.testing.controller_handle import Controller, thread_of
 from pykraft.testing.controller_thread import ControllerThread
 from pykraft.testing.errors import WaitTimeoutError
-from pykraft.testing.handle import LEADER_TIMEOUT_S, Handle
+from pykraft.testing.handle import Handle
 from pykraft.testing.history import History
 from pykraft.testing.start import directory_or_temporary, node_of, running
 from pykraft.testing.state import QuorumState
@@ -35,7 +36,7 @@ from pykraft.testing.state import QuorumState
 HOST: Final = "127.0.0.1"
 QUICK: Final = {"controller_quorum_election_timeout_ms": 150, "controller_quorum_fetch_timeout_ms": 1000}
 """Shorter than Kafka's 1 s and 2 s, so that tests get a leader, and notice a dead one, sooner."""
-_SHARED: Final = frozenset({"_state", "broker_session_timeout_ms", "rules", "journal", "events", "migration"})
+_SHARED: Final = frozenset({"_group", "_state", "broker_session_timeout_ms", "rules", "journal", "events", "migration"})
 """The attributes of `Handle` that a quorum of separately started controllers lacks."""
 
 
@@ -48,7 +49,7 @@ class Quorum(Handle):
     """
 
     def __init__(self, controllers: Mapping[int, Controller], voters: str) -> None:
-        threads = [each._thread for each in controllers.values()]
+        threads = [thread_of(each) for each in controllers.values()]
         state = threads[0].quorum
         self.controllers = controllers
         self.voters = voters
@@ -103,7 +104,7 @@ class Quorum(Handle):
 
         def elected() -> ControllerThread | None:
             self.check()
-            return _latest([each._thread for each in self.controllers.values() if each is not excluded])
+            return _latest([thread_of(each) for each in self.controllers.values() if each is not excluded])
 
         thread = self._wait_until(elected, timeout_s)
         if thread is None:

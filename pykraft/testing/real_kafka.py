@@ -18,7 +18,7 @@ from pykraft.lab.errors import LabError
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.testing.broker_properties import voters_of
 from pykraft.testing.controller_handle import Controller
-from pykraft.testing.handle import Handle
+from pykraft.testing.handle import Handle, group_of
 from pykraft.testing.quorum_handle import Quorum
 from pykraft.testing.simulated_group import free_broker_ids
 from pykraft.testing.start import controller as run_controller
@@ -131,10 +131,10 @@ def kafka_cluster(
             else:
                 handle = stack.enter_context(run_controller(release=jars.release(version)))
             cluster = KafkaCluster(lab, handle)
-            ids, taken = free_broker_ids(handle, brokers), handle._state.history.external_broker_ids
+            ids, taken = free_broker_ids(handle, brokers), group_of(handle).state.history.external_broker_ids
             taken.update(ids)
             stack.callback(taken.difference_update, ids)
-            _add_brokers(cluster, ids, handle.cluster_id, voters_of(handle._threads[0].node.services), extra)
+            _add_brokers(cluster, ids, handle.cluster_id, voters_of(group_of(handle).threads[0].node.services), extra)
         for broker in cluster.brokers:
             broker.process.wait_log(STARTED, START_TIMEOUT_S)
         yield cluster

@@ -149,13 +149,13 @@ class Replay(Controller):
         for each in brokers:
             check_broker_id(each, "wait_for")
         changes: list[Change] = []
-        self._call(lambda _: self._server.release(offset(), pace, changes.append))
+        self._group.call(lambda _: self._server.release(offset(), pace, changes.append))
         last, stable = self.read(lambda image: (image.offset, image.last_stable_offset))
 
         def lacks() -> list[str]:
             return [lack for each in brokers if (lack := self._server.followers.lack(each, last, stable))]
 
-        if not self._wait_for(lambda: not lacks(), timeout_s) and (found := lacks()):
+        if not self._group.wait_for(lambda: not lacks(), timeout_s) and (found := lacks()):
             raise WaitTimeoutError(f"offset {last} is released, but after {timeout_s} s {'; '.join(found)}")
         return changes
 
@@ -240,5 +240,5 @@ def replay(
             recorded, Path(directory, "served"), ReplaySettings(first, last, None, hosts or {}, isolate),
             node_id=node_id, cluster_id=cluster_id, address=HostPort(host, port),
         )  # fmt: skip
-        with closing(handle._server.addresses), running(handle):
+        with closing(handle._server.addresses), running(handle):  # noqa: SLF001
             yield handle

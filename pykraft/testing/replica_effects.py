@@ -6,6 +6,7 @@ import math
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from pykraft.broker.broker import clients_of
 from pykraft.broker.replication.partition import Follower
 from pykraft.faults.errors import FaultError
 from pykraft.image.model import TopicPartition
@@ -39,7 +40,7 @@ def drop_from_isrs(brokers: ClusterBrokers, broker_id: int, keys: Sequence[Topic
     without waiting for a record that it lacks. Returns whether all have that can. Call this in the brokers' thread."""
     is_done = True
     for broker in (each for each in brokers if each.running and not each.is_cut_off):
-        replicas = broker.serve_clients().replicas
+        replicas = clients_of(broker).replicas
         for leader in (replicas.partitions[key] for key in keys if key in replicas.partitions):
             if (follower := leader.followers.get(broker_id)) is None:
                 continue

@@ -10,12 +10,12 @@ from contextlib import contextmanager
 from itertools import count, islice
 from typing import Any, Final, Protocol
 
-from pykraft.broker.broker import SimulatedBroker, running
+from pykraft.broker.broker import SimulatedBroker, running, server_of
 from pykraft.broker.mode import BrokerMode, is_zookeeper_mode
 from pykraft.common.address import HostPort
 from pykraft.controller.releases import Release
 from pykraft.faults.errors import FaultError, check_broker_id, not_a_broker, unknown
-from pykraft.testing.handle import Handle
+from pykraft.testing.handle import Handle, group_of
 from pykraft.testing.quorum_handle import Quorum
 
 log = logging.getLogger(__name__)
@@ -69,7 +69,7 @@ def simulated_brokers(
     if isinstance(racks, str):
         log.warning("racks=%r: each character is a rack; for longer names, give a list", racks)
     _check_settings(settings)
-    cluster, address, history = controller.cluster_id, controller.address, controller._state.history
+    cluster, address, history = controller.cluster_id, controller.address, group_of(controller).state.history
     external = history.external_broker_ids
     if isinstance(controller, Quorum):
         settings["controllers"] = [HostPort.parse(each.address) for each in controller.controllers.values()]
@@ -94,7 +94,7 @@ def simulated_brokers(
     ]
     recorded = controller.read(lambda image: {key: each.directories for key, each in image.brokers.items()})
     for broker in started:  # With other directories, the broker's replicas would be offline.
-        broker._lifecycle.take_directories(recorded.get(broker.broker_id, ()))
+        server_of(broker).lifecycle.take_directories(recorded.get(broker.broker_id, ()))
     if "heartbeat_interval_s" not in settings:
         interval_s_max = controller.broker_session_timeout_ms / 1000 / HEARTBEATS_IN_SESSION_MIN
         for broker in started:
@@ -112,7 +112,7 @@ def simulated_brokers(
 
 def free_broker_ids(controller: Handle, number: int) -> list[int]:
     """Return the lowest ids above the controllers' that neither a simulated nor a real broker of the test has."""
-    history = controller._state.history
+    history = group_of(controller).state.history
     following = count(max(history.controller_ids) + 1)
     external, cluster = history.external_broker_ids, controller.cluster_id
     return list(islice((each for each in following if not _running[cluster, each] and each not in external), number))

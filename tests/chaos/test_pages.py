@@ -3,6 +3,7 @@
 import pytest
 
 from pykraft.testing import cluster
+from pykraft.testing.cluster_handle import faults_of
 from pykraft.ui.clients_page import clients_page
 from pykraft.ui.elements import to_html
 from pykraft.ui.frame_table import frame_tables
@@ -22,7 +23,7 @@ def test_the_pages_have_lag_messages_faults_and_records():
         produce(c.broker(1), b"first", b"second", b"third")
         assert commit(c.broker(coordinator(c.broker(1))), 1) == "NONE"
         c.inject("slow", broker=1, delay_s=0)
-        view = c._clients_view()
+        view = faults_of(c).clients_view()
         request = to_html(frame_tables(c.requests("Produce")[0]))
     assert [(each.name, each.lags) for each in view.groups] == [("g", {"t-0": 2})]
     assert [(each.name, each.end, each.latest.value) for each in view.partitions] == [("t-0", 3, b"third")]

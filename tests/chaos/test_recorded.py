@@ -9,6 +9,7 @@ from pykraft.chaos.recorded import recorded_schedule
 from pykraft.chaos.schedule import load_schedule
 from pykraft.cli.main import main
 from pykraft.testing import cluster
+from pykraft.testing.cluster_handle import faults_of
 from pykraft.testing.schedule_runner import ScheduleRunner
 from tests.log_tools.samples import DATA
 
@@ -99,7 +100,7 @@ def test_the_whole_incident_in_real_time(first, last):
     log = open_log(INCIDENT)
     expected = log.image(last)
     with cluster(from_log=INCIDENT, until=first) as c:
-        runner = ScheduleRunner(c._injector(), recorded_schedule(log, first, expected.offset, 3.0, gap_s=0))
+        runner = ScheduleRunner(faults_of(c).injector(), recorded_schedule(log, first, expected.offset, 3.0, gap_s=0))
         runner.run()
         assert c.read(health) == health(expected)
         assert [each.skipped for each in c.faults if each.skipped] == []

@@ -12,7 +12,7 @@ from contextlib import ExitStack, suppress
 from functools import cache
 from pathlib import Path
 
-from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, running
+from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, running, server_of
 from pykraft.broker.settings import check_settings
 from pykraft.common.address import HostPort
 from pykraft.config.errors import ConfigError
@@ -104,7 +104,7 @@ def start_broker(node, broker_id, cluster_id, release, controller_port, principa
         brokers[node], stacks[node] = (broker, clients), ExitStack()
         stacks[node].enter_context(running([broker]))
     brokers[node][0].wait_unfenced(DEADLINE_S)
-    return {each.name: each.port for each in brokers[node][0]._endpoints()}
+    return {each.name: each.port for each in server_of(brokers[node][0]).state.endpoints()}
 
 
 def expired_sessions(node):

@@ -1,6 +1,5 @@
 """`pykraft.testing.cluster`: its options, its lifecycle, and rules and the journal for clients' requests."""
 
-import inspect
 import logging
 import socket
 import threading
@@ -16,7 +15,7 @@ from pykraft.lab.ports import free_port
 from pykraft.protocol.api import response_class
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.metadata_request import MetadataRequestData
-from pykraft.testing import AsyncCluster, Cluster, async_cluster, cluster, simulated_brokers
+from pykraft.testing import async_cluster, cluster, simulated_brokers
 from pykraft.testing.cluster_layout import BROKERS_MAX, CONTROLLERS_MAX, broker_places
 from pykraft.transport import BlockingConnection
 from tests.clients.factories import Clients
@@ -237,9 +236,8 @@ def test_the_fixture_takes_options(kraft_cluster):
 
 @slow
 async def test_the_asynchronous_handle_stops_a_broker():
-    public = {name for name, _ in inspect.getmembers(Cluster) if not name.startswith("_")} - {"of"}
-    assert public <= set(dir(AsyncCluster))
     async with async_cluster() as c:
+        assert {name for name in dir(c.sync) if not name.startswith("_")} - {"of"} <= set(dir(c))
         await c.broker(2).shut_down(WAIT_S)
         assert not c.broker(2).running
         await c.wait_event("broker_fenced", WAIT_S, broker=2)

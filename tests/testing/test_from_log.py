@@ -192,6 +192,12 @@ def test_an_excerpt_of_a_text_gives_partitions_that_take_writes(tmp_path):
         assert [*write_everywhere(clients, c.read(lambda image: image)).values()] == [None]
 
 
+@pytest.mark.parametrize(("release", "expected"), [(None, "3.4"), ("3.9-IV0", "3.9")])
+def test_the_default_release_replaces_that_of_the_log_only_if_it_is_given(release, expected):
+    with controller(release="3.4") as c, simulated_brokers(c), cluster(from_log=c.address, release=release) as copy:
+        assert copy.read(lambda image: image.metadata_version.release) == expected
+
+
 def test_a_running_quorum_with_another_release():
     with controller(release="4.1") as c, simulated_brokers(c, [7, 8], racks=["a", "b"]):
         c.create_topic("orders", 4, 2)

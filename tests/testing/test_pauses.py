@@ -9,6 +9,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from pykraft.broker.broker import server_of
 from pykraft.broker.switch_interval import SWITCH_INTERVAL_S, short_switch_interval
 from pykraft.testing import cluster
 
@@ -35,7 +36,7 @@ def epochs(c):
 def test_a_breakpoint_in_the_brokers_thread_moves_no_leader():
     with cluster(3) as c:
         c.create_topic("orders", partitions=3, replication_factor=3)
-        c.broker(1)._in_thread().call(time.sleep, 4)
+        server_of(c.broker(1)).in_thread().call(time.sleep, 4)
         assert epochs(c)[1] == [0, 0, 0]
 
 

@@ -132,7 +132,7 @@ class BrokerLifecycle:
 
     async def _register(self, connection: Connection) -> bool:
         broker, directories = self._broker, [self.directory, *self.more_directories]
-        listeners = [Listener(each.name, each.host, each.port, each.security_protocol) for each in broker._endpoints()]
+        listeners = [Listener(each.name, each.host, each.port, each.security_protocol) for each in broker.endpoints()]
         request = self._identity.registration(
             listeners=listeners, log_dirs=directories, previous_broker_epoch=self._previous_epoch
         )
@@ -171,5 +171,5 @@ class BrokerLifecycle:
             if self._is_shutting_down:
                 # The shutdown ends once all other brokers have reported that they have fetched its records.
                 for peer in self.peers:
-                    peer._heartbeat_due.set()
+                    peer._heartbeat_due.set()  # noqa: SLF001
         return response

@@ -78,14 +78,14 @@ class BrokerListener:
     async def bind(self, stack: ExitStack) -> None:
         """Open the sockets of all listeners until the end of `stack`, and note their ports. Raises OSError."""
         sockets = []
-        for each in self._broker._listener_addresses():
+        for each in self._broker.listener_addresses():
             sockets.append(await trio.open_tcp_listeners(each.port, host=each.host))
             for listener in sockets[-1]:
                 stack.enter_context(listener.socket)
             each.port = sockets[-1][0].socket.getsockname()[1]
         self._bound = [
             BoundListener(own, each, self.securities.get(each.name), self.principals.get(each.name, ANONYMOUS))
-            for own, each in zip(sockets, self._broker._endpoints(), strict=True)
+            for own, each in zip(sockets, self._broker.endpoints(), strict=True)
         ]
 
     async def serve(self) -> None:

@@ -53,7 +53,7 @@ def set_up_listeners(broker: BrokerState, config: ControllerConfig) -> dict[str,
         each.advertised_host, each.advertised_port = host or each.advertised_host, port or each.advertised_port
         check_listener(properties, each.listener_name)
     name = config.inter_broker_listener_name if config.inter_broker_listener_name in protocols else broker.listener_name
-    setup = broker._listener_setup = ListenerSetup(additional, protocols, name)
+    setup = broker.listener_setup = ListenerSetup(additional, protocols, name)
     secured = [name for name, protocol in protocols.items() if protocol is not SecurityProtocol.PLAINTEXT]
     if not secured:
         return {}

@@ -52,10 +52,10 @@ def peer_address(broker: BrokerState, peer_id: int) -> tuple[str, int] | None:
     known = broker.metadata_log.image.brokers.get(peer_id)
     if known is None or not known.listeners:
         return None
-    name = broker._listener_setup.inter_broker_name or broker.listener_name
+    name = broker.listener_setup.inter_broker_name or broker.listener_name
     endpoint = known.listener(name) or known.listeners[0]
     neighbour = neighbours().get((broker.cluster_id, peer_id))
-    bound = neighbour.broker._listener_addresses() if neighbour else ()
+    bound = neighbour.broker.listener_addresses() if neighbour else ()
     port = next((e.port for e in bound if e.listener_name == endpoint.name and e.advertised_port), endpoint.port)
     return broker.peer_host or endpoint.host, port
 
@@ -66,7 +66,7 @@ class PeerConnection:
     def __init__(self, broker: BrokerState, connection: Connection, stream: trio.SocketStream, host: str) -> None:
         self.versions = NodeApiVersions()
         self._broker, self._connection, self._stream, self._host = broker, connection, stream, host
-        security = broker._listener_setup.peer_security
+        security = broker.listener_setup.peer_security
         self._sasl = security if security is not None and security.protocol.has_sasl else None
         self._log_in_at_s = -inf
         self.ask = connection.ask if self._sasl is None else self._ask_in_session
@@ -110,7 +110,7 @@ async def connect_to_broker(
     address = peer_address(broker, peer_id)
     if address is None:
         raise ConnectionError(f"broker {peer_id} is not registered")
-    host, security = address[0], broker._listener_setup.peer_security
+    host, security = address[0], broker.listener_setup.peer_security
     async with await open_stream(*address) as stream:
         assert isinstance(stream, trio.SocketStream)
         own = str(HostPort(*stream.socket.getsockname()[:2]))
@@ -132,5 +132,5 @@ async def _with_tls(
 ) -> trio.abc.Stream:
     """The certificate has to name the advertised host, even if the connection goes to the bound address."""
     known = broker.metadata_log.image.brokers.get(peer_id)
-    endpoint = known and known.listener(broker._listener_setup.inter_broker_name or broker.listener_name)
+    endpoint = known and known.listener(broker.listener_setup.inter_broker_name or broker.listener_name)
     return await connect_tls(stream, context, endpoint.host if endpoint else host)

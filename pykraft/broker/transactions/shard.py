@@ -161,7 +161,7 @@ class Shard:
         """Write the markers of a prepared transaction, and then that it is complete."""
         table, prepared = self.table, self.table.by_id[transactional_id]
         if prepared.state is State.PrepareCommit:
-            for each in tuple(self._services.broker._before_markers):
+            for each in tuple(self._services.broker.before_markers):
                 await each(transactional_id)
         await self._markers.write(
             lambda: table.marker(transactional_id, self._partition.coordinator_epoch),

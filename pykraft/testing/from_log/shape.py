@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Final
 
-from pykraft.broker.broker import SimulatedBroker
+from pykraft.broker.broker import SimulatedBroker, clients_of
 from pykraft.common.descriptors import require_descriptors
 from pykraft.config.errors import ConfigError
 from pykraft.config.values import ConfigValueError
@@ -92,7 +92,7 @@ class Shape:
         require_descriptors(2 * len(brokers) * (len(brokers) + 3), f"{len(brokers)} brokers that replicate")
         behind = self._out_of_sync()
         for key, broker in brokers.items():
-            parts = broker.serve_clients()
+            parts = clients_of(broker)
             parts.lifecycle.take_directories(self.brokers[key].directories)
             parts.replicas.held = behind.get(key, set())
 

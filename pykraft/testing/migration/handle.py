@@ -188,3 +188,13 @@ class KafkaMigration:
             raise WaitTimeoutError(f"a step of {name} has not ended within {timeout_s:g} s:\n{shown}")
         if outcome is not Outcome.REACHED:
             raise ControllerError(f"{name} is refused: {lines[-1]}")
+
+
+def stages_of(migration: KafkaMigration) -> Stages:
+    """Return the stages and nodes behind a migration's handle, for pykraft's own code."""
+    return migration._stages  # noqa: SLF001
+
+
+def stop_with(migration: KafkaMigration, stop: Callable[[], object]) -> None:
+    """Give a handle the function that its `stop` calls."""
+    migration._stop = stop  # noqa: SLF001

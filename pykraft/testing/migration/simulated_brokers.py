@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from pykraft.broker.broker import SimulatedBroker, running
+from pykraft.broker.broker import SimulatedBroker, running, server_of
 from pykraft.broker.replication.isr import expand_isrs
 from pykraft.common.address import HostPort
 from pykraft.image.metadata_image import MetadataImage
@@ -112,7 +112,7 @@ class SimulatedBrokers:
 
     def check(self, node_id: int) -> None:
         if (broker := self._brokers.get(node_id)) is not None and broker.failure is not None:
-            broker._raise_failure()
+            server_of(broker).raise_failure()
 
     def format(self, node_id: int) -> None:
         """The broker comes back with another directory id."""
@@ -140,7 +140,7 @@ class SimulatedBrokers:
             return
         for leader_id, broker in list(self._brokers.items()):
             if leader_id != node_id and broker.running:
-                version = broker._channel.version(ApiKey.ALTER_PARTITION)
+                version = server_of(broker).channel.version(ApiKey.ALTER_PARTITION)
                 wanted = partial(expand_isrs, leader_id=leader_id, broker_id=node_id, version=version)
                 if (request := controller.read(wanted)) is not None:
                     broker.ask(request)

@@ -21,7 +21,7 @@ from pykraft.migration_tools.orchestrator.node_properties import Kind
 from pykraft.migration_tools.orchestrator.partitions import NO_SPARE_REPLICA
 from pykraft.migration_tools.preflight import SurveyedCluster
 from pykraft.migration_tools.setting_readers import IBP, MIGRATION_FLAG, ZOOKEEPER_CONNECT
-from pykraft.testing.migration.handle import KafkaMigration
+from pykraft.testing.migration.handle import KafkaMigration, stop_with
 from pykraft.testing.migration.local_copy import LocalCopy, default_files
 from pykraft.testing.migration.real_nodes import START_TIMEOUT_S, RealNodes
 from pykraft.testing.migration.simulated_nodes import SimulatedNodes
@@ -119,7 +119,7 @@ def kafka_migration(
             raise FaultError(f"{directory} has the nodes of an earlier cluster: give an empty directory")
         start = simulated_migration(directory, layout) if simulated else real_migration(directory, layout, controller)
         migration = stack.enter_context(start)
-        migration._stop = stack.close
+        stop_with(migration, stack.close)
         yield migration
 
 

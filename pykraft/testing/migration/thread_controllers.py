@@ -14,8 +14,9 @@ from pykraft.image.metadata_version import LATEST_PRODUCTION, MetadataVersion
 from pykraft.migration_tools.orchestrator.node_properties import Mode, mode_of
 from pykraft.migration_tools.setting_readers import IBP, MIGRATION_FLAG, ZOOKEEPER_CONNECT
 from pykraft.server.settings import NodeSettings
-from pykraft.testing.controller_handle import Controller
+from pykraft.testing.controller_handle import Controller, thread_of
 from pykraft.testing.controller_thread import ControllerThread
+from pykraft.testing.handle import group_of
 from pykraft.testing.history import QuorumFeed
 from pykraft.testing.migration.nodes import read_config
 from pykraft.testing.migration.ports import Ports
@@ -64,7 +65,7 @@ class ThreadControllers:
     @property
     def leader(self) -> Controller | None:
         """The active controller, if there is one now."""
-        thread = self.handle._serving()
+        thread = group_of(self.handle).serving()
         return self.handle.controllers[thread.config.node_id] if thread is not None and thread.is_active else None
 
     def start(self, node_id: int) -> None:
@@ -114,7 +115,7 @@ class ThreadControllers:
         started.update((self.handle, *self.handle.controllers.values()))
 
     def _thread(self, node_id: int) -> ControllerThread:
-        return self.handle.controllers[node_id]._thread
+        return thread_of(self.handle.controllers[node_id])
 
     def _node(self, node_id: int, mode: Mode) -> tuple[NodeSettings, ControllerConfig]:
         config = read_config(self._paths[node_id])

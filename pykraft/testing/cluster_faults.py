@@ -1,0 +1,107 @@
+"""The faults and chaos runs of a cluster, for its handle and for commands."""
+
+from __future__ import annotations
+
+import os
+import random
+import threading
+import time
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from typing import Final
+
+import trio
+
+from pykraft.broker.broker import SimulatedBrokerError
+from pykraft.chaos.schedule import Schedule
+from pykraft.faults.errors import FaultError
+from pykraft.testing.chaos_run import ChaosDriver, chosen_schedule
+from pykraft.testing.cluster_brokers import ClusterBrokers
+from pykraft.testing.cluster_view import clients_view
+from pykraft.testing.errors import ControllerError
+from pykraft.testing.fault_effects import FaultEffects
+from pykraft.testing.fault_injector import FaultInjector, InjectedFault
+from pykraft.testing.quorum_handle import Quorum
+from pykraft.ui.clients_view import ClientsView
+
+SEEDS_DRAWN: Final = 1_000_000
+
+
+class ClusterFaults:
+    """Has a fault injector between each `open` and `close`, and remembers the latest chaos run for the page."""
+
+    def __init__(
+        self, quorum: Quorum, brokers: ClusterBrokers, wait_for_metadata: Callable[[], None], *, has_bootstrap: bool
+    ) -> None:
+        self.started_s = time.time()
+        """The time at which the clients' page begins if there was no chaos run."""
+        self._quorum, self._brokers, self._has_bootstrap = quorum, brokers, has_bootstrap
+        self._wait_for_metadata = wait_for_metadata
+        self._injector: FaultInjector | None = None
+        self._latest_run: ChaosDriver | None = None
+        self._is_open = False
+        self._lock = threading.Lock()
+
+    def open(self) -> None:
+        """Accept faults, because the brokers start."""
+        self._is_open = True
+
+    def close(self) -> None:
+        """Abandon all faults, because the cluster stops."""
+        with self._lock:
+            injector, self._injector, self._is_open = self._injector, None, False
+        if injector is not None:
+            injector.close()
+
+    def injector(self) -> FaultInjector:
+        """Return the injector of the running cluster. Raises ControllerError."""
+        with self._lock:
+            if not self._is_open:
+                raise ControllerError("the cluster has stopped; start() starts it again")
+            if self._injector is None:
+                self._injector = FaultInjector(FaultEffects(self._quorum, self._brokers, self._wait_for_metadata))
+            return self._injector
+
+    @property
+    def injected(self) -> list[InjectedFault]:
+        """The faults since the cluster's start, oldest first."""
+        return [] if self._injector is None else self._injector.faults
+
+    def end_all(self) -> None:
+        """End all faults."""
+        if self._injector is not None:
+            self._injector.end_all()
+
+    def chaos_driver(
+        self,
+        seed: int | None,
+        source: str | os.PathLike[str] | Schedule | None,
+        duration_s: float | None,
+        allow: Collection[str],
+        recreate_topics: bool,
+        catch_up_s: float,
+        start_timeout_s: float,
+    ) -> ChaosDriver:
+        """Prepare a run with the options of `Cluster.chaos`. Raises FaultError."""
+        if source is not None and seed is not None:
+            raise FaultError("give either a seed or a schedule")
+        if source is None and seed is None:
+            seed = random.randrange(SEEDS_DRAWN)
+        schedule = chosen_schedule(
+            self._brokers, seed or 0, source, duration_s, recreate_topics=recreate_topics,
+            controllers=len(self._quorum.controllers),
+            session_timeout_s=self._quorum.broker_session_timeout_ms / 1000,
+        )  # fmt: skip
+        if schedule.moves_ports and not self._has_bootstrap:
+            raise FaultError(f"{schedule.name} moves brokers to other ports: start the cluster with bootstrap_port=0")
+        self._latest_run = ChaosDriver(
+            self.injector(), self._brokers, schedule, seed=seed, allow=allow, catch_up_s=catch_up_s,
+            start_timeout_s=start_timeout_s,
+        )  # fmt: skip
+        return self._latest_run
+
+    def clients_view(self) -> ClientsView | None:
+        """Return what the clients' page shows; None while the brokers' thread does not run."""
+        with suppress(trio.RunFinishedError, trio.Cancelled, SimulatedBrokerError):
+            return self._brokers.call(clients_view, self._brokers, self.injected, self._latest_run, self.started_s)
+        return None

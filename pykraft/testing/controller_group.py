@@ -1,0 +1,133 @@
+"""The controllers behind a handle: finds the one that serves, and repeats a call after a failover."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, TypeVar
+
+from pykraft.common import real_time
+from pykraft.controller.errors import ApiError
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.message import Message
+from pykraft.server.node import Node
+from pykraft.testing import admin
+from pykraft.testing.controller_thread import ControllerThread
+from pykraft.testing.errors import (
+    ControllerEndedError,
+    ControllerError,
+    RejectedError,
+)
+from pykraft.testing.state import HandleState
+
+LEADER_TIMEOUT_S: Final = 30.0
+ENDING_TIMEOUT_S: Final = 10.0
+_ALREADY_DONE: Final = frozenset(
+    {
+        ErrorCode.TOPIC_ALREADY_EXISTS,
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode.INVALID_PARTITIONS,
+        ErrorCode.NO_REASSIGNMENT_IN_PROGRESS,
+        ErrorCode.ELECTION_NOT_NEEDED,
+    }
+)
+"""The errors of set-up operations that are repeated after they took effect."""
+
+T = TypeVar("T")
+
+
+class ControllerGroup:
+    """The threads of one controller or of a quorum, and their state.
+
+    `serving` returns the controller that reads and changes go to now, if any. `check` raises a failed node's error.
+    """
+
+    def __init__(
+        self,
+        threads: Sequence[ControllerThread],
+        state: HandleState,
+        serving: Callable[[], ControllerThread | None],
+        check: Callable[[], None],
+    ) -> None:
+        self.threads, self.state, self.serving = threads, state, serving
+        self._check = check
+
+    def _require_running(self) -> None:
+        if not self.state.is_restarting:
+            self._check()
+            if not any(each.is_running for each in self.threads):
+                address = ",".join(each.address for each in self.threads)
+                raise ControllerError(f"the controller at {address} has stopped; start() starts it again")
+
+    def available(self) -> ControllerThread | None:
+        """Like `serving`, but raises ControllerError if there will be none."""
+        self._require_running()
+        return self.serving()
+
+    def wait_available(self, timeout_s: float = LEADER_TIMEOUT_S) -> ControllerThread:
+        """Wait for the serving controller, and return it. Raises ControllerError."""
+        thread = self.state.history.changes.wait_for(self.available, timeout_s)
+        if thread is None:
+            raise ControllerError(f"no controller was active within {LEADER_TIMEOUT_S} s: is a majority running?")
+        return thread
+
+    def call(self, function: Callable[[Node], Awaitable[T]]) -> T:
+        """Call a function in the thread of the serving controller, and again in the next one's after a failover."""
+        deadline_s = real_time.monotonic() + LEADER_TIMEOUT_S
+        while True:
+            thread = self.wait_available(deadline_s - real_time.monotonic())
+            epoch = thread.leader_epoch
+            try:
+                return thread.call(function)
+            except (ApiError, ControllerEndedError) as error:
+                is_lost = not isinstance(error, ApiError) or error.code is ErrorCode.NOT_CONTROLLER
+                if not (is_lost and self._is_replaced(thread, epoch)):
+                    raise
+
+    def _is_replaced(self, thread: ControllerThread, epoch: int) -> bool:
+        """Whether another leader can repeat a call that this one has failed in `epoch`."""
+        if len(self.threads) == 1:
+            return self.serving() is not thread and self.state.is_restarting
+        # A controller that crashes fails its calls before it has ended.
+        return self.state.history.changes.wait_for(
+            lambda: self.serving() is not thread or thread.leader_epoch != epoch, ENDING_TIMEOUT_S
+        )
+
+    def wait_for(self, found: Callable[[], T], timeout_s: float) -> T:
+        """Call `found` after each event and request, and return its first true result; a false one at the timeout."""
+
+        def found_while_running() -> T:
+            try:
+                self._require_running()
+            except ControllerError:
+                if result := found():
+                    return result
+                raise
+            return found()
+
+        return self.state.history.changes.wait_for(found_while_running, timeout_s)
+
+    def migration_state(self) -> str:
+        """Return the state of the migration driver of the only controller, or else of the serving one."""
+        thread = self.threads[0] if len(self.threads) == 1 else self.serving()
+        return "UNINITIALIZED" if thread is None else thread.migration_state
+
+    def set_up(self, subject: str, request: Message) -> None:
+        """Execute an admin request past the rules and the journal. Raises RejectedError."""
+        was_written = False
+
+        async def execute(node: Node) -> None:
+            nonlocal was_written
+            is_repeated, offset = was_written, node.writer.next_offset
+            try:
+                await admin.execute(node, request)
+            except ApiError as error:
+                # A leader that was lost after it had written the change may have passed it on to this one.
+                if not (is_repeated and error.code in _ALREADY_DONE):
+                    raise
+            finally:
+                was_written |= node.writer.next_offset > offset
+
+        try:
+            self.call(execute)
+        except ApiError as error:
+            raise RejectedError(f"{subject}: {error}".removesuffix(": "), error.code) from None
