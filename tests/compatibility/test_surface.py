@@ -58,6 +58,10 @@ def test_nothing_released_is_gone_or_narrower(part, tmp_path):
         released = read(release / f"{part}.txt")
         assert released
         accepted = MOVED_FIELDS | NO_BREAKS if release.name == "f04b79b" else set()
+        if (release.name, part) == ("f04b79b", "abbreviations"):  # Since 9c3c5b1, --control is a flag of its own.
+            released["pykraft lab up --controller"] = released["pykraft lab up --controller"].replace(
+                " --control ", " "
+            )
         found += [
             f"{release.name}: {name} {why}" for name, why in breaks(released, current).items() if name not in accepted
         ]
