@@ -202,8 +202,6 @@ class KazooPort:
             if self._login_failure is not None:
                 raise AuthError(self._login_failure)
             state = self.session.status.state
-            if state is SessionState.AUTH_FAILED:
-                raise AuthError(f"ZooKeeper at {self._hosts} rejected pykraft's credentials: check the JAAS file")
             raise ConnectTimeoutError(
                 f"no ZooKeeper at {self._hosts} within {self._config.connection_timeout_ms} ms "
                 f"(session {state.value}): check zookeeper.connect, and that ZooKeeper runs"
@@ -419,7 +417,15 @@ class KazooPort:
                     if waiting is not None:
                         waiting.set_exception(NotConnectedError("the connection was lost before sending"))
         with suppress(trio.RunFinishedError):
-            self._token.run_sync_soon(self.session.update, _session_state(state, client.client_state))
+            self._token.run_sync_soon(self._update_session, _session_state(state, client.client_state))
+
+    def _update_session(self, state: SessionState) -> None:
+        """As in Kafka, rejected credentials fail the first connection, whether or not a request was in flight."""
+        self.session.update(state)
+        if state is SessionState.AUTH_FAILED:
+            rejection = f"ZooKeeper at {self._hosts} rejected pykraft's credentials: check the JAAS file"
+            self._login_failure = self._login_failure or rejection
+            self._first_connect.cancel()
 
     async def _close(self) -> None:
         self.session.update(SessionState.CLOSED)

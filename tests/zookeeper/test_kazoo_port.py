@@ -127,17 +127,19 @@ async def test_requests_queued_while_the_connection_is_lost_are_removed() -> Non
 async def test_refused_credentials_are_reported_and_tried_again(
     nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    server = StubServer({"/": b""}, refusals=2)
+    server = StubServer({"/": b""}, refusals=1)
     await nursery.start(server.serve)
-    credentials = (("digest", "u:p"),)
+    config = ZooKeeperConfig(connect=server.address, credentials=(("digest", "u:p"),))
     with trio.fail_after(DEADLINE_S):
-        config = ZooKeeperConfig(connect=server.address, credentials=credentials, connection_timeout_ms=500)
         with pytest.raises(AuthError, match="check the JAAS file"):
             async with open_zookeeper(config):
                 pass
         monkeypatch.setattr(kazoo_port, "RESTART_INTERVAL_S", 0.05)
-        config = ZooKeeperConfig(connect=server.address, credentials=credentials)
         async with open_zookeeper(config) as port:
+            await get_data(port, "/")
+            server.refusals, connections = 1, port.session.status.connections
+            await port.break_connection(expires=True)
+            await port.session.wait_connected(after_connection=connections + 1)  # The next one is refused.
             assert await get_data(port, "/") is not None
     assert server.refusals < 0
     nursery.cancel_scope.cancel()
