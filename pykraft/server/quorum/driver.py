@@ -220,10 +220,12 @@ class QuorumDriver:
         """Start the node, then send it a Tick whenever one is due, until `stop`: a cancelled node still has to send
         EndQuorumEpoch to the other voters."""
         async with trio.open_nursery() as nursery:
-            nursery.cancel_scope.shield = True
             self._nursery = nursery
             try:
                 await self._step(events.Started())
+                # A cancelled `Nursery.start` waits for the end of this task, so nobody could call `stop`.
+                await trio.lowlevel.checkpoint_if_cancelled()
+                nursery.cancel_scope.shield = True
                 task_status.started()
                 nursery.start_soon(self._tick)
                 nursery.start_soon(self._admit_waiting)

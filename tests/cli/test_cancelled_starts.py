@@ -1,0 +1,25 @@
+"""A controller, a cluster and a replay stop at whichever checkpoint of their start SIGTERM arrives."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+pytestmark = pytest.mark.integration
+
+HOME = Path(__file__).parents[2]
+COMMANDS = {
+    "controller": "controller --listen 127.0.0.1:0 --data DATA",
+    "quorum": "controller --listen 127.0.0.1:0 --data DATA --controllers 3",
+    "cluster": "cluster --port 0 --brokers 1 --topic orders --json",
+    "replay": "log serve tests/data/incident/follower --listen 127.0.0.1:0 --cluster-id MkU3OEVBNTcwNTJENDM2Qg",
+}
+
+
+@pytest.mark.parametrize("name", COMMANDS)
+def test_the_command_ends_and_leaves_no_node_running(name, tmp_path):
+    command = [sys.executable, "-m", "tests.cli.cancelled_starts", tmp_path, *COMMANDS[name].split()]
+    done = subprocess.run(command, cwd=HOME, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr[-5000:]
+    assert "/server/" in done.stdout, "no signal arrived inside the node"
