@@ -73,14 +73,11 @@ class Quorum:
         self._cluster_id = cluster_id
         for node_id in self.makes:
             self.nodes[node_id] = self._start_one(node_id, self._zookeeper)
-        self._wait_ready()
-        return self
-
-    def _wait_ready(self) -> None:
         for node in self.nodes.values():
             if isinstance(node, PykraftNode):
                 node.wait_ready()
         self.wait_leader()
+        return self
 
     def leave_zookeeper(self) -> None:
         """Finalize the migration with a rolling restart without the ZooKeeper settings. Raises LabError."""

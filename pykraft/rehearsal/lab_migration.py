@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -10,8 +11,11 @@ from functools import partial
 from operator import not_
 from typing import Any
 
+import trio
+
 from pykraft.common import real_time
 from pykraft.common.polling import poll
+from pykraft.errors import PykraftError
 from pykraft.lab import jars, releases, tools
 from pykraft.lab.admin import AdminShell
 from pykraft.lab.claim import claim_problems
@@ -27,21 +31,25 @@ from pykraft.lab.releases import TOKENS
 from pykraft.lab.report import Check, Report, RunStage
 from pykraft.lab.scenario import ALICE, JAVA_TOPIC, LIBRDKAFKA_TOPIC, WORKLOAD_PARTITIONS, Scenario
 from pykraft.lab.view import View
-from pykraft.lab.watch import Watch
+from pykraft.lab.watch import Status, Watch
 from pykraft.migration_tools.orchestrator.node_properties import Mode as NodeMode
+from pykraft.migration_tools.orchestrator.partitions import NO_SPARE_REPLICA
+from pykraft.migration_tools.orchestrator.runner import ApprovalRequest
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
-from pykraft.testing.migration.real_nodes import START_TIMEOUT_S, RealNodes
+from pykraft.testing.migration.real_nodes import RealNodes
 from pykraft.testing.migration.stages import Stages
 
 ISR_TIMEOUT_S = 120.0
-REGISTER_TIMEOUT_S = 90.0
+STEP_TIMEOUT_S = 300.0
+STEP_INTERVAL_S = 0.5
+LINES_SHOWN_MAX = 10
 DUAL_WRITE_TIMEOUT_S = 180.0
 LEADERS_MOVED_TIMEOUT_S = 60.0
 AGREE_TIMEOUT_S = 60.0
 FINALIZE_TIMEOUT_S = 60.0
 POLL_INTERVAL_S = 0.2
 MIGRATION, POST_MIGRATION = 1, 3
-COPIES = "ZK_MIGRATION"
+COPIES, DUAL_WRITE = "ZK_MIGRATION", "DUAL_WRITE"
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,6 +111,8 @@ class LabMigration:
         """Empty until the controllers and `_watch` have started."""
         self._killed: int | None = None
         """The controller that the run has killed on purpose."""
+        self._restarted: int | None = None
+        """The broker that the orchestrator is restarting."""
         self._epoch_before = 0
         self._stages: Stages
         self._zookeeper: ZooKeeperNode
@@ -124,7 +134,7 @@ class LabMigration:
         self._set_up()
         try:
             self._migrate()
-        except LabError as error:
+        except PykraftError as error:
             self.report.failure = str(error)
         finally:
             self._close()
@@ -133,7 +143,7 @@ class LabMigration:
     def _set_up(self) -> None:
         with self._stage("start ZooKeeper and brokers") as stage:
             self._zookeeper = self.lab.zookeeper()
-            self._stages = Stages(self._start_nodes())
+            self._stages = Stages(self._start_nodes(), accept=[NO_SPARE_REPLICA], poll_interval_s=STEP_INTERVAL_S)
             self._shell = AdminShell(self.lab.folder, self._bootstrap, version=self.settings.newest).start()
             self.lab.own(self._shell.process)
             self._wait(
@@ -164,12 +174,10 @@ class LabMigration:
     def _migrate(self) -> None:
         with self._stage(f"start {self.report.controller_name}") as stage:
             quorum = self._quorum
-            for node_id in quorum.nodes:
-                self._stages.restart(node_id, NodeMode.MIGRATION, is_new=True)
-            quorum._wait_ready()
+            self._advance("quorum")
             controllers = list(quorum.nodes.values())
             self._watch = Watch(
-                controllers, self._zookeeper.address, self.view.update, self.view.note, self._zookeeper_login
+                controllers, self._zookeeper.address, self._on_status, self.view.note, self._zookeeper_login
             )
             self._watch.start()
             self._controllers = quorum.nodes
@@ -177,11 +185,9 @@ class LabMigration:
                 self._kill_while_copying(quorum)
             stage.detail = ", ".join(f"{each.name} at {each.address}" for each in controllers)
         with self._stage("brokers into migration mode"):
-            for broker in self._brokers:
-                self._roll(broker)
+            self._advance("dual-write")
         with self._stage("copy metadata, dual write") as stage:
             self._wait_dual_write()
-            self._restart_killed(quorum)
             status = self._watch.status
             self.report.copied_records, self.report.copy_ms = status.copied_records, status.copy_ms
             self._wait_flowing()
@@ -231,14 +237,45 @@ class LabMigration:
             racks={broker: f"rack-{broker % 2}" for broker in brokers},
             secure_zookeeper=self._zookeeper.connect,
         )
-        self._brokers = nodes.brokers
+        self._brokers, nodes.on_restart = nodes.brokers, self._on_restart
         self._quorum = Quorum._of_nodes(self.lab, makes, nodes.controllers)
         return nodes
 
-    def _restart(self, broker: int, mode: NodeMode) -> None:
-        self.view.node(f"broker-{broker}", Mode.RESTARTING)
-        self._stages.restart(broker, mode)
-        self._brokers[broker].process.wait_port(self._brokers[broker].port, START_TIMEOUT_S)
+    def _advance(self, stage: str) -> None:
+        """Migrate until the end of a stage of `pykraft migration run`. Raises LabError."""
+
+        async def approve(_request: ApprovalRequest) -> bool:
+            await trio.to_thread.run_sync(self._between_restarts)
+            return True
+
+        lines: list[str] = []
+        if not self._stages.run(stage, lines.append, STEP_TIMEOUT_S, approver=approve).reached:
+            raise LabError("\n  ".join([f"the stage {stage} was not reached", *lines[-LINES_SHOWN_MAX:]]))
+        self._between_restarts()
+
+    def _on_restart(self, node_id: int) -> None:
+        if node_id in self._brokers:
+            self._restarted = node_id
+            self.view.node(self._brokers[node_id].name, Mode.RESTARTING)
+
+    def _between_restarts(self) -> None:
+        """Show the mode of the broker that has returned. After the first in KRaft mode, change the hybrid cluster."""
+        broker, self._restarted = self._restarted, None
+        if broker is None:
+            return
+        in_kraft_mode = [each for each in self._brokers if self._stages.nodes.mode(each) is NodeMode.KRAFT]
+        self.view.node(self._brokers[broker].name, Mode.KRAFT if broker in in_kraft_mode else Mode.MIGRATION)
+        if in_kraft_mode == [broker]:
+            self._wait_in_sync()
+            self.scenario.change_hybrid(self._shell)
+
+    def _on_status(self, status: Status) -> None:
+        """Show the status. Once another controller has taken over dual write, start the controller that was killed."""
+        self.view.update(status)
+        killed = self._killed
+        if killed is not None and status.state == DUAL_WRITE and not self._controllers[killed].is_running:
+            self._controllers[killed].process.start()
+            self._killed = None
 
     def _start_clients(self, topic: str) -> Workload:
         """Start a producer and a consumer that use `topic` until the end of the run."""
@@ -273,8 +310,10 @@ class LabMigration:
     def _kill_while_copying(self, quorum: Quorum) -> None:
         """Kill the first pykraft controller that reports that it is copying ZooKeeper's metadata."""
 
+        once = threading.Lock()
+
         def kill(node_id: int, node: Node, event: dict[str, Any]) -> None:
-            if self._killed is None and event.get("state") == COPIES:
+            if event.get("state") == COPIES and once.acquire(blocking=False):
                 self._killed = node_id
                 node.process.send_signal(signal.SIGKILL)
                 self.view.note(f"controller {node_id} was killed during the metadata copy")
@@ -283,32 +322,18 @@ class LabMigration:
             if isinstance(node, PykraftNode):
                 node.process.on_event(partial(kill, node_id, node))
 
-    def _restart_killed(self, quorum: Quorum) -> None:
-        if self._killed is not None:
-            quorum.restart(self._killed)
-            self._killed = None
-
     def _kill_controller(self, quorum: Quorum) -> None:
         """Kill the active controller in dual write, and wait until another controller continues."""
         with self._stage("kill -9 the active controller") as stage:
             leader, begun = quorum.wait_leader(), real_time.monotonic()
-            self._killed = leader
             quorum.kill_leader()
+            self._killed = leader
             self.report.without_controller_s = round(real_time.monotonic() - begun, 2)
             self._wait_dual_write()
-            self._restart_killed(quorum)
+            self._wait(lambda: self._killed is None, f"controller {leader} runs again", STEP_TIMEOUT_S)
+            quorum.wait_caught_up(leader)
             self._wait_flowing()
             stage.detail = f"new leader after {self.report.without_controller_s:.1f} s"
-
-    def _roll(self, broker: int) -> None:
-        self._restart(broker, NodeMode.MIGRATION)
-        self._wait(
-            lambda: broker in self._watch.status.registered,
-            f"broker {broker} has registered with the controller",
-            REGISTER_TIMEOUT_S,
-        )
-        self._wait_in_sync()
-        self.view.node(f"broker-{broker}", Mode.MIGRATION)
 
     def _kill_and_restart(self) -> None:
         victim = max(self._brokers)
@@ -356,24 +381,12 @@ class LabMigration:
 
     def _move_brokers_on(self) -> None:
         with self._stage("brokers into KRaft mode"):
-            for broker in self._brokers:
-                self._restart(broker, NodeMode.KRAFT)
-                self._wait_in_sync()
-                self.view.node(f"broker-{broker}", Mode.KRAFT)
-                if broker == 0:
-                    self.scenario.change_hybrid(self._shell)
+            self._advance("kraft-brokers")
             self._wait_flowing()
 
     def _finalize(self) -> None:
-        quorum = self._quorum
         with self._stage("finalize, stop ZooKeeper") as stage:
-            alone = next(iter(quorum.nodes.values()))
-            if len(quorum.nodes) == 1 and isinstance(alone, PykraftNode):
-                alone.stop()
-                alone.finalize(FINALIZE_TIMEOUT_S)
-            for node_id in quorum.nodes:
-                self._stages.restart(node_id, NodeMode.KRAFT)
-                quorum.wait_caught_up(node_id)
+            self._advance("finalized")
             self._wait(
                 lambda: self._image().migration_state == POST_MIGRATION,
                 "the migration is finalized",
@@ -482,7 +495,7 @@ class LabMigration:
         self._wait(is_in_sync, "no partition is offline or under-replicated", ISR_TIMEOUT_S, self._unhealthy_partitions)
 
     def _wait_dual_write(self) -> None:
-        self._wait(lambda: self._watch.status.state == "DUAL_WRITE", "dual write has begun", DUAL_WRITE_TIMEOUT_S)
+        self._wait(lambda: self._watch.status.state == DUAL_WRITE, "dual write has begun", DUAL_WRITE_TIMEOUT_S)
 
     def _wait(
         self,

@@ -22,7 +22,7 @@ from pykraft.migration_tools.orchestrator.behaviour_check import Occasion
 from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
 from pykraft.migration_tools.orchestrator.executor import Executor
 from pykraft.migration_tools.orchestrator.node_properties import Mode, controller_addresses
-from pykraft.migration_tools.orchestrator.runner import Reporter, Runner, RunResult, approve_all
+from pykraft.migration_tools.orchestrator.runner import Approver, Reporter, Runner, RunResult, approve_all
 from pykraft.migration_tools.orchestrator.state import not_registered
 from pykraft.migration_tools.orchestrator.steps import GOALS
 from pykraft.migration_tools.status import StatusFacts
@@ -72,13 +72,20 @@ class Stages:
         self._accept, self._poll_interval_s = tuple(accept), poll_interval_s
         self._is_compared, self._observe = is_compared, observe
 
-    def run(self, goal: str, reporter: Reporter, timeout_s: float, accept: Sequence[str] = ()) -> RunResult:
+    def run(
+        self,
+        goal: str,
+        reporter: Reporter,
+        timeout_s: float,
+        accept: Sequence[str] = (),
+        approver: Approver = approve_all,
+    ) -> RunResult:
         """Bring the cluster to a key of GOALS, each step within `timeout_s`, with further ids to `accept`. Raises the
         error of a node that fails after its restart."""
 
         async def run(cluster: PlannedCluster) -> RunResult:
             runner = Runner(
-                cluster, Executor(cluster), GOALS[goal], reporter=reporter, approver=approve_all, timeout_s=timeout_s,
+                cluster, Executor(cluster), GOALS[goal], reporter=reporter, approver=approver, timeout_s=timeout_s,
                 poll_interval_s=self._poll_interval_s,
             )  # fmt: skip
             async with background_tasks() as nursery:
