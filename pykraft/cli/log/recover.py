@@ -22,7 +22,7 @@ from pykraft.protocol.uuids import uuid_from_text
 def add_recover(parser: argparse.ArgumentParser) -> None:
     """Arguments of `recover`."""
     parser.epilog = (
-        "example: pykraft log recover controller-1 broker-4 broker-5 --to /var/kafka/recovered\n"
+        "example: pykraft log recover controller-1 broker-4 broker-5 --lost-broker 6 --to /var/kafka/recovered\n"
         "Use it only if a majority of the controllers has lost its disks for good. Stop all controllers and brokers"
         " first, and name every data directory that is left: all log.dirs of the brokers show which replicas may lead."
         " The inputs are not changed. The output says what may be lost, and how to start the cluster."
@@ -30,6 +30,8 @@ def add_recover(parser: argparse.ArgumentParser) -> None:
     option = parser.add_argument
     option("logs", type=log_path, nargs="+", metavar="LOG", help="data directories or archives of controllers, brokers")
     option("--to", type=Path, required=True, metavar="DIR", help="the data directory to write: new, or empty")
+    option("--lost-broker", type=int, action="append", default=[], metavar="ID",
+           help="a broker whose data is gone for good, except what LOG names; can be repeated")  # fmt: skip
     option("--node-id", type=int, metavar="ID",
            help="id of the new controller (default: that of the most advanced controller among LOG)")  # fmt: skip
     option("--endpoint", type=host_port, metavar="HOST:PORT",
@@ -51,7 +53,7 @@ def run_recover(options: argparse.Namespace) -> int:
             uuid_from_text(options.cluster_id)
         except ValueError as error:
             raise UsageError(f"--cluster-id: {error}; copy it from a broker's meta.properties") from None
-    inputs = Inputs.at(options.logs, partial(opened, options))
+    inputs = Inputs.at(options.logs, partial(opened, options), options.lost_broker)
     try:
         with Bar("read") as bar:
             found = recover(inputs, options.to, Identity(options.node_id, options.cluster_id, options.endpoint), bar)
@@ -61,7 +63,9 @@ def run_recover(options: argparse.Namespace) -> int:
         raise
     losses, steps = [*instructions.losses(found)], [*instructions.steps(found)]
     if options.json:
-        print(msgspec.json.encode(msgspec.to_builtins(found) | {"losses": losses, "steps": steps}).decode())
+        fields = msgspec.to_builtins(found)
+        disks = fields.pop("disks")
+        print(msgspec.json.encode(fields | disks | {"losses": losses, "steps": steps}).decode())
         return DONE
     print_copies(found.copies)
     paint, kind = Painter(), "dynamic" if found.kraft_version else "static"
@@ -69,8 +73,8 @@ def run_recover(options: argparse.Namespace) -> int:
     paint.line(
         (f"Wrote {found.directory} from {found.source}: node {found.node_id}, {kind}, epoch {found.epoch}.", "good")
     )
-    if repaired := instructions.repaired(found):
-        paint.line((repaired, ""))
+    for line in instructions.repaired(found.disks):
+        paint.line((line, ""))
     for title, lines, tone in (("What may be lost", losses, "warn"), ("What to do", steps, "")):
         paint.line()
         paint.line((f"{title}:", "title"))

@@ -1,50 +1,32 @@
-"""Reads how far each replica in the brokers' data directories has come. Source: UnifiedLog.scala, LogLoader.scala."""
+"""Reads what the brokers' data directories hold. Source: LogManager.loadLogs."""
 
 from __future__ import annotations
 
 import os
 import re
-import struct
-from collections.abc import Iterator
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
-from pykraft.log.batch import HEADER_SIZE, LENGTH_OVERHEAD, MAGIC, batch_crc, read_header
+from pykraft.image.model import DIRECTORY_UNASSIGNED
 from pykraft.log.epochs import read_epochs
 from pykraft.log.errors import LogStateError
 from pykraft.log.files import read_state_file
 from pykraft.log.meta_properties import FILE_NAME as META_PROPERTIES
+from pykraft.log.meta_properties import MetaProperties
 from pykraft.log.partition_metadata import FILE_NAME as PARTITION_METADATA
-from pykraft.log_tools.batch_walk import Buffer, file_bytes
-from pykraft.log_tools.errors import warn_once
-from pykraft.log_tools.locate import SEARCHED_DIRECTORIES_MAX, SEGMENT_NAME
+from pykraft.log_tools.locate import SEARCHED_DIRECTORIES_MAX
+from pykraft.log_tools.reader import Progress
+from pykraft.log_tools.recovery.replica_log import log_end, segments_in, segments_to_read
+from pykraft.log_tools.recovery.replicas import Disks, RecoveryError, Replica
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.uuids import Uuid, uuid_from_text
 
 _PARTITION_DIRECTORY: Final = re.compile(r"([a-zA-Z0-9._-]+)-([0-9]{1,10})")
 """Does not match the directories that Kafka has set aside, which end with -delete, -stray or -future."""
 _TOPIC_ID: Final = re.compile(r"^topic_id: (\S+)", re.MULTILINE)
-_MESSAGE_HEAD: Final = struct.Struct(">qi4xb")
-"""The offset, length and magic, which have the same place in every message format."""
-_INDEX_ENTRY: Final = struct.Struct(">4xI")
-
-
-class Replica(NamedTuple):
-    """A partition's directory. `topic_id` is None without a partition.metadata, `leader_epoch` -1 without an epoch."""
-
-    directory: Path
-    broker: int
-    topic: str
-    partition: int
-    topic_id: Uuid | None
-    leader_epoch: int
-    end_offset: int
-
-    @property
-    def rank(self) -> tuple[int, int]:
-        """The replica of the highest rank has every message that the partition's leaders acknowledged with acks=all."""
-        return self.leader_epoch, self.end_offset
+_OFFSET_LINE: Final = re.compile(r"(\S+)\s+([0-9]{1,10})\s+(-?[0-9]{1,19})")
+_RECOVERY_POINTS: Final = "recovery-point-offset-checkpoint"
 
 
 def data_directories(top: Path) -> Iterator[Path]:
@@ -55,63 +37,91 @@ def data_directories(top: Path) -> Iterator[Path]:
             yield Path(directory)
 
 
-def replicas_in(data_directory: Path, broker: int) -> Iterator[Replica]:
-    """Yield the replicas that have segments. One that cannot be read is left out with a warning. Raises OSError."""
-    for directory in sorted(data_directory.iterdir()):
-        name = _PARTITION_DIRECTORY.fullmatch(directory.name)
-        if name is None or directory.name == METADATA_DIRECTORY or not directory.is_dir():
-            continue
-        try:
-            segments = sorted(each for each in directory.iterdir() if SEGMENT_NAME.fullmatch(each.name))
-            if not segments:
+def read_disks(metas: Mapping[Path, MetaProperties], progress: Progress | None) -> Disks:
+    """Read the replicas in these data directories. Raises RecoveryError."""
+    found, done = Disks(), 0
+
+    def on_bytes(count: int) -> None:
+        nonlocal done
+        done += count
+        if progress is not None:
+            progress(done, total)
+
+    try:
+        directories = [
+            _LogDirectory(path, meta.node_id, meta.directory_id or DIRECTORY_UNASSIGNED)
+            for path, meta in metas.items()
+            if meta.node_id is not None
+        ]
+        total = sum(each.bytes_to_read() for each in directories)
+        for each in directories:
+            if each.is_log_directory:
+                found.directory_ids.setdefault(each.broker, set()).add(each.id)
+            found.replicas += each.replicas(on_bytes)
+    except (OSError, LogStateError) as error:
+        raise RecoveryError(
+            f"a replica cannot be read: {error}. Repair that, or give the replica up: move its directory out of the"
+            " broker's log.dirs"
+        ) from error
+    return found
+
+
+class _LogDirectory:
+    """A data directory with its checkpoint files. Raises OSError, LogStateError."""
+
+    def __init__(self, path: Path, broker: int, directory_id: Uuid) -> None:
+        self.broker, self.id = broker, directory_id
+        self._partitions = [
+            each
+            for each in sorted(path.iterdir())
+            if _PARTITION_DIRECTORY.fullmatch(each.name) and each.name != METADATA_DIRECTORY and each.is_dir()
+        ]
+        self._is_clean = (path / ".kafka_cleanshutdown").exists()
+        self._recovery_points = _offsets(path / _RECOVERY_POINTS)
+        self._starts = _offsets(path / "log-start-offset-checkpoint")
+        self._cleaned = _offsets(path / "cleaner-offset-checkpoint")
+        is_unused = (path / _RECOVERY_POINTS).exists() and not self._recovery_points
+        self.is_log_directory = is_unused or any(map(segments_in, self._partitions))
+        """False for a copy that was made without the partitions, which does not show that the broker lacks them."""
+
+    def bytes_to_read(self) -> int:
+        read = (segments_to_read(segments_in(each), self._recovery_point(each)) for each in self._partitions)
+        return sum(each.stat().st_size for segments in read for each in segments)
+
+    def replicas(self, on_bytes: Callable[[int], None]) -> Iterator[Replica]:
+        for directory in self._partitions:
+            if not (segments := segments_in(directory)):
                 continue
-            epoch, end_offset = _end_of(segments[-1])
-            # The checkpoint can be ahead of a log whose last pages a crash has lost.
-            epoch = max([epoch, *(each for each, start in read_epochs(directory) if start <= end_offset)])
-            yield Replica(directory, broker, name[1], int(name[2]), _topic_id(directory), epoch, end_offset)
-        except (OSError, LogStateError, ValueError) as error:
-            warn_once(f"{directory} counts as missing: {error}")
+            read = segments_to_read(segments, self._recovery_point(directory))
+            end, epochs = log_end(read, on_bytes, is_clean=self._is_clean), read_epochs(directory)
+            if end.epoch > max((epoch for epoch, _ in epochs), default=-1):
+                epochs.append((end.epoch, end.offset - 1 if epochs else 0))
+            topic, _, number = directory.name.rpartition("-")
+            deleted_before = self._starts.get(directory.name, 0)
+            yield Replica(
+                directory, self.broker, self.id, topic, int(number), _topic_id(directory), tuple(epochs),
+                deleted_before=deleted_before,
+                start_offset=max(deleted_before, int(segments[0].stem)),
+                end_offset=max(deleted_before, end.offset),
+                gap=end.gap if end.gap and end.gap.start >= self._cleaned.get(directory.name, 0) else None,
+            )  # fmt: skip
+
+    def _recovery_point(self, directory: Path) -> int | None:
+        return None if self._is_clean else self._recovery_points.get(directory.name, 0)
+
+
+def _offsets(path: Path) -> dict[str, int]:
+    """Return the offsets of a checkpoint file by partition. As in Kafka, a malformed file counts as empty."""
+    lines = (read_state_file(path) or "").splitlines()
+    rows = [found for line in lines[2:] if (found := _OFFSET_LINE.fullmatch(line))]
+    is_whole = lines[:2] == ["0", str(len(rows))] and len(rows) == len(lines) - 2
+    return {f"{row[1]}-{row[2]}": int(row[3]) for row in rows} if is_whole else {}
 
 
 def _topic_id(directory: Path) -> Uuid | None:
-    found = _TOPIC_ID.search(read_state_file(directory / PARTITION_METADATA) or "")
-    return None if found is None else uuid_from_text(found[1])
-
-
-def _end_of(segment: Path) -> tuple[int, int]:
-    """Return the leader epoch of the last intact batch of a segment, and the offset after that batch."""
-    with file_bytes(segment) as data:
-        for position in _indexed_positions(segment.with_suffix(".index")):
-            if (found := _last_intact(data, position)) is not None:
-                return found
-        return _last_intact(data, 0) or (-1, int(segment.stem))
-
-
-def _indexed_positions(index: Path) -> Iterator[int]:
-    """Yield the positions of batches that an offset index has, the last first. An open index ends with zeros."""
-    with suppress(FileNotFoundError):
-        entries, size = index.read_bytes(), _INDEX_ENTRY.size
-        used = min(len(entries) // size, -(-len(entries.rstrip(b"\0")) // size))
-        for number in reversed(range(used)):
-            yield _INDEX_ENTRY.unpack_from(entries, number * size)[0]
-
-
-def _last_intact(data: Buffer, position: int) -> tuple[int, int] | None:
-    found = None
-    while position + _MESSAGE_HEAD.size <= len(data):
-        offset, length, magic = _MESSAGE_HEAD.unpack_from(data, position)
-        size = length + LENGTH_OVERHEAD
-        if size < (HEADER_SIZE if magic == MAGIC else _MESSAGE_HEAD.size) or position + size > len(data):
-            break
-        if magic == MAGIC:
-            batch = data[position : position + size]
-            header = read_header(batch)
-            if batch_crc(batch, 0, size) != header.crc:
-                break
-            found = header.leader_epoch, header.next_offset
-        elif magic in (0, 1):  # Before Kafka 0.11: the offset is that of the last message, and there is no epoch.
-            found = -1, offset + 1
-        else:
-            break
-        position += size
-    return found
+    path = directory / PARTITION_METADATA
+    found = _TOPIC_ID.search(read_state_file(path) or "")
+    try:
+        return None if found is None else uuid_from_text(found[1])
+    except ValueError:
+        raise LogStateError(path, "has no valid topic id") from None

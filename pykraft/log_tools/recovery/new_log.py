@@ -34,14 +34,10 @@ from pykraft.log_tools.errors import DamagedLogError, NotALogError, RecordError,
 from pykraft.log_tools.locate import Checkpoint, base_offset
 from pykraft.log_tools.playback import election_of, voters_of
 from pykraft.log_tools.reader import Place, Progress, StoredLog
-from pykraft.log_tools.recovery.data_directories import Replica, data_directories, replicas_in
-from pykraft.log_tools.recovery.repairs import (
-    RecoveryError,
-    RepairedPartition,
-    StrayReplica,
-    UncheckedPartition,
-    repairs,
-)
+from pykraft.log_tools.recovery.data_directories import data_directories, read_disks
+from pykraft.log_tools.recovery.later_topics import known_topic_ids
+from pykraft.log_tools.recovery.repairs import Report, repairs
+from pykraft.log_tools.recovery.replicas import Disks, RecoveryError
 from pykraft.log_tools.text.source import require_binary
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 from pykraft.protocol.messages.leader_change_message import Voter as ElectingVoter
@@ -49,11 +45,12 @@ from pykraft.protocol.messages.quorum_state_data import QuorumStateData
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.abort_transaction_record import AbortTransactionRecord
-from pykraft.protocol.uuids import random_uuid, uuid_to_text
+from pykraft.protocol.uuids import Uuid, random_uuid, uuid_to_text
 from pykraft.raft.voter_set import ReplicaKey, VoterNode, VoterSet
 
 EPOCH_STEP: Final = 1000
 """Added to the highest epoch of the inputs, since the lost controllers may have had higher ones."""
+_LEAVING_OUT: Final = f"on a broker, move {METADATA_DIRECTORY} out of the data directory, and still name that"
 
 
 class ConflictError(RecoveryError):
@@ -63,6 +60,7 @@ class ConflictError(RecoveryError):
         super().__init__(
             f"{'; '.join(f'{each.log} {each.text}' for each in copies if each.conflict)}. One of them was formatted"
             " again, or comes from another cluster or an earlier recovery: leave out each copy that lacks your topics"
+            f" ({_LEAVING_OUT})"
         )
         self.copies = copies
 
@@ -74,11 +72,13 @@ class Inputs(msgspec.Struct):
     names: list[str] = []
     directories: dict[Path, str] = {}
     """Each has a meta.properties. The values are the names of the inputs that hold them."""
+    lost_brokers: Sequence[int] = ()
+    """These have no data but what is in `directories`."""
 
     @classmethod
-    def at(cls, paths: Sequence[Path], opened: Callable[[Path], StoredLog]) -> Inputs:
+    def at(cls, paths: Sequence[Path], opened: Callable[[Path], StoredLog], lost_brokers: Sequence[int]) -> Inputs:
         """Find the inputs. A path may be a data directory without a metadata log. Raises LogError, OSError."""
-        found = cls()
+        found = cls(lost_brokers=lost_brokers)
         for path in paths:
             directories = [*data_directories(path)]
             if not directories or any(_has_log(each) for each in directories):
@@ -133,9 +133,7 @@ class Recovery(msgspec.Struct, frozen=True):
     missing_brokers: list[int]
     combined_nodes: list[int]
     lacking_topics: list[str]
-    repaired_partitions: list[RepairedPartition]
-    unchecked_partitions: list[UncheckedPartition]
-    stray_replicas: list[StrayReplica]
+    disks: Report
 
 
 class _Content:
@@ -188,8 +186,8 @@ def recover(inputs: Inputs, target: Path, wanted: Identity, progress: Progress |
         image, content = images[ranked[0]] or log.image(), _Content(log, progress)
     except (DamagedLogError, RecordError) as damage:
         raise RecoveryError(
-            f"{damage.path} cannot be read at offset {damage.offset}: {damage.reason}; leave this copy out, or copy it"
-            f" and {_repair(logs, damage.path, damage.position)}"
+            f"{damage.path} cannot be read at offset {damage.offset}: {damage.reason}; leave this copy out"
+            f" ({_LEAVING_OUT}), or copy it and {_repair(logs, damage.path, damage.position)}"
         ) from damage
     if best.last_offset < 0 or not image.features:
         raise RecoveryError(f"{best.log} has no cluster to recover: name a whole __cluster_metadata-0 with records")
@@ -206,8 +204,9 @@ def recover(inputs: Inputs, target: Path, wanted: Identity, progress: Progress |
         abort = AbortTransactionRecord(reason="the quorum was recovered")
         image.apply(abort, best.last_offset + 1, epoch)
         values.append(encode_record(abort, 0))
-    found = repairs(image, _replicas(metas, progress))
-    batches = _new_batches(content, voter, values + found.values, best, epoch)
+    disks = read_disks(metas, progress)
+    repaired, report = repairs(image, disks, inputs.lost_brokers, _deleted_topics(image, disks, logs, copies, progress))
+    batches = _new_batches(content, voter, values + repaired, best, epoch)
     with new_log_directory(target) as directory:
         _write_log(log, content, directory, b"".join(batches), best.last_offset + 1, epoch)
         # Without voters, the file fits any controller.quorum.voters.
@@ -224,16 +223,22 @@ def recover(inputs: Inputs, target: Path, wanted: Identity, progress: Progress |
         missing_brokers=sorted(image.brokers.keys() - {each.node_id for each in owners if each}),
         combined_nodes=sorted(image.brokers.keys() & {*voter_ids, *image.controllers, node_id}),
         lacking_topics=sorted({name for each in unsure for name in each.topics_by_name} - image.topics_by_name.keys()),
-        repaired_partitions=found.repaired, unchecked_partitions=found.unchecked, stray_replicas=found.stray,
+        disks=report,
     )  # fmt: skip
 
 
-def _replicas(metas: Mapping[Path, MetaProperties], progress: Progress | None) -> Iterator[Replica]:
-    for done, (directory, meta) in enumerate(metas.items(), 1):
-        if meta.node_id is not None:
-            yield from replicas_in(directory, meta.node_id)
-        if progress is not None:
-            progress(done, len(metas))
+def _deleted_topics(
+    image: MetadataImage, disks: Disks, logs: Sequence[StoredLog], copies: Sequence[Copy], progress: Progress | None
+) -> set[Uuid]:
+    """Return the ids of the topics on the disks that a copy of the log has had, and that the image lacks."""
+    unknown, found = (
+        {each.topic_id for each in disks.replicas if each.topic_id} - image.topics_by_id.keys(),
+        set[Uuid](),
+    )
+    for log, copy in zip(logs, copies, strict=True):
+        if found != unknown:
+            found |= unknown.intersection(known_topic_ids(log, copy.diverges_at, progress))
+    return found
 
 
 def _repair(logs: Sequence[StoredLog], damaged: Path, position: int) -> str:

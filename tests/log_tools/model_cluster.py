@@ -1,0 +1,181 @@
+"""A cluster without sockets or time: pykraft's controller operations decide, and brokers replicate as Kafka's do.
+
+A message is a pair of its leader epoch and a serial number. Its index in a replica's list is its offset.
+"""
+
+from collections import defaultdict
+from dataclasses import dataclass, field
+from itertools import count, takewhile
+
+from pykraft.controller.alter_partition import alter_partition
+from pykraft.controller.election import balance_partition_leaders, elect_leaders, elect_unclean_leaders
+from pykraft.controller.fencing import end_session
+from pykraft.controller.reassignment import alter_partition_reassignments
+from pykraft.image.metadata_version import ELR_VERSION, FEATURE_NAME, MetadataVersion
+from pykraft.protocol.messages import alter_partition_reassignments_request as moves
+from pykraft.protocol.messages.alter_partition_request import AlterPartitionRequestData, PartitionData, TopicData
+from pykraft.protocol.messages.broker_registration_request import Feature
+from pykraft.protocol.messages.elect_leaders_request import ElectLeadersRequestData
+from pykraft.protocol.record_frame import ApiMessageAndVersion
+from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
+from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
+from tests.controller.cluster import Cluster, directory_of
+
+
+@dataclass
+class Replica:
+    topic: str
+    messages: list = field(default_factory=list)
+    start: int = 0
+    led: tuple | None = None
+    """The epoch in which it leads, with its start offset, as in the leader-epoch-checkpoint."""
+
+    @property
+    def readable(self):
+        return {*self.messages[self.start :]}
+
+
+@dataclass
+class Broker:
+    replicas: dict = field(default_factory=dict)
+    runs: bool = False
+    is_clean: bool = False
+    metadata_end: int = 0
+
+
+class ModelCluster:
+    """`acknowledged` has, by (topic id, partition), the messages that the cluster has not deleted or truncated."""
+
+    def __init__(self, draw, broker_ids, *, has_elr, is_unclean):
+        self.draw, self._serials = draw, count()
+        version = MetadataVersion.IBP_4_1_IV1 if has_elr else MetadataVersion.IBP_3_9_IV0
+        self.controller = Cluster(version, unclean_leader_election_enable=str(is_unclean).lower())
+        if has_elr:
+            self.append(FeatureLevelRecord(ELR_VERSION, 1))
+        self.brokers = {each: Broker() for each in broker_ids}
+        self.acknowledged, self.deleted_at = defaultdict(set), {}
+        for each in broker_ids:
+            self.start(each)
+
+    @property
+    def image(self):
+        return self.controller.image
+
+    def partitions(self):
+        topics = self.image.topics_by_id.values()
+        return {(topic.id, number): state for topic in topics for number, state in topic.partitions.items()}
+
+    def append(self, record):
+        self.controller.apply([ApiMessageAndVersion(record, 0)])
+
+    def run(self, operation, *arguments):
+        self.controller.run(lambda ctx: operation(ctx, *arguments))
+        self.publish()
+
+    def publish(self):
+        """Let the running brokers create, remove and lead replicas as the image says."""
+        for node, broker in self.brokers.items():
+            if not broker.runs:
+                continue
+            own = {key: state for key, state in self.partitions().items() if node in state.replicas}
+            broker.metadata_end = self.image.offset + 1
+            broker.replicas = {
+                key: broker.replicas.get(key) or Replica(self.image.topics_by_id[key[0]].name) for key in own
+            }
+            for key, replica in broker.replicas.items():
+                if own[key].leader == node and (replica.led or [-1])[0] != own[key].leader_epoch:
+                    assert all(epoch < own[key].leader_epoch for epoch, _ in replica.messages)
+                    replica.led = own[key].leader_epoch, len(replica.messages)
+                    self.acknowledged[key] &= replica.readable
+
+    def start(self, node):
+        broker, old = self.brokers[node], self.image.brokers.get(node)
+        if not broker.runs:
+            self.expire(node)
+            self.controller.register(
+                node,
+                features=[Feature(FEATURE_NAME, 7, 27), Feature(ELR_VERSION, 0, 1)],
+                log_dirs=[directory_of(node)],
+                previous_broker_epoch=old.epoch if old and broker.is_clean else -1,
+            )
+            self.controller.heartbeat(node)
+            broker.runs, broker.is_clean = True, False
+            self.publish()
+
+    def stop(self, node, *, is_clean):
+        if self.brokers[node].runs:
+            self.brokers[node].runs, self.brokers[node].is_clean = False, is_clean
+
+    def expire(self, node):
+        if not self.brokers[node].runs:
+            self.run(end_session, node)
+
+    def hold_periodic_elections(self):
+        self.run(elect_unclean_leaders)
+        self.run(balance_partition_leaders)
+
+    def elect_unclean(self):
+        self.run(elect_leaders, ElectLeadersRequestData(1, None))
+
+    def leader(self, key):
+        broker = self.brokers.get(self.image.partition(*key).leader)
+        return broker.replicas[key] if broker and broker.runs else None
+
+    def set_isr(self, key, isr):
+        state = self.image.partition(*key)
+        change = PartitionData(key[1], state.leader_epoch, new_isr=isr, partition_epoch=state.partition_epoch)
+        topics = [TopicData(topic_id=key[0], partitions=[change])]
+        epoch = self.image.brokers[state.leader].epoch
+        self.run(alter_partition, AlterPartitionRequestData(state.leader, epoch, topics), 2)
+
+    def fetch(self, key, node, most=10**6):
+        """Let a follower truncate to what it shares with the leader, fetch, and join the ISR if it has caught up."""
+        leader, follower = self.leader(key), self.brokers[node].replicas.get(key)
+        if leader is None or follower is None or follower is leader or not self.brokers[node].runs:
+            return
+        shared = len([*takewhile(bool, map(tuple.__eq__, leader.messages, follower.messages))])
+        follower.messages, follower.led = leader.messages[: max(shared, leader.start) + most], None
+        follower.start = leader.start
+        isr = self.image.partition(*key).isr
+        if follower.messages == leader.messages and node not in isr:
+            self.set_isr(key, [*isr, node])
+
+    def replicate(self):
+        for key, state in self.partitions().items():
+            for node in state.replicas:
+                self.fetch(key, node)
+
+    def produce(self, key, fetch_chance=1.0):
+        """Append a message. As for a producer that retries, all that the whole ISR has is then acknowledged."""
+        if (leader := self.leader(key)) is None:
+            return
+        state = self.image.partition(*key)
+        leader.messages.append((state.leader_epoch, next(self._serials)))
+        for node in state.isr:
+            if self.draw.random() < fetch_chance:
+                self.fetch(key, node)
+        replicas = [self.brokers[node].replicas.get(key) for node in state.isr]
+        if all(each and each.messages == leader.messages for each in replicas):
+            self.acknowledged[key] |= leader.readable
+
+    def lag(self, key):
+        state = self.image.partition(*key)
+        if self.leader(key):
+            self.set_isr(key, [each for each in state.isr if each == state.leader or self.draw.random() < 0.5])
+
+    def reassign(self, key, replicas):
+        topic = moves.ReassignableTopic(
+            self.image.topics_by_id[key[0]].name, [moves.ReassignablePartition(key[1], replicas)]
+        )
+        self.run(alter_partition_reassignments, moves.AlterPartitionReassignmentsRequestData(topics=[topic]))
+
+    def delete_records(self, key, offset):
+        leader = self.leader(key)
+        assert offset <= len(leader.messages)
+        leader.start = max(leader.start, offset)
+        self.acknowledged[key] &= leader.readable
+
+    def delete_topic(self, topic_id):
+        self.append(RemoveTopicRecord(topic_id))
+        self.deleted_at[topic_id] = self.image.offset
+        self.publish()
