@@ -94,7 +94,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     one_of(
         "--force-standalone", action="store_true",
         help="continue a dynamic quorum as its only voter after the other voters are lost for good; loses the changes"
-        " that this node has not replicated. Give this once",
+        " that this node has not replicated. Give this once. Only `pykraft log recover` protects messages",
     )  # fmt: skip
     one_of(
         "--controllers", type=int, metavar="N",

@@ -21,8 +21,10 @@ class DirectoryHistory:
         self._is_formatted: dict[Uuid, bool | None] = {}
         """None where the log does not tell."""
         self._without_ids: set[int] = set()
-        self._has_run_in_kraft_mode: set[int] = set()
+        self._may_have_run_in_kraft_mode: set[int] = set()
         self._offset = -1
+        self.has_unread_past = False
+        """Whether a snapshot has stood for records that the leader may still have."""
 
     def add(self, record: Message, offset: int) -> None:
         """Take the next record. The records of a snapshot, which has no history, all have the same offset."""
@@ -30,12 +32,21 @@ class DirectoryHistory:
         if not isinstance(record, RegisterBrokerRecord):
             return
         is_kraft = not record.is_migrating_zk_broker
-        is_unknown = is_kraft and (is_snapshot or record.broker_id in self._without_ids)
+        self.has_unread_past |= is_snapshot
+        # A broker with a formatted directory also starts in migration mode, so no mode in a snapshot proves anything.
+        is_unknown = is_snapshot or (is_kraft and record.broker_id in self._without_ids)
         for directory in record.log_dirs:
             self._is_formatted.setdefault(directory, None if is_unknown else is_kraft)
         (self._without_ids.discard if record.log_dirs else self._without_ids.add)(record.broker_id)
-        if is_kraft:
-            self._has_run_in_kraft_mode.add(record.broker_id)
+        if is_kraft or is_snapshot:
+            self._may_have_run_in_kraft_mode.add(record.broker_id)
+
+    def supersede(self, partial: DirectoryHistory) -> None:
+        """Take the place of a history with an unread past. That one may have seen records that are deleted by now."""
+        self.has_unread_past = False
+        for directory, is_formatted in partial._is_formatted.items():
+            if self._is_formatted.get(directory) is None:
+                self._is_formatted[directory] = is_formatted
 
     def formatted(self, image: MetadataImage) -> dict[int, list[str]]:
         """Return the ids of the formatted directories of each registered broker that has any."""
@@ -44,7 +55,7 @@ class DirectoryHistory:
     def unknown(self, image: MetadataImage) -> list[int]:
         """Return the registered brokers of which the log does not tell."""
         return [
-            broker_id for broker_id in self._has_run_in_kraft_mode.intersection(image.brokers)
+            broker_id for broker_id in self._may_have_run_in_kraft_mode.intersection(image.brokers)
             if broker_id in self._without_ids or any(self._with(image, broker_id, None))
         ]  # fmt: skip
 

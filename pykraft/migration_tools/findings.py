@@ -87,6 +87,13 @@ class Acceptances:
         self._has_matched.update(dict.fromkeys(matches, True))
         return bool(matches)
 
+    def accepted_names(self, code: str, names: Iterable[str]) -> set[str]:
+        """Return the names for which a finding of this code is accepted, one by one or together."""
+        found = {*names}
+        left = {name for name in found if not self.accepts(finding_id(code, name))}
+        is_rest_accepted = left and any(self.accepts(finding_id(code, *each)) for each in (found, left))
+        return found if is_rest_accepted else found - left
+
     def apply(self, findings: Iterable[Finding]) -> list[Finding]:
         """Return the findings, the accepted ones with the severity ACCEPTED."""
         return [

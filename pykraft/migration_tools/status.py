@@ -264,17 +264,22 @@ def _runs_migrating(image: MetadataImage, broker_id: int) -> bool:
     return broker is not None and broker.is_migrating_zk_broker and not broker.fenced
 
 
-def _reassignments(facts: StatusFacts) -> _Result:
+def reassigning(facts: StatusFacts) -> list[str]:
+    """Return the partitions that are known to be in a reassignment."""
     image = facts.image
     found = [
         f"{image.topics_by_id[topic_id].name}-{number}" for topic_id, number in image.reassigning
         if topic_id in image.topics_by_id
     ]  # fmt: skip
-    if image.zk_migration_state is ZkMigrationState.PRE_MIGRATION:
-        if facts.zookeeper is None:
-            return _unknown("reassignments are in ZooKeeper until the copy")
+    if image.zk_migration_state is ZkMigrationState.PRE_MIGRATION and facts.zookeeper is not None:
         found += facts.zookeeper.reassigning
-    if not found:
+    return found
+
+
+def _reassignments(facts: StatusFacts) -> _Result:
+    if facts.image.zk_migration_state is ZkMigrationState.PRE_MIGRATION and facts.zookeeper is None:
+        return _unknown("reassignments are in ZooKeeper until the copy")
+    if not (found := reassigning(facts)):
         return _done("no reassignment is in progress")
     return _blocked(
         f"{preconditions.some(sorted(found))} being reassigned: wait for the reassignment, or cancel it"

@@ -10,6 +10,7 @@ from pykraft.client.quorum import QuorumFacts, connected_to_leader
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration_tools.directory_history import DirectoryHistory
+from pykraft.migration_tools.past_registrations import whole_history
 from pykraft.migration_tools.status import DUAL_WRITE_LAG_MAX, StatusFacts, is_written_to_zookeeper
 from pykraft.migration_tools.zk_survey import zookeeper_facts
 from pykraft.protocol.message import Message
@@ -42,6 +43,13 @@ class LeadersLog:
         self._reader = reader
         return quorum, image
 
+    async def read_history(self, image: MetadataImage) -> None:
+        """Complete `directories` up to the last image, if a snapshot has hidden records. Raises NodeRequestError."""
+        if self.directories.has_unread_past and self.directories.unknown(image):
+            whole = await whole_history(self._controllers, self._security, image.offset + 1) or self.directories
+            whole.supersede(self.directories)
+            self.directories = whole
+
     def _remember(self, record: Message, offset: int) -> None:
         self.directories.add(record, offset)
         if is_written_to_zookeeper(record):
@@ -64,12 +72,16 @@ async def status_facts(
     *,
     expected: frozenset[int] = frozenset(),
     lag_max: int = DUAL_WRITE_LAG_MAX,
+    with_history: bool = False,
 ) -> StatusFacts:
     """Read the state of the quorum from `log`, and the state of ZooKeeper if there is a `port`.
 
-    `expected` and `lag_max` are copied to the result. Raises NodeRequestError, ZnodeError, ZooKeeperError.
+    `expected` and `lag_max` are copied to the result. Only `with_history` are the records before the newest snapshot
+    searched for formatted directories. Raises NodeRequestError, ZnodeError, ZooKeeperError.
     """
     quorum, image = await log.read()
+    if with_history:
+        await log.read_history(image)
     facts = None
     if port is not None:
         before_copy = image.zk_migration_state is ZkMigrationState.PRE_MIGRATION

@@ -8,6 +8,9 @@ from pykraft.errors import PykraftError
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 from pykraft.raft.voter_set import Endpoint, RecordedVoters, ReplicaKey, VoterNode, VoterSet
 
+RECOVER_QUORUM = "stop all controllers and brokers, and run `pykraft log recover` on their data directories"
+"""The advice of every error about a lost majority."""
+
 
 class QuorumConfig(msgspec.Struct, frozen=True):
     """The identity and the timeouts of this node: Kafka's `controller.quorum.*` with Kafka's defaults.

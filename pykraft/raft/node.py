@@ -53,7 +53,7 @@ from pykraft.protocol.messages.vote_request import VoteRequestData
 from pykraft.protocol.messages.vote_response import VoteResponseData
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
 from pykraft.raft import events, requests, responses
-from pykraft.raft.config import QuorumConfig, VoterSetError
+from pykraft.raft.config import RECOVER_QUORUM, QuorumConfig, VoterSetError
 from pykraft.raft.divergence import LogFacts, Valid, fetch_verdict
 from pykraft.raft.events import Effect, Event, RaftRequest, RaftResponse, Reply, RequestReceived
 from pykraft.raft.request_manager import RequestManager
@@ -973,5 +973,5 @@ def _check_static_voters(config: QuorumConfig, stored: QuorumStateData | None) -
     if before and sorted(before) != sorted(config.voters):
         raise VoterSetError(
             f"controller.quorum.voters is {list(config.voters)}, but quorum-state says that the voters are "
-            f"{before}: set the same voters, or remove quorum-state to continue with this node alone"
+            f"{before}: set the same voters. If a majority is lost for good, {RECOVER_QUORUM}"
         )

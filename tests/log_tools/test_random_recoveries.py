@@ -1,10 +1,9 @@
-"""A majority is lost at a random moment under producers, and the cluster is recovered from a random part of the rest.
+"""A majority is lost at a random moment under producers, and the cluster is recovered from an older copy.
 
-Either `log recover` refuses, or new writes are stored and every acknowledged message is there or named as a possible
-loss. Some seeds run in every build, and 25 with PYKRAFT_PROFILE=nightly. A seed fixes the actions, not their timing.
+New writes are then stored, and every acknowledged message is there. This runs pykraft's servers, so a seed fixes the
+actions and not their timing; test_recovery_rule.py tries many more disasters on a model.
 """
 
-import json
 import random
 import shutil
 import threading
@@ -22,7 +21,7 @@ from pykraft.common.address import HostPort
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.testing import cluster, controller
-from tests.log_tools.disks import write_replica
+from tests.log_tools.disks import write_offsets, write_replica
 from tests.log_tools.plain_client import DEADLINE_S, STEADY_QUORUM, PlainClient, eventually
 from tests.profile import seeds
 
@@ -98,13 +97,15 @@ class Run:
             self.write(topic)
 
 
-def save_broker(broker, directory, whole_log):
+def save_broker(broker, directory, directory_id, whole_log):
     """Write the data directory of a stopped broker; with `whole_log` also the part of that log which it has."""
     directory.mkdir()
-    write_meta_properties(directory, MetaProperties(broker.cluster_id, broker.broker_id))
+    write_meta_properties(directory, MetaProperties(broker.cluster_id, broker.broker_id, directory_id))
+    write_offsets(directory / "recovery-point-offset-checkpoint", {})
     for (topic_id, number), replica in broker.serve_clients().replicas.partitions.items():
         log = replica.log
-        epochs = [(epoch, log.end_offset) for epoch in [log.epoch_at(log.end_offset)] if epoch >= 0]
+        starts = {log.epoch_at(offset): offset for offset in reversed(range(log.end_offset + 1))}
+        epochs = sorted(each for each in starts.items() if each[0] >= 0)
         write_replica(directory, f"{replica.topic}-{number}", topic_id, log.batches(0, log.end_offset), epochs)
     if whole_log is not None:
         end = whole_log.place_of(broker.fetched_offset)
@@ -141,9 +142,11 @@ def lose_the_majority(run, tmp_path):
             c.broker(key).kill()
     whole_log, has_copies = pykraft.open_log(last), draw.random() < 0.35
     left = [shutil.copytree(survivor.data_directory, tmp_path / "survivor")]
-    for key in draw.sample([*c.brokers], draw.choice((3, 3, 3, 3, 2, 1, 0))):
+    for key in c.brokers:
         copied = whole_log if has_copies and draw.random() < 0.6 else None
-        left.append(save_broker(c.broker(key), tmp_path / f"b{key}", copied))
+        left.append(
+            save_broker(c.broker(key), tmp_path / f"b{key}", whole_log.image().brokers[key].directories[0], copied)
+        )
     if draw.random() < 0.12:
         left.append(formatted_again(tmp_path / "empty", cluster_id, epoch))
     return draw.sample(left, len(left)), survivor.node_id
@@ -152,7 +155,7 @@ def lose_the_majority(run, tmp_path):
 @pytest.mark.integration
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.expiry
-def test_no_acknowledged_message_is_lost_in_silence(seed, tmp_path, capsys):
+def test_no_acknowledged_message_is_lost(seed, tmp_path, capsys):
     with cluster(
         3,
         controllers=3,
@@ -167,13 +170,10 @@ def test_no_acknowledged_message_is_lost_in_silence(seed, tmp_path, capsys):
         if tmp_path / "empty" in left:
             assert (code, target.exists()) == (2, False)
             return
-        found = json.loads(capsys.readouterr().out)
-        named = {each["topic"] for each in found["unchecked_partitions"] + found["stray_replicas"]}
+        assert code == 0, capsys.readouterr().err
         with controller(data_directory=target, node_id=node_id, broker_session_timeout_ms=SESSION_MS) as new:
             known = new.read(lambda image: {*image.topics_by_name})
-            for topic in {*run.topics} - known - named:
-                assert found["missing_brokers"]
-                assert not any((each / f"{topic}-0").exists() for each in left)
+            assert {each for each in run.topics if run.acknowledged[each]} <= known
             # A broker that was down has missed the most, so it is the worst one to start first.
             for broker in sorted(c.brokers.values(), key=lambda each: each.fetched_offset):
                 broker.controller = HostPort("127.0.0.1", int(new.address.rpartition(":")[2]))
@@ -185,7 +185,7 @@ def test_no_acknowledged_message_is_lost_in_silence(seed, tmp_path, capsys):
                 new.wait(lambda image, topic=topic: is_in_sync(image.topics_by_name[topic].partitions[0]), DEADLINE_S)
                 stored = eventually(lambda topic=topic: run.client.read(1, topic), f"{topic} has messages")
                 assert b"after" in stored
-                assert topic in named or run.acknowledged[topic] <= stored
+                assert run.acknowledged[topic] <= stored
             for broker in c.brokers.values():
                 broker.kill()
 

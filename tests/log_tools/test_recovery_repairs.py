@@ -1,19 +1,23 @@
 """What `log recover` refuses, repairs and names, on small logs and data directories."""
 
 import shutil
+import tracemalloc
 
 import pytest
 
 import pykraft
 from pykraft.cli.main import main
+from pykraft.log.batch import encode_batch
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
+from pykraft.log_tools.recovery.data_directories import read_disks
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.producer_ids_record import ProducerIdsRecord
+from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
-from tests.log_tools.disks import messages, write_replica
-from tests.log_tools.logs import Log, change, objects, topic, topic_id
+from tests.log_tools.disks import messages, write_offsets, write_replica, write_segment
+from tests.log_tools.logs import Log, change, config, objects, topic, topic_id
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 DIRECTORIES = [b"1" * 16, b"2" * 16]
@@ -59,7 +63,7 @@ def test_ids_and_epochs_are_ahead_and_the_rest_stays(log, capsys):
     old = pykraft.open_log("c").image()
     found, image, state = recovered(capsys, "c")
     assert image.producer_ids.next_producer_id == 1_000_003_000
-    assert (state.leader_epoch, state.partition_epoch) == (100_000, 100_001)
+    assert (state.leader_epoch, state.partition_epoch) == (100_000, 2)
     assert (state.replicas, state.isr, state.leader, state.directories) == ((1, 2), (1, 2), 1, (*DIRECTORIES,))
     assert image.brokers == old.brokers
     assert found["missing_brokers"] == [1, 2]
@@ -75,7 +79,7 @@ def test_an_open_transaction_is_aborted_before_the_repairs(log, capsys):
 
 @pytest.mark.parametrize(
     ("one", "two", "isr"),
-    [((0, 5), (0, 5), (1, 2)), ((0, 5), (0, 6), (2,)), ((1, 2), (0, 9), (1,)), ((200_000, 0), (0, 0), (1,))],
+    [((0, 5), (0, 5), (1, 2)), ((0, 5), (0, 6), (2,)), ((1, 2), (0, 9), (1,)), ((200_000, 0), (0, 4), (2,))],
 )
 def test_replicas_rank_by_epoch_and_then_by_end(one, two, isr, log, tmp_path, capsys):
     replica(tmp_path, 1, *one), replica(tmp_path, 2, *two)
@@ -102,25 +106,89 @@ def test_what_a_crash_has_torn_does_not_count(log, tmp_path, capsys):
     assert recovered(capsys, "c", "b1", "b2")[2].isr == (2,)
 
 
+def refusal(capsys, *inputs):
+    assert main(["log", "recover", *inputs, "--to", "new", "--node-id", "9"]) == 2
+    return capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("recovery_point", "is_clean", "leader"), [(9, False, 2), (10, False, 1), (0, True, 1)])
+def test_a_replica_ends_at_damage_only_where_kafka_validates(recovery_point, is_clean, leader, log, tmp_path, capsys):
+    torn, batches = replica(tmp_path, 1, 0, 0), messages(21, 0)
+    replica(tmp_path, 2, 0, 20)
+    batches[5] = bytes(len(batches[5]))
+    write_segment(torn, 0, batches[:10]), write_segment(torn, 10, batches[10:])
+    write_offsets(torn.parent / "recovery-point-offset-checkpoint", {("a", 0): recovery_point})
+    if is_clean:
+        (torn.parent / ".kafka_cleanshutdown").touch()
+    assert recovered(capsys, "c", "b1", "b2")[2].isr == (leader,)
+
+
+def test_a_replica_with_a_gap_is_replaced_or_left_to_the_operator(log, tmp_path, capsys):
+    gapped, other = replica(tmp_path, 1, 0, 4), replica(tmp_path, 2, 0, 8)
+    write_segment(gapped, 6, messages(9, 0)[6:])
+    assert "lacks the offsets 4 to 5" in refusal(capsys, "c", "b1", "b2")
+    write_segment(other, 0, messages(9, 0))
+    found, _, state = recovered(capsys, "c", "b1", "b2")
+    assert (state.isr, found["damaged_replicas"], str(gapped) in found["steps"][2]) == ((2,), [str(gapped)], True)
+
+
+def test_reading_shows_progress_and_takes_constant_memory(tmp_path):
+    directory, shown = replica(tmp_path, 1, 0, 0), []
+    batches = [encode_batch([bytes(7 << 20)], base_offset=each, leader_epoch=0, timestamp_ms=0) for each in range(3)]
+    write_segment(directory, 0, batches)
+    tracemalloc.start()
+    try:
+        disks = read_disks(
+            {directory.parent: MetaProperties(CLUSTER_ID, 1)}, lambda done, total: shown.append(done / total)
+        )
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert (disks.replicas[0].end_offset, shown, peak < 5 << 20) == (3, [0, 1 / 3, 2 / 3, 1], True)
+
+
 @pytest.mark.parametrize("lost", ["", "partition.metadata", f"{0:020}.log"])
-def test_a_missing_replica_changes_nothing_and_is_named(lost, log, tmp_path, capsys):
+def test_a_missing_replica_is_named_or_declared_lost(lost, log, tmp_path, capsys):
     replica(tmp_path, 1, 0, 5)
     directory = replica(tmp_path, 2, 0, 4)
     (directory / lost).unlink() if lost else shutil.rmtree(directory)
-    found, _, state = recovered(capsys, "c", "b1", "b2")
-    assert (state.isr, found["unchecked_partitions"]) == ((1, 2), [{"topic": "a", "partition": 0, "brokers": [2]}])
-    assert any("Acknowledged messages of a-0" in each for each in found["losses"])
+    error = refusal(capsys, "c", "b1", "b2")
+    assert all(each in error for each in ("a-0", "broker 2", "--lost-broker"))
+    assert "brokers 1 and 2" in refusal(capsys, "c", "b1", "--lost-broker=7")
+    found, _, state = recovered(capsys, "c", "b1", "b2", "--lost-broker=2")
+    assert (state.isr, found["unchecked_partitions"]) == ((1,), [])
 
 
-def test_partitions_that_the_log_lacks_or_assigns_elsewhere_are_listed(log, tmp_path, capsys):
-    replica(tmp_path, 1, 0, 5, "late"), replica(tmp_path, 3, 0, 5)
+def test_an_unreadable_replica_is_not_taken_for_a_missing_one(log, tmp_path, capsys):
+    (replica(tmp_path, 1, 0, 5) / "leader-epoch-checkpoint").write_text("?")
+    assert "a-0/leader-epoch-checkpoint" in refusal(capsys, "c", "b1", "--lost-broker=1", "--lost-broker=2")
+
+
+def test_no_election_is_left_to_a_lagging_replica_after_a_broker_is_lost(tmp_path, capsys):
+    unclean = "unclean.leader.election.enable"
+    log = new_log(tmp_path / "c", brokers=(1, 2, 3))
+    log.add(*topic("a", [1, 2, 3]), change("a", 0, isr=[2, 3], leader=2), config(2, "a", unclean, "true"))
+    replica(tmp_path, 1, 0, 1), replica(tmp_path, 2, 0, 21)
+    found, image, state = recovered(capsys, "c", "b1", "b2", "--lost-broker=3")
+    assert (state.isr, [each[unclean] for each in image.configs.values()]) == ((2,), ["false", "false"])
+    assert "kafka-leader-election" not in " ".join(found["steps"])
+
+
+def test_copies_of_the_log_alone_check_no_message(log, capsys):
+    assert main(["log", "recover", "c", "--to", "new", "--node-id", "9", "--lost-broker", "1"]) == 0
+    assert "No message was checked" in capsys.readouterr().out
+    assert pykraft.open_log("new").image().partition(topic_id("a"), 0).isr == (2,)
+
+
+def test_later_topics_and_moved_replicas_are_restored_and_deleted_topics_are_not(log, tmp_path, capsys):
+    log.add(*topic("gone", [1]), RemoveTopicRecord(topic_id("gone")))
+    replica(tmp_path, 1, 0, 5, "late"), replica(tmp_path, 1, 0, 5, "gone")
+    replica(tmp_path, 1, 0, 2), replica(tmp_path, 3, 0, 5)
     replica(tmp_path, 1, 0, 5, "old").rename(tmp_path / "b1/old-0.0123456789abcdef-delete")
-    found, _, _ = recovered(capsys, "c", "b1", "b3")
-    assert [(each["topic"], each["broker"], each["replicas"]) for each in found["stray_replicas"]] == [
-        ("late", 1, []),
-        ("a", 3, [1, 2]),
-    ]
-    assert all(name in " ".join(found["losses"]) for name in ("late-0 on broker 1", "a-0 on broker 3"))
+    found, image, state = recovered(capsys, "c", "b1", "b3", "--lost-broker=2")
+    assert (sorted(image.topics_by_name), state.replicas, state.isr) == (["a", "late"], (1, 2, 3), (3,))
+    assert image.topic_configs("late")["retention.ms"] == "-1"
+    assert [each["topic"] for each in found["stray_replicas"]] == ["gone"]
 
 
 def test_two_states_of_one_replica_are_refused(log, tmp_path):

@@ -26,6 +26,7 @@ from tests.controller.cluster import CLUSTER_ID, SESSION_MS, directory_of
 from tests.log_tools.disks import write_metadata, write_offsets, write_replica, write_segment
 from tests.log_tools.logs import config
 from tests.log_tools.model_cluster import Broker, ModelCluster
+from tests.profile import seeds
 
 BROKERS = 1, 2, 3, 4
 UNCLEAN = "unclean.leader.election.enable"
@@ -262,7 +263,7 @@ def run(seed, path):
 @pytest.mark.integration
 def test_every_acknowledged_message_that_an_input_holds_survives(tmp_path):
     counts, failures = Counter(), {}
-    for seed in range(200):
+    for seed in seeds(200, nightly=2000):
         try:
             counts += run(seed, tmp_path / str(seed))
         except AssertionError as error:

@@ -231,7 +231,7 @@ async def test_one_file_for_all_gives_one_cluster_that_a_survivor_can_continue(t
         [event] = alone.named("no_leader")
         assert (event["voters"], event["waiting_for"]) == ([1, 2, 3], [2, 3])
         assert f"voter 2 at {addresses[2]} (Connection refused)" in event["reason"]
-        assert "--force-standalone" in event["reason"]
+        assert "pykraft log recover" in event["reason"]
         await alone.stop()
         for words in (["--force-standalone"], []):
             alone = start(1, *words)
@@ -274,6 +274,6 @@ async def test_a_voter_of_another_cluster_is_named_and_floods_no_log(tmp_path, a
         await until(lambda: first.named("no_leader"))
     reason = first.named("no_leader")[0]["reason"]
     assert f"voter 2 at {addresses[2]} (INCONSISTENT_CLUSTER_ID)" in reason
-    assert "remove the file quorum-state" in reason
+    assert "pykraft log recover" in reason
     assert caplog.text.count("Ignoring an inconsistent response") == 2
     assert caplog.text.count("the leader is None") == 2

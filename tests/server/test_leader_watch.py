@@ -39,7 +39,7 @@ def test_no_voter_is_given_up_while_a_majority_responds():
     waiting = describe_waiting(quorum(failures={("c2", 9093): None, ("c3", 9093): "Connection refused"}), CONFIG)
     assert waiting.voter_ids == [3]
     assert "voter 3 at c3:9093 (Connection refused)" in waiting.reason
-    assert "--force-standalone" not in waiting.reason
+    assert "log recover" not in waiting.reason
 
 
 def test_a_replaced_directory_does_not_vote():

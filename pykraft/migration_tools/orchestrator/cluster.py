@@ -235,7 +235,9 @@ class PlannedCluster:
         status, problem, zookeeper = None, None, None
         self.log = self.log or LeadersLog(controller_addresses(self.controller), self.security)
         try:
-            status = await status_facts(self.log, port, expected=frozenset(self.plan.brokers.hosts))
+            status = await status_facts(
+                self.log, port, expected=frozenset(self.plan.brokers.hosts), with_history=not forward
+            )
             zookeeper = status.zookeeper
         except NodeRequestError as error:
             problem = error
@@ -254,7 +256,11 @@ class PlannedCluster:
         if port is not None and is_dual_write and is_compared and modes != {Mode.ZOOKEEPER}:
             missing, unchecked = await checks.missing_writes(port, self.log, self.controller, None, self.acceptances)
             warnings += [*unchecked, *map(str, self.files.drift() if forward else ())]
-        under_replicated = partitions.unaccepted(partitions.under_replicated(self.partitions), self.acceptances)
+        under_replicated = partitions.unaccepted(
+            partitions.under_replicated(self.partitions),
+            self.acceptances,
+            partitions.accepted_in_preflight(self.partitions, self.acceptances),
+        )
         end_s = self.lock.state.changed_s + self.plan.reversible_days * DAY_S
         left_s = max(0.0, end_s - real_time.time())
         return ClusterState(

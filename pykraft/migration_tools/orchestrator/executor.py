@@ -17,6 +17,7 @@ from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
 from pykraft.migration_tools.orchestrator.last_change import begun_change
 from pykraft.migration_tools.orchestrator.managed_node import ChangeError, CommandError
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, controller_addresses
+from pykraft.migration_tools.orchestrator.progress import Reporter
 from pykraft.migration_tools.orchestrator.release import Release
 from pykraft.migration_tools.orchestrator.shell import in_shell
 from pykraft.migration_tools.orchestrator.state import NodeState
@@ -39,6 +40,8 @@ class Executor:
     def __init__(self, cluster: PlannedCluster) -> None:
         self._cluster = cluster
         self._release = Release()
+        self.report: Reporter = lambda text: None
+        """Receives the progress of a long step."""
 
     async def prepare(self, step: Step) -> bool:
         """Fetch the file of a node that is about to be restarted. Return False if the step has to be decided again,
@@ -69,7 +72,7 @@ class Executor:
         elif step.action is Action.RELEASE:
             last = self._cluster.lock.state.last
             self._cluster.warnings += await self._release.release(
-                port, is_prepared=last is not None and last.raised_versions
+                port, self.report, is_prepared=last is not None and last.raised_versions
             )
         elif step.action is Action.UNREGISTER:
             await self._unregister(step.removed)
@@ -85,7 +88,7 @@ class Executor:
         assert log is not None
         last = await begun_change(port, step, self._cluster.lock.state.last, self._cluster.partitions)
         follows_log = last.is_stop(node.kind) and state.is_claimed and state.status is not None
-        if follows_log and await self._release.prepare(port, log):
+        if follows_log and await self._release.prepare(port, log, self.report):
             last = msgspec.structs.replace(last, raised_versions=True)
         await self._cluster.lock.begin_change(
             port, node.node_id, step.mode, self._cluster.files.published_for(node.node_id), is_new=step.is_new,

@@ -74,7 +74,8 @@ def rollback_warnings(state: ClusterState) -> Iterator[str]:
     if state.status is not None and (unknown := sorted(planned.intersection(state.status.maybe_formatted))):
         yield (
             f"the metadata log does not tell whether broker {some(list(map(str, unknown)))} got a new disk in KRaft"
-            " mode. If so, its meta.properties needs version=0 and broker.id= before the controllers stop"
+            " mode: it has too little history, or no directory ids. If so, its meta.properties needs version=0 and"
+            " broker.id= before the controllers stop"
         )
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from pykraft.client.zk_reader import read_topics, topic_names
@@ -18,6 +18,7 @@ from pykraft.zookeeper.port import DataResult, ZooKeeperPort
 
 MIN_ISR: Final = "min.insync.replicas"
 NO_SPARE_REPLICA: Final = Wait.NO_SPARE_REPLICA.value.code
+REASSIGNMENT: Final = "reassignment"
 UNKNOWN_MIN_ISR: Final = 2
 """Assumed where a broker's value comes from a config provider."""
 
@@ -31,6 +32,8 @@ class Partition(NamedTuple):
     replicas: Sequence[int]
     isr: Sequence[int]
     min_isr: int
+    adding: Sequence[int] = ()
+    removing: Sequence[int] = ()
 
     def __str__(self) -> str:
         return f"{self.topic}-{self.number}"
@@ -48,10 +51,35 @@ def under_replicated(partitions: Iterable[Partition]) -> dict[str, set[int]]:
     return found
 
 
-def unaccepted(found: Mapping[str, set[int]], acceptances: Acceptances) -> Mapping[str, set[int]]:
-    """Return the result of `under_replicated` without the partitions that are accepted, one by one or together."""
-    left = {name: missing for name, missing in found.items() if not acceptances.accepts(under_replicated_id([name]))}
-    return {} if left and any(acceptances.accepts(under_replicated_id(each)) for each in (found, left)) else left
+def accepted_in_preflight(partitions: Sequence[Partition], acceptances: Acceptances) -> set[str]:
+    """Return the partitions that are under-replicated only for a reason that the operator has accepted."""
+    offline = [each for each in partitions if each.leader < 0]
+    moving = [each for each in partitions if each.adding or each.removing]
+    found = set[str]()
+    for code, group in (
+        ("partition-offline", offline),
+        ("partition-offline", [each for each in offline if each.isr]),
+        ("partition-without-state", [each for each in offline if not each.isr]),
+        (REASSIGNMENT, moving),
+    ):
+        accepted = acceptances.accepted_names(code, map(str, group))
+        found.update(
+            str(each)
+            for each in group
+            if str(each) in accepted
+            and (group is not moving or (each.leader >= 0 and {*each.replicas} <= {*each.isr, *each.adding}))
+        )
+    return found
+
+
+def unaccepted(
+    found: Mapping[str, set[int]], acceptances: Acceptances, excused: Collection[str] = ()
+) -> Mapping[str, set[int]]:
+    """Return the result of `under_replicated` without the partitions that are excused or accepted."""
+    code = Wait.UNDER_REPLICATED.value.code
+    left = found.keys() - acceptances.accepted_names(code, found) - {*excused}
+    left -= acceptances.accepted_names(code, left)
+    return {name: missing for name, missing in found.items() if name in left}
 
 
 def under_replicated_id(names: Iterable[str]) -> str:
@@ -84,7 +112,17 @@ def partitions_in_log(image: MetadataImage, brokers: Mapping[int, KafkaConfig]) 
     for topic in image.topics_by_name.values():
         own = _min_isr(image.topic_configs(topic.name))
         found += [
-            _partition(topic.name, number, each.leader, each.replicas, each.isr, own, defaults)
+            _partition(
+                topic.name,
+                number,
+                each.leader,
+                each.replicas,
+                each.isr,
+                own,
+                defaults,
+                each.adding_replicas,
+                each.removing_replicas,
+            )
             for number, each in topic.partitions.items()
         ]
     return found
@@ -103,10 +141,13 @@ async def partitions_in_zookeeper(port: ZooKeeperPort, brokers: Mapping[int, Kaf
     async for topics in read_topics(port, sorted(set(names) - set(deleted)), PlainPasswords(), strict=False):
         for name, topic in topics.items():
             own = _min_isr(topic.configs or {})
-            for number, replicas in ({} if topic.assignment is None else topic.assignment.partitions).items():
+            if (assignment := topic.assignment) is None:
+                continue
+            for number, replicas in assignment.partitions.items():
+                moves = assignment.adding_replicas.get(number, ()), assignment.removing_replicas.get(number, ())
                 state = topic.partitions.get(number)
                 leader, isr = (NO_LEADER, []) if state is None else (state.leader, state.isr)
-                found.append(_partition(name, number, leader, replicas, isr, own, defaults))
+                found.append(_partition(name, number, leader, replicas, isr, own, defaults, *moves))
     return found
 
 
@@ -118,9 +159,11 @@ def _partition(
     isr: Sequence[int],
     own: int,
     defaults: dict[int, int],
+    adding: Sequence[int],
+    removing: Sequence[int],
 ) -> Partition:
     min_isr = own or max((defaults.get(id_, 1) for id_ in replicas), default=1)
-    return Partition(topic, number, leader, replicas, isr, min_isr)
+    return Partition(topic, number, leader, replicas, isr, min_isr, adding, removing)
 
 
 def _broker_min_isrs(

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import math
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from itertools import islice
 from typing import Final
 
 import trio
@@ -13,6 +16,7 @@ from pykraft.client.zk_reader import PARTITIONS_PER_READ_MAX, read_topics
 from pykraft.common.polling import async_poll
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration.zk_contents import PlainPasswords
+from pykraft.migration_tools.orchestrator.progress import Reporter
 from pykraft.migration_tools.status_facts import LeadersLog, status_facts
 from pykraft.protocol.uuids import uuid_to_text
 from pykraft.zookeeper import paths, znodes
@@ -22,6 +26,7 @@ from pykraft.zookeeper.port import DataResult, Delete, Op, SetData, ZooKeeperPor
 
 RAISE_ATTEMPTS_MAX: Final = 10
 WRITES_PER_MULTI_MAX: Final = 1_000
+REPORT_INTERVAL_S: Final = 10.0
 WRITTEN_TIMEOUT_S: Final = 5.0
 FOLLOW_INTERVAL_S: Final = 0.2
 UNKNOWN_EPOCHS: Final = (
@@ -40,7 +45,7 @@ class Release:
     def __init__(self) -> None:
         self._image: MetadataImage | None = None
 
-    async def prepare(self, port: ZooKeeperPort, log: LeadersLog) -> bool:
+    async def prepare(self, port: ZooKeeperPort, log: LeadersLog, report: Reporter) -> bool:
         """Raise the versions before a controller stops, and return whether the log could be read."""
         try:
             # A write that is still in flight would take the version past the epoch.
@@ -49,7 +54,7 @@ class Release:
         except NodeRequestError:
             return False
         self._image = status.image
-        await raise_state_versions(port, status.image)
+        await raise_state_versions(port, status.image, report)
         return True
 
     async def follow(self, log: LeadersLog) -> None:
@@ -59,34 +64,46 @@ class Release:
                 self._image = (await log.read())[1]
             await trio.sleep(FOLLOW_INTERVAL_S)
 
-    async def release(self, port: ZooKeeperPort, *, is_prepared: bool) -> list[str]:
+    async def release(self, port: ZooKeeperPort, report: Reporter, *, is_prepared: bool) -> list[str]:
         """Release ZooKeeper, and return warnings. `is_prepared` says that some process has raised the versions."""
         image = self._image if is_prepared else None
         if image is not None:
-            await raise_state_versions(port, image)
+            await raise_state_versions(port, image, report)
         await release(port)
         self._image = None
         return [] if is_prepared else [UNKNOWN_EPOCHS]
 
 
-async def raise_state_versions(port: ZooKeeperPort, image: MetadataImage) -> None:
+async def raise_state_versions(port: ZooKeeperPort, image: MetadataImage, report: Reporter) -> None:
     """Write each partition's state znode again, unchanged, until its version has reached the partition epoch.
 
     Kafka's controller writes a znode once for several changes. ZooKeeper's controller takes the version for the
     partition epoch, and brokers ignore its decisions while they know a higher one (Partition.scala). Every write is
     conditional, so a KRaft controller may be writing too. Raises ZooKeeperError.
     """
+    left, reported_s = 0, -math.inf
+
+    def on_written(count: int) -> None:
+        nonlocal left, reported_s
+        left -= count
+        if left >= WRITES_PER_MULTI_MAX and trio.current_time() >= reported_s + REPORT_INTERVAL_S:
+            report(
+                f"raising the versions of partition state znodes to their partition epochs: {left:,} writes are left"
+            )
+            reported_s = trio.current_time()
+
     for _attempt in range(RAISE_ATTEMPTS_MAX):
         behind = list((await _behind(port, image)).items())
         if not behind:
             return
+        left = sum(len(versions) for _, versions in behind)
         for start in range(0, len(behind), PARTITIONS_PER_READ_MAX):
-            await _raise(port, dict(behind[start : start + PARTITIONS_PER_READ_MAX]))
+            await _raise(port, dict(behind[start : start + PARTITIONS_PER_READ_MAX]), on_written)
     raise ZooKeeperError("the versions of partition state znodes stay behind their partition epochs: check their ACLs")
 
 
-async def _behind(port: ZooKeeperPort, image: MetadataImage) -> dict[str, int]:
-    """Return the partition epoch of each state znode whose version is lower."""
+async def _behind(port: ZooKeeperPort, image: MetadataImage) -> dict[str, range]:
+    """Return the versions that each state znode has to pass to reach its partition epoch."""
     found = {}
     async for topics in read_topics(port, sorted(image.topics_by_name), PlainPasswords(), strict=False):
         for name, held in topics.items():
@@ -95,22 +112,25 @@ async def _behind(port: ZooKeeperPort, image: MetadataImage) -> dict[str, int]:
                 continue
             for number, version in held.partition_epochs.items():
                 if number in topic.partitions and version < (epoch := topic.partitions[number].partition_epoch):
-                    found[paths.topic_partition_state(name, number)] = epoch
+                    found[paths.topic_partition_state(name, number)] = range(version, epoch)
     return found
 
 
-async def _raise(port: ZooKeeperPort, epochs: dict[str, int]) -> None:
-    ops: list[Op] = [
+async def _raise(port: ZooKeeperPort, behind: dict[str, range], on_written: Callable[[int], None]) -> None:
+    """Build one multi at a time: a recovery by pykraft 0.3.0 has added 100,000 to every partition epoch."""
+    results = zip(behind, await get_data_many(port, list(behind)), strict=True)
+    held = {path: found for path, found in results if isinstance(found, DataResult)}
+    ops = (
         SetData(path, found.data, version)
-        for (path, epoch), found in zip(epochs.items(), await get_data_many(port, list(epochs)), strict=True)
-        if isinstance(found, DataResult)
-        for version in range(found.stat.version, epoch)
-    ]
-    largest = max((request_bytes([op]) for op in ops), default=1)
+        for path, found in held.items()
+        for version in range(found.stat.version, behind[path].stop)
+    )
+    largest = max((request_bytes([SetData(path, found.data, 0)]) for path, found in held.items()), default=1)
     size = max(1, min(WRITES_PER_MULTI_MAX, port.request_bytes_max // largest))
-    for start in range(0, len(ops), size):
-        if failed_index(await port.multi(ops[start : start + size])) is not None:
+    while multi := list[Op](islice(ops, size)):
+        if failed_index(await port.multi(multi)) is not None:
             return  # The controller has written meanwhile: the caller reads again.
+        on_written(len(multi))
 
 
 async def release(port: ZooKeeperPort) -> None:

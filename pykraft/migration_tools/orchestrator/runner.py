@@ -191,6 +191,7 @@ class Runner:
         self._poll_interval_s = poll_interval_s or POLL_INTERVAL_S
         self._approved: set[tuple[str, int | None]] = set()
         self._progress = Progress(reporter)
+        executor.report = self._progress.report
         self._notified = self._asked = ""
         self._tries: Counter[tuple[int, Mode]] = Counter()
         self._executed_s = trio.current_time()

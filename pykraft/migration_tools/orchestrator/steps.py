@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from pykraft.migration.preconditions import some
+from pykraft.migration_tools.findings import finding_id
 from pykraft.migration_tools.orchestrator import membership
 from pykraft.migration_tools.orchestrator.gates import (
     SMALL_QUORUM_MAX,
@@ -22,9 +23,10 @@ from pykraft.migration_tools.orchestrator.gates import (
     stop_problems,
 )
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
+from pykraft.migration_tools.orchestrator.partitions import REASSIGNMENT
 from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, died, is_down, without_effect
 from pykraft.migration_tools.orchestrator.waits import Reason, Wait
-from pykraft.migration_tools.status import StageName, StageState, may_miss_a_voter, stages
+from pykraft.migration_tools.status import StageName, StageState, may_miss_a_voter, reassigning, stages
 
 
 class Phase(NamedTuple):
@@ -347,9 +349,12 @@ def _unfinished_stages(state: ClusterState, phase: Phase) -> tuple[Reason, ...]:
         return ()
     if state.status is None:
         return (state.no_leader_reason,)
+    wanted = {*phase.done}
+    if (moving := reassigning(state.status)) and state.accepts(finding_id(REASSIGNMENT, *moving)):
+        wanted.discard(StageName.REASSIGNMENTS)
     reasons = [
         (Wait.STAGE if stage.state is StageState.WAITING else Wait.BLOCKED_STAGE)(**msgspec.structs.asdict(stage))
         for stage in stages(state.status)
-        if stage.stage in phase.done and stage.state is not StageState.DONE
+        if stage.stage in wanted and stage.state is not StageState.DONE
     ]
     return (*reasons, *(missing_problems(state) if StageName.DUAL_WRITE in phase.done else ()))

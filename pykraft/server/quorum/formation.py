@@ -23,6 +23,7 @@ from pykraft.log.meta_properties import read_meta_properties
 from pykraft.log.metadata_log import MetadataLog
 from pykraft.log.quorum_state import read_quorum_state
 from pykraft.protocol.uuids import Uuid, uuid_to_text
+from pykraft.raft.config import RECOVER_QUORUM
 from pykraft.raft.voter_set import RecordedVoters, ReplicaKey, VoterNode, VoterSet
 from pykraft.server.quorum.own_address import first_other_server
 from pykraft.server.quorum.recorded_quorum import recorded_voters
@@ -33,10 +34,6 @@ log = logging.getLogger(__name__)
 
 CONNECT_TIMEOUT_S: Final = 2.0
 """How long --force-standalone waits to see whether another voter is still running."""
-SOLE_STATIC_VOTER: Final = (
-    "stop this node, remove the file quorum-state from its __cluster_metadata-0, and start it with --voters that name"
-    " only itself"
-)
 
 
 class Origin(Enum):
@@ -181,7 +178,7 @@ def _of_static_log(config: ControllerConfig, settings: NodeSettings, opened: Met
     """Decide for a log at kraft.version 0."""
     static = f"the log in {opened.directory} is at kraft.version 0, whose voters are configured"
     if settings.formation.force_standalone:
-        raise StorageError(f"{static}. To continue without the other voters, {SOLE_STATIC_VOTER}")
+        raise StorageError(f"{static}. If a majority of the voters is lost for good, {RECOVER_QUORUM}")
     if config.joins_quorum:
         return Origin.LEADER
     if config.has_dynamic_quorum:
@@ -204,12 +201,12 @@ async def _of_recorded(config: ControllerConfig, settings: NodeSettings, storage
         if (address := await _listening_at(voter)) is not None:
             raise StorageError(
                 f"--force-standalone would split the cluster: voter {node_id} is running at {address}. Start without"
-                " the option, or stop every other voter for good and force the one whose log is the most advanced"
-                " (`pykraft log compare` shows it)"
+                f" the option. If a majority is lost for good, {RECOVER_QUORUM}"
             )
     log.warning(
         "--force-standalone: removing voters %s. Changes after offset %d that only they had are lost. Never start them"
-        " again with their data directories, and leave the option out from now on.",
+        " again with their data directories, and leave the option out from now on. Unlike `pykraft log recover`, the"
+        " option does not protect the brokers' messages from the lost changes.",
         _ids(others),
         storage.log.end_offset - 1,
     )
@@ -223,8 +220,7 @@ def _check_configured_voters(config: ControllerConfig, settings: NodeSettings, v
         if settings.formation.must_match_voters:
             raise StorageError(
                 f"--voters {found}. Leave --voters out; add voters with --join, and remove them with"
-                " kafka-metadata-quorum.sh. If a majority is lost for good, give --force-standalone to the one that"
-                " is left"
+                f" kafka-metadata-quorum.sh. If a majority is lost for good, {RECOVER_QUORUM}"
             )
         log.warning("%s %s. As in Kafka the log decides, and the setting only helps to find the leader", VOTERS, found)
         return

@@ -9,10 +9,9 @@ from typing import Final, NamedTuple, Protocol
 import trio
 
 from pykraft.common.address import HostPort
-from pykraft.raft.config import QuorumConfig
+from pykraft.raft.config import RECOVER_QUORUM, QuorumConfig
 from pykraft.raft.voter_set import Endpoint, VoterSet
 from pykraft.server.events import Emit
-from pykraft.server.quorum.formation import SOLE_STATIC_VOTER
 
 log = logging.getLogger(__name__)
 
@@ -94,11 +93,10 @@ def describe_waiting(quorum: Watched, config: QuorumConfig) -> Waiting:
     )
     if len(others) - len(missing) + quorum.is_voter >= majority:
         return Waiting(missing, f"{found} Check that the voters reach each other and have the same voter set.")
-    alone = "restart this node once with --force-standalone" if quorum.kraft_version else SOLE_STATIC_VOTER
     return Waiting(
         missing,
-        f"{found} Start the missing voters with their data directories. Only if they are lost for good, {alone}: that"
-        " loses the changes that this node has not replicated.",
+        f"{found} Start the missing voters with their data directories. Only if they are lost for good,"
+        f" {RECOVER_QUORUM}.",
     )
 
 

@@ -186,6 +186,7 @@ def registration(directory, *, zk):
     ([registration([], zk=True), registration([], zk=False)], False, "unknown"),
     ([registration([], zk=True), registration([1], zk=False)], False, "unknown"),
     ([registration([1], zk=False)], True, "unknown"),
+    ([registration([1], zk=True)], True, "unknown"),
 ])  # fmt: skip
 def test_the_registrations_tell_how_a_directory_was_formatted(records, is_snapshot, verdict):
     history, image = DirectoryHistory(), image_of(ZkMigrationState.MIGRATION, *records)

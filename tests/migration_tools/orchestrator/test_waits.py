@@ -122,3 +122,19 @@ def test_the_plans_log_command_is_not_run_at_every_poll(tmp_path):
 
     frozen = trio.testing.MockClock()
     assert (trio.run(errors, clock=frozen), (tmp_path / "calls").read_text()) == ([ERROR, ERROR], "\n")
+
+
+@pytest.mark.parametrize(("accepted", "left"), [
+    ("partition-offline:a-0,a-1", "234"), ("partition-without-state:a-2", "0134"), ("reassignment:a-3,a-4", "0124"),
+    ("partition-offline:a-3", "01234"),
+])  # fmt: skip
+def test_a_finding_of_the_preflight_does_not_block_again_as_under_replicated(accepted, left):
+    states = (-1, [1], ()), (-1, [2], ()), (-1, [], ()), (1, [1, 2], [3]), (1, [1], [3])
+    found = [
+        partitions.Partition("a", number, leader, [1, 2, 3], isr, 1, adding)
+        for number, (leader, isr, adding) in enumerate(states)
+    ]
+    excused = partitions.accepted_in_preflight(found, acceptances := Acceptances([accepted]))
+    assert [*partitions.unaccepted(partitions.under_replicated(found), acceptances, excused)] == [
+        f"a-{each}" for each in left
+    ]

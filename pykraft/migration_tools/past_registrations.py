@@ -1,0 +1,67 @@
+"""Reads the brokers' registrations from all the history that the quorum's leader has.
+
+A Fetch from offset 0 gets the newest snapshot, also while the log still has the records before it.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from pykraft.client.log_copy import CopyError, LogCopy
+from pykraft.client.metadata_log import FetchError
+from pykraft.client.quorum import NodeRequestError, connected_to_leader
+from pykraft.log.batch import Batch
+from pykraft.log.errors import LogError
+from pykraft.log_tools.playback import KIND
+from pykraft.log_tools.reader import StoredLog
+from pykraft.migration_tools.directory_history import DirectoryHistory
+from pykraft.protocol.errors import ProtocolError
+from pykraft.protocol.record_frame import decode_record
+from pykraft.protocol.records.no_op_record import NoOpRecord
+from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
+from pykraft.security.client import ClientSecurity
+
+HISTORY_TIMEOUT_S: Final = 600.0
+_REGISTRATION: Final = bytes([RegisterBrokerRecord.API_KEY])
+
+
+async def whole_history(
+    controllers: Sequence[str], security: ClientSecurity | None, end: int
+) -> DirectoryHistory | None:
+    """Return the history before the offset `end`, or None if no copy of the log can be stored or read.
+
+    Raises NodeRequestError.
+    """
+    try:
+        with tempfile.TemporaryDirectory(prefix="pykraft-") as directory:
+            copy = LogCopy(Path(directory), has_history=True)
+            async with connected_to_leader(controllers, HISTORY_TIMEOUT_S, security) as (node, quorum):
+                while copy.end.offset < end:
+                    await copy.advance(node, quorum.leader_epoch)
+            return await trio.to_thread.run_sync(_history_in, StoredLog.at(copy.directory), end)
+    except FetchError as error:
+        raise NodeRequestError(f"the history of the metadata log cannot be read: {error}") from error
+    except (CopyError, LogError, ProtocolError, OSError):
+        return None
+
+
+def _history_in(log: StoredLog, end: int) -> DirectoryHistory:
+    history = DirectoryHistory()
+
+    def add(batch: Batch, snapshot_offset: int | None = None) -> None:
+        for offset, value in enumerate(() if batch.control_types else batch.values, batch.header.base_offset):
+            if value[KIND] == _REGISTRATION and (snapshot_offset is not None or offset < end):
+                history.add(decode_record(value).message, offset if snapshot_offset is None else snapshot_offset)
+
+    if start := log.start_offset:
+        history.add(NoOpRecord(), start - 1)  # Further records at this offset are those of a snapshot.
+        for batch in log.snapshot_batches(log.starting_points()[-1].path):
+            add(batch, start - 1)
+    for logged in log.batches(no_ops="last"):
+        add(logged.batch)
+    return history

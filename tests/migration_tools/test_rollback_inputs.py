@@ -1,0 +1,72 @@
+"""A rollback after the metadata log was recovered, or has got a snapshot."""
+
+import shutil
+from functools import partial
+
+import pytest
+import trio
+
+from pykraft.cli.main import main
+from pykraft.log_tools.recovery import repairs
+from pykraft.migration_tools.orchestrator import release
+from pykraft.migration_tools.status_facts import LeadersLog, status_facts
+from pykraft.protocol.record_frame import encode_record
+from pykraft.server import snapshots
+from pykraft.testing import controller, kafka_migration
+from tests.client.live_readers import set_quota, until
+
+pytestmark = pytest.mark.integration
+
+
+@pytest.mark.parametrize("epoch_step", [0, 3000], ids=["today", "with a large step, as in 0.3.0"])
+def test_the_writes_of_a_rollback_after_a_recovery(epoch_step, tmp_path, monkeypatch, caplog):
+    built, reported_at, set_data = [], [], release.SetData
+
+    def with_step(record, version):
+        if hasattr(record, "partition_epoch"):
+            record.partition_epoch += epoch_step
+        return encode_record(record, version)
+
+    def note(record):
+        reported_at.extend([len(built)] * ("writes are left" in record.getMessage()))
+
+    monkeypatch.setattr(repairs, "encode_record", with_step)
+    monkeypatch.setattr(release, "SetData", lambda *fields: built.append(1) or set_data(*fields))
+    caplog.set_level("INFO", "pykraft.testing.migration")
+    monkeypatch.setattr(caplog.handler, "emit", note)
+    with kafka_migration(simulated=True, topics={"orders": 2}) as m:
+        m.advance("dual-write")
+        data = m.controller.data_directory
+        for each in m.brokers:
+            each.stop()
+        m.controller.kill()
+        assert main(["log", "recover", str(data), "--to", str(tmp_path / "new")]) == 0
+        shutil.rmtree(data)
+        shutil.copytree(tmp_path / "new", data)
+        m.controller.start()
+        for each in m.brokers:
+            each.start(wait=False)
+        m.advance("dual-write")
+        m.rollback()
+    assert abs(len(built) - 2 * epoch_step) < 100
+    assert [each < release.WRITES_PER_MULTI_MAX + 100 for each in reported_at[:1]] == [True] * bool(epoch_step)
+
+
+@pytest.mark.parametrize("has_beginning", [True, False])
+def test_a_snapshot_hides_no_formatted_directory_while_the_log_has_it(has_beginning, monkeypatch):
+    monkeypatch.setattr(snapshots, "CLEAN_INTERVAL_MS", 20)
+    retention = {} if has_beginning else {"metadata_max_retention_bytes": 4000}
+    with controller(metadata_log_max_record_bytes_between_snapshots=100, **retention) as c:
+        BROKER
+        registered = c.read(lambda image: image.offset)
+
+        def has_later_snapshot():
+            set_quota([c.address], f"user-{c.read(lambda image: image.offset)}")
+            ends = [int(each.name[:20]) for each in c.data_directory.glob("*/*.checkpoint")]
+            return (max if has_beginning else min)(ends, default=0) > registered + 1
+
+        until(has_later_snapshot, "a snapshot")
+        log = LeadersLog([c.address])
+        before, after = (trio.run(partial(status_facts, log, None, with_history=each)) for each in (False, True))
+    assert before.maybe_formatted == [2]
+    assert ([*after.formatted], after.maybe_formatted) == (([2], []) if has_beginning else ([], [2]))
