@@ -12,7 +12,7 @@ from pykraft.migration_tools.orchestrator import release
 from pykraft.migration_tools.status_facts import LeadersLog, status_facts
 from pykraft.protocol.record_frame import encode_record
 from pykraft.server import snapshots
-from pykraft.testing import controller, kafka_migration
+from pykraft.testing import controller, kafka_migration, simulated_brokers
 from tests.client.live_readers import set_quota, until
 
 pytestmark = pytest.mark.integration
@@ -48,7 +48,7 @@ def test_the_writes_of_a_rollback_after_a_recovery(epoch_step, tmp_path, monkeyp
             each.start(wait=False)
         m.advance("dual-write")
         m.rollback()
-    assert abs(len(built) - 2 * epoch_step) < 100
+    assert epoch_step <= len(built) < 2 * epoch_step + 100  # The controller raises the versions a part of the way.
     assert [each < release.WRITES_PER_MULTI_MAX + 100 for each in reported_at[:1]] == [True] * bool(epoch_step)
 
 
@@ -56,14 +56,14 @@ def test_the_writes_of_a_rollback_after_a_recovery(epoch_step, tmp_path, monkeyp
 def test_a_snapshot_hides_no_formatted_directory_while_the_log_has_it(has_beginning, monkeypatch):
     monkeypatch.setattr(snapshots, "CLEAN_INTERVAL_MS", 20)
     retention = {} if has_beginning else {"metadata_max_retention_bytes": 4000}
-    with controller(metadata_log_max_record_bytes_between_snapshots=100, **retention) as c:
-        BROKER
-        registered = c.read(lambda image: image.offset)
+    with controller(metadata_log_max_record_bytes_between_snapshots=100, **retention) as c, simulated_brokers(c, [2]):
+        registered, later = c.read(lambda image: image.offset), set()
 
         def has_later_snapshot():
             set_quota([c.address], f"user-{c.read(lambda image: image.offset)}")
             ends = [int(each.name[:20]) for each in c.data_directory.glob("*/*.checkpoint")]
-            return (max if has_beginning else min)(ends, default=0) > registered + 1
+            later.update(each for each in ends if each > registered + 1)
+            return later and (has_beginning or min(later) not in ends)
 
         until(has_later_snapshot, "a snapshot")
         log = LeadersLog([c.address])

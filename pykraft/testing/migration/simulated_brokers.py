@@ -139,8 +139,8 @@ class SimulatedBrokers:
         if (controller := self._leader()) is None:
             return
         for leader_id, broker in list(self._brokers.items()):
-            if leader_id != node_id and broker.running:
-                version = server_of(broker).channel.version(ApiKey.ALTER_PARTITION)
+            version = server_of(broker).channel.usable_version(ApiKey.ALTER_PARTITION)  # None until it has connected
+            if leader_id != node_id and broker.running and version is not None:
                 wanted = partial(expand_isrs, leader_id=leader_id, broker_id=node_id, version=version)
                 if (request := controller.read(wanted)) is not None:
                     broker.ask(request)
