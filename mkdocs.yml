@@ -91,6 +91,7 @@ nav:
       - Guide: migration.md
       - The plan: migration-plan.md
       - Checks: migration-checks.md
+      - Differences from Kafka's controller: migration-differences.md
       - By hand: migration-manual.md
   - Debug:
       - Troubleshooting: troubleshooting.md

@@ -115,6 +115,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="migrate the cluster in this ZooKeeper (zookeeper.connect: HOST:PORT,…/chroot), and take its cluster id",
     )  # fmt: skip
     option(
+        "--like-kafka", action="store_true",
+        help="for test clusters only: in a migration, send and write what the controller of Kafka 3.9 does, including"
+        " its known problems (default: avoid them, and log a warning each time)",
+    )  # fmt: skip
+    option(
         "--truncate-damaged", action="store_true",
         help="if the metadata log is corrupt, truncate it at the corrupt record and start; the removed records are kept"
         " in *.damaged files (default: refuse to start)",
@@ -150,6 +155,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     alias(parser, "--release", "--release-version")
     alias(parser, "--cluster-id", "--c")
     alias(parser, "--faults", "--f")
+    alias(parser, "--listen", "--l", "--li")
     parser.set_defaults(func=run)
 
 

@@ -52,8 +52,11 @@ def quorum_of(
                 cluster_id=cluster_id,
                 metrics=settings.metrics if node_id == config.node_id else None,
             ),
-            ControllerConfig.from_properties(
-                shared | {"node.id": str(node_id), "broker.id": str(node_id)}, options.release
+            replace(
+                ControllerConfig.from_properties(
+                    shared | {"node.id": str(node_id), "broker.id": str(node_id)}, options.release
+                ),
+                like_kafka=config.like_kafka,
             ),
         )
         for node_id, port in ports.items()

@@ -180,5 +180,17 @@ def _add_partitions(
     ]
 
 
+_LOAD_FACTOR = 0.75
+_FIBONACCI_HASH = 0x9E3779B97F4A7C15
+
+
 def _replication_factor(topic: TopicImage) -> int:
-    return len(topic.partitions[min(topic.partitions)].replicas)
+    """Kafka takes the first partition that its hash table yields, which is the last one in the table's first slot.
+
+    Partitions differ in their number of replicas during a reassignment. Source: BaseHashTable.java.
+    """
+    slots = 2
+    while (len(topic.partitions) + 1) * _LOAD_FACTOR > slots:
+        slots *= 2
+    first = min(topic.partitions, key=lambda number: ((number * _FIBONACCI_HASH % 2**64) * slots >> 64, -number))
+    return len(topic.partitions[first].replicas)

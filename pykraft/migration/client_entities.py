@@ -54,6 +54,18 @@ def entity_path(entity: QuotaEntity) -> str | None:
     return None
 
 
+def with_escaped_address(path: str) -> str:
+    """The path at which Kafka's controller writes the entity of `path`: it escapes IP addresses too."""
+    parent, _, element = path.rpartition("/")
+    name = paths.entity_name(element)
+    return f"{parent}/{paths.sanitize(name)}" if parent == paths.CONFIG_IPS and name is not None else path
+
+
+def has_lost_last_quota(image: MetadataImage, entity: QuotaEntity) -> bool:
+    """Whether a changed entity, other than a user, has no quota any more."""
+    return [kind for kind, _ in entity] != [USER] and not image.client_quotas.get(entity)
+
+
 def path_entity(path: str) -> list[tuple[str, str | None]]:
     """The (type, name) pairs of the entity whose znode is at `path`, in Kafka's order: the user first."""
     elements = paths.config_entity_path(path).split("/")

@@ -2,7 +2,7 @@
 
 Source: KRaftMigrationDriver.java (Kafka 3.9), states and transitions as there. `step` takes an event and the
 committed image, and returns effects. ZooKeeper work runs elsewhere, one job at a time, and its result comes back as an
-event. Deliberate differences from Kafka:
+event. Deliberate differences from Kafka, of which `like_kafka` undoes the first two (see `differences`):
 
 * In DUAL_WRITE brokers are sent changes at once, not after ZooKeeper was written: however long ZooKeeper is away,
   partitions get their leaders. A broker that reads a topic's config from ZooKeeper before it is there is corrected by
@@ -16,7 +16,9 @@ event. Deliberate differences from Kafka:
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from random import Random
 from typing import Any, Final
 
@@ -24,6 +26,8 @@ from pykraft.image.delta import KEYED, MetadataDelta, TopicDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration import effects, events, preconditions
+from pykraft.migration.differences import OWN_WAY, Difference, Differences
+from pykraft.migration.operations import ZkOperation
 from pykraft.migration.states import EMPTY, MigrationDriverState, Trigger, next_state
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords
 from pykraft.migration.zk_planner import ZkPlanner
@@ -35,8 +39,23 @@ POLL_BACKOFF_MAX_MS: Final = 60_000
 POLL_BACKOFF_JITTER: Final = 0.02
 PENDING_KEYS_MAX: Final = 100_000
 """Changed keys to remember while a write runs; with more than that, everything is compared instead."""
+QUEUED_WRITES_MAX: Final = 10_000
+"""Changes that wait to be written one by one, as under Kafka; with more than that, everything is compared instead."""
 
 S = MigrationDriverState
+REJECTIONS: Final = (events.ZkFailure.AUTH, events.ZkFailure.REFUSED, events.ZkFailure.REPRODUCED)
+"""The failures after which Kafka drops a change."""
+
+
+@dataclass(slots=True)
+class _QueuedWrite:
+    """A change whose requests to the brokers wait until `job` has written it."""
+
+    operations: list[ZkOperation]
+    offset: int
+    epoch: int
+    job: int | None = None
+    is_lost: bool = False
 
 
 class MigrationDriver:
@@ -51,7 +70,10 @@ class MigrationDriver:
         passwords: PasswordEncoder | None = None,
         listener: str = "PLAINTEXT",
         protocol: SecurityProtocol = SecurityProtocol.PLAINTEXT,
+        differences: Differences = OWN_WAY,
     ) -> None:
+        self._differences = differences
+        self._queued: deque[_QueuedWrite] = deque()
         self.state = S.UNINITIALIZED
         self.leadership = EMPTY
         self._stored = EMPTY
@@ -99,7 +121,7 @@ class MigrationDriver:
     @property
     def is_writing(self) -> bool:
         """Whether in DUAL_WRITE something committed is not in ZooKeeper yet."""
-        pending = self._pending is not None and not self._pending.is_empty
+        pending = bool(self._queued) or (self._pending is not None and not self._pending.is_empty)
         return self.state is S.DUAL_WRITE and (self._job is not None or pending or self._reconcile_needed)
 
     def lag(self, image: MetadataImage) -> int:
@@ -125,11 +147,15 @@ class MigrationDriver:
         self._poll_now = True
 
     def _on_metadata(self, event: events.MetadataChanged, image: MetadataImage) -> None:
-        delta = event.delta
+        delta = event.delta if len(self._queued) < QUEUED_WRITES_MAX else None
         if self.state is S.DUAL_WRITE:
             if delta is None:
                 self._effects.append(effects.SendFullRpcs(self.leadership.zk_controller_epoch))
+                self._queued.clear()
                 self._reconcile_needed = True
+            elif self._differences.as_kafka(Difference.ZOOKEEPER_FIRST):
+                self._queue(image, delta)
+                return
             elif delta.topics or delta.brokers:
                 self._effects.append(effects.SendDeltaRpcs(delta, self.leadership.zk_controller_epoch))
             self._poll_now = delta is None or not self._reconcile_needed
@@ -192,6 +218,8 @@ class MigrationDriver:
         self.leadership = event.state
         self._polls = 0
         self._waiting = None
+        if self._is_queued(event.job):
+            self._effects.append(effects.ReleaseRpcs(self._queued.popleft().is_lost))
         self._effects.append(
             effects.ReportWrites(
                 event.operations,
@@ -209,9 +237,11 @@ class MigrationDriver:
     def _on_failed(self, event: events.JobFailed, image: MetadataImage) -> None:
         """Nothing that the job may have done is relied upon: versions are read again, everything is compared."""
         self.leadership = self.leadership.with_migration_version(UNKNOWN_VERSION)
-        self._pending = None
-        if self.state is S.DUAL_WRITE:
-            self._reconcile_needed = True
+        if not self._is_queued(event.job):
+            self._pending = None
+            self._reconcile_needed |= self.state is S.DUAL_WRITE
+        elif event.failure in REJECTIONS and self._differences.as_kafka(Difference.LOST_WRITE):
+            self._queued[0].operations, self._queued[0].is_lost = [], True
         if event.failure is events.ZkFailure.FENCED:
             self._stop()
             self._may_lead = False
@@ -293,9 +323,8 @@ class MigrationDriver:
                 # It may have written an ACL of which the image no longer knows the resource.
                 self._start_reconcile(image)
                 return
-            writer = ZkPlanner(self.leadership.kraft_controller_epoch, self._passwords, reconciled)
             try:
-                operations = writer.delta(image, delta)
+                operations = self._planner(reconciled=reconciled).delta(image, delta)
             except Exception as error:  # Whatever it is, no change may be lost, and brokers are still sent it.
                 self._reconcile_needed = True
                 self._wait(
@@ -306,6 +335,10 @@ class MigrationDriver:
             if operations:
                 state = self.leadership.with_offset(image.offset, image.epoch)
                 self._start(effects.WriteZk(self._next_job(), state, operations))
+        if self._queued and self._job is None:
+            write = self._queued[0]
+            write.job, state = self._next_job(), self.leadership.with_offset(write.offset, write.epoch)
+            self._start(effects.WriteZk(write.job, state, write.operations))
 
     def _adopt_offset_of_the_log(self, image: MetadataImage) -> None:
         """The log has the whole copy, even if nobody came to write its offset to `/migration`."""
@@ -313,6 +346,19 @@ class MigrationDriver:
             self.leadership = self.leadership.with_offset(image.offset, image.epoch)
 
     # -- helpers -------------------------------------------------------------------------------------------------
+
+    def _planner(self, *, reconciled: bool = False) -> ZkPlanner:
+        epoch = self.leadership.kraft_controller_epoch
+        return ZkPlanner(epoch, self._passwords, reconciled, differences=self._differences)
+
+    def _queue(self, image: MetadataImage, delta: MetadataDelta) -> None:
+        """Plan the write and the requests of a change now, while the image is that of the change."""
+        self._queued.append(_QueuedWrite(self._planner().delta(image, delta), image.offset, image.epoch))
+        self._effects.append(effects.HoldDeltaRpcs(delta, self.leadership.zk_controller_epoch))
+        self._poll_now = True
+
+    def _is_queued(self, job: int) -> bool:
+        return bool(self._queued) and self._queued[0].job == job
 
     def _start_reconcile(self, image: MetadataImage) -> None:
         """What changes from now on is remembered, because the reconcile may be past it already."""
@@ -333,6 +379,7 @@ class MigrationDriver:
             self._job = None
             self._effects.append(effects.CancelJob())
         self._pending, self._reconcile_needed, self._read_again = None, False, False
+        self._queued.clear()
         if self.state is not S.INACTIVE:
             self._follow(Trigger.TERM_ENDED)
             self._effects.append(effects.StopRpcs())

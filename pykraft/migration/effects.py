@@ -101,6 +101,21 @@ class SendDeltaRpcs:
 
 
 @dataclass(frozen=True, slots=True)
+class HoldDeltaRpcs:
+    """Build the requests for a change, and keep them until its ReleaseRpcs. SendFullRpcs and StopRpcs drop them."""
+
+    delta: MetadataDelta
+    zk_controller_epoch: int
+
+
+@dataclass(frozen=True, slots=True)
+class ReleaseRpcs:
+    """Send the requests of the oldest held change, or drop them if the change `is_lost`."""
+
+    is_lost: bool
+
+
+@dataclass(frozen=True, slots=True)
 class StopRpcs:
     """Send nothing more to the brokers: this node is not their controller."""
 
@@ -130,5 +145,15 @@ class ReportWrites:
 
 
 Effect: TypeAlias = (
-    Job | CancelJob | SetTimer | SendFullRpcs | SendDeltaRpcs | StopRpcs | StateChanged | ReportWaiting | ReportWrites
+    Job
+    | CancelJob
+    | SetTimer
+    | SendFullRpcs
+    | SendDeltaRpcs
+    | HoldDeltaRpcs
+    | ReleaseRpcs
+    | StopRpcs
+    | StateChanged
+    | ReportWaiting
+    | ReportWrites
 )

@@ -20,6 +20,7 @@ class ZkFailure(Enum):
     ZNODE = "a znode cannot be used"
     REFUSED = "ZooKeeper rejected a request"
     METADATA = "the metadata log rejected the records"
+    REPRODUCED = "a problem of Kafka's controller is reproduced"
     DEFECT = "a bug in this controller"
 
 

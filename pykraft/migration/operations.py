@@ -14,8 +14,10 @@ from typing import Final
 import msgspec
 
 from pykraft.errors import PykraftError
+from pykraft.migration.differences import OWN_WAY, Difference, Differences
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.zookeeper import paths
+from pykraft.zookeeper.acls import CREATOR_ALL_WORLD_READ
 from pykraft.zookeeper.errors import ZkCode
 from pykraft.zookeeper.port import (
     ANY_VERSION,
@@ -161,15 +163,18 @@ def paths_to_check(ops: Sequence[Op]) -> list[str]:
     return list(wanted)
 
 
-def repair(ops: Sequence[Op], existing: Collection[str]) -> list[Op]:
+def repair(
+    ops: Sequence[Op], existing: Collection[str], differences: Differences = OWN_WAY, *, set_acl: bool = False
+) -> list[Op]:
     """The ops adapted to the znodes that exist (of `paths_to_check`), with the same result.
 
     A create of an existing znode becomes a setData, a setData of a missing znode becomes a create, missing ancestors
-    are created, a delete of a missing znode is dropped. Raises UnrepairableError where a topic's own znode is missing.
+    are created, a delete of a missing znode is dropped. Raises UnrepairableError where a topic's own znode is missing,
+    and ReproducedError. `set_acl` is zookeeper.set.acl.
     """
     there = set(existing)
     repaired: list[Op] = []
-    for op in ops:
+    for op in _without_idle_notifications(ops, there) if differences.as_kafka(Difference.REWRITES) else ops:
         path = op.path
         if isinstance(op, Delete):
             if path in there:
@@ -180,18 +185,35 @@ def repair(ops: Sequence[Op], existing: Collection[str]) -> list[Op]:
             if ancestor not in there:
                 if paths.parent(ancestor) == paths.BROKER_TOPICS:
                     raise UnrepairableError(f"{path} cannot be written: the topic's znode {ancestor} is gone")
+                if paths.parent(ancestor) in (paths.ACLS_LITERAL, paths.ACLS_PREFIXED):
+                    differences.fail_as_kafka(Difference.NO_ACL_PATHS, f"the ACL at {path}")
                 there.add(ancestor)
                 repaired.append(Create(ancestor))
         if isinstance(op, Create) and not op.sequential and path in there:
             if op.data is not None:
                 repaired.append(SetData(path, op.data, ANY_VERSION))
         elif isinstance(op, SetData) and path not in there:
-            repaired.append(Create(path, op.data))
+            repaired.append(_create_instead(op, differences, set_acl=set_acl))
         else:
             repaired.append(op)
         if not (isinstance(op, Create) and op.sequential):
             there.add(path)
     return repaired
+
+
+def _without_idle_notifications(ops: Sequence[Op], existing: Collection[str]) -> list[Op]:
+    """Leave out the notification that follows the delete of a config that does not exist."""
+    idle = {index + 1 for index, op in enumerate(ops) if isinstance(op, Delete) and op.path not in existing}
+    return [op for index, op in enumerate(ops) if index not in idle or op.path != paths.CONFIG_CHANGE_PREFIX]
+
+
+def _create_instead(op: SetData, differences: Differences, *, set_acl: bool) -> Create:
+    if op.path.startswith(paths.BROKER_TOPICS):
+        differences.fail_as_kafka(Difference.LOST_WRITE, f"the write of the missing znode {op.path}")
+    is_secret = set_acl and paths.parent(op.path) in (paths.CONFIG_USERS, paths.CONFIG_BROKERS)
+    if is_secret and differences.as_kafka(Difference.READABLE_SECRET, f"the znode {op.path}"):
+        return Create(op.path, op.data, acls=CREATOR_ALL_WORLD_READ)
+    return Create(op.path, op.data)
 
 
 def delete_descendants(ops: Sequence[Op], index: int, descendants: Sequence[str]) -> list[Op]:

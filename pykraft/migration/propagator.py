@@ -1,13 +1,7 @@
 """The requests to ZooKeeper-mode brokers: LeaderAndIsr, UpdateMetadata and StopReplica, from an image and its change.
 
 Source: core/src/main/scala/kafka/migration/MigrationPropagator.scala, .../controller/ControllerChannelManager.scala
-(Kafka 3.9). Three things differ from Kafka on purpose:
-
-* A broker that (re)appears gets FULL requests, also when it hosts nothing, so that it detects replicas whose deletion
-  it missed as strays; Kafka sends FULL only after a failover or a snapshot.
-* Within one change the StopReplica of a deleted topic is sent first, so that it cannot stop a topic re-created under
-  the same name.
-* A fenced broker that leads nothing counts as offline; Kafka reports every registered broker as live.
+(Kafka 3.9). `differences` lists where this differs from Kafka.
 """
 
 from __future__ import annotations
@@ -22,6 +16,7 @@ from typing import TypeAlias
 from pykraft.image.delta import MetadataDelta, TopicDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import BrokerRegistration, PartitionRegistration, TopicImage
+from pykraft.migration.differences import OWN_WAY, Difference, Differences
 from pykraft.protocol.messages.leader_and_isr_request import (
     LeaderAndIsrLiveLeader,
     LeaderAndIsrPartitionState,
@@ -40,6 +35,7 @@ from pykraft.protocol.messages.update_metadata_request import (
     UpdateMetadataRequestData,
     UpdateMetadataTopicState,
 )
+from pykraft.protocol.uuids import ZERO_UUID
 
 LEADER_AND_ISR_VERSION = 7
 UPDATE_METADATA_VERSION = 8
@@ -52,6 +48,10 @@ EPOCH_DURING_DELETE = -2
 ControlRequest: TypeAlias = LeaderAndIsrRequestData | UpdateMetadataRequestData | StopReplicaRequestData
 ControlRequests: TypeAlias = dict[int, list[ControlRequest]]
 """Broker id → requests for it, in the order in which they are to be sent."""
+_Hosted: TypeAlias = dict[int, dict[bytes, LeaderAndIsrTopicState]]
+"""Broker id → topic id → the content of its LeaderAndIsr."""
+_Stops: TypeAlias = defaultdict[int, dict[str, StopReplicaTopicState]]
+"""Broker id → topic name → the content of its StopReplica."""
 _Lists: TypeAlias = Callable[[tuple[int, ...]], list[int]]
 
 
@@ -69,20 +69,23 @@ class Propagator:
 
     controller_id: int
     listener: str
+    differences: Differences = OWN_WAY
 
     def full(self, image: MetadataImage, broker_ids: Iterable[int], zk_controller_epoch: int) -> ControlRequests:
         """All metadata for the given brokers: UpdateMetadata of all partitions, then LeaderAndIsr of their own."""
         batch = _Batch(self, image, zk_controller_epoch)
-        targets = list(broker_ids)
-        hosted: dict[int, dict[bytes, LeaderAndIsrTopicState]] = {broker_id: {} for broker_id in targets}
-        states = []
+        hosted: _Hosted = {broker_id: {} for broker_id in broker_ids}
+        states = batch.all_metadata()
         for topic in image.topics_by_id.values():
-            states.append(batch.metadata_of(topic, topic.partitions))
             for number, state in topic.partitions.items():
                 batch.add_hosted(hosted, topic, number, state)
-        for broker_id in targets:
-            batch.add(broker_id, batch.update_metadata(broker_id, states, RequestType.FULL))
-            batch.add(broker_id, batch.leader_and_isr(broker_id, hosted[broker_id], RequestType.FULL))
+        for broker_id, topics in hosted.items():
+            if self.differences.as_kafka(Difference.FULL_REQUESTS):
+                batch.add(broker_id, batch.update_metadata(broker_id, states, RequestType.UNKNOWN))
+                batch.add_partitions(broker_id, topics, states, RequestType.FULL)
+            else:
+                batch.add(broker_id, batch.update_metadata(broker_id, states, RequestType.FULL))
+                batch.add(broker_id, batch.leader_and_isr(broker_id, topics, RequestType.FULL))
         return batch.requests
 
     def delta(
@@ -92,34 +95,32 @@ class Propagator:
         batch = _Batch(self, image, zk_controller_epoch)
         if not delta.topics and not delta.brokers:
             return batch.requests
-        targets = list(broker_ids)
+        hosted: _Hosted = {broker_id: {} for broker_id in broker_ids}
         deleted = [change for change in delta.topics.values() if change.removed is not None]
-        batch.stop_deleted(targets, deleted)
+        is_recreated = any(change.name in image.topics_by_name for change in deleted)
+        stops = _stops_of_deleted(deleted)
+        if not self.differences.as_kafka(Difference.MERGED_CHANGES if is_recreated else Difference.DELETION_REQUESTS):
+            batch.add_stops(hosted, stops)
+            stops.clear()
+        changed = batch.add_changed(hosted, stops, delta)
         if delta.brokers:
-            for broker_id in targets:
-                batch.add(broker_id, batch.update_metadata(broker_id, [], RequestType.UNKNOWN))
-        hosted: dict[int, dict[bytes, LeaderAndIsrTopicState]] = {broker_id: {} for broker_id in targets}
+            resent = hosted.keys() & delta.brokers if self.differences.as_kafka(Difference.STRAY_REPLICA) else set()
+            known = batch.all_metadata() if resent else []
+            for broker_id in hosted:
+                batch.add(broker_id, batch.update_metadata(broker_id, known, RequestType.UNKNOWN))
+            if resent:
+                batch.add_unchanged({broker_id: hosted[broker_id] for broker_id in resent}, changed)
         states = [batch.deleted_metadata(change) for change in deleted]
-        removed: dict[int, dict[str, StopReplicaTopicState]] = defaultdict(dict)
-        for topic_id, change in delta.topics.items():
-            topic = image.topics_by_id.get(topic_id)
-            if topic is None:
-                continue
-            states.append(batch.metadata_of(topic, change.partitions))
-            for number, before in change.partitions.items():
-                state = topic.partitions[number]
-                batch.add_hosted(hosted, topic, number, state)
-                if before is not None and before.replicas != state.replicas:
-                    for replica in set(before.replicas) - set(state.replicas):
-                        _stop(removed[replica], topic.name, number, state.leader_epoch)
-        for broker_id in targets:
-            if hosted[broker_id]:
-                batch.add(broker_id, batch.leader_and_isr(broker_id, hosted[broker_id], RequestType.INCREMENTAL))
-            if states:
-                batch.add(broker_id, batch.update_metadata(broker_id, states, RequestType.INCREMENTAL))
-            if broker_id in removed:
-                batch.add(broker_id, batch.stop_replica(broker_id, removed[broker_id]))
+        states += [batch.metadata_of(image.topics_by_id[topic_id], numbers) for topic_id, numbers in changed.items()]
+        for broker_id, topics in hosted.items():
+            batch.add_partitions(broker_id, topics, states, RequestType.INCREMENTAL)
+        batch.add_stops(hosted, stops)
         return batch.requests
+
+
+def gets_requests(broker: BrokerRegistration | None) -> bool:
+    """Whether the controller sends metadata to a broker: it is registered in ZooKeeper mode, and unfenced."""
+    return broker is not None and broker.is_migrating_zk_broker and not broker.fenced
 
 
 def is_live(image: MetadataImage, broker: BrokerRegistration) -> bool:
@@ -135,7 +136,8 @@ class _Batch:
         self._propagator = propagator
         self._image = image
         self._epoch = zk_controller_epoch
-        live = {broker.id: broker for broker in image.brokers.values() if is_live(image, broker)}
+        lists_fenced = propagator.differences.as_kafka(Difference.FENCED_BROKER_LISTED)
+        live = {broker.id: broker for broker in image.brokers.values() if lists_fenced or is_live(image, broker)}
         self._live_brokers = [_update_metadata_broker(broker) for broker in live.values()]
         # Partitions share equal lists: else there are seven new ones for each, which the garbage collector scans.
         self._listed: _Lists = cache(list)
@@ -144,13 +146,49 @@ class _Batch:
     def add(self, broker_id: int, request: ControlRequest) -> None:
         self.requests[broker_id].append(request)
 
-    def add_hosted(
+    def add_partitions(
         self,
-        hosted: dict[int, dict[bytes, LeaderAndIsrTopicState]],
-        topic: TopicImage,
-        number: int,
-        state: PartitionRegistration,
+        broker_id: int,
+        topics: dict[bytes, LeaderAndIsrTopicState],
+        states: list[UpdateMetadataTopicState],
+        request_type: RequestType,
     ) -> None:
+        """Add a LeaderAndIsr and then an UpdateMetadata, each unless it would be empty."""
+        if topics:
+            self.add(broker_id, self.leader_and_isr(broker_id, topics, request_type))
+        if states:
+            self.add(broker_id, self.update_metadata(broker_id, states, request_type))
+
+    def add_stops(self, targets: Iterable[int], stops: _Stops) -> None:
+        for broker_id in targets:
+            if broker_id in stops:
+                self.add(broker_id, self.stop_replica(broker_id, stops[broker_id]))
+
+    def add_changed(self, hosted: _Hosted, stops: _Stops, delta: MetadataDelta) -> dict[bytes, list[int]]:
+        """Note the changed partitions for their replicas and former replicas, and return their numbers by topic id."""
+        changed = {}
+        for topic_id, change in delta.topics.items():
+            topic = self._image.topics_by_id.get(topic_id)
+            if topic is None:
+                continue
+            changed[topic_id] = list(change.partitions)
+            for number, before in change.partitions.items():
+                state = topic.partitions[number]
+                self.add_hosted(hosted, topic, number, state)
+                if before is not None and before.replicas != state.replicas:
+                    for replica in set(before.replicas) - set(state.replicas):
+                        _stop(stops[replica], topic.name, number, state.leader_epoch)
+        return changed
+
+    def add_unchanged(self, hosted: _Hosted, changed: dict[bytes, list[int]]) -> None:
+        """Note the other partitions of these brokers too, and add them to `changed`."""
+        for topic in self._image.topics_by_id.values():
+            for number in sorted(topic.partitions.keys() - changed.get(topic.id, ())):
+                if not hosted.keys().isdisjoint((state := topic.partitions[number]).replicas):
+                    self.add_hosted(hosted, topic, number, state)
+                    changed.setdefault(topic.id, []).append(number)
+
+    def add_hosted(self, hosted: _Hosted, topic: TopicImage, number: int, state: PartitionRegistration) -> None:
         """Put one partition into the LeaderAndIsr of each of its replicas that is a target."""
         leader_and_isr: LeaderAndIsrPartitionState | None = None
         for replica in state.replicas:
@@ -180,6 +218,9 @@ class _Batch:
             is_new=True,
             leader_recovery_state=state.leader_recovery_state,
         )
+
+    def all_metadata(self) -> list[UpdateMetadataTopicState]:
+        return [self.metadata_of(topic, topic.partitions) for topic in self._image.topics_by_id.values()]
 
     def metadata_of(self, topic: TopicImage, partitions: Iterable[int]) -> UpdateMetadataTopicState:
         epoch = self._image.epoch
@@ -215,17 +256,12 @@ class _Batch:
             for number, state in change.partitions_before().items()
         ]
         assert change.removed is not None
-        return UpdateMetadataTopicState(topic_name=change.name, topic_id=change.removed.id, partition_states=states)
-
-    def stop_deleted(self, targets: list[int], deleted: list[TopicDelta]) -> None:
-        stops: dict[int, dict[str, StopReplicaTopicState]] = defaultdict(dict)
-        for change in deleted:
-            for number, state in change.partitions_before().items():
-                for replica in state.replicas:
-                    _stop(stops[replica], change.name, number, EPOCH_DURING_DELETE)
-        for broker_id in targets:
-            if broker_id in stops:
-                self.add(broker_id, self.stop_replica(broker_id, stops[broker_id]))
+        topic = UpdateMetadataTopicState(topic_name=change.name, topic_id=change.removed.id, partition_states=states)
+        if self._propagator.differences.as_kafka(Difference.DELETION_REQUESTS):
+            topic.topic_id = ZERO_UUID
+            for each in states:
+                each.offline_replicas = [replica for replica in each.replicas if replica in self._image.brokers]
+        return topic
 
     def update_metadata(
         self, broker_id: int, states: list[UpdateMetadataTopicState], request_type: RequestType
@@ -269,6 +305,15 @@ class _Batch:
             broker_epoch=self._image.brokers[broker_id].epoch,
             topic_states=list(topics.values()),
         )
+
+
+def _stops_of_deleted(deleted: list[TopicDelta]) -> _Stops:
+    stops: _Stops = defaultdict(dict)
+    for change in deleted:
+        for number, state in change.partitions_before().items():
+            for replica in state.replicas:
+                _stop(stops[replica], change.name, number, EPOCH_DURING_DELETE)
+    return stops
 
 
 def _stop(topics: dict[str, StopReplicaTopicState], name: str, number: int, leader_epoch: int) -> None:

@@ -3,12 +3,8 @@
 Both `reconcile` and `delta` are level-triggered: values come from the current image only; a delta just limits the keys.
 Source: KRaftMigrationZkWriter.java, kafka.zk.migration.* (Kafka 3.9).
 
-Different from Kafka on purpose: a re-created topic is deleted under its old id before it is created; missing partition
-znodes are created; an extra partition is deleted with its state; quotas, credentials and tokens are compared before
-they are written; directories are not compared, as ZooKeeper has none, and a znode's version may be above its partition
-epoch, as it grows with every repeated write; tokens get a change notification; a notification is in the transaction of
-its change. Never written: registrations, features, client metrics and group configs, and what ZooKeeper cannot hold
-(ACLs or quotas of names such as `a/b`, which no znode can have).
+`differences` lists where this differs from Kafka. Never written: registrations, features, client metrics and group
+configs, and what ZooKeeper cannot hold (ACLs or quotas of names such as `a/b`, which no znode can have).
 
 The version of a partition's state is not left below its partition epoch, so a state is written once for each epoch.
 After a rollback ZooKeeper's controller takes the version for the epoch, and a leader that knows a higher one can never
@@ -24,6 +20,7 @@ from typing import Final
 from pykraft.image.delta import MetadataDelta, TopicDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import (
+    DIRECTORY_MIGRATING,
     NO_PRODUCER_IDS,
     Acl,
     ConfigResource,
@@ -33,6 +30,7 @@ from pykraft.image.model import (
     TopicImage,
 )
 from pykraft.migration import client_entities
+from pykraft.migration.differences import OWN_WAY, Difference, Differences
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.operations import ZkOperationType as Type
 from pykraft.migration.zk_contents import (
@@ -45,7 +43,7 @@ from pykraft.migration.zk_contents import (
     is_password_config,
     is_znode_name,
 )
-from pykraft.protocol.uuids import uuid_to_text
+from pykraft.protocol.uuids import Uuid, uuid_to_text
 from pykraft.zookeeper import acl_znodes, paths, znodes
 from pykraft.zookeeper.acl_znodes import AclEntry, AclResource
 from pykraft.zookeeper.paths import PatternType
@@ -69,6 +67,16 @@ class ZkPlanner:
     a key that has its old value again is written, too."""
     with_versions: bool = True
     """Whether a reconcile writes a state whose content is right and whose version is too low."""
+    differences: Differences = OWN_WAY
+
+    @property
+    def _rewrites(self) -> bool:
+        return self.differences.as_kafka(Difference.REWRITES)
+
+    @property
+    def _writes_unchanged(self) -> bool:
+        """Whether a key of a delta is written although it has its old value."""
+        return self.reconciled or self._rewrites
 
     # -- everything ----------------------------------------------------------------------------------------------
 
@@ -97,6 +105,8 @@ class ZkPlanner:
             if held.exists and (topic is None or _is_another(topic, held)):
                 operations.append(_delete_topic(name, _known_partitions(held)))
                 held = absent
+                if topic is not None and self.differences.as_kafka(Difference.TOPIC_LOST_IN_SYNC, f"topic {name}"):
+                    topic = None
             if topic is not None:
                 if not held.exists:
                     operations.append(self._create_topic(topic))
@@ -107,7 +117,12 @@ class ZkPlanner:
         return operations
 
     def reconcile_others(self, image: MetadataImage, contents: ZkContents) -> list[ZkOperation]:
-        """Everything but topics."""
+        """Everything but topics. Raises ReproducedError."""
+        for resource in image.configs:
+            if resource.type not in (ResourceType.TOPIC, ResourceType.BROKER):
+                self.differences.fail_as_kafka(Difference.CLIENT_METRICS, f"the subscription {resource.name}")
+        for name in sorted({acl.resource_name for acl in image.acls.values() if "/" in acl.resource_name}):
+            self.differences.fail_as_kafka(Difference.ACL_WITH_SLASH, f"the ACL of {name}")
         return [
             *self._reconcile_broker_configs(image, contents.broker_configs),
             *self._reconcile_client_entities(image, contents.client_entities),
@@ -154,6 +169,8 @@ class ZkPlanner:
         }
         operations: list[ZkOperation] = []
         moved = any(_assignment(before) != _assignment(now) for before, now in pairs.values())
+        if self._rewrites:
+            moved = moved or any(_directories(before) != _directories(now) for before, now in pairs.values())
         if new or moved or self.reconciled:
             operations.append(_update_topic(topic))
         if new:
@@ -166,16 +183,21 @@ class ZkPlanner:
 
     def _reconcile_topic(self, topic: TopicImage, held: ZkTopic) -> list[ZkOperation]:
         operations: list[ZkOperation] = []
-        if held.assignment is None or not _same_assignment(topic, held.assignment):
+        has_directories = self._rewrites and any(map(_directories, topic.partitions.values()))
+        if held.assignment is None or has_directories or not _same_assignment(topic, held.assignment):
             operations.append(_update_topic(topic))
         states = held.partitions
         missing = sorted(topic.partitions.keys() - states.keys())
-        if missing:
+        if not all(_is_as_assumed(topic.partitions[number]) for number in missing):
+            self.differences.fail_as_kafka(Difference.MISSING_PARTITION, f"topic {topic.name}")
+        if missing and not self.differences.as_kafka(Difference.MISSING_PARTITION):
             operations.append(self._create_partitions(topic, missing))
+        rewrites = self._rewrites
         writes = {
             number: max(
                 state.partition_epoch - held.partition_epochs.get(number, -1) if self.with_versions else 0,
                 (stored := states[number]) is None or _state(state) != _state(stored),
+                rewrites and (bool(_directories(state)) or state.partition_epoch != held.partition_epochs.get(number)),
             )
             for number, state in topic.partitions.items()
             if number in states
@@ -198,10 +220,11 @@ class ZkPlanner:
         return ZkOperation(Type.CREATE_TOPIC, topic.name, tuple(ops))
 
     def _create_partition(self, topic: TopicImage, number: int) -> tuple[Op, ...]:
+        version = 0 if self.differences.as_kafka(Difference.STATE_VERSION) else topic.partitions[number].partition_epoch
         return (
             Create(paths.topic_partition(topic.name, number)),
             Create(paths.topic_partition_state(topic.name, number), self._encode_state(topic.partitions[number])),
-            *self._write_state(topic, number, topic.partitions[number].partition_epoch),
+            *self._write_state(topic, number, version),
         )
 
     def _create_partitions(self, topic: TopicImage, numbers: Iterable[int]) -> ZkOperation:
@@ -217,7 +240,8 @@ class ZkPlanner:
         if times <= 0:
             return ()
         path, content = paths.topic_partition_state(topic.name, number), self._encode_state(topic.partitions[number])
-        return (SetData(path, content, ANY_VERSION),) * min(times, STATE_WRITES_MAX)
+        times_max = 1 if self.differences.as_kafka(Difference.STATE_VERSION) else STATE_WRITES_MAX
+        return (SetData(path, content, ANY_VERSION),) * min(times, times_max)
 
     def _encode_state(self, partition: PartitionRegistration) -> bytes:
         return znodes.encode_partition_state(
@@ -235,7 +259,7 @@ class ZkPlanner:
     def _reconcile_topic_config(self, image: MetadataImage, name: str, held: ZkTopic) -> list[ZkOperation]:
         wanted = dict(image.topic_configs(name)) if name in image.topics_by_name else {}
         if wanted == (held.configs or {}):
-            orphaned = held.configs is not None and name not in image.topics_by_name
+            orphaned = held.configs is not None and name not in image.topics_by_name and not self._rewrites
             return [_delete_config(Type.DELETE_TOPIC_CONFIG, paths.topic_config(name))] if orphaned else []
         if wanted:
             return [self._write_config(Type.UPDATE_TOPIC_CONFIG, paths.topic_config(name), wanted)]
@@ -252,7 +276,7 @@ class ZkPlanner:
             if path in wanted
             else _delete_config(Type.DELETE_BROKER_CONFIG, path)
             for path in sorted(wanted.keys() | held.keys())
-            if wanted.get(path) != held.get(path)
+            if wanted.get(path, {} if self._rewrites else None) != held.get(path)
         ]
 
     def _configs_delta(self, image: MetadataImage, delta: MetadataDelta) -> list[ZkOperation]:
@@ -263,7 +287,7 @@ class ZkPlanner:
             now = image.configs.get(resource, {})
             if resource.type == ResourceType.TOPIC and resource.name in created:
                 before = {}  # CreateTopic starts with an empty config, whatever an older topic of that name had.
-            if path is None or (now == before and not self.reconciled):
+            if path is None or (now == before and not self._writes_unchanged):
                 continue
             if now:
                 operations.append(self._write_config(Type.UPDATE_CONFIG, path, now))
@@ -280,24 +304,33 @@ class ZkPlanner:
     # -- quotas and credentials ----------------------------------------------------------------------------------
 
     def _reconcile_client_entities(self, image: MetadataImage, held: Configs) -> list[ZkOperation]:
-        wanted = client_entities.image_properties(image)
-        return [
-            _set_config(Type.UPDATE_CLIENT_QUOTA, path, wanted.get(path, {}))
-            for path in sorted(wanted.keys() | held.keys())
-            if not client_entities.same_properties(path, held.get(path, {}), wanted.get(path, {}))
-        ]
+        wanted = {self._entity_path(path): each for path, each in client_entities.image_properties(image).items()}
+        changed = {
+            self._entity_path(path)
+            for path in wanted.keys() | held.keys()
+            if (self._rewrites and path in wanted)
+            or not client_entities.same_properties(path, held.get(path, {}), wanted.get(path, {}))
+        }
+        return [_set_config(Type.UPDATE_CLIENT_QUOTA, path, wanted.get(path, {})) for path in sorted(changed)]
 
     def _client_entities_delta(self, image: MetadataImage, delta: MetadataDelta) -> list[ZkOperation]:
         entities = [
             entity
             for entity, before in delta.client_quotas.items()
-            if self.reconciled or before != image.client_quotas.get(entity, {})
+            if self._writes_unchanged or before != image.client_quotas.get(entity, {})
         ]
-        users = {
-            key.user: None for key, before in delta.scram.items() if self.reconciled or before != image.scram.get(key)
-        }
+        is_emptied = any(client_entities.has_lost_last_quota(image, entity) for entity in entities)
+        if is_emptied and self.differences.as_kafka(Difference.LAST_QUOTA):
+            return []
+        users = [
+            key.user for key, before in delta.scram.items() if self._writes_unchanged or before != image.scram.get(key)
+        ]
         touched = client_entities.properties_of(image, entities, users)
-        return [_set_config(Type.UPDATE_CLIENT_QUOTA, path, properties) for path, properties in touched.items()]
+        return [_set_config(Type.UPDATE_CLIENT_QUOTA, self._entity_path(path), each) for path, each in touched.items()]
+
+    def _entity_path(self, path: str) -> str:
+        is_escaped = self.differences.as_kafka(Difference.ESCAPED_ADDRESS)
+        return client_entities.with_escaped_address(path) if is_escaped else path
 
     # -- producer ids --------------------------------------------------------------------------------------------
 
@@ -307,7 +340,7 @@ class ZkPlanner:
         following = image.producer_ids.next_producer_id
         if held is not None:
             # A broker writes the block that it has taken, a dual write the next free one.
-            ours = held.broker == DUAL_WRITE_PRODUCER_BROKER
+            ours = held.broker == DUAL_WRITE_PRODUCER_BROKER and not self._rewrites
             if (held.block_start if ours else held.block_end + 1) == following:
                 return []
         return _write_producer_ids(image)
@@ -342,18 +375,27 @@ class ZkPlanner:
     ) -> list[ZkOperation]:
         wanted = {token_id: _znode_token(token) for token_id, token in image.delegation_tokens.items()}
         return [
-            _write_token(token_id, wanted.get(token_id))
+            self._write_token(token_id, wanted.get(token_id))
             for token_id in sorted(wanted.keys() | held.keys())
-            if is_znode_name(token_id) and wanted.get(token_id) != held.get(token_id)
+            if is_znode_name(token_id) and (self._rewrites or wanted.get(token_id) != held.get(token_id))
         ]
 
     def _tokens_delta(self, image: MetadataImage, delta: MetadataDelta) -> list[ZkOperation]:
         now = {token_id: image.delegation_tokens.get(token_id) for token_id in delta.delegation_tokens}
         return [
-            _write_token(token_id, None if (token := now[token_id]) is None else _znode_token(token))
+            self._write_token(token_id, None if (token := now[token_id]) is None else _znode_token(token))
             for token_id, before in delta.delegation_tokens.items()
-            if is_znode_name(token_id) and (self.reconciled or before != now[token_id])
+            if is_znode_name(token_id) and (self._writes_unchanged or before != now[token_id])
         ]
+
+    def _write_token(self, token_id: str, token: acl_znodes.DelegationToken | None) -> ZkOperation:
+        path = paths.delegation_token(token_id)
+        change = Create(paths.DELEGATION_TOKEN_CHANGE_PREFIX, token_id.encode(), sequential=True)
+        changes = () if self.differences.as_kafka(Difference.TOKEN_NOT_ANNOUNCED) else (change,)
+        if token is None:
+            return ZkOperation(Type.DELETE_DELEGATION_TOKEN, token_id, (Delete(path, ANY_VERSION), *changes))
+        write = SetData(path, acl_znodes.encode_delegation_token(token), ANY_VERSION)
+        return ZkOperation(Type.UPDATE_DELEGATION_TOKEN, token_id, (write, *changes))
 
 
 # -- topics ------------------------------------------------------------------------------------------------------
@@ -371,6 +413,16 @@ def _known_partitions(held: ZkTopic) -> set[int]:
 
 def _assignment(partition: PartitionRegistration) -> tuple[tuple[int, ...], ...]:
     return partition.replicas, partition.adding_replicas, partition.removing_replicas
+
+
+def _directories(partition: PartitionRegistration) -> tuple[Uuid, ...]:
+    """The log directories of the replicas; none while all are unknown, as they are in ZooKeeper."""
+    return partition.directories if any(each != DIRECTORY_MIGRATING for each in partition.directories) else ()
+
+
+def _is_as_assumed(partition: PartitionRegistration) -> bool:
+    """Whether a partition has the state that Kafka assumes where the state's znode is missing."""
+    return not partition.partition_epoch and partition.isr == partition.replicas and not _directories(partition)
 
 
 def _state(partition: PartitionRegistration | PartitionState) -> tuple[object, ...]:
@@ -512,16 +564,4 @@ def _znode_token(token: DelegationToken) -> acl_znodes.DelegationToken:
         issue_timestamp_ms=token.issue_timestamp_ms,
         max_timestamp_ms=token.max_timestamp_ms,
         expiry_timestamp_ms=token.expiration_timestamp_ms,
-    )
-
-
-def _write_token(token_id: str, token: acl_znodes.DelegationToken | None) -> ZkOperation:
-    path = paths.delegation_token(token_id)
-    change = Create(paths.DELEGATION_TOKEN_CHANGE_PREFIX, token_id.encode(), sequential=True)
-    if token is None:
-        return ZkOperation(Type.DELETE_DELEGATION_TOKEN, token_id, (Delete(path, ANY_VERSION), change))
-    return ZkOperation(
-        Type.UPDATE_DELEGATION_TOKEN,
-        token_id,
-        (SetData(path, acl_znodes.encode_delegation_token(token), ANY_VERSION), change),
     )

@@ -62,7 +62,7 @@ def rehearse(
 
 
 @contextmanager
-def simulated_lab(source: Source, faults: Path | None = None) -> Iterator[Stages]:
+def simulated_lab(source: Source, faults: Path | None = None, *, like_kafka: bool = False) -> Iterator[Stages]:
     """Run simulated brokers and pykraft controllers. `faults` is the controllers' fault plan."""
     zookeeper, copy, quiet = FakeZooKeeper(), source.copy, {"fetches": False, "tap": _ignore}
     with closing(zookeeper.connect(request_bytes_max=sys.maxsize)) as port:
@@ -70,7 +70,8 @@ def simulated_lab(source: Source, faults: Path | None = None) -> Iterator[Stages
     with tempfile.TemporaryDirectory(prefix="pykraft-rehearsal-") as name:
         nodes = SimulatedNodes(
             zookeeper, Path(name), copy.brokers, copy.controllers, copy, source.chroot,
-            broker_options=dict.fromkeys(copy.brokers, quiet), controller_options=LONG_TIMEOUTS,
+            broker_options=dict.fromkeys(copy.brokers, quiet),
+            controller_options={**LONG_TIMEOUTS, "like_kafka": like_kafka},
         )  # fmt: skip
         with nodes, _without_advice_to_restart():
             if faults is not None:
@@ -83,13 +84,21 @@ def simulated_lab(source: Source, faults: Path | None = None) -> Iterator[Stages
 
 
 @contextmanager
-def real_lab(source: Source, release: str, *, pykraft: bool = False) -> Iterator[Stages]:
+def real_lab(source: Source, release: str, *, pykraft: bool = False, like_kafka: bool = False) -> Iterator[Stages]:
     """Run Apache Kafka's brokers, with its controllers or with `pykraft` controllers. Raises LabError, NoKafkaError."""
     version, copy = require_kafka(release), source.copy
     with tempfile.TemporaryDirectory(prefix="pykraft-rehearsal-") as name, Lab(name, version) as lab:
         address = lab.zookeeper().address
         run_blocking(_load, address, source.chroot, copy.znodes(source.tree))
-        nodes = RealNodes(lab, address + source.chroot, copy.brokers, copy.controllers, pykraft=pykraft, copy=copy)
+        nodes = RealNodes(
+            lab,
+            address + source.chroot,
+            copy.brokers,
+            copy.controllers,
+            pykraft=pykraft,
+            copy=copy,
+            like_kafka=like_kafka,
+        )
         with closing(nodes.ports):
             yield Stages(nodes, accept=source.plan.accept, is_compared=True)
 

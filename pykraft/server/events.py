@@ -68,6 +68,9 @@ EVENTS: Final[Mapping[str, Event]] = {
         ("records", "batches", "topics", "partitions", "duration_ms", "read_ms"),
     ),
     "zk_writes": Event("changes were written to ZooKeeper", ("operations", "offset", "lag", "duration_ms", "snapshot")),
+    "kafka_problem_avoided": Event(
+        "in a migration, Kafka's controller would have caused a problem here", ("problem", "subject", "consequence")
+    ),
     "served": Event("only a replay: brokers can read the whole log, up to this offset", ("end_offset",)),
     "change": Event(
         "only a replay: a change was released; the fields are those of `log history --json`",
@@ -79,7 +82,7 @@ EVENTS: Final[Mapping[str, Event]] = {
 EventName: TypeAlias = Literal[
     "ready", "leader", "no_leader", "broker_registered", "broker_refused", "broker_unfenced", "broker_fenced",
     "broker_unregistered", "migration_state", "migration_waiting", "migration_copied", "zk_writes", "served",
-    "change",
+    "change", "kafka_problem_avoided",
 ]  # fmt: skip
 """The keys of `EVENTS`, for completion in editors."""
 

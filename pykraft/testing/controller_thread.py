@@ -22,6 +22,7 @@ from pykraft.server.gated_node import NodeRunner
 from pykraft.server.node import Node
 from pykraft.server.running_clock import RunningClock, Stalls, wait_for_node
 from pykraft.server.settings import NodeSettings
+from pykraft.testing import avoided_problems
 from pykraft.testing.errors import ControllerEndedError, ControllerError
 from pykraft.testing.state import HandleState, QuorumState
 
@@ -235,6 +236,8 @@ class ControllerThread:
     def _emit(self, event: str, **fields: object) -> None:
         if event == "migration_state":
             self._run.migration_state = str(fields["state"])
+        elif event == "kafka_problem_avoided":
+            avoided_problems.note(fields)
         with self.state.history.lock:  # No mark falls between these steps.
             if event == "leader":
                 self._run.led_epoch = int(str(fields["epoch"]))

@@ -31,6 +31,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pytest
 
+from pykraft.common.terminal import one_line
+from pykraft.testing import avoided_problems
+
 if TYPE_CHECKING:
     from pykraft.broker.broker import SimulatedBroker
     from pykraft.lab.cluster import Node, ZooKeeperNode
@@ -411,11 +414,23 @@ def pytest_runtest_makereport(item: pytest.Item) -> Iterator[None]:
     """Add the latest requests, events and logs of the test's nodes to a failure report."""
     outcome: Any = yield
     report: pytest.TestReport = outcome.get_result()
+    if problems := avoided_problems.take():
+        vars(report)[_AVOIDED] = problems  # pytest-xdist sends the attributes of a report to the main process.
     if report.failed and (watching := _loaded()):
         fixtures = getattr(item, "fixturenames", ())
         report.sections += watching.sections(fixtures, uses_shared=any(name in _FIXTURES for name in fixtures))
 
 
+def pytest_terminal_summary(terminalreporter: Any) -> None:
+    """Name each kind of problem that Kafka's controller would have caused in the tests' migrations."""
+    reports = (each for group in terminalreporter.stats.values() for each in group if hasattr(each, _AVOIDED))
+    if lines := avoided_problems.summary((each.nodeid, getattr(each, _AVOIDED)) for each in reports):
+        terminalreporter.section("problems that pykraft avoided; like_kafka=True reproduces them")
+        for line in lines:
+            terminalreporter.write_line(one_line(line))
+
+
+_AVOIDED: Final = "pykraft_avoided_problems"
 _FIXTURES: Final = (
     *MARKS,
     "kraft_controller_factory",

@@ -14,6 +14,7 @@ from weakref import WeakSet
 import trio
 from msgspec.structs import replace
 
+from pykraft.config.errors import ConfigError
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.known_keys import check_keys
 from pykraft.server.node import Node, run_node
@@ -48,6 +49,7 @@ def controller(
     port: int = 0,
     zookeeper: str | FakeZooKeeper | None = None,
     seed: int | None = None,
+    like_kafka: bool = False,
     **overrides: object,
 ) -> Iterator[Controller]:
     """Run a controller in a thread of its own until the end of the block.
@@ -58,6 +60,9 @@ def controller(
     `seed` makes random values repeatable. `overrides` are Kafka's keys with `_` for `.`, such as
     `broker_session_timeout_ms=1000`.
 
+    With `like_kafka`, a migration sends and writes what the controller of Kafka 3.9 does, including its known problems.
+    Use it for test clusters only.
+
     Raises ConfigError for an invalid release, key or value, ControllerError when the controller does not start or stop,
     and UnmetRuleError at the end of the block for a rule that never applied.
 
@@ -65,7 +70,9 @@ def controller(
     ...     assert len(c.read(lambda image: image.brokers)) == 3
     """
     with directory_or_temporary(data_directory) as directory:
-        node = node_of(Path(directory), release, node_id, cluster_id, host, port, zookeeper, seed, **overrides)
+        node = node_of(
+            Path(directory), release, node_id, cluster_id, host, port, zookeeper, seed, like_kafka, **overrides
+        )
         with running(Controller(*node)) as handle:
             yield handle
 
@@ -94,12 +101,15 @@ def node_of(
     port: int = 0,
     zookeeper: str | FakeZooKeeper | None = None,
     seed: int | None = None,
+    like_kafka: object = False,
     **overrides: object,
 ) -> tuple[NodeSettings, ControllerConfig]:
     """Turn the options of `controller` into the settings and the configuration of a node. Raises ConfigError."""
     client = None if zookeeper is None or isinstance(zookeeper, str) else zookeeper.client
     settings = NodeSettings(directory, host, port, cluster_id=cluster_id, seed=seed, zookeeper=client)
-    return settings, _config(release, node_id, zookeeper, overrides)
+    if not isinstance(like_kafka, bool):
+        raise ConfigError(f"like_kafka={like_kafka!r}: give True or False")
+    return settings, replace(_config(release, node_id, zookeeper, overrides), like_kafka=like_kafka)
 
 
 async def serve_controller(

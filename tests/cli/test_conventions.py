@@ -35,7 +35,7 @@ METAVARS = {
     "--voters": {"ID@HOST:PORT,…", "ID@HOST[:PORT],…"},
 }
 """The values that a flag takes in every command that has the flag."""
-RETIRED = {"--apply", "--controller", "--folder", "--kafka", "--like-kafka", "--node", "--patience", "--run"}
+RETIRED = {"--apply", "--controller", "--folder", "--kafka", "--node", "--patience", "--run"}
 RETIRED |= {"--settle", "--silence", "--stage"}
 WITHOUT_JSON_FLAG = {"controller", "log serve", "log view", "journal view"}
 WITHOUT_JSON_FLAG |= {"protocol decode", "protocol encode", "protocol frame"}

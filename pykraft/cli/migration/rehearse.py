@@ -50,6 +50,11 @@ def add_rehearse(parser: argparse.ArgumentParser) -> None:
     alias(parser, "--release", "--kafka")
     parser.add_argument("--pykraft", action="store_true", help="with --release: use pykraft controllers")
     parser.add_argument(
+        "--like-kafka", action="store_true",
+        help="pykraft's controllers send and write what those of Kafka 3.9 do, including their known problems. This is"
+        " for test clusters only, such as the rehearsal's copy",
+    )  # fmt: skip
+    parser.add_argument(
         "--faults", type=Path, metavar="FILE",
         help="without --release: a TOML file of fault injection rules for the controllers",
     )  # fmt: skip
@@ -69,9 +74,10 @@ def _rehearse(options: argparse.Namespace) -> int:
         survey = Survey(tree=tree)
     source = load_source(plan, options.plan.parent, survey)
     if options.release is None:
-        lab, not_compared = simulated_lab(source, options.faults), [NOT_COMPARED]
+        lab, not_compared = simulated_lab(source, options.faults, like_kafka=options.like_kafka), [NOT_COMPARED]
     else:
-        lab, not_compared = real_lab(source, options.release, pykraft=options.pykraft), []
+        lab = real_lab(source, options.release, pykraft=options.pykraft, like_kafka=options.like_kafka)
+        not_compared = []
     result = rehearse(source, lab, options.until, say_with_time, options.timeout)
     if options.json:
         findings = msgspec.to_builtins(source.findings)

@@ -208,6 +208,8 @@ class ControllerConfig(msgspec.Struct, frozen=True):
     controller_quorum_retry_backoff_ms: int = _key("controller.quorum.retry.backoff.ms")
     release: Release = DEFAULT_RELEASE
     properties: KafkaConfig = _NO_PROPERTIES
+    like_kafka: bool = False
+    """Whether a migration sends and writes what Kafka's controller does, with its known problems."""
 
     @property
     def voter_ids(self) -> tuple[int, ...]:

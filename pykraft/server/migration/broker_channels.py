@@ -16,6 +16,7 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final, Protocol, TypeAlias, TypeVar
 
 import trio
@@ -24,6 +25,7 @@ from pykraft.gate import Gate
 from pykraft.image.delta import MetadataDelta, TopicDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import BrokerRegistration, Endpoint
+from pykraft.migration.differences import Difference
 from pykraft.migration.propagator import (
     LEADER_AND_ISR_VERSION,
     STOP_REPLICA_VERSION,
@@ -126,8 +128,14 @@ class BrokerChannels:
         self._zk_controller_epoch = -1
         self._pending_deletions: dict[int, dict[Uuid, TopicDelta]] = {}
         self._unsent: deque[MetadataDelta] = deque()
+        self._held: deque[dict[_Channel, list[ControlRequest]]] = deque()
         self._more = trio.Event()
         self._nursery: trio.Nursery | None = None
+
+    @property
+    def is_sending(self) -> bool:
+        """Whether a broker with a channel has not responded to all changes yet."""
+        return any((self._unsent, self._held, *(each.queue or each.needs_full for each in self._channels.values())))
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run the channels until cancelled."""
@@ -140,9 +148,12 @@ class BrokerChannels:
         """Send all metadata to every broker (after a claim); this replaces the queued requests."""
         self._zk_controller_epoch = zk_controller_epoch
         self._unsent.clear()
+        self._held.clear()
         self._sync(image)
         for channel in self._channels.values():
             channel.resend_everything()
+            if self._propagator.differences.as_kafka(Difference.ZOOKEEPER_FIRST):  # A later image may be unwritten.
+                self._queue_everything(channel, image)
 
     def publish_delta(self, image: MetadataImage, delta: MetadataDelta, zk_controller_epoch: int) -> None:
         """Send a change to the brokers; a broker that appeared with this change gets all metadata."""
@@ -154,6 +165,19 @@ class BrokerChannels:
             self.publish_full(image, zk_controller_epoch)
         if self._unsent:
             self._more.set()
+
+    def hold_delta(self, image: MetadataImage, delta: MetadataDelta, zk_controller_epoch: int) -> None:
+        """Build the requests for a change, and keep them until `release_held`."""
+        self._sync(image)
+        self._keep_deletions(image, delta)
+        requests = self._propagator.delta(image, delta, self._channels, zk_controller_epoch)
+        self._held.append({self._channels[broker_id]: each for broker_id, each in requests.items()})
+
+    def release_held(self, *, is_lost: bool) -> None:
+        """Send the requests of the oldest held change, or drop them if the change `is_lost`."""
+        for channel, requests in self._held.popleft().items():
+            if not is_lost:
+                channel.put(requests)
 
     def _send_next(self, image: MetadataImage) -> None:
         """Queue the requests for the oldest part of the unsent changes."""
@@ -175,13 +199,14 @@ class BrokerChannels:
     def stop_all(self) -> None:
         """Close every channel: this node is not the controller any more."""
         self._unsent.clear()
+        self._held.clear()
         for broker_id in list(self._channels):
             self._remove(broker_id)
         self._pending_deletions.clear()
 
     def _keep_deletions(self, image: MetadataImage, delta: MetadataDelta) -> None:
         deleted = {topic_id: change for topic_id, change in delta.topics.items() if change.removed is not None}
-        if not deleted:
+        if not deleted or self._propagator.differences.as_kafka(Difference.RECREATED_TOPIC):
             return
         for broker in image.brokers.values():
             if broker.is_migrating_zk_broker:
@@ -231,6 +256,7 @@ class BrokerChannels:
             )
             return
         channel = self._channels[broker.id] = _Channel(broker.id, broker.epoch, endpoint)
+        channel.needs_full = not self._propagator.differences.as_kafka(Difference.STRAY_REPLICA)
         assert self._nursery is not None, "run() comes before publish"
         self._nursery.start_soon(self._run_channel, channel, name=f"channel to broker {broker.id}")
 
@@ -282,20 +308,20 @@ class BrokerChannels:
     async def _fill(self, channel: _Channel) -> None:
         # The requests are queued in the same step that reads the image. After the await, `resend_everything` may have
         # cleared the queue again, and they would then overwrite newer metadata at the broker.
-        def queue_everything(image: MetadataImage) -> None:
-            broker_id, epoch = channel.broker_id, self._zk_controller_epoch
-            broker = image.brokers.get(broker_id)
-            if broker is None or broker.epoch != channel.epoch:
-                return
-            channel.needs_full = False
-            missed = MetadataDelta(topics=self._pending_deletions.get(broker_id, {}))
-            deletions = self._propagator.delta(image, missed, [broker_id], epoch).get(broker_id, [])
-            if full := self._propagator.full(image, [broker_id], epoch).get(broker_id):
-                channel.queue.extend([*deletions, *full])
-
-        await self._writer.read(queue_everything, Scheduling.LOW_PRIORITY)
+        await self._writer.read(partial(self._queue_everything, channel), Scheduling.LOW_PRIORITY)
         if channel.needs_full:
             await trio.sleep(RETRY_PAUSE_MS / 1000)
+
+    def _queue_everything(self, channel: _Channel, image: MetadataImage) -> None:
+        broker_id, epoch = channel.broker_id, self._zk_controller_epoch
+        broker = image.brokers.get(broker_id)
+        if broker is None or broker.epoch != channel.epoch:
+            return
+        channel.needs_full = False
+        missed = MetadataDelta(topics=self._pending_deletions.get(broker_id, {}))
+        deletions = self._propagator.delta(image, missed, [broker_id], epoch).get(broker_id, [])
+        if full := self._propagator.full(image, [broker_id], epoch).get(broker_id):
+            channel.queue.extend([*deletions, *full])
 
 
 _FORMS: Final[dict[type[ControlRequest], tuple[int, type[ControlResponse]]]] = {

@@ -7,11 +7,13 @@ gets the version of `/migration` again. Source: core kafka.zk.KafkaZkClient, kaf
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from itertools import chain
 from typing import Final
 
 from pykraft.client.zk_reader import state_from
 from pykraft.migration.claim import AlreadyClaimed, ClaimRefusal, claim_result, plan_claim, refuse_if_rolled_back
+from pykraft.migration.differences import OWN_WAY, Differences
 from pykraft.migration.operations import (
     Applied,
     LostClaim,
@@ -47,7 +49,15 @@ class MigrationChangedError(ZooKeeperError):
 class MigrationZooKeeper:
     """The migration's znodes through a port. `now_ms` is the wall clock, in ms since 1970."""
 
-    def __init__(self, port: ZooKeeperPort, now_ms: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        port: ZooKeeperPort,
+        now_ms: Callable[[], int],
+        differences: Differences = OWN_WAY,
+        *,
+        set_acl: bool = False,
+    ) -> None:
+        self._repair = partial(repair, differences=differences, set_acl=set_acl)
         self._port = port
         self._now_ms = now_ms
 
@@ -122,7 +132,7 @@ class MigrationZooKeeper:
 
         Returns the state with its new version. After an error some of the transactions may have been applied, also
         the last one sent before a connection was lost; all can be run again. Raises FencedError,
-        MigrationChangedError, UnrepairableError and the port's errors.
+        MigrationChangedError, ReproducedError, UnrepairableError and the port's errors.
         """
         if state.migration_zk_version == UNKNOWN_VERSION:
             state = await self.learn_version(state)
@@ -156,7 +166,7 @@ class MigrationZooKeeper:
         if code is ZkCode.NOT_EMPTY:
             repaired = delete_descendants(ops, index, await self._descendants(ops[index].path))
         else:
-            repaired = repair(ops, await self._existing(paths_to_check(ops)))
+            repaired = self._repair(ops, await self._existing(paths_to_check(ops)))
         return await self._run(repaired, state, store, attempts - 1)
 
     async def _existing(self, wanted: Sequence[str]) -> set[str]:

@@ -22,6 +22,7 @@ from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.controller.transactions import abort_transaction
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
+from pykraft.migration.differences import Difference, Differences
 from pykraft.migration.effects import Reconcile
 from pykraft.migration.operations import ZkOperation, count_by_type
 from pykraft.migration.preconditions import RESTORE_TOPIC_ID
@@ -224,6 +225,7 @@ async def reconcile(
     writer: MetadataWriter,
     passwords: PasswordEncoder,
     job: Reconcile,
+    differences: Differences,
 ) -> tuple[ZkMigrationLeadershipState, Counter[str]]:
     """Make ZooKeeper equal to the image; returns the state with its new version, and the number of writes by type.
 
@@ -232,7 +234,7 @@ async def reconcile(
     with the last write: who reads it takes ZooKeeper for complete up to there, and may roll back.
     """
     state = job.state
-    planner = ZkPlanner(state.kraft_controller_epoch, passwords)
+    planner = ZkPlanner(state.kraft_controller_epoch, passwords, differences=differences)
     counts: Counter[str] = Counter()
 
     async def write(operations: list[ZkOperation], *, store: bool) -> None:
@@ -243,7 +245,7 @@ async def reconcile(
     await write([], store=True)
     names, deleting = await topic_names(port)
     if deleting:
-        await _delete_marked(port, writer, passwords, deleting)
+        await _delete_marked(port, writer, passwords, deleting, differences)
         # First, as Kafka's: a later topic of this name must never be taken for the marked one.
         await write(planner.pending_deletions(deleting), store=False)
     all_names = {*names, *await children(port, paths.CONFIG_TOPICS), *await writer.read(_topic_names)}
@@ -266,12 +268,9 @@ async def reconcile(
 
 
 async def _delete_marked(
-    port: ZooKeeperPort, writer: MetadataWriter, passwords: PasswordEncoder, marked: list[str]
+    port: ZooKeeperPort, writer: MetadataWriter, passwords: PasswordEncoder, marked: list[str], differences: Differences
 ) -> None:
-    """Delete topics that were copied before ZooKeeper's last controller marked them for deletion.
-
-    Kafka's controller drops these markers, and the topics stay, although a client was promised their deletion.
-    """
+    """Delete topics that were copied before ZooKeeper's last controller marked them for deletion."""
     async with aclosing(read_topics(port, marked, passwords, strict=False)) as chunks:
         async for chunk in chunks:
 
@@ -279,7 +278,9 @@ async def _delete_marked(
                 records = []
                 for name, in_zookeeper in held.items():
                     topic, assignment = ctx.image.topics_by_name.get(name), in_zookeeper.assignment
-                    if topic is not None and assignment is not None and assignment.topic_id == uuid_to_text(topic.id):
+                    if topic is None or assignment is None or assignment.topic_id != uuid_to_text(topic.id):
+                        continue
+                    if not differences.as_kafka(Difference.FORGOTTEN_DELETION, f"topic {name}"):
                         log.info("Deleting topic %s, which was marked for deletion while it was copied", name)
                         records.append(ApiMessageAndVersion(RemoveTopicRecord(topic_id=topic.id), 0))
                 return ControllerResult(None, records)

@@ -21,10 +21,14 @@ from pykraft.controller.errors import ApiError
 from pykraft.gate import Gate
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import ZkMigrationState
 from pykraft.migration import effects, events
+from pykraft.migration.avoided_problems import AvoidedProblems, named_topics
 from pykraft.migration.claim import ClaimRefusal
-from pykraft.migration.driver import MigrationDriver
+from pykraft.migration.differences import OWN_WAY, Difference, Differences, ReproducedError
+from pykraft.migration.driver import REJECTIONS, MigrationDriver
 from pykraft.migration.operations import UnrepairableError, count_by_type
+from pykraft.migration.propagator import gets_requests
 from pykraft.migration.states import MigrationDriverState
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords
 from pykraft.protocol.errors import ErrorCode
@@ -90,7 +94,10 @@ class MigrationRunner:
         self._batch_records_min = config.zookeeper_metadata_migration_min_batch_size
         self._zookeeper_connect = config.zookeeper_connect
         self._port = port
-        self._zookeeper = MigrationZooKeeper(port, now_ms)
+        self._differences = Differences(config.like_kafka, self._report_avoided)
+        self._avoided = AvoidedProblems()
+        self._reported_outage = -1
+        self._zookeeper = MigrationZooKeeper(port, now_ms, self._differences, set_acl=config.zookeeper_set_acl)
         self._writer = writer
         self._channels = channels
         self._rng = rng
@@ -105,6 +112,7 @@ class MigrationRunner:
             self._passwords,
             config.inter_broker_listener_name,
             config.inter_broker_protocol,
+            self._differences,
         )
         self._changes: list[MetadataDelta | None] = []
         self._changed = trio.Event()
@@ -125,11 +133,20 @@ class MigrationRunner:
 
     def publish(self, image: MetadataImage, delta: MetadataDelta) -> None:
         """The writer's publisher: keeps the change for the next step."""
+        if self._differences.as_kafka(Difference.ZOOKEEPER_FIRST):
+            self._step(events.MetadataChanged(delta), image)
+            return
         if len(self._changes) >= CHANGES_MAX:
             self._changes = [None]
         else:
             self._changes.append(delta)
         self._changed.set()
+        if image.zk_migration_state is ZkMigrationState.MIGRATION and delta.zk_migration_state is None:
+            problems = self._avoided.of_change(image, delta)  # A standby has to remember the stray replicas too.
+            if self.driver.state is MigrationDriverState.DUAL_WRITE:
+                for each in problems:
+                    self._report_avoided(*each)
+                self._check_outage(image, delta)
 
     def leader_changed(self, leader_id: int | None, epoch: int) -> None:
         """Set the leader of the quorum (None: there is none)."""
@@ -226,9 +243,14 @@ class MigrationRunner:
                 self._timer_at_s = effect.at_ms / 1000
                 self._timer_set.set()
             case effects.SendFullRpcs():
+                self._avoided.note_failover(image)
                 self._channels.publish_full(image, effect.zk_controller_epoch)
             case effects.SendDeltaRpcs():
                 self._channels.publish_delta(image, effect.delta, effect.zk_controller_epoch)
+            case effects.HoldDeltaRpcs():
+                self._channels.hold_delta(image, effect.delta, effect.zk_controller_epoch)
+            case effects.ReleaseRpcs():
+                self._channels.release_held(is_lost=effect.is_lost)
             case effects.StopRpcs():
                 self._channels.stop_all()
             case effects.StateChanged():
@@ -241,6 +263,21 @@ class MigrationRunner:
             case _:
                 self._job = effect
                 self._job_set.set()
+
+    def _check_outage(self, image: MetadataImage, delta: MetadataDelta) -> None:
+        """Report the first change of partitions that brokers get during each outage of ZooKeeper."""
+        session = self._port.session
+        is_new = not session.connected and session.status.connections != self._reported_outage
+        if is_new and delta.topics and any(map(gets_requests, image.brokers.values())):
+            self._reported_outage = session.status.connections
+            self._report_avoided(
+                Difference.ZOOKEEPER_FIRST, named_topics({each.name for each in delta.topics.values()})
+            )
+
+    def _report_avoided(self, difference: Difference, subject: str) -> None:
+        name, consequence = difference.label, difference.value.consequence
+        log.warning("pykraft avoided a problem with %s. Under Kafka's controller, %s (%s)", subject, consequence, name)
+        self._emit("kafka_problem_avoided", problem=name, subject=subject, consequence=consequence)
 
     def _report_state(self, effect: effects.StateChanged) -> None:
         log.info("%d transitioning from %s to %s state", self._node_id, effect.previous.name, effect.state.name)
@@ -279,8 +316,11 @@ class MigrationRunner:
         """Run a job; an error of ZooKeeper or the log becomes its result."""
         try:
             return await self._job_result(job)
-        except (ZooKeeperError, ZnodeError, UnrepairableError, ApiError) as error:
+        except (ZooKeeperError, ZnodeError, UnrepairableError, ReproducedError, ApiError) as error:
             failure = _failure(error)
+            if isinstance(job, effects.WriteZk) and failure in REJECTIONS and not self._differences.like_kafka:
+                first = job.operations[0]
+                self._report_avoided(Difference.LOST_WRITE, f"the write {first.type.value} {first.subject}")
             log.info("Encountered an error during %s. Will retry. %s: %s", type(job).__name__, failure.value, error)
             return events.JobFailed(job.job, failure, self._advice(failure, error))
         except Exception as error:  # Brokers must be served whatever happens to the migration.
@@ -305,7 +345,9 @@ class MigrationRunner:
                 return await self._copy(job)
             case effects.Reconcile():
                 log.info("Performing a full metadata sync from KRaft to ZK.")
-                state, counts = await reconcile(self._port, self._zookeeper, self._writer, self._passwords, job)
+                # Kafka reconciles only on its way to dual write.
+                way = OWN_WAY if self.driver.state is MigrationDriverState.DUAL_WRITE else self._differences
+                state, counts = await reconcile(self._port, self._zookeeper, self._writer, self._passwords, job, way)
                 return events.Written(job.job, state, counts)
             case effects.WriteZk():
                 state = await self._zookeeper.write(job.operations, job.state, store=True)
@@ -371,6 +413,8 @@ class MigrationRunner:
                 )
             case events.ZkFailure.ZNODE | events.ZkFailure.REFUSED:
                 return f"ZooKeeper: {error}"
+            case events.ZkFailure.REPRODUCED:
+                return str(error)
             case events.ZkFailure.METADATA:
                 return f"the metadata log rejected the records ({error}): look in this controller's log"
             case events.ZkFailure.DEFECT:
@@ -381,6 +425,8 @@ class MigrationRunner:
 
 
 def _failure(error: Exception) -> events.ZkFailure:
+    if isinstance(error, ReproducedError):
+        return events.ZkFailure.REPRODUCED
     if isinstance(error, FencedError):
         return events.ZkFailure.FENCED
     if isinstance(error, AuthError) or (isinstance(error, RequestFailedError) and error.code in _AUTH_CODES):

@@ -15,6 +15,7 @@ from pykraft import transport
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.gate import is_killed
 from pykraft.log.meta_properties import read_meta_properties
+from pykraft.migration.differences import Differences
 from pykraft.migration.passwords import password_encoder
 from pykraft.migration.propagator import Propagator
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords
@@ -145,7 +146,7 @@ class Migration:
         self._check_cluster = check_cluster
         self._cluster_id = services.cluster_id
         self.channels = BrokerChannels(
-            Propagator(config.node_id, listener),
+            Propagator(config.node_id, listener, Differences(config.like_kafka)),
             services.writer,
             config.request_timeout_ms,
             gate=services.gate,

@@ -29,7 +29,8 @@ class Processes(dict[int, Node]):
     """A `NodeGroup` of a lab's nodes by id. Methods raise LabError.
 
     `zookeeper` is the address at which the lab reads ZooKeeper. `versions` has the Kafka version of each of Apache
-    Kafka's nodes, and `release` is the metadata.version with which they are formatted.
+    Kafka's nodes, and `release` is the metadata.version with which they are formatted. With `repairs`, a broker
+    loses the metadata log of an earlier attempt, and is restarted if its AlterPartition thread has died.
     """
 
     def __init__(
@@ -40,8 +41,11 @@ class Processes(dict[int, Node]):
         ports: Ports,
         versions: Mapping[int, str],
         release: str,
+        *,
+        repairs: bool = True,
     ) -> None:
         super().__init__(nodes)
+        self._repairs = repairs
         self._lab, self._zookeeper, self._ports = lab, zookeeper, ports
         self._versions, self._release = versions, release
         self._first_event: dict[int, int] = {}
@@ -56,8 +60,8 @@ class Processes(dict[int, Node]):
         if isinstance(node, PykraftNode):
             self._first_event[node_id] = len(node.process.events)
         elif "controller" not in config.process_roles and mode_of(config) is not Mode.KRAFT:
-            # Brokers older than 3.7.1 would keep the log of a rolled-back attempt.
-            shutil.rmtree(node.folder / "data" / METADATA_DIRECTORY, ignore_errors=True)
+            if self._repairs:  # Brokers older than 3.7.1 would keep the log of a rolled-back attempt.
+                shutil.rmtree(node.folder / "data" / METADATA_DIRECTORY, ignore_errors=True)
             self._wait_session_end(node_id)
         self._ports.release(node_id)
         node.process.start()
@@ -78,7 +82,8 @@ class Processes(dict[int, Node]):
             self[node_id].kill()
 
     def runs(self, node_id: int) -> bool:
-        self[node_id].restart_if_lost()
+        if self._repairs:
+            self[node_id].restart_if_lost()
         return self[node_id].is_running
 
     def check(self, node_id: int) -> None:

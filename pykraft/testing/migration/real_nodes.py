@@ -39,12 +39,14 @@ class RealNodes(LocalNodes):
         versions: Mapping[int, str] | None = None,
         racks: Mapping[int, str] | None = None,
         secure_zookeeper: str | None = None,
+        like_kafka: bool = False,
     ) -> None:
         """`zookeeper` is the connect string; the nodes use `secure_zookeeper` instead if there is one. `pykraft` makes
         all or the given controllers pykraft's. The other nodes run the lab's Kafka version, or theirs in `versions`.
 
         The nodes have the files of `copy`, or else the lab's own files, to which `extra` and `racks` add broker
-        settings. With `copy`, call `ports.close()` at the end.
+        settings. With `copy`, call `ports.close()` at the end. With `like_kafka`, pykraft's controllers have Kafka's
+        problems, and nothing is repaired at the brokers.
         """
         broker_ids, controller_ids = list(brokers), list(controllers)
         self.ports = Ports()
@@ -62,8 +64,11 @@ class RealNodes(LocalNodes):
             self.release = version.text
         for each in (controller_ids if pykraft else ()) if isinstance(pykraft, bool) else pykraft:
             arguments = [f"--release={self.release}"] if copy is None else []
+            arguments += ["--like-kafka"] if like_kafka else []
             controller_nodes[each] = self._as_pykraft(controller_nodes[each], arguments)
-        self.brokers = Processes(broker_nodes, lab, zookeeper, self.ports, self._versions, self.release)
+        self.brokers = Processes(
+            broker_nodes, lab, zookeeper, self.ports, self._versions, self.release, repairs=not like_kafka
+        )
         self.controllers = Processes(controller_nodes, lab, zookeeper, self.ports, self._versions, self.release)
         path = f"{lab.folder}/{{kind}}-{{id}}/{FILE_NAME}"
         plan = local_plan(self._connect, path, broker_ids, controller_ids, settle_s=1)

@@ -1,0 +1,107 @@
+"""Finds the problems that Kafka's controller would cause with a committed change. Pure.
+
+The planner and the propagator cannot find these, because they get changes that are already merged.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import Final, TypeAlias
+
+from pykraft.image.delta import MetadataDelta
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.migration import client_entities
+from pykraft.migration.differences import Difference
+from pykraft.migration.propagator import gets_requests
+from pykraft.protocol.uuids import Uuid
+from pykraft.zookeeper import paths
+
+STRAYS_MAX: Final = 10_000
+"""Stray replicas that are remembered for one broker."""
+TOPICS_NAMED_MAX: Final = 5
+
+Problem: TypeAlias = tuple[Difference, str]
+"""A difference with a consequence, and its subject."""
+
+
+class AvoidedProblems:
+    """Follows the changes of dual write, and remembers the replicas that brokers would keep under Kafka."""
+
+    def __init__(self) -> None:
+        self._strays: defaultdict[int, dict[tuple[str, int], Uuid]] = defaultdict(dict)
+
+    def of_change(self, image: MetadataImage, delta: MetadataDelta) -> list[Problem]:
+        """Return the problems of a change that has led to `image`."""
+        self._note_removed_replicas(image, delta)
+        return [*self._of_strays(image, delta), *_of_brokers(image, delta), *_of_znodes(image, delta)]
+
+    def note_failover(self, image: MetadataImage) -> None:
+        """Forget the stray replicas of the brokers that get the FULL requests of a new controller."""
+        for broker in filter(gets_requests, image.brokers.values()):
+            self._strays.pop(broker.id, None)
+
+    def _note_removed_replicas(self, image: MetadataImage, delta: MetadataDelta) -> None:
+        away = {each.id for each in image.brokers.values() if each.is_migrating_zk_broker and each.fenced}
+        for topic_id, change in delta.topics.items() if away else ():
+            topic = image.topics_by_id.get(topic_id)
+            for number, before in (change.partitions if change.removed is None else change.partitions_before()).items():
+                remaining = () if topic is None else topic.partitions[number].replicas
+                if before is not None and before.replicas != remaining:
+                    for broker_id in away.intersection(before.replicas).difference(remaining):
+                        if len(strays := self._strays[broker_id]) < STRAYS_MAX:
+                            strays.setdefault((change.name, number), topic_id)
+
+    def _of_strays(self, image: MetadataImage, delta: MetadataDelta) -> Iterator[Problem]:
+        for broker_id, strays in list(self._strays.items()) if delta.topics or delta.brokers else ():
+            broker = image.brokers.get(broker_id)
+            if broker is None or not broker.is_migrating_zk_broker:
+                del self._strays[broker_id]  # In KRaft mode a broker finds its stray replicas in the log.
+            elif not broker.fenced:
+                if recreated := _take_assigned_again(image, broker_id, strays):
+                    yield Difference.RECREATED_TOPIC, f"{named_topics(recreated)} on broker {broker_id}"
+                if strays and not gets_requests(delta.brokers.get(broker_id, broker)):
+                    yield (
+                        Difference.STRAY_REPLICA,
+                        f"{named_topics({name for name, _ in strays})} on broker {broker_id}",
+                    )
+
+
+def _take_assigned_again(image: MetadataImage, broker_id: int, strays: dict[tuple[str, int], Uuid]) -> set[str]:
+    """Remove the partitions that the broker has to host again, and return the topics among them with a new id."""
+    recreated = set()
+    for name, number in list(strays):
+        topic = image.topics_by_name.get(name)
+        if topic is None or number not in topic.partitions or broker_id not in topic.partitions[number].replicas:
+            continue
+        if strays.pop((name, number)) != topic.id:
+            recreated.add(name)
+    return recreated
+
+
+def named_topics(names: set[str]) -> str:
+    """Return the subject for some topics, such as `topic orders`."""
+    more = f" and {len(names) - TOPICS_NAMED_MAX} more" if len(names) > TOPICS_NAMED_MAX else ""
+    return f"topic{'s' * (len(names) > 1)} {', '.join(sorted(names)[:TOPICS_NAMED_MAX])}{more}"
+
+
+def _of_brokers(image: MetadataImage, delta: MetadataDelta) -> Iterator[Problem]:
+    for broker_id, before in delta.brokers.items():
+        now = image.brokers.get(broker_id)
+        was_fenced_now = before is not None and not before.fenced and now is not None and now.fenced
+        if was_fenced_now and any(map(gets_requests, image.brokers.values())):
+            yield Difference.FENCED_BROKER_LISTED, f"fenced broker {broker_id}"
+
+
+def _of_znodes(image: MetadataImage, delta: MetadataDelta) -> Iterator[Problem]:
+    for entity in delta.client_quotas:
+        if (path := client_entities.entity_path(entity)) is None:
+            continue
+        if client_entities.has_lost_last_quota(image, entity):
+            yield Difference.LAST_QUOTA, f"the quota of {paths.config_entity_path(path)}"
+        elif client_entities.with_escaped_address(path) != path:
+            yield Difference.ESCAPED_ADDRESS, f"the quota of {paths.config_entity_path(path)}"
+    for token_id, before in delta.delegation_tokens.items():
+        token = image.delegation_tokens.get(token_id, before)
+        if token is not None and any(map(gets_requests, image.brokers.values())):
+            yield Difference.TOKEN_NOT_ANNOUNCED, f"a delegation token of {token.owner}"

@@ -1,0 +1,32 @@
+"""Collects the problems of Kafka's controller that tests were spared, for pytest's summary. Imports nothing heavy."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+
+_noted: dict[str, str] = {}
+
+
+def note(fields: Mapping[str, object]) -> None:
+    """Keep the first event `kafka_problem_avoided` of each kind, from any thread."""
+    text = f"{fields['subject']}: under Kafka's controller, {fields['consequence']}"
+    _noted.setdefault(str(fields["problem"]), text)
+
+
+def take() -> dict[str, str]:
+    """Return a description of each kind of problem since the last call."""
+    return {problem: _noted.pop(problem) for problem in list(_noted)}
+
+
+def summary(tests: Iterable[tuple[str, Mapping[str, str]]]) -> list[str]:
+    """Return one line for each kind of problem, from the ids of tests and what `take` returned after them."""
+    by_problem: defaultdict[str, dict[str, str]] = defaultdict(dict)
+    for test, problems in tests:
+        for problem, text in problems.items():
+            by_problem[problem].setdefault(test, text)
+    lines = []
+    for problem, texts in sorted(by_problem.items()):
+        first, more = min(texts), f" and {len(texts) - 1} more" if len(texts) > 1 else ""
+        lines.append(f"{problem} in {first}{more}: {texts[first]}")
+    return lines

@@ -1,0 +1,161 @@
+"""What each entry of the table of differences may change in the outcome of an operation, and nothing more.
+
+Each method takes its difference out of the two outcomes. What is then unequal is not in the table. The methods use
+only the story, its outcomes and the log, and none of pykraft's migration code.
+"""
+
+from copy import deepcopy
+
+from pykraft.migration.differences import Difference
+from pykraft.zookeeper import paths
+
+UNKNOWN, INCREMENTAL, FULL = range(3)
+DELETED = -2
+_SYNCS = ("copy", "failover")
+
+
+class Explanations:
+    """Follows one story."""
+
+    def __init__(self):
+        self._trees = {}, {}
+        self._returned = self._facts = None
+
+    def remove_listed(self, kafka, pykraft, facts):
+        """Change both outcomes, and return the differences that this took."""
+        kind, *arguments = kafka["operation"]
+        self._returned = str(arguments[0]) if kind == "unfence" else None
+        self._facts, used = facts, []
+        for difference in (
+            Difference.RECREATED_TOPIC, Difference.FULL_REQUESTS, Difference.STRAY_REPLICA,
+            Difference.DELETION_REQUESTS, Difference.FENCED_BROKER_LISTED, Difference.ESCAPED_ADDRESS,
+            Difference.TOKEN_NOT_ANNOUNCED, Difference.LAST_QUOTA, Difference.REWRITES,
+        ):  # fmt: skip
+            before = deepcopy((kafka, pykraft)) if kafka != pykraft else None
+            getattr(self, f"_{difference.name.lower()}")(kafka, pykraft)
+            if before not in (None, (kafka, pykraft)):
+                used.append(difference)
+        return used
+
+    def _recreated_topic(self, _kafka, pykraft):
+        requests = pykraft["requests"].get(self._returned, [])
+        while requests and _is_deletion(requests[0]):
+            del requests[0]
+
+    def _full_requests(self, kafka, pykraft):
+        for broker, requests in kafka["requests"].items() if kafka["operation"][0] in _SYNCS else ():
+            if requests and requests[0] | {"type": FULL} == requests[-1]:
+                _as_full(requests, pykraft["requests"][broker])
+
+    def _stray_replica(self, kafka, pykraft):
+        if kafka["operation"][0] not in ("unfence", "shut-down"):
+            return
+        for broker, requests in kafka["requests"].items():
+            if not requests or not requests[0]["topic_states"]:
+                continue
+            if broker == self._returned:
+                _as_full(requests, pykraft["requests"][broker])
+                continue
+            requests[0]["topic_states"] = []
+            for request in requests[1:]:
+                _keep_changed(request, self._facts["changed"])
+            requests[1:] = [each for each in requests[1:] if each["topic_states"]]
+
+    def _deletion_requests(self, kafka, _pykraft):
+        for requests in kafka["requests"].values():
+            if requests and _is_deletion(requests[0]):
+                (topic,) = requests[0]["topic_states"]
+                topic["topic_id"] = self._trees[0][paths.topic(topic["topic_name"])]["topic_id"]
+                for state in topic["partition_states"]:
+                    state["offline_replicas"] = [b for b in state["replicas"] if b not in state["offline_replicas"]]
+                requests.reverse()
+
+    def _fenced_broker_listed(self, kafka, _pykraft):
+        fenced = self._facts["fenced"]
+        for request in (each for requests in kafka["requests"].values() for each in requests):
+            if request["api"] == "UpdateMetadata":
+                request["live_brokers"] = [each for each in request["live_brokers"] if each["id"] not in fenced]
+                for state in _states(request):
+                    offline = {*fenced, *state["offline_replicas"]}
+                    state["offline_replicas"] = [each for each in state["replicas"] if each in offline]
+
+    def _escaped_address(self, kafka, _pykraft):
+        if znode := kafka["znodes"].pop(f"{paths.CONFIG_IPS}/%3A%3A1", None):
+            kafka["znodes"][f"{paths.CONFIG_IPS}/::1"] = znode
+        for _, content in kafka["notifications"]:
+            if _announced(content) == f"{paths.CONFIG_IPS}/%3A%3A1":
+                content["entity_path"] = "ips/::1"
+
+    def _token_not_announced(self, _kafka, pykraft):
+        prefix = paths.DELEGATION_TOKEN_CHANGE_PREFIX
+        pykraft["notifications"] = [each for each in pykraft["notifications"] if each[0] != prefix]
+
+    def _last_quota(self, kafka, pykraft):
+        for path, znode in list(pykraft["znodes"].items()):
+            is_quota = "/clients/" in path or path.startswith(paths.CONFIG_IPS)
+            if is_quota and path not in kafka["znodes"] and _meaning(znode) is None:
+                for tree in self._trees:
+                    tree[path] = None
+                _drop(pykraft, path)
+
+    def _rewrites(self, kafka, pykraft):
+        """Writes that leave the meaning of a znode as it was do not count, nor do the versions that they raise."""
+        is_equal = (kafka["znodes"], kafka["notifications"]) == (pykraft["znodes"], pykraft["notifications"])
+        for outcome, tree in zip((kafka, pykraft), self._trees, strict=True):
+            for path, znode in list(outcome["znodes"].items()):
+                before, tree[path] = tree.get(path), _meaning(znode)
+                if is_equal:
+                    continue
+                if before == tree[path]:
+                    _drop(outcome, path)
+                elif outcome["operation"] == ["copy"]:  # This outcome has all znodes, also those that nobody wrote.
+                    _drop(outcome, path)
+                    outcome["znodes"][path] = tree[path]
+                elif znode:
+                    del znode["version"]
+
+
+def _states(request):
+    return [state for topic in request["topic_states"] for state in topic["partition_states"]]
+
+
+def _is_deletion(request):
+    states = _states(request)
+    return bool(states) and all(DELETED in (each.get("leader"), each["leader_epoch"]) for each in states)
+
+
+def _as_full(kafkas, pykrafts):
+    """Kafka's first UpdateMetadata and its LeaderAndIsr have the content of pykraft's FULL requests."""
+    kafkas[:] = [each | {"type": FULL} for each in kafkas if each is kafkas[0] or each["api"] == "LeaderAndIsr"]
+    pykrafts[:] = [each for each in pykrafts if each["topic_states"]]
+
+
+def _keep_changed(request, changed):
+    """Leave only the partitions in a request whose state the operation has changed."""
+    for topic in request["topic_states"]:
+        topic["partition_states"] = [
+            each for each in topic["partition_states"] if [topic["topic_id"], each["partition_index"]] in changed
+        ]
+    request["topic_states"] = [topic for topic in request["topic_states"] if topic["partition_states"]]
+    if "live_leaders" in request:
+        leaders = {each["leader"] for each in _states(request)}
+        request["live_leaders"] = [each for each in request["live_leaders"] if each["broker_id"] in leaders]
+
+
+def _meaning(znode):
+    """Return the content of a znode without the epoch of its writer; an empty config is as good as none."""
+    data = znode and znode["data"]
+    if not isinstance(data, dict):
+        return data
+    if "config" in data:
+        return {key: value.removesuffix(".0") for key, value in data["config"].items()} or None
+    return {key: value for key, value in data.items() if key != "controller_epoch"}
+
+
+def _announced(content):
+    return f"{paths.CONFIG}/{content.get('entity_path')}" if isinstance(content, dict) else None
+
+
+def _drop(outcome, path):
+    del outcome["znodes"][path]
+    outcome["notifications"] = [each for each in outcome["notifications"] if _announced(each[1]) != path]
