@@ -9,8 +9,9 @@ import pytest
 from pykraft.broker.consumer_group_settings import check_consumer_settings, group_settings
 from pykraft.broker.groups.consumer import records
 from pykraft.broker.groups.consumer.group import ConsumerGroup, Heartbeat, Phase
-from pykraft.broker.groups.consumer.patterns import PATTERN_INSTRUCTIONS_MAX, compile_pattern, matching
 from pykraft.broker.groups.group import PREPARING, Group, GroupSettings, Join
+from pykraft.broker.patterns.matching import matching
+from pykraft.broker.patterns.syntax import PATTERN_INSTRUCTIONS_MAX, compile_pattern
 from pykraft.config.errors import ConfigError
 from pykraft.controller.errors import ApiError
 from pykraft.controller.releases import RELEASES, Release
@@ -234,7 +235,7 @@ def test_a_pattern_that_backtracks_elsewhere_matches_in_small_steps():
     """Python's own engine would not finish these."""
     names = ["a" * 248 + "b"] * 20 + ["a" * 249]
     assert [each for part in matching("(a|aa)+(a*)*", names) for each in part] == names[-1:]
-    assert len(list(matching("(a?){900}(a?){900}(a?){900}", names))) == len(names)
+    assert len(list(matching("(a?){900}(a?){900}(a?){900}", names[:1]))) > 50, "even one name is matched in parts"
 
 
 def test_a_pattern_has_a_limited_size():

@@ -7,7 +7,6 @@ from random import Random
 import pytest
 
 from pykraft.broker.groups.consumer.assignors import ASSIGNORS, Subscriber
-from pykraft.broker.groups.consumer.patterns import matching
 from pykraft.broker.groups.consumer.records import changes
 from pykraft.broker.groups.consumer.state import (
     ClassicProtocols,
@@ -17,19 +16,23 @@ from pykraft.broker.groups.consumer.state import (
     State,
     Subscription,
 )
+from pykraft.broker.patterns.characters import scripts
+from pykraft.broker.patterns.matching import matching
 from pykraft.controller.errors import ApiError
 from pykraft.image.model import TopicPartition
 from pykraft.lab import jars
 from tests.profile import FIRST_SEED, NIGHTLY
 
 SOURCE = Path(__file__).parent / "ConsumerGroupOracle.java"
+UTF_8 = "-Dfile.encoding=UTF-8", "-Dstdout.encoding=UTF-8"
 CASES = 20_000 if NIGHTLY else 2_000
-NAMES = ["a", "ab", "aab", "A", "b.a", "a-1", "a_1", "12", "__a", "k", "aa"]
+NAMES = ["a", "ab", "aab", "A", "b.a", "a-1", "a_1", "12", "__a", "k", "aa", "abab", "aaa", "É", "λ", "{", "]"]
 PIECES = (
     r"a a a b 1 _ - . . * * + ? | | ( ) ( ) ^ $ [ ] { } \ (?i) (?: (?i: (?s) (?U) (?m) (?P<n> (?<m> (?= (?-i) *? {2} "
     r"{1,} {0,2} {2,1} {,2} {1001} [a-c] [^a] [[:alpha:]] [[:^digit:]] [[:x:]] [b-a] [\w.] \d \w \W \s \b \B \A \z \Z "
     r"\. \- \_ \1 \141 \x61 \x{62} \pL \p{Lu} \PN \p{Latin} \p{Alpha} \Qb.\E \Q \C \h é"
-    r" {* {{2} {{02} [{*] []{+] \{ \E"
+    r" {* {{2} {{02} [{*] []{+] \{ \E [^ [: :] [a-] [\d-a] [^\W] \p{Greek} \P{^Ll} \p{Any} \p{Cn} \0 \x{110000}"
+    r" (a|ab) (a*) (|b) (?:a|b|1)+ () (?) (?-) (?i-i) {0} {1,3} {2,} .* \x{212a} [[:^upper:]] [[:punct:]]"
 )
 
 
@@ -60,14 +63,20 @@ def assignments(rng):
             members = [each._replace(share=shares[each.member_id]) for each in members]
 
 
+def match(pattern, names):
+    try:
+        found = ",".join(name for part in matching(pattern, names) for name in part)
+    except ApiError:
+        found = "(invalid)"
+    return "\t".join(["match", pattern, *names]), found
+
+
 def matches(rng):
+    for script, bounds in scripts().items():
+        near = (chr(ord(each) + step) for each in bounds if each > "0" for step in (-1, 0, 1))
+        yield match(rf"\p{{{script}}}", ["a", *filter(str.isprintable, near)])
     while True:
-        pattern = "".join(rng.choices(PIECES.split(), k=rng.randint(1, 5)))
-        try:
-            found = ",".join(name for part in matching(pattern, NAMES) for name in part)
-        except ApiError:
-            found = "(invalid)"
-        yield "\t".join(["match", pattern, *NAMES]), found
+        yield match("".join(rng.choices(PIECES.split(), k=rng.randint(1, 5))), NAMES)
 
 
 def records():
@@ -112,7 +121,7 @@ def differences():
         *(next(each) for each in generators for _ in range(CASES)), *records(),
     ]  # fmt: skip
     done = subprocess.run(
-        [jars.java(), "-XX:TieredStopAtLevel=1", "-cp", jars.ensure("4.4.0"), str(SOURCE)],
+        [jars.java(), "-XX:TieredStopAtLevel=1", *UTF_8, "-cp", jars.ensure("4.4.0"), str(SOURCE)],
         input="".join(f"{line}\n" for line, _ in cases), capture_output=True, encoding="utf-8", timeout=600,
         check=False,
     )  # fmt: skip

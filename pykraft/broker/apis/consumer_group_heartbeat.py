@@ -17,13 +17,13 @@ import trio
 from pykraft.broker.consumer_group_settings import SETTINGS
 from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.consumer.group import ConsumerGroup, Heartbeat
-from pykraft.broker.groups.consumer.patterns import matching
 from pykraft.broker.groups.consumer.state import JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH, Matches
 from pykraft.broker.groups.consumer_environment import BrokerEnvironment, enabled_environment
 from pykraft.broker.groups.coordinator import GroupCoordinator, authorize_group
 from pykraft.broker.groups.group import Group
 from pykraft.broker.groups.injected import raise_injected
 from pykraft.broker.groups.shard import Shard
+from pykraft.broker.patterns.matching import matched
 from pykraft.broker.registry import handles
 from pykraft.controller.authorizer import AclOperation, AclResourceType
 from pykraft.controller.errors import ApiError
@@ -109,12 +109,8 @@ async def _match(
     group.is_matching = True
     try:
         for pattern in sorted(patterns):
-            topics: list[str] = []
-            for part in matching(pattern, names):
-                topics += (
-                    each for each in part if context.authorize(AclOperation.DESCRIBE, AclResourceType.TOPIC, each)
-                )
-                await trio.lowlevel.checkpoint()
+            found = await matched(pattern, names)
+            topics = (each for each in found if context.authorize(AclOperation.DESCRIBE, AclResourceType.TOPIC, each))
             matches[pattern] = Matches(frozenset(topics), offset, now_ms)
     finally:
         group.is_matching = False

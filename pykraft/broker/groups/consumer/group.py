@@ -19,7 +19,6 @@ from pykraft.broker.consumer_group_settings import Settings
 from pykraft.broker.coordinator.records import KeyAndValue
 from pykraft.broker.groups.consumer import classic
 from pykraft.broker.groups.consumer.assignors import ASSIGNORS, Subscriber
-from pykraft.broker.groups.consumer.patterns import compile_pattern
 from pykraft.broker.groups.consumer.reconciliation import advance, can_advance, revoke_unsubscribed
 from pykraft.broker.groups.consumer.records import changes
 from pykraft.broker.groups.consumer.state import (
@@ -45,6 +44,7 @@ from pykraft.broker.groups.group import (
 )
 from pykraft.broker.groups.members import CONSUMER_PROTOCOL_TYPE
 from pykraft.broker.groups.offsets import PartitionName
+from pykraft.broker.patterns.syntax import compile_pattern
 from pykraft.controller.errors import ApiError
 from pykraft.controller.releases import Release
 from pykraft.image.metadata_image import MetadataImage

@@ -1,0 +1,86 @@
+"""Matches names by following all paths through a pattern's program at once, so that nothing backtracks."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+from functools import cache
+from typing import Final
+
+import trio
+
+from pykraft.broker.patterns.characters import PERL, in_ranges
+from pykraft.broker.patterns.syntax import Anchor, Program, compile_pattern
+
+STEPS_IN_PART: Final = 10_000
+"""The work between two pauses, in instructions and characters; a few milliseconds."""
+_REMEMBERED_STEPS_MAX: Final = 200_000
+_is_word: Final = in_ranges(PERL["w"])
+
+
+async def matched(pattern: str, names: Iterable[str]) -> list[str]:
+    """Return the names that a pattern matches as a whole, while the broker goes on serving. Raises ApiError."""
+    found = []
+    for part in matching(pattern, list(names)):
+        found += part
+        await trio.lowlevel.checkpoint()
+    return found
+
+
+def matching(pattern: str, names: Iterable[str]) -> Iterator[list[str]]:
+    """Yield the names that a pattern matches as a whole, in parts of which none takes long. Raises ApiError."""
+    program = compile_pattern(pattern)
+    moves: dict[tuple[frozenset[int], str, str], frozenset[int]] = {}
+    part: list[str] = []
+    steps = remembered = 0
+    for name in names:
+        positions = frozenset({0})
+        for before, after in zip(["", *name], [*name, ""], strict=True):
+            if (move := (positions, before, after)) not in moves:
+                if remembered > _REMEMBERED_STEPS_MAX:
+                    moves, remembered = {}, 0
+                reached = _reachable(program, positions, _anchors(before, after))
+                moves[move] = _take(program, reached, after)
+                steps, remembered = steps + len(reached) + len(pattern), remembered + len(reached)
+            positions, steps = moves[move], steps + 1
+            if steps >= STEPS_IN_PART:
+                yield part
+                part, steps = [], 0
+            if not positions:
+                break
+        else:
+            part.append(name)
+    yield part
+
+
+def _anchors(before: str, after: str) -> Collection[Anchor]:
+    """Return the anchors that hold between two characters; "" stands for an end of the name."""
+    holds = {
+        Anchor.TEXT_START: not before,
+        Anchor.TEXT_END: not after,
+        Anchor.LINE_START: before in ("", "\n"),
+        Anchor.LINE_END: after in ("", "\n"),
+        Anchor.NO_WORD_BOUNDARY if _is_word(before) == _is_word(after) else Anchor.WORD_BOUNDARY: True,
+    }
+    return [anchor for anchor, is_true in holds.items() if is_true]
+
+
+def _reachable(program: Program, positions: Collection[int], anchors: Collection[Anchor]) -> set[int]:
+    """Return the positions that can be reached without taking a character."""
+    reached, waiting = set(positions), list(positions)
+    while waiting:
+        position = waiting.pop()
+        instruction = program[position] if position < len(program) else ()
+        for distance in instruction if isinstance(instruction, tuple) else (1,) if instruction in anchors else ():
+            if position + distance not in reached:
+                reached.add(position + distance)
+                waiting.append(position + distance)
+    return reached
+
+
+def _take(program: Program, positions: set[int], character: str) -> frozenset[int]:
+    """Return the positions after a character. Only the end of the program survives the end of the name."""
+    end = {len(program)}
+    if not character:
+        return frozenset(positions & end)
+    accepts = cache(lambda members: members(character))  # A repetition has the same set many times.
+    return frozenset(each + 1 for each in positions - end if callable(program[each]) and accepts(program[each]))
