@@ -7,7 +7,6 @@ import pytest
 
 from pykraft.lab.prepare import prepare
 from tests.profile import NIGHTLY, seeds
-from tests.wire.sides import kafka_side, pykraft_side
 from tests.wire.themes import themes
 from tests.wire.verdict import Verdict
 
@@ -23,7 +22,10 @@ RUNS = [
 def test_every_difference_is_listed(tmp_path, theme, release):
     prepare(release)
     verdict, settings = Verdict(release), theme.settings(release)
-    with pykraft_side(release, settings) as pykraft, kafka_side(tmp_path, release, settings) as kafka:
+    with (
+        theme.sides.pykraft_side(release, settings) as pykraft,
+        theme.sides.kafka_side(tmp_path, release, settings) as kafka,
+    ):
         theme.prepare(kafka)
         theme.prepare(pykraft)
         for seed in seeds(theme.ci_seeds or 1, nightly=theme.nightly_seeds):
@@ -32,4 +34,5 @@ def test_every_difference_is_listed(tmp_path, theme, release):
     assert verdict.compared >= 0.95 * verdict.sent, "listed differences end too many episodes early"
     if NIGHTLY:
         assert verdict.compared >= theme.nightly_requests
+        assert verdict.failing >= theme.nightly_failing
         assert verdict.keys >= theme.recorder.apis & pykraft.versions.keys() & kafka.versions.keys()

@@ -10,16 +10,18 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from pykraft.lab.prepare import prepare
-from tests.wire.sides import kafka_side, pykraft_side
 from tests.wire.themes import themes
 from tests.wire.verdict import Verdict
 
 
 def record(theme, release, files):
     prepare(release)
-    with pykraft_side(release, theme.settings(release)) as pykraft:
+    with theme.sides.pykraft_side(release, theme.settings(release)) as pykraft:
         served = pykraft.versions
-    with TemporaryDirectory() as folder, kafka_side(Path(folder), release, theme.settings(release)) as kafka:
+    with (
+        TemporaryDirectory() as folder,
+        theme.sides.kafka_side(Path(folder), release, theme.settings(release)) as kafka,
+    ):
         theme.prepare(kafka)
         for seed, file in files.items():
             file.write_bytes(pickle.dumps(theme.recorder(kafka, served, seed).run()))
@@ -28,7 +30,7 @@ def record(theme, release, files):
 
 def replay(theme, release, files):
     verdict = Verdict(release)
-    with pykraft_side(release, theme.settings(release)) as pykraft:
+    with theme.sides.pykraft_side(release, theme.settings(release)) as pykraft:
         theme.prepare(pykraft)
         for seed, file in files.items():
             verdict.add(seed, theme.replay(pykraft, pickle.loads(file.read_bytes())))

@@ -48,7 +48,7 @@ WEIGHTS = {
 
 
 class Step(NamedTuple):
-    """A request and Kafka's response. `how` is `exchange`, or `begin_join` or `end_join` of `sides.Side`."""
+    """A request and Kafka's response. `how` is the method of the side that sends it, such as `exchange`."""
 
     how: str
     request: Message
@@ -72,6 +72,7 @@ class Recorder:
 
     apis = GENERATED
     requests = Requests
+    weights = WEIGHTS
 
     def __init__(self, kafka, served, seed):
         self.kafka, self.rng, self.steps = kafka, Random(seed), []
@@ -92,7 +93,7 @@ class Recorder:
     def run(self):
         """Create the topics, generate the requests, clean up, and return the episode."""
         make = self.make
-        assignments = [{"partition_index": index, "broker_ids": [each]} for index, each in enumerate(LEADERS)]
+        assignments = self.kafka.assignments(LEADERS)
         topics = [
             {
                 "name": make.prefix + name, "num_partitions": -1, "replication_factor": -1, "assignments": assignments,
@@ -112,14 +113,18 @@ class Recorder:
         end(self.kafka, clean_up)
         return Episode(make.prefix, make.now_ms, self.steps, clean_up)
 
-    def generate(self):
+    def take_turns(self, count):
         make, keys = self.make, sorted(self.versions.keys() - LOGINS)
-        for key in self.rng.choices(keys, [WEIGHTS.get(each, 1) for each in keys], k=LENGTH):
+        for key in self.rng.choices(keys, [self.weights.get(each, 1) for each in keys], k=count):
             version = self.rng.choice(self.versions[key])
             if key in OF_MEMBERS:
                 self.act_as_member(key, version)
             else:
                 self.send(make.make(key, version), version)
+
+    def generate(self):
+        make = self.make
+        self.take_turns(LENGTH)
         for session_id in list(make.sessions):  # Else they would fill the cache.
             self.send(message(K.FETCH, session_id=session_id, session_epoch=-1), 12)
         for key in sorted(self.versions.keys() & LOGINS):
@@ -237,7 +242,7 @@ class Recorder:
 
 def end(side, clean_up):
     """Remove what an episode has left, so that a difference in it does not show in the next."""
-    side.abandon_joins()
+    side.abandon_episode()
     quotas = [
         {"entity": [{"entity_type": each.entity_type, "entity_name": each.entity_name} for each in entry.entity],
          "ops": [{"key": each.key, "remove": True} for each in entry.values]}

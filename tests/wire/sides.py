@@ -2,7 +2,7 @@
 
 import select
 import socket
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from itertools import count
 
 from pykraft.broker.broker import SimulatedBroker, running
@@ -107,10 +107,12 @@ class Connection:
 class Side:
     """Broker 1 of a cluster. A JoinGroup that has to wait for another member gets a connection of its own."""
 
+    state = None
+    """What keeps the partitions from committing, if anything."""
+
     def __init__(self, address, *, is_kafka):
         self.address, self.is_kafka = address, is_kafka
         self._connection, self._waiting, self._markers = Connection(address), {}, count(1)
-        self.exchange = self._connection.exchange
         self.versions = {
             ApiKey(each.api_key): range(each.min_version, each.max_version + 1)
             for each in self.exchange(message(ApiKey.API_VERSIONS), 0).api_keys
@@ -119,6 +121,23 @@ class Side:
     def close(self):
         for each in (self._connection, *self._waiting.values()):
             each.close()
+
+    def exchange(self, request, version):
+        return self._connection.exchange(request, version)
+
+    def replicas(self, leader):
+        """Return the replicas of a partition that a broker is to lead."""
+        return [leader]
+
+    def assignments(self, leaders):
+        return [{"partition_index": index, "broker_ids": self.replicas(each)} for index, each in enumerate(leaders)]
+
+    def create_topic(self, name, leaders, configs=()):
+        topic = {"name": name, "num_partitions": -1, "replication_factor": -1, "assignments": self.assignments(leaders)}
+        topic["configs"] = [{"name": key, "value": value} for key, value in dict(configs).items()]
+        [result] = self.exchange(message(ApiKey.CREATE_TOPICS, topics=[topic], timeout_ms=60_000), 7).topics
+        assert not result.error_code, result
+        self.settle()
 
     def describe(self, group_id):
         return self.exchange(message(ApiKey.DESCRIBE_GROUPS, groups=[group_id]), 5).groups[0]
@@ -153,7 +172,7 @@ class Side:
         finally:
             connection.close()
 
-    def abandon_joins(self):
+    def abandon_episode(self):
         while self._waiting:
             self._waiting.popitem()[1].close()
 
@@ -184,17 +203,7 @@ class Side:
 
     def prepare(self):
         """Create the topic of the groups, of which broker 2 coordinates a quarter."""
-        assignments = [{"partition_index": index, "broker_ids": [each]} for index, each in enumerate([1, 1, 1, 2])]
-        topic = {
-            "name": "__consumer_offsets",
-            "num_partitions": -1,
-            "replication_factor": -1,
-            "assignments": assignments,
-        }
-        topic["configs"] = [{"name": "cleanup.policy", "value": "compact"}]
-        [result] = self.exchange(message(ApiKey.CREATE_TOPICS, topics=[topic], timeout_ms=60_000), 7).topics
-        assert not result.error_code, result
-        self.settle()
+        self.create_topic("__consumer_offsets", [1, 1, 1, 2], {"cleanup.policy": "compact"})
         first_id = message(ApiKey.INIT_PRODUCER_ID, transactional_id=None)
         until(lambda: not self.exchange(first_id, 0).error_code, "a block of producer ids", deadline_s=DEADLINE_S)
         for group_id in UNUSED_GROUPS:
@@ -211,29 +220,38 @@ def _side(address, *, is_kafka):
         side.close()
 
 
+def pykraft_cluster(brokers, release, settings):
+    overrides = {key.replace(".", "_"): value for key, value in (SETTINGS | dict(settings)).items()}
+    return cluster(brokers, release=release, cluster_id=CLUSTER_ID, **overrides)
+
+
 @contextmanager
 def pykraft_side(release, settings=()):
-    overrides = {key.replace(".", "_"): value for key, value in (SETTINGS | dict(settings)).items()}
-    with (
-        cluster(2, release=release, cluster_id=CLUSTER_ID, **overrides) as c,
-        _side(c.broker(1).address, is_kafka=False) as side,
-    ):
+    with pykraft_cluster(2, release, settings) as c, _side(c.broker(1).address, is_kafka=False) as side:
         yield side
+
+
+@contextmanager
+def kafka_cluster(directory, brokers, release, settings):
+    """Yield the nodes of Kafka's brokers, and a simulated broker with the next id, which is not started."""
+    port, nodes = free_port(), []
+    extra = SETTINGS | dict(settings) | {"super.users": None, "controller.quorum.append.linger.ms": 0}
+    with Lab(directory, release) as lab:
+        voters = f"{CONTROLLER_ID}@{HOST}:{port}"
+        lab.kraft_controller(CONTROLLER_ID, CLUSTER_ID, voters=voters, port=port, extra=extra, wait=False)
+        for each in range(1, brokers + 1):
+            (data := directory / f"broker-{each}/data").mkdir(parents=True)
+            write_meta_properties(data, MetaProperties(CLUSTER_ID, each))
+            nodes.append(lab.kraft_broker(each, CLUSTER_ID, voters, extra=extra, wait=False))
+        for node in nodes:
+            node.process.wait_log(STARTED, 2 * DEADLINE_S)
+        yield nodes, SimulatedBroker(brokers + 1, CLUSTER_ID, (HOST, port), release=release, heartbeat_interval_s=2)
 
 
 @contextmanager
 def kafka_side(directory, release, settings=()):
     """Broker 2 gets no request, so a simulated broker spares a JVM."""
-    port = free_port()
-    extra = SETTINGS | dict(settings) | {"super.users": None, "controller.quorum.append.linger.ms": 0}
-    with Lab(directory, release) as lab, ExitStack() as stack:
-        voters = f"{CONTROLLER_ID}@{HOST}:{port}"
-        lab.kraft_controller(CONTROLLER_ID, CLUSTER_ID, voters=voters, port=port, extra=extra, wait=False)
-        (directory / "broker-1/data").mkdir(parents=True)
-        write_meta_properties(directory / "broker-1/data", MetaProperties(CLUSTER_ID, 1))
-        node = lab.kraft_broker(1, CLUSTER_ID, voters, extra=extra, wait=False)
-        node.process.wait_log(STARTED, 2 * DEADLINE_S)
-        second = SimulatedBroker(2, CLUSTER_ID, (HOST, port), release=release, heartbeat_interval_s=2)
-        stack.enter_context(running([second]))
+    with kafka_cluster(directory, 1, release, settings) as ([node], second), running([second]):
         second.wait_unfenced(DEADLINE_S)
-        yield stack.enter_context(_side(node.address, is_kafka=True))
+        with _side(node.address, is_kafka=True) as side:
+            yield side

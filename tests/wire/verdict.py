@@ -11,13 +11,14 @@ class Verdict:
 
     def __init__(self, release):
         self.release, self.problems, self.keys = release, [], set()
-        self.sent = self.compared = self.listed = 0
+        self.sent = self.compared = self.listed = self.failing = 0
 
     def add(self, seed, replay):
         """Run a `comparison.Replay`."""
         self.sent += len(replay.episode.steps)
         for position, (step, differences) in enumerate(replay):
             self.compared += 1
+            self.failing += replay.side.state is not None
             self.keys.add(key := ApiKey(step.request.API_KEY))
             for each in differences:
                 if each.is_false_pass or not listed(each, self.release):
@@ -30,4 +31,6 @@ class Verdict:
 
     def __str__(self):
         found = f"{self.listed} listed differences, {len(self.problems)} problems"
+        if self.failing:
+            found = f"{self.failing} while partitions could not commit; {found}"
         return f"{self.release}: compared {self.compared} of {self.sent} requests of {len(self.keys)} APIs; {found}"

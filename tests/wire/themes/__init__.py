@@ -3,8 +3,10 @@
 from collections.abc import Callable
 from importlib import import_module
 from pkgutil import iter_modules
+from types import ModuleType
 from typing import NamedTuple
 
+from tests.wire import sides
 from tests.wire.comparison import Replay
 from tests.wire.episodes import Recorder
 
@@ -13,17 +15,20 @@ class Theme(NamedTuple):
     """How episodes are made and compared, and on how many seeds.
 
     `settings(release)` adds to those of both clusters, and `prepare(side)` runs once on each. The nightly run must
-    compare `nightly_requests` in each release. Every build runs `ci_seeds` on the first of the `releases`.
+    compare `nightly_requests` in each release, `nightly_failing` of them while partitions cannot commit. `sides` has
+    the functions that start the clusters. Every build runs `ci_seeds` on the first of the `releases`.
     """
 
-    recorder: type = Recorder
-    replay: type = Replay
+    recorder: Callable = Recorder
+    replay: Callable = Replay
     settings: Callable = lambda _release: {}
     prepare: Callable = lambda _side: None
     releases: tuple = ("3.9.1", "4.4.0")
     ci_seeds: int = 0
     nightly_seeds: int = 20
     nightly_requests: int = 1_000
+    nightly_failing: int = 0
+    sides: ModuleType = sides
 
 
 def themes():

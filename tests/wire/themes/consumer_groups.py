@@ -78,7 +78,10 @@ class ConsumerGroupRecorder(Recorder):
         self.sizes = {self.make.prefix + each: 3 for each in ("plain", "strict", "stamped", "packed")}
 
     def generate(self):
-        for action in self.rng.choices(list(ACTIONS), list(ACTIONS.values()), k=LENGTH):
+        self.take_turns(LENGTH)
+
+    def take_turns(self, count):
+        for action in self.rng.choices(list(ACTIONS), list(ACTIONS.values()), k=count):
             self.group = self.pick(self.groups[:1], self.groups[1], rate=0.25)
             before = len(self.steps)
             getattr(self, action)()

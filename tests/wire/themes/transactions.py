@@ -63,7 +63,7 @@ class Transactions(Recorder):
 
     apis = frozenset({*CHANGES, *READS})
 
-    def generate(self):
+    def set_up(self):
         prefix, self.pick = self.make.prefix, self.make.pick
         ids, groups = names(f"{prefix}tx-"), names(f"{prefix}group-")
         self.groups = {next(ids): next(groups) for _ in range(3)}
@@ -71,6 +71,9 @@ class Transactions(Recorder):
         self.topics = [prefix + each for each in ("plain", "plain", self.rng.choice(["strict", "stamped", "packed"]))]
         for _ in range(5):
             self.kafka.exchange(message(K.INIT_PRODUCER_ID, transactional_id=None), 0)
+
+    def generate(self):
+        self.set_up()
         for _ in range(LENGTH):
             self.id = self.rng.choice(list(self.groups))
             if self.rng.random() < 0.03:
@@ -97,12 +100,16 @@ class Transactions(Recorder):
         self.make.notes = []
         if not state.error_code:
             self.known[self.id] = state
-        if state.transaction_state != "Ongoing":  # Kafka 3 applies a marker to the group a little later.
-            offsets = message(K.OFFSET_FETCH, group_id=self.groups[self.id], topics=None, require_stable=True)
-            until(
-                lambda: not any(p.error_code for t in self.kafka.exchange(offsets, 7).topics for p in t.partitions),
-                "stable offsets", deadline_s=DEADLINE_S, poll_s=0.002,
-            )  # fmt: skip
+        if state.transaction_state != "Ongoing":
+            self.wait_stable()
+
+    def wait_stable(self):
+        """Kafka 3 applies a marker to the group a little later."""
+        offsets = message(K.OFFSET_FETCH, group_id=self.groups[self.id], topics=None, require_stable=True)
+        until(
+            lambda: not any(p.error_code for t in self.kafka.exchange(offsets, 7).topics for p in t.partitions),
+            "stable offsets", deadline_s=DEADLINE_S, poll_s=0.002,
+        )  # fmt: skip
 
     def act_without_permission(self):
         kind, name, operation = self.rng.choice([
@@ -343,11 +350,7 @@ def _described(state):
 
 def prepare(side):
     """Create the coordinators' topic, of which broker 2 leads a quarter."""
-    assignments = [{"partition_index": index, "broker_ids": [each]} for index, each in enumerate([1, 1, 1, 2])]
-    topic = {"name": "__transaction_state", "num_partitions": -1, "replication_factor": -1, "assignments": assignments}
-    [result] = side.exchange(message(K.CREATE_TOPICS, topics=[topic], timeout_ms=60_000), 7).topics
-    assert not result.error_code, result
-    side.settle()
+    side.create_topic("__transaction_state", [1, 1, 1, 2])
     request = message(K.DESCRIBE_TRANSACTIONS, transactional_ids=["d", "e", "f"])  # Of partitions 0, 1 and 2.
     until(
         lambda: {each.error_code for each in side.exchange(request, 0).transaction_states} == {105},  # Not found.
