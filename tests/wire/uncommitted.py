@@ -61,7 +61,7 @@ class Phases:
         key, state = request.API_KEY, self.kafka.state
         if key == K.PRODUCE and state is None and request.acks in (0, 1):
             request.acks = -1  # Else the next request would race with the follower.
-        if key in (K.PRODUCE, K.DELETE_RECORDS) and state:
+        if key in (K.PRODUCE, K.DELETE_RECORDS) and state == FROZEN:
             request.timeout_ms = PRODUCE_TIMEOUT_MS
         if key == K.JOIN_GROUP and state and self.hides_new_groups:
             self.stall(partition_for(request.group_id, 4))

@@ -49,9 +49,9 @@ async def handle(
 
 def _find(context: ClientContext, group_id: str) -> ConsumerGroup:
     shard = authorized_shard(context, AclOperation.DESCRIBE, group_id)
-    if isinstance(group := shard.group(group_id), ConsumerGroup):
+    if isinstance(group := shard.visible(group_id), ConsumerGroup):
         return group
-    reason = "is not a consumer group" if shard.has_group(group_id) else "not found"
+    reason = "is not a consumer group" if group is not None else "not found"
     raise ApiError(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} {reason}.")
 
 

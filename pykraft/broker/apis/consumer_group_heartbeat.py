@@ -73,7 +73,7 @@ async def handle(
         response = group.consumer_heartbeat(heartbeat, now_s)
     if request.member_epoch >= JOIN_EPOCH and (patterns := group.stale_patterns):
         await _match(context, environment, shard, group, patterns)
-    await shard.wait_stored()
+    await shard.writer.wait_stored()
     return response
 
 

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import trio
+
 from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.coordinator import authorized_shard
 from pykraft.broker.groups.deletion import delete_offsets
 from pykraft.broker.groups.group import Operation
+from pykraft.broker.groups.shard import Shard
 from pykraft.broker.registry import handles
 from pykraft.controller.authorizer import AclOperation
 from pykraft.controller.errors import ApiError
@@ -22,18 +25,30 @@ def _place_error(context: object, request: DeleteGroupsRequestData, error: Reque
 
 @handles(ApiKey.DELETE_GROUPS, place_error=_place_error)
 async def handle(context: ClientContext, request: DeleteGroupsRequestData) -> DeleteGroupsResponseData:
-    results = [DeletableGroupResult(each, await _delete(context, each)) for each in dict.fromkeys(request.groups_names)]
+    results = [DeletableGroupResult(each) for each in dict.fromkeys(request.groups_names)]
+    by_shard: dict[Shard, list[DeletableGroupResult]] = {}
+    for each in results:
+        try:
+            shard = authorized_shard(context, AclOperation.DELETE, each.group_id, needs_id=False)
+            by_shard.setdefault(shard, []).append(each)
+        except ApiError as failure:
+            each.error_code = failure.code
+    async with trio.open_nursery() as nursery:
+        for shard, own in by_shard.items():
+            nursery.start_soon(_delete, shard, own)
     return DeleteGroupsResponseData(results=results)
 
 
-async def _delete(context: ClientContext, group_id: str) -> ErrorCode:
+async def _delete(shard: Shard, results: list[DeletableGroupResult]) -> None:
     try:
-        shard = authorized_shard(context, AclOperation.DELETE, group_id, needs_id=False)
-        if not shard.has_group(group_id):
-            return ErrorCode.GROUP_ID_NOT_FOUND
-        if error := shard.group(group_id).error_of(Operation.DELETE):
-            return error
-        await delete_offsets(shard, group_id)
+        for each in results:
+            if not shard.has_group(each.group_id):
+                each.error_code = ErrorCode.GROUP_ID_NOT_FOUND
+            elif error := shard.group(each.group_id).error_of(Operation.DELETE):
+                each.error_code = error
+            else:
+                delete_offsets(shard, each.group_id, None)
+        await shard.writer.wait_stored()
     except ApiError as failure:
-        return failure.code
-    return ErrorCode.NONE
+        for each in results:
+            each.error_code = failure.code

@@ -49,11 +49,11 @@ def _find(context: ClientContext, group_id: str) -> DescribedGroup:
         shard = authorized_shard(context, AclOperation.DESCRIBE, group_id, needs_id=False)
     except ApiError as error:
         return DescribedGroup(error.code, group_id=group_id)
-    if isinstance(group := shard.group(group_id), Group) and shard.is_visible(group_id):
+    if isinstance(group := shard.visible(group_id), Group):
         return _describe(group)
     dead = DescribedGroup(group_id=group_id, group_state="Dead")
     if context.api_version >= NOT_FOUND_SINCE:
-        reason = "not found" if isinstance(group, Group) else "is not a classic group"
+        reason = "not found" if group is None else "is not a classic group"
         dead.error_code, dead.error_message = ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} {reason}."
     return dead
 

@@ -67,5 +67,5 @@ async def handle(context: ClientContext, request: JoinGroupRequestData) -> JoinG
     try:
         shard.create_classic(request.group_id)
         return _for_version(await shard.respond(request.group_id, join), version)
-    except ApiError as error:  # Of a consumer group.
+    except ApiError as error:
         return _for_version(join_error(error.code), version)

@@ -6,7 +6,6 @@ from typing import Final
 
 from pykraft.broker.context import ClientContext
 from pykraft.broker.groups.coordinator import authorized_shard
-from pykraft.broker.groups.group import Group
 from pykraft.broker.registry import handles
 from pykraft.controller.authorizer import AclOperation
 from pykraft.protocol.api import ApiKey
@@ -23,8 +22,8 @@ async def handle(context: ClientContext, request: LeaveGroupRequestData) -> Leav
     named = [(member.member_id, member.group_instance_id) for member in request.members]
     with shard.changing(request.group_id) as (group, now_s):
         errors = group.leave_all(named if is_batch else [(request.member_id, None)], now_s)
-    if not isinstance(group, Group):
-        await shard.wait_stored()
+    if shard.has_group(group.id):
+        await shard.writer.wait_stored()
     if not is_batch:
         return LeaveGroupResponseData(error_code=errors[0])
     return LeaveGroupResponseData(

@@ -53,5 +53,6 @@ async def handle(context: ClientContext, request: OffsetDeleteRequestData) -> Of
                 deleted.add((topic.name, index))
             response.topics[-1].partitions.append(OffsetDeleteResponsePartition(index, error))
     if deleted:
-        await delete_offsets(shard, group.id, deleted)
+        delete_offsets(shard, group.id, deleted)
+    await shard.writer.wait_stored()
     return response

@@ -89,9 +89,8 @@ async def _fetch(
 ) -> r.OffsetFetchResponseGroup:
     try:
         shard = authorized_shard(context, AclOperation.DESCRIBE, group.group_id, needs_id=False)
-        if not isinstance(found := shard.group(group.group_id), Group) and (
-            stale := found.check_fetch(group.member_id, group.member_epoch)
-        ):
+        found = shard.group(group.group_id) if require_stable else shard.visible(group.group_id)
+        if not isinstance(found, Group | None) and (stale := found.check_fetch(group.member_id, group.member_epoch)):
             return _failed(context, group, stale)
         unstable = await shard.offsets.unstable(group.group_id) if require_stable else set()
     except ApiError as failure:

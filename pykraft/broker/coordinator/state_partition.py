@@ -9,6 +9,7 @@ import trio
 
 from pykraft.broker.context import BrokerServices
 from pykraft.broker.coordinator.records import KeyAndValue
+from pykraft.broker.storage.record_batch import encode_batch
 
 
 class StatePartition:
@@ -56,12 +57,15 @@ class StatePartition:
         self._watchers.append(read)
         self.replica.watchers[read] = None
 
-    def append(self, records: Sequence[KeyAndValue], producer: tuple[int, int] | None = None) -> int:
+    def append(
+        self, records: Sequence[KeyAndValue], producer: tuple[int, int] | None = None, *, needs_min_isr: bool = True
+    ) -> int:
         """Append records as one batch, and return its end offset. Raises the partition's ApiError.
 
         With a producer's id and epoch, the batch is part of that producer's transaction.
         """
-        return self._replicas.append_records(self.replica, records, producer)
+        batch = encode_batch(records, self._replicas.wall_time_ms(), producer)
+        return self.replica.append(batch, needs_min_isr=needs_min_isr, is_from_client=False).end_offset
 
     async def wait_replicated(self, end_offset: int, timeout_s: float) -> None:
         """Wait until the ISR has the records before an offset. Raises the partition's ApiError."""

@@ -74,10 +74,10 @@ async def _commit(
         errors = [
             ErrorCode.OFFSET_METADATA_TOO_LARGE if len(each.metadata) > limit else ErrorCode.NONE for _, each in entries
         ]
-        if valid := {name: value for (name, value), error in zip(entries, errors, strict=True) if not error}:
-            await shard.offsets.commit(request.group_id, valid, transaction and transaction.producer)
+        valid = {name: value for (name, value), error in zip(entries, errors, strict=True) if not error}
+        await shard.offsets.commit(request.group_id, valid, transaction and transaction.producer)
     except ApiError as failure:
-        return [each or failure.code for each in errors]
+        return [failure.code if config.release.has_new_group_coordinator else each or failure.code for each in errors]
     return errors
 
 

@@ -46,7 +46,7 @@ class GroupCoordinator:
 
     def groups(self) -> list[AnyGroup]:
         """Return the groups that this broker coordinates, as ListGroups has them."""
-        return [group for shard in self._shards for group in shard.groups() if shard.is_visible(group.id)]
+        return [group for shard in self._shards for group in shard.visible_groups()]
 
     def expire_offsets(self, now_ms: int) -> None:
         """Delete the offsets that are past offsets.retention.minutes at that time, and the groups that end so."""

@@ -13,14 +13,6 @@ from pykraft.broker.groups.shard import Shard, group_tombstone
 from pykraft.controller.errors import ApiError
 
 
-async def delete_offsets(shard: Shard, group_id: str, names: Collection[PartitionName] | None = None) -> None:
-    """Delete some offsets of a group, or all, and wait until the ISR has the deletion. Raises ApiError.
-
-    An empty group that has no offsets left is deleted too; by the coordinator of Kafka 4 only with all of them.
-    """
-    await shard.writer.wait_replicated(_delete(shard, group_id, names))
-
-
 def delete_topics(shard: Shard, is_deleted: Callable[[str], bool], *, is_certain: bool) -> None:
     """Delete the offsets of deleted topics. They go even if the partition takes no write now, as in Kafka.
 
@@ -30,8 +22,8 @@ def delete_topics(shard: Shard, is_deleted: Callable[[str], bool], *, is_certain
         names = {name for name in shard.offsets.current.names(group.id) if is_deleted(name[0])}
         if names or (is_certain and group.is_empty and not shard.is_new_coordinator):
             with suppress(ApiError):
-                _delete(shard, group.id, names)
-            shard.offsets.current.forget(group.id, names)
+                delete_offsets(shard, group.id, names)
+            shard.offsets.forget(group.id, names)
 
 
 def expire_offsets(shard: Shard, now_ms: int, retention_ms: int) -> None:
@@ -51,12 +43,16 @@ def expire_offsets(shard: Shard, now_ms: int, retention_ms: int) -> None:
         expired = offsets.expired(group.id, now_ms, retention_ms, empty_since_ms, subscribed)
         with suppress(ApiError):  # The next check tries again.
             if group.is_empty and expired == offsets.names(group.id):
-                _delete(shard, group.id, None)
+                delete_offsets(shard, group.id, None)
             elif expired:
-                _delete(shard, group.id, expired)
+                delete_offsets(shard, group.id, expired)
 
 
-def _delete(shard: Shard, group_id: str, wanted: Collection[PartitionName] | None) -> int:
+def delete_offsets(shard: Shard, group_id: str, wanted: Collection[PartitionName] | None) -> None:
+    """Delete some offsets of a group, or all, without waiting for the ISR. Raises ApiError.
+
+    An empty group that has no offsets left is deleted too; by the coordinator of Kafka 4 only with all of them.
+    """
     group, known = shard.group(group_id), shard.offsets.current.names(group_id)
     names = known if wanted is None else known.intersection(wanted)
     records = [offset_record(group_id, name, None) for name in sorted(names)]
@@ -67,8 +63,8 @@ def _delete(shard: Shard, group_id: str, wanted: Collection[PartitionName] | Non
         records.append(group_tombstone(group_id))
     else:
         records += group.records(deletes=True)
-    end_offset = shard.writer.append(records) if records else 0
-    shard.offsets.current.forget(group_id, names)
+    if records:
+        shard.writer.append(records, is_deletion=True)
     if ends_group:
         shard.remove(group)
-    return end_offset
+    shard.offsets.forget(group_id, names)

@@ -2,59 +2,83 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from pykraft.broker.coordinator.records import KeyAndValue
-from pykraft.broker.groups.offsets import NO_PRODUCER, Commit, Marker, Offsets, PartitionName
+from pykraft.broker.groups.offsets import NO_PRODUCER, Commit, Deletion, Marker, Offsets, PartitionName
 from pykraft.broker.groups.offsets_topic import OffsetRecord, encode_record
 from pykraft.broker.groups.writer import Writer, coordinator_errors
 from pykraft.broker.storage.record_batch import read_marker
+from pykraft.controller.errors import ApiError, default_error
 from pykraft.log.batch import BatchHeader, read_header
+from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.offset_commit_key import OffsetCommitKey
 from pykraft.protocol.messages.offset_commit_value import OffsetCommitValue
 
 
 class OffsetManager:
-    """A committed offset becomes visible when the high watermark has passed it, and a deletion at once."""
+    """A committed offset becomes visible when the high watermark has passed it.
 
-    def __init__(self, writer: Writer, *, is_new_coordinator: bool) -> None:
-        self._writer, self._is_new_coordinator = writer, is_new_coordinator
+    Later writes see a deletion at once. So do readers in Kafka 3; in Kafka 4 they see it once it is replicated.
+    """
+
+    def __init__(self, writer: Writer) -> None:
+        self._writer = writer
         self._offsets = Offsets()
+        self._for_readers = Offsets() if writer.is_new_coordinator else self._offsets
+        self._views = {self._offsets, self._for_readers}
 
     @property
     def current(self) -> Offsets:
-        """The offsets as of the high watermark."""
-        self._offsets.advance(self._writer.partition.log.high_watermark)
+        """The offsets as of the high watermark, without the deleted ones."""
+        self._advance(self._writer.partition.log.high_watermark)
         return self._offsets
+
+    def _advance(self, high_watermark: int) -> None:
+        for each in self._views:
+            each.advance(high_watermark)
+
+    def _add(self, entry: Commit | Marker | Deletion) -> None:
+        for each in self._views:
+            each.add(entry)
 
     def load(self, header: BatchHeader, batch: bytes, records: Mapping[int, OffsetRecord]) -> None:
         """Apply a batch that the log had when this broker became its leader. `records` are by their offsets."""
         self.on_batch(batch)
         for position, (key, value) in records.items():
             if value is None:
-                self._offsets.forget(key.group, [(key.topic, key.partition)])
+                self._add(Deletion(position, key.group, [(key.topic, key.partition)]))
             else:
-                self._offsets.add(Commit(position, key.group, (key.topic, key.partition), value, header.producer_id))
-        self._offsets.advance(header.next_offset)
+                self._add(Commit(position, key.group, (key.topic, key.partition), value, header.producer_id))
+        self._advance(header.next_offset)
 
     def on_batch(self, batch: bytes) -> None:
         """Note the markers, which the transaction coordinators write."""
         if (header := read_header(batch)).is_control and (marker := read_marker(batch)) is not None:
-            self._offsets.add(Marker(header.base_offset, marker.producer_id, marker.is_commit))
+            self._add(Marker(header.base_offset, marker.producer_id, marker.is_commit))
+
+    def forget(self, group_id: str, names: Collection[PartitionName]) -> None:
+        """Delete the offsets whose tombstones were just appended."""
+        self.current.forget(group_id, names)
+        if self._for_readers is not self._offsets:
+            self._for_readers.add(Deletion(self._writer.partition.log.end_offset - 1, group_id, names))
 
     def committed(self, group_id: str) -> Mapping[PartitionName, OffsetCommitValue]:
-        """Return the committed offsets of a group."""
-        return self.current.committed(group_id)
+        """Return the committed offsets of a group, as OffsetFetch has them."""
+        self._advance(self._writer.partition.log.high_watermark)
+        return self._for_readers.committed(group_id)
 
     async def unstable(self, group_id: str) -> set[PartitionName]:
-        """Return the partitions whose offsets of a group are about to change. Raises ApiError.
+        """Return the partitions whose offsets of a group are about to change. Raises ApiError NOT_COORDINATOR.
 
         The coordinator of Kafka 4 waits for the writes that are not replicated, and so names only transactions.
         """
-        if not self._is_new_coordinator:
+        if not self._writer.is_new_coordinator:
             return self.current.pending(group_id)
-        if self.current.pending(group_id):
-            await self._writer.wait_replicated(self._writer.partition.log.end_offset)
+        try:
+            await self._writer.wait_stored()
+        except ApiError as error:
+            raise default_error(ErrorCode.NOT_COORDINATOR) from error
         return self.current.in_transactions(group_id)
 
     async def commit(
@@ -62,13 +86,24 @@ class OffsetManager:
     ) -> None:
         """Write offsets, and wait until the ISR has them. Raises ApiError.
 
-        With a producer's id and epoch, they count only once that producer's transaction commits.
+        With a producer's id and epoch, they count only once that producer's transaction commits. Kafka 3 ignores a
+        commit that has failed, although the next coordinator may load it.
         """
+        if not offsets:
+            await self._writer.wait_stored()
+            return
+        self._advance(self._writer.partition.log.high_watermark)
         records = [offset_record(group_id, name, value) for name, value in offsets.items()]
         end_offset = self._writer.append(records, producer)
-        for position, (name, value) in enumerate(offsets.items(), end_offset - len(offsets)):
-            self.current.add(Commit(position, group_id, name, value, producer[0] if producer else NO_PRODUCER))
-        await self._writer.wait_replicated(end_offset)
+        positions = range(end_offset - len(offsets), end_offset)
+        for position, (name, value) in zip(positions, offsets.items(), strict=True):
+            self._add(Commit(position, group_id, name, value, producer[0] if producer else NO_PRODUCER))
+        try:
+            await self._writer.wait_replicated(end_offset)
+        except ApiError:
+            if not self._writer.is_new_coordinator:
+                self._offsets.withdraw(positions)
+            raise
 
 
 def offset_record(group_id: str, name: PartitionName, value: OffsetCommitValue | None) -> KeyAndValue:

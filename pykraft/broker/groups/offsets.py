@@ -35,8 +35,16 @@ class Marker(NamedTuple):
     is_commit: bool
 
 
+class Deletion(NamedTuple):
+    """The tombstones of some offsets of a group, of which the last is at a `position` in the log."""
+
+    position: int
+    group_id: str
+    names: Collection[PartitionName]
+
+
 class Offsets:
-    """Follows the log: an entry counts once the high watermark has passed it, and a deletion at once.
+    """Follows the log: an entry counts once the high watermark has passed it.
 
     Of two offsets for one partition the later in the log wins, even if the other's transaction commits after it. So
     compaction, which keeps the later one, changes nothing.
@@ -46,9 +54,9 @@ class Offsets:
         self._committed: dict[str, dict[PartitionName, Commit]] = {}
         self._open: dict[int, dict[tuple[str, PartitionName], Commit]] = {}
         """The offsets of each producer's open transaction."""
-        self._unreplicated: deque[Commit | Marker] = deque()
+        self._unreplicated: deque[Commit | Marker | Deletion] = deque()
 
-    def add(self, entry: Commit | Marker) -> None:
+    def add(self, entry: Commit | Marker | Deletion) -> None:
         """Note the next entry of the log."""
         self._unreplicated.append(entry)
 
@@ -60,6 +68,8 @@ class Offsets:
                 ended = self._open.pop(entry.producer_id, {})
                 for commit in ended.values() if entry.is_commit else ():
                     self._apply(commit)
+            elif isinstance(entry, Deletion):
+                self._delete(entry.group_id, entry.names)
             elif entry.producer_id == NO_PRODUCER:
                 self._apply(entry)
             else:
@@ -70,13 +80,20 @@ class Offsets:
         if commit.name not in offsets or offsets[commit.name].position < commit.position:
             offsets[commit.name] = commit
 
+    def withdraw(self, positions: range) -> None:
+        """Never apply the entries at these positions, unless they count already."""
+        self._unreplicated = deque(each for each in self._unreplicated if each.position not in positions)
+
     def forget(self, group_id: str, names: Collection[PartitionName]) -> None:
-        """Delete offsets of a group, including those that do not count yet."""
+        """Delete offsets of a group at once, including those that do not count yet."""
         self._unreplicated = deque(
             each
             for each in self._unreplicated
-            if isinstance(each, Marker) or each.group_id != group_id or each.name not in names
+            if not isinstance(each, Commit) or each.group_id != group_id or each.name not in names
         )
+        self._delete(group_id, names)
+
+    def _delete(self, group_id: str, names: Collection[PartitionName]) -> None:
         offsets = self._committed.get(group_id, {})
         for name in names:
             offsets.pop(name, None)

@@ -17,6 +17,7 @@ from pykraft.broker.coordinator.state_partition import StatePartition
 from pykraft.broker.groups.consumer.group import ConsumerGroup
 from pykraft.broker.groups.consumer_environment import BrokerEnvironment
 from pykraft.broker.groups.group import Group, Respond, Store
+from pykraft.broker.groups.history import History
 from pykraft.broker.groups.offset_manager import OffsetManager
 from pykraft.broker.groups.offsets_topic import (
     GroupRecord,
@@ -56,14 +57,13 @@ class Shard:
         self.partition, self._wall_time_ms = partition, services.replicas.wall_time_ms
         self._settings = classic_settings(config)
         self.is_new_coordinator = config.release.has_new_group_coordinator
-        self.writer = Writer(partition, number(config, "offsets.commit.timeout.ms") / 1000)
-        self.offsets = OffsetManager(self.writer, is_new_coordinator=self.is_new_coordinator)
+        self.writer = Writer(partition, number(config, "offsets.commit.timeout.ms") / 1000, self.is_new_coordinator)
+        self.offsets = OffsetManager(self.writer)
         self._groups: dict[str, AnyGroup] = {}
         """The groups, except those that were loaded with only offsets."""
         self.stored_ms: dict[str, int] = {}
         """When each group's record was written; for an empty group, that is since when it is empty."""
-        self._created_at: dict[str, int] = {}
-        """The log end offset at which `create` made each group, for `is_visible`."""
+        self._history: History[AnyGroup] = History()
         self._load(services)
         partition.watch_batches(self.offsets.on_batch)
 
@@ -106,8 +106,8 @@ class Shard:
 
     def create(self, group_id: str) -> None:
         """Create an empty group unless it exists. As in Kafka, it stays even if the request that creates it fails."""
-        if self.is_new_coordinator and not self.has_group(group_id):
-            self._created_at[group_id] = self.partition.log.end_offset
+        if not self.has_group(group_id):
+            self._note_change(group_id, is_written=False)
         self._groups.setdefault(group_id, self.group(group_id))
 
     def create_classic(self, group_id: str) -> None:
@@ -119,22 +119,36 @@ class Shard:
             group = Group(group_id, self._settings)
             tombstones = [] if isinstance(former, Group) else former.records(deletes=True)
             self.writer.append([*tombstones, self._group_record(group_id, group.to_record())])
+            self._note_change(group_id)
             self._groups[group_id] = group
         self.create(group_id)
 
-    def is_visible(self, group_id: str) -> bool:
-        """Return whether DescribeGroups and ListGroups show a group.
+    def visible(self, group_id: str) -> AnyGroup | None:
+        """Return a group as requests that only read see it: in Kafka 4, as of the high watermark.
 
-        The coordinator of Kafka 4 reads at the high watermark, so a group that a rejected commit has created shows
-        only after the next write to the partition.
+        As there, the members of a classic group are always the latest.
         """
-        return self.has_group(group_id) and self.partition.log.high_watermark > self._created_at.get(group_id, -1)
+        latest = self.group(group_id) if self.has_group(group_id) else None
+        return self._history.at(self.partition.log.high_watermark).get(group_id, latest)
+
+    def visible_groups(self) -> list[AnyGroup]:
+        """Return all groups that are `visible`."""
+        groups = {each.id: each for each in self.groups()} | self._history.at(self.partition.log.high_watermark)
+        return [each for each in groups.values() if each is not None]
+
+    def _note_change(self, group_id: str, *, is_written: bool = True) -> None:
+        """Keep a group visible as it is stored, until the last write is replicated, or else the next one."""
+        if self.is_new_coordinator:
+            group, log = self.group(group_id), self.partition.log
+            stored = group if isinstance(group, Group) else group.as_stored()
+            former = stored if self.has_group(group_id) else None
+            self._history.add(log.end_offset + (not is_written), group_id, former, log.high_watermark)
 
     def remove(self, group: AnyGroup) -> None:
         """Forget a group whose deletion is in the log."""
+        self._note_change(group.id)
         self._groups.pop(group.id, None)
         self.stored_ms.pop(group.id, None)
-        self._created_at.pop(group.id, None)
         self._set_timer(group, math.inf)
 
     def group(self, group_id: str) -> AnyGroup:
@@ -173,7 +187,8 @@ class Shard:
                 if group.successor is not None:
                     records.append(self._group_record(group.id, group.successor.to_record()))
                 if records:
-                    self.partition.append(records)
+                    self.partition.append(records, needs_min_isr=False)
+                    self._note_change(group.id)
         except ApiError:
             group.roll_back()
             raise
@@ -187,17 +202,24 @@ class Shard:
             _send(each for each in former.take_effects() if isinstance(each, Respond))
             self._set_timer(former, math.inf)
 
-    async def wait_stored(self) -> None:
-        """Wait until the ISR has the changes of consumer groups, as each response to a member does. Raises ApiError."""
-        if (log := self.partition.log).high_watermark < log.end_offset:
-            await self.writer.wait_replicated(log.end_offset, CONSUMER_GROUP_ERRORS)
-
     async def respond(self, group_id: str, event: Callable[[AnyGroup, object, float], None]) -> Any:
-        """Call `event` with the group, a waiter and the time, and return the waiter's response. Raises ApiError."""
+        """Call `event` with the group, a waiter and the time, and return the waiter's response. Raises ApiError.
+
+        In Kafka 4, a member of a classic group stops waiting if the partition's last write times out.
+        """
         waiter = _Waiter()
         with self.changing(group_id) as (group, now_s):
             event(group, waiter, now_s)
-        await (waiter.done.wait() if isinstance(group, Group) else self.wait_stored())
+        if not isinstance(group, Group):
+            await self.writer.wait_stored()
+            return waiter.response
+        log = self.partition.log
+        if self.is_new_coordinator and log.high_watermark < (end_offset := log.end_offset):
+            with trio.move_on_after(self.writer.timeout_s):
+                await waiter.done.wait()
+            if not waiter.done.is_set() and log.high_watermark < end_offset:
+                raise ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "The last write of the coordinator has timed out.")
+        await waiter.done.wait()
         return waiter.response
 
     def on_topics_changed(self, names: Collection[str] | None) -> None:

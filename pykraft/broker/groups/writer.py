@@ -32,20 +32,31 @@ CONSUMER_GROUP_ERRORS: Final = _WRITE_ERRORS | {
 
 
 class Writer(NamedTuple):
-    """Appends to a partition, and waits for at most `timeout_s` for its ISR. Both raise ApiError for the client."""
+    """Appends to a partition, and waits for at most `timeout_s` for its ISR. Both raise ApiError for the client.
+
+    The coordinator of Kafka 4 appends even below min.insync.replicas, where the high watermark stands still.
+    """
 
     partition: StatePartition
     timeout_s: float
+    is_new_coordinator: bool
 
-    def append(self, records: Sequence[KeyAndValue], producer: tuple[int, int] | None = None) -> int:
+    def append(
+        self, records: Sequence[KeyAndValue], producer: tuple[int, int] | None = None, *, is_deletion: bool = False
+    ) -> int:
         """Append records, in a transaction if there is a producer's id and epoch, and return the end offset."""
         with coordinator_errors():
-            return self.partition.append(records, producer)
+            return self.partition.append(records, producer, needs_min_isr=not (self.is_new_coordinator or is_deletion))
 
-    async def wait_replicated(self, end_offset: int, errors: Mapping[ErrorCode, ErrorCode] = _WRITE_ERRORS) -> None:
+    async def wait_replicated(self, end_offset: int) -> None:
         """Wait until the ISR has the records before `end_offset`."""
-        with coordinator_errors(errors):
+        with coordinator_errors(CONSUMER_GROUP_ERRORS if self.is_new_coordinator else _WRITE_ERRORS):
             await self.partition.wait_replicated(end_offset, self.timeout_s)
+
+    async def wait_stored(self) -> None:
+        """In Kafka 4, wait for the partition's last write, as every operation does that may write, unless it fails."""
+        if self.is_new_coordinator and (log := self.partition.log).high_watermark < log.end_offset:
+            await self.wait_replicated(log.end_offset)
 
 
 @contextmanager

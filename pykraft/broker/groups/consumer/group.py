@@ -242,6 +242,14 @@ class ConsumerGroup:
         state = None if deletes or self.successor is not None else self.state
         return [] if state == self.stored else list(changes(self.id, self.stored, state))
 
+    def as_stored(self) -> ConsumerGroup | None:
+        """Return a group for reading that has the state of the last `commit`, if there was one."""
+        if self.stored is None:
+            return None
+        group = ConsumerGroup(self.id, self._environment)
+        group.state = self.stored
+        return group
+
     def commit(self) -> list[Respond]:
         """Note that the state is stored, and return the responses to JoinGroup and SyncGroup."""
         if self.state != self.stored:

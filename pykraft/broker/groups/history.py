@@ -1,0 +1,29 @@
+"""What the groups of a partition were before the changes that are not replicated yet; no IO."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Generic, TypeVar
+
+GroupT = TypeVar("GroupT")
+
+
+class History(Generic[GroupT]):
+    """Lets the coordinator of Kafka 4 read at the high watermark. None stands for a group that did not exist."""
+
+    def __init__(self) -> None:
+        self._changes: deque[tuple[int, str, GroupT | None]] = deque()
+
+    def add(self, end_offset: int, group_id: str, former: GroupT | None, high_watermark: int) -> None:
+        """Note that a group is `former` until the high watermark has reached `end_offset`."""
+        self._changes.append((end_offset, group_id, former))
+        self._advance(high_watermark)
+
+    def at(self, high_watermark: int) -> dict[str, GroupT | None]:
+        """Return the groups that have changed since, as they were at the high watermark."""
+        self._advance(high_watermark)
+        return {group_id: former for _, group_id, former in reversed(self._changes)}
+
+    def _advance(self, high_watermark: int) -> None:
+        while self._changes and self._changes[0][0] <= high_watermark:
+            self._changes.popleft()
