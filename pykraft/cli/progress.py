@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import sys
-import time
 from typing import Final, Self
 
+from pykraft.common import real_time
 from pykraft.common.terminal import show_status
 
 BAR_AFTER_S: Final = 2.0
@@ -18,7 +18,7 @@ class Bar:
 
     def __init__(self, label: str) -> None:
         self._label = label
-        self._begun = self._shown = time.monotonic()
+        self._begun = self._shown = real_time.monotonic()
         self._live = sys.stderr.isatty()
         self._visible = False
 
@@ -32,7 +32,7 @@ class Bar:
     def __call__(self, done: int, total: int) -> None:
         if not self._live:
             return
-        now = time.monotonic()
+        now = real_time.monotonic()
         if now - self._begun < BAR_AFTER_S or now - self._shown < BAR_INTERVAL_S:
             return
         self._shown, self._visible = now, True

@@ -116,7 +116,8 @@ _LINUX_FLOCK = struct.Struct("hhqqi4x")
 
 def _holder(fd: int) -> str:
     """Who holds the lock on `fd`, as far as the system reports it."""
-    if sys.platform != "linux":
+    platform: str = sys.platform  # Otherwise mypy calls the rest unreachable on macOS.
+    if platform != "linux":
         return "another process"
     asked = _LINUX_FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
     try:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import random
 import threading
-import time
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from typing import Final
@@ -14,6 +13,7 @@ import trio
 
 from pykraft.broker.broker import SimulatedBrokerError
 from pykraft.chaos.schedule import Schedule
+from pykraft.common import real_time
 from pykraft.faults.errors import FaultError
 from pykraft.testing.chaos_run import ChaosDriver, chosen_schedule
 from pykraft.testing.cluster_brokers import ClusterBrokers
@@ -33,7 +33,7 @@ class ClusterFaults:
     def __init__(
         self, quorum: Quorum, brokers: ClusterBrokers, wait_for_metadata: Callable[[], None], *, has_bootstrap: bool
     ) -> None:
-        self.started_s = time.time()
+        self.started_s = real_time.time()
         """The time at which the clients' page begins if there was no chaos run."""
         self._quorum, self._brokers, self._has_bootstrap = quorum, brokers, has_bootstrap
         self._wait_for_metadata = wait_for_metadata

@@ -8,7 +8,6 @@ import logging
 import os
 import socket
 import sys
-import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
@@ -23,6 +22,7 @@ from pykraft.broker.network.bootstrap import BootstrapAddress
 from pykraft.broker.settings import STORED_BYTES_MAX
 from pykraft.chaos.faults import fault_named
 from pykraft.chaos.schedule import Schedule, load_schedule
+from pykraft.common import real_time
 from pykraft.common.address import PORT_MAX, HostPort
 from pykraft.config.errors import ConfigError
 from pykraft.config.listeners import SecurityProtocol
@@ -348,7 +348,7 @@ class Cluster(Quorum):
             if shape is not None:
                 self._load(shape)
             self._create_users()
-            self._faults.started_s = time.time()
+            self._faults.started_s = real_time.time()
 
     def stop(self) -> None:
         """End the brokers and the controllers, and remove all rules. Raises the error of a node that failed."""
@@ -415,9 +415,9 @@ class Cluster(Quorum):
             return broker.fetched_offset > offset or is_kept_out or self._is_held(broker.broker_id)
 
         for each in self.brokers.values():
-            deadline_s = time.monotonic() + timeout_s
+            deadline_s = real_time.monotonic() + timeout_s
             with each.changed:  # A rule that begins to hold a request does not notify the broker's waiters.
-                while not is_done(each) and each.failure is None and time.monotonic() < deadline_s:
+                while not is_done(each) and each.failure is None and real_time.monotonic() < deadline_s:
                     each.changed.wait(HOLD_CHECK_INTERVAL_S)
             if each.failure is not None:
                 each.wait(is_done, 0)

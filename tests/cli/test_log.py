@@ -227,7 +227,7 @@ def test_edit(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
 
 def test_bar(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     now = [0.0]
-    monkeypatch.setattr("pykraft.cli.progress.time.monotonic", lambda: now[0])
+    monkeypatch.setattr("pykraft.common.real_time.monotonic", lambda: now[0])
     with Bar("read") as bar:
         now[0] = 9.0
         bar(1, 2)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import select
 import sys
-import time
 from contextlib import ExitStack, suppress
 from functools import partial
 from typing import Final
@@ -14,6 +13,7 @@ from pykraft.cli.common import DONE, UsageError, json_option, say
 from pykraft.cli.log.common import is_live, log_argument, opened, skip_unknown_option
 from pykraft.cli.log.history import print_entry, selection_of, selection_options
 from pykraft.cli.log.points import points_in
+from pykraft.common import real_time
 from pykraft.common.spelling import nearest
 from pykraft.log_tools.follow import Wait, follow
 from pykraft.log_tools.history import Selection
@@ -88,7 +88,7 @@ def _directory(options: argparse.Namespace) -> tuple[StoredLog, Wait]:
     log = opened(options)
     if not options.log.is_dir():
         raise UsageError(f"{options.log} is not a directory: name that of a running node, or use `pykraft log history`")
-    return log, lambda place: time.sleep(LOOK_INTERVAL_S)
+    return log, lambda place: real_time.sleep(LOOK_INTERVAL_S)
 
 
 def _warn_of_unknown(log: StoredLog, selection: Selection) -> None:

@@ -5,15 +5,12 @@ from __future__ import annotations
 import os
 import tempfile
 import zlib
-from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar
-
-import trio
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from pykraft.common.address import AddressError, HostPort
+from pykraft.common.blocking import run_blocking
 from pykraft.config.errors import ConfigError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.points import resolve
@@ -28,8 +25,6 @@ LogSource: TypeAlias = "str | os.PathLike[str] | RecordedLog"
 
 _HEAD_BYTES: Final = 1024
 _GZIP_ONLY: Final = 16 + zlib.MAX_WBITS
-
-T = TypeVar("T")
 
 
 def recorded_image(
@@ -51,7 +46,7 @@ def recorded_image(
             return source
         from pykraft.testing.from_log.zookeeper_dump import image_of_dump
 
-        return _in_other_thread(lambda: trio.run(image_of_dump, Path(source)))
+        return run_blocking(image_of_dump, Path(source))
     with tempfile.TemporaryDirectory(prefix="pykraft-") as directory:
         log = opened(source, Path(directory), skip_unknown=skip_unknown, security=security)
         image = log.image(None if until is None else resolve(log, until), progress=progress)
@@ -78,7 +73,7 @@ def opened(
     from pykraft.client.log_copy import LogCopy
 
     live = LiveLog(addresses, security, LogCopy(directory, has_history=True))
-    _in_other_thread(lambda: trio.run(live.catch_up))
+    run_blocking(live.catch_up)
     return StoredLog.at(live.copy.directory, skip_unknown=skip_unknown)
 
 
@@ -100,9 +95,3 @@ def _is_dump(path: Path) -> bool:
         head = zlib.decompressobj(_GZIP_ONLY).decompress(head, _HEAD_BYTES)
     head = head.translate(None, b" \t\r\n\0\xff\xfe\xef\xbb\xbf")  # any Unicode
     return head.startswith((b'{"/', b'{"path":"/'))
-
-
-def _in_other_thread(function: Callable[[], T]) -> T:
-    """Call a function that runs an event loop: the caller's thread may have one already."""
-    with ThreadPoolExecutor(1) as pool:
-        return pool.submit(function).result()
