@@ -69,6 +69,8 @@ CLUSTER_NAME: Final = "kafka-cluster"
 """The name of the only resource of type CLUSTER."""
 WILDCARD: Final = "*"
 """As a host or as the name of a literal pattern: any."""
+EVERYONE: Final = "Everyone:pykraft"
+"""Among super.users, this stands for all principals: ACLs are then stored and described, but not enforced."""
 WILDCARD_PRINCIPAL: Final = "User:*"
 CACHED_RANGES_MAX: Final = 1_000
 
@@ -117,7 +119,7 @@ class Authorizer:
     """
 
     def __init__(self, config: ControllerConfig) -> None:
-        self._is_configured = bool(config.authorizer_class_name)
+        self._is_enforcing = bool(config.authorizer_class_name) and EVERYONE not in config.super_users
         self._has_cidr_acls = config.release.has_cidr_acls
         self._super_users = frozenset(config.super_users)
         self._allows_without_acls = config.allow_everyone_if_no_acl_found
@@ -143,7 +145,7 @@ class Authorizer:
         self, principal: str, host: str, operation: AclOperation, resource_type: AclResourceType, name: str
     ) -> bool:
         """Whether `principal` (`Type:name`) may do this to a resource from the address `host`."""
-        if not self._is_configured or principal in self._super_users:
+        if not self._is_enforcing or principal in self._super_users:
             return True
         acls = list(self._on(resource_type, name))
         if not acls:

@@ -9,6 +9,7 @@ from typing import Final
 
 import trio
 
+from pykraft.gate import NoResponseError
 from pykraft.protocol.api import ApiKey
 from pykraft.security.settings import HandshakeError
 from pykraft.server.diagnostics import diagnostic
@@ -21,6 +22,7 @@ from pykraft.transport import FrameError, KafkaRequest
 
 log = logging.getLogger(__name__)
 
+_HEARTBEAT: Final = ApiKey.BROKER_HEARTBEAT.to_bytes(2)
 _REGISTRATION: Final = ApiKey.BROKER_REGISTRATION.to_bytes(2)
 
 
@@ -55,6 +57,8 @@ class _ControllerResponder:
         return await self._services.gate.pass_on(request, partial(self._handle, connection), is_incoming=True)
 
     async def _handle(self, connection: Connection, request: KafkaRequest) -> bytes:
+        if request.faults and request.frame.startswith(_HEARTBEAT) and connection.is_closed:
+            raise NoResponseError(closes=True)  # A rule has delayed it past its broker's end, which it must not undo.
         begun_s = trio.current_time()
         handled = await handle_request(self._services, request, connection)
         if self._on_response is not None:

@@ -19,6 +19,7 @@ from pykraft.testing import async_cluster, cluster, simulated_brokers
 from pykraft.testing.cluster_layout import BROKERS_MAX, CONTROLLERS_MAX, broker_places
 from pykraft.transport import BlockingConnection
 from tests.clients.factories import Clients
+from tests.waiting import until
 
 WAIT_S = 60
 slow = pytest.mark.integration
@@ -246,3 +247,15 @@ async def test_the_asynchronous_handle_stops_a_broker():
 def test_the_example_is_in_the_readme_whose_blocks_run():
     root = Path(__file__).parents[2]
     assert (root / "docs/examples/test_broker_failure.py").read_text() in (root / "README.md").read_text()
+
+
+@slow
+def test_a_delayed_heartbeat_does_not_unfence_a_killed_broker():
+    with cluster(2, broker_heartbeat_interval_ms=100, broker_session_timeout_ms=600_000) as c:
+        rule = c.on("BrokerHeartbeat", broker=2, hold=True)
+        until(lambda: rule.held, "a heartbeat", deadline_s=WAIT_S)
+        c.broker(2).kill()
+        c.fence(2)
+        rule.release()
+        c.wait_request("BrokerHeartbeat", when=lambda request: bool(request.faults), timeout_s=WAIT_S)
+        assert c.read(lambda image: image.brokers[2].fenced)

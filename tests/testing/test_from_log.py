@@ -244,3 +244,14 @@ def test_simulated_brokers_with_recorded_ids_take_the_recorded_directories(tmp_p
     with controller(data_directory=tree) as c, simulated_brokers(c, [11, 12], seed=2):
         c.wait(lambda image: not image.leaderless, WAIT_S)
         assert c.read(lambda image: image.brokers[11].directories) == first.brokers[11].directories
+
+
+def test_without_the_authorizer_the_acls_of_a_log_deny_no_user():
+    image = open_log(INCIDENT).image()
+    acl = {"resource_type": 2, "resource_name": "t", "pattern_type": 3, "host": "*", "operation": 2}
+    apply_messages(
+        image, [AccessControlEntryRecord(id=b"a" * 16, principal="User:a", permission_type=3, **acl)], 1000, 9
+    )
+    with cluster(from_log=image, security="sasl_plaintext", **PATIENT) as c, closing(Clients("", "g")) as clients:
+        topics = clients.confluent_admin(c.client_settings("librdkafka")).list_topics(timeout=WAIT_S).topics
+        assert topics.keys() == image.topics_by_name.keys()

@@ -11,7 +11,7 @@ from pykraft.broker.broker import SimulatedBroker, clients_of
 from pykraft.common.descriptors import require_descriptors
 from pykraft.config.errors import ConfigError
 from pykraft.config.values import ConfigValueError
-from pykraft.controller.authorizer import WILDCARD_PRINCIPAL, AclOperation, AclPermission, AclResourceType
+from pykraft.controller.authorizer import EVERYONE, WILDCARD_PRINCIPAL, AclOperation, AclPermission, AclResourceType
 from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER
 from pykraft.controller.configs.topic_definitions import topic_configs
 from pykraft.controller.releases import DEFAULT_RELEASE, RELEASES, Release
@@ -68,7 +68,7 @@ class Shape:
         if authorizer:
             self._let_brokers_in()
         elif image.acls:
-            self._settings |= {"authorizer.class.name": STANDARD_AUTHORIZER, "super.users": ANONYMOUS}
+            self._settings |= {"authorizer.class.name": STANDARD_AUTHORIZER, "super.users": EVERYONE}
         self.session_timeout_ms = SESSION_TIMEOUT_MS
         self._allow_for_size()
         self.left_out += self._other_differences()
