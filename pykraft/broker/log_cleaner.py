@@ -17,7 +17,6 @@ from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.replication.peers import neighbours
 from pykraft.broker.settings import CLEANING_INTERVALS, CLEANING_RULES
 from pykraft.broker.storage.compaction import compact, due_offset
-from pykraft.broker.storage.replica_log import SimulatedLog
 from pykraft.broker.storage.retention import retained_offset
 from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.controller.configs.effective import broker_configs
@@ -31,6 +30,17 @@ _BACKOFF, _RETENTION_INTERVAL = CLEANING_INTERVALS
 _EXPIRATION: Final = "producer.id.expiration.ms"
 _EXPIRATION_INTERVAL: Final = "producer.id.expiration.check.interval.ms"
 _OTHER_SETTINGS: Final = ("log.cleaner.enable", "log.segment.bytes", "offsets.topic.segment.bytes")
+
+
+def may_diverge(other: SimulatedPartition, replica: SimulatedPartition) -> bool:
+    """Return whether `other` has, or may yet append, batches of an earlier leader epoch that `replica` lacks.
+
+    Compaction waits for that to end. A new replica learns the epochs from the batches that it copies, as in Kafka. It
+    would not know where a compacted epoch began, and as the leader it would let `other` keep those batches.
+    """
+    epoch, end_offset = replica.log.end_of_epoch(own_epoch := other.log.last_epoch)
+    is_behind = 0 <= own_epoch < replica.log.last_epoch
+    return is_behind and (other.is_leader or epoch < own_epoch or end_offset < other.log.end_offset)
 
 
 @part(settings=(*CLEANING_INTERVALS, *CLEANING_RULES, _EXPIRATION, _EXPIRATION_INTERVAL, *_OTHER_SETTINGS))
@@ -102,7 +112,9 @@ class LogCleaner:
             key = next(iter(self._rolled))
             if (replica := self._replicas.partitions.get(key)) is not None:
                 self.expire_producers(replica, self._replicas.wall_time_ms())
-                await self._clean(key, replica)
+                is_early = replica.log.size_bytes < replica.config.segment_bytes  # Kafka would not clean yet.
+                if not (is_early and any(may_diverge(each, replica) for each in self._other_replicas(key))):
+                    await self._clean(key, replica)
             del self._rolled[key]
 
     async def _clean_compacted(self) -> None:
@@ -128,12 +140,12 @@ class LogCleaner:
     async def _clean(self, key: TopicPartition, replica: SimulatedPartition) -> None:
         log, config, now_ms = replica.log, replica.config, self._replicas.wall_time_ms()
         if config.is_compacted and (end_offset := due_offset(log, config, now_ms)) is not None:
-            for _ in compact(log, config, end_offset, now_ms, list(self._other_logs(key))):
+            for _ in compact(log, config, end_offset, now_ms, [each.log for each in self._other_replicas(key)]):
                 await trio.lowlevel.checkpoint()
         if replica.is_leader and (offset := retained_offset(log, config, now_ms)) > log.start_offset:
             replica.delete_before(offset)
 
-    def _other_logs(self, key: TopicPartition) -> Iterator[SimulatedLog]:
+    def _other_replicas(self, key: TopicPartition) -> Iterator[SimulatedPartition]:
         for _, replicas in neighbours().values():
             if replicas is not self._replicas and key in replicas.partitions:
-                yield replicas.partitions[key].log
+                yield replicas.partitions[key]

@@ -492,6 +492,11 @@ class Release(NamedTuple):
         return self < (4, 0)
 
     @property
+    def waits_before_deleting_groups(self) -> bool:
+        """Whether DeleteGroups first waits for the coordinator's last write, in a step for share groups (KIP-932)."""
+        return self >= (4, 1)
+
+    @property
     def commits_only_with_min_isr(self) -> bool:
         """Whether a broker's high watermark stands still below min.insync.replicas, which then counts as at most the
         replication factor (KIP-966). Source: Partition.scala."""

@@ -28,7 +28,6 @@ TIMEOUTS = {
     "REBALANCE_IN_PROGRESS",
     "REQUEST_TIMED_OUT",
 }
-RETRY = "the retry of a write that has timed out"
 
 
 class OverloadError(Exception):
@@ -114,7 +113,6 @@ class Transactions(Phases, transactions.Transactions):
             for step in self.steps[before:] if is_frozen else ():
                 if {"COORDINATOR_NOT_AVAILABLE", "NOT_ENOUGH_REPLICAS"}.intersection(error_names(step.response)):
                     self.stuck.add(self.id)
-                    self.make.notes = [RETRY]
                     self.send(step.request, step.version)
 
     def init_producer_id(self):

@@ -35,12 +35,14 @@ async def handle(context: ClientContext, request: DeleteGroupsRequestData) -> De
             each.error_code = failure.code
     async with trio.open_nursery() as nursery:
         for shard, own in by_shard.items():
-            nursery.start_soon(_delete, shard, own)
+            nursery.start_soon(_delete, context, shard, own)
     return DeleteGroupsResponseData(results=results)
 
 
-async def _delete(shard: Shard, results: list[DeletableGroupResult]) -> None:
+async def _delete(context: ClientContext, shard: Shard, results: list[DeletableGroupResult]) -> None:
     try:
+        if context.services.config.release.waits_before_deleting_groups:
+            await shard.writer.wait_stored()
         for each in results:
             if not shard.has_group(each.group_id):
                 each.error_code = ErrorCode.GROUP_ID_NOT_FOUND

@@ -54,6 +54,7 @@ async def handle(context: ClientContext, request: DeleteRecordsRequestData) -> m
                 replica = replicas.find(topic.name, wanted.partition_index)
                 offset = replica.delete_records(wanted.offset)
                 if not injected:
+                    result.low_watermark = _low_watermark(replica, context.image)
                     deleted.append((replica, offset, result))
             except ApiError as error:
                 result.error_code = injected or error.code

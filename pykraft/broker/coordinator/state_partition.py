@@ -9,7 +9,6 @@ import trio
 
 from pykraft.broker.context import BrokerServices
 from pykraft.broker.coordinator.records import KeyAndValue
-from pykraft.broker.storage.record_batch import encode_batch
 
 
 class StatePartition:
@@ -64,8 +63,7 @@ class StatePartition:
 
         With a producer's id and epoch, the batch is part of that producer's transaction.
         """
-        batch = encode_batch(records, self._replicas.wall_time_ms(), producer)
-        return self.replica.append(batch, needs_min_isr=needs_min_isr, is_from_client=False).end_offset
+        return self._replicas.append_records(self.replica, records, producer, needs_min_isr=needs_min_isr)
 
     async def wait_replicated(self, end_offset: int, timeout_s: float) -> None:
         """Wait until the ISR has the records before an offset. Raises the partition's ApiError."""

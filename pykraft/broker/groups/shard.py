@@ -211,7 +211,8 @@ class Shard:
         with self.changing(group_id) as (group, now_s):
             event(group, waiter, now_s)
         if not isinstance(group, Group):
-            await self.writer.wait_stored()
+            if not waiter.response.error_code:
+                await self.writer.wait_stored()
             return waiter.response
         log = self.partition.log
         if self.is_new_coordinator and log.high_watermark < (end_offset := log.end_offset):

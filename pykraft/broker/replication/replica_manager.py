@@ -121,13 +121,15 @@ class ReplicaManager:
         replica: SimulatedPartition,
         records: Sequence[tuple[bytes | None, bytes | None]],
         producer: tuple[int, int] | None = None,
+        *,
+        needs_min_isr: bool = True,
     ) -> int:
         """Append the broker's own (key, value) pairs as one batch, and return its end offset. Raises ApiError.
 
         With a producer's id and epoch, the batch is part of that producer's transaction.
         """
         batch = encode_batch(records, self.wall_time_ms(), producer)
-        return replica.append(batch, needs_min_isr=True, is_from_client=False).end_offset
+        return replica.append(batch, needs_min_isr=needs_min_isr, is_from_client=False).end_offset
 
     async def wait_committed(self, replica: SimulatedPartition, end_offset: int, timeout_s: float) -> None:
         """Wait until the ISR has the records that were just appended, as for acks=all. Raises ApiError."""

@@ -124,6 +124,7 @@ class Shard:
             if is_replicated or end_offset is None or not self._partition.is_loaded:
                 self.table.end_write(transactional_id, is_replicated=is_replicated)
             else:
+                self.table.overdue.add(transactional_id)
                 self._partition.start_soon(partial(self._end_write_later, transactional_id, end_offset))
         self._follow(transactional_id)
 

@@ -96,6 +96,8 @@ class Transaction(msgspec.Struct, frozen=True):
     previous_producer_id: int = -1
     next_producer_id: int = -1
     version: int = 0
+    is_fenced: bool = False
+    """Whether the epoch is that of a fence whose record was rejected. Only the coordinator's memory has this."""
 
     @property
     def is_prepared(self) -> bool:
@@ -207,13 +209,21 @@ class Transaction(msgspec.Struct, frozen=True):
 
     def _fence(self, event: Event, version: int, now_ms: int, next_id: NextProducerId) -> Transaction:
         prepared = self._prepare(event, version, now_ms, next_id)
+        epoch = self.epoch if self.is_fenced else min(self.epoch + 1, EPOCH_MAX)
+        return replace(prepared, epoch=epoch, last_epoch=-1) if version < VERSION_2 else prepared
+
+    def after_rejection_of(self, following: Transaction) -> Transaction:
+        """Return the state if the next one is not appended. As in Kafka before version 2, a fence still holds."""
+        is_fence = following.state is State.PrepareAbort and following.version < VERSION_2
         return (
-            replace(prepared, epoch=min(self.epoch + 1, EPOCH_MAX), last_epoch=-1) if version < VERSION_2 else prepared
+            replace(self, epoch=following.epoch, is_fenced=True) if is_fence and following.epoch > self.epoch else self
         )
 
     def _prepare(self, event: Event, version: int, now_ms: int, next_id: NextProducerId) -> Transaction:
         start_ms = self.start_ms if self.state is State.Ongoing else now_ms
-        prepared = self._after(event, now_ms, start_ms=start_ms, version=version if version >= VERSION_2 else 0)
+        prepared = self._after(
+            event, now_ms, start_ms=start_ms, is_fenced=False, version=version if version >= VERSION_2 else 0
+        )
         if version < VERSION_2:
             return prepared
         epoch, new_id = min(self.epoch + 1, EPOCH_MAX), next_id() if self.is_exhausted else -1

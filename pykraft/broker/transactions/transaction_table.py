@@ -29,6 +29,8 @@ class TransactionTable:
     def __init__(self, records: Iterable[Record], high_watermark: int) -> None:
         self.by_id: dict[str, Transaction] = {}
         self.loading: set[str] = set()
+        self.overdue: set[str] = set()
+        """The ids whose write goes on although its request has timed out. In Kafka, a retry times out as well."""
         self._pending: dict[str, Transaction] = {}
         for offset, _, key, value in {each.key: each for each in records}.values():
             transactional_id, transaction = decode_record(key or b"", value)
@@ -46,6 +48,10 @@ class TransactionTable:
         """Return the state that an event may change now, or None for an unknown id. Raises ApiError."""
         if transactional_id in self.loading:
             raise default_error(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+        if transactional_id in self.overdue:
+            raise ApiError(
+                ErrorCode.COORDINATOR_NOT_AVAILABLE, f"The last write of {transactional_id!r} has timed out."
+            )
         if transactional_id in self._pending:
             raise ApiError(ErrorCode.CONCURRENT_TRANSACTIONS, f"{transactional_id!r} has a write in progress.")
         return self.by_id.get(transactional_id)
@@ -85,11 +91,14 @@ class TransactionTable:
 
     def end_write(self, transactional_id: str, *, is_replicated: bool) -> None:
         """Make the written state the id's. The old one stays if the append has failed, or the shard is unloaded."""
+        self.overdue.discard(transactional_id)
         transaction = self._pending.pop(transactional_id)
         if is_replicated and transaction.state is State.Dead:
             del self.by_id[transactional_id]
         elif is_replicated:
             self.by_id[transactional_id] = transaction
+        elif transactional_id in self.by_id:
+            self.by_id[transactional_id] = self.by_id[transactional_id].after_rejection_of(transaction)
 
     # -- markers -------------------------------------------------------------------------------------------------
 

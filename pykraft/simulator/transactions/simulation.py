@@ -7,6 +7,7 @@ from functools import partial
 from itertools import count
 from typing import Final
 
+from pykraft.broker.log_cleaner import may_diverge
 from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.storage.compaction import compact, compact_now, due_offset
 from pykraft.broker.transactions.transaction import VERSION_2
@@ -29,17 +30,6 @@ HORIZON_MS: Final = 3_600_000
 WRITE_WAIT_MS: Final = 100
 LOSSY_SHARE: Final = 0.25
 """Of the seeds, those that may have the faults after which the invariants of transactions need not hold."""
-
-
-def _may_diverge(other: SimulatedPartition, replica: SimulatedPartition) -> bool:
-    """Return whether `other` has, or may yet append, batches of an earlier leader epoch that `replica` lacks.
-
-    Compaction waits for that to end. A new replica learns the epochs from the batches that it copies, as in Kafka. It
-    would not know where a compacted epoch began, and as the leader it would let `other` keep those batches.
-    """
-    epoch, end_offset = replica.log.end_of_epoch(own_epoch := other.log.last_epoch)
-    is_behind = 0 <= own_epoch < replica.log.last_epoch
-    return is_behind and (other.is_leader or epoch < own_epoch or end_offset < other.log.end_offset)
 
 
 class TransactionSimulation:
@@ -131,7 +121,7 @@ class TransactionSimulation:
                 spawn(self._world, partial(self._compact, broker, replica), while_running(broker))
 
     async def _compact(self, broker: Broker, replica: SimulatedPartition) -> None:
-        if any(other.index == replica.index and _may_diverge(other, replica) for _, other in self._replicas()):
+        if any(other.index == replica.index and may_diverge(other, replica) for _, other in self._replicas()):
             return
         log, config, now_ms = replica.log, replica.config, self._world.wall_time_ms()
         end_offset = due_offset(log, config, now_ms)
