@@ -7,26 +7,27 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from pykraft.config.errors import ConfigError
+from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.values import split_list
+from pykraft.controller.configs.kafka_checks import out_of_range
 from pykraft.controller.configs.release_definitions import broker_definitions
 from pykraft.controller.releases import Release
 
 PROTOCOLS: Final = "group.coordinator.rebalance.protocols"
 _PREFIX: Final = "group.consumer."
-_TIMES: Final = {"session.timeout.ms": 1, "heartbeat.interval.ms": 1, "assignment.interval.ms": 0}
-"""Each has a `min.` and a `max.` setting; all three have this lowest value."""
-_MINIMUMS: Final = {
-    **{f"{_PREFIX}{bound}{name}": least for name, least in _TIMES.items() for bound in ("", "min.", "max.")},
-    f"{_PREFIX}max.size": 1,
-    f"{_PREFIX}regex.refresh.interval.ms": 10_000,
-}
+_TIMES: Final = ("session.timeout.ms", "heartbeat.interval.ms", "assignment.interval.ms")
+"""Each also has a `min.` and a `max.` setting."""
+_NUMBERS: Final = (
+    *(f"{_PREFIX}{bound}{name}" for name in _TIMES for bound in ("", "min.", "max.")),
+    f"{_PREFIX}max.size",
+    f"{_PREFIX}regex.refresh.interval.ms",
+)
 _ASSIGNORS: Final = {
     given: name.lower()
     for name in ("Uniform", "Range")
     for given in (name.lower(), f"org.apache.kafka.coordinator.group.assignor.{name}Assignor")
 }
-_POLICIES: Final = ("bidirectional", "upgrade", "downgrade", "disabled")
-SETTINGS: Final = (*_MINIMUMS, f"{_PREFIX}assignors", f"{_PREFIX}migration.policy", PROTOCOLS)
+SETTINGS: Final = (*_NUMBERS, f"{_PREFIX}assignors", f"{_PREFIX}migration.policy", PROTOCOLS)
 
 
 class Settings(NamedTuple):
@@ -75,7 +76,9 @@ def check_consumer_settings(release: Release, broker: Mapping[str, str]) -> None
     for key in SETTINGS:
         if key in broker and key not in values:
             raise ConfigError(f"the brokers of release {release} do not support {key}: choose a later release")
-    numbers = {key: _number(key, values[key], least) for key, least in _MINIMUMS.items() if key in values}
+    for reason in out_of_range(KafkaConfig.of(values), [*_NUMBERS, f"{_PREFIX}migration.policy"], release):
+        raise ConfigError(reason)
+    numbers = {key: int(values[key]) for key in _NUMBERS if key in values}
     for name in _TIMES:
         lowest, key, highest = (f"{_PREFIX}{bound}{name}" for bound in ("min.", "", "max."))
         if key in numbers and not numbers[lowest] <= numbers[key] <= numbers[highest]:
@@ -87,14 +90,6 @@ def check_consumer_settings(release: Release, broker: Mapping[str, str]) -> None
     assignors = split_list(values[key := f"{_PREFIX}assignors"])
     if not assignors or not _ASSIGNORS.keys() >= set(assignors):
         raise ConfigError(f"{key}={values[key]}: give uniform, range or both; the brokers run no Java classes")
-    if values[key := f"{_PREFIX}migration.policy"].lower() not in _POLICIES:
-        raise ConfigError(f"{key}={values[key]}: give one of {', '.join(_POLICIES)}")
     protocols = set(split_list(values[PROTOCOLS].lower()))
     if "classic" not in protocols or not protocols <= {"classic", "consumer", "share", "streams"}:
         raise ConfigError(f"{PROTOCOLS}={values[PROTOCOLS]}: give classic, or classic,consumer")
-
-
-def _number(key: str, text: str, least: int) -> int:
-    if not (text.isascii() and text.isdigit() and len(text) <= len(str(2**31)) and least <= int(text) < 2**31):
-        raise ConfigError(f"{key}={text}: give a whole number from {least} to {2**31 - 1}")
-    return int(text)

@@ -13,21 +13,15 @@ from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig
 from pykraft.config.listeners import parse_listeners, parse_protocol_map
 from pykraft.config.values import (
-    Check,
-    ConfigType,
     ConfigValueError,
     at_least,
-    between,
-    one_of,
     parse_integer,
-    parse_value,
 )
 from pykraft.controller.configs.broker_definitions import LISTENER_PREFIX, dynamic_config_problem
 from pykraft.controller.configs.controller_config import parse_host_counts
 from pykraft.controller.configs.cordoned import CORDONED_LOG_DIRS
 from pykraft.controller.configs.kafka_checks import invalid_values
 from pykraft.controller.configs.release_definitions import broker_definitions
-from pykraft.controller.configs.topic_definitions import topic_configs
 from pykraft.controller.releases import Release
 
 _MIB: Final = 1 << 20
@@ -38,29 +32,8 @@ _THREAD_POOLS: Final = """
     remote.log.manager.follower.thread.pool.size remote.log.reader.threads
 """
 """One change can at most halve or double these."""
-_MINIMUMS: Final = {
-    -2: "log.local.retention.bytes log.local.retention.ms",
-    -1: "log.remote.copy.lag.bytes log.remote.copy.lag.ms",
-    0: """log.cleaner.backoff.ms log.cleaner.delete.retention.ms log.cleaner.io.buffer.size
-        log.cleaner.min.compaction.lag.ms log.index.interval.bytes log.message.timestamp.after.max.ms
-        log.message.timestamp.before.max.ms log.message.timestamp.difference.max.ms log.roll.jitter.ms
-        log.segment.delete.delay.ms message.max.bytes""",
-    1: """log.cleaner.max.compaction.lag.ms log.flush.interval.messages max.connection.creation.rate max.connections
-        producer.id.expiration.ms remote.fetch.max.wait.ms remote.list.offsets.request.timeout.ms
-        remote.log.index.file.cache.total.size.bytes remote.log.manager.copy.max.bytes.per.second
-        remote.log.manager.fetch.max.bytes.per.second""",
-    4: "log.index.size.max.bytes",
-    _MIB // 2: "group.coordinator.cached.buffer.max.bytes share.coordinator.cached.buffer.max.bytes",
-}
-_CHECKS: Final[Mapping[str, Check]] = {
-    **{name: at_least(minimum) for minimum, names in _MINIMUMS.items() for name in names.split()},
-    "compression.gzip.level": lambda name, value: None if value == -1 else between(1, 9)(name, value),
-    "compression.lz4.level": between(1, 17),
-    "compression.zstd.level": between(-131_072, 22),
-    "log.cleaner.min.cleanable.ratio": between(0, 1),
-    "max.decompressed.message.bytes": between(1, 2**31 - 9),
-    "ssl.client.auth": one_of(("required", "requested", "none")),
-}
+_UNDECLARED_MINIMUMS: Final = {"log.roll.jitter.ms": 0, "max.connection.creation.rate": 1, "max.connections": 1}
+"""Kafka checks these in code when they change, beyond their definitions."""
 _PARSERS: Final[Mapping[str, Callable[[str], Collection[object]]]] = {
     "listeners": parse_listeners,
     "advertised.listeners": parse_listeners,
@@ -92,19 +65,14 @@ def change_problem(
 
 def _invalid_alone(values: Mapping[str, str], release: Release, log_dirs: Collection[str]) -> Iterator[str]:
     """Raises ConfigError and ConfigValueError too."""
-    for topic in topic_configs(release).values():
-        synonym = topic.synonyms[0].name if topic.synonyms else ""
-        if topic.type in (ConfigType.STRING, ConfigType.LIST) and synonym in values:  # Numbers have other ranges.
-            topic.parse(values[synonym])
     definitions = broker_definitions(release)
-    checks = {**_CHECKS, "log.segment.bytes": at_least(14 if release.has_zookeeper else _MIB)}
     for key, text in values.items():
         name = prefixed[1] if (prefixed := LISTENER_PREFIX.fullmatch(key)) else key
         if name not in definitions or name == "config.providers":  # Kafka takes that one out before it checks.
             continue
-        value = parse_value(name, text, definitions[name].type)
-        if name in checks:
-            checks[name](name, value)
+        value = definitions[name].parse(text)
+        if name in _UNDECLARED_MINIMUMS:
+            at_least(_UNDECLARED_MINIMUMS[name])(name, value)
         if name in _PARSERS and not _PARSERS[name](text):
             yield f"{name} is empty"
         if name == f"{_PER_IP}.overrides":

@@ -19,7 +19,7 @@ from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
 from pykraft.controller.configs.controller_config import SETTINGS, ControllerConfig
-from pykraft.controller.configs.kafka_checks import invalid_values
+from pykraft.controller.configs.kafka_checks import invalid_values, out_of_range
 from pykraft.controller.releases import DEFAULT_RELEASE, Release
 from pykraft.security import support
 from pykraft.security.settings import LOGIN_FILE
@@ -33,12 +33,10 @@ _POSITIVE: Final = (
     "replica.fetch.wait.max.ms", "replica.lag.time.max.ms", "quota.window.num", "quota.window.size.seconds",
     "replication.quota.window.num", "replication.quota.window.size.seconds",
 )  # fmt: skip
-_CHOICES: Final = {
-    "log.message.timestamp.type": {"CreateTime", "LogAppendTime"},
-    "compression.type": {"producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"},
-    "log.cleanup.policy": {"compact", "delete"},
-    "replica.selector.class": {"org.apache.kafka.common.replica.RackAwareReplicaSelector"},
-}
+"""pykraft's brokers cannot work with 0 for these, even where Kafka allows it."""
+_CHOICES: Final = ("log.message.timestamp.type", "compression.type", "log.cleanup.policy")
+_SELECTOR: Final = "replica.selector.class"
+_RACK_AWARE: Final = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
 SECURITY_SETTINGS: Final = frozenset(
     name
     for name in support.ALL - support.WITHOUT_EFFECT - {"sasl.mechanism.controller.protocol"}
@@ -49,7 +47,7 @@ _PER_LISTENER: Final = re.compile(r"listener\.name\.[^.A-Z]+\.(?:(?:plain|scram-
 OBEYED: Final = frozenset({
     *_POSITIVE, *_CHOICES, "broker.rack", "log.message.timestamp.after.max.ms", "log.message.timestamp.before.max.ms",
     "log.message.timestamp.difference.max.ms", "connections.max.idle.ms", "listeners", "advertised.listeners",
-    *SECURITY_SETTINGS,
+    _SELECTOR, *SECURITY_SETTINGS,
 })  # fmt: skip
 """The settings of the broker's core. The controller obeys its own, and handlers and parts register theirs."""
 
@@ -126,15 +124,22 @@ def check_settings(properties: Mapping[str, str], release: Release = DEFAULT_REL
             meant = nearest(key, [*OBEYED, *SETTINGS, *registered_settings(), "config.providers", *BROKER_CONFIGS])
             hint = f"did you mean {meant}?" if meant else "remove it"
             raise ConfigError(f"{key!r} is not a setting that pykraft's brokers know: {hint}")
+    _check_values(config, release)
+
+
+def _check_values(config: KafkaConfig, release: Release) -> None:
     for reason in invalid_values(config, config, release):
         raise ConfigError(reason)
     check_consumer_settings(release, config)
     for key in _POSITIVE:
         if config.integer(key, 1) < 1:
             raise ConfigError(f"{config.shown(key)}: give at least 1")
-    for key, choices in _CHOICES.items():
-        if key in config and not (config.is_set(key) and choices.issuperset(config.names(key))):
-            raise ConfigError(f"{config.shown(key)}: give {' or '.join(sorted(choices))}")
+    for key in filter(config.__contains__, _CHOICES):
+        entries = [KafkaConfig.of({key: each}) for each in config.names(key)]
+        if not config.is_set(key) or any(any(out_of_range(each, [key], release)) for each in entries):
+            raise ConfigError(next(out_of_range(config, [key], release), f"{key} is empty: give a value, or remove it"))
+    if _SELECTOR in config and set(config.names(_SELECTOR)) != {_RACK_AWARE}:
+        raise ConfigError(f"{config.shown(_SELECTOR)}: give {_RACK_AWARE}")
 
 
 def broker_config(broker: BrokerState, properties: Mapping[str, str]) -> ControllerConfig:
@@ -145,7 +150,7 @@ def broker_config(broker: BrokerState, properties: Mapping[str, str]) -> Control
     given = rack | KafkaConfig.of(properties) | {"node.id": str(broker.broker_id)}
     version = {"inter.broker.protocol.version": release.metadata_versions[-1].text}
     controller = {PROTOCOL_MAP: f"CONTROLLER:PLAINTEXT,{given[PROTOCOL_MAP]}"} if PROTOCOL_MAP in given else {}
-    config = ControllerConfig.from_properties(version | given | controller, str(release))
+    config = ControllerConfig.from_properties(version | given | controller, str(release), warn=False)
     return replace(config, properties=given | ({} if broker.is_zk_broker else {"process.roles": "broker"}))
 
 

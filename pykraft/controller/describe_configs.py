@@ -13,7 +13,6 @@ from pykraft.config.values import ConfigType, ConfigValueError, parse_integer, p
 from pykraft.controller.authorizer import CLUSTER_NAME, AclOperation, AclResourceType, Authorize, allow_all
 from pykraft.controller.configs.broker_definitions import (
     REPLICATION_QUOTAS,
-    UpdateMode,
     broker_config_synonyms,
     broker_config_type,
 )
@@ -27,8 +26,8 @@ from pykraft.controller.configs.effective import (
     topic_defaults,
 )
 from pykraft.controller.configs.group_definitions import group_config_definitions
-from pykraft.controller.configs.release_definitions import broker_definitions
-from pykraft.controller.configs.topic_definitions import TopicConfigDefinition, listed_topic_configs
+from pykraft.controller.configs.release_definitions import ConfigDefinition, UpdateMode, broker_definitions
+from pykraft.controller.configs.topic_definitions import listed_topic_configs
 from pykraft.controller.errors import ApiError, default_error
 from pykraft.controller.releases import Release
 from pykraft.image.metadata_image import MetadataImage
@@ -141,13 +140,13 @@ def _topic_entries(image: MetadataImage, config: ControllerConfig, topic: str) -
 
 def _topic_entry(
     release: Release,
-    definition: TopicConfigDefinition,
+    definition: ConfigDefinition,
     own: Mapping[str, str],
     defaults: Mapping[str, str],
     layers: BrokerConfigs,
 ) -> DescribeConfigsResourceResult:
     name = definition.name
-    text = _normalized(name, own.get(name, defaults[name]), definition.type)
+    text = _normalized(name, own[name] if name in own else defaults[name], definition.type)
     synonyms = []
     if definition.synonyms:
         # The release decides the default of a broker config that stands in by itself, as it does that of the topic's.

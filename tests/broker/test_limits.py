@@ -4,6 +4,7 @@ import logging
 
 import pytest
 
+import pykraft.testing
 from pykraft.broker.settings import check_settings
 from pykraft.broker.storage import compression
 from pykraft.broker.storage.record_batch import decode_records
@@ -130,6 +131,13 @@ def test_share_and_streams_groups_are_not_offered():
 def test_a_setting_that_would_not_be_obeyed_is_refused(key, value, message):
     with pytest.raises(ConfigError, match=message):
         check_settings({key: value})
+
+
+@pytest.mark.integration
+def test_a_cluster_starts_with_one_warning_for_each_value_that_only_kafka_rejects(caplog):
+    with pykraft.testing.cluster(2, log_segment_bytes=0, transaction_state_log_min_isr=0, fetch_max_bytes=1024):
+        rejected = sorted(each.partition(": ")[2] for each in caplog.messages if "would reject" in each)
+    assert rejected == ["log.segment.bytes=0: give at least 14", "transaction.state.log.min.isr=0: give at least 1"]
 
 
 def test_a_setting_without_effect_gets_a_warning(caplog):

@@ -9,7 +9,9 @@ import pytest
 from pykraft.broker.storage.compression import Compression
 from pykraft.broker.storage.log_validator import LogConfig, validate
 from pykraft.broker.storage.record_batch import decode_records, read_records, summarize
+from pykraft.controller.configs.effective import BrokerConfigs, topic_defaults
 from pykraft.controller.errors import ApiError
+from pykraft.controller.releases import RELEASES
 from pykraft.log.batch import check_crc, read_header
 from pykraft.protocol.errors import ErrorCode as E
 from tests.wire.batches import batch_of, record
@@ -77,3 +79,9 @@ def test_the_fast_check_accepts_only_what_the_full_reader_does():
             assert [each.offset for each in found] == list(range(count))
             accepted += is_damaged
     assert accepted > 100
+
+
+@pytest.mark.parametrize("release", RELEASES, ids=str)
+def test_no_default_hides_the_segment_bytes_of_a_topic(release):
+    defaults = topic_defaults(BrokerConfigs({}, {}, {}), release)
+    assert LogConfig.of(defaults | {"segment.bytes": "2000000"}).segment_bytes == 2_000_000

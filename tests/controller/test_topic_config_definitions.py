@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pykraft.config.values import ConfigValueError
+from pykraft.controller.configs.release_definitions import broker_definitions
 from pykraft.controller.configs.topic_definitions import TopicConfigRules, listed_topic_configs, topic_configs
 from pykraft.controller.releases import DEFAULT_RELEASE, RELEASES, Release
 
@@ -40,7 +41,7 @@ def test_every_default_is_allowed(release: Release) -> None:
     definitions = topic_configs(release)
     assert len([*listed_topic_configs(release, {})]) == COUNTS[str(release)]
     assert list(definitions) == sorted(definitions)
-    check({definition.name: definition.default for definition in definitions.values()}, release=release)
+    check({definition.name: definition.default for definition in listed_topic_configs(release, {})}, release=release)
 
 
 @pytest.mark.parametrize(
@@ -202,3 +203,9 @@ def test_what_4_0_and_4_1_changed(release: str, gone: bool, after_max_ms: str, s
     assert segment.parse(str(smallest_segment)) == smallest_segment
     with pytest.raises(ConfigValueError, match=r"segment\.bytes"):
         segment.parse(str(smallest_segment - 1))
+
+
+@pytest.mark.parametrize("release", RELEASES, ids=str)
+def test_every_validator_of_a_broker_config_is_known_and_allows_the_default(release):
+    checked = [each for each in broker_definitions(release).values() if each.validator and each.default is not None]
+    assert len([each.parse(each.default) for each in checked]) > 50

@@ -30,7 +30,7 @@ from pykraft.config.listeners import (
 from pykraft.config.listeners import ConfiguredVoter as ConfiguredVoter
 from pykraft.config.values import ConfigType, parse_integer, trim
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
-from pykraft.controller.configs.kafka_checks import invalid_values, tolerated
+from pykraft.controller.configs.kafka_checks import invalid_values, out_of_range, tolerated
 from pykraft.controller.configs.topic_definitions import topic_configs
 from pykraft.controller.releases import DEFAULT_RELEASE, Release
 from pykraft.image.metadata_version import MetadataVersion, UnknownMetadataVersionError, metadata_version_from_text
@@ -261,12 +261,13 @@ class ControllerConfig(msgspec.Struct, frozen=True):
 
     @classmethod
     def from_properties(
-        cls, properties: Mapping[str, str], release: str | None = None, *, strict: bool = False
+        cls, properties: Mapping[str, str], release: str | None = None, *, strict: bool = False, warn: bool = True
     ) -> ControllerConfig:
         """Read Kafka's keys; unknown keys are ignored, as in Kafka.
 
         `release` is any name of a metadata.version, such as `3.6`; the default is 3.9, or the release of a
-        metadata.version that 3.9 does not have. A value outside Kafka's range gets a warning, or an error if `strict`.
+        metadata.version that 3.9 does not have. With `warn`, a value outside Kafka's range gets a warning. If
+        `strict`, the ranges that the controller depends on are enforced.
 
         Raises ConfigError for an invalid value, for values that contradict each other, and for what it cannot
         obey.
@@ -288,7 +289,7 @@ class ControllerConfig(msgspec.Struct, frozen=True):
                     f"{given.shown(PROTOCOL_MAP)} has no {name}, a listener of the controller: add {name}:PLAINTEXT, or"
                     " the protocol that it shall have"
                 )
-        config._check_as_kafka(strict=strict)
+        config._check_as_kafka(strict=strict, warn=warn)
         return config
 
     def with_changes(self, properties: Mapping[str, str]) -> ControllerConfig:
@@ -312,7 +313,7 @@ class ControllerConfig(msgspec.Struct, frozen=True):
             delegation_token_secret_key=secret,
         )
 
-    def _check_as_kafka(self, *, strict: bool) -> None:
+    def _check_as_kafka(self, *, strict: bool, warn: bool) -> None:
         given = self.properties
         if not self.controller_listener_names:
             raise ConfigError("controller.listener.names is empty: name the controller's listener, such as CONTROLLER")
@@ -326,7 +327,8 @@ class ControllerConfig(msgspec.Struct, frozen=True):
             raise ConfigError(reasons[0])
         if "process.roles" in given:  # Other configurations rely on pykraft's defaults and are not meant for Kafka.
             reasons += tolerated(given, self.release)
-        for reason in reasons:
+        reasons += out_of_range(given, given, self.release)
+        for reason in dict.fromkeys(reasons) if warn else ():
             log.warning("Kafka %s would reject this configuration: %s", self.release, reason)
 
     def _check_connections(self) -> None:

@@ -14,9 +14,8 @@ from typing import Final, NamedTuple, TypeAlias
 from pykraft.config.values import ConfigValueError, parse_integer, parse_value
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, SYNONYMS, applicable_dynamic_configs
 from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.controller.configs.release_definitions import ConfigDefinition, Synonym
 from pykraft.controller.configs.topic_definitions import (
-    Synonym,
-    TopicConfigDefinition,
     TopicConfigRules,
     listed_topic_configs,
     topic_configs,
@@ -77,7 +76,7 @@ def _dynamic_and_static(image: MetadataImage, config: ControllerConfig) -> _Laye
     )
 
 
-def _effective(definition: TopicConfigDefinition, own: Mapping[str, str], layers: _Layers) -> EffectiveConfig:
+def _effective(definition: ConfigDefinition, own: Mapping[str, str], layers: _Layers) -> EffectiveConfig:
     """One config of a topic whose own configs are `own`; values are shown as they were given (KafkaConfigSchema)."""
     if definition.name in own:
         return EffectiveConfig(own[definition.name], ConfigSource.DYNAMIC_TOPIC_CONFIG)
@@ -85,7 +84,7 @@ def _effective(definition: TopicConfigDefinition, own: Mapping[str, str], layers
         for synonym in definition.synonyms:
             if synonym.name in configs:
                 return EffectiveConfig(_converted(configs[synonym.name], synonym), source)
-    return EffectiveConfig(definition.default, ConfigSource.DEFAULT_CONFIG)
+    return EffectiveConfig(definition.default or "", ConfigSource.DEFAULT_CONFIG)
 
 
 def _converted(text: str, synonym: Synonym) -> str:
@@ -118,7 +117,7 @@ def min_insync_replicas(image: MetadataImage, config: ControllerConfig, topic: s
 def static_min_insync_replicas(config: ControllerConfig) -> int:
     """What applies to a cluster without dynamic configs."""
     default = topic_configs(config.release)[MIN_INSYNC_REPLICAS].default
-    return int(config.properties.get(MIN_INSYNC_REPLICAS, default))
+    return int(config.properties.get(MIN_INSYNC_REPLICAS, default or ""))
 
 
 def describe_topic_configs(
@@ -169,7 +168,8 @@ def topic_defaults(configs: BrokerConfigs, release: Release) -> dict[str, str]:
     merged = configs.merged()
     defaults: dict[str, str] = {}
     for definition in topic_configs(release).values():
-        defaults[definition.name] = definition.default
+        if definition.default is not None:
+            defaults[definition.name] = definition.default
         for synonym in definition.synonyms:
             text = merged.get(synonym.name)
             if text is not None:
@@ -178,13 +178,13 @@ def topic_defaults(configs: BrokerConfigs, release: Release) -> dict[str, str]:
     return defaults
 
 
-def _default_text(text: str, synonym: Synonym, definition: TopicConfigDefinition) -> str:
+def _default_text(text: str, synonym: Synonym, definition: ConfigDefinition) -> str:
     if not synonym.unit_ms and definition.name != "retention.ms":
         return text
     try:
         value = parse_value(synonym.name, text, BROKER_CONFIGS[synonym.name].type)
     except ConfigValueError:
-        return definition.default
+        return definition.default or ""
     assert isinstance(value, int)
     # Any negative retention time, in whatever unit, means that nothing expires.
     if definition.name == "retention.ms" and value < 0:

@@ -12,37 +12,27 @@ from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS,
 from pykraft.config.listeners import SecurityProtocol, is_plain_address
 from pykraft.config.values import ConfigType, ConfigValueError, parse_value, split_like_java, split_list
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
+from pykraft.controller.configs.release_definitions import broker_definitions
 from pykraft.controller.releases import Release
 
-_MINIMUMS: Final = {
-    "connection.failed.authentication.delay.ms": 0,
-    "controller.quota.window.num": 1,
-    "controller.quota.window.size.seconds": 1,
-    "delegation.token.expiry.check.interval.ms": 1,
-    "delegation.token.expiry.time.ms": 1,
-    "delegation.token.max.lifetime.ms": 1,
-    "leader.imbalance.check.interval.seconds": 1,
-    "log.roll.hours": 1,
-    "log.roll.ms": 1,
-    "max.connections": 0,
-    "max.connections.per.ip": 0,
-    "metadata.log.max.record.bytes.between.snapshots": 1,
-    "metadata.log.max.snapshot.interval.ms": 0,
-    "metadata.log.segment.bytes": 12,
-    "metadata.max.idle.interval.ms": 0,
-    "min.insync.replicas": 1,
-    "node.id": 0,
-    "num.partitions": 1,
-    "socket.request.max.bytes": 1,
-    "unclean.leader.election.interval.ms": 1,
-    "zookeeper.max.in.flight.requests": 1,
-    "zookeeper.metadata.migration.min.batch.size": 1,
-}
-_MINIMUMS_SINCE_4: Final = {
-    f"controller.quorum.{name}.ms": 0
+_ENFORCED: Final = frozenset({
+    "connection.failed.authentication.delay.ms", "controller.quota.window.num", "controller.quota.window.size.seconds",
+    "delegation.token.expiry.check.interval.ms", "delegation.token.expiry.time.ms", "delegation.token.max.lifetime.ms",
+    "leader.imbalance.check.interval.seconds", "log.roll.hours", "max.connections", "max.connections.per.ip",
+    "metadata.log.max.record.bytes.between.snapshots", "metadata.log.max.snapshot.interval.ms",
+    "metadata.log.segment.bytes", "metadata.max.idle.interval.ms", "min.insync.replicas", "num.partitions",
+    "socket.request.max.bytes", "unclean.leader.election.interval.ms", "zookeeper.max.in.flight.requests",
+    "zookeeper.metadata.migration.min.batch.size",
+})  # fmt: skip
+"""The settings that are invalid outside their range in Kafka 3.9. Earlier releases of pykraft started with any other
+setting out of range, so that gets only a warning, and this set must not grow."""
+_QUORUM_TIMES: Final = frozenset(
+    f"controller.quorum.{name}.ms"
     for name in ("election.backoff.max", "election.timeout", "fetch.timeout", "request.timeout", "retry.backoff")
-}
-_SEGMENT_BYTES_MIN_SINCE_4_1: Final = 8 << 20
+)
+"""From Kafka 4.0 on, these are invalid outside the range that 4.1 declares."""
+_UNDECLARED_MINIMUMS: Final = {"broker.id": 0, "log.roll.ms": 1, "node.id": 0}
+"""KafkaConfig.validateValues checks these in code, so the definitions lack them."""
 _EXPECTED: Final = {
     ConfigType.BOOLEAN: "true or false",
     ConfigType.SHORT: "a whole number that fits 16 bits",
@@ -53,8 +43,7 @@ _EXPECTED: Final = {
 
 
 def invalid_values(config: KafkaConfig, keys: Iterable[str], release: Release) -> Iterator[str]:
-    """Yield a message for each of `keys` whose value has the wrong type or is out of range. Raises ConfigError."""
-    minimums = _MINIMUMS | (_MINIMUMS_SINCE_4 if release >= (4, 0) else {})
+    """Yield a message for each of `keys` with a wrong type or a value outside an enforced range. Raises ConfigError."""
     for key in keys:
         if key not in config or key not in BROKER_CONFIGS:
             continue
@@ -64,7 +53,11 @@ def invalid_values(config: KafkaConfig, keys: Iterable[str], release: Release) -
         except ConfigValueError:
             yield f"{config.shown(key)}: give {_EXPECTED[value_type]}"
             continue
-        minimum = minimums.get("node.id" if key == "broker.id" else key)
+        if key in _ENFORCED:
+            yield from out_of_range(config, [key], Release(3, 9))
+        elif key in _QUORUM_TIMES and not release.has_zookeeper:
+            yield from out_of_range(config, [key], Release(4, 1))
+        minimum = _UNDECLARED_MINIMUMS.get(key)
         if minimum is not None and isinstance(value, int) and value < minimum:
             yield f"{config.shown(key)}: give at least {minimum}"
     retention = config.first_key("log.retention.ms", "log.retention.minutes", "log.retention.hours")
@@ -75,6 +68,20 @@ def invalid_values(config: KafkaConfig, keys: Iterable[str], release: Release) -
         yield f"{config.shown(protocol)}: give one of {', '.join(SecurityProtocol.__members__)}"
     if "broker.id" in config and config.integer("broker.id", 0) != config.node_id:
         yield f"{config.shown('node.id')} and {config.shown('broker.id')} differ: remove broker.id, a synonym"
+
+
+def out_of_range(config: KafkaConfig, keys: Iterable[str], release: Release) -> Iterator[str]:
+    """Yield a message for each of `keys` that has a validator in the release, and a value that fails it."""
+    known = config.known
+    for definition in filter(None, map(broker_definitions(release).get, keys)):
+        if definition.name in known and definition.validator is not None:
+            expected = _EXPECTED.get(definition.type)
+            try:
+                value = parse_value(definition.name, known[definition.name], definition.type)
+                expected = definition.validator.allowed
+                definition.validator.check(definition.name, value)
+            except ConfigValueError:
+                yield f"{config.shown(definition.name)}: give {expected}"
 
 
 def tolerated(config: KafkaConfig, release: Release) -> Iterator[str]:
@@ -102,9 +109,6 @@ def tolerated(config: KafkaConfig, release: Release) -> Iterator[str]:
     delay = "connection.failed.authentication.delay.ms"
     if 0 <= idle_ms <= config.integer(delay, _default(delay)):
         yield f"{delay} is not less than connections.max.idle.ms"
-    segment_bytes = config.integer("metadata.log.segment.bytes", _default("metadata.log.segment.bytes"))
-    if release >= (4, 1) and segment_bytes < _SEGMENT_BYTES_MIN_SINCE_4_1:
-        yield f"metadata.log.segment.bytes is less than {_SEGMENT_BYTES_MIN_SINCE_4_1}"
 
 
 def _default(key: str) -> int:

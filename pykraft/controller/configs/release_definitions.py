@@ -1,40 +1,90 @@
-"""The broker configs of each Kafka release: those of 3.9, and the differences in release_definitions.tsv."""
+"""The broker configs and topic configs of each Kafka release, from a table that is generated from Kafka's jars."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from enum import Enum
 from functools import cache
 from pathlib import Path
-from typing import Final
+from types import MappingProxyType
+from typing import Final, Literal, NamedTuple, TypeAlias
 
-from pykraft.config.values import ConfigType
-from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, BrokerConfigDefinition, UpdateMode
+import msgspec
+
+from pykraft.config.values import ConfigType, ConfigValue, parse_value
+from pykraft.controller.configs.validators import Validator, validator
 from pykraft.controller.releases import Release
 
-DIFFERENCES: Final = Path(__file__).with_suffix(".tsv")
-"""A line has the releases, a config's name and, unless they lack it, its type, its update mode, whether it is internal,
-and its default after `=`. `python -m tests.oracle.broker_configs` writes the file."""
+TABLE: Final = Path(__file__).with_suffix(".tsv")
+"""A line has `broker` or `topic`, the config's name, its type, its default after `=`, its validator, a broker config's
+update mode or a topic config's synonyms, whether it is internal, and the releases that define it so.
+`python -m tests.oracle.broker_configs` writes the file."""
+
+
+class UpdateMode(Enum):
+    """How a config can change: only with a restart, for one node, or also for all nodes at once."""
+
+    READ_ONLY = "read-only"
+    PER_BROKER = "per-broker"
+    CLUSTER_WIDE = "cluster-wide"
+
+
+class Synonym(NamedTuple):
+    """A broker config that a topic takes when it has no value of its own; `unit_ms` turns its unit into ms."""
+
+    name: str
+    unit_ms: int = 0
+
+
+class ConfigDefinition(msgspec.Struct, frozen=True):
+    """One config of a release. `default` is its text, if it has one. Kafka does not document an internal one.
+
+    Only a broker config has an `update_mode`. Only a topic config has `synonyms`, in the order of their precedence.
+    """
+
+    name: str
+    type: ConfigType
+    default: str | None
+    validator: Validator | None
+    update_mode: UpdateMode | None
+    synonyms: tuple[Synonym, ...]
+    internal: bool
+
+    def parse(self, text: str) -> ConfigValue:
+        """Read and validate a value. Raises ConfigValueError."""
+        value = parse_value(self.name, text, self.type)
+        if self.validator is not None:
+            self.validator.check(self.name, value)
+        return value
+
+
+Definitions: TypeAlias = Mapping[str, ConfigDefinition]
 
 
 @cache
-def broker_definitions(release: Release) -> Mapping[str, BrokerConfigDefinition]:
+def definitions(resource: Literal["broker", "topic"], release: Release) -> Definitions:
+    """Return every config that a resource has in a release, sorted by name."""
+    found, wanted = {}, str(release)
+    for line in TABLE.read_text("utf-8").splitlines():
+        owner, name, kind, default, check, details, internal, releases = line.split("\t")
+        if owner == resource and wanted in releases.split():
+            found[name] = ConfigDefinition(
+                name,
+                ConfigType[kind],
+                default[1:] if default else None,
+                validator(check, release),
+                UpdateMode(details) if resource == "broker" else None,
+                tuple(map(_synonym, details.split())) if resource == "topic" else (),
+                internal == "true",
+            )
+    return MappingProxyType(found)
+
+
+def broker_definitions(release: Release) -> Definitions:
     """Return every broker config of a release by name."""
-    definitions = dict(BROKER_CONFIGS)
-    for line in DIFFERENCES.read_text("utf-8").splitlines():
-        releases, name, *columns = line.split("\t")
-        if str(release) not in releases.split():
-            continue
-        if columns:
-            definitions[name] = definition_from_columns(name, *columns)
-        else:
-            del definitions[name]
-    return definitions
+    return definitions("broker", release)
 
 
-def definition_from_columns(
-    name: str, kind: str, mode: str, internal: str, default: str = ""
-) -> BrokerConfigDefinition:
-    """Return the definition in a line of DIFFERENCES."""
-    return BrokerConfigDefinition(
-        name, ConfigType[kind], default[1:] if default else None, UpdateMode(mode), internal == "true"
-    )
+def _synonym(text: str) -> Synonym:
+    name, _, unit_ms = text.partition("*")
+    return Synonym(name, int(unit_ms or 0))

@@ -1,8 +1,7 @@
 """Every broker config with every operation, and values around the ends of the ranges."""
 
 from pykraft.config.values import ConfigType
-from pykraft.controller.configs.broker_definitions import UpdateMode
-from pykraft.controller.configs.release_definitions import broker_definitions
+from pykraft.controller.configs.release_definitions import UpdateMode, broker_definitions
 from pykraft.controller.releases import RELEASES
 from pykraft.protocol.api import ApiKey as K
 from tests.wire.episodes import Recorder
