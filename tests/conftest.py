@@ -1,12 +1,11 @@
-"""Shared by all tests: the tiers, their order, time and timeouts, and the fixtures on real Kafka."""
+"""Shared by all tests: the tiers, their order and timeouts, and the fixtures on real Kafka."""
 
 from __future__ import annotations
 
 import gc
-import math
-import os
+import json
+import sys
 from collections.abc import Generator, Iterator
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -15,7 +14,8 @@ from hypothesis import HealthCheck, settings
 
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab
-from tests.profile import NIGHTLY
+from tests.profile import FIRST_SEED, NIGHTLY
+from tests.recording import NIGHTLY_REASON, Recorder, skip_reason
 from tests.timeouts import timeouts_of
 
 if TYPE_CHECKING:
@@ -36,31 +36,29 @@ settings.register_profile(
 settings.load_profile("pykraft")
 
 
-@dataclass
-class Tally:
-    """What became of the tests of a tier, and when the first began and the last ended, in s since 1970."""
-
-    tests: set[str] = field(default_factory=set)
-    failed: set[str] = field(default_factory=set)
-    begun_s: float = math.inf
-    ended_s: float = -math.inf
-
-    def __str__(self) -> str:
-        failed = f", {len(self.failed)} FAILED: see the summary of their run" if self.failed else ""
-        return f"{len(self.tests)} tests in {self.ended_s - self.begun_s:.1f} s{failed}"
-
-
-_tallies = {tier: Tally() for tier in TIERS}
-
-
 def tier_of(item: pytest.Item) -> str:
     """The last tier whose marker the test has, or fast."""
     return next((tier for tier in reversed(TIERS[1:]) if item.get_closest_marker(tier)), "fast")
 
 
+def sequence_of(item: pytest.Item) -> str:
+    """Return the file of a test that shares real nodes with the other tests there, and so may depend on them."""
+    scopes = {each.scope for fixtures in item._fixtureinfo.name2fixturedefs.values() for each in fixtures}
+    return item.nodeid.partition("::")[0] if tier_of(item) == "kafka" and "module" in scopes else ""
+
+
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--tier", action="append", choices=TIERS, help="run this tier only, or with it another --tier")
     parser.addoption("--rewrite", action="store_true", help="write the traces of scenario files anew")
+    parser.addoption("--switch-interval", type=float, metavar="S", help="switch threads this often, to provoke races")
+    parser.addoption("--record", type=Path, metavar="FILE", help="append each result, for the verdict of tools/test")
+    parser.addoption("--listing", type=Path, metavar="FILE", help="write the collected tests, for the nightly run")
+    parser.addoption("--selection", type=Path, metavar="FILE", help="run only the tests in this JSON list")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if (path := config.getoption("--record")) and not hasattr(config, "workerinput"):
+        config.pluginmanager.register(Recorder(path))
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -73,50 +71,42 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         if tier_of(item) == "kafka" and item.get_closest_marker("timeout") is None:
             item.add_marker(pytest.mark.timeout(KAFKA_TIMEOUT_S))
         if item.get_closest_marker("nightly") and not NIGHTLY:
-            item.add_marker(pytest.mark.skip(reason="runs with PYKRAFT_PROFILE=nightly"))
+            item.add_marker(pytest.mark.skip(reason=NIGHTLY_REASON))
         item.user_properties.append(("tier", tier_of(item)))
-    wanted = config.getoption("--tier") or TIERS
-    if left_out := [item for item in items if tier_of(item) not in wanted]:
+        if sequence := sequence_of(item):
+            item.user_properties.append(("sequence", sequence))
+    tiers, selection = config.getoption("--tier") or TIERS, config.getoption("--selection")
+    names = set(json.loads(selection.read_text()) if selection else (item.nodeid for item in items))
+    wanted = dict.fromkeys(item for item in items if tier_of(item) in tiers and item.nodeid in names)
+    if left_out := [item for item in items if item not in wanted]:
         config.hook.pytest_deselected(items=left_out)
-    items[:] = sorted((item for item in items if tier_of(item) in wanted), key=lambda item: TIERS.index(tier_of(item)))
+    items[:] = sorted(wanted, key=lambda item: TIERS.index(tier_of(item)))
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
+    if interval_s := item.config.getoption("--switch-interval"):
+        sys.setswitchinterval(interval_s)  # For each test, since commands set their own.
     with timeouts_of(item):
         return (yield)
 
 
-def pytest_collection_finish() -> None:
-    """What collecting has made stays until the end: the garbage collector need not look at it again and again."""
+def pytest_collection_finish(session: pytest.Session) -> None:
+    if path := session.config.getoption("--listing"):
+        path.write_text(json.dumps([(tier_of(item), item.nodeid, sequence_of(item)) for item in session.items]))
+    # What collecting has made stays until the end: the garbage collector need not look at it again and again.
     gc.collect()
     gc.freeze()
 
 
-def pytest_runtest_logreport(report: pytest.TestReport) -> None:
-    """Counts a report, be the test run in this process or in another of pytest-xdist's."""
-    # Of a process of pytest-xdist's that died there is a report that no test has made, without properties and times.
-    tally = _tallies[str(dict(report.user_properties).get("tier", "fast"))]
-    tally.tests.add(report.nodeid)
-    if report.failed:
-        tally.failed.add(report.nodeid)
-    if report.start:
-        tally.begun_s, tally.ended_s = min(tally.begun_s, report.start), max(tally.ended_s, report.stop)
+def pytest_make_parametrize_id(val: object, argname: str) -> str | None:
+    """Count nightly seeds from the first, so that a test has the same name in every run."""
+    return str(val - FIRST_SEED) if argname == "seed" and isinstance(val, int) and val >= FIRST_SEED else None
 
 
-def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Prints the time per tier, behind that of what tools/test ran before, which it has in a file."""
-    if "PYTEST_XDIST_WORKER" in os.environ:
-        return  # This is a process that runs tests for another, which counts and prints.
-    lines = [f"{tier:7} {tally}" for tier, tally in _tallies.items() if tally.tests]
-    if name := os.environ.get("TIERS_FILE"):
-        with Path(name).open("a+") as file:
-            file.writelines(f"{line}\n" for line in lines)
-            file.seek(0)
-            lines = file.read().splitlines()
-    terminalreporter.section("tiers")
-    for line in lines:
-        terminalreporter.write_line(line)
+def pytest_report_teststatus(report: pytest.TestReport) -> tuple[str, str, str] | None:
+    """Make the tests of the nightly run one count, instead of a line for each among the skipped tests."""
+    return ("nightly", "n", "NIGHTLY") if report.skipped and skip_reason(report) == NIGHTLY_REASON else None
 
 
 @pytest.fixture

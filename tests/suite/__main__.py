@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import argparse
-import json
+import shlex
 import shutil
 import signal
 import sys
 import tempfile
 import time
 from collections.abc import Iterator, Mapping
-from dataclasses import asdict
 from pathlib import Path
 
 import trio
 
 from pykraft.lab import jars
 from pykraft.lab.errors import LabError
+from tests import results
+from tests.results import FAILED, PASSED, Result
 from tests.suite import class_paths, table
 from tests.suite.runner import Outcome, Setup, run_classes
 from tests.suite.table import Row
@@ -40,21 +41,21 @@ def main() -> int:
     except LabError as error:
         sys.stderr.write(f"tests.suite: {error}\n")
         return 2
-    begun = time.monotonic()
+    begun = time.time()
     folder = Path(tempfile.mkdtemp(prefix="pykraft-suite-"))
     outcomes = trio.run(_run, rows, setup, folder, options)
     failed = sum(len(each.failed) for each in outcomes.values())
     passed = sum(each.passed for each in outcomes.values())
-    summary = f"{passed} of {passed + failed} tests passed in {time.monotonic() - begun:.0f} s"
+    summary = f"{passed} of {passed + failed} tests passed in {time.time() - begun:.0f} s"
     # By name: the end of its output may be all that is left of a build.
     if problems := [line for name, outcome in outcomes.items() for line in _problems(name, outcome)]:
         summary = "\n".join([f"logs in {folder}", *problems, f"        {summary}"])
     else:
         shutil.rmtree(folder, ignore_errors=True)
     _print(f"suite   {summary}")
-    if options.tiers:
-        with options.tiers.open("a") as file:
-            file.write(f"suite   {summary}\n")
+    if options.record:
+        for name, outcome in outcomes.items():
+            _record(name, outcome, options, begun)
     return 1 if failed else 0
 
 
@@ -80,10 +81,9 @@ def _options() -> argparse.Namespace:
         metavar="N",
         help="classes that share a JVM (default: %(default)s)",
     )
-    option("--results", type=Path, metavar="FOLDER", help="keep results there, and do not repeat what passed")
     option("--keep", action="store_true", help="write the numbers into tests/suite/classes/VERSION.txt")
     option("--table", action="store_true", help="run nothing: print the numbers that were kept")
-    option("--tiers", type=Path, help=argparse.SUPPRESS)
+    option("--record", type=Path, help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.cluster and options.version not in class_paths.WITH_BROKERS:
         parser.error(f"--cluster needs --version {' or '.join(class_paths.WITH_BROKERS)}")
@@ -101,11 +101,8 @@ def _is_wanted(name: str, rows: Mapping[str, Row], options: argparse.Namespace) 
 
 async def _run(rows: Mapping[str, Row], setup: Setup, folder: Path, options: argparse.Namespace) -> dict[str, Outcome]:
     """Run these classes in `--jobs` JVMs at a time, and print the row of each when its JVM has ended."""
-    kept = {name: _passed_before(options.results, name) for name in rows}
-    outcomes = {name: outcome for name, outcome in kept.items() if outcome is not None}
-    for name, outcome in outcomes.items():
-        _report(rows[name], outcome, options)
-    left = [name for name in rows if name not in outcomes]
+    outcomes: dict[str, Outcome] = {}
+    left = list(rows)
     todo = iter([left[start : start + options.together] for start in range(0, len(left), options.together)])
 
     async def work() -> None:
@@ -125,9 +122,6 @@ def _report(row: Row, outcome: Outcome, options: argparse.Namespace) -> None:
     _print(f"{row}  {len(outcome.left_out):>8} {outcome.duration_s:>6.0f}")
     for line in _problems(row.name, outcome):
         _print(line)
-    if options.results is not None:
-        options.results.mkdir(parents=True, exist_ok=True)
-        (options.results / f"{row.name}.json").write_text(json.dumps(asdict(outcome), indent=1))
     if options.keep:
         table.keep(options.table_name, row)
 
@@ -138,11 +132,14 @@ def _problems(name: str, outcome: Outcome) -> Iterator[str]:
             yield f"  {word} {name.partition('#')[0]}.{test}: {message.splitlines()[0] if message else ''}"
 
 
-def _passed_before(results: Path | None, name: str) -> Outcome | None:
-    if results is None or not (results / f"{name}.json").exists():
-        return None
-    outcome = Outcome(**json.loads((results / f"{name}.json").read_text()))
-    return None if outcome.failed else outcome
+def _record(name: str, outcome: Outcome, options: argparse.Namespace, begun_s: float) -> None:
+    """Append the results of a class to the file from which `tools/test` makes its verdict."""
+    times, flags = (begun_s, time.time()), ["--cluster"] * options.cluster + ["--kafka"] * options.kafka
+    command = shlex.join(["tools/test", "suite", "--version", options.version, *flags, name])
+    flaky = "\n".join(f"FLAKY, passed the second time: {name}.{test}" for test in outcome.flaky)
+    results.append(options.record, Result("suite", name, PASSED, *times, flaky, outcome.passed))
+    for test in outcome.failed:
+        results.append(options.record, Result("suite", f"{name}.{test}", FAILED, *times, command))
 
 
 def _print(line: str) -> None:
