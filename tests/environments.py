@@ -7,6 +7,7 @@ PATH and the newest version of each dependency. Further arguments go to pytest, 
 from __future__ import annotations
 
 import argparse
+import os
 import shutil
 import subprocess
 import sys
@@ -55,7 +56,8 @@ def main() -> int:
         ):
             subprocess.run(command, cwd=HOME, check=True)
         runs = [given] if given else [["--tier", tier, *PARALLEL] for tier in ("fast", "integration")]
-        codes = [subprocess.call([python, "-m", "pytest", "--quiet", *run], cwd=HOME) for run in runs]
+        environment = os.environ | {"PYKRAFT_PROFILE": ""}  # The nightly repetitions have jobs of their own.
+        codes = [subprocess.call([python, "-m", "pytest", "--quiet", *run], cwd=HOME, env=environment) for run in runs]
     return 1 if any(codes) else 0
 
 

@@ -1,31 +1,97 @@
-"""The list of what runs at night: what passed is not run again."""
+"""The nightly run covers every test, begins with failures and old results, and keeps to its time budget."""
 
-from __future__ import annotations
-
+import os
+import re
+import subprocess
+import sys
+import time
 import tomllib
 from itertools import chain
-from pathlib import Path
 
-from tests import environments, nightly
+import pytest
+
+from tests import environments
+from tests.nightly import catalog
+from tests.nightly.__main__ import run, selected, status
+from tests.nightly.catalog import HOME, Entry
+from tests.nightly.history import History, LastRun
+from tests.nightly.jobs import TIERS, plan
+from tests.profile import nightly_environment
 
 
-def test_a_job_that_passed_does_not_run_again(tmp_path: Path) -> None:
-    runs = tmp_path / "runs"
-    job = ("-c", f"print('7 passed', file=open({str(runs)!r}, 'a')); print('= 7 passed =')")
-    assert nightly.run(tmp_path / "job.passed", job).startswith("7 passed, after ")
-    assert nightly.run(tmp_path / "job.passed", job).endswith("(before)")
-    assert runs.read_text() == "7 passed\n"
+@pytest.fixture
+def history(tmp_path):
+    return History(tmp_path / "results")
 
 
-def test_a_job_that_failed_runs_again(tmp_path: Path) -> None:
-    failing = ("-c", "import sys; print('1 failed'); sys.exit(1)")
-    assert nightly.run(tmp_path / "job.passed", failing).startswith("FAILED: 1 failed, after ")
-    assert nightly.run(tmp_path / "job.passed", ("-c", "print('8 passed')")).startswith("8 passed, after ")
+def names(jobs):
+    return [[each.name for each in job.entries] for job in jobs]
+
+
+def program(name, code):
+    return Entry("fast", name, command=("-c", code))
+
+
+@pytest.mark.integration
+def test_the_jobs_have_every_collected_test_once_whatever_the_seed(history):
+    command, environment = [sys.executable, "-m", "pytest", "-q", "--collect-only"], nightly_environment(7_000_000)
+    output = subprocess.check_output(command, cwd=HOME, env=os.environ | environment, text=True)
+    collected = [line for line in output.splitlines() if "::" in line]
+    planned = [each.name for job in plan(catalog.entries(), history) for each in job.entries if not each.command]
+    assert (set(planned) ^ set(collected), len(planned)) == (set(), len(collected))
+    assert any("on_kafka" in each for each in planned), "only the nightly profile collects these"
+
+
+def test_the_scheduled_workflow_runs_every_tier():
+    [listed] = re.findall(r"tiers: \[(.*)]", (HOME / ".github/workflows/nightly.yml").read_text())
+    assert sorted(re.findall(r"\w+", listed)) == sorted(TIERS)
+
+
+def test_failures_come_first_then_new_functions_then_new_parameters_then_the_oldest(history):
+    entries = [Entry("kafka", each) for each in ("a::new", "b::old", "c::x[1]", "c::x[2]", "d::y", "e::failed")]
+    history.save({"a::new": LastRun("passed", 20), "b::old": LastRun("passed", 10), "e::failed": LastRun("failed", 30)})
+    assert names(plan(entries, history)) == [["e::failed"], ["c::x[1]"], ["d::y"], ["c::x[2]"], ["b::old"], ["a::new"]]
+
+
+def test_a_long_file_is_split_unless_its_tests_are_a_sequence(history):
+    entries = [Entry("kafka", f"{file}::{test}", file * (file == "b")) for file in "ab" for test in "xyz"]
+    history.save({each.name: LastRun("passed", 1, duration_s=80) for each in entries})
+    assert names(plan(entries, history)) == [["a::x", "a::y"], ["a::z"], ["b::x", "b::y", "b::z"]]
+    assert [each.name for each in selected(entries, ["::y"])] == ["a::y", "b::x", "b::y", "b::z"]
+
+
+def test_a_failure_is_kept_and_repeated_with_its_seed(history, tmp_path):
+    entries = [program("good", ""), program("bad", "import os; assert os.environ['PYKRAFT_SEED'] != '7'")]
+    run(plan(entries, history), history, 7, time.monotonic() + 60)
+    later = History(tmp_path / "results")
+    found = run(plan(entries, later), later, 8, time.monotonic() + 60)
+    assert [(each.name, each.outcome, later[each.name].seed) for each in found] == [
+        ("bad", "failed", 7),
+        ("good", "passed", 8),
+    ]
+    assert "PYKRAFT_SEED=7" in list(status(entries, later))[-1]
+
+
+@pytest.mark.integration
+def test_a_job_that_outlasts_the_budget_has_not_run_and_lets_the_others_go_first(history, monkeypatch):
+    monkeypatch.setattr("tests.nightly.runner.CLEAN_UP_S", 1)
+    entries = [program("endless", "import signal; signal.pause()"), program("short", "")]
+    assert run(plan(entries, history), history, 1, time.monotonic() + 1) == []
+    assert list(status(entries, history))[-2:] == ["    1 in endless", "    1 in short"]
+    assert names(plan(entries, history)) == [["short"], ["endless"]]
+
+
+@pytest.mark.integration
+def test_pytest_runs_only_the_tests_of_the_job_and_a_missing_result_is_a_failure(history):
+    tests = ("test_every_dependency_has_a_lowest_version", "test_that_is_gone")
+    entries = [Entry("fast", f"tests/test_nightly.py::{each}") for each in tests]
+    found = run(plan(entries, history), history, 1, time.monotonic() + 200)
+    assert [each.outcome for each in found] == ["passed", "failed"]
 
 
 def test_every_dependency_has_a_lowest_version() -> None:
     pinned = {each for each in environments.requirements("lowest") if "==" in each}
-    project = tomllib.loads((nightly.HOME / "pyproject.toml").read_text())["project"]
+    project = tomllib.loads((HOME / "pyproject.toml").read_text())["project"]
     declared = chain(project["dependencies"], *project["optional-dependencies"].values())
     assert {each.replace(">=", "==") for each in declared} < pinned
     assert not any("==" in each for each in environments.requirements("newest"))

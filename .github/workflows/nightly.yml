@@ -9,22 +9,40 @@ permissions:
   contents: read
 
 jobs:
-  environments:
-    name: ${{ matrix.kind }} dependencies, Python ${{ matrix.python }}
+  nightly:
+    name: ${{ matrix.tiers }}
     runs-on: ubuntu-latest
-    timeout-minutes: 45
+    timeout-minutes: 270
     strategy:
       fail-fast: false
       matrix:
-        include:
-          - kind: lowest
-            python: "3.11"
-          - kind: newest
-            python: "3.x"
+        tiers: [kafka, fast integration oracle, dependencies conformance, suite]
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with:
-          python-version: ${{ matrix.python }}
-          check-latest: true
-      - run: python -m tests.environments ${{ matrix.kind }}
+          # The last one is the default. The newest dependencies are tested with the other.
+          python-version: |
+            3.x
+            3.11
+      - uses: actions/setup-java@v4
+        with:
+          distribution: temurin
+          java-version: "17"
+      - uses: ./.github/actions/system-packages
+      - uses: actions/cache@v4
+        with:
+          path: .jars
+          key: jars-${{ matrix.tiers }}-${{ hashFiles('pykraft/lab/jars.py', 'tests/kafka/*.py') }}
+          restore-keys: jars-
+      - uses: actions/cache/restore@v4
+        with:
+          path: .nightly
+          key: nightly-${{ matrix.tiers }}-${{ github.run_id }}-${{ github.run_attempt }}
+          restore-keys: nightly-${{ matrix.tiers }}-
+      - run: tools/test nightly --minutes 240 ${{ matrix.tiers }}
+      - uses: actions/cache/save@v4
+        if: always()
+        with:
+          path: .nightly
+          key: nightly-${{ matrix.tiers }}-${{ github.run_id }}-${{ github.run_attempt }}

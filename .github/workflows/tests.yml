@@ -16,7 +16,7 @@ jobs:
   fast:
     name: without Java, Python ${{ matrix.python }}
     runs-on: ubuntu-latest
-    timeout-minutes: 20
+    timeout-minutes: 40
     strategy:
       fail-fast: false
       matrix:
@@ -28,8 +28,21 @@ jobs:
           python-version: ${{ matrix.python }}
           cache: pip
           cache-dependency-path: pyproject.toml
+      - uses: ./.github/actions/system-packages
       - run: tools/test fast
       - run: tools/test integration
+
+  macos:
+    name: without Java, macOS
+    runs-on: macos-latest
+    timeout-minutes: 40
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.13"
+      - run: tools/test fast
+      - run: tools/test integration tests/clients tests/testing
 
   image:
     name: container image
@@ -59,4 +72,5 @@ jobs:
           path: .jars
           key: jars-${{ hashFiles('pykraft/lab/jars.py', 'tests/kafka/*.py') }}
           restore-keys: jars-
+      - uses: ./.github/actions/system-packages
       - run: tools/test

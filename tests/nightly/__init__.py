@@ -1,0 +1,1 @@
+"""`tools/test nightly`: runs the tests with more releases and new seeds, within a time budget."""

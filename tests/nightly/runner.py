@@ -1,0 +1,83 @@
+"""Runs one job in a process of its own, and stores its results."""
+
+import json
+import os
+import shlex
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import suppress
+from pathlib import Path
+
+from tests import results
+from tests.nightly.catalog import HOME
+from tests.nightly.history import LastRun
+from tests.profile import nightly_environment
+from tests.results import FAILED, PASSED, Result
+
+CLEAN_UP_S = 60
+"""How long an interrupted job may take to end the processes that it has started."""
+
+
+def run_job(job, history, seed, commit_id, timeout_s):
+    """Run a job for at most `timeout_s`, and return the results of the tests that have ended."""
+    variables, begun_s, code = nightly_environment(seed), time.time(), None
+    command = job.entries[0].command or ("-m", "pytest", "--quiet", *dict.fromkeys(each.file for each in job.entries))
+    with tempfile.TemporaryDirectory(prefix="pykraft-nightly-") as directory:
+        record, selection = Path(directory, "results"), Path(directory, "selection")
+        record.touch()
+        selection.write_text(json.dumps([each.name for each in job.entries]))
+        options = () if job.entries[0].command else (f"--record={record}", f"--selection={selection}")
+        try:
+            code = _run([sys.executable, *command, *options], variables, timeout_s)
+        finally:
+            found = {each.name: each for each in results.read(record)}
+            if code is not None:
+                text = " ".join([*map("=".join, variables.items()), ".venv/bin/python", shlex.join(command)])
+                found |= _unreported(job, found, code, text, begun_s)
+            history.save(_last_runs(job, found, history, seed, commit_id, begun_s))
+    return list(found.values())
+
+
+def _run(command, variables, timeout_s):
+    """Return the exit code, or None if the time was over first."""
+    environment = os.environ | variables
+    with subprocess.Popen(command, cwd=HOME, env=environment, stdin=subprocess.DEVNULL, process_group=0) as process:
+        try:
+            return process.wait(timeout_s)
+        except subprocess.TimeoutExpired:
+            return None
+        finally:
+            for number in (signal.SIGINT, signal.SIGKILL):
+                if process.poll() is None:
+                    os.killpg(process.pid, number)
+                    with suppress(subprocess.TimeoutExpired):
+                        process.wait(CLEAN_UP_S)
+
+
+def _unreported(job, found, code, command, begun_s):
+    """Return the result of a command, or a failure for each test that pytest has ended without.
+
+    If pytest fails although every test has passed, all of them have to run again.
+    """
+    left = [each for each in job.entries if each.name not in found]
+    if code and not left and all(each.outcome != FAILED for each in found.values()):
+        left = job.entries
+    outcome, detail = (PASSED, "") if job.entries[0].command and not code else (FAILED, command)
+    ended_s = begun_s + (time.time() - begun_s) / len(job.entries)
+    return {each.name: Result(each.tier, each.name, outcome, begun_s, ended_s, detail) for each in left}
+
+
+def _last_runs(job, found, history, seed, commit_id, begun_s):
+    """An interrupted test keeps its outcome, but waits for its next turn, and for a budget that is large enough."""
+    runs = {
+        name: LastRun(each.outcome, each.begun_s, each.ended_s - each.begun_s, commit_id, seed, each.detail)
+        for name, each in found.items()
+    }
+    if interrupted := next((each.name for each in job.entries if each.name not in found), None):
+        last, since_s = history[interrupted], max([begun_s, *(each.ended_s for each in found.values())])
+        duration_s = max(last.duration_s or 0, time.time() - since_s)
+        runs[interrupted] = last._replace(tried_s=since_s, duration_s=duration_s)
+    return runs
