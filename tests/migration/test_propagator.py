@@ -229,3 +229,8 @@ def test_l17_a_fenced_broker_is_offline_to_the_others_once_it_leads_nothing(clus
 def test_c8_a_change_of_neither_topics_nor_brokers_sends_nothing(cluster: Cluster) -> None:
     config = ConfigRecord(resource_type=2, resource_name="orders", name="retention.ms", value="1")
     assert cluster.changed(config) == {}
+
+
+def test_update_metadata_has_the_partition_epoch_as_zk_version(cluster):
+    metadata, _ = cluster.propagator.full(cluster.image, [0], ZK_EPOCH)[0]
+    assert {(each.leader_epoch, each.zk_version) for each in metadata.topic_states[0].partition_states} == {(4, 7)}

@@ -1,0 +1,216 @@
+"""The rules of Kafka's Partition.scala for the ISR, the high watermark and truncation, each on one replica."""
+
+import math
+
+import pytest
+from msgspec.structs import replace
+
+from pykraft.log.errors import CorruptBatchError
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages import alter_partition_response
+from pykraft.protocol.messages.fetch_request import FetchPartition
+from pykraft.protocol.messages.fetch_response import EpochEndOffset, PartitionData
+from tests.broker.replicas import LAG_S, Host, batch, change, error_of, fetch, replica, write
+
+
+@pytest.fixture
+def host():
+    return Host()
+
+
+def test_a_follower_joins_the_isr_only_with_all_records_before_the_leaders_epoch(host):
+    leader = replica(host, isr=(1, 2), epochs=[3, 3])  # The previous leader may have committed both.
+    fetch(host, leader, 3, 1)
+    assert (leader.log.high_watermark, leader.is_committing, leader.proposed) == (0, True, None)
+    fetch(host, leader, 3, 2)
+    assert leader.proposed == {1: -1, 2: -1, 3: 7}
+
+
+def test_a_follower_joins_the_isr_only_at_the_high_watermark_and_unfenced(host):
+    leader = replica(host, isr=(1,))
+    write(leader, 2)
+    host.fenced.add(3)
+    fetch(host, leader, 2, 1, waits=True)
+    fetch(host, leader, 3, 2, waits=True)
+    assert leader.proposed is None
+    host.fenced.clear()
+    leader.expand_isr()
+    assert (set(leader.proposed), host.checks[-1]) == ({1, 3}, -math.inf)
+    fetch(host, leader, 2, 2)
+    assert set(leader.proposed) == {1, 3}, "one proposal at a time"
+
+
+def test_the_high_watermark_waits_for_a_proposed_member_however_long_it_lags(host):
+    leader = replica(host, isr=(1,))
+    fetch(host, leader, 2, 0)
+    host.time_s += 2 * LAG_S  # The controller may have accepted the proposal, and can then elect broker 2.
+    assert leader.commit_result(write(leader)) is None
+    fetch(host, leader, 2, 1)
+    assert leader.commit_result(1) is ErrorCode.NONE
+
+
+def test_the_high_watermark_waits_for_a_member_until_the_controller_has_removed_it(host):
+    leader = replica(host)
+    fetch(host, leader, 2, write(leader))
+    host.time_s += LAG_S - 1
+    assert (leader.check_isr(), leader.proposed) == (host.time_s + 1, None)
+    host.time_s += 1
+    assert (leader.check_isr(), set(leader.proposed), leader.log.high_watermark) == (math.inf, {1, 2}, 0)
+    change(leader, isr=(1, 2))
+    assert leader.log.high_watermark == 1
+
+
+@pytest.mark.parametrize(("fenced", "waited_s", "expected"), [((), LAG_S - 1, 0), ((), LAG_S, 1), ((2,), 0, 1)])
+def test_the_high_watermark_waits_for_a_follower_that_could_join(host, fenced, waited_s, expected):
+    leader = replica(host, isr=(1, 2))
+    fetch(host, leader, 2, 0)
+    change(leader, isr=(1,))
+    host.fenced, host.time_s = fenced, host.time_s + waited_s
+    write(leader)
+    assert leader.log.high_watermark == expected
+
+
+def test_a_follower_that_is_always_one_fetch_behind_stays_in_sync(host):
+    leader = replica(host, isr=(1, 2))
+    for offset in range(10):
+        write(leader)
+        fetch(host, leader, 2, offset)
+        host.time_s += LAG_S // 3
+        leader.check_isr()
+    assert (leader.proposed, leader.log.high_watermark) == (None, 9)
+
+
+@pytest.mark.parametrize("has_left", [False, True])
+def test_a_follower_is_in_sync_for_as_long_as_its_fetch_waits(host, has_left):
+    leader = replica(host, isr=(1, 2))
+    presence = fetch(host, leader, 2, 0, waits=True)
+    leader.on_follower_left(2 if has_left else 3, presence)
+    host.time_s += 2 * LAG_S
+    write(leader)
+    assert host.checks[-1] == host.time_s + LAG_S / 2
+    leader.check_isr()
+    assert leader.proposed == ({1: -1} if has_left else None)
+
+
+def test_the_fetch_of_an_earlier_incarnation_commits_nothing(host):
+    leader, host.epochs = replica(host, isr=(1, 2)), {2: 8}
+    assert error_of(fetch, host, leader, 2, write(leader)) == "NOT_LEADER_OR_FOLLOWER"
+    assert leader.log.high_watermark == 0
+
+
+@pytest.mark.parametrize(
+    ("error", "leader_epoch", "isr", "is_proposed", "awaits_metadata"),
+    [
+        ("NONE", 5, (1, 2), False, False),
+        ("NONE", 4, (1,), True, True),
+        ("NONE", 6, (1,), True, True),
+        ("INELIGIBLE_REPLICA", 5, (1,), False, False),
+        ("INVALID_UPDATE_VERSION", 5, (1,), True, True),
+        ("REQUEST_TIMED_OUT", 5, (1,), True, False),
+    ],
+)
+def test_a_proposal_ends_only_when_its_outcome_is_known(host, error, leader_epoch, isr, is_proposed, awaits_metadata):
+    leader = replica(host, isr=(1,))
+    fetch(host, leader, 2, 0)
+    result = alter_partition_response.PartitionData(0, ErrorCode[error], 1, leader_epoch, [1, 2], partition_epoch=10)
+    leader.complete_isr_change(replace(leader.state, partition_epoch=8), result)
+    assert (leader.state.isr, leader.awaits_metadata) == ((1,), False), "the response to an earlier proposal"
+    leader.complete_isr_change(leader.state, result)
+    assert (leader.state.isr, bool(leader.proposed), leader.awaits_metadata) == (isr, is_proposed, awaits_metadata)
+
+
+@pytest.mark.parametrize(("leader_epoch", "partition_epoch"), [(5, 9), (5, 8), (4, 8)])
+def test_metadata_that_is_not_newer_changes_nothing(host, leader_epoch, partition_epoch):
+    leader = replica(host)
+    leader.update(replace(leader.state, isr=(1,), leader_epoch=leader_epoch, partition_epoch=partition_epoch))
+    assert leader.state.isr == (1, 2, 3)
+
+
+def test_below_the_minimum_isr_nothing_is_accepted_with_acks_all_or_committed(host):
+    leader = replica(host, isr=(1, 2), min_isr=2)
+    fetch(host, leader, 2, write(leader))
+    assert leader.commit_result(1) is ErrorCode.NONE
+    host.fenced.add(2)
+    change(leader, isr=(1,))
+    assert leader.commit_result(1) is ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND
+    assert error_of(write, leader) == "NOT_ENOUGH_REPLICAS"
+    assert leader.commit_result(leader.append(batch(), needs_min_isr=False).end_offset) is None
+
+
+def test_only_the_leader_of_the_current_epoch_serves(host):
+    leader = replica(host)
+    errors = [error_of(leader.check_leader, epoch) for epoch in (-1, 0, 4, 5, 6)]
+    assert errors == [None, "FENCED_LEADER_EPOCH", "FENCED_LEADER_EPOCH", None, "UNKNOWN_LEADER_EPOCH"]
+    write(leader)
+    change(leader, leader=2, leader_epoch=6)
+    assert error_of(write, leader) == leader.commit_result(1).name == "NOT_LEADER_OR_FOLLOWER"
+
+
+def test_only_committed_records_can_be_deleted(host):
+    leader = replica(host, isr=(1, 2))
+    fetch(host, leader, 2, write(leader, 3) - 1)
+    assert [error_of(leader.delete_records, each) for each in (-2, 3)] == ["OFFSET_OUT_OF_RANGE"] * 2
+    assert [(leader.delete_records(each), leader.log.start_offset) for each in (0, 1, -1)] == [(0, 0), (1, 1), (2, 2)]
+
+
+@pytest.mark.parametrize(
+    ("epoch", "offset", "expected"),
+    [(0, 2, None), (0, 3, (0, 2)), (1, 0, (0, 2)), (1, 2, (0, 2)), (3, 3, None), (3, 9, (3, 3)), (-1, 3, None)],
+)
+def test_the_leader_says_where_a_followers_log_diverges(host, epoch, offset, expected):
+    wanted = FetchPartition(0, fetch_offset=offset, last_fetched_epoch=epoch)
+    assert replica(host, epochs=[0, 0, 3]).divergence(wanted) == (expected and EpochEndOffset(*expected))
+
+
+@pytest.mark.parametrize(("epoch", "offset"), [(6, 1), (-1, 4), (-1, -1)])
+def test_an_unknown_epoch_or_offset_is_out_of_range(host, epoch, offset):
+    wanted = FetchPartition(0, fetch_offset=offset, last_fetched_epoch=epoch)
+    assert error_of(replica(host, epochs=[0, 0, 3]).divergence, wanted) == "OFFSET_OUT_OF_RANGE"
+
+
+@pytest.mark.parametrize(("epoch", "end_offset", "kept"), [(1, 0, 0), (1, 1, 1), (1, 3, 2), (0, 3, 0), (4, 3, 3)])
+def test_a_follower_truncates_to_the_earlier_end_of_the_common_epoch(host, epoch, end_offset, kept):
+    follower = replica(host, leader=2, epochs=[1, 1, 3, 3])
+    assert follower.append_fetched(PartitionData(diverging_epoch=EpochEndOffset(epoch, end_offset)))
+    assert follower.log.end_offset == kept
+
+
+def test_a_follower_stores_each_batch_once_and_commits_only_what_it_has(host):
+    follower = replica(host, leader=2, epochs=[5])
+    response = PartitionData(high_watermark=9, log_start_offset=0, records=batch(0, 5) + batch(1, 5))
+    assert [follower.append_fetched(response) for _ in range(2)] == [True, False]
+    assert ([each.offset for each in follower.log.records()], follower.log.high_watermark) == ([0, 1], 2)
+    with pytest.raises(CorruptBatchError):
+        follower.append_fetched(PartitionData(records=batch(2, 5)[:-1] + b"!"))
+
+
+@pytest.mark.parametrize(("start_offset", "expected"), [(1, (0, 2)), (2, (0, 2)), (3, (3, 3))])
+def test_a_follower_drops_its_log_only_if_it_ends_before_the_leaders(host, start_offset, expected):
+    follower = replica(host, leader=2, epochs=[0, 0])
+    follower.restart_at(start_offset)
+    assert (follower.log.start_offset, follower.log.end_offset) == expected
+
+
+def test_the_leaders_throttle_spares_the_isr_and_consumers(host):
+    leader = replica(host, isr=(1, 2))
+    host.leader_throttle.configure({"leader.replication.throttled.rate": "10"})
+    host.leader_throttle.record(1000, host.time_s)
+    assert not leader.throttles(3)
+    leader.is_leader_throttled = True
+    assert [leader.throttles(each) for each in (-1, 0, 2, 3)] == [False, True, False, True]
+    host.time_s += 60
+    assert not leader.throttles(3)
+
+
+@pytest.mark.parametrize(("high_watermark", "is_held"), [(0, False), (1, False), (2, True)])
+def test_the_followers_throttle_spares_a_replica_that_has_caught_up(host, high_watermark, is_held):
+    follower = replica(host, leader=2)
+    follower.is_follower_throttled = True
+    host.follower_throttle.configure({"follower.replication.throttled.rate": "1"})
+    follower.append_fetched(PartitionData(high_watermark=high_watermark, records=batch()))
+    assert follower.holds_back(host.time_s) is is_held
+
+
+def test_the_throttled_replicas_are_pairs_of_partition_and_broker(host):
+    assert host.leader_throttle.partitions({"leader.replication.throttled.replicas": "4:1, 1:2,5:0,x:1,6"}) == {4}
+    assert 99 in host.leader_throttle.partitions({"leader.replication.throttled.replicas": "*"})

@@ -1,0 +1,60 @@
+"""Which batch of an idempotent producer a log accepts next, as in Kafka's ProducerAppendInfo.java."""
+
+import pytest
+
+from pykraft.broker.storage.record_batch import Marker, encode_batch, encode_marker, stamped
+from pykraft.broker.storage.replica_log import SimulatedLog, Storage
+from pykraft.log.batch import read_header
+from tests.broker.replicas import error_of
+
+OUT_OF_ORDER = "OUT_OF_ORDER_SEQUENCE_NUMBER"
+
+
+def data(sequence, *, producer_id=0, epoch=1, count=1, timestamp_ms=0):
+    return encode_batch([(None, b"v")] * count, timestamp_ms, (producer_id, epoch), sequence)
+
+
+def log_of(*batches):
+    log = SimulatedLog(Storage())
+    for batch in batches:
+        log.append(stamped(batch, log.end_offset, 0))
+    return log
+
+
+def check(log, batch):
+    """Return the error of a batch, the offset at which it is already stored, or None if it is the next."""
+    header = read_header(batch)
+    return error_of(log.producers.check, header, "t") or getattr(log.producers.check(header, "t"), "base_offset", None)
+
+
+def test_a_producer_expires_only_outside_a_transaction():
+    ends = [encode_marker(Marker(each, 1, True, 0), time_ms) for each, time_ms in ((1, 9), (2, 10), (3, 11))]
+    log = log_of(*(data(0, producer_id=each) for each in range(4)), *ends)
+    log.producers.expire(10)
+    assert [check(log, data(5, producer_id=each)) for each in range(4)] == [OUT_OF_ORDER, None, None, OUT_OF_ORDER]
+
+
+def test_the_last_five_batches_are_known_as_duplicates():
+    log = log_of(*(data(2 * each, count=2) for each in range(6)))
+    results = [check(log, data(2 * each, count=2)) for each in range(8)]
+    assert results == [OUT_OF_ORDER, 2, 4, 6, 8, 10, None, OUT_OF_ORDER]
+    assert check(log, data(10, count=1)) == check(log, data(10, count=3)) == OUT_OF_ORDER
+
+
+@pytest.mark.parametrize(("count", "following"), [(1, 2**31 - 1), (2, 0), (3, 1)])
+def test_sequence_numbers_wrap_around(count, following):
+    assert check(log_of(data(2**31 - 2, count=count)), data(following)) is None
+
+
+def test_a_new_epoch_begins_at_sequence_0_and_fences_the_old_one():
+    log = log_of(data(0))
+    assert [check(log, data(each, epoch=2)) for each in (0, 1)] == [None, OUT_OF_ORDER]
+    log = log_of(data(0), encode_marker(Marker(0, 2, False, 0), 0))
+    assert [check(log, data(each, epoch=2)) for each in (0, 1)] == [None, OUT_OF_ORDER]
+    assert check(log, data(1)) == "INVALID_PRODUCER_EPOCH"
+
+
+def test_a_truncated_batch_is_no_duplicate():
+    log = log_of(*map(data, range(8)))
+    log.truncate(4)
+    assert [check(log, data(each)) for each in (0, 3, 4, 5)] == [0, 3, None, OUT_OF_ORDER]

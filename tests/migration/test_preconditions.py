@@ -1,0 +1,37 @@
+"""The copy begins only when every broker of the cluster is registered in migration mode, and can be reached."""
+
+import pytest
+
+from pykraft.config.listeners import SecurityProtocol
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.migration import preconditions
+from pykraft.protocol.records.register_broker_record import BrokerEndpoint, RegisterBrokerRecord
+
+MIGRATING, IN_KRAFT_MODE, UNKNOWN = 1, 2, 3
+
+
+@pytest.fixture
+def image():
+    made = MetadataImage()
+    for each, listener in ((MIGRATING, "INTERNAL"), (IN_KRAFT_MODE, "OTHER")):
+        ends = [BrokerEndpoint(name=listener, host="h", port=9092, security_protocol=SecurityProtocol.SSL)]
+        record = RegisterBrokerRecord(broker_id=each, is_migrating_zk_broker=each == MIGRATING, end_points=ends)
+        made.apply(record, made.offset + 1, 1)
+    return made
+
+
+@pytest.mark.parametrize("check", [preconditions.replicas_not_registered, preconditions.brokers_not_registered])
+@pytest.mark.parametrize("other", [IN_KRAFT_MODE, UNKNOWN])
+def test_only_a_registration_in_migration_mode_counts(image, check, other):
+    assert check(image, {MIGRATING: "orders-0"}) is None
+    assert f"broker {other}" in check(image, {MIGRATING: "orders-0", other: "orders-1"})
+
+
+def test_a_migrating_broker_needs_the_inter_broker_listener_with_the_controllers_protocol(image):
+    reachable = [
+        (listener, protocol)
+        for listener in ("INTERNAL", "OTHER")
+        for protocol in SecurityProtocol
+        if preconditions.brokers_out_of_reach(image, listener, protocol) is None
+    ]
+    assert reachable == [("INTERNAL", SecurityProtocol.SSL)]
