@@ -55,14 +55,6 @@ class Quorum:
         self._ports = {node_id: free_port() for node_id in self.makes}
         self.nodes: dict[int, Node] = {}
 
-    @classmethod
-    def _of_nodes(cls, lab: Lab, makes: Mapping[int, str], nodes: dict[int, Node]) -> Self:
-        """Return the quorum of controllers that the caller configures and starts."""
-        quorum = cls(lab, ())
-        quorum.makes, quorum.nodes = makes, nodes
-        quorum._ports = {node_id: node.port for node_id, node in nodes.items()}
-        return quorum
-
     @property
     def voters(self) -> str:
         """The value of controller.quorum.voters."""

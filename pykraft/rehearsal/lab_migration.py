@@ -238,7 +238,8 @@ class LabMigration:
             secure_zookeeper=self._zookeeper.connect,
         )
         self._brokers, nodes.on_restart = nodes.brokers, self._on_restart
-        self._quorum = Quorum._of_nodes(self.lab, makes, nodes.controllers)
+        self._quorum = Quorum(self.lab, settings.controllers)
+        self._quorum.nodes = nodes.controllers  # The orchestrator starts them.
         return nodes
 
     def _advance(self, stage: str) -> None:
