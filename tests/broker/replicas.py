@@ -1,19 +1,27 @@
-"""Replicas of one partition on brokers 1, 2 and 3, without sockets and with a clock that the test sets."""
+"""Replicas and their brokers, without sockets and with a clock that the test sets."""
 
 from msgspec.structs import replace
 
 from pykraft.broker.rate import Rate
 from pykraft.broker.replication.partition import Presence, SimulatedPartition
+from pykraft.broker.replication.replica_manager import ReplicaManager
 from pykraft.broker.replication.throttle import ReplicationThrottle
+from pykraft.broker.state import BrokerState
 from pykraft.broker.storage.log_validator import LogConfig
 from pykraft.broker.storage.record_batch import encode_batch, stamped
 from pykraft.broker.storage.replica_log import Storage
+from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.errors import ApiError
 from pykraft.controller.releases import Release
 from pykraft.image.model import PartitionRegistration
 from pykraft.protocol.messages.fetch_request import FetchPartition
+from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
+from pykraft.protocol.records.partition_record import PartitionRecord
+from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
+from pykraft.protocol.records.topic_record import TopicRecord
 
 LAG_S = 30
+TOPIC_ID = bytes(15) + b"t"
 
 
 class Host:
@@ -44,6 +52,34 @@ class Host:
 
     def check_isr_by(self, replica, deadline_s):
         self.checks.append(deadline_s)
+
+
+class Broker:
+    """One of the brokers 0, 1 and 2, each in its own rack and in epoch 7. Broker 1 leads both partitions of topic t."""
+
+    def __init__(self, broker_id=1, isr=(1, 0)):
+        self.time_s, self.state = 100, BrokerState(broker_id, "cluster", ("", 0), release="3.9")
+        config = ControllerConfig.from_properties({"node.id": str(broker_id)}, "3.9")
+        self.replicas = ReplicaManager(self.state, config, lambda: self.time_s)
+        self.replicas.on_metadata(self.state.metadata_log.image, None)
+        fields = {"topic_id": TOPIC_ID, "replicas": [1, 0, 2], "isr": list(isr), "leader": 1, "leader_epoch": 5}
+        self.apply(
+            *(RegisterBrokerRecord(broker_id=each, broker_epoch=7, rack=f"r{each}", fenced=False) for each in range(3)),
+            TopicRecord(name="t", topic_id=TOPIC_ID),
+            *(PartitionRecord(partition_id=each, partition_epoch=9, **fields) for each in range(2)),
+        )
+
+    def __getitem__(self, index):
+        return self.replicas.find("t", index)
+
+    def apply(self, *records):
+        image = self.state.metadata_log.image
+        for record in records:
+            image.apply(record, image.offset + 1, 1)
+        self.replicas.on_metadata(image, image.take_delta())
+
+    def change(self, index, **fields):
+        self.apply(PartitionChangeRecord(partition_id=index, topic_id=TOPIC_ID, **fields))
 
 
 def batch(offset=0, epoch=0, count=1, timestamp_ms=1):

@@ -4,10 +4,11 @@ import pytest
 
 from pykraft.broker.storage.compaction import compact, compact_now
 from pykraft.broker.storage.log_validator import LogConfig
-from pykraft.broker.storage.record_batch import stamped
+from pykraft.broker.storage.record_batch import Marker, encode_batch, encode_marker, stamped
 from pykraft.broker.storage.replica_log import SimulatedLog, Storage
 from pykraft.log.batch import read_header
 from tests.clients.raw_records import batch
+from tests.wire.batches import batch_of, record
 
 CONFIG = LogConfig(is_compacted=True)
 
@@ -73,3 +74,60 @@ def test_a_truncation_remembers_the_sequence_of_a_batch_that_compaction_has_remo
     assert offsets(log) == [0, 2]
     assert log.producers.check(read_header(batch(b"", producer=(1, 0, 2))), "t-0") is None
     assert log.producers.check(read_header(batch(b"", producer=(1, 0, 1))), "t-0").base_offset == 1
+
+
+def compacted(log, now_ms, *batches, **configs):
+    """Append batches, compact the log, and return the first offset and the number of records of each batch."""
+    for each in batches:
+        log.append(stamped(each, log.end_offset, 0))
+    log.high_watermark = log.end_offset
+    list(compact_now(log, CONFIG._replace(delete_retention_ms=10, **configs), now_ms))
+    return [(each.base_offset, each.record_count) for each in log.headers(0, log.end_offset)]
+
+
+def keyed(key, value=b"v", producer=None, timestamp_ms=1):
+    return encode_batch([(key, value)], timestamp_ms, producer)
+
+
+def test_a_tombstone_stays_for_delete_retention_ms_after_its_first_compaction():
+    log = log_of("a b")
+    assert compacted(log, 100, keyed(b"a", None)) == compacted(log, 109) == [(1, 1), (2, 1)]
+    assert compacted(log, 110) == [(1, 1), (2, 0)], "the last batch stays, or no reader would reach the end"
+    assert compacted(log, 111, keyed(b"c")) == [(1, 1), (3, 1)]
+
+
+def test_a_record_younger_than_the_minimum_lag_neither_goes_nor_replaces_another():
+    batches = [keyed(b"a", timestamp_ms=each) for each in (98, 99, 100, 100)]
+    assert compacted(log_of(""), 100, *batches, min_compaction_lag_ms=1) == [(1, 1), (2, 1), (3, 1)]
+
+
+@pytest.mark.parametrize(("commits", "kept"), [(True, [(1, 1), (2, 1)]), (False, [(0, 1), (1, 0), (2, 1)])])
+def test_only_a_committed_record_replaces_another_and_a_producers_last_batch_stays(commits, kept):
+    log = log_of("a")
+    assert compacted(log, 100, keyed(b"a", producer=(4, 0))) == [(0, 1), (1, 1)]
+    assert compacted(log, 100, encode_marker(Marker(4, 0, commits, 0), 1)) == compacted(log, 999) == kept
+
+
+def test_a_marker_outlives_its_records_and_the_last_one_keeps_the_producers_epoch():
+    log, markers = log_of(""), [encode_marker(Marker(4, epoch, False, 0), 1) for epoch in (0, 1)]
+    assert compacted(log, 100, keyed(b"a", producer=(4, 0)), *markers, keyed(b"b")) == [(1, 1), (2, 1), (3, 1)]
+    assert compacted(log, 200) == compacted(log, 209) == [(1, 1), (2, 0), (3, 1)]
+    assert (compacted(log, 211), list(log.aborted_transactions(0, 1000))) == ([(2, 0), (3, 1)], [])
+
+
+@pytest.mark.parametrize("now_ms", [0, 1064, 2**62])
+def test_the_rest_of_a_batch_keeps_its_offsets_and_timestamps(now_ms):
+    fields = (b"1", b"a", 900), (b"x" * 200, b"b", 64), (None, b"c", -65), (b"2", b"a", 0), (b"no key", None, 0)
+    log = log_of("")
+    log.append(batch_of(b"".join(record(offset, *each) for offset, each in enumerate(fields)), 5, 1000))
+    before = list(log.records())
+    assert (compacted(log, now_ms), list(log.records())) == ([(0, 3)], before[1:4])
+    assert log.find_max_timestamp() == before[1]
+
+
+def test_compacted_segments_are_merged_up_to_segment_bytes():
+    log, size = log_of(""), len(keyed(b"0"))
+    log.segments.bytes_max, log.segments.span_ms = 2 * size, 0
+    compacted(log, 100, *(keyed(b"%d" % (each % 4), timestamp_ms=each) for each in range(5)))
+    merged = [(each.base_offset, each.size_bytes) for each in log.segments.all]
+    assert merged == [(0, size), (2, 2 * size), (4, size), (5, 0)]

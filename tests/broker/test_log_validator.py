@@ -1,23 +1,31 @@
 """The checks of a producer's batch. tests/wire compares them with Kafka's on generated batches."""
 
+import gzip
 import zlib
+from itertools import product
 from random import Random
 
 import cramjam
+import lz4.frame
 import pytest
 
 from pykraft.broker.storage.compression import Compression
-from pykraft.broker.storage.log_validator import LogConfig, validate
-from pykraft.broker.storage.record_batch import decode_records, read_records, summarize
-from pykraft.controller.configs.effective import BrokerConfigs, topic_defaults
+from pykraft.broker.storage.log_validator import LogConfig, is_transactional, only_batch, validate
+from pykraft.broker.storage.record_batch import decode_records, read_records, split_batches, summarize
+from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.controller.configs.effective import BrokerConfigs, broker_configs, topic_defaults
 from pykraft.controller.errors import ApiError
-from pykraft.controller.releases import RELEASES
+from pykraft.controller.releases import RELEASES, Release
+from pykraft.image.metadata_image import MetadataImage
 from pykraft.log.batch import check_crc, read_header
 from pykraft.protocol.errors import ErrorCode as E
+from tests.broker.replicas import error_of
 from tests.wire.batches import batch_of, record
 
 NOW_MS = 1_000_000
 TWO = record(0, b"a") + record(1, b"b")
+WITH_GAP = record(0, b"a") + record(5, b"b", delta_ms=300)
+TO_GZIP = {"compression": Compression.GZIP}
 
 
 def batch(records, count, codec=0, **header):
@@ -37,6 +45,22 @@ INVALID = {
         E.INVALID_TIMESTAMP,
     ),
     "above segment.bytes": (batch(TWO, 2), {"segment_bytes": 70}, E.RECORD_LIST_TOO_LARGE),
+    "above max.message.bytes": (batch(TWO, 2), {"max_message_bytes": 60 + len(TWO)}, E.MESSAGE_TOO_LARGE),
+    "a base offset": (batch(TWO, 2, base_offset=1), {}, E.INVALID_RECORD),
+    "a low CRC": (batch(TWO, 2, crc=0), {}, E.CORRUPT_MESSAGE),
+    "a high CRC": (batch(TWO, 2, crc=2**32 - 1), {}, E.CORRUPT_MESSAGE),
+    "no record": (batch(b"", 0), {}, E.INVALID_RECORD),
+    "too few offsets": (batch(TWO, 2, last_offset_delta=0), {}, E.INVALID_RECORD),
+    "too many offsets": (batch(TWO, 2, last_offset_delta=2), {}, E.INVALID_RECORD),
+    "a control batch": (batch(TWO, 2, 0x20), {}, E.INVALID_RECORD),
+    "an unknown codec": (batch(TWO, 2, 5), {}, E.UNKNOWN_SERVER_ERROR),
+    "a producer without a sequence": (batch(TWO, 2, producer=(0, 0, -1)), {}, E.INVALID_RECORD),
+    "no key in a compacted topic": (batch(TWO, 2), {"is_compacted": True}, E.INVALID_RECORD),
+    "a client's log append time": (batch(TWO, 2, 0x08), {"has_log_append_time": True}, E.INVALID_TIMESTAMP),
+    "compressed offsets with a gap": (batch(gzip.compress(WITH_GAP), 2, 1), {}, E.UNKNOWN_SERVER_ERROR),
+    "gzip that is cut off": (batch(gzip.compress(TWO)[:-1], 2, 1), {}, E.UNKNOWN_SERVER_ERROR),
+    "a transaction without a producer": (batch(TWO, 2, 0x10), TO_GZIP, E.UNKNOWN_SERVER_ERROR),
+    "a producer without an epoch": (batch(TWO, 2, producer=(0, -1, 0)), TO_GZIP, E.UNKNOWN_SERVER_ERROR),
 }  # fmt: skip
 
 
@@ -85,3 +109,68 @@ def test_the_fast_check_accepts_only_what_the_full_reader_does():
 def test_no_default_hides_the_segment_bytes_of_a_topic(release):
     defaults = topic_defaults(BrokerConfigs({}, {}, {}), release)
     assert LogConfig.of(defaults | {"segment.bytes": "2000000"}).segment_bytes == 2_000_000
+
+
+@pytest.mark.parametrize("second_offset", [1, 5])
+def test_the_limits_of_size_and_time_are_inclusive(second_offset):
+    errors = []
+    for delta_ms in (-11, -10, 20, 21, -NOW_MS - 1):  # The last record has no timestamp.
+        data = batch(record(0, b"a") + record(second_offset, b"b", delta_ms=delta_ms), 2)
+        config = LogConfig(1, len(data), timestamp_before_max_ms=10, timestamp_after_max_ms=20, segment_bytes=len(data))
+        errors.append(error_of(validate, data, config, "t-0", NOW_MS))
+    assert errors == ["INVALID_TIMESTAMP", None, None, "INVALID_TIMESTAMP", None]
+
+
+@pytest.mark.parametrize(
+    ("attributes", "has_log_append_time", "deltas_ms"), [(0, False, [0, 300]), (0x08, False, [0, 0]), (0, True, [7, 7])]
+)
+def test_a_batch_that_is_compressed_anew_gets_consecutive_offsets(attributes, has_log_append_time, deltas_ms):
+    config = LogConfig(has_log_append_time=has_log_append_time, **TO_GZIP)
+    stored = decode_records(validate(batch(WITH_GAP, 2, attributes, producer=(0, 0, 0)), config, "t-0", NOW_MS + 7))
+    assert stored == [(0, NOW_MS + deltas_ms[0], None, b"a"), (1, NOW_MS + deltas_ms[1], None, b"b")]
+
+
+def test_a_produce_request_has_exactly_one_whole_batch_of_format_2():
+    one, zstd = batch(TWO, 2, 0x10), batch(TWO, 2, 4)
+    for cut in range(len(one)):
+        assert [only_batch(one + one[:cut], 7)] == list(split_batches(one + one[:cut])) == [one]
+        assert (error_of(only_batch, one[:cut], 7), is_transactional(one[:cut])) == ("INVALID_RECORD", False)
+    assert [is_transactional(each) for each in (one, zstd, batch(TWO, 2, 0x10, magic=1))] == [True, False, False]
+    wrong = one + one, batch(TWO, 2, magic=1), batch(TWO, 2, magic=3), batch(TWO, 2, length=48), bytes(12)
+    assert [error_of(only_batch, each, 7) for each in wrong] == ["INVALID_RECORD"] * 2 + ["CORRUPT_MESSAGE"] * 3
+    assert [error_of(only_batch, zstd, each) for each in (6, 7, 8)] == ["UNSUPPORTED_COMPRESSION_TYPE", None, None]
+
+
+def test_the_fast_check_reads_varints_of_every_length():
+    for size in (*range(50, 66), *range(8180, 8194)):
+        fields = {"key": bytes(size), "headers": [(b"h", None), (bytes(size), b"v")]}
+        assert summarize(record(0, bytes(size), delta_ms=-size), 1) == (-size, -size, True)
+        assert summarize(record(0, None, delta_ms=size, **fields), 1) == (size, size, False)
+    assert summarize(b"".join(record(each, b"", delta_ms=each) for each in range(8200)), 8200) == (0, 8199, True)
+
+
+def test_the_framings_of_other_clients_are_read():
+    framed = [
+        (1, gzip.compress(TWO[:5]) + gzip.compress(TWO[5:]) + b"rest"),
+        (2, bytes(cramjam.snappy.compress_raw(TWO))),
+    ]
+    for flags in product((False, True), repeat=3):
+        options = dict(zip(("block_checksum", "content_checksum", "store_size"), flags, strict=True))
+        frame = lz4.frame.compress(TWO, block_linked=False, **options)
+        framed += (3, frame), (3, frame + b"rest")
+        assert error_of(decode_records, batch(frame[:-1], 2, 3)) == "UNKNOWN_SERVER_ERROR"
+    for codec, data in framed:
+        assert decode_records(batch(data, 2, codec)) == decode_records(batch(TWO, 2))
+
+
+def test_the_configs_of_a_topic_combine_as_in_kafka():
+    defaults = topic_defaults(
+        broker_configs(MetadataImage(), ControllerConfig.from_properties({})), Release.from_text("3.9")
+    )
+    assert LogConfig.of(defaults) == LogConfig()
+    own = {"cleanup.policy": "compact", "max.compaction.lag.ms": "5", "retention.bytes": "9"}
+    own |= {"message.timestamp.difference.max.ms": "6", "message.timestamp.after.max.ms": "7"}
+    assert LogConfig.of(defaults | own) == LogConfig(
+        is_compacted=True, allows_deletion=False, retention_ms=-1, segment_ms=5, max_compaction_lag_ms=5,
+        timestamp_before_max_ms=6, timestamp_after_max_ms=7,
+    )  # fmt: skip

@@ -1,6 +1,6 @@
 """Compresses and decompresses the records of a batch, in the framings that Kafka reads and writes.
 
-cramjam is imported on first use, which keeps it out of a cluster's start. Source: clients/.../common/compress.
+Source: clients/.../common/compress.
 """
 
 from __future__ import annotations

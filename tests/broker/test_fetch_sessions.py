@@ -1,0 +1,206 @@
+"""What a Fetch waits for and returns, and which sessions a broker keeps (KIP-227), without sockets."""
+
+from random import Random
+
+import pytest
+
+from pykraft.broker.replication.fetch_session import fetch_response
+from pykraft.broker.replication.partition_read import Fetcher
+from pykraft.broker.replication.session_cache import FetchSessionCache, next_epoch
+from pykraft.broker.storage.record_batch import Marker, encode_batch
+from pykraft.image.model import TopicPartition
+from pykraft.protocol.errors import error_name
+from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic, ForgottenTopic
+from tests.broker.replicas import TOPIC_ID, Broker, batch, error_of, write
+
+CONSUMER, FOLLOWER = Fetcher(12), Fetcher(12, follower_id=0)
+SIZE = len(batch())
+
+
+class Client:
+    """Sends each Fetch in the session of the one before. `offsets` has the fetch offset of each listed partition."""
+
+    def __init__(self, broker, fetcher=CONSUMER, cache=None):
+        self.fetcher, self.cache = fetcher, cache or FetchSessionCache(broker.replicas, 9, Random(0))
+        self.id = self.epoch = 0
+
+    def begin(self, offsets, *, forget=(), min_bytes=1, **fields):
+        fields = {"partition_max_bytes": 10_000} | fields
+        wanted = [FetchPartition(index, fetch_offset=offset, **fields) for index, offset in offsets.items()]
+        request = FetchRequestData(
+            session_id=self.id, session_epoch=self.epoch, topics=[FetchTopic("t", partitions=wanted)] * bool(wanted),
+            forgotten_topics_data=[ForgottenTopic("t", partitions=list(forget))] * bool(forget),
+        )  # fmt: skip
+        self.session = self.cache.open(request, self.fetcher)
+        self.session.begin(self.fetcher, min_bytes, lambda topic, index: None)
+        self.id, self.epoch = self.session.id, self.epoch + 1
+        return self.session
+
+    def fetch(self, offsets, bytes_max=10_000, **options):
+        session = self.begin(offsets, **options)
+        topics = fetch_response(session.id, session.note_sent(session.finish(bytes_max))).responses
+        assert len(topics) <= 1
+        return [each for topic in topics for each in topic.partitions]
+
+
+def sizes(results):
+    return [(each.partition_index, len(each.records)) for each in results]
+
+
+@pytest.fixture
+def alone():
+    """A leader that commits each write at once."""
+    return Broker(isr=[1])
+
+
+def test_only_followers_read_beyond_the_high_watermark():
+    broker = Broker()
+    consumer, follower = Client(broker), Client(broker, FOLLOWER)
+    write(broker[0])
+    assert (sizes(consumer.fetch({0: 0})), sizes(follower.fetch({0: 0}))) == ([(0, 0)], [(0, SIZE)])
+    assert [each.high_watermark for each in follower.fetch({0: 1})] == [1]
+    assert (sizes(consumer.fetch({})), sizes(follower.fetch({}))) == ([(0, SIZE)], [])
+
+
+def test_read_committed_stops_at_an_open_transaction_and_lists_an_aborted_one(alone):
+    alone[0].append(encode_batch([(None, b"v")], 1, (4, 0)), needs_min_isr=True)
+    consumer = Client(alone, Fetcher(12, is_read_committed=True))
+    assert [(each.records, each.aborted_transactions) for each in consumer.fetch({0: 0})] == [(b"", [])]
+    alone[0].append_marker(Marker(4, 0, False, 0))
+    assert [(each.producer_id, each.first_offset) for each in consumer.fetch({})[0].aborted_transactions] == [(4, 0)]
+    assert Client(alone).fetch({0: 0})[0].aborted_transactions is None
+
+
+def test_an_incremental_response_has_only_news_and_records_that_were_not_confirmed(alone):
+    consumer = Client(alone)
+    assert (sizes(consumer.fetch({0: 0, 1: 0})), consumer.fetch({})) == ([(0, 0), (1, 0)], [])
+    write(alone[1])
+    assert sizes(consumer.fetch({})) == sizes(consumer.fetch({})) == [(1, SIZE)]
+    assert consumer.fetch({1: 1}) == []
+    alone[1].delete_records(1)
+    assert [each.log_start_offset for each in consumer.fetch({})] == [1]
+    write(alone[1])
+    assert (consumer.fetch({}, forget=[1]), alone[1].watchers) == ([], {})
+    consumer.fetch({}, forget=[0])
+    assert consumer.cache.sessions == {}
+
+
+def test_only_the_first_batch_may_exceed_the_limit_and_partitions_take_turns(alone):
+    consumer = Client(alone)
+    write(alone[0], 2), write(alone[1], 2)
+    assert sizes(consumer.fetch({0: 0, 1: 0}, 3 * SIZE + 1)) == [(0, 2 * SIZE), (1, SIZE + 1)]
+    assert [sizes(consumer.fetch({}, 0)) for _ in range(3)] == [[(0, SIZE)], [(1, SIZE)], [(0, SIZE)]]
+    assert sizes(Client(alone).fetch({0: 0, 1: 0}, partition_max_bytes=0)) == [(0, SIZE), (1, 0)]
+
+
+@pytest.mark.parametrize(("min_bytes", "writes"), [(0, 0), (1, 1), (3 * SIZE, 3), (3 * SIZE + 1, 4)])
+def test_a_fetch_waits_for_min_bytes_of_all_its_partitions(alone, min_bytes, writes):
+    session, woken = Client(alone).begin({0: 0, 1: 0}, min_bytes=min_bytes), []
+    session.wait(lambda: woken.append(True))
+    for index in range(writes):
+        assert (session.is_ready, session.presence.is_waiting) == (False, True)
+        write(alone[index % 2])
+    assert (session.is_ready, bool(woken), session.presence.is_waiting) == (True, writes > 0, writes == 0)
+
+
+def test_an_unknown_partition_comes_last_and_ends_only_a_followers_wait(alone):
+    assert [Client(alone, each).begin({9: 0, 0: 0}).is_ready for each in (CONSUMER, FOLLOWER)] == [False, True]
+    assert Client(alone).begin({9: 0}).is_ready
+    results = [(each.partition_index, each.high_watermark) for each in Client(alone).fetch({9: 0, 1: 5, 0: 0})]
+    assert results == [(1, -1), (0, 0), (9, -1)]
+
+
+@pytest.mark.parametrize(("known", "is_ready"), [(-1, False), (0, True), (1, False)])
+def test_a_follower_learns_of_deleted_records_without_waiting(alone, known, is_ready):
+    alone[0].delete_records(write(alone[0]))
+    assert Client(alone, FOLLOWER).begin({0: 1}, log_start_offset=known).is_ready is is_ready
+
+
+def test_a_follower_whose_log_diverges_commits_nothing():
+    broker = Broker()
+    follower = Client(broker, FOLLOWER)
+    for _ in range(2):
+        [result] = follower.fetch({0: write(broker[0])}, last_fetched_epoch=4)
+        assert (result.diverging_epoch.end_offset, result.high_watermark, follower.session.is_ready) == (0, 0, True)
+
+
+@pytest.mark.parametrize(
+    ("broker_id", "fetcher", "epoch", "error"),
+    [
+        (2, Fetcher(11), 5, "NONE"),
+        (2, Fetcher(11), 4, "FENCED_LEADER_EPOCH"),
+        (2, Fetcher(10), 5, "NOT_LEADER_OR_FOLLOWER"),
+        (2, FOLLOWER, 5, "NOT_LEADER_OR_FOLLOWER"),
+        (1, Fetcher(12, 8), 5, "UNKNOWN_LEADER_EPOCH"),
+        (1, Fetcher(12, 8), -1, "NOT_LEADER_OR_FOLLOWER"),
+        (1, Fetcher(12, 0, 6), 5, "NOT_LEADER_OR_FOLLOWER"),
+    ],
+)
+def test_who_may_fetch_from_which_replica(broker_id, fetcher, epoch, error):
+    [result] = Client(Broker(broker_id), fetcher).fetch({0: 0}, current_leader_epoch=epoch)
+    assert error_name(result.error_code) == error
+
+
+def test_only_fetch_6_and_later_know_a_storage_error(alone):
+    alone.replicas.fail(TopicPartition(TOPIC_ID, 0))
+    errors = [error_name(Client(alone, Fetcher(version)).fetch({0: 0})[0].error_code) for version in (5, 6, 7)]
+    assert errors == ["NOT_LEADER_OR_FOLLOWER", "KAFKA_STORAGE_ERROR", "KAFKA_STORAGE_ERROR"]
+
+
+@pytest.mark.parametrize(("rack", "offset", "preferred"), [("r0", 0, 0), ("r0", 1, 0), ("r0", 2, -1), ("r2", 1, -1)])
+def test_a_consumer_is_sent_to_an_in_sync_follower_in_its_rack_that_has_its_offset(rack, offset, preferred):
+    broker = Broker()
+    write(broker[0], 2)
+    for follower_id in (0, 2):
+        Client(broker, Fetcher(12, follower_id)).fetch({0: 1}, log_start_offset=0)
+    consumer = Client(broker, Fetcher(12, rack=rack))
+    assert [(each.preferred_read_replica, each.records) for each in consumer.fetch({0: offset})] == [(preferred, b"")]
+    assert consumer.session.is_ready == bool(consumer.fetch({})) == (preferred == 0)
+
+
+def test_a_session_rejects_another_epoch_id_or_way_to_name_topics(alone):
+    consumer = Client(alone)
+    consumer.fetch({0: 0}), consumer.fetch({})
+
+    def error(session_id, epoch, version=12):
+        request = FetchRequestData(session_id=session_id, session_epoch=epoch)
+        return error_of(consumer.cache.open, request, Fetcher(version))
+
+    assert error(consumer.id, 1) == error(consumer.id, 3) == "INVALID_FETCH_SESSION_EPOCH"
+    assert error(consumer.id, 2, 13) == "FETCH_SESSION_TOPIC_ID_ERROR"
+    assert (error(consumer.id, -1), error(consumer.id, 2)) == (None, "FETCH_SESSION_ID_NOT_FOUND")
+    assert (consumer.cache.sessions, alone[0].watchers) == ({}, {})
+    assert [next_epoch(each) for each in (2**31 - 2, 2**31 - 1)] == [2**31 - 1, 1]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "partitions", "age_s", "is_used", "is_evicted"),
+    [
+        (CONSUMER, CONSUMER, 2, 120, False, False),
+        (FOLLOWER, CONSUMER, 1, 121, False, True),
+        (CONSUMER, CONSUMER, 1, 121, True, False),
+        (CONSUMER, CONSUMER, 2, 121, True, True),
+        (FOLLOWER, CONSUMER, 2, 121, True, False),
+        (CONSUMER, FOLLOWER, 1, 0, True, True),
+        (FOLLOWER, FOLLOWER, 1, 0, True, True),
+    ],
+)
+def test_which_session_makes_room_for_a_new_one(alone, old, new, partitions, age_s, is_used, is_evicted):
+    cache = FetchSessionCache(alone.replicas, 1, Random(0))
+    first, second = Client(alone, old, cache), Client(alone, new, cache)
+    first.fetch({0: 0})
+    alone.time_s += age_s
+    if is_used:
+        first.fetch({})
+    second.fetch(dict.fromkeys(range(partitions), 0))
+    assert (list(cache.sessions), second.id > 0) == ([second.id if is_evicted else first.id], is_evicted)
+
+
+def test_the_content_of_a_session_is_that_of_its_moment_and_takes_bounded_memory(alone):
+    consumer = Client(alone)
+    contents = [consumer.begin({0: 0, 1: 0}).content, *(consumer.begin({0: each}).content for each in range(1, 300))]
+    contents.append(consumer.begin({}, forget=[0]).content)
+    for offset, content in enumerate(contents):
+        content.complete(request := FetchRequestData())
+        assert [each.fetch_offset for each in request.topics[0].partitions] == ([offset, 0] if offset < 300 else [0])
+        assert content.length < 150

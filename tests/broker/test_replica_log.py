@@ -1,0 +1,134 @@
+"""A replica's log reads like a plain list of its batches, and has Kafka's epochs, segments and retention."""
+
+from random import Random
+
+import pytest
+
+from pykraft.broker.storage.compaction import due_offset
+from pykraft.broker.storage.log_validator import LogConfig
+from pykraft.broker.storage.record_batch import decode_records
+from pykraft.broker.storage.replica_log import SimulatedLog, Storage
+from pykraft.broker.storage.retention import retained_offset, retained_offset_by_batch
+from pykraft.log.batch import read_header
+from tests.broker.replicas import batch
+from tests.profile import seeds
+
+SIZE = len(batch())
+
+
+def log_of(*timestamps_ms, epochs=(), segment_bytes=2 * SIZE, segment_ms=10**9):
+    """Return a committed log with one record for each timestamp, all appended at the time 500."""
+    log = SimulatedLog(Storage(wall_time_ms=lambda: 500))
+    log.segments.bytes_max, log.segments.span_ms = segment_bytes, segment_ms
+    for offset, timestamp_ms in enumerate(timestamps_ms):
+        log.append(batch(offset, epochs[offset] if epochs else 0, timestamp_ms=timestamp_ms))
+    log.high_watermark = log.end_offset
+    return log
+
+
+def segments(log):
+    return [(each.base_offset, each.size_bytes // SIZE, each.first_ms, each.latest_ms) for each in log.segments.all]
+
+
+def check_reads(log, batches, rng):
+    offset, end = sorted(rng.randint(log.start_offset, log.end_offset) for _ in range(2))
+    wanted = [each for each in batches if offset < read_header(each).next_offset <= end]
+    first = len(wanted[0]) if wanted else 1
+    for limit in (first - 1, first, first + 1, 2 * first, 10**6):
+        expected = b"".join(wanted)[: max(limit, first)]
+        assert log.read(offset, end, limit, has_one_batch=True) == expected
+        assert log.read(offset, end, limit, has_one_batch=False) == (expected if limit >= first else b"")
+        assert log.readable_bytes(offset, end, limit) == len(expected)
+    records = [one for each in batches for one in decode_records(each) if one.offset >= log.start_offset]
+    assert (list(log.records()), log.size_bytes) == (records, sum(map(len, batches)))
+    assert log.find_timestamp(5) == next((each for each in records if each.timestamp_ms >= 5), None)
+    assert all(log.find_copy(each, read_header(each).next_offset) is each for each in batches)
+
+
+@pytest.mark.parametrize("seed", seeds(3, nightly=100))
+def test_reads_after_appends_truncations_and_deletions(seed):
+    rng, log, batches = Random(seed), log_of(), []
+    for _ in range(80):
+        offset, action = rng.randint(log.start_offset, log.end_offset), rng.random()
+        if action < 0.75:
+            batches.append(batch(log.end_offset, 0, rng.randint(1, 3), rng.randrange(10)))
+            log.append(batches[-1])
+            log.high_watermark = log.end_offset
+        elif action < 0.87:
+            log.truncate(offset)
+            batches = [each for each in batches if read_header(each).next_offset <= offset]
+            assert log.start_offset <= log.high_watermark == log.end_offset <= offset
+        else:
+            log.delete_before(offset)
+            batches = [each for each in batches if read_header(each).next_offset > offset]
+            assert log.start_offset == offset
+        check_reads(log, batches, rng)
+
+
+def test_an_epoch_ends_where_the_next_begins():
+    log = log_of(1, 1, 1, 1, epochs=[0, 0, 2, 4])
+    ends = [(-1, -1), (0, 2), (0, 2), (2, 3), (2, 3), (4, 4), (-1, -1)]
+    assert [log.end_of_epoch(each) for each in range(-1, 6)] == ends
+    log.delete_before(1)
+    assert [log.epoch_at(each) for each in range(4)] == [-1, 0, 2, 4]
+    log.truncate(3)
+    assert (log.last_epoch, log.end_of_epoch(2)) == (2, (2, 3))
+    log.begin_epoch(5, 3), log.begin_epoch(7, 3)
+    assert (log.last_epoch, log.end_of_epoch(5)) == (7, (2, 3)), "an epoch without records is replaced"
+    log.restart_at(9)
+    assert (log.last_epoch, log.size_bytes, log.segments.all) == (-1, 0, [])
+
+
+def test_a_segment_ends_at_its_size_or_its_span_of_timestamps():
+    assert segments(log_of(5, 3, 0, 0, -1)) == [(0, 2, 5, 5), (2, 2, 0, 0), (4, 1, -1, 500)]
+    assert segments(log_of(0, 10, 11, 21, segment_bytes=10**6, segment_ms=10)) == [(0, 2, 0, 10), (2, 2, 11, 21)]
+
+
+def test_segments_follow_a_split_a_truncation_and_a_deletion():
+    log = log_of(1, 2, 3, 4, 5, 6)
+    log.split_segment(1), log.split_segment(2)
+    log.segments.cleaned_offset = 4
+    log.truncate(3)
+    assert (segments(log), log.segments.cleaned_offset) == ([(0, 1, 1, 1), (1, 1, 2, 2), (2, 1, 3, 3)], 2)
+    log.delete_before(2)
+    assert segments(log) == [(2, 1, 3, 3)]
+
+
+@pytest.mark.parametrize(
+    ("retention_ms", "retention_bytes", "committed", "by_segment", "by_batch"),
+    [
+        (-1, -1, 5, 0, 0),
+        (80, -1, 5, 0, 1),
+        (79, -1, 5, 2, 2),
+        (0, -1, 5, 5, 5),
+        (0, -1, 3, 2, 3),
+        (-1, 3 * SIZE + 1, 5, 0, 1),
+        (-1, 3 * SIZE, 5, 2, 2),
+        (-1, 0, 4, 4, 4),
+    ],
+)
+def test_retention_deletes_whole_committed_segments(retention_ms, retention_bytes, committed, by_segment, by_batch):
+    log, config = log_of(10, 20, 30, 40, 50), LogConfig(retention_ms=retention_ms, retention_bytes=retention_bytes)
+    log.high_watermark = committed
+    assert (retained_offset(log, config, 100), retained_offset_by_batch(log, config, 100)) == (by_segment, by_batch)
+
+
+@pytest.mark.parametrize(
+    ("cleaned", "committed", "configs", "due"),
+    [
+        (0, 5, {}, 4),
+        (0, 3, {}, 2),
+        (0, 1, {}, None),
+        (2, 5, {}, None),
+        (2, 5, {"min_dirty_ratio": 0.49}, 4),
+        (2, 5, {"max_compaction_lag_ms": 70}, None),
+        (2, 5, {"max_compaction_lag_ms": 69}, 4),
+        (4, 5, {"max_compaction_lag_ms": 1}, None),
+        (0, 5, {"min_compaction_lag_ms": 60}, 4),
+        (0, 5, {"min_compaction_lag_ms": 61}, 2),
+    ],
+)
+def test_a_compaction_is_due_for_closed_committed_segments_that_are_dirty_enough(cleaned, committed, configs, due):
+    log = log_of(10, 20, 30, 40, 50)
+    log.segments.cleaned_offset, log.high_watermark = cleaned, committed
+    assert due_offset(log, LogConfig(**configs), 100) == due

@@ -1,0 +1,169 @@
+"""How a broker's replicas follow the metadata, fetch from their leaders and propose ISRs, without sockets."""
+
+import math
+
+import pytest
+
+from pykraft.broker.replication.replica_reports import IsrChanges
+from pykraft.image.model import ResourceType, TopicPartition
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages import alter_partition_response as altered
+from pykraft.protocol.messages.fetch_response import FetchableTopicResponse, FetchResponseData, PartitionData
+from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord
+from pykraft.protocol.records.config_record import ConfigRecord
+from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
+from tests.broker.replicas import LAG_S, TOPIC_ID, Broker, batch, error_of, fetch, write
+
+FIRST, SECOND = TopicPartition(TOPIC_ID, 0), TopicPartition(TOPIC_ID, 1)
+
+
+def respond(session, session_id=4, **fields):
+    """Give a follower the leader's response, which has `fields` for partition 0."""
+    topics = [FetchableTopicResponse("t", partitions=[PartitionData(0, **fields)])] if fields else []
+    return session.on_response(FetchResponseData(session_id=session_id, responses=topics))
+
+
+def listed(session):
+    """Return the session epoch, the offset of each partition and the forgotten partitions of the next Fetch."""
+    request = session.next_request()
+    offsets = [(each.partition, each.fetch_offset) for topic in request.topics for each in topic.partitions]
+    return (
+        request.session_epoch,
+        offsets,
+        [each for topic in request.forgotten_topics_data for each in topic.partitions],
+    )
+
+
+@pytest.fixture
+def follower():
+    return Broker(0)
+
+
+@pytest.fixture
+def session(follower):
+    """The follower's session, whose first Fetch is under way."""
+    assert listed(follower.replicas.sessions[1]) == (0, [(0, 0), (1, 0)], [])
+    return follower.replicas.sessions[1]
+
+
+def test_a_follower_lists_only_changes_until_its_session_is_lost(follower, session):
+    respond(session, records=batch())
+    assert listed(session) == (1, [(0, 1)], [])
+    respond(session)
+    follower.change(1, leader=2)
+    assert (listed(session), list(follower.replicas.sessions[2].replicas)) == ((2, [], [1]), [SECOND])
+    session.reset()
+    assert listed(session) == (0, [(0, 1)], [])
+
+
+def test_without_a_session_the_partition_that_got_records_goes_last(session):
+    respond(session, session_id=0, records=batch())
+    assert listed(session) == (0, [(1, 0), (0, 1)], [])
+
+
+@pytest.mark.parametrize("leader", [0, 1, 2, -1])
+def test_a_response_of_an_earlier_leader_epoch_is_dropped(follower, session, leader):
+    follower.change(0, leader=leader)
+    respond(session, records=batch())
+    session.on_start_offset(FIRST, 5, 10)
+    assert follower[0].log.end_offset == 0
+
+
+def test_a_failed_partition_waits_twice_as_long_each_time_and_holds_up_no_other(follower, session):
+    for backoff_s in (0.01, 0.02, 0.04):
+        assert respond(session, error_code=ErrorCode.UNKNOWN_LEADER_EPOCH) == []
+        assert listed(session)[1:] == ([], [0])
+        assert session.next_request().max_wait_ms == pytest.approx(1000 * backoff_s, abs=1)
+        follower.time_s = session.retry_s
+        assert listed(session)[1:] == ([(0, 0)], [])
+    assert session.settings.next_backoff_s(0.9) == 1
+
+
+def test_a_follower_that_is_out_of_range_continues_at_the_leaders_start(follower, session):
+    assert respond(session, error_code=ErrorCode.OFFSET_OUT_OF_RANGE) == [FIRST]
+    session.on_start_offset(FIRST, 5, 10)
+    follower.time_s += 1
+    assert listed(session)[1] == [(0, 10)]
+
+
+def test_a_follower_waits_long_only_while_it_is_in_sync_and_knows_the_high_watermark(follower, session):
+    respond(session, records=batch(), high_watermark=0)
+    assert session.next_request().max_wait_ms == 500
+    respond(session, high_watermark=1)
+    assert (session.next_request().max_wait_ms, session.next_request().min_bytes) == (10_000, 1)
+    follower.change(0, isr=[1])
+    assert session.next_request().max_wait_ms == 500
+
+
+def test_a_held_replica_fetches_only_after_its_release_or_a_leadership(follower, session):
+    follower.replicas.hold([FIRST, SECOND])
+    follower.change(0, leader=1)
+    assert session.next_request() is None
+    follower.replicas.release_held([SECOND])
+    assert list(session.replicas) == [SECOND]
+    follower.change(0, leader=0)
+    follower.replicas.hold([FIRST])
+    assert follower.replicas.held == set()
+
+
+def test_watchers_learn_of_each_change_of_the_brokers_own_leaderships(follower):
+    seen = []
+    follower.replicas.watch_leadership(lambda *change: seen.append(change))
+    for fields in ({"leader": 2}, {"leader": 0}, {"isr": [0]}, {"leader": 1}):
+        follower.change(0, **fields)
+    assert seen == [("t", 0, 7), ("t", 0, None)]
+
+
+def test_a_moved_replica_and_a_deleted_topic_free_their_records():
+    broker = Broker()
+    write(broker[0]), write(broker[1])
+    broker.change(0, replicas=[0, 2], isr=[0], leader=0)
+    assert error_of(broker.replicas.find, "t", 0) == "NOT_LEADER_OR_FOLLOWER"
+    broker.apply(RemoveTopicRecord(topic_id=TOPIC_ID))
+    assert (error_of(broker.replicas.find, "t", 1), broker.replicas.storage.used_bytes) == (
+        "UNKNOWN_TOPIC_OR_PARTITION",
+        0,
+    )
+
+
+def test_a_topics_config_overrides_the_brokers_at_once():
+    broker = Broker()
+    for kind, name, value in ((ResourceType.BROKER, "", 3), (ResourceType.TOPIC, "t", 2)):
+        broker.apply(ConfigRecord(kind, name, "min.insync.replicas", str(value)))
+        assert broker[0].config.min_insync_replicas == value
+
+
+@pytest.mark.parametrize("field", ["fenced", "in_controlled_shutdown"])
+def test_only_the_current_incarnation_of_an_active_broker_may_join_an_isr(field):
+    broker = Broker()
+    assert [each for each in range(-2, 10) if broker.replicas.is_isr_eligible(2, each)] == [-1, 7]
+    assert [each for each in range(-2, 10) if broker.replicas.is_stale(2, each)] == list(range(7))
+    broker.apply(BrokerRegistrationChangeRecord(broker_id=2, broker_epoch=7, **{field: 1}))
+    assert not broker.replicas.is_isr_eligible(2, 7)
+
+
+def test_a_waiting_follower_is_proposed_when_its_broker_is_unfenced():
+    broker = Broker()
+    broker.apply(BrokerRegistrationChangeRecord(broker_id=2, broker_epoch=7, fenced=1))
+    fetch(broker, broker[0], 2, 0, waits=True)
+    assert (broker.replicas.isr_proposals(), broker.replicas.isr_check_s) == ({}, broker.time_s + LAG_S)
+    broker.apply(BrokerRegistrationChangeRecord(broker_id=2, broker_epoch=7, fenced=-1))
+    assert (broker.replicas.isr_check_s, list(broker.replicas.isr_proposals())) == (-math.inf, [FIRST])
+
+
+@pytest.mark.parametrize("error", ["NONE", "REQUEST_TIMED_OUT", "FENCED_LEADER_EPOCH"])
+def test_a_proposal_is_sent_again_only_if_its_outcome_is_open(error):
+    broker = Broker()
+    fetch(broker, broker[0], 2, 0)
+    result = altered.PartitionData(0, ErrorCode[error], 1, 5, [1, 0, 2], partition_epoch=10)
+    response = altered.AlterPartitionResponseData(topics=[altered.TopicData(topic_id=TOPIC_ID, partitions=[result])])
+    assert IsrChanges(broker.replicas).complete(response) == (2 in broker[0].state.isr) == (error == "NONE")
+    assert bool(IsrChanges(broker.replicas).sent) == (error == "REQUEST_TIMED_OUT")
+
+
+def test_a_full_broker_still_stores_offsets():
+    broker = Broker()
+    broker.replicas.stored_bytes_max = 2 * len(batch())
+    assert [error_of(write, broker[0]) for _ in range(3)] == [None, None, "POLICY_VIOLATION"]
+    errors = [error_of(broker.replicas.check_room, "__consumer_offsets", 2**26 + more) for more in (0, 1)]
+    assert errors == [None, "POLICY_VIOLATION"]
