@@ -58,6 +58,7 @@ nav:
       - A cluster without Java: cluster.md
       - An application on a bad day: chaos.md
       - Test with a controller: testing.md
+      - Sharing a process with your tests: test-process.md
       - Migration tests: migration-testing.md
       - Fault injection: faults.md
       - HTTP control interface: control-api.md

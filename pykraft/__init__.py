@@ -42,7 +42,11 @@ else:
             raise AttributeError(f"module 'pykraft' has no attribute {name!r}")
         from importlib import import_module
 
-        value = globals()[name] = getattr(import_module(_MODULES[name]), name)
+        try:
+            value = globals()[name] = getattr(import_module(_MODULES[name]), name)
+        except Exception:
+            import_module("pykraft.common.host").require_posix()  # Its error says what to do.
+            raise
         return value
 
     def __dir__():

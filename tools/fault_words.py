@@ -7,7 +7,7 @@ python -m tools.fault_words --check    exit with 1 if they are out of date
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -16,8 +16,9 @@ from pykraft.chaos import faults
 from pykraft.chaos.schedule import load_schedule, shipped_names
 from pykraft.faults.kinds import KINDS, ON, RuleOptions
 from pykraft.testing.http.brokers import BROKERS
+from pykraft.testing.http.records import RECORDS
 from pykraft.testing.http.replay import REPLAY
-from pykraft.testing.http.routes import Route, Routes
+from pykraft.testing.http.routes import Route
 from pykraft.testing.http.serve import all_tables
 from tools import page_parts
 from tools.page_parts import table
@@ -53,7 +54,7 @@ def render_routes(page: str) -> str:
     return page_parts.put(page, "requests", "\n\n".join(tables))
 
 
-def render_more_routes(routes: Routes, page: str) -> str:
+def render_more_routes(routes: Iterable[Route], page: str) -> str:
     """Return the page with the current routes that a command has besides those of a controller."""
     own = (each for each in routes if not each.path.startswith("/inject/"))  # chaos.md has those.
     return page_parts.put(page, "requests", table("route | arguments | effect", map(_route, own)))
@@ -86,7 +87,7 @@ if __name__ == "__main__":
         DOCS / "faults.md": render_options,
         DOCS / "control-api.md": render_routes,
         DOCS / "chaos.md": render_chaos,
-        DOCS / "cluster.md": partial(render_more_routes, BROKERS),
+        DOCS / "cluster.md": partial(render_more_routes, [*RECORDS, *BROKERS]),
         DOCS / "replay.md": partial(render_more_routes, REPLAY),
     }
     sys.exit(page_parts.main("tools.fault_words", pages))

@@ -9,7 +9,8 @@ from typing import Any, TypeVar
 
 import trio
 
-from pykraft.server.running_clock import RunningClock, Stalls, wait_for_node
+from pykraft.server.node_thread import NodeThread, keep_sockets_from_children
+from pykraft.server.running_clock import RunningClock, Stalls
 
 T = TypeVar("T")
 
@@ -21,7 +22,7 @@ class BackgroundLoop:
         self._clock = RunningClock(stalls)
         self._error: BaseException | None = None
         self._ready = threading.Event()
-        self._thread = threading.Thread(target=self._run, name=name, daemon=True)
+        self._thread = NodeThread(name, self._run)
         self._thread.start()
         self._ready.wait()
 
@@ -32,6 +33,7 @@ class BackgroundLoop:
             self._error = error
 
     async def _main(self) -> None:
+        keep_sockets_from_children()
         self._token = trio.lowlevel.current_trio_token()
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
@@ -46,14 +48,16 @@ class BackgroundLoop:
                 for task in tasks:
                     starting.start_soon(self._nursery.start, task)
 
-        wait_for_node(lambda: trio.from_thread.run(start_all, trio_token=self._token))
+        self._thread.wait_for(lambda: trio.from_thread.run(start_all, trio_token=self._token))
 
     def call(self, fn: Callable[..., T], *arguments: Any) -> T:
         """Call a function in the thread of the loop. Raises what it raises, trio.RunFinishedError after a failure."""
-        return wait_for_node(lambda: trio.from_thread.run_sync(fn, *arguments, trio_token=self._token))
+        return self._thread.wait_for(lambda: trio.from_thread.run_sync(fn, *arguments, trio_token=self._token))
 
     def close(self) -> None:
         """Cancel all tasks and wait until they have ended. Raises the error that ended the loop before."""
+        if self._thread.is_of_parent:
+            return
         with suppress(trio.RunFinishedError, trio.Cancelled):
             self.call(self._nursery.cancel_scope.cancel)
         self._thread.join()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import socket
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
 from typing import Final, NoReturn
@@ -19,6 +18,7 @@ from pykraft.broker.controller_client.lifecycle import BrokerLifecycle
 from pykraft.broker.controller_client.metadata_fetcher import MetadataFetcher
 from pykraft.broker.network.listener import BrokerListener
 from pykraft.broker.state import BrokerState, SimulatedBrokerError
+from pykraft.common.ports import HeldPort
 from pykraft.errors import root_causes
 from pykraft.gate import Gate
 
@@ -104,11 +104,7 @@ class BrokerServer:
         self.port_holder.close()
         for each in self.state.listener_addresses():
             with suppress(OSError):
-                holder = self.port_holder.enter_context(
-                    socket.socket(socket.AF_INET6 if ":" in each.host else socket.AF_INET)
-                )
-                holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                holder.bind((each.host, each.port))
+                self.port_holder.callback(HeldPort(each.host, each.port).close)
 
     def raise_failure(self) -> NoReturn:
         """Raise the `failure` now, and not again at the end of `running`."""

@@ -108,6 +108,10 @@ def cluster_options(parser: argparse.ArgumentParser, port: int) -> None:
         " refused, or named in a warning if it is harmless",
     )  # fmt: skip
     option(
+        "--kafka-defaults", action="store_true",
+        help="use Kafka's own timeouts, delays and log cleaning, instead of the defaults that make tests quick",
+    )  # fmt: skip
+    option(
         "--max-stored-bytes", type=int, metavar="BYTES",
         help="the limit of each broker's records, past which producers get POLICY_VIOLATION (default: 512 MiB)",
     )  # fmt: skip

@@ -22,6 +22,7 @@ from pykraft.server.events import Emit
 from pykraft.server.node import Node
 from pykraft.testing.cluster_handle import Cluster, faults_of
 from pykraft.testing.cluster_layout import first_controller_id
+from pykraft.testing.cluster_topics import StartTopic
 
 CHECK_INTERVAL_S: Final = 1.0
 
@@ -86,12 +87,13 @@ async def _run(
             async with trio.open_nursery() as nursery:
                 if options.control:
                     from pykraft.testing.http.brokers import BROKERS
+                    from pykraft.testing.http.records import RECORDS
                     from pykraft.testing.http.serve import ControlSettings, open_control
 
                     control = await open_control(ControlSettings(options.control.host, options.control.port, token))
-                    nursery.start_soon(partial(control.serve, cluster, BROKERS, started=started))
+                    nursery.start_soon(partial(control.serve, cluster, BROKERS, RECORDS, started=started))
                     reported = control.reported
-                await trio.to_thread.run_sync(_start, cluster, options)
+                await trio.to_thread.run_sync(cluster.start)
                 if options.security:
                     reported = {**_for_clients(cluster, directory), **reported}
                 emit("ready", **_description(cluster), topics=[each.name for each in options.topic], **reported)
@@ -130,6 +132,8 @@ def _assemble(
         bootstrap_port=options.bootstrap_port,
         authorizer=options.authorizer,
         security=options.security,
+        kafka_defaults=options.kafka_defaults,
+        topics=[StartTopic(*each) for each in options.topic],
         journal=journal,
         emit=emit,
         on_start=on_start,
@@ -139,12 +143,6 @@ def _assemble(
 
 def _first_or_all(ports: list[int]) -> int | list[int]:
     return ports[0] if len(ports) == 1 else ports
-
-
-def _start(cluster: Cluster, options: argparse.Namespace) -> None:
-    cluster.start()
-    for topic in options.topic:
-        cluster.create_topic(*topic)
 
 
 def _for_clients(cluster: Cluster, directory: Path) -> dict[str, Any]:

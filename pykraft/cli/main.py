@@ -12,8 +12,9 @@ from importlib import import_module
 from typing import Any, Final
 
 from pykraft import __version__
-from pykraft.cli.common import Parser, group_commands, run
+from pykraft.cli.common import CANNOT_RUN, Parser, group_commands, run
 from pykraft.common import collector
+from pykraft.common.host import UnsupportedHostError, require_posix
 from pykraft.errors import MissingExtraError
 
 TASKS: Final = {
@@ -112,6 +113,11 @@ def _commands_named(word: str) -> list[str]:
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run one command and return its exit code."""
+    try:
+        require_posix()
+    except UnsupportedHostError as error:
+        print(error, file=sys.stderr)
+        return CANNOT_RUN
     if arguments is None:
         collector.own_process()
     given = list(sys.argv[1:] if arguments is None else arguments)

@@ -12,6 +12,7 @@ from pykraft.errors import PykraftError
 
 DESCRIPTORS_RESERVED: Final = 64
 """Descriptors that connections leave free for the log, snapshots and imports; at most half of the limit."""
+_OPEN_MAX_OF_MACOS: Final = 10_240
 
 
 class DescriptorLimitError(PykraftError):
@@ -31,17 +32,29 @@ def require_descriptors(count: int, needed_by: str) -> None:
     """
     in_use = _open_descriptors() + count
     needed = in_use + min(in_use, DESCRIPTORS_RESERVED)
-    soft, hard = _limits()
-    for wanted in (min(2 * needed, hard), needed):  # Twice as many leave room for clients.
-        if soft < wanted <= hard:
-            with suppress(ValueError, OSError):  # macOS has a maximum below its unlimited hard limit.
-                resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
-                soft = wanted
+    soft = _raise_limit(2 * needed, needed)  # Twice as many leave room for clients.
     if soft < needed:
         raise DescriptorLimitError(
             f"{needed_by} need a limit of {needed} open files, and this process cannot raise its limit above {soft}:"
             f" start it with `ulimit -n {2 * needed}`, or use fewer"
         )
+
+
+def allow_descriptors(count: int) -> None:
+    """Raise the soft limit, as far as the system allows, so that `count` more descriptors fit below the reserve."""
+    wanted = _open_descriptors() + count + DESCRIPTORS_RESERVED
+    _raise_limit(wanted, min(wanted, _OPEN_MAX_OF_MACOS))
+
+
+def _raise_limit(*choices: int) -> int:
+    """Raise the soft limit to the highest of some values that the system takes, and return the limit."""
+    soft, hard = _limits()
+    for wanted in (min(each, hard) for each in choices):
+        if soft < wanted:
+            with suppress(ValueError, OSError):  # macOS has a maximum below its unlimited hard limit.
+                resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
+                soft = wanted
+    return soft
 
 
 def _limits() -> list[int]:

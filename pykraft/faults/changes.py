@@ -38,7 +38,7 @@ class Changes:
         In a worker thread of trio, raises trio.Cancelled when the task is cancelled. Raises FaultError for a timeout
         that is not a number.
         """
-        _check_timeout(timeout_s)
+        check_timeout(timeout_s)
         deadline_s = real_time.monotonic() + timeout_s
         while True:
             count = self._count
@@ -52,6 +52,7 @@ class Changes:
                 trio.from_thread.check_cancelled()
 
 
-def _check_timeout(timeout_s: object) -> None:
+def check_timeout(timeout_s: object) -> None:
+    """Raise FaultError for a timeout that is not a number."""
     if not isinstance(timeout_s, int | float) or math.isnan(timeout_s):
         raise FaultError(f"timeout_s={timeout_s!r}: give a number of seconds")

@@ -20,6 +20,7 @@ import msgspec
 
 from pykraft.common import real_time
 from pykraft.common.documents import DocumentError, decode_json
+from pykraft.common.forks import not_inherited
 from pykraft.common.user_files import MIB, read_lines, size_text
 from pykraft.errors import PykraftError
 from pykraft.journal.request import Request
@@ -201,7 +202,7 @@ def _open(path: Path) -> BinaryIO:
     """The file, to append to; a line that was cut off is ended."""
     stream = open(path, "a+b", opener=open_private)  # noqa: SIM115 - the writer's thread closes it
     try:
-        fcntl.flock(stream, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        fcntl.flock(not_inherited(stream), fcntl.LOCK_EX | fcntl.LOCK_NB)
         size = stream.seek(0, os.SEEK_END)
         if size:
             stream.seek(0)

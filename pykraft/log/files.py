@@ -110,6 +110,13 @@ class DirectoryLock:
                 self._fd = None
                 self._held.discard(self._key)
 
+    @classmethod
+    def forget_all(cls) -> None:
+        """Empty the table in a forked child, which inherits no record lock."""
+        cls._held, cls._held_guard = set(), threading.Lock()
+
+
+os.register_at_fork(after_in_child=DirectoryLock.forget_all)
 
 _LINUX_FLOCK = struct.Struct("hhqqi4x")
 

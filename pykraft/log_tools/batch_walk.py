@@ -44,6 +44,7 @@ class RawRecord(NamedTuple):
     key: bytes | None
     value: bytes | None
     header_keys: tuple[str, ...]
+    header_values: tuple[bytes | None, ...] = ()
 
 
 @contextmanager
@@ -136,19 +137,20 @@ def _record(batch: bytes, position: int, header: BatchHeader) -> tuple[RawRecord
     count, at = varint(batch, at)
     if not 0 <= count <= len(batch) - at:
         raise UnreadableError(f"Found invalid number of record headers {count}")
-    keys = []
+    keys, values = [], []
     for _ in range(count):
         name, at = nullable_bytes(batch, at)
         if name is None:
             raise UnreadableError("Invalid negative header key size -1")
         keys.append(name.decode(errors="replace"))
-        _, at = nullable_bytes(batch, at)
+        data, at = nullable_bytes(batch, at)
+        values.append(data)
     if at != stop:
         raise UnreadableError(f"Invalid record size: expected to read {size} bytes in record payload, but instead read"
                               f" {at - position}")  # fmt: skip
     has_append_time = header.attributes & LOG_APPEND_TIME_ATTRIBUTE
     timestamp = header.max_timestamp_ms if has_append_time else header.base_timestamp_ms + timestamp_delta
-    return RawRecord(header.base_offset + offset_delta, timestamp, key, value, tuple(keys)), stop
+    return RawRecord(header.base_offset + offset_delta, timestamp, key, value, tuple(keys), tuple(values)), stop
 
 
 def nullable_bytes(batch: bytes, position: int) -> tuple[bytes | None, int]:

@@ -8,17 +8,14 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
 from pykraft.common import real_time
-from pykraft.common.blocking import outside_trio
 
 LATENESS_S_MAX: Final = 0.1
 """An event loop that is later than this for its next turn is stalled."""
-
-T = TypeVar("T")
 
 
 class Stalls(trio.abc.Instrument):
@@ -82,13 +79,3 @@ class RunningClock(trio.abc.Clock):
 
     def deadline_to_sleep_time(self, deadline: float) -> float:
         return min(deadline - self.current_time(), self._sleep_s_max)
-
-
-def wait_for_node(call: Callable[[], T]) -> T:
-    """Make a call of `trio.from_thread` to a node's event loop, also from a test that is a trio task.
-
-    In a node's own thread, as in the function of a rule, trio's RuntimeError prevents a deadlock.
-    """
-    if trio.lowlevel.in_trio_run() and isinstance(trio.lowlevel.current_clock(), RunningClock):
-        return call()
-    return outside_trio(call)

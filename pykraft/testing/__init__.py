@@ -38,6 +38,7 @@ __all__ = [
     "MigrationControl",
     "NoKafkaError",
     "Quorum",
+    "Record",
     "RejectedError",
     "Replay",
     "Request",
@@ -106,6 +107,7 @@ if TYPE_CHECKING:
     from pykraft.testing.migration_control import MigrationControl
     from pykraft.testing.quorum_handle import Quorum, quorum
     from pykraft.testing.real_kafka import KafkaCluster, NoKafkaError, kafka_cluster
+    from pykraft.testing.records import Record
     from pykraft.testing.replay_handle import Replay, replay
     from pykraft.testing.simulated_group import StartBrokers, simulated_brokers
     from pykraft.testing.start import controller, serve_controller
@@ -145,6 +147,7 @@ else:
         "MigrationControl": "pykraft.testing.migration_control",
         "NoKafkaError": "pykraft.testing.real_kafka",
         "Quorum": "pykraft.testing.quorum_handle",
+        "Record": "pykraft.testing.records",
         "RejectedError": "pykraft.testing.errors",
         "Replay": "pykraft.testing.replay_handle",
         "Request": "pykraft.journal.request",
@@ -178,7 +181,11 @@ else:
             raise AttributeError(f"module 'pykraft.testing' has no attribute {name!r}")
         from importlib import import_module
 
-        value = globals()[name] = getattr(import_module(_MODULES[name]), name)
+        try:
+            value = globals()[name] = getattr(import_module(_MODULES[name]), name)
+        except Exception:
+            import_module("pykraft.common.host").require_host()  # Its error says what to do.
+            raise
         return value
 
     def __dir__():

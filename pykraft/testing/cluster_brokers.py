@@ -3,20 +3,36 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from typing import Any, TypeVar
+from contextlib import suppress
+from typing import Any, Final, TypeVar
+
+import trio
 
 from pykraft.broker.broker import SimulatedBroker, clients_of, join, server_of
+from pykraft.broker.context import BrokerServices
 from pykraft.broker.groups.coordinator import GroupCoordinator
 from pykraft.broker.groups.shard import AnyGroup
 from pykraft.broker.network.connection import Observer
 from pykraft.broker.network.listener import BrokerListener
 from pykraft.broker.replication.partition import SimulatedPartition
+from pykraft.broker.transactions.coordinator import TransactionCoordinator
+from pykraft.common import real_time
+from pykraft.faults.changes import check_timeout
 from pykraft.faults.errors import FaultError
-from pykraft.image.model import TopicPartition
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import TopicImage, TopicPartition
 from pykraft.protocol.messages.offset_commit_value import OffsetCommitValue
 from pykraft.testing.cluster_layout import BrokerPlace
+from pykraft.testing.errors import ControllerError, WaitTimeoutError
 
 T = TypeVar("T")
+
+POLL_S_MIN: Final = 0.001
+POLL_S_MAX: Final = 0.02
+
+
+class NotYetError(Exception):
+    """What a wait looks for is not there. The message says what is there instead."""
 
 
 class ClusterBrokers:
@@ -25,6 +41,8 @@ class ClusterBrokers:
     def __init__(self, build: Callable[[BrokerPlace, str], SimulatedBroker], places: list[BrokerPlace], release: str):
         self.release = release
         self.by_id = {each.broker_id: build(each, release) for each in places}
+        self.last_groups: list[str] = []
+        """The groups as they were last described."""
         self._build = build
         self._observer: Observer | None = None
 
@@ -40,6 +58,31 @@ class ClusterBrokers:
     def call(self, function: Callable[..., T], *arguments: Any) -> T:
         """Call a function in the brokers' thread."""
         return server_of(next(iter(self))).in_thread().call(function, *arguments)
+
+    def wait(self, awaited: str, look: Callable[[], T], timeout_s: float) -> T:
+        """Call `look` in the brokers' thread until it does not raise NotYetError, and return its result.
+
+        Raises WaitTimeoutError, and ControllerError if a broker has failed or the cluster has stopped.
+        """
+        check_timeout(timeout_s)
+        deadline_s, pause_s = real_time.monotonic() + timeout_s, POLL_S_MIN
+        while True:
+            begun_s = real_time.monotonic()
+            try:
+                return self.call(look)
+            except trio.RunFinishedError:
+                raise ControllerError("the cluster has stopped; start() starts it again") from None
+            except NotYetError as instead:
+                for failure in filter(None, (each.failure for each in self)):
+                    raise ControllerError(failure) from None
+                if begun_s >= deadline_s:
+                    raise WaitTimeoutError(
+                        f"timed out after {timeout_s:g} s waiting for {awaited}: {instead}"
+                    ) from None
+            real_time.sleep(max(pause_s, real_time.monotonic() - begun_s))  # A long look must leave the brokers time.
+            pause_s = min(2 * pause_s, POLL_S_MAX)
+            with suppress(RuntimeError):  # Not a worker thread of trio.
+                trio.from_thread.check_cancelled()
 
     def start(self, task: Callable[..., Awaitable[object]]) -> None:
         """Start a task in the brokers' thread, and return when it has reported that it has started."""
@@ -71,6 +114,42 @@ class ClusterBrokers:
         """Return the listeners of the brokers that a readiness probe would accept."""
         return [clients_of(each).listener for each in self if each.running and not each.fenced]
 
+    def image(self) -> MetadataImage:
+        """Return the latest metadata that any broker has."""
+        return max((server_of(each).state.metadata_log.image for each in self), key=lambda each: each.offset)
+
+    def topic(self, name: str) -> TopicImage | None:
+        """Return a topic of that metadata."""
+        return self.image().topics_by_name.get(name)
+
+    def is_frozen(self, broker_id: int) -> bool:
+        """Return whether a broker handles no request because of the fault `freeze`."""
+        return clients_of(self[broker_id]).listener.faults.current.is_frozen
+
+    def leaders_of(self, name: str) -> list[SimulatedPartition]:
+        """Return the leaders of a topic's partitions, or none for an unknown topic. Raises NotYetError."""
+        if (topic := self.topic(name)) is None:
+            return []
+        leaders = []
+        for index in sorted(topic.partitions):
+            if (leader := self.leader_of(TopicPartition(topic.id, index))) is None:
+                raise NotYetError(f"{name}-{index} has no running leader")
+            leaders.append(leader)
+        return leaders
+
+    def require_settled(self, name: str) -> None:
+        """Raise NotYetError while a topic may have acknowledged records that consumers are about to get."""
+        for leader in self.leaders_of(name):
+            if leader.log.high_watermark < leader.log.end_offset:
+                raise NotYetError(f"the last records of {leader} are not replicated")
+        for services in self._running():
+            for transactional_id, each in services.part(TransactionCoordinator).transactions():
+                if each.is_prepared and any(topic == name for topic, _ in each.partitions):
+                    raise NotYetError(f"the transaction of {transactional_id!r} has ended, and {name} lacks its marker")
+
+    def _running(self) -> list[BrokerServices]:
+        return [services for each in self if each.running and (services := clients_of(each).services)]
+
     def leader_of(self, key: TopicPartition) -> SimulatedPartition | None:
         """Return the running leader of a partition in the latest epoch that any broker knows."""
         found = [each for broker in self if broker.running and (each := _replicas(broker).get(key)) is not None]
@@ -84,8 +163,8 @@ class ClusterBrokers:
 
     def groups(self) -> list[tuple[AnyGroup, Mapping[tuple[str, int], OffsetCommitValue]]]:
         """Return the consumer groups of all running coordinators, each with its committed offsets."""
-        parts = (clients_of(broker).services for broker in self if broker.running)
-        coordinators = [each.part(GroupCoordinator) for each in parts if each is not None]
+        by_metadata = sorted(self._running(), key=lambda each: each.image.offset)  # A stale coordinator loses.
+        coordinators = [each.part(GroupCoordinator) for each in by_metadata]
         found = {group.id: (group, each) for each in coordinators for group in each.groups()}
         return [(group, each.shard(group.id).offsets.committed(group.id)) for group, each in found.values()]
 

@@ -8,8 +8,10 @@ import logging
 import os
 import socket
 import sys
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -20,22 +22,28 @@ from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, server_
 from pykraft.broker.endpoints import NODE_LISTENER, NODE_PRINCIPAL
 from pykraft.broker.network.bootstrap import BootstrapAddress
 from pykraft.broker.settings import STORED_BYTES_MAX
+from pykraft.broker.storage.record_batch import encode_with_headers
 from pykraft.chaos.faults import fault_named
 from pykraft.chaos.schedule import Schedule, load_schedule
 from pykraft.common import real_time
 from pykraft.common.address import PORT_MAX, HostPort
+from pykraft.common.descriptors import allow_descriptors
 from pykraft.config.errors import ConfigError
+from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.listeners import SecurityProtocol
 from pykraft.controller.known_keys import check_keys
-from pykraft.faults.errors import FaultError
+from pykraft.errors import PykraftError
+from pykraft.faults.errors import FaultError, check_count
 from pykraft.faults.requests import RequestRule
 from pykraft.faults.rule import Frequency
 from pykraft.image.model import TopicPartition
 from pykraft.journal.journal import Journal
 from pykraft.protocol.api import ApiKey, release_apis
+from pykraft.protocol.errors import ErrorCode
 from pykraft.server.events import Emit
 from pykraft.server.node import Node
 from pykraft.server.running_clock import Stalls
+from pykraft.testing import cluster_groups, cluster_records
 from pykraft.testing import cluster_layout as layout
 from pykraft.testing.admin import set_scram_passwords
 from pykraft.testing.chaos_run import ChaosRun, around_block
@@ -44,11 +52,14 @@ from pykraft.testing.cluster_brokers import ClusterBrokers
 from pykraft.testing.cluster_cleaning import apply_retention, compact
 from pykraft.testing.cluster_faults import ClusterFaults
 from pykraft.testing.cluster_listeners import ClusterListeners
+from pykraft.testing.cluster_records import LEADERS_TIMEOUT_S
 from pykraft.testing.cluster_security import secured_settings
+from pykraft.testing.cluster_topics import StartTopic, recorded_topics, replace_topics
 from pykraft.testing.controller_thread import START_TIMEOUT_S
-from pykraft.testing.errors import ControllerError
+from pykraft.testing.errors import ControllerError, RejectedError
 from pykraft.testing.fault_injector import InjectedFault
 from pykraft.testing.quorum_handle import HOST, Quorum, quorum_nodes
+from pykraft.testing.records import Data, Headers, Record, as_bytes, check_name, header_pairs
 from pykraft.testing.schedule_runner import ScheduleRunner
 from pykraft.testing.start import directory_or_temporary, running
 
@@ -62,7 +73,11 @@ if TYPE_CHECKING:
 BROKERS: Final = 3
 RELEASE: Final = "3.9-IV0"
 METADATA_TIMEOUT_S: Final = 30.0
+CLIENTS_TIMEOUT_S: Final = 30.0
 HOLD_CHECK_INTERVAL_S: Final = 0.05
+PEER_CONNECTIONS: Final = 3
+"""From each broker to each: for replication, for markers and to verify transactions. Both ends are in this process."""
+CLIENT_CONNECTIONS: Final = 2000
 ALWAYS: Final = Frequency(times=None)
 
 log = logging.getLogger(__name__)
@@ -100,10 +115,14 @@ class Cluster(Quorum):
         log_dirs: int = 1,
         bootstrap_port: int | None = None,
         security: str | None = None,
+        kafka_defaults: bool = False,
+        topics: Iterable[StartTopic] = (),
     ) -> None:
         """Assemble a cluster without starting it, for commands; `on_start` gets the first controller's node at each of
         its starts, and a `shape` replaces `brokers`, `racks` and `release`. Raises ConfigError. Not a stable API: tests
         use `cluster`."""
+        if kafka_defaults:
+            settings = layout.kafkas_timing({} if shape is None else shape.settings_with({})) | dict(settings)
         if shape is None:
             places = layout.broker_places(BROKERS if brokers is None else brokers, port, racks, advertised_port)
             release = RELEASE if release is None else release
@@ -173,6 +192,10 @@ class Cluster(Quorum):
         for thread in self._threads:
             thread.broker_stalls = self._broker_stalls
         self._shape = shape
+        self._topics_to_create = list(topics)
+        self._start_topics = [*(recorded_topics(shape.image, shape.configs) if shape else ()), *self._topics_to_create]
+        self._creates_topics = KafkaConfig.of(properties).boolean("auto.create.topics.enable", default=True)
+        self._keyless_records = Counter[str]()
         self.left_out: Sequence[str] = () if shape is None else shape.left_out
         """For a cluster from a log, a sentence for each thing that differs from the recorded cluster."""
 
@@ -221,6 +244,81 @@ class Cluster(Quorum):
     def broker(self, broker_id: int) -> SimulatedBroker:
         """Return a broker, to `kill`, `shut_down`, `start`, `pause_replication` or `cut_off` it. Raises FaultError."""
         return self._brokers[broker_id]
+
+    def produce(
+        self,
+        topic: str,
+        value: Data,
+        *,
+        key: Data = None,
+        headers: Headers | None = None,
+        partition: int | None = None,
+        timeout_s: float = LEADERS_TIMEOUT_S,
+    ) -> Record:
+        """Write a record as a producer with `acks=all` would, and return it with its partition and offset.
+
+        Text is UTF-8. A key selects the partition as in Java's client, and records without one take the partitions in
+        turn. An unknown topic is created, unless `auto.create.topics.enable` is false. The call needs no credentials,
+        and neither rules nor `requests` see it.
+
+        Raises RejectedError with the code that a producer would get, WaitTimeoutError, and FaultError.
+
+        >>> c.produce("orders", "tea", key="ann", headers={"trace": "7"}).offset
+        0
+        """
+        check_name("topic", topic)
+        key = as_bytes("key", key)
+        batch = encode_with_headers(key, as_bytes("value", value), header_pairs(headers), real_time.time_ms())
+        turn = self._keyless_records[topic]
+        choose = partial(cluster_records.choose_partition, self._brokers, topic, key, partition, turn)
+        if (chosen := choose()) is None and self._creates_topics:
+            try:
+                self.create_topic(topic)
+            except RejectedError as error:
+                if error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
+                    raise
+                self._after_change()
+            chosen = choose()
+        if chosen is None:
+            reason = self._brokers.call(cluster_records.no_such_topic, self._brokers, topic)
+            raise RejectedError(reason, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        self._keyless_records[topic] += key is None and partition is None
+        return cluster_records.write(self._brokers, topic, chosen, batch, timeout_s)
+
+    def records(self, topic: str, *, timeout_s: float = LEADERS_TIMEOUT_S) -> list[Record]:
+        """Return the records of a topic that a `read_committed` consumer gets, ordered by partition and offset.
+
+        Raises FaultError for an unknown topic, and WaitTimeoutError if a partition has no leader for `timeout_s`.
+
+        >>> [each.value for each in c.records("orders")]
+        [b'tea']
+        """
+        check_name("topic", topic)
+        return cluster_records.read(self._brokers, topic, timeout_s)
+
+    def wait_records(self, topic: str, *, count: int = 1, timeout_s: float = CLIENTS_TIMEOUT_S) -> list[Record]:
+        """Wait until a topic has at least `count` such records, and return all that it has. Raises WaitTimeoutError."""
+        check_name("topic", topic)
+        check_count(count)
+        return cluster_records.wait_records(self._brokers, topic, count, timeout_s)
+
+    def wait_assigned(self, group: str, *, timeout_s: float = CLIENTS_TIMEOUT_S) -> dict[str, list[tuple[str, int]]]:
+        """Wait until a consumer group is stable and has partitions. Raises WaitTimeoutError.
+
+        Returns the pairs of topic and partition for each member id.
+        """
+        check_name("group", group)
+        look = partial(cluster_groups.stable_assignment, self._brokers, group)
+        return self._brokers.wait(f"the assignment of the group {group!r}", look, timeout_s)
+
+    def wait_consumed(self, group: str, *, timeout_s: float = CLIENTS_TIMEOUT_S) -> None:
+        """Wait until a group's committed offsets are past all `records` of its topics. Raises WaitTimeoutError.
+
+        These are the topics that its members subscribe to, or without members those in which it has committed.
+        """
+        check_name("group", group)
+        look = partial(cluster_groups.require_consumed, self._brokers, group)
+        self._brokers.wait(f"the group {group!r} to consume its topics", look, timeout_s)
 
     def compact(self, topic: str, *, after_ms: int = 0) -> int:
         """Compact a topic on all running brokers, and return the number of records that it has lost.
@@ -339,6 +437,7 @@ class Cluster(Quorum):
             shape, self._shape = self._shape, None
             if shape is not None:
                 shape.prepare(self.brokers)
+            allow_descriptors(2 * (PEER_CONNECTIONS * len(self.brokers) ** 2 + CLIENT_CONNECTIONS))
             self._broker_thread = ExitStack()
             self._faults.open()
             self._broker_thread.enter_context(fake_broker.running(self.brokers.values(), self._broker_stalls))
@@ -348,6 +447,8 @@ class Cluster(Quorum):
             if shape is not None:
                 self._load(shape)
             self._create_users()
+            while self._topics_to_create:
+                self.create_topic(*self._topics_to_create.pop(0)[:3])
             self._faults.started_s = real_time.time()
 
     def stop(self) -> None:
@@ -359,9 +460,12 @@ class Cluster(Quorum):
                 stack.callback(thread.close)
             self._faults.close()
 
-    def reset(self) -> None:
-        """Prepare for the next test: also end the faults of all brokers, and start those that are down. Topics,
-        records and groups stay."""
+    def reset(self, *, data: bool = False) -> None:
+        """Prepare for the next test: also end the faults of all brokers, and start those that are down.
+
+        Topics, groups and transactions stay. With `data` they are removed, and the topics of `from_log` or `--topic`
+        are created again, empty. ACLs, quotas, users and the configs of brokers and groups always stay.
+        """
         super().reset()
         for each in self.brokers.values():
             each.reconnect()
@@ -375,6 +479,10 @@ class Cluster(Quorum):
         self.wait(lambda image: not any(image.brokers[each].fenced for each in self.brokers), timeout_s)
         self._after_change()
         self._wait_for_brokers(timeout_s)
+        if data:
+            replace_topics(self._group, (each.on(self.brokers) for each in self._start_topics))
+            self._keyless_records.clear()
+            self._after_change()
         super().reset()  # The next test must not see the events of these starts.
 
     def check(self) -> None:
@@ -442,6 +550,14 @@ def faults_of(handle: Cluster) -> ClusterFaults:
     return handle._faults  # noqa: SLF001
 
 
+def described_groups(handle: Cluster) -> list[str]:
+    """Return a sentence on each group for a failed test's report; once the cluster has stopped, the last ones."""
+    brokers = handle._brokers  # noqa: SLF001
+    with suppress(PykraftError):
+        brokers.last_groups = brokers.wait("the groups", partial(cluster_groups.describe_groups, brokers), 0)
+    return brokers.last_groups
+
+
 def _check_address(name: str, host: str, port: int) -> None:
     """Raise SimulatedBrokerError if nothing can listen at an address: usually another Kafka has the port."""
     try:
@@ -473,6 +589,7 @@ def cluster(
     log_dirs: int = 1,
     bootstrap_port: int | None = None,
     security: str | None = None,
+    kafka_defaults: bool = False,
     **overrides: object,
 ) -> Iterator[Cluster]:
     """Run a cluster for real Kafka clients until the end of the block, which begins when all brokers serve.
@@ -485,6 +602,8 @@ def cluster(
     `stored_bytes_max` of records. `overrides` are Kafka's keys with `_` for `.`, such as `min_insync_replicas=2`.
 
     By default the cluster has 3 brokers and the release `3.9-IV0`, or those of `from_log`.
+
+    With `kafka_defaults` the cluster has Kafka's own timeouts, delays and log cleaning instead of those for tests.
 
     Each broker has `log_dirs` log directories. With a `bootstrap_port`, 0 for a free one, `bootstrap_servers` is one
     address that leads to any running broker, and stays when brokers move to other ports.
@@ -527,6 +646,11 @@ def cluster(
             host=host, advertised_host=advertised_host, port=port, racks=racks, authorizer=authorizer,
             stored_bytes_max=stored_bytes_max, seed=seed, shape=shape, log_dirs=log_dirs,
             bootstrap_port=bootstrap_port, advertised_port=advertised_port, security=security,
+            kafka_defaults=kafka_defaults,
         )  # fmt: skip
         with running(handle, *handle.controllers.values()):
-            yield handle
+            try:
+                yield handle
+            except BaseException:
+                described_groups(handle)  # A test's report comes after the cluster has stopped.
+                raise

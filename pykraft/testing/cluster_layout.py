@@ -9,11 +9,12 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
-from pykraft.broker.settings import SECURITY_SETTINGS, check_settings, without_listener_prefix
+from pykraft.broker.settings import CLEANING_INTERVALS, SECURITY_SETTINGS, check_settings, without_listener_prefix
 from pykraft.common.address import PORT_MAX
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import KafkaConfig, listener_prefix
 from pykraft.config.listeners import SecurityProtocol
+from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
 from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER
 from pykraft.controller.releases import Release
 from pykraft.image.metadata_version import UnknownMetadataVersionError
@@ -40,6 +41,12 @@ DEFAULTS: Final = {
     "metadata.max.idle.interval.ms": "0",
 }
 """Unlike Kafka's defaults, these let a test see a fault's effect soon, and an idle cluster rest."""
+_TIMING: Final = (
+    "broker.session.timeout.ms", "broker.heartbeat.interval.ms", "controller.quorum.election.timeout.ms",
+    "controller.quorum.fetch.timeout.ms", "replica.fetch.wait.max.ms", *CLEANING_INTERVALS,
+    *(key for key in DEFAULTS if key.endswith(".ms")),
+)  # fmt: skip
+"""The timeouts, delays and intervals that a cluster does not take from Kafka unless they are set."""
 AUTHORIZER: Final = {"authorizer.class.name": STANDARD_AUTHORIZER, "allow.everyone.if.no.acl.found": "true"}
 
 _OWN_SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
@@ -189,6 +196,11 @@ def check_needed_protocols(settings: Iterable[str], protocols: Collection[Securi
             raise ConfigError(f"{key} needs a listener with {kind}: choose the security, or set listeners")
         elif protocols is None and is_of_listeners(key):
             raise ConfigError(f"{key} needs the setting listeners: give that too, such as PLAINTEXT://:0")
+
+
+def kafkas_timing(needed: Mapping[str, str]) -> dict[str, str]:
+    """Return Kafka's own timeouts, delays and log cleaning, unless a large recorded cluster has `needed` more time."""
+    return {key: str(max(int(BROKER_CONFIGS[key].default or 0), int(needed.get(key, 0)))) for key in _TIMING}
 
 
 def cluster_properties(

@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeVar
 
 from pykraft.common import real_time
+from pykraft.common.host import require_host
 from pykraft.controller.errors import ApiError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
@@ -113,6 +114,7 @@ class ControllerGroup:
 
     def set_up(self, subject: str, request: Message) -> None:
         """Execute an admin request past the rules and the journal. Raises RejectedError."""
+        require_host()
         was_written = False
 
         async def execute(node: Node) -> None:

@@ -12,6 +12,7 @@ from typing import Final, TypeVar
 import trio
 from msgspec.structs import replace
 
+from pykraft.common.host import host_error
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.errors import root_causes
 from pykraft.faults.interceptors import ends_by_rule
@@ -20,7 +21,8 @@ from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.server.gated_node import NodeRunner
 from pykraft.server.node import Node
-from pykraft.server.running_clock import RunningClock, Stalls, wait_for_node
+from pykraft.server.node_thread import NodeThread, keep_sockets_from_children
+from pykraft.server.running_clock import RunningClock, Stalls
 from pykraft.server.settings import NodeSettings
 from pykraft.testing import avoided_problems
 from pykraft.testing.errors import ControllerEndedError, ControllerError
@@ -86,7 +88,7 @@ class ControllerThread:
         self._on_start = on_start
         self._changes = state.history.changes
         self._lifecycle = threading.RLock()
-        self._thread: threading.Thread | None = None
+        self._thread: NodeThread | None = None
         self._run = _Run()
 
     @property
@@ -145,7 +147,7 @@ class ControllerThread:
             if self.is_running:
                 return
             self._run = run = _Run()
-            self._thread = threading.Thread(target=self._main, args=(run,), name="pykraft controller", daemon=True)
+            self._thread = NodeThread("pykraft controller", partial(self._main, run))
             self._thread.start()
             run.has_begun.wait()
 
@@ -178,7 +180,7 @@ class ControllerThread:
         """Shut the controller down. Raises ControllerError if it does not stop, or has failed."""
         with self._lifecycle:
             thread, run = self._thread, self._run
-            if thread is None:
+            if thread is None or thread.is_of_parent:
                 return
             run.is_stopped = True
             if run.token is not None:
@@ -192,15 +194,15 @@ class ControllerThread:
 
     def call(self, function: Callable[[Node], Awaitable[T]]) -> T:
         """Call a function with the node, in the controller's thread. Raises ControllerEndedError."""
-        run = self._run
-        if not run.is_ready:
+        thread, run = self._thread, self._run
+        if thread is None or not run.is_ready:
             raise ControllerEndedError(f"the controller at {self.address} is not running")
 
         async def call() -> T:
             return await function(self.node)
 
         try:
-            return wait_for_node(lambda: trio.from_thread.run(call, trio_token=run.token))
+            return thread.wait_for(lambda: trio.from_thread.run(call, trio_token=run.token))
         except (KilledError, trio.Cancelled, trio.RunFinishedError) as error:
             raise ControllerEndedError(f"the controller at {self.address} ended during the call") from error
 
@@ -211,13 +213,14 @@ class ControllerThread:
         except BaseException as error:
             rules = (*self.state.rules, *(() if self.quorum is None else self.quorum.rules))
             run.is_end_wanted |= ends_by_rule(error, rules)
-            run.error = error
+            run.error = host_error() or error
         finally:
             run.has_ended = True
             run.has_begun.set()
             self._changes.notify()
 
     async def _serve(self, run: _Run) -> None:
+        keep_sockets_from_children()
         run.token = trio.lowlevel.current_trio_token()
         run.has_begun.set()
         with run.scope:

@@ -31,6 +31,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pytest
 
+from pykraft.common.host import UnsupportedHostError, require_host, require_posix
 from pykraft.common.terminal import one_line
 from pykraft.testing import avoided_problems
 
@@ -71,6 +72,7 @@ def pytest_configure(config: pytest.Config) -> None:
 @pytest.fixture
 def kraft_controller(request: pytest.FixtureRequest) -> Generator[Controller, None, None]:
     """A running KRaft controller: `kraft_controller.address`, `.cluster_id`, `.node_id`."""
+    _fail_unless(require_host)
     from pykraft.testing.start import controller
 
     with _logs(), controller(**_cluster_options(request, "kraft_controller")) as handle:
@@ -86,6 +88,7 @@ def kraft_controller_factory() -> Generator[Callable[..., Controller], None, Non
     with _logs(), ExitStack() as stack:
 
         def start(**options: Any) -> Controller:
+            _fail_unless(require_host)
             from pykraft.testing.start import controller
 
             return stack.enter_context(controller(**options))
@@ -96,6 +99,7 @@ def kraft_controller_factory() -> Generator[Callable[..., Controller], None, Non
 @pytest.fixture
 def kraft_quorum(request: pytest.FixtureRequest) -> Generator[Quorum, None, None]:
     """A quorum of three controllers: the members of `kraft_controller`, and `.leader`, `.kill_leader()`."""
+    _fail_unless(require_host)
     from pykraft.testing.quorum_handle import quorum
 
     with _logs(), quorum(**_cluster_options(request, "kraft_quorum")) as controllers:
@@ -105,6 +109,7 @@ def kraft_quorum(request: pytest.FixtureRequest) -> Generator[Quorum, None, None
 @pytest.fixture
 def kraft_cluster(request: pytest.FixtureRequest) -> Generator[Cluster, None, None]:
     """A cluster without Java for Kafka clients: `kraft_cluster.bootstrap_servers`, `.broker(id)`."""
+    _fail_unless(require_host)
     from pykraft.testing.cluster_handle import cluster
 
     with _logs(), cluster(**_cluster_options(request, "kraft_cluster")) as handle:
@@ -120,6 +125,7 @@ def kraft_cluster_factory() -> Generator[Callable[..., Cluster], None, None]:
     with _logs(), ExitStack() as stack:
 
         def start(*arguments: Any, **options: Any) -> Cluster:
+            _fail_unless(require_host)
             from pykraft.testing.cluster_handle import cluster
 
             return stack.enter_context(cluster(*arguments, **options))
@@ -136,6 +142,7 @@ def kraft_replay() -> Generator[Callable[..., Replay], None, None]:
     with _logs(), ExitStack() as stack:
 
         def start(*arguments: Any, **options: Any) -> Replay:
+            _fail_unless(require_host)
             from pykraft.testing.replay_handle import replay
 
             return stack.enter_context(replay(*arguments, **options))
@@ -168,6 +175,14 @@ def simulated_brokers(request: pytest.FixtureRequest) -> Generator[StartBrokers,
         yield start
 
 
+def _fail_unless(require: Callable[[], None]) -> None:
+    """Fail the test, without a traceback, where pykraft cannot run. There the fixtures' imports may fail too."""
+    try:
+        require()
+    except UnsupportedHostError as error:
+        raise pytest.fail.Exception(str(error), pytrace=False) from None
+
+
 @contextmanager
 def _logs() -> Iterator[None]:
     """Have pytest capture the controllers' INFO log, which it shows after a failure."""
@@ -185,6 +200,7 @@ def _logs() -> Iterator[None]:
 
 @pytest.fixture(scope="session")
 def _shared_kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SharedKafka]:
+    _fail_unless(require_posix)
     from pykraft.testing.real_kafka import SharedKafka
 
     shared = SharedKafka(tmp_path_factory.mktemp("kafka"))
@@ -267,6 +283,7 @@ def kafka_migration(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Generator[KafkaMigration, None, None]:
     """ZooKeeper and ZooKeeper-mode brokers: `.advance("dual-write")`, `.rollback()`, `.controller`, `.broker(id)`."""
+    _fail_unless(require_host)
     from pykraft.testing import kafka_migration as start
 
     options: dict[str, Any] = {"folder": tmp_path_factory.mktemp("migration"), **_marked(request, "kafka_migration")}
@@ -285,6 +302,7 @@ def kafka_migration_factory(
     with _logs(), ExitStack() as stack:
 
         def start(**options: Any) -> KafkaMigration:
+            _fail_unless(require_host)
             from pykraft.testing import kafka_migration
 
             options.setdefault("folder", tmp_path_factory.mktemp("migration"))
@@ -392,6 +410,13 @@ def pytest_fixture_setup(fixturedef: pytest.FixtureDef[object]) -> Iterator[None
         watching.note_fixture(fixturedef.argname, before, is_shared=fixturedef.scope != "function")
 
 
+@pytest.hookimpl(trylast=True, specname="pytest_runtest_setup")
+def pytest_runtest_setup_finished(item: pytest.Item) -> None:
+    """Fail a test with a cluster at once if a later fixture, such as that of pyfakefs, keeps the nodes from running."""
+    if (watching := _loaded()) and watching.clusters_with_clients(getattr(item, "funcargs", {}).values()):
+        _fail_unless(require_host)
+
+
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_call() -> Iterator[None]:
     """Note the rules that the test adds, before a fixture's `reset()` removes them."""
@@ -411,14 +436,16 @@ def pytest_runtest_teardown() -> None:
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Iterator[None]:
-    """Add the latest requests, events and logs of the test's nodes to a failure report."""
+    """Begin a failure report with what clients have done, and end it with the requests, events and logs of nodes."""
     outcome: Any = yield
     report: pytest.TestReport = outcome.get_result()
     if problems := avoided_problems.take():
         vars(report)[_AVOIDED] = problems  # pytest-xdist sends the attributes of a report to the main process.
     if report.failed and (watching := _loaded()):
         fixtures = getattr(item, "fixturenames", ())
-        report.sections += watching.sections(fixtures, uses_shared=any(name in _FIXTURES for name in fixtures))
+        uses_shared = any(name in _FIXTURES for name in fixtures)
+        report.sections[:0] = watching.client_sections(fixtures, uses_shared=uses_shared)
+        report.sections += watching.sections(fixtures, uses_shared=uses_shared)
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import atexit
 import inspect
 import logging
+import os
+import shutil
 import tempfile
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar
 from weakref import WeakSet
@@ -155,6 +158,21 @@ def _config(
     return ControllerConfig.from_properties(properties, release)
 
 
-def directory_or_temporary(given: Path | str | None) -> AbstractContextManager[Path | str]:
-    """Use the given directory, or else a temporary one that is removed at the end of the block."""
-    return tempfile.TemporaryDirectory(prefix="pykraft-") if given is None else nullcontext(given)
+@contextmanager
+def directory_or_temporary(given: Path | str | None) -> Iterator[Path | str]:
+    """Use the given directory, or else a temporary one that is removed at the end of the block or of the process."""
+    if given is not None:
+        yield given
+        return
+    directory, owner = tempfile.mkdtemp(prefix="pykraft-"), os.getpid()
+
+    @atexit.register
+    def remove() -> None:
+        if os.getpid() == owner:  # A forked child may leave the block too.
+            shutil.rmtree(directory, ignore_errors=True)
+
+    try:
+        yield directory
+    finally:
+        atexit.unregister(remove)
+        remove()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import ExitStack
 from itertools import islice
 from typing import Any, Final
@@ -12,6 +12,7 @@ from weakref import WeakKeyDictionary, WeakSet
 from pykraft.faults.rule import Rule
 from pykraft.journal.text import one_line
 from pykraft.lab.errors import last_lines
+from pykraft.testing.client_report import client_report, is_idle
 from pykraft.testing.controller_handle import Controller
 from pykraft.testing.handle import Handle
 from pykraft.testing.start import started
@@ -19,11 +20,14 @@ from pykraft.testing.start import started
 REQUESTS_SHOWN_MAX: Final = 30
 EVENTS_SHOWN_MAX: Final = 30
 LOG_LINES_SHOWN_MAX: Final = 30
+_CLUSTER_MODULE: Final = "pykraft.testing.cluster_handle"
 
 _earlier: Final[WeakSet[Handle]] = WeakSet()
 """The handles that were started before the set-up of this test."""
 _started_by: Final[WeakKeyDictionary[Handle, str]] = WeakKeyDictionary()
 """The name of the fixture that started a handle."""
+_last_request: Final[WeakKeyDictionary[Handle, int]] = WeakKeyDictionary()
+"""The number of each handle's last request before the set-up of this test."""
 _shared_rules: Final[set[Rule[Any]]] = set()
 """The rules from before this test, and those that fixtures have added for several tests."""
 _fixture_rules: Final[set[Rule[Any]]] = set()
@@ -44,6 +48,7 @@ def begin_set_up() -> None:
     for each in (_earlier, _shared_rules, _fixture_rules, _test_rules):
         each.clear()
     _earlier.update(started)
+    _last_request.update({each: each.journal.last_number for each in started})
     _shared_rules.update(_all_rules())
 
 
@@ -90,24 +95,49 @@ def end_test() -> None:
             cleanup.callback(handle.rules.check, [rule for rule in own if rule in left or rule in handle.rules.cleared])
 
 
-def sections(fixture_names: Collection[str], *, uses_shared: bool) -> Iterator[tuple[str, str]]:
-    """Yield (title, text) sections on the clusters of a failed test; with `uses_shared`, on all running nodes."""
-    used = {
+def _used(fixture_names: Collection[str], *, uses_shared: bool) -> set[str]:
+    return {
         each.cluster_id
         for each in started
         if uses_shared or each not in _earlier or each in _test_rules or _started_by.get(each) in fixture_names
     }
+
+
+def clusters_with_clients(handles: Iterable[object]) -> list[Any]:
+    """Return those of some handles that are a `Cluster`, without importing that; the test's own come first."""
+    module = sys.modules.get(_CLUSTER_MODULE)
+    return sorted(
+        (each for each in handles if module and isinstance(each, module.Cluster)),
+        key=lambda each: (each in _earlier, repr(each)),
+    )
+
+
+def client_sections(fixture_names: Collection[str], *, uses_shared: bool) -> Iterator[tuple[str, str]]:
+    """Yield a (title, text) section on the clients of each cluster of a failed test, from the test's set-up on."""
+    used = _used(fixture_names, uses_shared=uses_shared)
+    for each in clusters_with_clients(each for each in started if each.cluster_id in used):
+        before, groups = _last_request.get(each, 0), sys.modules[_CLUSTER_MODULE].described_groups(each)
+        report = client_report(
+            each.journal.after(before), groups, is_complete=not each.journal.has_dropped(None, before)
+        )
+        yield f"clients of the cluster at {each.bootstrap_servers.partition(',')[0]}", report
+
+
+def sections(fixture_names: Collection[str], *, uses_shared: bool) -> Iterator[tuple[str, str]]:
+    """Yield (title, text) sections on the nodes of a failed test; with `uses_shared`, on all running nodes."""
+    used = _used(fixture_names, uses_shared=uses_shared)
+    with_clients = {each.cluster_id for each in clusters_with_clients(started)}
     for controller in sorted((each for each in started if isinstance(each, Controller)), key=lambda each: each.address):
         if controller.cluster_id in used or not controller.is_running:
-            yield from _of_controller(controller)
+            yield from _of_controller(controller, shows_idle=controller.cluster_id not in with_clients)
     real_kafka = sys.modules.get("pykraft.testing.real_kafka")
     if uses_shared and real_kafka is not None:
         yield from _of_nodes(real_kafka.labs)
 
 
-def _of_controller(controller: Controller) -> Iterator[tuple[str, str]]:
+def _of_controller(controller: Controller, *, shows_idle: bool) -> Iterator[tuple[str, str]]:
     name = f"controller {controller.node_id} at {controller.address}"
-    requests = list(controller.journal)
+    requests = [each for each in controller.journal if shows_idle or not is_idle(each)]
     if requests:
         lines = map(one_line, requests[-REQUESTS_SHOWN_MAX:])
         yield f"journal of {name}, the last of {len(requests)} requests", "\n".join(lines)

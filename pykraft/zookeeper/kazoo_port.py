@@ -21,6 +21,7 @@ from kazoo.exceptions import AuthFailedError, KazooException, SessionClosedRequi
 from kazoo.handlers.threading import SequentialThreadingHandler
 from kazoo.protocol.connection import _CONNECTION_DROP, _SESSION_EXPIRED
 
+from pykraft.common.forks import not_inherited
 from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperKerberos, ZooKeeperLogin, ZooKeeperSecurity
 from pykraft.zookeeper import jute
 from pykraft.zookeeper.acls import ZkAcls, default_acls
@@ -448,7 +449,7 @@ def _new_client(hosts: str, config: ZooKeeperConfig, on_login_failure: Callable[
     tls, login = config.security.tls, config.security.login
     client = KazooClient(
         ",".join(servers),
-        handler=None if tls is None else _handler_with_tls(tls),
+        handler=_handler(tls),
         timeout=config.session_timeout_ms / 1000,
         auth_data=set(config.credentials),
         sasl_options={"mechanism": "DIGEST-MD5", **login._asdict()} if isinstance(login, ZooKeeperLogin) else None,
@@ -475,13 +476,15 @@ def _report_refused_logins(connection: Any) -> None:
     connection._authenticate_with_sasl = authenticate
 
 
-def _handler_with_tls(context: ssl.SSLContext) -> Any:
-    """kazoo's handler, with connections inside of TLS: kazoo's own TLS takes its keys from PEM files only."""
+def _handler(context: ssl.SSLContext | None) -> Any:
+    """kazoo's handler, with connections inside of TLS if there is a context: kazoo's own TLS takes only PEM files."""
 
     class Handler(SequentialThreadingHandler):  # type: ignore[misc]  # kazoo has no types
-        def create_connection(self, *args: Any, **kwargs: Any) -> ssl.SSLSocket:
+        def create_connection(self, *args: Any, **kwargs: Any) -> Any:
             connection = super().create_connection(*args, **kwargs)
-            return context.wrap_socket(connection, server_hostname=kwargs["hostname"])
+            if context is not None:
+                connection = context.wrap_socket(connection, server_hostname=kwargs["hostname"])
+            return not_inherited(connection)
 
     return Handler()
 

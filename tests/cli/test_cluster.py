@@ -251,3 +251,30 @@ def test_a_cluster_from_a_log_says_what_differs_and_serves_the_recorded_topics()
 )
 def test_options_of_a_log_that_cannot_be_obeyed(arguments):
     assert subprocess.run([*COMMAND, *arguments], capture_output=True, timeout=WAIT_S, check=False).returncode == 2
+
+
+def test_records_and_groups_over_http():
+    options = "--json --brokers 1 --topic orders:2 --security sasl_plaintext --control 127.0.0.1:0 --kafka-defaults"
+    with started(*options.split(), "--override", "group.initial.rebalance.delay.ms=0") as process:
+        ready = json.loads(process.stdout.readline())
+        record = {"topic": "orders", "key": "é", "value_base64": "/w==", "headers": [{"name": "a", "value": "b"}]}
+        _, written = call(ready, "POST", "/records", record)
+        assert (written["offset"], written["key"], written["value"]) == (0, "é", None)
+        assert call(ready, "POST", "/records", record | {"value": "other"})[0] == 400
+        assert call(ready, "GET", "/records?topic=orders&wait_s=60") == (200, [written])
+        assert call(ready, "GET", "/records?topic=orders&count=2")[0] == 404
+        with closing(Clients("", "g")) as clients:
+            consumer = clients.confluent_consumer(
+                ready["client_settings"]["librdkafka"] | {"enable.auto.commit": False}
+            )
+            consumer.subscribe(["orders"])
+            message = consumer.poll(WAIT_S)
+            assert (message.value(), message.headers()) == (b"\xff", [("a", b"b")])
+            assert [each["partition"] for each in call(ready, "GET", "/groups/assigned?group=g")[1]] == [0, 1]
+            assert call(ready, "GET", "/groups/consumed?group=g")[0] == 404
+            consumer.commit(message, asynchronous=False)
+            assert call(ready, "GET", "/groups/consumed?group=g&wait_s=60")[0] == 200
+        for body, left in (None, [written]), ({"data": True}, []):
+            assert call(ready, "POST", "/reset", body)[0] == 200
+            assert call(ready, "GET", "/records?topic=orders") == (200, left)
+        assert call(ready, "POST", "/records", {"topic": "orders", "partition": 1})[0] == 200

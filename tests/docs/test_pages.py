@@ -101,6 +101,12 @@ def test_python_examples_run(page: str, tmp_path: Path) -> None:
     run_python(page, tmp_path, needs_kafka=False)
 
 
+@pytest.mark.integration
+def test_the_clusters_examples_run_under_a_frozen_clock(tmp_path: Path) -> None:
+    (tmp_path / "conftest.py").write_text('import freezegun\nfreezegun.freeze_time("2024-01-01").start()\n')
+    run_python("docs/cluster.md", tmp_path, needs_kafka=False)
+
+
 @pytest.mark.kafka
 @with_blocks("python", needs_kafka=True)
 def test_python_examples_on_real_kafka_run(page: str, tmp_path: Path, kafka_class_path: str) -> None:

@@ -69,6 +69,14 @@ def encode_batch(
     return _encode(records, timestamp_ms, TRANSACTIONAL_ATTRIBUTE, (*producer, sequence))
 
 
+def encode_with_headers(
+    key: bytes | None, value: bytes | None, headers: Sequence[tuple[bytes, bytes | None]], timestamp_ms: int
+) -> bytes:
+    """Build an uncompressed batch of one record."""
+    encoded = varint(2 * len(headers)) + b"".join(_encode_bytes(part) for each in headers for part in each)
+    return _encode([(key, value)], timestamp_ms, 0, (-1, -1, -1), encoded)
+
+
 def encode_marker(marker: Marker, timestamp_ms: int, *, is_append_time: bool = False) -> bytes:
     """Build the control batch of a marker."""
     key = _MARKER_KEY.pack(0, ControlRecordType.COMMIT if marker.is_commit else ControlRecordType.ABORT)
@@ -87,10 +95,14 @@ def read_marker(batch: bytes) -> Marker | None:
 
 
 def _encode(
-    records: Sequence[tuple[bytes | None, bytes | None]], time_ms: int, attributes: int, producer: tuple[int, int, int]
+    records: Sequence[tuple[bytes | None, bytes | None]],
+    time_ms: int,
+    attributes: int,
+    producer: tuple[int, int, int],
+    headers: bytes = b"\0",
 ) -> bytes:
     bodies = [
-        b"\0\0" + varint(2 * delta) + _encode_bytes(key) + _encode_bytes(value) + b"\0"
+        b"\0\0" + varint(2 * delta) + _encode_bytes(key) + _encode_bytes(value) + headers
         for delta, (key, value) in enumerate(records)
     ]
     header = BatchHeader(0, 0, -1, MAGIC, 0, attributes, len(records) - 1, time_ms, time_ms, *producer, len(records))
@@ -131,6 +143,13 @@ def decode_records(batch: bytes) -> list[Record]:
     return list(read_records(header, records_of(header, batch)))
 
 
+def decode_with_headers(batch: bytes) -> Iterator[tuple[Record, list[tuple[str, bytes | None]]]]:
+    """Yield the records of a stored batch, each with its headers."""
+    header = read_header(batch)
+    for each in _walk(header, records_of(header, batch)):
+        yield Record(*each[:4]), list(zip(each.header_keys, each.header_values, strict=True))
+
+
 def records_of(header: BatchHeader, batch: bytes) -> bytes:
     """Return the bytes of a batch's records, decompressed. Raises ApiError, also past RECORDS_READ_MAX."""
     if header.record_count > RECORDS_READ_MAX:
@@ -140,10 +159,14 @@ def records_of(header: BatchHeader, batch: bytes) -> bytes:
 
 def read_records(header: BatchHeader, records: bytes) -> Iterator[Record]:
     """Yield the records in the result of `records_of`. Raises ApiError INVALID_RECORD."""
+    return (Record(*each[:4]) for each in _walk(header, records))
+
+
+def _walk(header: BatchHeader, records: bytes) -> Iterator[batch_walk.RawRecord]:
     plain = header._replace(attributes=header.attributes & ~COMPRESSION_MASK)
     try:
         for each, _ in batch_walk.records(records, plain, 0):
-            yield Record(*each[:4])
+            yield each
     except batch_walk.UnreadableError as error:
         raise ApiError(ErrorCode.INVALID_RECORD, str(error)) from None
 

@@ -12,6 +12,7 @@ import trio
 
 from pykraft.common.address import HostPort
 from pykraft.common.descriptors import DESCRIPTORS_RESERVED, is_reserved
+from pykraft.common.forks import not_inherited
 
 log = logging.getLogger(__name__)
 
@@ -44,10 +45,11 @@ async def serve_connections(
     """
 
     async def handle(stream: trio.SocketStream) -> None:
-        with stream.socket:
+        with not_inherited(stream.socket):
             await handler(stream)
 
     async def accept_all(listener: trio.SocketListener) -> None:
+        not_inherited(listener.socket)
         async with listener:
             while True:
                 stream = await _accept(listener)

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Mapping
 from typing import Any, Final
 
 from pykraft.common.address import HostPort
+from pykraft.common.ports import HeldPort
 from pykraft.log.batch import Batch, ControlRecordType
 from pykraft.log_tools.edit import mapped_address
 from pykraft.protocol.messages.voters_record import VotersRecord
@@ -26,16 +26,13 @@ class Addresses:
     def __init__(self, hosts: Mapping[str, str], *, isolate: bool, listener_name: str) -> None:
         self.own = HostPort(LOOPBACK, 0)
         self._hosts, self._isolate, self._listener_name = hosts, isolate, listener_name
-        self._ports: dict[int, int] = {}
-        self._holders: dict[int, socket.socket] = {}
+        self._holders: dict[int, HeldPort] = {}
 
     def port_of(self, broker_id: int) -> int:
         """Return the local port that stands for a broker's addresses. Raises OSError."""
-        if broker_id not in self._ports:
-            holder = self._holders[broker_id] = socket.socket()
-            holder.bind((LOOPBACK, 0))
-            self._ports[broker_id] = holder.getsockname()[1]
-        return self._ports[broker_id]
+        if broker_id not in self._holders:
+            self._holders[broker_id] = HeldPort(LOOPBACK, 0)
+        return self._holders[broker_id].port
 
     def hand_over(self, broker_id: int) -> int:
         """Return a broker's port and free it, so that a real broker can be that node. Raises OSError."""

@@ -42,7 +42,10 @@ class ControlSettings:
 
 
 def all_tables(*more: Routes) -> list[Routes]:
-    """Return the routes of a handle, `more` routes, and the route that describes them all."""
+    """Return the routes of a handle, `more` routes, and the route that describes them all.
+
+    A route of a later table takes the place of an earlier one with its method and path.
+    """
     own = Routes("Description")
     tables = [RULES, OBSERVATIONS, SET_UP, CONTROLLERS, MIGRATION, *more, own]
     described = cache(lambda: document(tables))

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import socket
 import threading
 from collections import defaultdict
 
+from pykraft.common.ports import HeldPort
 from pykraft.lab.ports import HOST, free_port
 
 
@@ -14,7 +14,7 @@ class Ports:
 
     def __init__(self) -> None:
         self._ports: defaultdict[int, dict[str, int]] = defaultdict(dict)
-        self._held: dict[int, socket.socket] = {}
+        self._held: dict[int, HeldPort] = {}
         self._lock = threading.Lock()
 
     def of(self, node_id: int, listener: str) -> int:
@@ -43,6 +43,4 @@ class Ports:
     def _bind(self, port: int) -> None:
         with self._lock:
             if port not in self._held:
-                held = self._held[port] = socket.socket()
-                held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                held.bind((HOST, port))
+                self._held[port] = HeldPort(HOST, port)

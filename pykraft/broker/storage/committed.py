@@ -1,0 +1,37 @@
+"""Reads a log as a consumer with isolation.level=read_committed does; no IO."""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from collections.abc import Iterator
+
+from pykraft.broker.storage.record_batch import decode_records
+from pykraft.broker.storage.replica_log import SimulatedLog
+from pykraft.broker.storage.transaction_index import EndedTransaction
+from pykraft.log.batch import TRANSACTIONAL_ATTRIBUTE, BatchHeader, read_header
+
+
+def committed_batches(log: SimulatedLog, offset: int) -> Iterator[tuple[BatchHeader, bytes]]:
+    """Yield the batches from the one with `offset` to the last stable offset, without markers and aborted ones."""
+    aborted = defaultdict[int, deque[EndedTransaction]](deque)
+    for each in log.aborted_transactions(offset, log.size_bytes):
+        aborted[each.producer_id].append(each)
+    for batch in log.batches(offset, log.last_stable_offset):
+        header = read_header(batch)
+        own = aborted[header.producer_id]
+        while own and own[0].marker_offset < header.base_offset:
+            own.popleft()
+        is_aborted = own and own[0].first_offset < header.next_offset and header.attributes & TRANSACTIONAL_ATTRIBUTE
+        if not (header.is_control or is_aborted):
+            yield header, batch
+
+
+def count_committed(log: SimulatedLog, offset: int = 0) -> int:
+    """Return the number of records that the consumer gets from an offset on."""
+    offset = max(offset, log.start_offset)
+    if offset >= log.last_stable_offset:
+        return 0
+    return sum(
+        header.record_count if header.base_offset >= offset else sum(r.offset >= offset for r in decode_records(batch))
+        for header, batch in committed_batches(log, offset)
+    )

@@ -1,0 +1,41 @@
+"""Keeps the nodes' sockets and file locks out of forked children, such as the workers of a test's process pool.
+
+A child's copy would keep the port and the connections of a killed broker open.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from typing import Final, Protocol, TypeVar
+from weakref import WeakSet
+
+
+class _File(Protocol):
+    def fileno(self) -> int: ...
+
+
+FileT = TypeVar("FileT", bound=_File)
+
+_files: Final = WeakSet[_File]()
+
+
+def not_inherited(file: FileT) -> FileT:
+    """Return a socket or file, which forked children will not hold."""
+    _files.add(file)
+    return file
+
+
+def _release_in_child() -> None:
+    """Point the descriptors at /dev/null. If they were closed, their objects could later close the child's own."""
+    if not _files:
+        return
+    with suppress(OSError), open(os.devnull, "rb") as nothing:
+        for each in _files:
+            with suppress(OSError, ValueError):  # It is closed.
+                os.dup2(nothing.fileno(), each.fileno(), inheritable=False)
+    _files.clear()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_release_in_child)

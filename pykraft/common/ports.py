@@ -1,0 +1,31 @@
+"""Keeps the port of a stopped node from other sockets, while connections to it are refused."""
+
+from __future__ import annotations
+
+import socket
+import sys
+
+from pykraft.common.forks import not_inherited
+
+
+class HeldPort:
+    """A port that is bound without listening, until `close`; 0 takes a free one. Raises OSError.
+
+    macOS lets a connection to such a port time out, so the port stays free there.
+    """
+
+    def __init__(self, host: str, port: int) -> None:
+        self._socket = not_inherited(socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET))
+        try:
+            self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, port != 0)
+            self._socket.bind((host, port))
+        except OSError:
+            self.close()
+            raise
+        self.port: int = self._socket.getsockname()[1]
+        if sys.platform == "darwin":
+            self.close()
+
+    def close(self) -> None:
+        """Free the port."""
+        self._socket.close()

@@ -1,0 +1,55 @@
+"""The thread of a node that shares its process with a test, and calls into its event loop."""
+
+from __future__ import annotations
+
+import os
+import socket
+import threading
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+import trio
+
+from pykraft.common.blocking import outside_trio
+from pykraft.common.forks import not_inherited
+from pykraft.common.host import require_host
+from pykraft.errors import PykraftError
+
+T = TypeVar("T")
+
+
+class ForkedError(PykraftError):
+    """A forked child has used a handle of its parent."""
+
+
+class NodeThread(threading.Thread):
+    """A daemon thread for an event loop. Raises UnsupportedHostError where none can run."""
+
+    def __init__(self, name: str, target: Callable[[], None]) -> None:
+        require_host()
+        super().__init__(name=name, target=target, daemon=True)
+        self._pid = os.getpid()
+
+    @property
+    def is_of_parent(self) -> bool:
+        """Whether this process is a forked child, in which the thread does not exist."""
+        return self._pid != os.getpid()
+
+    def wait_for(self, call: Callable[[], T]) -> T:
+        """Make a call of `trio.from_thread` to the loop, also from a test that is a trio task. Raises ForkedError.
+
+        In any node's own thread, as in the function of a rule, trio's RuntimeError prevents a deadlock.
+        """
+        if self.is_of_parent:
+            raise ForkedError("a forked process cannot use its parent's handle: connect a client to the nodes instead")
+        return call() if isinstance(threading.current_thread(), NodeThread) else outside_trio(call)
+
+
+class _Sockets(trio.abc.SocketFactory):
+    def socket(self, *arguments: Any, **options: Any) -> trio.socket.SocketType:
+        return trio.socket.from_stdlib_socket(not_inherited(socket.socket(*arguments, **options)))
+
+
+def keep_sockets_from_children() -> None:
+    """Keep all sockets that the current event loop opens from now on out of forked children."""
+    trio.socket.set_custom_socket_factory(_Sockets())

@@ -1,0 +1,105 @@
+"""The assignments and the lag of a cluster's consumer groups. All functions run in the brokers' thread."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Final, TypeAlias
+
+from pykraft.broker.groups.group import STABLE, Group
+from pykraft.broker.groups.members import CONSUMER_PROTOCOL_TYPE
+from pykraft.broker.groups.offsets import PartitionName
+from pykraft.broker.groups.shard import AnyGroup
+from pykraft.broker.storage.committed import count_committed
+from pykraft.protocol.errors import ProtocolError
+from pykraft.protocol.messages.consumer_protocol_assignment import ConsumerProtocolAssignment
+from pykraft.protocol.messages.offset_commit_value import OffsetCommitValue
+from pykraft.testing.cluster_brokers import ClusterBrokers, NotYetError
+
+Commits: TypeAlias = Mapping[PartitionName, OffsetCommitValue]
+
+SHOWN_MAX: Final = 10
+"""Of the partitions, topics or groups in a sentence."""
+_VERSION_BYTES: Final = 2
+
+
+def stable_assignment(brokers: ClusterBrokers, group_id: str) -> dict[str, list[PartitionName]]:
+    """Return the partitions by member id. Raises NotYetError unless the group is stable and has any."""
+    group, commits = _find(brokers, group_id)
+    assignment = _assignment(brokers, group)
+    if group.state_name != STABLE or not any(assignment.values()):
+        raise NotYetError(_describe(brokers, group, commits))
+    return assignment
+
+
+def require_consumed(brokers: ClusterBrokers, group_id: str) -> None:
+    """Raise NotYetError unless the group has topics, and its commits are past all their committed records."""
+    group, commits = _find(brokers, group_id)
+    for topic in _topics(group, commits):
+        brokers.require_settled(topic)
+    lags = _lags(brokers, group, commits)
+    if not lags or any(lags.values()):
+        raise NotYetError(_describe(brokers, group, commits))
+
+
+def describe_groups(brokers: ClusterBrokers) -> list[str]:
+    """Return a sentence for each group. Those that have something left to consume come first."""
+
+    def is_done(group: AnyGroup, commits: Commits) -> bool:
+        with suppress(NotYetError):
+            return bool(commits) and not any(_lags(brokers, group, commits).values())
+        return False
+
+    return [_describe(brokers, *each) for each in sorted(brokers.groups(), key=lambda e: (is_done(*e), e[0].id))]
+
+
+def _find(brokers: ClusterBrokers, group_id: str) -> tuple[AnyGroup, Commits]:
+    groups = {each[0].id: each for each in brokers.groups()}
+    if group_id not in groups:
+        raise NotYetError(f"no running coordinator has that group; the groups are {sorted(groups)[:SHOWN_MAX]}")
+    return groups[group_id]
+
+
+def _assignment(brokers: ClusterBrokers, group: AnyGroup) -> dict[str, list[PartitionName]]:
+    if not isinstance(group, Group):
+        topics = brokers.image().topics_by_id
+        return {
+            member_id: sorted((topics[topic].name, index) for topic, index in each.assigned if topic in topics)
+            for member_id, each in group.state.ownerships.items()
+        }
+    found: dict[str, list[PartitionName]] = {each: [] for each in group.members}
+    for member in group.members.values() if group.protocol_type == CONSUMER_PROTOCOL_TYPE else ():
+        with suppress(ProtocolError):  # Every version begins as version 0 does.
+            given, _ = ConsumerProtocolAssignment.decode_prefix(member.assignment, 0, _VERSION_BYTES)
+            found[member.id] = sorted((t.topic, index) for t in given.assigned_partitions for index in t.partitions)
+    return found
+
+
+def _topics(group: AnyGroup, commits: Commits) -> list[str]:
+    return sorted(group.subscribed or {topic for topic, _ in commits})
+
+
+def _lags(brokers: ClusterBrokers, group: AnyGroup, commits: Commits) -> dict[PartitionName, int]:
+    """Return the number of records after the commit in each partition of the group's topics. Raises NotYetError."""
+    logs = {(topic, each.index): each.log for topic in _topics(group, commits) for each in brokers.leaders_of(topic)}
+    return {name: count_committed(log, commits[name].offset if name in commits else 0) for name, log in logs.items()}
+
+
+def _describe(brokers: ClusterBrokers, group: AnyGroup, commits: Commits) -> str:
+    assigned = sum(map(len, _assignment(brokers, group).values()))
+    facts = [
+        f"group {group.id!r} is {group.state_name}, with {len(group.members)} member(s) and {assigned} partition(s)"
+    ]
+    if not commits:
+        facts.append("it has committed no offset")
+    if missing := [each for each in _topics(group, commits) if brokers.topic(each) is None]:
+        facts.append(f"its topics {missing[:SHOWN_MAX]} do not exist")
+    try:
+        lags = _lags(brokers, group, commits)
+    except NotYetError as reason:
+        return "; ".join([*facts, f"its lag is unknown, because {reason}"])
+    behind = [f"{lag} in {topic}-{index}" for (topic, index), lag in lags.items() if lag]
+    if lags:
+        places = ", ".join(behind[:SHOWN_MAX] + ["…"] * (len(behind) > SHOWN_MAX))
+        facts.append(f"its lag is {sum(lags.values())}" + (f" ({places})" if behind else ""))
+    return "; ".join(facts)
