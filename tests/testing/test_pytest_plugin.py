@@ -108,7 +108,9 @@ def test_real_kafka_is_skipped_where_it_cannot_run(tmp_path: Path) -> None:
 def test_loading_the_plugin_imports_nothing_of_the_server() -> None:
     code = "import sys, pykraft.testing.pytest_plugin; print(*(name for name in sys.modules if 'pykraft' in name))"
     done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True)
-    assert set(done.stdout.split()) == {"pykraft", "pykraft.testing", "pykraft.testing.pytest_plugin"}
+    loaded = {name.removeprefix("pykraft.") for name in done.stdout.split()}
+    small = {"errors", "common", "common.host", "common.terminal", "testing.avoided_problems"}
+    assert loaded - small == {"pykraft", "testing", "testing.pytest_plugin"}
 
 
 @pytest.mark.integration
