@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from typing import Final, NoReturn
 
@@ -35,6 +35,8 @@ class BrokerServer:
         self.channel = ControllerChannel(state)
         self.lifecycle = BrokerLifecycle(state, self.channel)
         self.clients: ClientService | None = None
+        self.keep_isrs: Callable[[], Awaitable[None]] | None = None
+        """Changes the ISRs of a broker without `clients`, which otherwise leaves them to the test."""
         self.scope = trio.CancelScope()
         """Cancelling this scope kills the running incarnation."""
         self.loop: BackgroundLoop | None = None
@@ -72,6 +74,8 @@ class BrokerServer:
                 async with trio.open_nursery() as nursery:
                     if self.clients is not None:
                         self.clients.start(nursery)
+                    elif self.keep_isrs is not None:
+                        nursery.start_soon(self.keep_isrs)
                     nursery.start_soon(self._listener.serve)
                     task_status.started()
                     if self.state.fetches:

@@ -95,7 +95,8 @@ class Lab:
         (folder / "zoo.cfg").write_text(properties_text({**config, **(extra or {})}))
         main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
         process = self._jvm(version, main, folder / "zoo.cfg", heap_mb)
-        return self._start(ZooKeeperNode(process, port, folder, secure_port), wait)
+        login = None if self.security is None else self.security.zookeeper_login
+        return self._start(ZooKeeperNode(process, port, folder, secure_port, login), wait)
 
     def zk_broker(
         self,
@@ -107,8 +108,12 @@ class Lab:
         version: str | None = None,
         extra: Config | None = None,
         wait: bool = True,
+        start: bool = True,
     ) -> Node:
-        """Start a broker in ZooKeeper mode, or in migration mode if `controllers` (ID@HOST:PORT,…) is given."""
+        """Start a broker in ZooKeeper mode, or in migration mode if `controllers` (ID@HOST:PORT,…) is given.
+
+        With `start=False` only server.properties is written.
+        """
         name = f"broker-{node_id}"
         folder, port = self._place(name)
         sasl_port = self._sasl_port(name)
@@ -126,7 +131,8 @@ class Lab:
                 "controller.listener.names": "CONTROLLER",
             }
         process = self._kafka(name, version, {**config, **(extra or {})}, BROKER_HEAP_MB)
-        return self._start(Node(process, port, folder, sasl_port), wait)
+        node = self.nodes[name] = Node(process, port, folder, sasl_port)
+        return self._start(node, wait) if start else node
 
     def kraft_broker(
         self,

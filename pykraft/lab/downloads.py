@@ -10,7 +10,28 @@ from typing import Final
 from pykraft.lab.errors import LabError
 
 VARIABLE: Final = "PYKRAFT_KAFKA_HOME"
-_CORE_JAR: Final = re.compile(r"kafka_2\.\d+-(\d+\.\d+\.\d+)\.jar")
+_CORE_JAR: Final = re.compile(r"kafka_2\.\d+-(.+)\.jar")
+_BUILD: Final = re.compile(r"(?P<major>\d+)(?P<rest>\.\d+\.\d+)(?P<suffix>\D.*)?")
+_CONFLUENT_MAJORS: Final = {"7": "3", "8": "4"}
+"""Confluent Platform 7.9 is built from Apache Kafka 3.9."""
+
+
+def version_of_build(name: str) -> str | None:
+    """Return the Kafka version of a build such as `3.9.2-SNAPSHOT` or `7.9.0-ccs`; None if `name` is no version."""
+    found = _BUILD.fullmatch(name)
+    return None if found is None else _CONFLUENT_MAJORS.get(found["major"], found["major"]) + found["rest"]
+
+
+def require_build(name: str) -> str:
+    """Return the Kafka version of a build with a suffix. Raises LabError unless that version runs this build."""
+    version = version_of_build(name) or name
+    if (libs := downloads().get(version)) is None or name not in _builds(libs):
+        raise LabError(f"unknown release {name!r}: to run a build of your own, name its directory first in {VARIABLE}")
+    return version
+
+
+def _builds(libs: Path) -> list[str]:
+    return [found[1] for jar in libs.glob("kafka_*.jar") if (found := _CORE_JAR.fullmatch(jar.name))]
 
 
 def downloads() -> dict[str, Path]:
@@ -28,7 +49,7 @@ def downloads() -> dict[str, Path]:
 def _version(home: Path) -> str:
     if home.is_file():
         raise LabError(f"{VARIABLE} names the file {home}: unpack it with `tar xf`, and name the directory")
-    versions = {found[1] for jar in (home / "libs").glob("kafka_*.jar") if (found := _CORE_JAR.fullmatch(jar.name))}
+    versions = set(filter(None, map(version_of_build, _builds(home / "libs"))))
     if len(versions) > 1:
         raise LabError(f"{home / 'libs'} mixes Kafka {' and '.join(sorted(versions))}: unpack the download again")
     if not versions:

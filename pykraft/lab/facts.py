@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 from urllib.parse import unquote_plus
@@ -72,17 +73,27 @@ def zookeeper_client(connect: str, login: Mapping[str, str] | None = None) -> Ka
     return KazooClient(hosts=connect, timeout=CLIENT_TIMEOUT_S, logger=logger, sasl_options=login and dict(login))
 
 
-def read_tree(connect: str, root: str = "/", login: Mapping[str, str] | None = None) -> dict[str, Znode]:
-    """Read all znodes below `root` except /zookeeper. Raises LabError if ZooKeeper cannot be reached.
-
-    The result is not a snapshot: concurrent changes may or may not be included.
-    """
+@contextmanager
+def zookeeper_session(connect: str, login: Mapping[str, str] | None = None) -> Iterator[KazooClient]:
+    """Keep a session until the end of the block. Raises LabError if ZooKeeper cannot be reached."""
     client = zookeeper_client(connect, login)
     try:
         client.start(timeout=READ_TIMEOUT_S)
     except client.handler.timeout_exception as error:
         raise LabError(f"no ZooKeeper at {connect} within {READ_TIMEOUT_S:.0f} s") from error
     try:
+        yield client
+    finally:
+        client.stop()
+        client.close()
+
+
+def read_tree(connect: str, root: str = "/", login: Mapping[str, str] | None = None) -> dict[str, Znode]:
+    """Read all znodes below `root` except /zookeeper. Raises LabError if ZooKeeper cannot be reached.
+
+    The result is not a snapshot: concurrent changes may or may not be included.
+    """
+    with zookeeper_session(connect, login) as client:
         tree: dict[str, Znode] = {}
         open_paths = [root]
         while open_paths:
@@ -96,9 +107,6 @@ def read_tree(connect: str, root: str = "/", login: Mapping[str, str] | None = N
             prefix = path.rstrip("/")
             open_paths += [f"{prefix}/{child}" for child in children if f"{prefix}/{child}" != "/zookeeper"]
         return tree
-    finally:
-        client.stop()
-        client.close()
 
 
 def facts_of_tree(tree: Mapping[str, Znode]) -> Facts:

@@ -46,10 +46,12 @@ def release(version: str) -> str:
 
 def patch_release(text: str) -> str:
     """Return the version to run for `4.4`, `4.4-IV2` or `4.4.0`: the given patch release, else that of the user's
-    download, else the newest known.
+    download, else the newest known. The name of a download with a suffix, such as `3.9.2-SNAPSHOT`, gives `3.9.2`.
 
     Raises LabError for an unknown release, and for a download that is not Kafka.
     """
+    if downloads.version_of_build(text) and not _NAMED.fullmatch(text):
+        text = downloads.require_build(text)
     named, downloaded = _NAMED.fullmatch(text), downloads.downloads()
     for known in releases():
         if named is not None and release(known) == named["release"]:

@@ -4,11 +4,18 @@ from __future__ import annotations
 
 import socket
 import sys
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from enum import StrEnum
 from pathlib import Path
 from typing import Self
 
+from kazoo.client import KazooClient
+from kazoo.exceptions import NoNodeError
+
 from pykraft.common.address import HostPort
+from pykraft.common.polling import poll
+from pykraft.lab.facts import zookeeper_session
 from pykraft.lab.ports import HOST
 from pykraft.lab.process import EventProcess, Process
 
@@ -112,9 +119,42 @@ class ZooKeeperNode(Node):
     Brokers and controllers use `connect`, which has TLS if the lab does. The lab itself reads from `address`.
     """
 
-    def __init__(self, process: Process, port: int, folder: Path, secure_port: int | None = None) -> None:
+    def __init__(
+        self,
+        process: Process,
+        port: int,
+        folder: Path,
+        secure_port: int | None = None,
+        login: Mapping[str, str] | None = None,
+    ) -> None:
         super().__init__(process, port, folder)
         self.connect = f"{HOST}:{secure_port or port}"
+        self._login = login
+
+    def get(self, path: str) -> bytes | None:
+        """Return the data of a znode. Raises KeyError if the znode does not exist, and LabError."""
+        with self._reading(path) as client:
+            data: bytes | None = client.get(path)[0]
+            return data
+
+    def get_children(self, path: str) -> list[str]:
+        """Return the sorted names of a znode's children. Raises KeyError if it does not exist, and LabError."""
+        with self._reading(path) as client:
+            return sorted(client.get_children(path))
+
+    def wait(self, condition: Callable[[ZooKeeperNode], object], timeout_s: float = 10.0) -> None:
+        """Block until `condition(zookeeper)` is true; dual writes are asynchronous. Raises TimeoutError."""
+        if not poll(lambda: condition(self), timeout_s):
+            raise TimeoutError(f"timed out after {timeout_s} s waiting for a change in ZooKeeper")
+
+    @contextmanager
+    def _reading(self, path: str) -> Iterator[KazooClient]:
+        self.process.require_running()
+        with zookeeper_session(self.address, self._login) as client:
+            try:
+                yield client
+            except NoNodeError:
+                raise KeyError(path) from None
 
     def start(self, timeout_s: float = START_TIMEOUT_S) -> Self:
         """Start the server and wait until it accepts sessions. Raises LabError."""

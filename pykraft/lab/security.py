@@ -66,6 +66,15 @@ class Security:
         settings = {key: str(value) for key, value in self.node_settings.items()}
         return ClientSecurity.of_node(settings, "controller", self.protocol, "sasl.mechanism.controller.protocol")
 
+    @property
+    def client_settings(self) -> dict[str, object]:
+        """The same as the settings of a Kafka client."""
+        settings = {key: value for key, value in self.node_settings.items() if key.startswith("ssl.")}
+        if self.protocol.has_sasl:
+            line = f'{_MODULE} required username="{USER}" password="{PASSWORD}";'
+            settings |= {"sasl.mechanism": "PLAIN", "sasl.jaas.config": line}
+        return {"security.protocol": self.protocol.name, **settings}
+
     def zookeeper_settings(self, secure_port: int | None) -> dict[str, object]:
         """Return the settings for zoo.cfg, with TLS on `secure_port`."""
         settings: dict[str, object] = {}

@@ -13,8 +13,9 @@ from pykraft.lab import jars
 from pykraft.lab.errors import LabError
 from pykraft.lab.quorum import FIRST_ID
 from pykraft.testing.migration.handle import stages_of
+from pykraft.testing.migration.layout import Layout
 from pykraft.testing.migration.stages import Stages
-from pykraft.testing.migration.start import Layout, real_migration, simulated_migration
+from pykraft.testing.migration.start import real_migration, simulated_migration
 from pykraft.zookeeper.fake.small_cluster import BROKERS, small_zookeeper
 
 REAL_SETTINGS: Final = {"broker.heartbeat.interval.ms": "200"}

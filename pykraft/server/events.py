@@ -81,8 +81,8 @@ EVENTS: Final[Mapping[str, Event]] = {
 
 EventName: TypeAlias = Literal[
     "ready", "leader", "no_leader", "broker_registered", "broker_refused", "broker_unfenced", "broker_fenced",
-    "broker_unregistered", "migration_state", "migration_waiting", "migration_copied", "zk_writes", "served",
-    "change", "kafka_problem_avoided",
+    "broker_unregistered", "migration_state", "migration_waiting", "migration_copied", "zk_writes",
+    "kafka_problem_avoided", "served", "change",
 ]  # fmt: skip
 """The keys of `EVENTS`, for completion in editors."""
 

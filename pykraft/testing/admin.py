@@ -142,7 +142,7 @@ async def execute(node: Node, request: Message) -> None:
     except ProtocolError as error:
         raise FaultError(str(error)) from None
     context = _SuperUserContext(node.services, key, version, Requester(client_id="pykraft", forwarded=True), "test")
-    _raise_errors(await node.services.handler(key).handle(context, request))
+    raise_errors(await node.services.handler(key).handle(context, request))
 
 
 class _SuperUserContext(RequestContext, frozen=True):
@@ -152,7 +152,8 @@ class _SuperUserContext(RequestContext, frozen=True):
         return True
 
 
-def _raise_errors(part: Any) -> None:
+def raise_errors(part: Any) -> None:
+    """Raise ApiError for the first error code anywhere in a response."""
     if isinstance(part, Struct):
         fields = asdict(part)
         if code := ErrorCode(fields.get("error_code", 0)):
@@ -160,7 +161,7 @@ def _raise_errors(part: Any) -> None:
         part = [*fields.values()]
     if isinstance(part, list):
         for each in part:
-            _raise_errors(each)
+            raise_errors(each)
 
 
 def _texts(configs: Mapping[str, object]) -> dict[str, str | None]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 import math
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
@@ -29,7 +29,6 @@ from pykraft.journal.journal import Journal
 from pykraft.journal.request import Request, RequestT, ResponseT
 from pykraft.protocol.errors import ErrorCode
 from pykraft.server.diagnostics import diagnostic_interceptor
-from pykraft.testing import admin
 from pykraft.testing.controller_group import ControllerGroup
 from pykraft.testing.controller_thread import START_TIMEOUT_S, ControllerThread
 from pykraft.testing.errors import (
@@ -40,6 +39,7 @@ from pykraft.testing.errors import (
 from pykraft.testing.history import Mark
 from pykraft.testing.migration_control import MigrationControl
 from pykraft.testing.searches import EventSearch, ImageCondition, RequestSearch
+from pykraft.testing.set_up_calls import SetUpCalls
 from pykraft.testing.state import HandleState
 
 if TYPE_CHECKING:
@@ -54,7 +54,7 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 
-class Handle(ABC):
+class Handle(SetUpCalls):
     """The members that a `Controller` and a `Quorum` have in common, for use in any thread but a controller's.
 
     Every name is checked when it is given: FaultError, a ValueError, has the closest right one. A wait that expires
@@ -479,64 +479,11 @@ class Handle(ABC):
             watched.changes.wait_for(is_decided, timeout_s)
         return watched.result(timeout_s)
 
-    def create_topic(
-        self,
-        name: str,
-        partitions: int | None = None,
-        replication_factor: int | None = None,
-        *,
-        configs: Mapping[str, object] | None = None,
-        assignments: Sequence[Sequence[int]] | None = None,
-    ) -> None:
-        """Create a topic; the defaults are `num.partitions` and `default.replication.factor`.
-
-        `assignments` lists the broker ids of each partition, and `configs` has Kafka's keys. Like all set-up methods,
-        this one runs the controller's own checks, but passes neither the rules nor the journal. Raises RejectedError.
-
-        >>> c.create_topic("orders", assignments=[[2, 3], [3, 2]], configs={"min.insync.replicas": 2})
-        """
-        self._set_up(f"topic {name}", admin.create_topic(name, partitions, replication_factor, configs, assignments))
-
-    def delete_topic(self, name: str) -> None:
-        """Delete a topic. Raises RejectedError."""
-        self._set_up(f"topic {name}", admin.delete_topic(name))
-
-    def create_partitions(self, topic: str, count: int, *, assignments: Sequence[Sequence[int]] | None = None) -> None:
-        """Grow a topic to `count` partitions; `assignments` places the new ones. Raises RejectedError."""
-        self._set_up(f"topic {topic}", admin.create_partitions(topic, count, assignments))
-
-    def alter_configs(
-        self, configs: Mapping[str, object], *, topic: str | None = None, broker: int | Literal["default"] | None = None
-    ) -> None:
-        """Set configs of a `topic`, of a `broker`, or of all brokers with `broker="default"`. None deletes a config.
-
-        Raises RejectedError.
-
-        >>> c.alter_configs({"retention.ms": 60_000, "min.insync.replicas": None}, topic="orders")
-        """
-        subject = f"broker {broker}" if topic is None else f"topic {topic}"
-        self._set_up(subject, admin.alter_configs(configs, topic, broker))
-
-    def reassign(self, topic: str, partition: int, replicas: Sequence[int] | None) -> None:
-        """Begin to move a partition to these brokers; None cancels the move. Raises RejectedError.
-
-        The reassignment ends when the partition's leader has added the new replicas to the ISR.
-        """
-        self._set_up(f"partition {topic}-{partition}", admin.reassign(topic, partition, replicas))
-
-    def elect_leader(self, topic: str, partition: int, *, unclean: bool = False) -> int:
-        """Elect the preferred replica as leader, or with `unclean` any live replica, and return the new leader.
-
-        Raises RejectedError, also with ELECTION_NOT_NEEDED if there is nothing to elect.
-        """
-        self._set_up(f"partition {topic}-{partition}", admin.elect_leader(topic, partition, unclean=unclean))
-        return self.read(lambda image: image.topics_by_name[topic].partitions[partition].leader)
-
     def _set_up(self, subject: str, request: Message) -> None:
         self._group.set_up(subject, request)
         self._after_change()
 
-    def _after_change(self) -> None:  # noqa: B027 - only a cluster with its own brokers has something to do
+    def _after_change(self) -> None:
         """Finish a set-up operation, which is committed now."""
 
     # -- brokers and the page ----------------------------------------------------------------------------------------

@@ -17,7 +17,7 @@ class MigrationControl:
     """Pauses the migration before states of its driver, which have Kafka's names, and resumes it.
 
     The driver enters a held state but does no work in it. Held at `DUAL_WRITE`, the driver stops writing to ZooKeeper
-    and still sends metadata to the brokers.
+    and still sends metadata to the brokers, unless it behaves `like_kafka`.
     """
 
     def __init__(

@@ -12,12 +12,12 @@ from pykraft.common.blocking import run_blocking
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration_tools import zk_survey as survey
+from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity
 from pykraft.testing.controller_handle import Controller
-from pykraft.zookeeper.acls import WORLD_ALL
+from pykraft.zookeeper.dump import ZnodeDump, load_tree
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.kazoo_port import ZooKeeperConfig, open_zookeeper
-from pykraft.zookeeper.ops import require_applied
-from pykraft.zookeeper.port import Create, ZooKeeperPort
+from pykraft.zookeeper.port import ZooKeeperPort
 
 ZooKeeper: TypeAlias = FakeZooKeeper | str
 """An in-memory ZooKeeper, or the connect string of a real one."""
@@ -39,14 +39,18 @@ async def connected(zookeeper: ZooKeeper) -> AsyncIterator[ZooKeeperPort]:
             yield port
 
 
-def copy_tree(simulated: FakeZooKeeper, connect: str, *, without: Collection[str] = ()) -> None:
+def copy_tree(
+    simulated: FakeZooKeeper, connect: str, *, without: Collection[str] = (), security: ZooKeeperSecurity = IN_PLAINTEXT
+) -> None:
     """Create the znodes of a simulated ZooKeeper in a real one, below its chroot. Raises ZooKeeperError."""
     nodes = {path: node for path, node in simulated.tree.nodes.items() if not path.startswith(OWN) and path != "/"}
-    ops = [Create(path, nodes[path].data, acls=WORLD_ALL) for path in sorted(nodes.keys() - set(without))]
+    tree = {path: ZnodeDump(node.data, 0, ephemeral=False) for path, node in nodes.items() if path not in without}
 
     async def create() -> None:
-        async with open_zookeeper(ZooKeeperConfig(connect=connect)) as port:
-            require_applied("copying the znodes", ops, await port.multi(ops))
+        async with open_zookeeper(
+            ZooKeeperConfig(connect=connect, security=security, set_acl=security.sets_acl)
+        ) as port:
+            await load_tree(port, tree)
 
     run_blocking(create)
 

@@ -7,7 +7,9 @@ Three calls carry almost all the traffic: `read_many` (reads, in transactions wh
 """
 
 import enum
+import threading
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple, Protocol, Self
 
 import msgspec
@@ -168,12 +170,14 @@ class SessionStatus(NamedTuple):
 
 
 class Session:
-    """State of a port's session: to be read, awaited, or iterated over. Belongs to trio's thread."""
+    """State of a port's session: to be read, awaited, or iterated over. Any thread may update it."""
 
     def __init__(self) -> None:
         self._status = SessionStatus(SessionState.CONNECTING, 0, 0)
         self._new_session = True
         self._waiters = trio.lowlevel.ParkingLot()
+        self._loop: tuple[int, trio.lowlevel.TrioToken] | None = None
+        """The thread and the loop of the waiters."""
 
     @property
     def status(self) -> SessionStatus:
@@ -195,13 +199,21 @@ class Session:
         elif state in (SessionState.EXPIRED, SessionState.AUTH_FAILED):
             self._new_session = True
         self._status = SessionStatus(state, sessions, connections)
-        self._waiters.unpark_all()
+        if self._loop is None or self._loop[0] == threading.get_ident():
+            self._waiters.unpark_all()
+        else:
+            with suppress(trio.RunFinishedError):
+                self._loop[1].run_sync_soon(self._waiters.unpark_all)
+
+    def _note_loop(self) -> None:
+        self._loop = threading.get_ident(), trio.lowlevel.current_trio_token()
 
     async def wait_connected(self, *, after_connection: int = 0) -> SessionStatus:
         """Wait until the session is connected, by a connection later than number `after_connection`.
 
         It has no timeout of its own. Raises ZooKeeperError when the port was closed.
         """
+        self._note_loop()
         while not self.connected or self._status.connections <= after_connection:
             if self._status.state is SessionState.CLOSED:
                 raise ZooKeeperError("the ZooKeeper client was closed: open a new one")
@@ -218,6 +230,7 @@ class Session:
 
     async def wait_change(self, seen: SessionStatus | None) -> SessionStatus:
         """Return the status as soon as it differs from `seen`."""
+        self._note_loop()
         while self._status == seen:
             await self._waiters.park()
         await trio.lowlevel.checkpoint()

@@ -8,6 +8,7 @@ import pytest
 
 from pykraft.controller.errors import RECORDS_PER_USER_OPERATION_MAX, ApiError, TooManyRecordsError
 from pykraft.controller.partitions import create_partitions
+from pykraft.controller.reassignment import alter_partition_reassignments
 from pykraft.controller.topics import create_topics, delete_topics
 from pykraft.image.metadata_version import MetadataVersion
 from pykraft.image.model import DIRECTORY_UNASSIGNED
@@ -30,6 +31,7 @@ from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.uuids import ZERO_UUID
+from pykraft.testing import admin
 from tests.controller.cluster import Cluster, directory_of
 
 E = ErrorCode
@@ -337,6 +339,14 @@ def test_which_partitions_may_be_added(wanted: CreatePartitionsTopic, code: Erro
         partitions = cluster.image.topics_by_name["old"].partitions
         assert sorted(partitions) == list(range(wanted.count))
         assert all(len(p.replicas) == 3 and p.leader == p.isr[0] for p in partitions.values())
+
+
+def test_new_partitions_have_as_many_replicas_as_the_first_one_in_kafkas_hash_table() -> None:
+    cluster = ready()
+    grow(cluster, CreatePartitionsTopic("old", 3, placed([1, 2, 3], [1, 2, 3])))
+    cluster.run(lambda ctx: alter_partition_reassignments(ctx, admin.reassign("old", 2, [1, 2])))
+    assert grow(cluster, CreatePartitionsTopic("old", 4, placed([1, 2, 3]))) == {"old": E.INVALID_REPLICA_ASSIGNMENT}
+    assert grow(cluster, CreatePartitionsTopic("old", 4, placed([1, 2]))) == {"old": E.NONE}
 
 
 def test_adding_partitions_needs_brokers_that_are_up() -> None:

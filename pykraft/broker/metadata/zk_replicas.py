@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from pykraft.migration.propagator import LEADER_DURING_DELETE, ControlRequest
+from pykraft.broker.metadata.zk_replica_rules import PartitionName, ReplicaRules
+from pykraft.migration.propagator import LEADER_DURING_DELETE, ControlRequest, RequestType
 from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrPartitionState, LeaderAndIsrRequestData
 from pykraft.protocol.messages.leader_and_isr_response import (
@@ -15,6 +17,7 @@ from pykraft.protocol.messages.stop_replica_request import StopReplicaRequestDat
 from pykraft.protocol.messages.stop_replica_response import StopReplicaPartitionError, StopReplicaResponseData
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData
 from pykraft.protocol.messages.update_metadata_response import UpdateMetadataResponseData
+from pykraft.protocol.uuids import Uuid
 
 CONTROL_APIS = (ApiKey.LEADER_AND_ISR, ApiKey.STOP_REPLICA, ApiKey.UPDATE_METADATA)
 _TOPIC_IDS_FROM = 5
@@ -25,26 +28,42 @@ class SimulatedReplicas:
     """Applies LeaderAndIsr, UpdateMetadata and StopReplica.
 
     `partitions` has the latest state of each replica by (topic, partition), `leaders` the leader of every partition in
-    the cluster, and `live_brokers` the ids of the live brokers.
+    the cluster, and `live_brokers` the ids of the live brokers. `logs` has the topic id of each replica on the disk,
+    which outlasts a restart. `revision` counts the requests. Without `rules`, every request is accepted.
     """
 
-    def __init__(self) -> None:
-        self.partitions: dict[tuple[str, int], LeaderAndIsrPartitionState] = {}
-        self.leaders: dict[tuple[str, int], int] = {}
+    def __init__(self, rules: ReplicaRules | None = None, logs: dict[PartitionName, Uuid] | None = None) -> None:
+        self.partitions: dict[PartitionName, LeaderAndIsrPartitionState] = {}
+        self.leaders: dict[PartitionName, int] = {}
         self.live_brokers: frozenset[int] = frozenset()
+        self.logs = logs or {}
+        self.revision = 0
+        self.has_kraft_controller = False
+        self._rules = rules
 
     def apply(self, request: ControlRequest, version: int) -> Message:
         """Apply a request, and return the response of a healthy broker."""
+        error = ErrorCode.NONE if self._rules is None else self._rules.admit(request)
+        response: Message
         match request:
             case LeaderAndIsrRequestData():
-                return self._leader_and_isr(request, version)
+                response = self._leader_and_isr(request, version, error)
             case UpdateMetadataRequestData():
-                return self._update_metadata(request)
+                response = UpdateMetadataResponseData(error) if error else self._update_metadata(request)
             case StopReplicaRequestData():
-                return self._stop_replica(request)
+                response = StopReplicaResponseData(error) if error else self._stop_replica(request)
+        if not error:
+            self.has_kraft_controller = request.is_kraft_controller
+        self.revision += 1
+        return response
+
+    def _replaces_all(self, request: LeaderAndIsrRequestData | UpdateMetadataRequestData) -> bool:
+        return self._rules is not None and self._rules.knows_full_requests and request.type == RequestType.FULL
 
     def _update_metadata(self, request: UpdateMetadataRequestData) -> UpdateMetadataResponseData:
         self.live_brokers = frozenset(broker.id for broker in request.live_brokers)
+        if self._replaces_all(request):
+            self.leaders.clear()
         for topic in request.topic_states:
             for state in topic.partition_states:
                 key = topic.topic_name, state.partition_index
@@ -54,32 +73,57 @@ class SimulatedReplicas:
                     self.leaders[key] = state.leader
         return UpdateMetadataResponseData()
 
-    def _leader_and_isr(self, request: LeaderAndIsrRequestData, version: int) -> LeaderAndIsrResponseData:
+    def _leader_and_isr(
+        self, request: LeaderAndIsrRequestData, version: int, error: ErrorCode
+    ) -> LeaderAndIsrResponseData:
+        if not error and self._replaces_all(request):
+            self._remove_strays(request)
         topics = []
         for topic in request.topic_states:
-            errors = []
-            for state in topic.partition_states:
-                self.partitions[topic.topic_name, state.partition_index] = state
-                errors.append(
-                    LeaderAndIsrPartitionError(
-                        topic_name=topic.topic_name if version < _TOPIC_IDS_FROM else "",
-                        partition_index=state.partition_index,
-                    )
+            errors = [
+                LeaderAndIsrPartitionError(
+                    topic_name=topic.topic_name if version < _TOPIC_IDS_FROM else "",
+                    partition_index=state.partition_index,
+                    error_code=error or self._set_state(topic.topic_name, topic.topic_id, state),
                 )
+                for state in topic.partition_states
+            ]
             topics.append(LeaderAndIsrTopicError(topic_id=topic.topic_id, partition_errors=errors))
         if version < _TOPIC_IDS_FROM:
-            return LeaderAndIsrResponseData(
-                partition_errors=[error for topic in topics for error in topic.partition_errors]
-            )
-        return LeaderAndIsrResponseData(topics=topics)
+            errors = [each for topic in topics for each in topic.partition_errors]
+            return LeaderAndIsrResponseData(error, partition_errors=errors)
+        return LeaderAndIsrResponseData(error, topics=topics)
+
+    def _set_state(self, name: str, topic_id: Uuid, state: LeaderAndIsrPartitionState) -> ErrorCode:
+        key = name, state.partition_index
+        if self._rules is not None:
+            held = self.partitions.get(key)
+            error = self._rules.state_error(state, topic_id, held, self.logs.get(key))
+            if error or (held is not None and state.partition_epoch < held.partition_epoch):
+                return error
+        self.logs[key], self.partitions[key] = topic_id, state
+        return ErrorCode.NONE
+
+    def _remove_strays(self, request: LeaderAndIsrRequestData) -> None:
+        assigned = {
+            ((topic.topic_name, state.partition_index), topic.topic_id)
+            for topic in request.topic_states
+            for state in topic.partition_states
+        }
+        for key, _ in self.logs.items() - assigned:
+            self._remove(key)
 
     def _stop_replica(self, request: StopReplicaRequestData) -> StopReplicaResponseData:
         errors = []
         for topic in request.topic_states:
             for state in topic.partition_states:
-                if state.delete_partition:
-                    self.partitions.pop((topic.topic_name, state.partition_index), None)
-                errors.append(
-                    StopReplicaPartitionError(topic_name=topic.topic_name, partition_index=state.partition_index)
-                )
+                key, rules = (topic.topic_name, state.partition_index), self._rules
+                error = 0 if rules is None else rules.stop_error(state.leader_epoch, self.partitions.get(key))
+                if state.delete_partition and not error:
+                    self._remove(key)
+                errors.append(StopReplicaPartitionError(*key, error))
         return StopReplicaResponseData(partition_errors=errors)
+
+    def _remove(self, key: PartitionName) -> None:
+        self.partitions.pop(key, None)
+        self.logs.pop(key, None)

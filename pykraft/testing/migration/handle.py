@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final, Literal, TypeAlias
+from pathlib import Path
+from typing import Final, Literal, TypeAlias, cast
 
-from pykraft.faults.errors import FaultError, unknown
+from pykraft.faults.errors import FaultError, check_broker_id, unknown
 from pykraft.lab.cluster import Lab, ZooKeeperNode
 from pykraft.lab.process import Process
 from pykraft.migration_tools.orchestrator.checks import MISSING_SETTLE_S
@@ -15,6 +16,8 @@ from pykraft.migration_tools.orchestrator.runner import Outcome
 from pykraft.migration_tools.orchestrator.steps import FINALIZED, ROLLBACK_GOAL, STAGES
 from pykraft.testing.controller_handle import Controller
 from pykraft.testing.errors import ControllerError, WaitTimeoutError
+from pykraft.testing.migration.kafka_controllers import KafkaControllers
+from pykraft.testing.migration.layout import kafka_settings, migratable_version
 from pykraft.testing.migration.processes import Processes
 from pykraft.testing.migration.stages import Stages
 from pykraft.testing.migration.thread_controllers import ThreadControllers
@@ -62,11 +65,24 @@ class MigratingBroker:
         """The process of a real broker, with `log`, `wait_log` and `pause`. Raises FaultError for a simulated one."""
         return self._real("process")[self.broker_id].process
 
+    @property
+    def log_dirs(self) -> list[Path]:
+        """The log directories of a real broker. Raises FaultError for a simulated one."""
+        self._real("log directories")
+        return [Path(each) for each in self._nodes.config(self.broker_id).log_directories]
+
     def restart(
-        self, mode: ModeName | Literal["zk"] | None = None, *, wait: bool = True, timeout_s: float = STEP_TIMEOUT_S
+        self,
+        mode: ModeName | Literal["zk"] | None = None,
+        *,
+        wait: bool = True,
+        timeout_s: float = STEP_TIMEOUT_S,
+        release: str | None = None,
+        **overrides: object,
     ) -> None:
         """Stop the broker if it runs, and start it in `mode`, by default in its present mode.
 
+        From then on the broker runs the Kafka `release`, and has the settings in `overrides`, with `_` for `.`.
         Nothing checks that the cluster is ready for this. With `wait`, the call returns when the broker is registered.
         Raises FaultError for an unknown mode, WaitTimeoutError, and the broker's error if it does not start.
         """
@@ -76,6 +92,10 @@ class MigratingBroker:
         controllers = self._nodes.groups[Kind.CONTROLLER]
         if wait and name != "zookeeper" and not any(map(controllers.runs, controllers)):
             raise FaultError(f'no controller runs, and a broker in {name} mode needs one: call advance("quorum") first')
+        if release is not None or overrides:
+            change = _checked_change(self._stages, release, overrides)
+            self.stop()
+            self._nodes.change_broker(self.broker_id, *change)
         self._stages.restart(self.broker_id, _MODES[name])
         if wait:
             self._stages.wait_registered(self.broker_id, timeout_s)
@@ -85,6 +105,12 @@ class MigratingBroker:
         if self.is_running:
             raise FaultError(f"broker {self.broker_id} is running: call restart(), or stop() or kill() first")
         self.restart(wait=wait, timeout_s=timeout_s)
+
+    def replace(self, *, timeout_s: float = STEP_TIMEOUT_S) -> None:
+        """Stop the broker if it runs, and start it in its present mode with empty disks. Raises as `restart` does."""
+        self.stop()
+        self._nodes.erase_broker(self.broker_id)
+        _start_empty(self._stages, self, self.mode, timeout_s)
 
     def stop(self) -> None:
         """Stop the broker with a controlled shutdown."""
@@ -100,6 +126,28 @@ class MigratingBroker:
         return self._group
 
 
+def _checked_change(
+    stages: Stages, release: str | None, overrides: Mapping[str, object]
+) -> tuple[str | None, dict[str, str | None]]:
+    change = None if release is None else migratable_version(release), kafka_settings(overrides, is_checked=False)
+    stages.nodes.check_change(*change)
+    return change
+
+
+def _start_empty(stages: Stages, broker: MigratingBroker, mode: ModeName, timeout_s: float) -> None:
+    """A disk that is formatted for KRaft prevents a rollback, so until the end a broker begins in migration mode."""
+    nodes = stages.nodes
+    if mode == "kraft" and any(nodes.mode(each) is Mode.MIGRATION for each in nodes.groups[Kind.CONTROLLER]):
+        broker.restart("migration", timeout_s=timeout_s)
+    elif mode == "kraft":
+        on_restart, nodes.on_restart = nodes.on_restart, nodes.groups[Kind.BROKER].format  # It needs the new file.
+        try:
+            return broker.restart(mode, timeout_s=timeout_s)
+        finally:
+            nodes.on_restart = on_restart
+    return broker.restart(mode, timeout_s=timeout_s)
+
+
 class KafkaMigration:
     """A ZooKeeper-mode cluster that a test migrates to KRaft. `pykraft.testing.kafka_migration` starts one."""
 
@@ -108,7 +156,8 @@ class KafkaMigration:
         self._controllers = stages.nodes.groups[Kind.CONTROLLER]
         self._stop: Callable[[], object] = lambda: None
         self.zookeeper = zookeeper
-        """The real server, whose `address` is its connect string, or the in-memory one."""
+        """The real server, whose `address` is its connect string, or the in-memory one. Both have `get`,
+        `get_children`, `wait`, `stop`, `kill`, `start` and `is_running`."""
         self.brokers = [MigratingBroker(stages, each) for each in stages.nodes.groups[Kind.BROKER]]
         """The brokers, in the order of their ids."""
 
@@ -118,10 +167,16 @@ class KafkaMigration:
     @property
     def controller(self) -> Controller | Quorum:
         """The handle of pykraft's controller or quorum. It takes rules from the beginning, runs from the stage `quorum`
-        on, and keeps its rules and requests through restarts. Raises FaultError for Apache Kafka's controllers."""
-        if not isinstance(self._controllers, ThreadControllers):
-            raise FaultError("Apache Kafka's controllers have no handle: their processes are in `lab.nodes`")
-        return self._controllers.handle
+        on, and keeps its rules and requests through restarts.
+
+        With `controller="kafka"` the handle has the set-up calls, `read`, `wait`, `migration.wait`, `stop`, `kill`,
+        `start` and `restart`. A member that needs pykraft's controller, such as a rule, raises FaultError.
+        """
+        if isinstance(self._controllers, ThreadControllers):
+            return self._controllers.handle
+        assert isinstance(self._controllers, Processes)
+        security = None if self.lab.security is None else self.lab.security.at_controllers
+        return cast("Quorum", KafkaControllers(self._controllers, security))  # So one test has one type in all ways.
 
     @property
     def lab(self) -> Lab:
@@ -142,6 +197,33 @@ class KafkaMigration:
                 return broker
         raise FaultError(f"there is no broker {broker_id!r}: the ids are {[each.broker_id for each in self.brokers]}")
 
+    def add_broker(
+        self,
+        broker_id: int | None = None,
+        *,
+        release: str | None = None,
+        timeout_s: float = STEP_TIMEOUT_S,
+        **overrides: object,
+    ) -> MigratingBroker:
+        """Start a new broker without replicas, in the mode of the broker that has come least far, and return it.
+
+        By default it has the next id, and the release of the first broker. `overrides` are its own settings. Raises as
+        `MigratingBroker.restart` does, and FaultError for an id that is taken.
+        """
+        nodes, ids = self._stages.nodes, [each.broker_id for each in self.brokers]
+        broker_id = max(ids) + 1 if broker_id is None else broker_id
+        check_broker_id(broker_id, "broker_id")
+        if broker_id in (*ids, *self._controllers):
+            raise FaultError(f"there is a node {broker_id} already: give another broker_id")
+        change = _checked_change(self._stages, release, overrides)
+        mode = min((each.mode for each in self.brokers), key=_MODES.__getitem__)
+        nodes.add_broker(broker_id)
+        nodes.change_broker(broker_id, *change)
+        self.brokers.append(broker := MigratingBroker(self._stages, broker_id))
+        self.brokers.sort(key=lambda each: each.broker_id)
+        _start_empty(self._stages, broker, mode, timeout_s)
+        return broker
+
     def advance(self, stage: Stage, *, accept: Sequence[str] = (), timeout_s: float = STEP_TIMEOUT_S) -> None:
         """Migrate until the end of a stage, with the rolling restarts and health checks of `pykraft migration run`.
 
@@ -151,8 +233,8 @@ class KafkaMigration:
         if stage not in STAGES:
             raise unknown("stage of a migration", stage, STAGES)
         self._reach(stage, f"the stage {stage}", accept, timeout_s)
-        if isinstance(self._controllers, ThreadControllers) and stage not in (STAGES[0], FINALIZED):
-            handle = self._controllers.handle
+        if stage not in (STAGES[0], FINALIZED):
+            handle = self.controller
             if handle.read(lambda image: image.zk_migration_state.name) == "MIGRATION":
                 handle.migration.wait("DUAL_WRITE", timeout_s)
 
@@ -167,8 +249,9 @@ class KafkaMigration:
         """Return the changes in the metadata log that ZooKeeper lacks, as `pykraft zk diff` names them.
 
         Dual writes are asynchronous, so a difference counts once it has lasted for `timeout_s`. Raises ControllerError
-        before the metadata is copied, or without an active controller.
+        before the metadata is copied, or if no controller becomes active.
         """
+        self.controller.read(lambda _: None)  # This waits for an election.
         return [f"{each.type.value} {each.subject}" for each in self._stages.missing(timeout_s)]
 
     def stop(self) -> None:

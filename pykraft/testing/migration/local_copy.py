@@ -89,6 +89,11 @@ def _reason(key: str) -> Reason | None:
     return next((why for why, text in _REMOVED.items() if any(fnmatchcase(plain, each) for each in text.split())), None)
 
 
+def is_replaced(key: str) -> bool:
+    """Return whether a copy never takes a setting over."""
+    return _reason(key) is not None
+
+
 def default_files(brokers: Iterable[int], controllers: Iterable[int], facts: SurveyedCluster) -> dict[int, str]:
     """Return the files of nodes whose real files are not at hand: Kafka's defaults, and what the znodes need."""
     common = {TOKEN_KEYS[0]: OWN_SECRET} if facts.tokens else {}
@@ -131,6 +136,15 @@ class LocalCopy:
     def replaced(self) -> dict[Reason, list[str]]:
         """The settings that `file` and `znodes` have changed or removed so far."""
         return {reason: sorted(self._replaced[reason]) for reason in Reason if reason in self._replaced}
+
+    def add_broker(self, node_id: int) -> None:
+        """Add a broker with the settings of the first one, apart from its rack."""
+        file = Properties(self._texts[self.brokers[0]])
+        file["broker.id"] = str(node_id)
+        file.pop("broker.rack", None)
+        self._texts = {**self._texts, node_id: str(file)}
+        self._configs[node_id] = KafkaConfig.of_other_machine(file)
+        self.brokers.append(node_id)
 
     def file(self, node_id: int, zookeeper: str, data: Path, port_of: Callable[[int, str], int]) -> str:
         """Return a node's server.properties. Its log directories are `data` and siblings of it, and `port_of` gives
@@ -217,9 +231,14 @@ class LocalCopy:
         return data
 
 
+def log_directories(data: Path, count: int) -> str:
+    """Return a value of log.dirs: `data` and its siblings."""
+    return ",".join([str(data), *(f"{data}-{number}" for number in range(2, count + 1))])
+
+
 def _directories(real: KafkaConfig, data: Path) -> dict[str, str]:
     count = 1
     with suppress(ConfigError):
         count = max(1, len(real.log_directories))
-    found = {"log.dirs": ",".join([str(data), *(f"{data}-{number}" for number in range(2, count + 1))])}
+    found = {"log.dirs": log_directories(data, count)}
     return found | ({"metadata.log.dir": f"{data}-metadata"} if "metadata.log.dir" in real else {})

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Protocol
 
 import trio
+from msgspec.structs import replace
 
 from pykraft.config.kafka_config import KafkaConfig
-from pykraft.config.properties import LATIN_1
+from pykraft.config.properties import LATIN_1, Properties
 from pykraft.lab.ports import HOST
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, mode_of, parse
 from pykraft.migration_tools.orchestrator.plan import Controllers, Nodes, Plan
@@ -45,7 +47,7 @@ class NodeGroup(Protocol):
         """Give a stopped node an empty data directory."""
 
 
-class LocalNodes:
+class LocalNodes(ABC):
     """Brokers and controllers with their files in `directory`, and their `zookeeper`.
 
     `operate` executes the commands of `plan`, such as `restart 3`. `restarts` counts the restarts of each node.
@@ -87,6 +89,28 @@ class LocalNodes:
     def runs(self, node_id: int) -> bool:
         return self.group(node_id).runs(node_id)
 
+    def add_broker(self, node_id: int) -> None:
+        """Add a stopped broker with an empty disk, and a file for ZooKeeper mode."""
+        hosts = {**self.plan.brokers.hosts, node_id: HOST}
+        self.plan = replace(self.plan, brokers=replace(self.plan.brokers, hosts=hosts))
+        self._create_broker(node_id)
+
+    @abstractmethod
+    def _create_broker(self, node_id: int) -> None:
+        """Write the file of a broker that is in the plan, and add the broker to its group."""
+
+    @abstractmethod
+    def check_change(self, version: str | None, settings: Mapping[str, str | None]) -> None:
+        """Raise the error that a broker with this Kafka version and these settings would cause."""
+
+    @abstractmethod
+    def change_broker(self, node_id: int, version: str | None, settings: Mapping[str, str | None]) -> None:
+        """Give a stopped broker another Kafka version, or other settings, of which None removes one."""
+
+    @abstractmethod
+    def erase_broker(self, node_id: int) -> None:
+        """Give a stopped broker empty log directories, which are not formatted for KRaft."""
+
     def operate(self, action: str, node_id: int) -> bool:
         """Apply `restart`, `stop`, `check` or `format` to a node. Return False if `check` finds the node stopped."""
         group = self.group(node_id)
@@ -111,6 +135,17 @@ class LocalNodes:
 def read_config(path: Path) -> KafkaConfig:
     """Return the settings in a server.properties. Raises ConfigError."""
     return parse(path.read_text(LATIN_1))
+
+
+def edit_config(path: Path, settings: Mapping[str, str | None]) -> None:
+    """Set settings in a server.properties, and remove those whose value is None."""
+    file = Properties.read(path)
+    for key, value in settings.items():
+        if value is None:
+            file.pop(key, None)
+        else:
+            file[key] = value
+    path.write_bytes(bytes(file))
 
 
 def local_plan(zookeeper: str, path: str, brokers: list[int], controllers: list[int], settle_s: float) -> Plan:

@@ -2,25 +2,32 @@
 
 from __future__ import annotations
 
+import shutil
 import sys
 from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
+from msgspec.structs import replace
+
 from pykraft.config.properties import LATIN_1, Properties
 from pykraft.lab import releases
 from pykraft.lab.cluster import BROKER_HEAP_MB, HOST, Config, Lab, Node, PykraftNode, free_port
+from pykraft.lab.configs import properties_text
 from pykraft.lab.jvm import jvm_command
 from pykraft.lab.process import EventProcess, Process
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.migration_tools.orchestrator.node_properties import Kind, parse
 from pykraft.migration_tools.setting_readers import AUTHORIZER, IBP
-from pykraft.testing.migration.local_copy import LocalCopy, protocol_version
-from pykraft.testing.migration.nodes import LocalNodes, local_plan, read_config
+from pykraft.testing.migration.local_copy import LocalCopy, log_directories, protocol_version
+from pykraft.testing.migration.nodes import LocalNodes, edit_config, local_plan, read_config
 from pykraft.testing.migration.ports import Ports
 from pykraft.testing.migration.processes import FILE_NAME, Processes
+from pykraft.testing.real_kafka import require_kafka
 
 START_TIMEOUT_S: Final = 120.0
+CLIENT_FILE: Final = "client.properties"
+ZOOKEEPER_FILE: Final = "zookeeper-client.properties"
 
 
 class RealNodes(LocalNodes):
@@ -40,16 +47,17 @@ class RealNodes(LocalNodes):
         racks: Mapping[int, str] | None = None,
         secure_zookeeper: str | None = None,
         like_kafka: bool = False,
+        log_dirs: int = 1,
     ) -> None:
         """`zookeeper` is the connect string; the nodes use `secure_zookeeper` instead if there is one. `pykraft` makes
         all or the given controllers pykraft's. The other nodes run the lab's Kafka version, or theirs in `versions`.
 
         The nodes have the files of `copy`, or else the lab's own files, to which `extra` and `racks` add broker
         settings. With `copy`, call `ports.close()` at the end. With `like_kafka`, pykraft's controllers have Kafka's
-        problems, and nothing is repaired at the brokers.
+        problems, and nothing is repaired at the brokers. `log_dirs` is their number of log directories.
         """
         broker_ids, controller_ids = list(brokers), list(controllers)
-        self.ports = Ports()
+        self.ports, self._log_dirs = Ports(), log_dirs
         self._lab, self._connect = lab, secure_zookeeper or zookeeper
         self._versions = dict.fromkeys([*broker_ids, *controller_ids], lab.version) | dict(versions or {})
         self.release = releases.metadata_version([self._versions[each] for each in broker_ids])
@@ -72,6 +80,10 @@ class RealNodes(LocalNodes):
         self.controllers = Processes(controller_nodes, lab, zookeeper, self.ports, self._versions, self.release)
         path = f"{lab.folder}/{{kind}}-{{id}}/{FILE_NAME}"
         plan = local_plan(self._connect, path, broker_ids, controller_ids, settle_s=1)
+        if lab.security is not None:
+            (lab.folder / CLIENT_FILE).write_text(properties_text(lab.security.client_settings))
+            (lab.folder / ZOOKEEPER_FILE).write_text(properties_text(lab.security.at_zookeeper))
+            plan = replace(plan, command_config=CLIENT_FILE, zk_tls_config_file=ZOOKEEPER_FILE)
         super().__init__(zookeeper, lab.folder, plan, self.brokers, self.controllers)
         if copy is not None:
             self._start_copied_brokers()
@@ -84,13 +96,41 @@ class RealNodes(LocalNodes):
 
     def _own_brokers(self, ids: list[int], extra: Config, racks: Mapping[int, str]) -> dict[int, Node]:
         has_acls = releases.ACLS not in releases.left_out([self._versions[each] for each in ids])
-        settings = {IBP: self.release, **({} if has_acls else {AUTHORIZER: None}), **extra}
-        return {
-            each: self._lab.zk_broker(
-                each, self._connect, rack=racks.get(each), version=self._versions[each], extra=settings, wait=False
-            )
-            for each in ids
-        }
+        self._settings = {IBP: self.release, **({} if has_acls else {AUTHORIZER: None}), **extra}
+        return {each: self._own_broker(each, racks.get(each), start=True) for each in ids}
+
+    def _own_broker(self, node_id: int, rack: str | None, *, start: bool) -> Node:
+        data = self._lab.folder / f"broker-{node_id}" / "data"
+        settings = {"log.dirs": log_directories(data, self._log_dirs), **self._settings}
+        return self._lab.zk_broker(
+            node_id, self._connect, rack=rack, version=self._versions[node_id], extra=settings, wait=False, start=start
+        )
+
+    def _create_broker(self, node_id: int) -> None:
+        self._versions[node_id] = self._versions[min(self.brokers)]
+        self.brokers[node_id] = self._own_broker(node_id, None, start=False)
+
+    def check_change(self, version: str | None, settings: Mapping[str, str | None]) -> None:
+        if version is not None:
+            require_kafka(version)
+
+    def change_broker(self, node_id: int, version: str | None, settings: Mapping[str, str | None]) -> None:
+        edit_config(self.path(node_id), settings)
+        if version is not None:
+            self._versions[node_id] = version
+            self.brokers[node_id].process.command = self._command(node_id, self.path(node_id))
+
+    def erase_broker(self, node_id: int) -> None:
+        for path in map(Path, self.config(node_id).log_directories):
+            if path.is_dir():
+                shutil.rmtree(path)
+            path.unlink(missing_ok=True)  # A test may have put a file there, to make the directory fail.
+
+    def _command(self, node_id: int, path: Path) -> list[str]:
+        version, options = self._versions[node_id], () if self._lab.security is None else self._lab.security.jvm_options
+        return jvm_command(
+            version, path.parent, "kafka.Kafka", [str(path)], heap_mb=BROKER_HEAP_MB, jvm_options=options
+        )
 
     def _own_controllers(self, ids: list[int]) -> dict[int, Node]:
         ports = {node_id: free_port() for node_id in ids}
@@ -109,7 +149,7 @@ class RealNodes(LocalNodes):
         directory.mkdir()
         path, text = directory / FILE_NAME, copy.file(node_id, self._connect, directory / "data", self.ports.of)
         path.write_text(text, LATIN_1, newline="")
-        command = jvm_command(self._versions[node_id], directory, "kafka.Kafka", [str(path)], heap_mb=BROKER_HEAP_MB)
+        command = self._command(node_id, path)
         port = next(iter(parse(text).listeners.values())).port
         node = self._lab.nodes[directory.name] = Node(Process(directory.name, command, directory), port, directory)
         return node

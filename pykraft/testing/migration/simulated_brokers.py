@@ -3,27 +3,29 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 from pykraft.broker.broker import SimulatedBroker, running, server_of
-from pykraft.broker.replication.isr import expand_isrs
 from pykraft.common.address import HostPort
 from pykraft.image.metadata_image import MetadataImage
+from pykraft.migration_tools.orchestrator.leaderships import ELECTION_ZNODE
 from pykraft.migration_tools.orchestrator.node_properties import Mode, controller_addresses, mode_of
-from pykraft.protocol.api import ApiKey
-from pykraft.testing.controller_handle import Controller
+from pykraft.migration_tools.setting_readers import AUTHORIZER
 from pykraft.testing.errors import ControllerError
 from pykraft.testing.migration.nodes import read_config
+from pykraft.testing.migration.replication import Leader, Replication
 from pykraft.zookeeper import paths, znodes
+from pykraft.zookeeper.acl_znodes import ResourceType
 from pykraft.zookeeper.acls import WORLD_ALL
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.port import ANY_VERSION, Create, Delete, Op, SetData, failed_index
 
 RACK: Final = "broker.rack"
+WATCH_INTERVAL_S: Final = 0.02
 SHUTDOWN_TIMEOUT_S: Final = 120.0
 """A controller has much to write when a broker of a large cluster leaves."""
 
@@ -39,18 +41,27 @@ class SimulatedBrokers:
         self,
         paths: Mapping[int, Path],
         zookeeper: FakeZooKeeper,
-        leader: Callable[[], Controller | None],
+        leader: Leader,
         options: Mapping[int, Mapping[str, Any]],
+        replication: Replication,
     ) -> None:
-        self._paths, self._zookeeper, self._leader, self._options = paths, zookeeper, leader, options
+        self._paths, self._zookeeper, self._leader, self._options = dict(paths), zookeeper, leader, dict(options)
+        self._replication = replication
         self._brokers: dict[int, SimulatedBroker] = {}
         self._stopped: set[int] = set()
-        self._catching_up: set[int] = set()
-        self._election = threading.Lock()
+        self._controlled: object = None
         self._stack = ExitStack()
-        for node_id in paths:
+        for node_id, path in paths.items():
+            replication.begin(node_id, None, read_config(path), options[node_id].get("release"))
             self._register(node_id)
-        self._elect()
+        self._control()
+        closed = threading.Event()
+        watcher = threading.Thread(
+            target=self._watch_elections, args=[closed], name="zookeeper-controller", daemon=True
+        )
+        watcher.start()
+        self._stack.callback(watcher.join)
+        self._stack.callback(closed.set)
 
     def __iter__(self) -> Iterator[int]:
         return iter(self._paths)
@@ -59,30 +70,45 @@ class SimulatedBrokers:
         """Stop all brokers. Raises SimulatedBrokerError if one has failed unnoticed."""
         self._stack.close()
 
+    def add(self, node_id: int, path: Path) -> None:
+        """Add a stopped broker with the options of the first one."""
+        self._stopped.add(node_id)
+        self._options[node_id] = self._options[min(self._paths)]
+        self._paths = {**self._paths, node_id: path}
+
+    def change_options(self, node_id: int, **options: object) -> None:
+        """Give a stopped broker other options. It reads its file again at its next start."""
+        self._brokers.pop(node_id, None)
+        self._options[node_id] = {**self._options[node_id], **options}
+
     def start(self, node_id: int) -> None:
         self._stopped.discard(node_id)
-        mode = mode_of(read_config(self._paths[node_id]))
+        mode = mode_of(config := read_config(self._paths[node_id]))
+        if mode is not Mode.KRAFT:
+            self._brokers.pop(node_id, None)  # As Kafka's brokers do, it discards its copy of the metadata log.
+        if (broker := self._brokers.get(node_id)) is not None:
+            broker.kind = "kraft"
+        elif mode is not Mode.ZOOKEEPER:
+            broker = self._new(node_id, mode)
+        self._replication.begin(node_id, broker, config, self._options[node_id].get("release"))
         if mode is not Mode.KRAFT:
             self._register(node_id)
-            self._brokers.pop(node_id, None)  # As Kafka's brokers do, it discards its copy of the metadata log.
-        self._elect()
-        if mode is Mode.ZOOKEEPER:
+        self._control()
+        if broker is None:
             return
         leader = self._leader()
         if leader is not None and leader.read(partial(_is_unfenced, node_id)):
             leader.fence(node_id)  # The broker was killed: its successor would wait for the session timeout.
-        if (broker := self._brokers.get(node_id)) is None:
-            broker = self._brokers[node_id] = self._new(node_id, mode)
-            self._stack.enter_context(running([broker]))
-        else:
-            broker.kind = "kraft"
+        if node_id in self._brokers:
             broker.start()
-        self._catching_up.add(node_id)
+        else:
+            self._brokers[node_id] = broker
+            self._stack.enter_context(running([broker]))
 
     def wait_started(self, node_id: int, timeout_s: float) -> None:
         if node_id in self._brokers:
             self._brokers[node_id].wait_unfenced(timeout_s)
-            self._catch_up(node_id)
+            self._replication.catch_up(node_id, self._brokers.copy(), wait=True)
 
     def stop(self, node_id: int) -> None:
         broker = self._brokers.get(node_id)
@@ -99,15 +125,15 @@ class SimulatedBrokers:
             self._write([Delete(paths.broker_id(node_id), ANY_VERSION)])
         if self._holder() == node_id:
             self._write([Delete(paths.CONTROLLER, ANY_VERSION)])
-            self._elect()
+        self._control()
 
     def runs(self, node_id: int) -> bool:
         """Also elects a controller and lets a restarted broker catch up, as real brokers do by themselves."""
-        self._elect()
+        self._control()
         broker = self._brokers.get(node_id)
-        if broker is not None and broker.running and not broker.fenced and node_id in self._catching_up:
+        if broker is not None and broker.running and not broker.fenced:
             with suppress(ControllerError, OSError):  # The next call tries again.
-                self._catch_up(node_id)
+                self._replication.catch_up(node_id, self._brokers.copy(), wait=False)
         return node_id not in self._stopped and (broker is None or broker.running)
 
     def check(self, node_id: int) -> None:
@@ -115,10 +141,9 @@ class SimulatedBrokers:
             server_of(broker).raise_failure()
 
     def format(self, node_id: int) -> None:
-        """The broker comes back with another directory id."""
-        self._brokers.pop(node_id, None)
-        seed = self._options[node_id].get("seed", 0) + 1
-        self._options = {**self._options, node_id: {**self._options[node_id], "seed": seed}}
+        """The broker comes back with another directory id, and without replicas."""
+        self._replication.format(node_id)
+        self.change_options(node_id, seed=self._options[node_id].get("seed", 0) + 1)
 
     def _new(self, node_id: int, mode: Mode) -> SimulatedBroker:
         config = read_config(self._paths[node_id])
@@ -134,19 +159,6 @@ class SimulatedBrokers:
             **self._options[node_id],
         )
 
-    def _catch_up(self, node_id: int) -> None:
-        """Have the partition leaders add a restarted broker to their ISRs again."""
-        if (controller := self._leader()) is None:
-            return
-        for leader_id, broker in list(self._brokers.items()):
-            version = server_of(broker).channel.usable_version(ApiKey.ALTER_PARTITION)  # None until it has connected
-            if leader_id != node_id and broker.running and version is not None:
-                wanted = partial(expand_isrs, leader_id=leader_id, broker_id=node_id, version=version)
-                if (request := controller.read(wanted)) is not None:
-                    broker.ask(request)
-        if controller.read(partial(_is_in_sync, node_id)):
-            self._catching_up.discard(node_id)
-
     # -- znodes of the brokers -------------------------------------------------------------------------------------
 
     def _register(self, node_id: int) -> None:
@@ -160,21 +172,33 @@ class SimulatedBrokers:
         )
         path, content = paths.broker_id(node_id), znodes.encode_broker_registration(registration)
         self._write([SetData(path, content, ANY_VERSION) if self._has(path) else Create(path, content, acls=WORLD_ALL)])
+        if config.is_set(AUTHORIZER):
+            self._write([Create(each, acls=WORLD_ALL) for each in _acl_paths() if not self._has(each)])
 
-    def _elect(self) -> None:
-        """Make a ZooKeeper-mode broker the controller, unless /controller exists."""
-        with self._election:
-            candidates = [node_id for node_id in self._paths if self._has(paths.broker_id(node_id))]
-            if self._has(paths.CONTROLLER) or not candidates:
-                return
-            epoch = znodes.decode_controller_epoch(self._content(paths.CONTROLLER_EPOCH)) + 1
-            holder = znodes.Controller(broker_id=candidates[0], kraft_controller_epoch=-1)
-            ops: list[Op] = [
-                SetData(paths.CONTROLLER_EPOCH, znodes.encode_controller_epoch(epoch), ANY_VERSION),
-                Create(paths.CONTROLLER, znodes.encode_controller(holder), acls=WORLD_ALL),
-            ]
-            with self._zookeeper.lock:
-                self._zookeeper.tree.multi(ops, 0, ())  # Fails if a KRaft controller has claimed ZooKeeper meanwhile.
+    def _control(self) -> None:
+        """Elect a ZooKeeper-mode broker unless /controller exists, and do its work if anything has changed."""
+        with self._zookeeper.lock:
+            registered = [node_id for node_id in self._paths if self._has(paths.broker_id(node_id))]
+            if registered and not self._has(paths.CONTROLLER):
+                self._elect(registered[0])
+            holder, seen = self._holder(), (registered, self._content(paths.CONTROLLER_EPOCH))
+            if holder is not None and holder in registered and (seen != self._controlled or self._has(ELECTION_ZNODE)):
+                self._controlled = seen
+                self._replication.control(self._zookeeper.tree, registered, read_config(self._paths[holder]))
+
+    def _watch_elections(self, closed: threading.Event) -> None:
+        while not closed.wait(WATCH_INTERVAL_S):
+            if self._has(ELECTION_ZNODE):
+                self._control()
+
+    def _elect(self, node_id: int) -> None:
+        epoch = znodes.decode_controller_epoch(self._content(paths.CONTROLLER_EPOCH)) + 1
+        holder = znodes.Controller(broker_id=node_id, kraft_controller_epoch=-1)
+        ops: list[Op] = [
+            SetData(paths.CONTROLLER_EPOCH, znodes.encode_controller_epoch(epoch), ANY_VERSION),
+            Create(paths.CONTROLLER, znodes.encode_controller(holder), acls=WORLD_ALL),
+        ]
+        self._zookeeper.tree.multi(ops, 0, ())
 
     def _holder(self) -> int | None:
         data = self._content(paths.CONTROLLER)
@@ -196,6 +220,10 @@ def _is_unfenced(node_id: int, image: MetadataImage) -> bool:
     return node_id in image.brokers and not image.brokers[node_id].fenced
 
 
-def _is_in_sync(node_id: int, image: MetadataImage) -> bool:
-    partitions = (each for topic in image.topics_by_name.values() for each in topic.partitions.values())
-    return all(node_id in each.isr for each in partitions if node_id in each.replicas)
+def _acl_paths() -> list[str]:
+    """Return the znodes that a broker's authorizer creates at its start, parents first."""
+    stores = [
+        paths.acl_resource_type(pattern, kind.znode_name) for pattern in paths.PatternType for kind in ResourceType
+    ]
+    parents = {parent for each in stores for parent in paths.ancestors(each)}
+    return sorted({*parents, *stores, paths.ACL_CHANGES_LITERAL, paths.ACL_CHANGES_EXTENDED})

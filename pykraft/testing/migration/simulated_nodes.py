@@ -2,24 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, Final, Self
 
 from pykraft.config.properties import LATIN_1
-from pykraft.image.metadata_version import LATEST_PRODUCTION
+from pykraft.controller.known_keys import check_keys
+from pykraft.faults.errors import FaultError
+from pykraft.image.metadata_version import LATEST_PRODUCTION, metadata_version_from_text
 from pykraft.migration_tools.orchestrator.node_properties import Kind
 from pykraft.migration_tools.preflight import SurveyedCluster
+from pykraft.migration_tools.setting_readers import IBP
 from pykraft.testing.controller_handle import Controller
-from pykraft.testing.migration.local_copy import LocalCopy, default_files, protocol_version
-from pykraft.testing.migration.nodes import LocalNodes, local_plan, read_config
+from pykraft.testing.migration.local_copy import LocalCopy, default_files, is_replaced, protocol_version
+from pykraft.testing.migration.nodes import LocalNodes, edit_config, local_plan, read_config
 from pykraft.testing.migration.ports import Ports
+from pykraft.testing.migration.replication import FromImage, Leader, Replication
 from pykraft.testing.migration.simulated_brokers import SimulatedBrokers
 from pykraft.testing.migration.thread_controllers import ThreadControllers
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 
 ZOOKEEPER: Final = "in-memory:2181"
+CANNOT_OBEY: Final = "{}: simulated brokers cannot obey this setting, so leave out simulated=True"
 
 
 class SimulatedNodes(LocalNodes):
@@ -36,13 +41,16 @@ class SimulatedNodes(LocalNodes):
         *,
         broker_options: Mapping[int, Mapping[str, Any]] | None = None,
         controller_options: Mapping[str, Any] | None = None,
+        replication: Callable[[Leader], Replication] = FromImage,
     ) -> None:
         """`copy` has the files of these nodes; without it they have Kafka's defaults. Their files name the `chroot`.
 
         The options are those of `SimulatedBroker` by broker id, and of `controller()`. Raises ConfigError.
         """
         broker_ids, controller_ids = list(brokers), list(controllers)
-        copy = copy or LocalCopy(default_files(broker_ids, controller_ids, SurveyedCluster()), controller_ids)
+        self._copy = copy = copy or LocalCopy(
+            default_files(broker_ids, controller_ids, SurveyedCluster()), controller_ids
+        )
         plan = local_plan(ZOOKEEPER + chroot, "{kind}-{id}.properties", broker_ids, controller_ids, settle_s=0)
         paths = {kind: {each: directory / plan.of(kind).path(each) for each in plan.of(kind).hosts} for kind in Kind}
         with ExitStack() as stack:
@@ -59,7 +67,9 @@ class SimulatedNodes(LocalNodes):
             threads = ThreadControllers(
                 paths[Kind.CONTROLLER], zookeeper, self.version, self.ports, controller_options or {}
             )
-            simulated = SimulatedBrokers(paths[Kind.BROKER], zookeeper, lambda: self.leader, options)
+            self._brokers = simulated = SimulatedBrokers(
+                paths[Kind.BROKER], zookeeper, lambda: self.leader, options, replication(lambda: self.leader)
+            )
             stack.callback(simulated.close)
             super().__init__(zookeeper, directory, plan, simulated, threads)
             self._stack = stack.pop_all()
@@ -71,6 +81,25 @@ class SimulatedNodes(LocalNodes):
         with self._stack:
             self.controllers.close()
 
+    def _create_broker(self, node_id: int) -> None:
+        self._copy.add_broker(node_id)
+        text = self._copy.file(node_id, self.plan.zookeeper, self.directory / f"data-{node_id}", self.ports.of)
+        self.path(node_id).write_text(text, LATIN_1, newline="")
+        self._brokers.add(node_id, self.path(node_id))
+
+    def check_change(self, version: str | None, settings: Mapping[str, str | None]) -> None:
+        check_keys(settings)
+        options_of(settings)
+        for key in filter(is_replaced, settings):
+            raise FaultError(CANNOT_OBEY.format(key))
+
+    def change_broker(self, node_id: int, version: str | None, settings: Mapping[str, str | None]) -> None:
+        edit_config(self.path(node_id), settings)
+        self._brokers.change_options(node_id, **options_of(settings), **({"release": version} if version else {}))
+
+    def erase_broker(self, node_id: int) -> None:
+        self._brokers.format(node_id)
+
     @property
     def controllers(self) -> ThreadControllers:
         group = self.groups[Kind.CONTROLLER]
@@ -81,3 +110,13 @@ class SimulatedNodes(LocalNodes):
     def leader(self) -> Controller | None:
         """The active controller, if there is one now."""
         return self.controllers.leader
+
+
+def options_of(settings: Mapping[str, str | None]) -> dict[str, Any]:
+    """Return the options of a `SimulatedBroker` that stand for Kafka's settings. Raises ValueError."""
+    options: dict[str, Any] = {}
+    if interval_ms := settings.get("broker.heartbeat.interval.ms"):
+        options["heartbeat_interval_s"] = int(interval_ms) / 1000
+    if version := settings.get(IBP):
+        options["inter_broker_protocol_level"] = metadata_version_from_text(version)
+    return options

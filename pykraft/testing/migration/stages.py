@@ -126,7 +126,7 @@ class Stages:
 
         async def missing(cluster: PlannedCluster) -> list[ZkOperation]:
             port, controller = await cluster.connected(), cluster.controller
-            leaders_log = LeadersLog(controller_addresses(controller))
+            leaders_log = LeadersLog(controller_addresses(controller), cluster.security)
             try:
                 state = (await leaders_log.read())[1].zk_migration_state
             except NodeRequestError as error:
@@ -147,7 +147,8 @@ class Stages:
     def _with_cluster(self, use: Callable[[PlannedCluster], Awaitable[T]], accept: Sequence[str] = ()) -> T:
         nodes = self.nodes
         plan = msgspec.structs.replace(nodes.plan, accept=(*self._accept, *accept))
-        cluster = _LocalCluster(plan, nodes.directory, partial(connected, nodes.zookeeper), execute=nodes.execute)
+        connect = None if plan.zk_tls_config_file else partial(connected, nodes.zookeeper)
+        cluster = _LocalCluster(plan, nodes.directory, connect, execute=nodes.execute)
         cluster.is_compared = self._is_compared
         if self._observe is not None:
             cluster.behaviour.observe = self._observe

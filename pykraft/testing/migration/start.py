@@ -5,26 +5,30 @@ from __future__ import annotations
 import inspect
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from itertools import count, cycle, islice
 from pathlib import Path
-from typing import Any, Final, Literal
+from typing import Final, Literal
 
 from pykraft.config.kafka_config import PROTOCOL_MAP
-from pykraft.config.properties import Properties, properties_text
-from pykraft.controller.known_keys import check_keys
-from pykraft.faults.errors import FaultError, check_count
+from pykraft.config.properties import properties_text
+from pykraft.faults.errors import FaultError, check_count, unknown
 from pykraft.image.metadata_version import metadata_version_from_text
 from pykraft.lab import jars, releases
 from pykraft.lab.cluster import Lab
 from pykraft.lab.quorum import FIRST_ID
+from pykraft.lab.security import PROTOCOLS
 from pykraft.migration_tools.orchestrator.node_properties import Kind
 from pykraft.migration_tools.orchestrator.partitions import NO_SPARE_REPLICA
 from pykraft.migration_tools.preflight import SurveyedCluster
-from pykraft.migration_tools.setting_readers import IBP, MIGRATION_FLAG, ZOOKEEPER_CONNECT
+from pykraft.migration_tools.setting_readers import SECRET
+from pykraft.security.zookeeper import ZooKeeperSecurity
 from pykraft.testing.migration.handle import KafkaMigration, stop_with
+from pykraft.testing.migration.layout import Layout, kafka_settings, migratable_version, read_dump, small_cluster
 from pykraft.testing.migration.local_copy import LocalCopy, default_files
+from pykraft.testing.migration.nodes import edit_config
 from pykraft.testing.migration.real_nodes import START_TIMEOUT_S, RealNodes
-from pykraft.testing.migration.simulated_nodes import SimulatedNodes
+from pykraft.testing.migration.replication import ByRequests
+from pykraft.testing.migration.simulated_nodes import CANNOT_OBEY, SimulatedNodes, options_of
 from pykraft.testing.migration.stages import Stages
 from pykraft.testing.migration.thread_controllers import ThreadControllers
 from pykraft.testing.quorum_handle import QUICK
@@ -32,52 +36,46 @@ from pykraft.testing.real_kafka import labs, require_kafka
 from pykraft.testing.start import directory_or_temporary
 from pykraft.testing.zookeeper_access import copy_tree
 from pykraft.zookeeper import paths
-from pykraft.zookeeper.fake.server import FakeZooKeeper
-from pykraft.zookeeper.fake.small_cluster import small_zookeeper
 
 REAL_POLL_INTERVAL_S: Final = 0.2
 SIMULATED_POLL_INTERVAL_S: Final = 0.005
 SIMULATED_HEARTBEAT_INTERVAL_S: Final = 0.05
 OFFSETS_REPLICAS_MAX: Final = 3
-_OWN_KEYS: Final = frozenset({
-    "broker.id", "node.id", "process.roles", "listeners", "advertised.listeners", "log.dir", "log.dirs",
-    "metadata.log.dir", "controller.quorum.voters", "controller.quorum.bootstrap.servers", "controller.listener.names",
-    ZOOKEEPER_CONNECT, MIGRATION_FLAG,
-})  # fmt: skip
-"""The settings that differ between the nodes or between the stages."""
-
-
-@dataclass(frozen=True, slots=True)
-class Layout:
-    """A cluster to migrate. `versions` has the Kafka version of each broker by id, and `zookeeper` the znodes to begin
-    with. `settings` are the brokers'; `controller_settings` are options of `pykraft.testing.controller`."""
-
-    versions: Mapping[int, str]
-    controllers: Sequence[int]
-    zookeeper: FakeZooKeeper
-    settings: Mapping[str, str | None]
-    controller_settings: Mapping[str, Any]
+DEFAULT_BROKERS: Final = 2
 
 
 @contextmanager
 def kafka_migration(
     folder: Path | str | None = None,
     *,
-    brokers: int = 2,
+    brokers: int = DEFAULT_BROKERS,
     release: str | Sequence[str] = jars.DEFAULT_VERSION,
     controllers: int = 1,
     controller: Literal["pykraft", "kafka"] = "pykraft",
     topics: Mapping[str, int] | None = None,
     simulated: bool = False,
     controller_settings: Mapping[str, object] | None = None,
+    like_kafka: bool = False,
+    controller_release: str | None = None,
+    log_dirs: int = 1,
+    security: str | None = None,
+    from_dump: Path | str | None = None,
     **overrides: object,
 ) -> Iterator[KafkaMigration]:
-    """Run ZooKeeper and ZooKeeper-mode brokers, with ids from 1, until the end of the block, for a test to migrate.
+    """Run ZooKeeper and ZooKeeper-mode `brokers`, with ids from 1, for a test to migrate in the block.
 
     `release` is a Kafka release from 3.4 to 3.9, or several that are assigned to the brokers round-robin. The
     `controllers`, with ids from 3000, are pykraft's or, with `controller="kafka"`, those of the newest release.
     `topics` has the number of partitions of each topic to begin with; every broker has a replica. With `simulated`,
     ZooKeeper and the brokers need no Java and serve no clients. The data is in `folder`, by default a temporary one.
+
+    With `like_kafka`, pykraft's controllers behave as those of the newest `release`, and send and write what Kafka
+    3.9's do, including their known problems. Nothing is cleaned up that Kafka leaves. It is for test clusters only.
+    `controller_release` gives the controllers of either kind another release.
+
+    `from_dump` is a file of `pykraft zk dump --raw`, whose brokers and metadata the cluster begins with. Real brokers
+    have `log_dirs` directories each, and with `security` (`ssl`, `sasl_plaintext` or `sasl_ssl`) the nodes use that
+    protocol among themselves and towards ZooKeeper.
 
     `overrides` are broker settings, with `_` for `.`. The controllers get those that they read, as in
     `pykraft migration run`, and `controller_settings`.
@@ -89,7 +87,6 @@ def kafka_migration(
     ...     m.advance("dual-write")
     ...     assert m.zk_diff() == []
     """
-    check_count(brokers, "brokers")
     check_count(controllers, "controllers")
     if "mode" in overrides:
         raise FaultError("mode: the brokers of a migration begin in ZooKeeper mode; advance() and restart() change it")
@@ -97,21 +94,32 @@ def kafka_migration(
         raise FaultError(
             f"controller={controller!r}: use 'pykraft' or 'kafka'; the migration starts its own controllers"
         )
-    if simulated and controller == "kafka":
-        raise FaultError("simulated=True runs without Java, so it cannot have controller='kafka'")
-    versions = [jars.patch_release(each) for each in ([release] if isinstance(release, str) else release)]
-    if not 0 < len(versions) <= brokers:
-        raise FaultError(
-            f"release={release!r}: give at least one release, and at most one for each of {brokers} brokers"
-        )
-    releases.require_migratable(versions, [releases.newest(versions)] if controller == "kafka" else [])
-    ids = range(1, brokers + 1)
+    _check_real_options(controller, log_dirs, security, simulated=simulated)
+    if "release" in (controller_settings or {}):
+        raise FaultError("release is not one of the controller_settings: give controller_release= instead")
+    settings = kafka_settings(overrides, is_checked=simulated, options=[*inspect.signature(kafka_migration).parameters])
+    if from_dump is None:
+        origin = small_cluster(brokers, topics or {}, has_configs=not like_kafka)
+    elif brokers == DEFAULT_BROKERS and topics is None:
+        origin = read_dump(Path(from_dump), has_secret=bool(settings.get(SECRET)))
+    else:
+        raise FaultError("from_dump decides the brokers and the topics: leave out brokers= and topics=")
+    versions = _versions(release, origin.brokers)
+    if controller_release is None and (like_kafka or controller == "kafka"):
+        controller_release = releases.newest(list(versions.values()))
+    controller_version = None if controller_release is None else migratable_version(controller_release)
+    releases.require_migratable([], [controller_version] if controller_version and controller == "kafka" else [])
     layout = Layout(
-        versions={each: versions[position % len(versions)] for position, each in enumerate(ids)},
-        controllers=range(FIRST_ID, FIRST_ID + controllers),
-        zookeeper=small_zookeeper(ids, topics or {}),
-        settings=_settings(overrides, is_checked=simulated),
-        controller_settings=_settings(controller_settings or {}, is_checked=controller == "pykraft"),
+        versions=versions,
+        controllers=list(islice((each for each in count(FIRST_ID) if each not in versions), controllers)),
+        zookeeper=origin.zookeeper,
+        settings=origin.settings | settings,
+        controller_settings=kafka_settings(controller_settings or {}, is_checked=controller == "pykraft"),
+        racks=origin.racks,
+        controller_version=controller_version,
+        like_kafka=like_kafka,
+        log_dirs=log_dirs,
+        security=security,
     )
     with ExitStack() as stack:
         directory = Path(stack.enter_context(directory_or_temporary(folder))).absolute()
@@ -123,38 +131,43 @@ def kafka_migration(
         yield migration
 
 
-def _settings(given: Mapping[str, object], *, is_checked: bool) -> dict[str, str | None]:
-    """Return settings as Kafka spells them. Real nodes may have plugins, so their keys are not checked."""
-    if is_checked:
-        check_keys(given, others=inspect.signature(kafka_migration).parameters, separator="_")
-    settings = {
-        name.replace("_", "."): None if value is None else str(value).lower() if isinstance(value, bool) else str(value)
-        for name, value in given.items()
-    }
-    if own := sorted(settings.keys() & _OWN_KEYS):
-        raise FaultError(f"{own[0]}: the migration sets this for each node and stage, so leave it out")
-    return settings
+def _check_real_options(controller: str, log_dirs: object, security: str | None, *, simulated: bool) -> None:
+    if not isinstance(log_dirs, int) or log_dirs < 1:
+        raise FaultError(f"log_dirs={log_dirs!r}: give a number of directories; the migration sets log.dirs itself")
+    if security is not None and str(security).lower() not in PROTOCOLS:
+        raise unknown("security protocol", security, PROTOCOLS)
+    needs_java = {"controller='kafka'": controller == "kafka", "log_dirs": log_dirs > 1, "security": security}
+    for option in filter(needs_java.get, needs_java) if simulated else ():
+        raise FaultError(f"simulated=True runs without Java, so it cannot have {option}")
+
+
+def _versions(release: str | Sequence[str], brokers: Sequence[int]) -> dict[int, str]:
+    versions = [migratable_version(each) for each in ([release] if isinstance(release, str) else release)]
+    if not 0 < len(versions) <= len(brokers):
+        raise FaultError(
+            f"release={release!r}: give at least one release, and at most one for each of {len(brokers)} brokers"
+        )
+    return dict(zip(brokers, cycle(versions)))
 
 
 @contextmanager
 def simulated_migration(directory: Path, layout: Layout) -> Iterator[KafkaMigration]:
     """Run a layout with an in-memory ZooKeeper and simulated brokers. Raises ConfigError."""
-    settings = {IBP: releases.metadata_version(list(layout.versions.values())), **layout.settings}
     texts = default_files(layout.versions, layout.controllers, SurveyedCluster())
     for each in layout.versions:
+        settings = {"broker.rack": layout.racks.get(each), **layout.broker_settings}
         texts[each] += properties_text({key: value for key, value in settings.items() if value is not None})
     copy = LocalCopy(texts, layout.controllers, are_real=True)
-    interval_ms = layout.settings.get("broker.heartbeat.interval.ms")
-    interval_s = SIMULATED_HEARTBEAT_INTERVAL_S if interval_ms is None else int(interval_ms) / 1000
-    options = {each: {"release": name, "heartbeat_interval_s": interval_s} for each, name in layout.versions.items()}
+    common = {"heartbeat_interval_s": SIMULATED_HEARTBEAT_INTERVAL_S, **options_of(layout.settings)}
+    options = {each: {"release": name, **common} for each, name in layout.versions.items()}
     own = {key: value for key, value in layout.controller_settings.items() if value is not None}
     directory.mkdir(parents=True, exist_ok=True)
     with SimulatedNodes(
         layout.zookeeper, directory, layout.versions, layout.controllers, copy, broker_options=options,
-        controller_options={**QUICK, **own},
+        controller_options={**QUICK, **own, **layout.pykraft_options}, replication=ByRequests,
     ) as nodes:  # fmt: skip
         if dropped := [key for keys in copy.replaced.values() for key in keys if key in layout.settings]:
-            raise FaultError(f"{dropped[0]}: simulated brokers cannot obey this setting, so leave out simulated=True")
+            raise FaultError(CANNOT_OBEY.format(dropped[0]))
         stages = Stages(nodes, accept=[NO_SPARE_REPLICA], poll_interval_s=SIMULATED_POLL_INTERVAL_S)
         yield KafkaMigration(stages, layout.zookeeper, None)
         nodes.controllers.check_rules()
@@ -164,27 +177,31 @@ def simulated_migration(directory: Path, layout: Layout) -> Iterator[KafkaMigrat
 def real_migration(directory: Path, layout: Layout, controller: str = "pykraft") -> Iterator[KafkaMigration]:
     """Run a layout with Apache Kafka's ZooKeeper and brokers. Raises ConfigError, LabError, NoKafkaError."""
     newest = releases.newest([require_kafka(each) for each in set(layout.versions.values())])
-    with Lab(directory, newest) as lab, ExitStack() as stack:
+    versions = dict(layout.versions)
+    if controller == "kafka":
+        versions |= dict.fromkeys(layout.controllers, require_kafka(layout.controller_version or newest))
+    with Lab(directory, newest, security=layout.security) as lab, ExitStack() as stack:
         labs.add(lab)
         zookeeper = lab.zookeeper()
-        # The brokers create these znodes themselves.
-        copy_tree(
-            layout.zookeeper, zookeeper.address, without={paths.CONTROLLER, *map(paths.broker_id, layout.versions)}
-        )
-        extra = {"offsets.topic.replication.factor": min(len(layout.versions), OFFSETS_REPLICAS_MAX), **layout.settings}
+        login = {} if lab.security is None else {key: str(value) for key, value in lab.security.at_zookeeper.items()}
+        of_brokers = {paths.CONTROLLER, *map(paths.broker_id, layout.versions)}
+        copy_tree(layout.zookeeper, zookeeper.connect, without=of_brokers, security=ZooKeeperSecurity.of(login))
+        offsets = {"offsets.topic.replication.factor": min(len(layout.versions), OFFSETS_REPLICAS_MAX)}
         nodes = RealNodes(
-            lab, zookeeper.address, layout.versions, layout.controllers, extra=extra, versions=layout.versions
-        )
+            lab, zookeeper.address, layout.versions, layout.controllers, extra={**offsets, **layout.broker_settings},
+            versions=versions, racks=layout.racks, secure_zookeeper=zookeeper.connect, like_kafka=layout.like_kafka,
+            log_dirs=layout.log_dirs,
+        )  # fmt: skip
         files = {each: nodes.path(each) for each in layout.controllers}
-        for path in files.values():
-            _edit(path, {**dict.fromkeys(layout.settings.keys() - {PROTOCOL_MAP}), **layout.controller_settings})
+        for path in files.values():  # The migration adds the brokers' values for the settings that are removed here.
+            edit_config(path, {**dict.fromkeys(layout.settings.keys() - {PROTOCOL_MAP}), **layout.controller_settings})
         threads = None
         if controller == "pykraft":
             for node in nodes.controllers.values():
                 del lab.nodes[node.name]
             version = metadata_version_from_text(nodes.release)
             threads = nodes.groups[Kind.CONTROLLER] = ThreadControllers(
-                files, zookeeper.address, version, nodes.ports, {}
+                files, zookeeper.connect, version, nodes.ports, layout.pykraft_options
             )
             stack.callback(threads.close)
         for each in layout.versions:
@@ -194,14 +211,3 @@ def real_migration(directory: Path, layout: Layout, controller: str = "pykraft")
         )
         if threads is not None:
             threads.check_rules()
-
-
-def _edit(path: Path, settings: Mapping[str, str | None]) -> None:
-    """Set or remove settings in a controller's file. The migration adds the brokers' values for removed ones."""
-    file = Properties.read(path)
-    for key, value in settings.items():
-        if value is None:
-            file.pop(key, None)
-        else:
-            file[key] = value
-    path.write_bytes(bytes(file))

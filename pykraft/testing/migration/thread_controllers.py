@@ -12,7 +12,7 @@ from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.known_keys import KNOWN
 from pykraft.image.metadata_version import LATEST_PRODUCTION, MetadataVersion
 from pykraft.migration_tools.orchestrator.node_properties import Mode, mode_of
-from pykraft.migration_tools.setting_readers import IBP, MIGRATION_FLAG, ZOOKEEPER_CONNECT
+from pykraft.migration_tools.setting_readers import IBP, MIGRATION_FLAG, ZOOKEEPER_CONNECT, without_listener
 from pykraft.server.settings import NodeSettings
 from pykraft.testing.controller_handle import Controller, thread_of
 from pykraft.testing.controller_thread import ControllerThread
@@ -119,7 +119,7 @@ class ThreadControllers:
 
     def _node(self, node_id: int, mode: Mode) -> tuple[NodeSettings, ControllerConfig]:
         config = read_config(self._paths[node_id])
-        own = {key: config[key] for key in config if key in KNOWN and key not in _SET_BY_ARGUMENT}
+        own = {key: config[key] for key in config if without_listener(key) in KNOWN and key not in _SET_BY_ARGUMENT}
         # Below 3.6-IV1 the copy is not a transaction, which only the controllers of those releases allow.
         release = LATEST_PRODUCTION if self._version.is_metadata_transaction_supported else self._version
         options: dict[str, Any] = {"release": release.text, IBP: self._version.text, **own, **self._options}

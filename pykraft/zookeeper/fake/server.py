@@ -163,16 +163,25 @@ class FakeZooKeeper:
         """Faults that did not hit as often as they should; a test should end with none."""
         return [fault for fault in self.faults if fault.times]
 
+    @property
+    def is_running(self) -> bool:
+        """Whether the server runs."""
+        return self.running
+
+    def kill(self) -> None:
+        """Stop the server as `stop` does, since ZooKeeper loses nothing when it is killed."""
+        self.stop()
+
     def stop(self) -> None:
         """Stop the server: every connection is lost, sessions stay."""
         self.running = False
-        for port in self._ports:
+        for port in self._ports.copy():
             port.session.update(SessionState.SUSPENDED)
 
     def start(self, *, expire_sessions: bool = False) -> None:
         """Restart the server; the ports reconnect, with new sessions if the old ones expired meanwhile."""
         self.running = True
-        for port in self._ports:
+        for port in self._ports.copy():
             if expire_sessions:
                 self.expire(port)
             elif not port.session_id:

@@ -1,0 +1,56 @@
+"""The rules by which Kafka's brokers in ZooKeeper mode accept or reject a controller's requests; no IO.
+
+Source: KafkaApis.scala, ReplicaManager.scala (becomeLeaderOrFollower, stopReplicas) and LogManager.scala (Kafka 3.9).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final, TypeAlias
+
+from pykraft.migration.propagator import ControlRequest
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrPartitionState
+from pykraft.protocol.uuids import Uuid
+
+PartitionName: TypeAlias = tuple[str, int]
+UNKNOWN_BROKER_EPOCH: Final = -1
+
+
+@dataclass(slots=True)
+class ReplicaRules:
+    """The rules of one incarnation of a broker. `knows_full_requests` is true from Kafka 3.6.1 on."""
+
+    broker_id: int
+    knows_full_requests: bool = True
+    broker_epoch: Callable[[], int] = lambda: UNKNOWN_BROKER_EPOCH
+    controller_epoch: int = -1
+
+    def admit(self, request: ControlRequest) -> ErrorCode:
+        """Return the error of a whole request. Without an error, its controller is the broker's from now on."""
+        if UNKNOWN_BROKER_EPOCH != request.broker_epoch < self.broker_epoch():
+            return ErrorCode.STALE_BROKER_EPOCH
+        if request.controller_epoch < self.controller_epoch:
+            return ErrorCode.STALE_CONTROLLER_EPOCH
+        self.controller_epoch = request.controller_epoch
+        return ErrorCode.NONE
+
+    def state_error(
+        self,
+        state: LeaderAndIsrPartitionState,
+        topic_id: Uuid,
+        held: LeaderAndIsrPartitionState | None,
+        log: Uuid | None,
+    ) -> ErrorCode:
+        """Return the error of a partition in LeaderAndIsr. `log` is the topic id of the replica on the disk."""
+        if log not in (None, topic_id):
+            return ErrorCode.INCONSISTENT_TOPIC_ID
+        if held is not None and state.leader_epoch < held.leader_epoch:
+            return ErrorCode.STALE_CONTROLLER_EPOCH
+        return ErrorCode.NONE if self.broker_id in state.replicas else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+
+    def stop_error(self, leader_epoch: int, held: LeaderAndIsrPartitionState | None) -> ErrorCode:
+        """Return the error of a partition in StopReplica. A negative epoch, as of a deleted topic, always applies."""
+        is_stale = held is not None and 0 <= leader_epoch < held.leader_epoch
+        return ErrorCode.FENCED_LEADER_EPOCH if is_stale else ErrorCode.NONE

@@ -1,0 +1,165 @@
+"""The handle of Apache Kafka's controllers in a migration test, which reaches them over the network."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Final, NoReturn, TypeVar
+
+import trio
+
+from pykraft.client.quorum import NodeRequestError, QuorumFacts, connected_to_leader
+from pykraft.common.blocking import run_blocking
+from pykraft.common.polling import poll
+from pykraft.controller.errors import ApiError
+from pykraft.faults.errors import FaultError
+from pykraft.faults.migration import state_named
+from pykraft.image.detached import detached
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.migration_tools.status_facts import LeadersLog
+from pykraft.protocol.api import response_class
+from pykraft.protocol.errors import EncodeError
+from pykraft.protocol.message import Message
+from pykraft.security.client import ClientSecurity
+from pykraft.testing import admin
+from pykraft.testing.controller_group import LEADER_TIMEOUT_S
+from pykraft.testing.errors import ControllerError, RejectedError, WaitTimeoutError
+from pykraft.testing.migration.processes import Processes
+from pykraft.testing.migration.real_nodes import START_TIMEOUT_S
+from pykraft.testing.migration_control import MigrationControl
+from pykraft.testing.quorum_handle import Quorum
+from pykraft.testing.searches import ImageCondition
+from pykraft.testing.set_up_calls import SetUpCalls
+
+RETRY_INTERVAL_S: Final = 0.1
+_INSTANCE_MEMBERS: Final = ("rules", "journal", "events", "controllers", "broker_session_timeout_ms")
+
+T = TypeVar("T")
+
+
+class KafkaControllers(SetUpCalls):
+    """The members of a `Quorum` that work without being inside the controller. The others raise FaultError."""
+
+    def __init__(self, processes: Processes, security: ClientSecurity | None) -> None:
+        self._processes, self._security = processes, security
+        self._addresses = [node.address for node in processes.values()]
+        self.address = ",".join(self._addresses)
+        self.migration = _DriverLog(processes, lambda: self.node_id)
+
+    def __repr__(self) -> str:
+        return f"<Apache Kafka's controllers at {self.address}>"
+
+    def __getattr__(self, name: str) -> NoReturn:
+        _refuse(name, is_known=hasattr(Quorum, name) or name in _INSTANCE_MEMBERS)
+
+    @property
+    def cluster_id(self) -> str:
+        return self._processes.cluster_id
+
+    @property
+    def node_id(self) -> int:
+        return self._once_elected(self._describe).leader_id
+
+    @property
+    def is_running(self) -> bool:
+        return any(node.is_running for node in self._processes.values())
+
+    def read(self, fn: Callable[[MetadataImage], T]) -> T:
+        """Call `fn` with the committed image, and return a copy of the result. Raises ControllerError."""
+        return detached(fn(self._once_elected(LeadersLog(self._addresses, self._security).read)[1]))
+
+    def wait(self, condition: Callable[[MetadataImage], T], timeout_s: float = 10.0) -> T:
+        """Poll the committed image, and return the first true result of `condition`. Raises WaitTimeoutError."""
+        watched, log = ImageCondition(condition), LeadersLog(self._addresses, self._security)
+
+        def is_decided() -> bool:
+            self._require_running()
+            with suppress(NodeRequestError):
+                watched.evaluate(run_blocking(log.read)[1])
+            return watched.is_decided
+
+        poll(is_decided, timeout_s)
+        return watched.result(timeout_s)
+
+    def start(self, timeout_s: float | None = START_TIMEOUT_S) -> None:
+        """Start the controllers that do not run, and wait until they are ready. Raises LabError."""
+        for node_id, node in self._processes.items():
+            if not node.is_running:
+                self._processes.start(node_id)
+        for node_id in self._processes:
+            self._processes.wait_started(node_id, timeout_s or START_TIMEOUT_S)
+
+    def stop(self) -> None:
+        for node_id in self._processes:
+            self._processes.stop(node_id)
+
+    def kill(self) -> None:
+        for node_id in self._processes:
+            self._processes.kill(node_id)
+
+    def restart(self) -> None:
+        self.stop()
+        self.start()
+
+    def _set_up(self, subject: str, request: Message) -> None:
+        async def send() -> Message:
+            async with connected_to_leader(self._addresses, LEADER_TIMEOUT_S, self._security) as (node, _):
+                return await node.ask(request, response_class(request.API_KEY))
+
+        self._once_elected(self._describe)
+        try:
+            admin.raise_errors(run_blocking(send))
+        except ApiError as error:
+            raise RejectedError(f"{subject}: {error}".removesuffix(": "), error.code) from None
+        except NodeRequestError as error:
+            if isinstance(error.__cause__, EncodeError):
+                raise FaultError(str(error.__cause__)) from None
+            raise ControllerError(f"{subject} may or may not have been changed: {error}") from error
+
+    async def _describe(self) -> QuorumFacts:
+        async with connected_to_leader(self._addresses, LEADER_TIMEOUT_S, self._security) as (_, quorum):
+            return quorum
+
+    def _once_elected(self, request: Callable[[], Awaitable[T]]) -> T:
+        async def repeat() -> T:
+            deadline_s = trio.current_time() + LEADER_TIMEOUT_S
+            while True:
+                self._require_running()
+                try:
+                    return await request()
+                except NodeRequestError as error:
+                    if trio.current_time() > deadline_s:
+                        raise ControllerError(
+                            f"no controller was active within {LEADER_TIMEOUT_S} s: {error}"
+                        ) from None
+                await trio.sleep(RETRY_INTERVAL_S)
+
+        return run_blocking(repeat)
+
+    def _require_running(self) -> None:
+        if not self.is_running:
+            raise ControllerError(f'no controller runs at {self.address}: call advance("quorum") or start()')
+
+
+class _DriverLog:
+    """Follows the migration driver of the active controller in its log file."""
+
+    def __init__(self, processes: Processes, leader_id: Callable[[], int]) -> None:
+        self._processes, self._leader_id = processes, leader_id
+
+    def __getattr__(self, name: str) -> NoReturn:
+        _refuse(name, is_known=hasattr(MigrationControl, name))
+
+    def wait(self, state: str, timeout_s: float = 10.0) -> None:
+        """Wait until the active controller has entered this state since its start. Raises WaitTimeoutError."""
+        line = f" to {state_named(state).name} state"
+        if not poll(
+            lambda: self._processes[self._leader_id()].process.has_logged(line), timeout_s, interval_s=RETRY_INTERVAL_S
+        ):
+            raise WaitTimeoutError(f"the migration has not reached {state} after {timeout_s} s")
+
+
+def _refuse(name: str, *, is_known: bool) -> NoReturn:
+    if name.startswith("_") or not is_known:
+        raise AttributeError(f"Apache Kafka's controllers have no member {name!r}")
+    raise FaultError(f"`{name}` needs pykraft's controller: use like_kafka=True instead of controller='kafka'")

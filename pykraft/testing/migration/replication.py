@@ -1,0 +1,140 @@
+"""The two ways in which the simulated brokers of a migration get back in sync."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Final, Protocol, TypeAlias
+
+from pykraft.broker.broker import SimulatedBroker, server_of
+from pykraft.broker.metadata.zk_replica_rules import PartitionName, ReplicaRules
+from pykraft.broker.metadata.zk_replicas import SimulatedReplicas
+from pykraft.broker.replication.isr import expand_isrs
+from pykraft.common.polling import poll
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.lab import jars, releases
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.uuids import Uuid
+from pykraft.testing.controller_handle import Controller
+from pykraft.testing.errors import ControllerError
+from pykraft.testing.migration.simulated_leaders import CHECK_INTERVAL_S, SimulatedLeader, replicas_in_image
+from pykraft.testing.migration.zookeeper_controller import UNCLEAN, ZooKeeperController
+from pykraft.zookeeper.fake.tree import Tree
+
+CATCH_UP_S_MAX: Final = 2.0
+"""How long a start waits for a broker that joins no further ISR. A fault may keep it out of sync for good."""
+LAG_MS_MAX: Final = 30_000
+"""Kafka's default of replica.lag.time.max.ms."""
+FULL_REQUESTS_SINCE: Final = "3.6.1"
+
+Leader: TypeAlias = Callable[[], Controller | None]
+"""Returns the active controller, if there is one."""
+
+
+class Replication(Protocol):
+    """Changes the ISRs of simulated brokers."""
+
+    def begin(self, node_id: int, broker: SimulatedBroker | None, config: KafkaConfig, release: str | None) -> None:
+        """Prepare the start of a broker. In ZooKeeper mode it has no `SimulatedBroker`."""
+
+    def format(self, node_id: int) -> None:
+        """Erase the replicas of a stopped broker."""
+
+    def control(self, tree: Tree, registered: Collection[int], config: KafkaConfig) -> None:
+        """Do the work of ZooKeeper's controller, which has this `config`."""
+
+    def catch_up(self, node_id: int, brokers: Mapping[int, SimulatedBroker], *, wait: bool) -> None:
+        """Let an unfenced broker rejoin its ISRs."""
+
+
+class ByRequests:
+    """Brokers act on the requests that they receive, as Kafka's do."""
+
+    def __init__(self, leader: Leader) -> None:
+        self._leader = leader
+        self._replicas: dict[int, SimulatedReplicas] = {}
+        self._leaders: dict[int, SimulatedLeader] = {}
+        self._in_kraft_mode: dict[int, SimulatedBroker] = {}
+
+    def begin(self, node_id: int, broker: SimulatedBroker | None, config: KafkaConfig, release: str | None) -> None:
+        oldest = releases.oldest([release or jars.DEFAULT_VERSION, FULL_REQUESTS_SINCE])
+        rules = ReplicaRules(node_id, knows_full_requests=oldest == FULL_REQUESTS_SINCE)
+        replicas = self._replicas[node_id] = SimulatedReplicas(rules, self._logs(node_id))
+        if broker is not None:
+            server, lag_ms = server_of(broker), config.integer("replica.lag.time.max.ms", LAG_MS_MAX)
+            rules.broker_epoch, broker.zk_replicas = lambda: broker.epoch, replicas
+            self._leaders[node_id] = SimulatedLeader(server, self._leaders, lag_ms / 1000)
+            server.keep_isrs = self._leaders[node_id].run
+            if not broker.is_zk_broker:
+                self._in_kraft_mode[node_id] = broker
+
+    def _logs(self, node_id: int) -> dict[PartitionName, Uuid]:
+        """Return the topic id of each replica that the broker's last incarnation has left on its disk."""
+
+        def in_image(image: MetadataImage) -> dict[PartitionName, Uuid]:
+            return {(image.topics_by_id[id_].name, number): id_ for id_, number in replicas_in_image(image, node_id)}
+
+        if (broker := self._in_kraft_mode.pop(node_id, None)) is not None:
+            return broker.metadata_log.read(in_image)
+        return self._replicas[node_id].logs if node_id in self._replicas else {}
+
+    def format(self, node_id: int) -> None:
+        self._replicas.pop(node_id, None)
+        self._in_kraft_mode.pop(node_id, None)
+
+    def control(self, tree: Tree, registered: Collection[int], config: KafkaConfig) -> None:
+        brokers = {each: self._replicas[each] for each in registered}
+        ZooKeeperController(tree, brokers, is_unclean=config.boolean(UNCLEAN)).update_partitions()
+
+    def catch_up(self, node_id: int, brokers: Mapping[int, SimulatedBroker], *, wait: bool) -> None:
+        def behind() -> int:
+            running = [each for each, broker in brokers.items() if broker.running]
+            with suppress(ControllerError):
+                if (controller := self._leader()) is not None:
+                    return controller.read(partial(_count_behind, node_id, running))
+            return 0
+
+        before, left = None, behind() if wait else 0
+        while left not in (0, before):
+            before, left = left, poll(behind, CATCH_UP_S_MAX, until=left.__gt__, interval_s=CHECK_INTERVAL_S)
+
+
+class FromImage:
+    """A restarted broker joins the ISRs in the controller's image, and no partition changes before the copy.
+
+    This is for rehearsals of large clusters, whose brokers decode neither requests nor the metadata log.
+    """
+
+    def __init__(self, leader: Leader) -> None:
+        self._leader = leader
+        self._catching_up: set[int] = set()
+
+    def begin(self, node_id: int, broker: SimulatedBroker | None, config: KafkaConfig, release: str | None) -> None:
+        self._catching_up.add(node_id)
+
+    def format(self, node_id: int) -> None:
+        """The brokers have no replicas."""
+
+    def control(self, tree: Tree, registered: Collection[int], config: KafkaConfig) -> None:
+        """The partitions stay as the rehearsed cluster has them."""
+
+    def catch_up(self, node_id: int, brokers: Mapping[int, SimulatedBroker], *, wait: bool) -> None:
+        if node_id not in self._catching_up or (controller := self._leader()) is None:
+            return
+        for leader_id, broker in brokers.items():
+            if leader_id != node_id and broker.running:
+                version = server_of(broker).channel.version(ApiKey.ALTER_PARTITION)
+                wanted = partial(expand_isrs, leader_id=leader_id, broker_id=node_id, version=version)
+                if (request := controller.read(wanted)) is not None:
+                    broker.ask(request)
+        if not controller.read(partial(_count_behind, node_id, None)):
+            self._catching_up.discard(node_id)
+
+
+def _count_behind(node_id: int, leaders: Collection[int] | None, image: MetadataImage) -> int:
+    """Count the partitions of `leaders`, or else all, whose ISR lacks a broker's replica."""
+    partitions = (each for topic in image.topics_by_name.values() for each in topic.partitions.values())
+    behind = (each for each in partitions if node_id in each.replicas and node_id not in each.isr)
+    return sum(leaders is None or each.leader in leaders for each in behind)

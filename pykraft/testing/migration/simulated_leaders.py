@@ -1,0 +1,138 @@
+"""The partition leaders among the simulated brokers of a migration, which keep their ISRs up to date.
+
+The brokers hold no records. A follower counts as fetching, and as caught up, while it runs and knows the same topic id,
+leader and leader epoch as its leader. Each broker knows only what it was sent, or has read from the metadata log.
+Source: Partition.scala (maybeExpandIsr, maybeShrinkIsr) in Kafka 3.9.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Final, TypeAlias
+
+import trio
+from msgspec.structs import replace
+
+from pykraft.broker.controller_client.channel import CONNECTION_ERRORS
+from pykraft.broker.replication.isr import alter_partition_request
+from pykraft.broker.replication.replica_reports import ISR_CHANGES_MAX, RETRY_BACKOFF_S
+from pykraft.broker.server import BrokerServer
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import PartitionRegistration, TopicPartition
+from pykraft.protocol.api import ApiKey
+
+CHECK_INTERVAL_S: Final = 0.01
+
+_Replicas: TypeAlias = dict[TopicPartition, PartitionRegistration]
+_Proposals: TypeAlias = dict[TopicPartition, tuple[PartitionRegistration, dict[int, int]]]
+
+
+class SimulatedLeader:
+    """Changes the ISRs that one broker leads. `peers` has all brokers by id; `lag_s_max` is replica.lag.time.max.ms."""
+
+    def __init__(self, server: BrokerServer, peers: Mapping[int, SimulatedLeader], lag_s_max: float) -> None:
+        self._server, self._broker, self._peers, self._lag_s_max = server, server.state, peers, lag_s_max
+        self._known: tuple[object, _Replicas] = None, {}
+        self._confirmed: _Replicas = {}
+        self._absent_since_s: dict[tuple[TopicPartition, int], float] = {}
+        self._requests = 0
+
+    @property
+    def revision(self) -> object:
+        """A value that changes whenever `replicas` may have changed."""
+        broker = self._broker
+        return id(self), broker.running, broker.zk_replicas.revision if broker.is_zk_broker else broker.fetched_offset
+
+    @property
+    def replicas(self) -> _Replicas:
+        """The partitions that the broker leads or follows now, from any thread."""
+        revision, (known, replicas) = self.revision, self._known
+        if revision != known:
+            self._known = revision, (replicas := self._read_replicas())
+        return replicas
+
+    def _read_replicas(self) -> _Replicas:
+        broker = self._broker
+        if not broker.running:
+            return {}
+        if not broker.is_zk_broker:
+            return broker.metadata_log.read(lambda image: replicas_in_image(image, broker.broker_id))
+        logs = broker.zk_replicas.logs.copy()
+        return {
+            TopicPartition(logs[name], each.partition_index): PartitionRegistration(
+                tuple(each.replicas), tuple(each.isr), each.leader, each.leader_epoch, each.partition_epoch
+            )
+            for name, each in broker.zk_replicas.partitions.copy().items()
+            if name in logs
+        }
+
+    async def run(self) -> None:
+        """Send AlterPartition to the KRaft controller whenever an ISR should change, until cancelled."""
+        checked: object = None
+        while True:
+            await trio.sleep(CHECK_INTERVAL_S)
+            revisions = [each.revision for each in list(self._peers.values())]
+            is_due = min(self._absent_since_s.values(), default=float("inf")) + self._lag_s_max <= trio.current_time()
+            has_controller = not self._broker.is_zk_broker or self._broker.zk_replicas.has_kraft_controller
+            if has_controller and (is_due or revisions != checked):
+                checked = revisions
+                if proposals := self._proposals():
+                    checked = None
+                    with suppress(*CONNECTION_ERRORS):
+                        await self._send(proposals)
+                    await trio.sleep(RETRY_BACKOFF_S)
+
+    def _proposals(self) -> _Proposals:
+        own_id, now_s, eligible = self._broker.broker_id, trio.current_time(), self._eligible()
+        followers = {broker_id: peer.replicas for broker_id, peer in list(self._peers.items())}
+        earlier, self._absent_since_s = self._absent_since_s, {}
+        proposals: _Proposals = {}
+        for key, told in self.replicas.items():
+            if told.leader != own_id:
+                continue
+            state = max(told, self._confirmed.get(key, told), key=lambda each: each.partition_epoch)
+            fetching = [each for each in state.replicas if _follows(followers.get(each, {}).get(key), told)]
+            absent = {(key, each): earlier.get((key, each), now_s) for each in state.isr if each not in fetching}
+            self._absent_since_s |= absent
+            isr = [each for each in state.isr if now_s - absent.get((key, each), now_s) <= self._lag_s_max]
+            if joining := [each for each in fetching if each not in isr and each in eligible]:
+                isr.append(joining[self._requests % len(joining)])  # The controller may reject one of them.
+            if tuple(isr) != state.isr and len(proposals) < ISR_CHANGES_MAX:
+                proposals[key] = state, {each: eligible.get(each, -1) for each in isr}
+        return proposals
+
+    def _eligible(self) -> dict[int, int]:
+        """Return the brokers that may join an ISR, with their epochs, which only a KRaft-mode broker knows."""
+        if self._broker.is_zk_broker:
+            return dict.fromkeys(self._broker.live_brokers, -1)
+        brokers = self._broker.metadata_log.read(lambda image: list(image.brokers.values()))
+        return {each.id: each.epoch for each in brokers if not each.fenced and not each.in_controlled_shutdown}
+
+    async def _send(self, proposals: _Proposals) -> None:
+        broker, channel = self._broker, self._server.channel
+        self._requests += 1
+        async with channel.connect() as connection:
+            version, image = channel.version(ApiKey.ALTER_PARTITION), broker.metadata_log.image
+            request = alter_partition_request(broker.broker_id, broker.epoch, proposals, version, image)
+            response = await channel.send(connection, request, version)
+        for topic in response.topics:
+            for result in topic.partitions:
+                key = TopicPartition(topic.topic_id, result.partition_index)
+                if not result.error_code and key in proposals:
+                    isr, epoch = tuple(result.isr), result.partition_epoch
+                    self._confirmed[key] = replace(proposals[key][0], isr=isr, partition_epoch=epoch)
+
+
+def replicas_in_image(image: MetadataImage, broker_id: int) -> _Replicas:
+    """Return the partitions of which a broker has a replica."""
+    return {
+        TopicPartition(topic.id, number): state
+        for topic in image.topics_by_id.values()
+        for number, state in topic.partitions.items()
+        if broker_id in state.replicas
+    }
+
+
+def _follows(follower: PartitionRegistration | None, leader: PartitionRegistration) -> bool:
+    return follower is not None and (follower.leader, follower.leader_epoch) == (leader.leader, leader.leader_epoch)

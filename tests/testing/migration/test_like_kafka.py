@@ -1,0 +1,210 @@
+"""With `like_kafka` a cluster has the problems of Kafka's controller. Without it, the test is told of each.
+
+tests/kafka/test_known_problems.py has the same steps under Kafka's controller.
+"""
+
+import subprocess
+import sys
+import textwrap
+
+import pytest
+
+from pykraft.cli.controller_quorum import quorum_of
+from pykraft.cli.controller_settings import configure
+from pykraft.cli.main import parse
+from pykraft.migration.differences import Differences
+from pykraft.migration.operations import repair
+from pykraft.testing import kafka_migration, quorum
+from pykraft.testing.handle import group_of
+from pykraft.zookeeper import paths
+from pykraft.zookeeper.acls import CREATOR_ALL_WORLD_READ, WORLD_ALL
+from pykraft.zookeeper.port import ANY_VERSION, Create, Delete, SetData
+from tests.profile import chosen
+from tests.testing.migration import twins
+from tests.testing.migration.twins import TIMEOUT_S, reaches, told
+
+pytestmark = pytest.mark.integration
+
+
+@pytest.fixture(params=[True, False], ids=["like-kafka", "default"])
+def like_kafka(request):
+    return request.param
+
+
+@pytest.fixture
+def m(like_kafka):
+    topics = {"orders": 1, "witness": 1}
+    with kafka_migration(simulated=True, like_kafka=like_kafka, topics=topics, **twins.AUTHORIZER) as m:
+        m.advance("dual-write")
+        yield m
+        assert not (like_kafka and told(m.controller))
+
+
+def missing(m):
+    """Return what ZooKeeper lacks once a later change has arrived there."""
+    m.controller.create_topic(name := f"later-{m.controller.read(lambda image: image.offset)}")
+    m.zookeeper.wait(lambda zk: name in zk.get_children(paths.BROKER_TOPICS), TIMEOUT_S)
+    return m.zk_diff(timeout_s=0)
+
+
+def wait_stalled(c, problem):
+    def is_stalled():
+        return any(problem in each["reason"] for each in c.find_events("migration_waiting"))
+
+    assert group_of(c).wait_for(is_stalled, TIMEOUT_S)
+    assert c.migration.state == "SYNC_KRAFT_TO_ZK"
+
+
+def test_a_topic_is_created_again_while_a_broker_is_down(m, like_kafka, caplog):
+    c, since = m.controller, m.controller.mark()
+    twins.recreate_while_broker_2_is_down(m)
+    listed = {len(each.message.live_brokers) for each in c.requests("UpdateMetadata", broker=1, since=since)}
+    assert listed == ({2} if like_kafka else {1, 2})
+    if like_kafka:
+        c.wait_request("LeaderAndIsr", broker=2, error="INCONSISTENT_TOPIC_ID")
+        assert reaches(m, "orders", [1], 0)
+        twins.fail_over(c)
+    else:
+        assert told(c) == {"fenced-broker-listed": "fenced broker 2", "recreated-topic": "topic orders on broker 2"}
+        warnings = [each.message for each in caplog.records if each.levelname == "WARNING"]
+        assert any(all(word in each for word in ("Kafka", "orders", "out of sync")) for each in warnings)
+    assert reaches(m, "orders", [1, 2])
+
+
+def test_a_topic_is_created_again_after_the_broker_has_returned(m, like_kafka):
+    m.broker(2).stop()
+    m.controller.delete_topic("orders")
+    m.broker(2).start()
+    assert ("stray-replica" in told(m.controller), "recreated-topic" in told(m.controller)) == (not like_kafka, False)
+    m.controller.create_topic("orders", assignments=[[1, 2]])
+    if like_kafka:
+        m.controller.wait_request("LeaderAndIsr", broker=2, error="INCONSISTENT_TOPIC_ID", timeout_s=TIMEOUT_S)
+    else:
+        assert "recreated-topic" in told(m.controller)
+
+
+def test_quotas(m, like_kafka):
+    twins.set_quota(m.controller, 1000.0)
+    twins.set_quota(m.controller, None)
+    assert missing(m) == ["UpdateClientQuota clients/loader"] * like_kafka
+    twins.fail_over(m.controller)
+    assert missing(m) == []
+    twins.set_quota(m.controller, 1000.0, "ip", "::1")
+    missing(m)
+    assert m.zookeeper.get_children(paths.CONFIG_IPS) == ["%3A%3A1" if like_kafka else "::1"]
+    assert like_kafka or told(m.controller).keys() == {"last-quota", "escaped-address"}
+
+
+def test_zookeeper_is_down(m, like_kafka):
+    c = m.controller
+    m.zookeeper.stop()
+    c.create_topic("new", assignments=[[1]])
+    assert (
+        twins.happens(
+            lambda: c.wait_request(
+                "LeaderAndIsr", topic_states={"topic_name": "new"}, timeout_s=0.3 if like_kafka else TIMEOUT_S
+            )
+        )
+        != like_kafka
+    )
+    m.zookeeper.start()
+    c.wait_request("LeaderAndIsr", topic_states={"topic_name": "new"}, timeout_s=TIMEOUT_S)
+    assert m.zk_diff(timeout_s=TIMEOUT_S) == []
+    assert like_kafka or told(c) == {"zookeeper-first": "topic new"}
+
+
+def test_zookeeper_rejects_a_write(m, like_kafka):
+    c = m.controller
+    c.on_zookeeper("create", paths.topic("new"), error="NoAuth")
+    c.create_topic("new")
+    if like_kafka:
+        assert (missing(m), c.requests("LeaderAndIsr", topic_states={"topic_name": "new"})) == (["CreateTopic new"], [])
+    else:
+        assert (m.zk_diff(timeout_s=TIMEOUT_S), [*told(c)]) == ([], ["lost-write"])
+
+
+def test_the_parent_of_an_acl_is_missing(m, like_kafka):
+    with m.zookeeper.lock:
+        m.zookeeper.tree.multi([Delete("/kafka-acl/Group", ANY_VERSION)], 0, ())
+    twins.set_acl(m.controller, True, "readers")
+    assert missing(m) == ["UpdateAcl Group:readers"] * like_kafka
+    assert like_kafka or [*told(m.controller)] == ["no-acl-paths"]
+
+
+def test_a_new_controller_meets_what_zookeeper_cannot_hold(m, like_kafka):
+    for problem, change in {"client-metrics": twins.set_subscription, "acl-with-slash": twins.set_acl}.items():
+        change(c := m.controller, True)
+        c.restart()
+        if like_kafka:
+            wait_stalled(c, problem)
+        else:
+            c.wait_event("kafka_problem_avoided", TIMEOUT_S, problem=problem)
+        change(c, False)
+        c.migration.wait("DUAL_WRITE", TIMEOUT_S)
+
+
+def test_a_new_controller_meets_unwritten_changes(m, like_kafka):
+    c = m.controller
+    twins.fail_over_without_zookeeper(m, lambda: (c.delete_topic("orders"), c.create_topic("orders")))
+    c.migration.wait("DUAL_WRITE", TIMEOUT_S)
+    assert missing(m) == ["CreateTopic orders"] * like_kafka
+    twins.fail_over(c)
+    twins.fail_over_without_zookeeper(m, lambda: c.create_partitions("witness", 2))
+    if like_kafka:
+        wait_stalled(c, "missing-partition")
+    else:
+        assert m.zk_diff(timeout_s=TIMEOUT_S) == []
+        assert told(c).keys() >= {"topic-lost-in-sync", "missing-partition"}
+
+
+def test_a_copied_topic_is_marked_for_deletion(m, like_kafka):
+    with m.zookeeper.lock:
+        m.zookeeper.tree.multi([Create(paths.delete_topic("orders"), acls=WORLD_ALL)], 0, ())
+    twins.fail_over(m.controller)
+    assert m.controller.read(lambda image: "orders" in image.topics_by_name) == like_kafka
+    assert like_kafka or told(m.controller) == {"forgotten-deletion": "topic orders"}
+
+
+def test_who_can_read_a_new_user(like_kafka):
+    avoided, write = [], SetData(paths.user_config("alice"), b"{}", ANY_VERSION)
+    differences = Differences(like_kafka, lambda difference, _: avoided.append(difference.label))
+    (create,) = repair([write], paths.ancestors(write.path), differences, set_acl=True)
+    assert (create.acls, avoided) == ((CREATOR_ALL_WORLD_READ, []) if like_kafka else (None, ["readable-secret"]))
+
+
+def test_the_controllers_release_and_the_topics_configs(like_kafka):
+    """Kafka's controllers before 3.9 elect no unclean leader by themselves."""
+    options = {"release": "3.8.1", "topics": {"orders": 1}, "unclean_leader_election_enable": True}
+    with kafka_migration(simulated=True, like_kafka=like_kafka, **options) as m:
+        m.advance("dual-write")
+        m.broker(2).stop()
+        m.broker(1).stop()
+        m.broker(2).start()
+        assert reaches(m, "orders", [1] if like_kafka else [2], 0)
+        assert m.controller.read(lambda image: len(image.topic_configs("orders"))) == (0 if like_kafka else 1)
+
+
+def test_the_option_reaches_every_controller(tmp_path):
+    options = parse(
+        ["controller", "--like-kafka", "--controllers", "2", "--li", "127.0.0.1:0", "--data", str(tmp_path)]
+    )
+    assert [config.like_kafka for _, config in quorum_of(options, *configure(options, {}))] == [True, True]
+    with quorum(1, like_kafka=True) as q:
+        assert group_of(q).threads[0].config.like_kafka
+
+
+@pytest.mark.parametrize("workers", chosen("0", nightly=["2"]))
+def test_the_summary_has_one_line_for_each_kind(tmp_path, workers):
+    (tmp_path / "test_stop.py").write_text(textwrap.dedent("""
+        import pytest
+
+        @pytest.mark.parametrize("broker", [1, 2])
+        @pytest.mark.kafka_migration(simulated=True)
+        def test_stop(kafka_migration, broker):
+            kafka_migration.advance("dual-write")
+            kafka_migration.broker(broker).stop()
+    """))  # fmt: skip
+    command = [sys.executable, "-m", "pytest", "-W", "error", "-n", workers]
+    output = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True).stdout
+    (line,) = [each for each in output.splitlines() if "fenced-broker-listed" in each]
+    assert "test_stop[1] and 1 more: fenced broker 1" in line

@@ -1,0 +1,86 @@
+"""A migration test has the shape of a user's cluster: its dump, its builds, and brokers that come and change."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from pykraft.errors import PykraftError
+from pykraft.lab import jars
+from pykraft.lab.errors import LabError
+from pykraft.testing import FaultError, kafka_migration
+from pykraft.testing.handle import group_of
+from pykraft.zookeeper.dump import ZnodeDump, tree_from_json, tree_to_json
+from tests.testing.migration.twins import TIMEOUT_S, reaches
+
+DUMP = Path(__file__).parents[2] / "data/zookeeper/zookeeper-before.json"
+
+
+@pytest.mark.integration
+def test_a_cluster_begins_with_a_dump_and_without_its_addresses(tmp_path):
+    tree = tree_from_json(DUMP.read_bytes(), "dump")
+    config = {"advertised.listeners": "PLAINTEXT://production.invalid:9092", "log.cleaner.threads": "2"}
+    tree["/config/brokers/0"] = ZnodeDump(json.dumps({"version": 1, "config": config}).encode(), 0, False)
+    (path := tmp_path / "dump.json").write_bytes(tree_to_json(tree))
+    with kafka_migration(simulated=True, from_dump=path) as m:
+        assert not any(b"production" in (each.data or b"") for each in m.zookeeper.tree.nodes.values())
+        m.advance("kraft-brokers")
+        image = m.controller.read(lambda image: image)
+        assert {each.id: each.rack for each in image.brokers.values()} == {0: "rack-0", 1: "rack-1", 2: "rack-0"}
+        assert [len(each) for each in (image.topics_by_name, image.acls, image.delegation_tokens)] == [4, 5, 1]
+        assert "bob@EXAMPLE.COM" in {each.user for each in image.scram}
+        assert m.zk_diff(timeout_s=TIMEOUT_S) == []
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("stage", "mode"), [("quorum", "zookeeper"), ("kraft-brokers", "kraft"), ("finalized", "kraft")]
+)
+def test_brokers_are_added_replaced_and_changed(stage, mode):
+    with kafka_migration(simulated=True, release="3.8.1", topics={"orders": 1}) as m:
+        m.advance(stage)
+        assert m.add_broker(broker_rack="new").mode == mode
+        m.broker(2).replace()
+        m.broker(1).restart(release="3.9.1", broker_rack="moved")
+        m.advance("finalized" if stage == "finalized" else "kraft-brokers")
+        m.controller.reassign("orders", 0, [3, 2])
+        assert reaches(m, "orders", [2, 3])
+        assert m.controller.read(lambda image: [image.brokers[id_].rack for id_ in (1, 2, 3)]) == ["moved", None, "new"]
+        assert [m.controller.requests("BrokerRegistration", broker=id_)[-1].version for id_ in (1, 2)] == [4, 3]
+        if stage == "kraft-brokers":
+            m.rollback()
+
+
+@pytest.mark.integration
+@pytest.mark.kafka_migration(simulated=True, controller_release="3.7")
+def test_new_brokers_migrate_to_an_older_controller(kafka_migration):
+    kafka_migration.advance("dual-write")
+    assert str(group_of(kafka_migration.controller).threads[0].config.release) == "3.7"
+
+
+@pytest.mark.kafka_migration(simulated=True)
+def test_a_change_that_cannot_be_made_leaves_the_brokers_as_they_are(kafka_migration):
+    m = kafka_migration
+    for wrong in ({"release": "4.0"}, {"listeners": "x"}, {"ssl_keystore_location": "x"}, {"num_partition": 1}):
+        for change in (m.add_broker, m.broker(1).restart):
+            with pytest.raises(PykraftError):
+                change(**wrong)
+    with pytest.raises(FaultError, match="3000"):
+        m.add_broker(3000)
+    assert [each.is_running for each in m.brokers] == [True, True]
+
+
+@pytest.mark.parametrize(("build", "version"), [
+    ("3.9.2-SNAPSHOT", "3.9.2"), ("7.9.0-ccs", "3.9.0"), ("3.9.0.redhat-00007", "3.9.0"),
+])  # fmt: skip
+def test_a_build_may_have_any_suffix(tmp_path, monkeypatch, build, version):
+    (tmp_path / "libs").mkdir()
+    for suffix in ("", "-test"):
+        (tmp_path / f"libs/kafka_2.13-{build}{suffix}.jar").touch()
+    monkeypatch.setenv("PYKRAFT_KAFKA_HOME", str(tmp_path))
+    assert jars.patch_release("3.9") == jars.patch_release(build) == version
+    assert jars.class_path(version) == f"{tmp_path}/libs/*"
+    with pytest.raises(LabError, match="PYKRAFT_KAFKA_HOME"):
+        jars.patch_release(f"{version}-other")
+    with kafka_migration(simulated=True, release=build, like_kafka=True) as m:
+        assert m.broker(1).is_running
