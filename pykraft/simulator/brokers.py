@@ -11,6 +11,7 @@ from typing import Any, Final, Protocol, TypeVar
 import trio
 
 from pykraft.broker.controller_client.identity import BrokerIdentity
+from pykraft.broker.metadata.zk_replica_rules import ReplicaRules
 from pykraft.broker.metadata.zk_replicas import SimulatedReplicas
 from pykraft.controller.errors import ApiError
 from pykraft.controller.fencing import process_broker_heartbeat
@@ -19,13 +20,11 @@ from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.controller.topics import create_topics, delete_topics
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
-from pykraft.migration.propagator import ControlRequest, RequestType
-from pykraft.protocol.errors import ErrorCode
+from pykraft.migration.propagator import ControlRequest
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.broker_registration_request import Feature
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData
-from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData
 from pykraft.protocol.uuids import random_uuid
 from pykraft.simulator.controllers import CLUSTER_ID, Controller
 
@@ -66,14 +65,13 @@ class MigratingBroker:
 
     def __init__(self, broker_id: int, rng: random.Random) -> None:
         self.broker_id = broker_id
-        self.replicas = SimulatedReplicas()
+        self.replicas = SimulatedReplicas(ReplicaRules(broker_id))
         self.is_silent = False
         self._random = rng
         self._identity = BrokerIdentity(
             broker_id, CLUSTER_ID, [Feature(FEATURE_NAME, LEVEL, LEVEL)], random_uuid(rng), random_uuid(rng),
             ("broker", broker_id), is_migrating_zk_broker=True,
         )  # fmt: skip
-        self._controller_epoch = -1
 
     async def run(self, controllers: Controllers) -> None:
         """Register and send heartbeats until cancelled."""
@@ -89,23 +87,28 @@ class MigratingBroker:
             await trio.sleep(HEARTBEAT_INTERVAL_S)
 
     async def ask(self, request: Message, version: int, response: type[Any]) -> Any:
-        """Respond to a controller's request; reject it if the controller epoch is stale."""
+        """Respond to a controller's request, by Kafka's rules."""
         assert isinstance(request, ControlRequest)
         await trio.sleep(self._random.random() / 100)
-        if request.controller_epoch < self._controller_epoch:
-            return response(error_code=ErrorCode.STALE_CONTROLLER_EPOCH)
-        self._controller_epoch = request.controller_epoch
-        if isinstance(request, UpdateMetadataRequestData) and request.type == RequestType.FULL:
-            self.replicas.leaders.clear()  # Since 3.6.1 a broker forgets what is not in such a request.
         return self.replicas.apply(request, version)
 
     def knows(self, image: MetadataImage) -> bool:
-        """Tell whether the broker knows the leader of every partition in the image."""
-        return self.replicas.leaders == {
-            (topic.name, number): state.leader
+        """Tell whether the broker knows the leader of every partition in the image, and has just its own replicas."""
+        states = {
+            (topic.name, number): (topic.id, state)
             for topic in image.topics_by_name.values()
             for number, state in topic.partitions.items()
         }
+        own = {
+            key: (id_, each.partition_epoch, each.isr)
+            for key, (id_, each) in states.items()
+            if self.broker_id in each.replicas
+        }
+        held = {
+            key: (self.replicas.logs[key], each.partition_epoch, tuple(each.isr))
+            for key, each in self.replicas.partitions.items()
+        }
+        return held == own and self.replicas.leaders == {key: each.leader for key, (_, each) in states.items()}
 
 
 class TopicClient:

@@ -11,7 +11,7 @@ from typing import Any, ClassVar, Final, Protocol, cast
 
 import trio
 
-from pykraft.controller.configs.controller_config import ConfiguredVoter, ControllerConfig
+from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER, ConfiguredVoter, ControllerConfig
 from pykraft.gate import Gate
 from pykraft.image.metadata_version import MetadataVersion
 from pykraft.image.model import Endpoint
@@ -32,6 +32,7 @@ from pykraft.simulator.process import ClientWrites, Process, Waits, World
 from pykraft.zookeeper.gated_port import BreakablePort
 
 CLUSTER_ID: Final = "X-9PC9aZTaKjyjLnbX3gmA"
+TOKEN_SECRET: Final = "secret-of-the-simulation"
 SESSION_TIMEOUT_MS: Final = 3_000
 LEADER_CHANGE: Final = 2
 
@@ -119,10 +120,12 @@ class Controller(Process):
             zookeeper_metadata_migration_enable=True,
             controller_quorum_voters=tuple(ConfiguredVoter(each, "controller", each) for each in voters),
             broker_session_timeout_ms=SESSION_TIMEOUT_MS,
+            authorizer_class_name=STANDARD_AUTHORIZER,
+            delegation_token_secret_key=TOKEN_SECRET,
         )
         rng = random.Random(world.new_value())
-        # The casts hold because no request is handled here: a node then uses only the members that these classes have.
-        self._node = Node(
+        # The casts hold because only changes are requested here, which use no other members than these classes have.
+        self.server = Node(
             config,
             cluster_id=CLUSTER_ID,
             log=cast("MetadataLog", SimulatedLog(disk, world.batches)),
@@ -135,14 +138,14 @@ class Controller(Process):
             gate=Gate(),
             unsent=UnsentResponses(),
         )
-        assert self._node.migration is not None
-        self.writer, self.migration = self._node.writer, self._node.migration.runner
+        assert self.server.migration is not None
+        self.writer, self.migration = self.server.writer, self.server.migration.runner
 
     async def serve(self) -> None:
         """Run until `killed` is cancelled."""
         with self.killed:
             async with trio.open_nursery() as nursery:
-                await self._node.run(nursery, self._changes)
+                await self.server.run(nursery, self._changes)
 
     def _emit(self, event: str, **fields: object) -> None:
         match event:

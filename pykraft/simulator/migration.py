@@ -14,25 +14,24 @@ from typing import Any, Final
 
 import trio
 
-from pykraft.client.zk_reader import read_contents
 from pykraft.controller.controller_registration import register_controller
 from pykraft.controller.errors import ApiError
 from pykraft.errors import root_causes
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log.batch import Batch
 from pykraft.migration.states import MigrationDriverState
-from pykraft.migration.zk_contents import PlainPasswords
-from pykraft.migration.zk_planner import ZkPlanner
 from pykraft.protocol.messages.controller_registration_response import ControllerRegistrationResponseData
 from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.server.quorum.voter_connections import VoterUnreachableError
 from pykraft.simulator.brokers import SILENCE_S_MAX, MigratingBroker, TopicClient
+from pykraft.simulator.change_client import make_changes
 from pykraft.simulator.controllers import Controller
 from pykraft.simulator.invariants import InvariantError
 from pykraft.simulator.process import Process
 from pykraft.simulator.simulation import Faults, Node, Simulation
 from pykraft.simulator.zookeeper import Session
+from pykraft.simulator.zookeeper_facts import first_difference
 from pykraft.zookeeper.fake.server import Fault, FaultKind
 from pykraft.zookeeper.fake.small_cluster import BROKERS, TOPICS, small_zookeeper
 
@@ -88,7 +87,9 @@ class MigrationSimulation(Simulation):
                     self._nursery.start_soon(broker.run, self)
                 self._after(FAULTS_MS, self._heal)
                 with trio.move_on_at((FAULTS_MS + CALM_MS) / 1000):
-                    await self._client.run(self)
+                    async with trio.open_nursery() as clients:
+                        clients.start_soon(self._client.run, self)
+                        clients.start_soon(make_changes, self, random.Random(self.seed))
                 await self._finish()
                 self._nursery.cancel_scope.cancel()
         finally:
@@ -274,15 +275,13 @@ class MigrationSimulation(Simulation):
 
     async def _what_is_missing(self) -> str | None:
         """What ZooKeeper or a broker does not know of the log. Raises InvariantError for what the log has lost."""
-        contents = await read_contents(self._zookeeper.connect(), PlainPasswords(), strict=False)
 
         def compare(image: MetadataImage) -> str | None:
             lost = self._client.what_is_lost(image)
             if lost:
                 raise InvariantError(f"{', '.join(sorted(lost))}: not as it was acknowledged")
-            missing = ZkPlanner(image.epoch).reconcile(image, contents)
-            if missing:
-                return f"ZooKeeper lacks {missing[0].type.value} {missing[0].subject}"
+            if difference := first_difference(image, self._zookeeper.tree):
+                return difference
             ignorant = [each.broker_id for each in self._brokers if not each.knows(image)]
             return f"broker {ignorant[0]} was not sent everything" if ignorant else None
 

@@ -10,11 +10,12 @@ import pytest
 
 from pykraft.controller import activation
 from pykraft.image.delta import MetadataDelta
-from pykraft.migration import claim, driver, operations, states
+from pykraft.migration import claim, driver, operations, propagator, states, zk_planner
 from pykraft.migration.claim import AlreadyClaimed, ClaimAttempt, ClaimRefusal
 from pykraft.migration.driver import MigrationDriver
 from pykraft.migration.events import JobFailed
 from pykraft.migration.states import MigrationDriverState, Trigger, ZkMigrationLeadershipState
+from pykraft.migration.zk_planner import ZkPlanner
 from pykraft.server.migration import fenced_writes, jobs
 from pykraft.server.migration.broker_channels import BrokerChannels
 from pykraft.server.writer import Writer
@@ -26,7 +27,7 @@ from tests.simulator import mutants
 mutant: Final = partial(mutants.mutant, scenario="migration")
 
 
-@mutant(6)
+@mutant(16)
 def a_replaced_controller_still_writes(patch: pytest.MonkeyPatch) -> None:
     usual = operations.fenced
 
@@ -52,7 +53,7 @@ def a_claim_begins_no_epoch(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(fenced_writes, "plan_claim", plan_claim)
 
 
-@mutant(27)
+@mutant(23)
 def a_claim_whose_answer_was_lost_is_not_recognised(patch: pytest.MonkeyPatch) -> None:
     usual = claim.plan_claim
 
@@ -79,7 +80,7 @@ def a_client_gets_its_answer_before_a_majority_has_it(patch: pytest.MonkeyPatch)
     patch.setattr(Controller, "high_watermark", property(lambda self: self.disk.end_offset))
 
 
-@mutant(8)
+@mutant(3)
 def a_half_done_copy_is_left_open(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(activation, "abort_transaction", lambda *_: [])
     patch.setattr(jobs, "abort_transaction", lambda *_: [])
@@ -127,7 +128,7 @@ def zookeeper_is_said_to_have_more_than_it_has(patch: pytest.MonkeyPatch) -> Non
     patch.setattr(ZkMigrationLeadershipState, "with_offset", lambda self, offset, epoch: usual(self, offset + 1, epoch))
 
 
-@mutant(2)
+@mutant(4)
 def a_version_is_used_again_after_a_lost_connection(patch: pytest.MonkeyPatch) -> None:
     usual = MigrationDriver._on_failed
 
@@ -139,7 +140,7 @@ def a_version_is_used_again_after_a_lost_connection(patch: pytest.MonkeyPatch) -
     patch.setitem(driver._HANDLERS, JobFailed, on_failed)
 
 
-@mutant(15)
+@mutant(3)
 def what_comes_and_goes_during_a_comparison_stays(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(MigrationDriver, "_remember_removed", lambda *_: None)
 
@@ -159,3 +160,25 @@ def a_successor_sends_brokers_only_what_changes(patch: pytest.MonkeyPatch) -> No
         self._sync(image)
 
     patch.setattr(BrokerChannels, "publish_full", publish_full)
+
+
+@mutant(1, violation="'ACL'")
+def no_acl_is_written(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(zk_planner, "_resource", lambda acl: None)
+
+
+@mutant(1, violation="'quota'")
+def the_planner_knows_no_quotas(patch: pytest.MonkeyPatch) -> None:
+    usual = zk_planner.client_entities.properties
+    patch.setattr(zk_planner.client_entities, "properties", lambda quotas, credentials: usual({}, credentials))
+
+
+@mutant(1, violation="'token'")
+def no_token_is_written(patch: pytest.MonkeyPatch) -> None:
+    for method in ("_tokens_delta", "_reconcile_tokens"):
+        patch.setattr(ZkPlanner, method, lambda *_: [])
+
+
+@mutant(1, violation="not sent everything")
+def no_replica_is_stopped(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(propagator, "_stop", lambda *_: None)
