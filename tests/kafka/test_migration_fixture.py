@@ -1,14 +1,18 @@
 """The fixture `kafka_migration` with real ZooKeeper and real brokers."""
 
 import time
+from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from pykraft import testing
 from pykraft.lab.clients import Workload, require_whole
-from pykraft.testing import ControllerError
+from pykraft.testing import ControllerError, small_zookeeper
+from pykraft.testing.zookeeper_access import copy_tree
 from tests.profile import chosen
+from tests.testing.migration import twins
 
 
 def start_clients(m):
@@ -69,3 +73,43 @@ def test_a_rollback_is_refused_until_a_disk_that_was_formatted_for_kraft_is_repa
     m.rollback(accept=["formatted-for-kraft:2"])
     workload.wait_flowing()
     require_whole(workload.finish())
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("controller", ["pykraft", "kafka"])
+def test_a_secured_cluster_from_a_dump(tmp_path, controller):
+    dump = Path(__file__).parents[1] / "data/zookeeper/zookeeper-before.json"
+    with testing.kafka_migration(
+        tmp_path, from_dump=dump, security="sasl_ssl", controller=controller, **twins.QUICK
+    ) as m:
+        m.advance("dual-write")
+        m.controller.create_topic("later")
+        assert m.zk_diff(timeout_s=60) == []
+        assert b"SCRAM-SHA-256" in m.zookeeper.get("/config/users/bob%40EXAMPLE.COM")
+        assert m.controller.read(lambda image: image.brokers[1].listener("INTERNAL").security_protocol) == 3
+
+
+@pytest.mark.nightly
+def test_brokers_are_added_replaced_and_upgraded(tmp_path):
+    with testing.kafka_migration(
+        tmp_path, brokers=1, release="3.8.1", log_dirs=2, topics={"orders": 1}, **twins.QUICK
+    ) as m:
+        m.advance("dual-write")
+        new = m.add_broker()
+        m.controller.reassign("orders", 0, [1, 2])
+        assert twins.reaches(m, "orders", [1, 2])
+        new.restart("kraft", release="3.9.1", broker_rack="moved")
+        new.process.wait_log("Kafka version: 3.9.1")
+        m.advance("finalized")
+        (leftover := new.log_dirs[1] / "leftover").touch()
+        new.replace()
+        assert twins.reaches(m, "orders", [1, 2])
+        registered = m.controller.read(lambda image: image.brokers[2])
+        assert (registered.rack, len(registered.directories), leftover.exists()) == ("moved", 2, False)
+
+
+def test_more_znodes_are_loaded_than_fit_into_a_transaction(lab):
+    copy_tree(small_zookeeper(topics={"big": 5000}), (server := lab.zookeeper()).address)
+    assert len(server.get_children("/brokers/topics/big/partitions")) == 5000
+    with pytest.raises(KeyError):
+        server.get("/brokers/topics/small")
