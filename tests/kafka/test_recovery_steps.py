@@ -1,7 +1,10 @@
 """Follows the steps that `log recover` prints on Apache Kafka's nodes, and looks for every acknowledged message."""
 
 import json
+import re
+import shlex
 import shutil
+from functools import partial
 
 import pytest
 from kazoo.client import KazooClient
@@ -13,8 +16,8 @@ from pykraft.lab.cluster import HOST, Lab, free_port, new_cluster_id
 from pykraft.lab.facts import read_tree
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from tests.log_tools.plain_client import PlainClient, eventually
+from tests.profile import chosen
 
-pytestmark = pytest.mark.nightly
 QUICK = {"broker.session.timeout.ms": 6000, "broker.heartbeat.interval.ms": 500}
 
 
@@ -35,6 +38,93 @@ def require_messages(client, via, topic, *acknowledged):
     assert client.read(via, topic) == {*acknowledged, b"after"}
 
 
+def restore_configs(found, broker, version):
+    [step] = [each for each in found["steps"] if "kafka-configs.sh" in each]
+    for words in re.findall("`(--entity[^`]+)`", step):
+        tools.run(tools.CONFIGS, "--bootstrap-server", broker.address, "--alter", *shlex.split(words), version=version)
+
+
+@pytest.mark.parametrize("version", chosen("3.9.1", nightly=["4.4.0"]))
+def test_a_lost_broker_and_a_torn_page(version, tmp_path, kafka_class_path, capsys):
+    """Unclean elections are on, and the worst replicas start first."""
+    jars.ensure(version)
+    with Lab(tmp_path, version) as lab:
+        cluster_id, settings = new_cluster_id(), QUICK | {"unclean.leader.election.enable": "true"}
+        controller = lab.kraft_controller(3000, cluster_id, extra=settings, wait=False)
+        start = partial(lab.kraft_broker, cluster_id=cluster_id, extra=QUICK, wait=False)
+        nodes = {each: start(each, controllers=f"3000@{controller.address}") for each in (1, 2, 3)}
+        client = PlainClient({each: node.port for each, node in nodes.items()})
+        client.wait_brokers(2, 3)
+        client.create(2, "lagging", [1, 2, 3], min_isr=2)
+        client.create(2, "torn", [2, 1], min_isr=2)
+        values = [b"%3000d" % each for each in range(20)]
+        client.write(2, "lagging", b"first")
+        for value in values:
+            client.write(2, "torn", value)
+        nodes[1].stop()
+        for value in values:
+            client.write(2, "lagging", value)
+        for node in (controller, nodes[2], nodes[3]):
+            node.kill()
+        data, one, two, three = (node.folder / "data" for node in (controller, *nodes.values()))
+        with (two / f"torn-0/{0:020}.log").open("r+b") as file:
+            file.seek(4 * 4096)
+            file.write(bytes(4096))
+        shutil.rmtree(data)
+        shutil.rmtree(three)
+
+        found = recover(capsys, one, two, "--lost-broker", 3, "--node-id", 3000, "--to", data)
+        for disk in (one, two):
+            replace_directory(data / METADATA_DIRECTORY, disk / METADATA_DIRECTORY)
+        controller.process.start()
+        nodes[1].process.start()
+        client.wait_state(1, "lagging", lambda state: state.leader_id < 0, "it waits for broker 2")
+        nodes[2].process.start()
+        client.ports[3] = start(3, controllers=f"3000@{controller.address}").port
+        require_messages(client, 1, "lagging", b"first", *values)
+        require_messages(client, 1, "torn", *values)
+        restore_configs(found, nodes[1], version)
+        assert "unclean" not in str(pykraft.open_log(data).image().configs)
+
+
+@pytest.mark.nightly
+def test_a_rollback_after_a_recovery_from_a_copy_that_is_behind_zookeeper(
+    kafka_migration_factory, tmp_path, request, capsys
+):
+    request.addfinalizer((m := kafka_migration_factory(controller="kafka")).stop)
+    client = PlainClient({each: m.lab.nodes[f"broker-{each}"].port for each in (1, 2)})
+    client.create(1, "before", [1, 2])
+    m.advance("dual-write")
+    controller = m.lab.nodes["controller-3000"]
+    shutil.copytree(data := controller.folder / "data", tmp_path / "older")
+    client.create(1, "late", [2, 1])
+    for topic in ("before", "late"):
+        client.write(1, topic, b"first")
+    for each in m.brokers:
+        each.stop()
+    controller.kill()
+    disks = [m.lab.nodes[f"broker-{each}"].folder / "data" for each in (1, 2)]
+    for lost in (data, *(disk / METADATA_DIRECTORY for disk in disks)):
+        shutil.rmtree(lost)
+
+    found = recover(capsys, tmp_path / "older", *disks, "--to", data)
+    assert (found["migration_state"], found["restored_topics"]) == ("MIGRATION", ["late"])
+    controller.start()
+    for each in m.brokers:
+        each.start(wait=False)
+    for topic in ("before", "late"):
+        require_messages(client, 1, topic, b"first")
+    m.rollback()
+    m.broker(2).stop()
+    for topic in ("before", "late"):
+        client.wait_state(1, topic, lambda state: state.isr_nodes == [1], "the ISR has shrunk")
+        client.write(1, topic, b"alone")
+    m.broker(2).start()
+    for topic in ("before", "late"):
+        require_messages(client, 1, topic, b"first", b"alone")
+
+
+@pytest.mark.nightly
 @pytest.mark.parametrize(("version", "is_dynamic"), [("3.9.1", False), ("4.4.0", True)])
 def test_a_copy_that_is_behind_the_brokers_disks(version, is_dynamic, tmp_path, kafka_class_path, capsys):
     jars.ensure(version)
@@ -77,7 +167,7 @@ def test_a_copy_that_is_behind_the_brokers_disks(version, is_dynamic, tmp_path, 
 
         found = recover(capsys, tmp_path / "survivor", *disks, "--to", tmp_path / "recovered")
         assert {"topic": "isr", "partition": 0, "leader": 1, "old_isr": [1, 2]} in found["repaired_partitions"]
-        assert [each["topic"] for each in found["stray_replicas"]] == ["late"]
+        assert found["restored_topics"] == ["late"]
         assert (found["unchecked_partitions"], found["missing_brokers"]) == ([], [1, 2])
         for disk in disks:
             shutil.copytree(tmp_path / "recovered" / METADATA_DIRECTORY, disk / METADATA_DIRECTORY)
@@ -87,11 +177,13 @@ def test_a_copy_that_is_behind_the_brokers_disks(version, is_dynamic, tmp_path, 
         client.wait_state(2, "isr", lambda state: state.leader_id < 0, "it waits for broker 1")
         brokers[1].process.start()
         client.wait_brokers(1, 2)
+        require_messages(client, 1, "late", b"first")
         require_messages(client, 1, "ids", b"first")
         require_messages(client, 1, "epochs", b"first")
         require_messages(client, 1, "isr", b"first", b"only on 1")
 
 
+@pytest.mark.nightly
 def test_nodes_with_both_roles(tmp_path, kafka_class_path, capsys):
     """Node 2 loses its metadata log, and node 3 everything."""
     cluster_id, ports = new_cluster_id(), {each: (free_port(), free_port()) for each in (1, 2, 3)}
@@ -118,22 +210,17 @@ def test_nodes_with_both_roles(tmp_path, kafka_class_path, capsys):
         shutil.rmtree(two / METADATA_DIRECTORY)
         shutil.rmtree(three)
 
-        found = recover(capsys, one, two, "--to", tmp_path / "recovered")
+        found = recover(capsys, one, two, "--lost-broker", 3, "--to", tmp_path / "recovered")
         assert found["combined_nodes"] == [1, 2, 3]
-        assert found["unchecked_partitions"] == [{"topic": "orders", "partition": 0, "brokers": [3]}]
         shutil.rmtree(one / METADATA_DIRECTORY)
         shutil.copytree(tmp_path / "recovered" / METADATA_DIRECTORY, two / METADATA_DIRECTORY)
         start(1, [1], **{"metadata.log.dir": tmp_path / "recovered"})
         start(2, [1])
-        client.wait_brokers(1, 2)
-        client.wait_state(1, "orders", lambda state: state.leader_id != 3, "broker 3 is fenced")
-        eventually(
-            lambda: client.elect(1, "orders", is_unclean=True) or client.state(1, "orders").leader_id > 0, "a leader"
-        )
         start(3, [1])
         require_messages(client, 1, "orders", b"first")
 
 
+@pytest.mark.nightly
 def test_a_cluster_in_a_migration(tmp_path, kafka_class_path, capsys):
     """The controller goes on from a copy that ZooKeeper is not ahead of. An older copy leads to a rollback."""
     with Lab(tmp_path, "3.9.1") as lab:
