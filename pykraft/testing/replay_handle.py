@@ -40,6 +40,7 @@ from pykraft.testing.start import directory_or_temporary, node_of, running
 WAIT_TIMEOUT_S: Final = 30.0
 HEARTBEAT_INTERVAL_MS: Final = 100
 """A heartbeat tells what the broker has applied, so a step waits for one."""
+_KINDS_OF_THE_DIAGNOSIS: Final = {"offline-partition": "partition-offline", "fenced-broker": "broker-fenced"}
 _SUBJECTS: Final = (*Selection._fields, "kind")
 
 Until: TypeAlias = Point | Mapping[str, Any] | Callable[[Change], object]
@@ -137,6 +138,7 @@ class Replay(Controller):
         if callable(until) or (until is None and subject):
             selection = Selection(*map(subject.get, Selection._fields))
             kind, matches = subject.get("kind"), until or (lambda change: True)
+            kind = _KINDS_OF_THE_DIAGNOSIS.get(str(kind), kind)
             return cursor.find(selection, lambda change: kind in (None, change.kind) and matches(change))
         if subject:
             raise FaultError(f"until={until!r} is a point, and {', '.join(subject)} selects a change: give only one")

@@ -13,6 +13,7 @@ from pykraft.log.batch import ControlRecordType
 from pykraft.log.errors import LogError
 from pykraft.log_tools.image_json import image_to_json
 from pykraft.protocol.messages.voters_record import VotersRecord
+from pykraft.server.replay.cursor import Cursor
 from pykraft.testing import (
     FaultError,
     RejectedError,
@@ -23,6 +24,7 @@ from pykraft.testing import (
     simulated_brokers,
 )
 from tests.log_tools.following import WAIT_S, follow
+from tests.log_tools.logs import Log, topic
 from tests.log_tools.samples import CONTROLLER_DATA, DATA, dump_text, recorded
 
 pytestmark = pytest.mark.integration
@@ -136,3 +138,25 @@ def test_brokers_get_no_recorded_address_unless_told(tmp_path):
     with replay(tmp_path, isolate=False) as r:
         controllers, found = addresses(r)
         assert (controllers, {port for _, port in found.values()}) == ({c.address}, recorded_ports)
+
+
+def test_idle_time_is_released_in_bulk_and_byte_for_byte(tmp_path, kraft_replay, monkeypatch):
+    log = Log(tmp_path)
+    for name in "ab":
+        log.idle(700)
+        log.elect(100)
+        log.add(*topic(name, [1]))
+    log.idle(100)
+    released, release = [], Cursor.release
+    monkeypatch.setattr(Cursor, "release", lambda self: released.append(self.offset) or release(self))
+    r = kraft_replay(tmp_path, start=50, isolate=False)
+    assert (r.offset, r.advance(until=600), r.offset) == (50, [], 600)
+    assert r.advance() == [*open_log(tmp_path).history(start=601)]
+    with simulated_brokers(r, [99]):
+        r.advance(wait_for=99)
+    recorded, served = (open_log(each).reader.segments[0].read_bytes() for each in (tmp_path, r.data_directory))
+    assert (served == recorded, len(released) < 30) == (True, True)
+
+
+def test_a_kind_can_be_given_as_the_diagnosis_names_it(kraft_replay):
+    assert kraft_replay(INCIDENT).advance(topic="orders", kind="offline-partition")[-3].offset == 208

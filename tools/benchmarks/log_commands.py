@@ -6,12 +6,15 @@ Kafka's tool runs once, whatever `--runs` says, because it takes longer than all
 from __future__ import annotations
 
 import argparse
+import io
 import os
 import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
+from contextlib import redirect_stderr
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -19,7 +22,7 @@ from pykraft import open_log
 from pykraft.lab import jars, tools
 from pykraft.lab.errors import LabError
 from tools.benchmarks.compare import Figure, progress
-from tools.benchmarks.log_week import cached_week
+from tools.benchmarks.log_week import cached_week, write_idle_week
 
 RATIOS_MAX: Final = {
     "dump": 1 / 3,
@@ -36,6 +39,8 @@ MEMORY_GROWTH_MAX: Final = 1.5
 """The same for peak memory. Caches of a bounded size are not yet full in a tenth."""
 SNAPSHOT_RATIO_MAX: Final = 2.0
 """The time of `image` on a log with snapshots, divided by the time on its newest snapshot alone."""
+IDLE_REPLAY_RATIO_MAX: Final = 3.0
+"""The time of `advance()` through a week of NoOpRecords, divided by that of `log verify` in the same process."""
 SNAPSHOT_RUNS: Final = 3
 
 
@@ -90,6 +95,23 @@ def _sample(cache: Path, weeks: float, *, snapshots: bool = False) -> Path:
         return pool.submit(cached_week, cache, weeks, snapshots=snapshots).result()
 
 
+def _idle_replay(weeks: float, clock: Callable[[], float]) -> tuple[float, float, float]:
+    """Return the seconds that an idle log takes to open as a replay, to advance through, and to verify."""
+    from pykraft.cli.main import main  # The parent's memory would count for each command that it measures.
+    from pykraft.testing import replay
+
+    with tempfile.TemporaryDirectory() as directory, redirect_stderr(io.StringIO()):
+        write_idle_week(data := Path(directory, "data"), weeks)
+        begun = clock()
+        with replay(data) as served:
+            opened = clock()
+            served.advance()
+            advanced = clock()
+        closed = clock()
+        main(["log", "verify", str(data)])
+        return opened - begun, advanced - opened, clock() - closed
+
+
 def measure_week(args: argparse.Namespace) -> tuple[list[Figure], dict[str, str], bool]:
     """Return the figures beside Kafka's, the notes on pykraft alone, and whether the goals in the notes are met."""
 
@@ -124,6 +146,12 @@ def measure_week(args: argparse.Namespace) -> tuple[list[Figure], dict[str, str]
         )
         detail = f"{both:.2f} s / {alone:.2f} s"
         ratios["image with snapshots / of the newest snapshot"] = both / alone, SNAPSHOT_RATIO_MAX, detail
+    if args.only != "kafka":
+        with ProcessPoolExecutor(1) as pool:
+            clock = time.process_time if args.cpu else time.monotonic
+            open_s, replay_s, verify_s = pool.submit(_idle_replay, args.weeks, clock).result()
+        detail = f"opened in {open_s:.2f} s; {replay_s:.2f} s / {verify_s:.2f} s"
+        ratios["advance() through idle time / verify"] = replay_s / verify_s, IDLE_REPLAY_RATIO_MAX, detail
     notes = {
         name: f"{detail} = {ratio:.2f} (goal ≤ {goal:g}: {'met' if ratio <= goal else 'MISSED'})"
         for name, (ratio, goal, detail) in ratios.items()

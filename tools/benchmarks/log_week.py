@@ -66,6 +66,13 @@ def write_week(data: Path, weeks: float = 1.0, *, snapshots: bool = False, clust
         writer.idle_until(TIMESTAMP_MS + int(WEEK_MS * weeks))
 
 
+def write_idle_week(data: Path, weeks: float) -> None:
+    """Write a data directory in which only NoOpRecords follow the creation of a small cluster."""
+    segment = write_log(data, Cluster(partitions=50, partitions_per_topic=50, brokers=3), CLUSTER_ID)
+    with segment.open("ab") as file:
+        _Writer(file, StoredLog.at(segment).image(), None).idle_until(TIMESTAMP_MS + int(WEEK_MS * weeks))
+
+
 class _Writer:
     """Appends the batches of a running cluster. Snapshots go to the directory `snapshots`, if there is one."""
 

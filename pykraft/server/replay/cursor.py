@@ -2,19 +2,25 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from pykraft.image.delta import MetadataDelta
-from pykraft.log.batch import Batch
+from pykraft.log.batch import Batch, read_header
+from pykraft.log.no_ops import NO_OP_BATCH_BYTES, NO_OP_VALUE, RUN_BATCHES_MAX, run_length
 from pykraft.log_tools.changes import Change
 from pykraft.log_tools.errors import NotALogError, PointError
 from pykraft.log_tools.history import Selection, history
 from pykraft.log_tools.points import Window
-from pykraft.log_tools.reader import LoggedBatch, Replay, StoredLog
+from pykraft.log_tools.reader import LoggedBatch, Place, Replay, StoredLog
 from pykraft.server.replay.addresses import Addresses
 from pykraft.server.replay.served_log import ServedLog
+
+IDLE_BATCHES_MIN: Final = 8
+IDLE_BATCHES_MAX: Final = 32_768
+"""So many take about 10 ms, in which no request is served."""
 
 
 class Released(NamedTuple):
@@ -62,6 +68,7 @@ class Cursor:
     def _release_first(self, start: int | None) -> None:
         if start is not None:
             while self._next is not None and self.offset < start:
+                self.skip_idle(start)
                 self.release()
             return
         while self._next is not None and not (self.image.features or self.image.brokers):
@@ -96,6 +103,35 @@ class Cursor:
             changes.append(self._next_change)
             self._next_change = next(self._changes, None)
         return Released(delta, changes)
+
+    def skip_idle(self, before: int) -> bool:
+        """Release the NoOpRecords that come next and lie before an offset, as bytes. Return whether there were many."""
+        logged, size = self._next, NO_OP_BATCH_BYTES
+        most = min(min(before, self.next_change_offset) - self.log.end_offset, IDLE_BATCHES_MAX)
+        if logged is None or most < IDLE_BATCHES_MIN or logged.batch.values != [NO_OP_VALUE]:
+            return False
+        runs, count = list[bytes](), 0
+        with logged.path.open("rb", 0) as file:
+            while True:
+                data = os.pread(
+                    file.fileno(), min(most - count, RUN_BATCHES_MAX) * size, logged.position + count * size
+                )
+                if not (length := run_length(data, 0)):
+                    break
+                first = read_header(data)
+                if (first.base_offset, first.leader_epoch) != (self.log.end_offset + count, self.log.last_epoch):
+                    break
+                runs.append(data[: length * size])
+                count += length
+        if count < IDLE_BATCHES_MIN:
+            return False
+        self.log.append_no_ops(b"".join(runs))
+        self.image.offset = self.offset
+        self._batches = self._recorded.batches(
+            start=Place(logged.path, logged.position + count * size, self.offset + 1)
+        )
+        self._next = self._take()
+        return True
 
     def check_reachable(self, offset: int) -> None:
         """Raise PointError unless an offset is in the batch that was released last, or later."""

@@ -11,6 +11,7 @@ from pykraft.log.batch import Batch, encode_batch, encode_control_batch
 from pykraft.log.checkpoint import checkpoint_name
 from pykraft.log.epochs import EpochCache, OffsetAndEpoch
 from pykraft.log.files import open_private
+from pykraft.log.no_ops import NO_OP_BATCH_BYTES
 from pykraft.log.segment import segment_name
 
 
@@ -54,6 +55,14 @@ class ServedLog:
             self._positions.append(self._positions[-1] + len(encoded[-1]))
             self.end_offset = batch.header.next_offset
         self._append(encoded)
+
+    def append_no_ops(self, run: bytes) -> None:
+        """Add checked batches of one NoOpRecord each, in the epoch of the last batch."""
+        size, count = NO_OP_BATCH_BYTES, len(run) // NO_OP_BATCH_BYTES
+        self._bases.extend(range(self.end_offset, self.end_offset + count))
+        self._positions.extend(range(self._positions[-1] + size, self._positions[-1] + len(run) + 1, size))
+        self.end_offset += count
+        self._append([run])
 
     def _append(self, encoded: list[bytes]) -> None:
         with open(self._segment, "ab", opener=open_private) as file:

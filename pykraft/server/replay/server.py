@@ -6,6 +6,7 @@ has for the broker, a heartbeat gets what the broker wants. Nothing is ever writ
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field
@@ -288,6 +289,7 @@ class ReplayServer:
                 await trio.sleep_until(due_s)
                 if cursor.offset >= offset or cursor.next_time_ms != time_ms:
                     continue  # Another call has released it meanwhile.
+            was_idle = pace == math.inf and cursor.skip_idle(offset)
             delta, changes = cursor.release()
             self._quorum.log_moved()
             for publish in () if cursor.image.in_transaction else self.writer.publishers:
@@ -296,6 +298,8 @@ class ReplayServer:
                 self._emit("change", **msgspec.to_builtins(change))
                 on_change(change)
             self._report_end()
+            if was_idle:
+                await trio.lowlevel.checkpoint()
 
     def _report_end(self) -> None:
         if self.cursor.next_time_ms is None:
