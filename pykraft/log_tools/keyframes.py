@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from copy import copy
 from typing import Final, NamedTuple, TypeAlias
 
@@ -33,6 +33,8 @@ KEYFRAMES_MIN: Final = 4
 
 Observer: TypeAlias = Callable[[int, Entry, MetadataImage], None]
 """Called with the number of the coming step, each change in it as the commands see it, and the image after that."""
+Watch: TypeAlias = Callable[[Iterable[LoggedBatch], MetadataImage], Iterable[LoggedBatch]]
+"""Passes on the batches that are applied to an image, also those that change nothing."""
 
 
 class Series(NamedTuple):
@@ -100,6 +102,7 @@ class History:
         *,
         as_series: bool = False,
         observer: Observer | None = None,
+        watch: Watch | None = None,
     ) -> Iterator[Step | Series | None]:
         """Read a log, also while a controller writes it; each step can be gone back to once it was taken.
 
@@ -109,7 +112,7 @@ class History:
         begin = Place(log.segments[0], 0, log.start_offset) if log.segments else None
         start = Playback(log, Window(), None, is_whole=True)
         self._keyframes, self.first_voters = [_Keyframe(-1, start.image, begin)], start.voters
-        player = _Player(self._keyframes[0], observer)
+        player = _Player(self._keyframes[0], observer, watch)
         while True:
             for step in player.play(self._log, progress, is_live=True, as_series=as_series):
                 marks = step.steps if isinstance(step, Series) else [(step.offset, step.time_ms)]
@@ -160,7 +163,8 @@ class History:
 class _Player:
     """Plays a log from a keyframe on."""
 
-    def __init__(self, start: _Keyframe, observer: Observer | None) -> None:
+    def __init__(self, start: _Keyframe, observer: Observer | None, watch: Watch | None = None) -> None:
+        self._watch = watch or (lambda batches, image: batches)
         self._records = RecordPlayer(Replay(copied_image(start.image)))
         self._observer = observer or (lambda number, entry, image: None)
         self._number = start.number
@@ -175,7 +179,8 @@ class _Player:
         if self._number < 0 and not image.is_blank:
             # What a checkpoint has was there before the first record.
             yield self._numbered(Step(0, image.offset, 0, MetadataDelta(), None, image))
-        for logged in log.batches(progress, start=self.place, is_live=is_live, no_ops="last", joined=as_series):
+        batches = log.batches(progress, start=self.place, is_live=is_live, no_ops="last", joined=as_series)
+        for logged in self._watch(batches, image):
             if isinstance(logged.batch.header, Joined):
                 yield from self._series(logged)
             elif (step := self._batch(logged)) is not None:

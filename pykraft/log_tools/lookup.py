@@ -11,6 +11,7 @@ from pykraft.log.meta_properties import read_meta_properties
 from pykraft.log_tools.locate import base_offset, log_root
 from pykraft.log_tools.points import resolve
 from pykraft.log_tools.reader import NotALogError, Point, StoredLog
+from pykraft.log_tools.text.source import files_as_read
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 
 SUFFIXES: Final = (".log", ".checkpoint")
@@ -21,6 +22,8 @@ def files_at(path: Path) -> list[Path]:
     root = log_root(path)
     if not root.is_dir():
         return [root]
+    if files := files_as_read(root):
+        return files
     log = StoredLog.at(root)
     bootstrap = [each / BOOTSTRAP_NAME for each in (root.parent, root) if each is root or root != path]
     return [*filter(Path.is_file, bootstrap), *sorted([*log.segments, *(found.path for found in log.checkpoints)])]

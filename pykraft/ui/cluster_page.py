@@ -18,12 +18,14 @@ from pykraft.image.model import ZkMigrationState
 from pykraft.log.errors import LogError
 from pykraft.log_tools.diagnosis.health import HealthTracker
 from pykraft.log_tools.diagnosis.quorum import QuorumView
-from pykraft.log_tools.diagnosis.report import diagnosis_of
+from pykraft.log_tools.diagnosis.report import completed, diagnosis_of
+from pykraft.log_tools.diagnosis.silences import Silences
 from pykraft.log_tools.formatting import BAD, WARN
 from pykraft.log_tools.keyframes import History, Series
 from pykraft.log_tools.playback import Entry, Step
-from pykraft.log_tools.points import end_of
+from pykraft.log_tools.points import Window, end_of
 from pykraft.log_tools.reader import Progress, StoredLog
+from pykraft.log_tools.text.source import coverage_of
 from pykraft.ui.address import ClusterAddress
 from pykraft.ui.change_index import ChangeIndex
 from pykraft.ui.change_list import AROUND, ChangeList
@@ -58,6 +60,7 @@ class ClusterPage:
     ) -> None:
         self._history = History()
         self._tracks = Tracks()
+        self._silences = Silences()
         self._index = ChangeIndex()
         self._list = ChangeList(self._history, self._index, cause)
         self._trackers: list[tuple[int, HealthTracker]] = []
@@ -92,7 +95,7 @@ class ClusterPage:
     def _with_preview(self, source: Path | StoredLog) -> Iterator[Step | Series | None]:
         log = StoredLog.at(source) if isinstance(source, Path) else source
         progress = None
-        if log.size >= PREVIEW_BYTES_MIN:
+        if log.size >= PREVIEW_BYTES_MIN and coverage_of(log.root) is None:
             with suppress(LogError):  # The history reports damage, and shows all that is before it.
                 image = log.image(progress=self._reading.progress("the newest state"))
                 newest = Step(0, image.offset, end_of(log).timestamp_ms, MetadataDelta(), None, image)
@@ -123,7 +126,7 @@ class ClusterPage:
             health.add(entry, image)
             self._index.note(entry)
 
-        for step in history.read(log, progress, as_series=True, observer=observe):
+        for step in history.read(log, progress, as_series=True, observer=observe, watch=self._silences.watched):
             if isinstance(step, Series):
                 self._tracks.add_series(step)
                 self._index.add_series(step)
@@ -262,9 +265,12 @@ class ClusterPage:
             with suppress(LogError, OSError):  # The node may have removed files since.
                 view = QuorumView.beside(self._log.reopened())
         is_chosen = (lambda name: part in name.lower()) if part else None
-        return diagnosis(
-            diagnosis_of(health, step.image, max(step.time_ms, view.end.timestamp_ms), view, is_chosen), address
+        found = diagnosis_of(health, step.image, max(step.time_ms, view.end.timestamp_ms), view, is_chosen)
+        coverage, window = (
+            None if self._log is None else coverage_of(self._log.root),
+            Window(last=max(step.offset, view.end.offset)),
         )
+        return diagnosis(completed(found, self._silences, coverage, window, is_chosen), address)
 
     def _content(
         self,

@@ -25,8 +25,11 @@ _LABELS: Final = {RISK: "Risk: ", PAST: "Over: "}
 def diagnosis(found: Diagnosis, address: ClusterAddress) -> Element:
     """Return the problems, the worst first, with links to the histories of their partitions and brokers."""
     problems = found.of_level(PROBLEM)
-    title = counted(len(problems), "problem") if problems else "No problem found"
-    if problems:
+    title = found.verdict
+    if found.lacks:
+        text = f" in an excerpt that lacks {found.lacks}. Not checked: {found.unchecked}."
+        head = e("p", e("b", title), text)
+    elif problems:
         head = e("p", e("b", title), *_summary(problems))
     else:
         text = f"{title}{' with these topics' * bool(address.topic)} at this moment. Not checked: {found.unchecked}."

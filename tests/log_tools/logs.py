@@ -64,9 +64,10 @@ class Log:
         self.add(*map(register, brokers))
 
     def add(self, *records, after_s=1):
-        """Append a batch and return its last offset."""
+        """Append a batch of records, or of pairs of record and version, and return its last offset."""
         self.time_ms += int(after_s * 1000)
-        values = [encode_record(each, VERSIONS.get(type(each), 0)) for each in records]
+        pairs = (each if isinstance(each, tuple) else (each, VERSIONS.get(type(each), 0)) for each in records)
+        values = [encode_record(*each) for each in pairs]
         made = encode_batches(values, base_offset=self.offset + 1, leader_epoch=self.epoch, timestamp_ms=self.time_ms)
         return self._append(made, len(values))
 

@@ -89,18 +89,21 @@ class ModelCluster:
                     self.acknowledged[key] &= replica.readable
 
     def start(self, node):
-        broker, old = self.brokers[node], self.image.brokers.get(node)
-        if not broker.runs:
+        if not self.brokers[node].runs:
             self.expire(node)
-            self.controller.register(
-                node,
-                features=[Feature(FEATURE_NAME, 7, 27), Feature(ELR_VERSION, 0, 1)],
-                log_dirs=[directory_of(node)],
-                previous_broker_epoch=old.epoch if old and broker.is_clean else -1,
-            )
-            self.controller.heartbeat(node)
-            broker.runs, broker.is_clean = True, False
-            self.publish()
+            self.register(node)
+
+    def register(self, node):
+        broker, old = self.brokers[node], self.image.brokers.get(node)
+        self.controller.register(
+            node,
+            features=[Feature(FEATURE_NAME, 7, 27), Feature(ELR_VERSION, 0, 1)],
+            log_dirs=[directory_of(node)],
+            previous_broker_epoch=old.epoch if old and broker.is_clean else -1,
+        )
+        self.controller.heartbeat(node)
+        broker.runs, broker.is_clean = True, False
+        self.publish()
 
     def stop(self, node, *, is_clean):
         if self.brokers[node].runs:

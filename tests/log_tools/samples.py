@@ -27,7 +27,7 @@ TIMESTAMP_MS = 1_795_255_047_007
 
 
 def kafka_logs() -> list[Path]:
-    """The directory of each log in tests/data that Kafka wrote."""
+    """The directory of each log in tests/data that is no sample of a release. Kafka wrote most."""
     found = {path.parent for path in DATA.rglob(SEGMENT) if "released" not in path.parts}
     return sorted(each.parent if each.name.startswith("__") else each for each in found)
 

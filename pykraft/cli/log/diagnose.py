@@ -30,7 +30,7 @@ def add_diagnose(parser: argparse.ArgumentParser) -> None:
         "example: pykraft log diagnose /var/kafka/metadata --topic orders\n"
         f"Problems: {', '.join(name for name, kind in KINDS.items() if kind.level == PROBLEM)}. Risks, leftovers and"
         " faults that are over follow them. Times are UTC.\n"
-        "Exit code: 0 no problem was found, 1 there is a problem, 2 error."
+        "Exit code: 0 no problem was found, 1 there is a problem, 2 error, or an excerpt has too little to tell."
     )
     log_argument(parser, live=True)
     parser.add_argument("--topic", metavar="NAME", help="only problems of this topic and of the brokers that hold it")
@@ -55,11 +55,17 @@ def run_diagnose(options: argparse.Namespace) -> int:
     if options.json:
         for finding in found.findings(with_risks=options.risks):
             print(msgspec.json.encode(finding).decode())
+        if found.lacks:
+            say(_headline(found))
         if found.assumed:
             say(_assumption(found))
     else:
         _print(found)
-    return CHECK_FAILED if found.of_level(PROBLEM) else DONE
+    if found.of_level(PROBLEM):
+        return CHECK_FAILED
+    if not found.is_conclusive:
+        raise UsageError("the excerpt has too little for a diagnosis: give the whole dump, or a node's data directory")
+    return DONE
 
 
 def _of_log(log: StoredLog, options: argparse.Namespace, described: PartitionData | None = None) -> Diagnosis:
@@ -92,13 +98,17 @@ def _of_quorum(options: argparse.Namespace) -> Diagnosis:
     return _of_log(opened(options, live.copy.directory), options, described)
 
 
-def _print(found: Diagnosis) -> None:
-    paint, problems = Painter(), found.of_level(PROBLEM)
-    verdict = counted(len(problems), "problem") if problems else "No problem found"
+def _headline(found: Diagnosis) -> str:
     where = f" at offset {found.offset}" * (found.offset >= 0)
     when = f", {clock(found.timestamp_ms, with_day=True)} UTC" if found.timestamp_ms > 0 else ""
+    excerpt = f", in an excerpt that lacks {found.lacks}. Not checked: {found.unchecked}" if found.lacks else ""
+    return f"{found.verdict}{where}{when}{excerpt}."
+
+
+def _print(found: Diagnosis) -> None:
+    paint, problems = Painter(), found.of_level(PROBLEM)
     for level, title in (
-        (PROBLEM, f"{verdict}{where}{when}."),
+        (PROBLEM, _headline(found)),
         (RISK, "Risks and leftovers:"),
         (PAST, "Earlier, and over:"),
     ):
@@ -111,6 +121,8 @@ def _print(found: Diagnosis) -> None:
             paint.line((f"  Repair: {problem.explanation.repair}", ""))
     if found.assumed:
         paint.line((_assumption(found), "quiet"))
+    if found.lacks:
+        return
     if not problems:
         paint.line((f"Checked: {found.checked}.", "quiet"))
     if not problems or not found.checked:

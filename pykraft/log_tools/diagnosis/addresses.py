@@ -1,14 +1,15 @@
-"""Finds brokers that advertise the same address. ZooKeeper rejected that; a KRaft controller accepts it."""
+"""Finds addresses that a KRaft controller accepts although they cannot work: shared ones, and local ones of voters."""
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from ipaddress import ip_address
 from typing import NamedTuple
 
 from pykraft.common.address import HostPort
 from pykraft.image.metadata_image import MetadataImage
+from pykraft.raft.voter_set import VoterSet
 
 
 class SharedAddress(NamedTuple):
@@ -37,3 +38,18 @@ def shared_addresses(image: MetadataImage) -> Iterator[SharedAddress]:
     for (name, host, port), brokers in found.items():
         if len(brokers) > 1:
             yield SharedAddress(f"{name}://{HostPort(host, port)}", tuple(brokers))
+
+
+def unreachable_voters(voters: VoterSet) -> dict[int, str]:
+    """Return the voters whose address leads the others to themselves, each with that address.
+
+    Loopback addresses with different ports are those of a quorum on one machine.
+    """
+    every = [(each.key.id, name, HostPort(*address)) for each in voters for name, address in each.endpoints.items()]
+    remote = {name for _, name, address in every if not is_loopback(address.host)}
+    uses = Counter((name, address) for _, name, address in every)
+    return {
+        key: f"{name}://{address}"
+        for key, name, address in every
+        if is_loopback(address.host) and (name in remote or (not remote and uses[name, address] > 1))
+    }

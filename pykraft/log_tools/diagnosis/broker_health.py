@@ -3,16 +3,22 @@
 from __future__ import annotations
 
 from enum import Enum, auto
+from itertools import product
 from typing import Final, NamedTuple
 
 from pykraft.image.model import BrokerRegistration
 from pykraft.log_tools.diagnosis.problems import Mark, Repeats, repeated
 from pykraft.log_tools.formatting import HOUR_MS
-from pykraft.protocol.uuids import Uuid
+from pykraft.protocol.uuids import ZERO_UUID, Uuid
 
 REPEATS_MIN: Final = 3
 """So many fencings with at most FLAP_GAP_MS in between, or so many starts in a row, are a pattern."""
 FLAP_GAP_MS: Final = HOUR_MS
+RESTARTS_MIN: Final = 5
+"""So many clean restarts in a row are more than an upgrade or a migration needs."""
+TOGETHER_MS: Final = 5_000
+"""Sessions that end for one cause end within a few heartbeat intervals."""
+MASS_FENCINGS_KEPT: Final = 1_000
 LAG_GAP_MS: Final = 10_000
 """A follower's drops from ISRs with shorter pauses are one event."""
 SAME_OPERATION_MS: Final = 1_000
@@ -37,7 +43,13 @@ class Event(Enum):
     RECENT_FENCING = auto()
     FLAPPING = auto()
     """The latest RECENT_FENCING that became a pattern."""
+    CRASH = auto()
+    """A FENCING that only the registration of the next process shows, since no controller was active to notice."""
     UNCLEAR_STOP = auto()
+    RECENT_RESTART = auto()
+    """After a stop that may have been clean."""
+    RESTARTS = auto()
+    """The latest RECENT_RESTART that became a pattern."""
     FAILED_STARTS = auto()
     """The latest pattern of starts before the broker was unfenced."""
     LAG = auto()
@@ -47,7 +59,7 @@ class Event(Enum):
 
 
 class BrokerHealth(NamedTuple):
-    """`since` is the last change between fenced and unfenced. `starts` counts the registrations since the broker was
+    """`since` is the last change between fenced and unfenced. `starts` counts the incarnations since the broker was
     last unfenced. `directories` are those of its registration, of which some have `failed` since."""
 
     since: Mark
@@ -59,6 +71,17 @@ class BrokerHealth(NamedTuple):
     failed: tuple[tuple[Uuid, Mark], ...] = ()
 
 
+class Wave(NamedTuple):
+    """Fencings within TOGETHER_MS. Of the `brokers` that ran when it `began`, some were `fenced`, and some of those are
+    `back` with the same process. `events` are those that were counted before it."""
+
+    began: Mark
+    brokers: frozenset[int]
+    events: dict[tuple[int, Event], Repeats]
+    fenced: frozenset[int] = frozenset()
+    back: frozenset[int] = frozenset()
+
+
 class BrokerTracker:
     """Follows the changes of brokers. `health` keeps unregistered brokers too, since they can return."""
 
@@ -66,10 +89,13 @@ class BrokerTracker:
         self.health: dict[int, BrokerHealth] = {}
         self.events: dict[tuple[int, Event], Repeats] = {}
         self._lag_before: dict[int, Repeats | None] = {}
+        self.wave: Wave | None = None
+        self.mass_fencings: tuple[Mark, ...] = ()
+        """The latest waves in which all brokers lost their sessions, and none its process."""
 
     def forget_events(self) -> None:
         """Forget what has happened so far."""
-        self.events, self._lag_before = {}, {}
+        self.events, self._lag_before, self.wave, self.mass_fencings = {}, {}, None, ()
 
     def add(
         self,
@@ -79,24 +105,31 @@ class BrokerTracker:
         mark: Mark,
         *,
         has_led: bool,
+        running: frozenset[int],
     ) -> tuple[Uuid, ...]:
-        """Follow a change. Return the directories that the broker has lost if it has registered without some."""
+        """Follow a change. Return the directories that the broker has lost if it has registered without some.
+
+        `running` are the brokers that are neither fenced nor in controlled shutdown after the change.
+        """
         self._take_back_lag(key, mark)
         if after is None:
             self.events = {each: repeats for each, repeats in self.events.items() if each[0] != key}
             return ()
         old = self.health.get(key) or BrokerHealth(mark, mark, ())
         new, lost = old, tuple[Uuid, ...]()
-        if before is None or before.epoch != after.epoch:
+        if before is None or _is_new_process(before, after):
             lost = tuple(each for each in old.directories if after.directories and each not in after.directories)
             if lost:
                 self._count(key, Event.REPLACED_DIRECTORY, mark)
             for _, failed in old.failed:
                 self._count(key, Event.FAILED_DIRECTORY, failed)
-            if before is not None and before.fenced and old.stop is Stop.UNCLEAR and old.starts is None:
-                self._count(key, Event.UNCLEAR_STOP, old.since, FLAP_GAP_MS)
+            if before is not None and old.starts is None and (before.fenced or after.fenced):
+                self._count_restart(key, before, old, mark)
             starts = repeated(old.starts, mark) if after.fenced else None
             new = BrokerHealth(old.since, mark, after.directories, old.stop, starts)
+        elif before.epoch != after.epoch:  # Some releases fence a process that repeats its registration.
+            starts = (old.starts or repeated(None, mark)) if after.fenced else None
+            new = old._replace(registered=mark, directories=after.directories, starts=starts)
         elif before.directories != after.directories:
             gone = [(each, mark) for each in before.directories if each not in after.directories]
             new = old._replace(directories=old.directories or after.directories, failed=(*old.failed, *gone))
@@ -105,10 +138,44 @@ class BrokerTracker:
         if after.in_controlled_shutdown and new.shutdown is None:
             new = new._replace(shutdown=mark)
         if before is None or before.fenced != after.fenced:
+            if after.fenced and new.starts is None and new.shutdown is None:
+                self._join_wave(key, mark, running)
             new = self._fence(key, new, mark, has_led=has_led) if after.fenced else self._unfence(key, new)
             new = new._replace(since=mark)
         self.health[key] = new
         return lost
+
+    def _count_restart(self, key: int, before: BrokerRegistration, old: BrokerHealth, mark: Mark) -> None:
+        if not before.fenced and not before.in_controlled_shutdown:
+            self._count(key, Event.CRASH, mark)
+            self._count_fencing(key, mark)
+        elif old.stop is not Stop.UNPLANNED:
+            if old.stop is Stop.UNCLEAR:
+                self._count(key, Event.UNCLEAR_STOP, old.since, FLAP_GAP_MS)
+            if (recent := self._count(key, Event.RECENT_RESTART, mark, FLAP_GAP_MS)).times >= RESTARTS_MIN:
+                self.events[key, Event.RESTARTS] = recent
+
+    def _join_wave(self, key: int, mark: Mark, running: frozenset[int]) -> None:
+        wave = self.wave
+        if wave is None or key not in wave.brokers - wave.fenced or mark.time_ms - wave.began.time_ms > TOGETHER_MS:
+            wave = Wave(mark, running | {key}, {**self.events})
+        self.wave = wave._replace(fenced=wave.fenced | {key})
+
+    def _leave_wave(self, key: int) -> None:
+        """Once all brokers are back without a restart, the fencings count against the controller instead."""
+        if (wave := self.wave) is None or key not in wave.fenced:
+            return
+        wave = self.wave = wave._replace(back=wave.back | {key})
+        if wave.back == wave.brokers and len(wave.brokers) > 1:
+            for each in product(wave.brokers, (Event.FENCING, Event.RECENT_FENCING, Event.FLAPPING)):
+                self.events.pop(each, None)
+                if each in wave.events:
+                    self.events[each] = wave.events[each]
+            self.wave, self.mass_fencings = None, (*self.mass_fencings, wave.began)[-MASS_FENCINGS_KEPT:]
+
+    def is_in_mass_fencing(self, mark: Mark) -> bool:
+        """Return whether a record was written while all brokers were being fenced."""
+        return any(-SAME_OPERATION_MS <= mark.time_ms - each.time_ms <= TOGETHER_MS for each in self.mass_fencings)
 
     def drop(self, key: int, mark: Mark) -> None:
         """Note that a broker has left an ISR. Unless a change of the broker follows, its leader found it lagging."""
@@ -136,7 +203,9 @@ class BrokerTracker:
     def _unfence(self, key: int, health: BrokerHealth) -> BrokerHealth:
         if health.starts is None and health.stop is Stop.UNCLEAR:
             self._count_fencing(key, health.since)  # The same process is back, so it had lost its session.
-        if health.starts is not None and health.starts.times >= REPEATS_MIN:
+        if health.starts is None:
+            self._leave_wave(key)
+        elif health.starts.times >= REPEATS_MIN:
             self.events[key, Event.FAILED_STARTS] = health.starts
         return health._replace(starts=None, stop=Stop.BEFORE_THE_LOG)
 
@@ -148,3 +217,9 @@ class BrokerTracker:
     def _count(self, key: int, event: Event, mark: Mark, gap_ms: float = float("inf")) -> Repeats:
         found = self.events[key, event] = repeated(self.events.get((key, event)), mark, gap_ms)
         return found
+
+
+def _is_new_process(before: BrokerRegistration, after: BrokerRegistration) -> bool:
+    if after.incarnation_id == ZERO_UUID:  # A log that was made by a tool may have no incarnation ids.
+        return before.epoch != after.epoch
+    return before.incarnation_id != after.incarnation_id

@@ -8,13 +8,14 @@ from typing import Final
 
 from pykraft.image.model import DIRECTORY_LOST, BrokerRegistration, ZkMigrationState
 from pykraft.log_tools.diagnosis.addresses import shared_addresses
-from pykraft.log_tools.diagnosis.broker_health import REPEATS_MIN, Event, Stop
+from pykraft.log_tools.diagnosis.broker_health import FLAP_GAP_MS, REPEATS_MIN, TOGETHER_MS, Event, Stop
 from pykraft.log_tools.diagnosis.health import Moment
-from pykraft.log_tools.diagnosis.problems import Explanation, Problem, Repeats, Subject
+from pykraft.log_tools.diagnosis.problems import Explanation, Problem, Repeats, Subject, repeated
 from pykraft.log_tools.formatting import brokers_text, counted, some
 from pykraft.protocol.uuids import Uuid, uuid_to_text
 
 NAMES_SHOWN_MAX: Final = 10
+_CHECK_CONTROLLER: Final = "Check the active controller for pauses, overload and errors, and the network to it."
 _CHECK_SESSION: Final = "Look for crashes, long GC pauses and network faults, and check broker.session.timeout.ms."
 
 
@@ -31,8 +32,10 @@ def broker_problems(moment: Moment) -> Iterator[Problem]:
     offline = _offline_replicas(moment)
     states = (each.state for each in moment.health.partitions.unhealthy(moment.image))
     out_of_sync = {key for state in states for key in state.replicas if key not in state.isr}
+    together = _fenced_together(moment)
+    yield from _common_causes(moment, together)
     for broker in moment.registrations():
-        if broker.fenced:
+        if broker.fenced and broker.id not in together:
             explanation = Explanation("fenced-broker", "{has} been fenced since {when}", *_why_fenced(moment, broker))
             yield explanation.of(Subject(health[broker.id].since, broker=broker.id))
         yield from _failed_directories(moment, broker, offline[broker.id])
@@ -42,6 +45,49 @@ def broker_problems(moment: Moment) -> Iterator[Problem]:
                 continue  # It is not over, and its partitions tell the cause.
             if repeats is not None and (past := _past(moment, broker, event, repeats)) is not None:
                 yield past.of(Subject(repeats.first, broker=broker.id))
+
+
+def _fenced_together(moment: Moment) -> frozenset[int]:
+    """Return the brokers that are still fenced, if all that ran have lost their sessions at once."""
+    wave, health = moment.health.brokers.wave, moment.health.brokers.health
+    if wave is None or wave.fenced != wave.brokers or len(wave.brokers) == 1:
+        return frozenset()
+    if all(health[key].stop is Stop.UNCLEAR for key in wave.brokers):
+        return frozenset()  # They may have been stopped cleanly.
+    lost = Stop.UNPLANNED, Stop.UNCLEAR
+    return frozenset(
+        key for key in wave.brokers & moment.brokers if health[key].stop in lost and not health[key].starts
+    )
+
+
+def _common_causes(moment: Moment, together: frozenset[int]) -> Iterator[Problem]:
+    """Yield one problem for each cause that several brokers suffer from."""
+    tracker, at_once = moment.health.brokers, f"all running brokers lost their sessions within {TOGETHER_MS // 1000} s"
+    if together:
+        repair = f"{_CHECK_CONTROLLER} If the brokers are down, start them."
+        yield Explanation("fenced-broker", "{has} been fenced since {when}", at_once, repair).of(
+            *(Subject(tracker.health[key].since, broker=key) for key in together)
+        )
+    if marks := tracker.mass_fencings:
+        kind, recent, every = "past-mass-fencing", None, Repeats(marks[0], marks[-1], len(marks))
+        for mark in marks:
+            if (recent := repeated(recent, mark, FLAP_GAP_MS)).times >= REPEATS_MIN:
+                kind = "mass-fencing"
+        cause = f"{at_once} and came back without a restart{_often(moment, every)}, which points at the controller"
+        yield Explanation(kind, "had all its brokers fenced at {when}", cause, _CHECK_CONTROLLER).of(Subject(marks[0]))
+    if rolled := {key: each for key in moment.brokers if (each := tracker.events.get((key, Event.RESTARTS)))}:
+        times, last = min(each.times for each in rolled.values()), max(each.last for each in rolled.values())
+        cause = f"at least {times} restarts in a row show no sign of a crash, last at {last.text(moment.now_ms)}"
+        repair = "Unless you did that, find what restarts the brokers, such as an operator that keeps seeing a change."
+        yield Explanation("repeated-stops", "{has} been restarted repeatedly from {when} on", cause, repair).of(
+            *(Subject(each.first, broker=key) for key, each in rolled.items())
+        )
+
+
+def _often(moment: Moment, repeats: Repeats) -> str:
+    return f" ({repeats.times} times in {repeats.span}, last at {repeats.last.text(moment.now_ms)})" * (
+        repeats.times > 1
+    )
 
 
 def _why_fenced(moment: Moment, broker: BrokerRegistration) -> tuple[str, str]:
@@ -126,16 +172,18 @@ def _past(moment: Moment, broker: BrokerRegistration, event: Event, repeats: Rep
     """Describe the events of one kind, unless another problem tells of them."""
     events, health = moment.health.brokers.events, moment.health.brokers.health[broker.id]
     last = f"last at {repeats.last.text(moment.now_ms)}"
-    often = f" ({repeats.times} times in {repeats.span}, {last})" * (repeats.times > 1)
-    is_current = repeats.times == 1 and broker.fenced and repeats.last == health.since
+    often, are_crashes = _often(moment, repeats), repeats == events.get((broker.id, Event.CRASH))
+    is_current = repeats.times == 1 and broker.fenced and repeats.last == health.since and not are_crashes
     match event:
         case Event.FLAPPING:
-            cause = f"it was fenced {repeats.times} times in {repeats.span} without a controlled shutdown, {last}"
+            what = "crashed or was killed, and started again" if are_crashes else "was fenced"
+            cause = f"it {what} {repeats.times} times in {repeats.span} without a controlled shutdown, {last}"
             return Explanation("flapping-broker", "began to flap at {when}", cause, _CHECK_SESSION)
         case Event.FENCING if not is_current and repeats != events.get((broker.id, Event.FLAPPING)):
             cause = f"it had not begun a controlled shutdown{often}"
-            return Explanation("past-fencing", "lost its session at {when}", cause, "Read its log from that time.")
-        case Event.UNCLEAR_STOP if repeats.times >= REPEATS_MIN:
+            predicate = "started again after a crash at {when}" if are_crashes else "lost its session at {when}"
+            return Explanation("past-fencing", predicate, cause, "Read its log from that time.")
+        case Event.UNCLEAR_STOP if repeats.times >= REPEATS_MIN and (broker.id, Event.RESTARTS) not in events:
             cause = f"it led nothing, so the log cannot tell whether it was stopped or lost its session{often}"
             return Explanation(
                 "repeated-stops", "was restarted repeatedly from {when} on", cause, "None, if you stopped it."

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from copy import copy
 from typing import NamedTuple, TypeVar
 
+from pykraft.controller.partition_change import active_brokers
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import BrokerRegistration, ResourceType
 from pykraft.log_tools.diagnosis.addresses import shared_addresses
@@ -85,7 +86,8 @@ class HealthTracker:
             has_led = self.partitions.led_until_ms.get(key) == mark.time_ms or key in leaders
         self._has_shared_address = any(shared_addresses(image))
         old = self.brokers.health.get(key)
-        if (lost := self.brokers.add(key, before, after, mark, has_led=has_led)) and after and old:
+        lost = self.brokers.add(key, before, after, mark, has_led=has_led, running=active_brokers(image))
+        if lost and after and old:
             self.partitions.lose_directories(after, lost, lost == old.directories, image, mark)
 
     def _add_topics(self, step: Step, mark: Mark) -> None:

@@ -43,6 +43,8 @@ def partition_problems(moment: Moment) -> Iterable[Problem]:
     for (_, number), (topic, elections, leader, _) in tracker.empty_leaders.items():
         builder.add(Subject(elections.last, topic, number), _empty_leader, leader)
     for (_, number), (topic, began, end, leader) in tracker.outages.items():
+        if all(map(moment.health.brokers.is_in_mass_fencing, (began.first, began.last))):
+            continue  # No number of replicas would have helped.
         span = duration(end.time_ms - began.last.time_ms) if began.last.time_ms else ""
         builder.add(Subject(began.last, topic, number), _past_outage, leader, began.times, span)
     return builder.found.values()

@@ -36,6 +36,7 @@ KINDS: Final = {
     "fenced-broker": Kind(PROBLEM, BAD, "fenced"),
     "lost-voter": Kind(PROBLEM, BAD, "lost"),
     "election-storm": Kind(PROBLEM, WARN, "election storm"),
+    "mass-fencing": Kind(PROBLEM, WARN, "all brokers fenced repeatedly"),
     "flapping-broker": Kind(PROBLEM, WARN, "flapping"),
     "stuck-reassignment": Kind(PROBLEM, WARN, "reassigning"),
     "under-replicated": Kind(PROBLEM, WARN, "under-replicated"),
@@ -50,6 +51,7 @@ KINDS: Final = {
     ),
     **dict.fromkeys(
         (
+            "past-quorum-outage", "past-mass-fencing",
             "past-outage", "replaced-directory", "past-directory-failure", "past-fencing", "failed-starts",
             "repeated-stops", "lagging-replica",
         ),
@@ -94,8 +96,9 @@ def repeated(earlier: Repeats | None, mark: Mark, gap_ms: float = float("inf")) 
 
 class Finding(msgspec.Struct, frozen=True, omit_defaults=True):
     """One problem of a partition, topic, broker or controller, or of the cluster. It began at `offset` and
-    `timestamp_ms`; the time is None if the log does not show the beginning. `assumed` names a setting that the finding
-    depends on and the log does not have. `level` is `problem`, `risk` or `past`."""
+    `timestamp_ms`; the time is None if the log does not show the beginning. `assumed` names what the finding
+    depends on and the log does not have: a setting, or the records that an excerpt lacks.
+    `level` is `problem`, `risk` or `past`."""
 
     kind: str
     offset: int

@@ -9,6 +9,7 @@ from pykraft.log.errors import LogStateError
 from pykraft.log.meta_properties import MetaProperties, read_meta_properties
 from pykraft.log.quorum_state import read_quorum_state
 from pykraft.log_tools.copies import log_directory
+from pykraft.log_tools.diagnosis.addresses import unreachable_voters
 from pykraft.log_tools.diagnosis.health import Moment
 from pykraft.log_tools.diagnosis.min_isr import highest_level
 from pykraft.log_tools.diagnosis.problems import Explanation, Mark, Problem, Subject
@@ -84,6 +85,12 @@ def quorum_problems(moment: Moment, view: QuorumView) -> Iterator[Problem]:
             repair = "Find what restarts the controllers, such as a liveness probe or a memory limit."
         yield Explanation("election-storm", "had an election storm from {when} on", cause, repair).of(
             Subject(elections.first)
+        )
+    if (voter_set := moment.health.quorum.voter_set) is not None and (local := unreachable_voters(voter_set)):
+        cause = f"the voter set has {', '.join(sorted({*local.values()}))}, so an election can fail"
+        repair = "Give the controller listener a host in advertised.listeners, and restart one voter at a time."
+        yield Explanation("loopback-address", "{is} not reachable for the other voters", cause, repair).of(
+            *(Subject(moment.undated, controller=key) for key in local)
         )
     voters = moment.health.quorum.voters or [
         each.voter_id for each in (view.state or QuorumStateData()).current_voters or ()

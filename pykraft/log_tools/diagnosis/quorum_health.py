@@ -51,9 +51,10 @@ class QuorumTracker:
             if before is not None and after is not None and before.incarnation_id != after.incarnation_id:
                 self._restarts_ms[key] = step.time_ms
         if step.election is not None:
-            self._add_election(Mark(step.offset, step.time_ms))
+            self.add_election(Mark(step.offset, step.time_ms))
 
-    def _add_election(self, mark: Mark) -> None:
+    def add_election(self, mark: Mark) -> None:
+        """Count an election."""
         needed = max(STORM_ELECTIONS_MIN, ROLLING_RESTARTS_MAX * len(self.voters) + 1)
         recent = self._elections = (*self._elections, mark)[-needed:]
         if len(recent) < needed or mark.time_ms - recent[0].time_ms > STORM_WINDOW_MS:

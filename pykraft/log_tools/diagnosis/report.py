@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
 from pykraft.image.metadata_image import MetadataImage
@@ -10,14 +10,18 @@ from pykraft.image.model import NO_LEADER
 from pykraft.log_tools.diagnosis.brokers import broker_problems
 from pykraft.log_tools.diagnosis.health import HealthTracker, Moment
 from pykraft.log_tools.diagnosis.partitions import assumption, partition_problems
-from pykraft.log_tools.diagnosis.problems import KINDS, PROBLEM, Finding, Problem
+from pykraft.log_tools.diagnosis.problems import KINDS, PROBLEM, Explanation, Finding, Problem
+from pykraft.log_tools.diagnosis.proven import proven_outages, proven_problems
 from pykraft.log_tools.diagnosis.quorum import QuorumView, quorum_problems
 from pykraft.log_tools.diagnosis.risks import broker_risks, cluster_risks, open_transaction, topic_risks
+from pykraft.log_tools.diagnosis.silences import Silences, quorum_outages
 from pykraft.log_tools.formatting import counted
 from pykraft.log_tools.history import unknown_topic
-from pykraft.log_tools.playback import Playback
+from pykraft.log_tools.playback import Entry, Playback
 from pykraft.log_tools.points import NEVER, Window
 from pykraft.log_tools.reader import Progress, StoredLog
+from pykraft.log_tools.text.coverage import Coverage
+from pykraft.log_tools.text.source import coverage_of
 from pykraft.protocol.messages.describe_quorum_response import PartitionData
 from pykraft.protocol.records.abort_transaction_record import AbortTransactionRecord
 
@@ -26,6 +30,8 @@ NOT_IN_A_LOG: Final = (
     " faults of the last seconds"
 )
 """What a metadata log cannot show."""
+GAPS_ARE_IDLE: Final = "the missing records change nothing"
+_OFFSETS_REPLICAS: Final = 3
 _ORDER: Final = {kind: number for number, kind in enumerate(KINDS)}
 
 
@@ -33,6 +39,7 @@ class Diagnosis(NamedTuple):
     """The problems after the record at `offset`, the worst first, with risks and past faults at the end.
 
     `assumed` names the settings that were assumed, `checked` what was examined, and `unchecked` what was not.
+    For an excerpt, `lacks` says what is missing, and `is_conclusive` whether the absence of a problem means anything.
     """
 
     offset: int
@@ -41,6 +48,15 @@ class Diagnosis(NamedTuple):
     assumed: str | None = None
     checked: str = ""
     unchecked: str = ""
+    lacks: str | None = None
+    is_conclusive: bool = True
+
+    @property
+    def verdict(self) -> str:
+        """The result in a few words."""
+        if problems := self.of_level(PROBLEM):
+            return counted(len(problems), "problem")
+        return "No problem found" if self.is_conclusive else "Cannot tell whether there is a problem"
 
     def of_level(self, level: str) -> list[Problem]:
         """Return the problems of one level."""
@@ -67,21 +83,82 @@ def diagnose(
     is_at_end = window.last == window.last_ms == NEVER
     view = QuorumView.beside(log)._replace(described=described) if is_at_end else QuorumView()
     playback = Playback(log, window, progress, is_whole=True)
-    health = _followed(playback, window, static_min_isr)
+    silences, coverage = Silences(), coverage_of(log.root)
+    entries = playback.entries(
+        lambda start: silences.watched(window.batches(log, progress, start, joined=True), playback.image)
+    )
+    health = _followed(playback, entries, window, static_min_isr)
     image, offset, risks = playback.image, playback.image.offset, []
     if image.transaction_start_offset is not None:
         risks.append(open_transaction(image.transaction_start_offset, image.transaction_name))
         image.apply(AbortTransactionRecord(), offset, image.epoch)
-    if topic is not None and topic not in image.topics_by_name:
+    if topic is not None and topic not in image.topics_by_name and (coverage is None or coverage.seems_idle):
         raise unknown_topic(topic, image.topics_by_name)
-    found = diagnosis_of(health, image, playback.time_ms, view, None if topic is None else topic.__eq__)
-    return found._replace(problems=_sorted(found.problems + risks))
+    is_chosen, window = None if topic is None else topic.__eq__, window._replace(last=offset)
+    found = diagnosis_of(health, image, playback.time_ms, view, is_chosen)
+    found = completed(found._replace(problems=found.problems + risks), silences, coverage, window, is_chosen)
+    if topic is not None and topic not in image.topics_by_name:
+        return found._replace(is_conclusive=False, unchecked=f"topic {topic}, whose name is not in the excerpt")
+    return found
 
 
-def _followed(playback: Playback, window: Window, static_min_isr: int) -> HealthTracker:
+def completed(
+    found: Diagnosis,
+    silences: Silences,
+    coverage: Coverage | None,
+    window: Window,
+    is_chosen: Callable[[str], bool] | None,
+) -> Diagnosis:
+    """Add the outages of the quorum to a result of `diagnosis_of`, and take back what an excerpt does not support."""
+    if coverage is None:
+        outages = quorum_outages(silences.within(window))
+    else:
+        found, outages = _of_excerpt(found, coverage, window, is_chosen), proven_outages(coverage, window)
+    return found._replace(problems=_sorted([*found.problems, *(outages if is_chosen is None else ())]))
+
+
+def _of_excerpt(
+    found: Diagnosis, coverage: Coverage, window: Window, is_chosen: Callable[[str], bool] | None
+) -> Diagnosis:
+    last = next((each for each in reversed(coverage.records) if each.offset <= found.offset), None)
+    if last is not None and last is coverage.records[-1]:  # Stand-ins for unreadable records may follow.
+        found = found._replace(offset=last.offset, timestamp_ms=last.timestamp_ms or found.timestamp_ms)
+    missing = coverage.missing(found.offset)
+    if not missing and coverage.is_exact and last is not None:
+        if last is not coverage.records[-1] or not coverage.unread:
+            return found
+        lacks = f"{counted(coverage.unread, 'record')} that cannot be read"
+        return found._replace(lacks=lacks, is_conclusive=False, unchecked="what happened after that offset")
+    lacks = f"at least {counted(max(missing, coverage.unread), 'record')}" if coverage.is_exact else "offsets or times"
+    if coverage.seems_idle:
+        return found._replace(
+            problems=[Problem(_if_idle(each.explanation), each.subjects) for each in found.problems],
+            lacks=counted(missing, "record"),
+            unchecked="outages of the quorum, and whether the missing records are NoOpRecords, as their times suggest",
+        )
+    return Diagnosis(
+        found.offset,
+        found.timestamp_ms if coverage.is_exact else 0,
+        proven_problems(coverage, window._replace(last=found.offset), is_chosen),
+        unchecked="the state of brokers, partitions, configs and the quorum wherever it depends on missing records",
+        lacks=lacks + f" ({coverage.unread:,} in the text cannot be read)" * bool(coverage.unread),
+        is_conclusive=False,
+    )
+
+
+def _if_idle(explanation: Explanation) -> Explanation:
+    """Make a finding depend on the gaps. Its repair could do harm if they have changes, so it is not given."""
+    return explanation._replace(
+        cause=f"{explanation.cause} (if {GAPS_ARE_IDLE})",
+        repair="Diagnose the unfiltered log to confirm this and to get the repair.",
+        assumed="; ".join(filter(None, (explanation.assumed, GAPS_ARE_IDLE))),
+    )
+
+
+def _followed(playback: Playback, entries: Iterable[Entry], window: Window, static_min_isr: int) -> HealthTracker:
     image = playback.image
     health, is_inside = HealthTracker(image, playback.voters, static_min_isr), False
-    for entry in playback.entries():
+    for entry in entries:
         if not is_inside:
             marks = [each[:2] for each in entry] if isinstance(entry, list) else [(image.offset, entry.time_ms)]
             first = next(
@@ -126,6 +203,11 @@ def diagnosis_of(
         f" {' and '.join(['elections', *beside])}"
     )
     unchecked = NOT_IN_A_LOG if view.described else f"whether each controller runs, {NOT_IN_A_LOG}"
+    if topics and "__consumer_offsets" not in image.topics_by_name and len(image.brokers) < _OFFSETS_REPLICAS:
+        unchecked += (
+            ". If consumer groups hang, lower offsets.topic.replication.factor: __consumer_offsets does not exist,"
+            f" and by default needs {_OFFSETS_REPLICAS} brokers"
+        )
     return Diagnosis(
         image.offset, now_ms, _sorted(found), next(filter(None, map(assumption, settings)), None), checked, unchecked
     )

@@ -6,37 +6,44 @@ Offsets stay as they are: a NoOpRecord stands in for each record that is missing
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import groupby, pairwise
+from itertools import groupby
 from pathlib import Path
 from typing import Final
 
 from pykraft.common.user_files import read_lines
 from pykraft.image.metadata_version import FEATURE_NAME
 from pykraft.log.batch import ControlRecordType, encode_batch, encode_batches, encode_control_batch
-from pykraft.log.checkpoint import CheckpointWriter
+from pykraft.log.checkpoint import CheckpointWriter, checkpoint_name
 from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.files import open_private
 from pykraft.log.no_ops import NO_OP_VALUE
 from pykraft.log.segment import segment_name
 from pykraft.log_tools.errors import NotALogError
+from pykraft.log_tools.text.coverage import Coverage, fits_idle_time, gaps_in
+from pykraft.log_tools.text.entries import ENTRY_CHARACTERS_MAX
 from pykraft.log_tools.text.excerpt import EarlyChange, Excerpt
-from pykraft.log_tools.text.parser import ENTRY_CHARACTERS_MAX, UNKNOWN, Parser, TextRecord, TextSnapshot
+from pykraft.log_tools.text.parser import UNKNOWN, Parser, TextRecord, TextSnapshot
 from pykraft.protocol.messages.snapshot_header_record import SnapshotHeaderRecord
 
 RECORDS_MAX: Final = 10_000_000
 """The limit of the entries of a text, and of the offsets from its first record to its last."""
 _OF_THE_QUORUM: Final = (ControlRecordType.KRAFT_VERSION, ControlRecordType.KRAFT_VOTERS)
+_BOOTSTRAP_OFFSET_MAX: Final = 3
 _OFFSET_BYTES: Final = 8
 
 
 class Conversion:
     """The log in a text file. `lacks` has a sentence for each thing that the text lacks, and `early_changes` are the
-    changes of partitions that the log cannot hold."""
+    changes of partitions that the log cannot hold. An excerpt has a `coverage`, and `files_as_read` without stand-ins.
+    """
 
     def __init__(self, path: Path, shown: Path, directory: Path) -> None:
         """Write the log into `directory`; errors name the file as `shown`. Raises NotALogError, LogError, OSError."""
         self.lacks: list[str] = []
         self.early_changes: Sequence[EarlyChange] = ()
+        self.coverage: Coverage | None = None
+        self.files_as_read: list[Path] = []
+        self._misses_changes = False
         self._shown, self._directory = shown, directory
         parser = self._parse(path)
         records = self._in_order(parser.records)
@@ -51,7 +58,10 @@ class Conversion:
         start = first if base is None else min(first, base[0].offset)
         is_whole = self._check(start, records, [] if base is None else base[1], parser)
         if not is_whole or (base is None and first > 0):
+            readable, snapshot = [each for each in records if each.value is not None], base
             records, base = self._mend(records, base)
+            self.coverage = self._coverage(readable, snapshot, parser, len(records) - len(readable))
+            self._write_as_read(readable, snapshots)
             snapshots = [] if base is None else [base]
         for end, content in snapshots:
             self._write_snapshot(end, content)
@@ -67,11 +77,21 @@ class Conversion:
             for count, _ in enumerate(parser.read(lines)):
                 if count > 2 * RECORDS_MAX:
                     raise self._too_large()
-        every = (each for records in (parser.records, *(s.records for s in parser.snapshots)) for each in records)
+        every = [each for records in (parser.records, *(s.records for s in parser.snapshots)) for each in records]
         if not any(each.value is not None and each.control_type is None for each in every):
+            unread = parser.unplaced + sum(each.value is None for each in every)
+            if unread > parser.undecoded:
+                raise NotALogError(
+                    f"{self._shown} has {unread} metadata record(s), and all are shortened or of an unknown type or"
+                    " version: paste the whole lines"
+                )
+            if unread or not every:
+                raise NotALogError(
+                    f"{self._shown} has no line with the payload of a record: run kafka-dump-log with"
+                    " --cluster-metadata-decoder on a file of __cluster_metadata-0, and paste the whole lines"
+                )
             raise NotALogError(
-                f"{self._shown} has no metadata record that can be read: run kafka-dump-log with"
-                " --cluster-metadata-decoder, on a file of __cluster_metadata-0"
+                f"{self._shown} has only control records, such as elections: add the lines of the metadata records"
             )
         return parser
 
@@ -117,13 +137,16 @@ class Conversion:
             raise self._too_large()
         if parser.damaged_batches:
             self.lacks.append(f"{parser.damaged_batches} batch(es) had a wrong CRC, so their records may be wrong")
-        if parser.unnumbered:
-            self.lacks.append(f"{parser.unnumbered} record(s) have no offset and no time: they are numbered in order")
+        if parser.adjusted:
+            self.lacks.append(f"{parser.adjusted} record(s) do not match Kafka's schema: only known fields are read")
         known = len(self.lacks)
-        offsets = pairwise((start - 1, *(each.offset for each in records)))
-        if holes := [(before + 1, after - 1) for before, after in offsets if after > before + 1]:
-            count = sum(last - first + 1 for first, last in holes)
-            self.lacks.append(f"{count} record(s) are missing between offsets {holes[0][0]} and {holes[-1][1]}")
+        if parser.unnumbered:
+            self.lacks.append(f"{parser.unnumbered} record(s) have no offset or no time: they are numbered in order")
+        if parser.unplaced:
+            self.lacks.append(f"{parser.unplaced} record(s) without an offset are cut off or cannot be read")
+        if gaps := gaps_in(start, records):
+            count = sum(map(len, gaps))
+            self.lacks.append(f"{count} record(s) are missing between offsets {gaps[0][0]} and {gaps[-1][-1]}")
         if unread := [each.offset for each in records if each.value is None]:
             self.lacks.append(f"{len(unread)} record(s) are cut off or cannot be read, the first at offset {unread[0]}")
         if base and not _is_complete(base):
@@ -150,10 +173,53 @@ class Conversion:
             base = base[0], [*content, *map(excerpt.repaired, base[1])]
         records = [*records[: len(records) - len(later)], *map(excerpt.repaired, later)]
         self.early_changes = excerpt.early_changes
+        self._misses_changes = (
+            excerpt.misses_changes or bool(excerpt.left_out or excerpt.stand_ins) or not excerpt.has_brokers
+        )
         self.lacks += _consequences(excerpt)
-        if not any(each.value and FEATURE_NAME.encode() in each.value[:32] for each in every):
+        if not _sets_version(every):
             self.lacks.append("metadata.version is unknown, and is shown as the lowest")
         return records, base
+
+    def _coverage(
+        self,
+        records: list[TextRecord],
+        base: tuple[OffsetAndEpoch, list[TextRecord]] | None,
+        parser: Parser,
+        unread: int,
+    ) -> Coverage:
+        start, content = (0, []) if base is None else (base[0].offset, base[1])
+        records = [each for each in records if each.offset >= start]
+        gaps, unread = gaps_in(start, records), unread + parser.unplaced + sum(each.value is None for each in content)
+        if base is None:  # Only control records come before the bootstrap records.
+            has_beginning = bool(records) and (
+                all(each in parser.idle_offsets for each in range(records[0].offset))
+                or (records[0].offset <= _BOOTSTRAP_OFFSET_MAX and _sets_version(records[:2]))
+            )
+            timed = records
+        else:
+            has_beginning = _is_complete(content)
+            timed = [TextRecord(start - 1, 0, _contained_time_ms(content), 0, None, b""), *records]
+            gaps = gaps if has_beginning else [range(start - 1, start), *gaps]
+        seems_idle = (
+            has_beginning
+            and not (unread or parser.unnumbered or self._misses_changes)
+            and fits_idle_time(timed, parser.idle_offsets)
+        )
+        state = [each._replace(offset=start - 1, timestamp_ms=0) for each in content if each.value is not None]
+        return Coverage([*state, *records], gaps, unread, not parser.unnumbered, seems_idle)
+
+    def _write_as_read(
+        self, records: Sequence[TextRecord], snapshots: Sequence[tuple[OffsetAndEpoch, list[TextRecord]]]
+    ) -> None:
+        files = {segment_name(each.offset): records for each in records[:1]}
+        for end, content in snapshots:
+            files[checkpoint_name(end)] = [each._replace(epoch=end.epoch) for each in content if each.value is not None]
+        (self._directory / "as-read").mkdir(mode=0o700)
+        for name in sorted(filter(files.get, files)):
+            self.files_as_read.append(self._directory / "as-read" / name)
+            with open(self.files_as_read[-1], "xb", opener=open_private) as file:
+                file.writelines(_batches(0, files[name], fills_gaps=False))
 
     def _write_snapshot(self, end: OffsetAndEpoch, records: Sequence[TextRecord]) -> None:
         quorum = [(kind, value) for *_, kind, value in records if kind in _OF_THE_QUORUM and value]
@@ -169,7 +235,7 @@ class Conversion:
 def _consequences(excerpt: Excerpt) -> Iterator[str]:
     if excerpt.unknown_brokers:
         brokers = ", ".join(map(str, excerpt.unknown_brokers))
-        yield f"broker(s) {brokers} registered before it: each counts as running until a record says otherwise"
+        yield f"broker(s) {brokers} have no registration in it, so their state is unknown: an image has them running"
     if excerpt.unknown_topics:
         yield f"the names of {excerpt.unknown_topics} topic(s) are missing: they are shown by their ids"
     if excerpt.unknown_partitions:
@@ -179,6 +245,10 @@ def _consequences(excerpt: Excerpt) -> Iterator[str]:
         )
     if excerpt.left_out:
         yield f"{excerpt.left_out} record(s) that depend on missing ones are left out"
+
+
+def _sets_version(records: Sequence[TextRecord]) -> bool:
+    return any(each.value and FEATURE_NAME.encode() in each.value[:32] for each in records)
 
 
 def _is_complete(snapshot: Sequence[TextRecord]) -> bool:
@@ -207,7 +277,7 @@ def _end_by_time(snapshot: Sequence[TextRecord], records: Sequence[TextRecord]) 
     return OffsetAndEpoch(records[0].offset if contained is None else contained.offset + 1, epoch)
 
 
-def _batches(offset: int, records: Sequence[TextRecord]) -> Iterator[bytes]:
+def _batches(offset: int, records: Sequence[TextRecord], *, fills_gaps: bool = True) -> Iterator[bytes]:
     """Yield the batches of a segment that begins at `offset`."""
 
     def batch_of(pair: tuple[int, TextRecord]) -> tuple[object, ...]:
@@ -218,7 +288,7 @@ def _batches(offset: int, records: Sequence[TextRecord]) -> Iterator[bytes]:
     for (*_, is_control), pairs in groupby(enumerate(records), batch_of):
         batch = [each for _, each in pairs]
         first = batch[0]
-        if offset < first.offset:  # The CRC does not cover the offset, so the rest is the same for all.
+        if fills_gaps and offset < first.offset:  # The CRC does not cover the offset, so all are otherwise equal.
             no_op = encode_batch(
                 [NO_OP_VALUE], base_offset=0, leader_epoch=before.epoch, timestamp_ms=before.timestamp_ms
             )

@@ -53,7 +53,8 @@ class Excerpt:
 
     `stand_ins` are the records of the snapshot that has to come before them, for the `unknown_brokers` and for
     `unknown_topics`. `unknown_partitions` appear without their creation, `early_changes` are their changes before
-    that, and `left_out` counts the other records that do not fit.
+    that, and `left_out` counts the other records that do not fit. `misses_changes` says that a record shows a
+    change of a broker or partition to be missing.
     """
 
     def __init__(self, records: Sequence[TextRecord], *, lacks_beginning: bool) -> None:
@@ -62,6 +63,7 @@ class Excerpt:
         self.unknown_topics = self.left_out = 0
         self.unknown_partitions: dict[TopicPartition, dict[str, Any]] = {}
         self.early_changes: list[EarlyChange] = []
+        self.misses_changes = False
         self._image = MetadataImage()
         self._holders = defaultdict[TopicPartition, dict[int, None]](dict)
         self._stopping: dict[int, int] = {}
@@ -70,11 +72,17 @@ class Excerpt:
         if lacks_beginning:
             self._stand_in(each for _, each in _messages(records))
 
+    @property
+    def has_brokers(self) -> bool:
+        """Whether a broker is registered after the records so far."""
+        return bool(self._image.brokers)
+
     def repaired(self, record: TextRecord) -> TextRecord:
         """Return a record that fits after the earlier ones; it has no value if it is left out."""
         if record.control_type is not None or record.value in (None, NO_OP_VALUE):
             return record
         message, version = decode_record(record.value or b"")
+        self.misses_changes |= self._contradicts(message)
         if isinstance(message, PartitionChangeRecord) and self._is_unknown(message):
             if (first := self._first_state(record, message)) is None:
                 return record._replace(value=None)
@@ -90,12 +98,30 @@ class Excerpt:
             return record._replace(value=None)
         return record._replace(value=encode_record(message, version))
 
+    def _contradicts(self, message: Any) -> bool:
+        brokers = self._image.brokers
+        if type(message) in _EPOCH_FIELDS:
+            key, epoch = attrgetter(*_EPOCH_FIELDS[type(message)])(message)
+            return (
+                key not in brokers
+                or brokers[key].epoch != epoch
+                or (getattr(message, "fenced", 0) < 0 and not brokers[key].fenced)
+            )
+        if not isinstance(message, PartitionRecord | PartitionChangeRecord):
+            return False
+        old = self._image.partition(message.topic_id, message.partition_id)
+        joining = {*(message.isr or ())} - {*(old.isr if old else ())}
+        return (old is None and isinstance(message, PartitionChangeRecord)) or any(
+            each not in brokers or (brokers[each].fenced and not brokers[each].is_migrating_zk_broker)
+            for each in joining
+        )
+
     def _is_unknown(self, change: PartitionChangeRecord) -> bool:
         return self._image.partition(change.topic_id, change.partition_id) is None
 
     def _first_state(self, record: TextRecord, change: PartitionChangeRecord) -> PartitionRecord | None:
         key = TopicPartition(change.topic_id, change.partition_id)
-        known, fields = self.unknown_partitions.setdefault(key, {}), _fields(change)
+        known, fields = self.unknown_partitions.setdefault(key, {}), fields_set_by(change)
         known |= fields
         if known.get("leader") == NO_LEADER and "isr" not in known and record.batch in self._stopping:
             known["isr"] = [self._stopping[record.batch]]  # The last replica in sync stays in the ISR.
@@ -175,7 +201,7 @@ def _stops(message: Any) -> bool:
     return isinstance(message, FenceBrokerRecord | UnregisterBrokerRecord)
 
 
-def _fields(change: PartitionChangeRecord) -> dict[str, Any]:
+def fields_set_by(change: PartitionChangeRecord | PartitionRecord) -> dict[str, Any]:
     """Return the values that a record sets, by the names that a PartitionRecord has for them."""
     lists = {name: getattr(change, name) for name in ("isr", "replicas", "adding_replicas", "removing_replicas")}
     leader = {} if change.leader == NO_LEADER_CHANGE else {"leader": change.leader}

@@ -8,39 +8,39 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
+from itertools import takewhile
 from typing import Any, Final, NamedTuple
 
-from pykraft.log.batch import ControlRecordType
+from pykraft.log.batch import ControlRecordType, encode_batch
 from pykraft.log.epochs import OffsetAndEpoch
+from pykraft.log.errors import LogError
+from pykraft.log.no_ops import NO_OP_VALUE
 from pykraft.log_tools.control import CONTROL_RECORDS
 from pykraft.log_tools.record_text import type_name
+from pykraft.log_tools.text.entries import BARE_RECORD, entries
 from pykraft.protocol.api import record_class
 from pykraft.protocol.api_tables import RECORDS
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.jsonconv import from_json
+from pykraft.protocol.layout import fields_by_name
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 from pykraft.protocol.record_frame import encode_record
 
 UNKNOWN: Final = -1
 """An epoch, or the id of an elected controller, that the text does not tell."""
-ENTRY_CHARACTERS_MAX: Final = 16 * 1024 * 1024
 
 _NUMBER: Final = r"\s*([0-9]{1,18})(?![0-9])\s*"
-_START: Final = re.compile(
-    r"(?P<batch>baseOffset:\s*[0-9])|(?P<record>\boffset: [0-9]+ (?:isValid|CreateTime|LogAppendTime)|\| offset:)"
-    r'|(?P<json>\{\s*"offset":)|(?P<payload>payload:)|(?P<segment>(?:Log s|S)tarting offset:|Dumping\s)'
-    r"|(?P<snapshot>Snapshot end offset:|KRaft bootstrap snapshot)"
-)
-_QUOTE: Final = re.compile(r"[\s>]*")
 _BATCH: Final = re.compile(
-    rf"baseOffset:{_NUMBER}lastOffset:{_NUMBER}.*?partitionLeaderEpoch:\s*([0-9]{{1,9}}).*?Time:{_NUMBER}"
+    rf"baseOffset:{_NUMBER}lastOffset:{_NUMBER}.*?partitionLeaderEpoch:\s*([0-9]{{1,9}}).*?Time:{_NUMBER}(?=[s.…])"
+    rf"(?:size:{_NUMBER})?"
 )
 _RECORD: Final = re.compile(rf"\|?\s*offset:{_NUMBER}(?:isValid: \w+ crc: \w+ )?(?:[A-Za-z ]*Time:{_NUMBER})?")
 _VALUE_SIZE: Final = re.compile(rf"value[Ss]ize:{_NUMBER}")
 _CONTENT: Final = re.compile(
-    r"(payload:|controlType:|LeaderChange:|SnapshotHeader|SnapshotFooter|KRaftVersion|KRaftVoters)\s*"
+    rf"(payload:|(?={BARE_RECORD})|controlType:|LeaderChange:|SnapshotHeader|SnapshotFooter|KRaftVersion|KRaftVoters)\s*"
 )
 _SNAPSHOT: Final = re.compile(rf"Snapshot end offset:{_NUMBER},\s*epoch:\s*([0-9]{{1,9}})")
 _CONTROL_TYPES: Final = {
@@ -50,6 +50,10 @@ _CONTROL_TYPES: Final = {
     "KRaftVersion": ControlRecordType.KRAFT_VERSION,
     "KRaftVoters": ControlRecordType.KRAFT_VOTERS,
 }
+_IDLE_IN_A_BATCH_MAX: Final = 16
+_DATA: Final = re.compile(r'"version":[0-9]+,"data":')
+_MARKUP_ESCAPE: Final = re.compile(r"(\\\\)|\\([{}\[\]_*-])")
+"""Jira and Markdown put a backslash before these characters."""
 _KEYS: Final = {type_name(name): key for key, name in RECORDS.items()}
 _JSON: Final = json.JSONDecoder()
 _BAD_JSON: Final = (ValueError, TypeError, KeyError, RecursionError, ProtocolError)
@@ -82,18 +86,24 @@ class _Batch(NamedTuple):
     last: int = -1
     epoch: int = UNKNOWN
     timestamp_ms: int = 0
+    is_control: bool = False
+    size: int = 0
 
 
 class Parser:
     """Collects the `records` of all segments in a text, in its order, and its `snapshots`.
 
-    `unnumbered` counts the records without offset and time, and `damaged_batches` those with a wrong CRC.
+    `unnumbered` counts the records whose offset or time is made up, `unplaced` the unreadable ones without an offset,
+    `adjusted` those with other fields than their schema, and `damaged_batches` those with a wrong CRC. `undecoded` is
+    the number of whole lines without a payload.
     """
 
     def __init__(self) -> None:
         self.records: list[TextRecord] = []
         self.snapshots: list[TextSnapshot] = []
-        self.unnumbered = self.damaged_batches = 0
+        self.idle_offsets: set[int] = set()
+        """The missing records that, by the line of their batch, are control records or as small as a NoOpRecord."""
+        self.unnumbered = self.unplaced = self.adjusted = self.damaged_batches = self.undecoded = 0
         self._target = self.records
         self._batch, self._batch_number = _Batch(), 0
         self._last = TextRecord(0, UNKNOWN, 0, 0, None, None)
@@ -101,12 +111,41 @@ class Parser:
 
     def read(self, lines: Iterable[str]) -> Iterator[None]:
         """Take the lines of a text, and yield after each entry."""
-        for kind, parts in _entries(lines):
-            getattr(self, f"_on_{kind}")(_unwrapped(parts))
+        for kind, parts in entries(lines):
+            text = _unwrapped(parts)
+            self.unplaced += max(0, len(_DATA.findall(text)) - (kind in ("record", "payload", "json")))
+            if kind != "other":
+                getattr(self, f"_on_{kind}")(text)
             yield
+        self._end_batch(None)
+
+    def _end_batch(self, next_offset: int | None) -> None:
+        """Payloads get their offsets by counting, which is wrong if a line among them is missing."""
+        batch = self._batch
+        if self._next_in_batch != batch.last + 1 or next_offset not in (None, self._next_in_batch):
+            self.unnumbered += self._next_in_batch - batch.first
+        self._note_idle(batch)
+        self._batch, self._next_in_batch = _Batch(), 0
+
+    def _note_idle(self, batch: _Batch) -> None:
+        """Note the missing records of a batch if it has its size with NoOpRecords in their places."""
+        offsets = range(batch.first, batch.last + 1)
+        own = takewhile(
+            lambda each: each.batch == self._batch_number and each.offset in offsets, reversed(self.records)
+        )
+        known = {each.offset: each.value for each in own}
+        if self._target is self.records and 0 < len(offsets) - len(known) <= _IDLE_IN_A_BATCH_MAX:
+            values = [known.get(each) or NO_OP_VALUE for each in offsets]
+            with suppress(LogError):  # No batch can be so large.
+                if (
+                    batch.is_control
+                    or len(encode_batch(values, base_offset=0, leader_epoch=0, timestamp_ms=0)) == batch.size
+                ):
+                    self.idle_offsets.update({*offsets} - known.keys())
 
     def _on_segment(self, text: str) -> None:
-        self._target, self._batch = self.records, _Batch()
+        self._end_batch(None)
+        self._target = self.records
 
     def _on_snapshot(self, text: str) -> None:
         found = _SNAPSHOT.match(text)
@@ -117,25 +156,37 @@ class Parser:
         self._target = self.snapshots[-1].records
 
     def _on_batch(self, text: str) -> None:
-        found = _BATCH.match(text)
-        self._batch = _Batch(*map(int, found.groups())) if found else _Batch()
-        self._batch_number, self._next_in_batch = self._batch_number + 1, self._batch.first
+        found, is_control = _BATCH.match(text), "isControl: true" in text
+        batch = (
+            _Batch(int(found[1]), int(found[2]), int(found[3]), int(found[4]), is_control, int(found[5] or 0))
+            if found
+            else _Batch()
+        )
+        self._end_batch(batch.first)
+        self._batch, self._batch_number, self._next_in_batch = batch, self._batch_number + 1, batch.first
         self.damaged_batches += "isvalid: false" in text
 
     def _on_record(self, text: str) -> None:
-        if (found := _RECORD.match(text)) is not None:
-            offset, batch = int(found[1]), self._batch
-            is_inside = batch.first <= offset <= batch.last
-            timestamp_ms = int(found[2]) if found[2] else batch.timestamp_ms if is_inside else self._last.timestamp_ms
-            self._add(offset, batch.epoch if is_inside else UNKNOWN, timestamp_ms, *_content(text), is_inside)
+        found, (control_type, value) = _RECORD.match(text), _content(text)
+        self.undecoded += value is None and "headerKeys: []" in text and "{" not in text
+        if found is None or (value is None and "key" not in text):  # A line that was cut may end inside a number.
+            self.unplaced += 1
+            return
+        offset, batch = int(found[1]), self._batch
+        is_inside = batch.first <= offset <= batch.last
+        self.unnumbered += not found[2] and not is_inside
+        timestamp_ms = int(found[2]) if found[2] else batch.timestamp_ms if is_inside else self._last.timestamp_ms
+        self._add(offset, batch.epoch if is_inside else UNKNOWN, timestamp_ms, control_type, value, is_inside)
 
     def _on_payload(self, text: str) -> None:
         """Take a record of --skip-record-metadata, whose batch tells the offset."""
         batch, (control_type, value) = self._batch, _content(text)
-        if self._next_in_batch <= batch.last:
+        if self._next_in_batch <= batch.last and not batch.is_control:
             self._add(self._next_in_batch, batch.epoch, batch.timestamp_ms, control_type, value, True)
             self._next_in_batch += 1
-        elif value is not None:
+        elif value is None:
+            self.unplaced += 1
+        else:
             self.unnumbered += 1
             self._add(self._last.offset + 1, UNKNOWN, self._last.timestamp_ms, control_type, value, False)
 
@@ -146,6 +197,8 @@ class Parser:
             kind = ControlRecordType.__members__.get(str(found.get("type")))
             value = _metadata_value(found) if kind is None else _control_value(kind, found.get("data"))
             self._add(found["offset"], found["epoch"], found["timestamp"], kind, value, False)
+        else:
+            self.unplaced += 1
 
     def _add(
         self, offset: int, epoch: int, timestamp_ms: int, control_type: int | None, value: bytes | None, in_batch: bool
@@ -154,29 +207,12 @@ class Parser:
             self._begin_snapshot(None)
         if not in_batch and (epoch, timestamp_ms) != self._last[1:3]:
             self._batch_number += 1
+        if isinstance(value, _Adjusted):
+            self.adjusted, value = self.adjusted + 1, bytes(value)
         self._last = TextRecord(offset, epoch, timestamp_ms, self._batch_number, control_type, value)
         self._target.append(self._last)
         if control_type == ControlRecordType.SNAPSHOT_FOOTER:
             self._target = self.records
-
-
-def _entries(lines: Iterable[str]) -> Iterator[tuple[str, list[str]]]:
-    """Yield the kind and the parts of each entry: a line that Kafka printed, with the lines that continue it."""
-    kind, parts, size = "", list[str](), 0
-    for line in lines:
-        start = _START.search(line)
-        is_wrapped = start and start.lastgroup == "payload" and kind == "record" and not _CONTENT.search("".join(parts))
-        if start is None or is_wrapped:
-            if kind and size < ENTRY_CHARACTERS_MAX:
-                quote = _QUOTE.match(line)
-                parts.append(line[quote.end() if quote else 0 :].rstrip("\r\n"))
-                size += len(parts[-1]) + 1
-            continue
-        if kind:
-            yield kind, parts
-        kind, parts, size = start.lastgroup or "", [line[start.start() :].rstrip("\r\n")], 0
-    if kind:
-        yield kind, parts
 
 
 def _unwrapped(parts: list[str]) -> str:
@@ -195,7 +231,7 @@ def _content(text: str) -> tuple[int | None, bytes | None]:
     if found is None:
         return None, None
     label, rest = found[1], text[found.end() :]
-    if label == "payload:":
+    if label in ("payload:", ""):
         return None, _short_payload(rest) if len(rest) < 256 else _metadata_value(_object(rest))
     if label != "controlType:":
         return _CONTROL_TYPES[label], _control_value(_CONTROL_TYPES[label], _object(rest))
@@ -212,18 +248,44 @@ def _short_payload(text: str) -> bytes | None:
 def _object(text: str) -> dict[str, Any]:
     """Return the JSON object at the beginning of a text, or an empty one."""
     try:
-        found, _ = _JSON.raw_decode(text)
+        try:
+            found, _ = _JSON.raw_decode(text)
+        except ValueError:
+            found, _ = _JSON.raw_decode(_MARKUP_ESCAPE.sub(r"\1\2", text))
     except _BAD_JSON:
         return {}
     return found if isinstance(found, dict) else {}
 
 
+class _Adjusted(bytes):
+    """The value of a record whose text has other fields than its schema."""
+
+
 def _metadata_value(found: dict[str, Any]) -> bytes | None:
     try:
-        version = found["version"]
-        return encode_record(from_json(record_class(_KEYS[found["type"]]), found["data"], version), version)
+        cls, data, version = record_class(_KEYS[found["type"]]), found["data"], found["version"]
+        try:
+            return encode_record(from_json(cls, data, version), version)
+        except ProtocolError:
+            if found["type"] == "REGISTER_BROKER_RECORD":
+                data = {"fenced": True, **data}  # Kafka 2.8 has no such field.
+            return _Adjusted(encode_record(from_json(cls, _known_fields(cls, data, version), version), version))
     except _BAD_JSON:
         return None
+
+
+def _known_fields(cls: Any, data: Any, version: int) -> Any:
+    """Leave out the fields that a version lacks, and take null for an empty list. No missing value is made up."""
+    if cls is not None and isinstance(data, list):
+        return [_known_fields(cls, each, version) for each in data]
+    if cls is None or not isinstance(data, dict):
+        return data
+    found = {}
+    for name, field_ in fields_by_name(cls).items():
+        if name in data and version in field_.versions:
+            is_empty = data[name] is None and field_.is_array and version not in field_.nullable
+            found[name] = [] if is_empty else _known_fields(field_.struct, data[name], version)
+    return found
 
 
 def _control_value(kind: int, data: Any) -> bytes | None:

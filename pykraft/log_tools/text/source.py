@@ -11,12 +11,15 @@ from typing import Final
 from pykraft.log_tools.archives import private_directory
 from pykraft.log_tools.errors import NotALogError, warn_once
 from pykraft.log_tools.text.convert import Conversion
+from pykraft.log_tools.text.coverage import Coverage
+from pykraft.log_tools.text.entries import BARE_RECORD, COLOUR
 from pykraft.log_tools.text.excerpt import EarlyChange
 
 SEARCHED_BYTES: Final = 1024 * 1024
 """The first record may come after this much other text."""
 _RECORD: Final = re.compile(
-    rb'baseOffset: [0-9]+\s|\| offset: [0-9]|payload: \{"type"|\{\s*"offset": ?[0-9]+,\s*"epoch"|tarting offset: [0-9]'
+    r'baseOffset: [0-9]+\s|\| offset: [0-9]|offset: [0-9]+ CreateTime|payload:\s*\\?\{\s*"type"|tarting offset: [0-9]'
+    rf'|\{{\s*"offset": ?[0-9]+,\s*"epoch"|{BARE_RECORD}'
 )
 _conversions: Final[dict[Path, Conversion]] = {}
 
@@ -24,7 +27,8 @@ _conversions: Final[dict[Path, Conversion]] = {}
 def is_text(path: Path) -> bool:
     """Return whether a file that does not begin with a batch has lines of a dump, in any Unicode. Raises OSError."""
     with path.open("rb") as file:
-        return _RECORD.search(file.read(SEARCHED_BYTES).replace(b"\0", b"")) is not None
+        text = file.read(SEARCHED_BYTES).replace(b"\0", b"").decode("latin-1")
+    return _RECORD.search(COLOUR.sub("", text)) is not None
 
 
 def converted(path: Path, shown: Path) -> Path:
@@ -58,3 +62,13 @@ def require_binary(root: Path, needed_by: str) -> None:
 def early_changes(root: Path) -> Sequence[EarlyChange]:
     """Return the changes of an excerpt that its log cannot hold, since the partition's state was not known yet."""
     return _conversions[root].early_changes if root in _conversions else ()
+
+
+def coverage_of(root: Path) -> Coverage | None:
+    """Return what the log at `root` holds and lacks, if it was made from an excerpt."""
+    return _conversions[root].coverage if root in _conversions else None
+
+
+def files_as_read(root: Path) -> list[Path]:
+    """Return files with only the records of an excerpt, without stand-ins; none for any other log."""
+    return _conversions[root].files_as_read if root in _conversions else []

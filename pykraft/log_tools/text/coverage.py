@@ -1,0 +1,71 @@
+"""What the text of a log holds and lacks, for the tools that must not take a stand-in for a fact."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+from pykraft.log.no_ops import NO_OP_VALUE
+from pykraft.log_tools.text.parser import TextRecord
+
+NO_OP_INTERVAL_MS: Final = 500
+"""The default of metadata.max.idle.interval.ms."""
+_JITTER_MS: Final = 250
+_SLOW_INTERVAL_MS: Final = 2 * NO_OP_INTERVAL_MS
+_PAUSE_MS: Final = 3_000
+_PAUSED_SHARE_MAX: Final = 0.1
+
+
+class Coverage(NamedTuple):
+    """The readable `records` of an excerpt. Those of its snapshot come first, with its last offset and no time.
+
+    `gaps` are the missing offsets before the last record, from 0 on, and `unread` counts the records of the text that
+    cannot be read. Without `is_exact`, offsets or times are made up, and more may be missing anywhere. With
+    `seems_idle`, nothing speaks against gaps that have only NoOpRecords and elections.
+    """
+
+    records: Sequence[TextRecord]
+    gaps: Sequence[range]
+    unread: int
+    is_exact: bool
+    seems_idle: bool
+
+    def missing(self, offset: int) -> int:
+        """Return the number of records that are missing up to an offset."""
+        return sum(len(range(gap.start, min(gap.stop, offset + 1))) for gap in self.gaps)
+
+
+def gaps_in(start: int, records: Sequence[TextRecord]) -> list[range]:
+    """Return the offsets from `start` to the last record that have no record."""
+    offsets = pairwise((start - 1, *(each.offset for each in records)))
+    return [range(before + 1, after) for before, after in offsets if after > before + 1]
+
+
+def fits_idle_time(records: Sequence[TextRecord], idle_offsets: Collection[int]) -> bool:
+    """Return whether the gaps between records can be those of a filter that removes the NoOpRecords.
+
+    The lines of their batches tell, if the text has any. Otherwise the gaps must fit the rhythm of NoOpRecords.
+    """
+    gaps = [(before, after) for before, after in pairwise(records) if after.offset > before.offset + 1]
+    if idle_offsets or not gaps:
+        return all(each in idle_offsets for one, other in gaps for each in range(one.offset + 1, other.offset))
+    if any(each.value == NO_OP_VALUE for each in records):
+        return False
+    due_ms, balance = 0, 0
+    has_elections = any(each.control_type is not None for each in records)
+    for before, after in gaps:
+        count, length_ms = after.offset - before.offset - 1, after.timestamp_ms - before.timestamp_ms
+        due_ms = max(due_ms, before.timestamp_ms) + count * NO_OP_INTERVAL_MS
+        if due_ms - NO_OP_INTERVAL_MS > after.timestamp_ms + _JITTER_MS:
+            return False
+        if has_elections and after.epoch != before.epoch and after.control_type is None:
+            return False  # This filter keeps elections, so something else has removed this one.
+        balance += count if (count + 1) * _SLOW_INTERVAL_MS >= length_ms or after.control_type is not None else -count
+    steps = (
+        after.timestamp_ms - before.timestamp_ms
+        for before, after in pairwise(records)
+        if after.offset == before.offset + 1 and after.control_type is None
+    )
+    paused_ms = sum(each for each in steps if each > _PAUSE_MS)  # There is much of that where NoOpRecords are off.
+    return balance > 0 and paused_ms <= _PAUSED_SHARE_MAX * (records[-1].timestamp_ms - records[0].timestamp_ms)

@@ -1,0 +1,89 @@
+"""`log diagnose` on faults of the controllers, and on faults that all brokers share."""
+
+import pytest
+
+from pykraft import open_log
+from pykraft.cli.main import main
+from pykraft.log.batch import encode_control_batch
+from pykraft.protocol.records.no_op_record import NoOpRecord
+from pykraft.raft.voter_set import ReplicaKey, VoterNode, VoterSet
+from tests.log_tools.fault_stories import BROKERS, FaultStory
+from tests.log_tools.logs import Log, broker, register, topic
+from tests.log_tools.samples import DATA
+from tests.profile import seeds
+
+
+def found(path, **options):
+    return [(each.kind, each.broker, each.offset) for each in open_log(path).diagnose(risks=True, **options)]
+
+
+@pytest.mark.parametrize(("name", "options", "expected"), [
+    ("kafka-killed", {}, [("flapping-broker", 1, 54), ("past-quorum-outage", None, 23)]),
+    ("kafka-killed", {"start": 30, "until": 60}, [("past-fencing", 1, 54)]),
+    ("quorum-outage", {}, [("past-quorum-outage", None, 40)]),
+    ("quorum-outage", {"until": 40}, []),
+    ("controller-drops-heartbeats", {}, [("mass-fencing", None, 19)]),
+    ("endless-roll", {}, [("repeated-stops", 11, 24), ("repeated-stops", 12, 35), ("repeated-stops", 13, 46)]),
+])  # fmt: skip
+def test_recorded_faults(name, options, expected):
+    assert found(DATA / "diagnosis" / name, **options) == expected
+
+
+def test_brokers_that_are_all_still_fenced_share_one_line(capsys):
+    assert main(["log", "diagnose", str(DATA / "diagnosis/controller-drops-heartbeats"), "--until", "27"]) == 1
+    assert "Brokers 11, 12 and 13 have been fenced" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(("incarnations", "kinds"), [("aaa", []), ("abc", ["failed-starts"])])
+def test_starts_are_counted_by_incarnation(incarnations, kinds, tmp_path):
+    log = Log(tmp_path)
+    for epoch, each in enumerate(incarnations):
+        log.add(register(4, fenced=True, epoch=epoch, incarnation_id=each.encode() * 16))
+    log.add(broker(4, epoch, fenced=-1))
+    assert [kind for kind, *_ in found(tmp_path)] == kinds
+
+
+@pytest.mark.parametrize(("addresses", "named"), [
+    ([("c0", 9093), ("localhost", 9093), ("localhost", 9093)], [1, 2]),
+    ([("localhost", 9093)] * 3, [0, 1, 2]),
+    ([("localhost", 1), ("localhost", 2), ("127.0.0.1", 3)], []),
+])  # fmt: skip
+def test_voters_at_loopback_addresses(addresses, named, tmp_path):
+    log = Log(tmp_path)
+    voters = VoterSet([VoterNode(ReplicaKey(key, b"d" * 16), {"C": each}) for key, each in enumerate(addresses)])
+    place = {"base_offset": log.offset + 1, "leader_epoch": 1, "timestamp_ms": log.time_ms}
+    log._append([encode_control_batch(voters.control_records(), **place)], 2)
+    assert [each.controller for each in open_log(tmp_path).diagnose(risks=True)] == named
+
+
+def test_the_rhythm_is_that_of_the_epoch(tmp_path):
+    log = Log(tmp_path)
+    log.idle(20)
+    log.elect(100)
+    for _ in range(20):
+        log.add(NoOpRecord(), after_s=60)
+    log.elect(100, after_s=60)
+    log.add(*topic("a", [1, 2]), after_s=3600)
+    assert found(tmp_path) == []
+
+
+@pytest.mark.parametrize(("brokers", "has_hint"), [((1,), True), ((1, 2, 3), False)])
+def test_too_few_brokers_for_the_offsets_topic_are_only_a_hint(brokers, has_hint, tmp_path, capsys):
+    Log(tmp_path, brokers).add(*topic("a", [1]))
+    assert (main(["log", "diagnose", str(tmp_path)]), found(tmp_path)) == (0, [])
+    assert ("offsets.topic.replication.factor" in capsys.readouterr().out) == has_hint
+
+
+@pytest.mark.parametrize("seed", seeds(60, nightly=500))
+def test_the_diagnosis_tells_the_faults_of_a_random_story(seed, tmp_path):
+    story = FaultStory(seed, tmp_path)
+    expected = {("flapping-broker" if times > 2 else "past-fencing", key) for key, times in story.crashes.items()}
+    expected |= {("repeated-stops", key) for key in BROKERS if story.rolls > 4}
+    if story.mass_fencings:
+        expected.add(("mass-fencing" if story.mass_fencings > 2 else "past-mass-fencing", None))
+    findings = [each for each in open_log(tmp_path).diagnose(risks=True) if each.level != "risk"]
+    outages = {each.offset: each.text for each in findings if each.kind == "past-quorum-outage"}
+    assert outages.keys() == story.outages.keys()
+    assert all(f" {length_s} s " in outages[offset] for offset, length_s in story.outages.items())
+    others = [each for each in findings if each.kind != "past-quorum-outage" and not (each.topic and story.crashes)]
+    assert {(each.kind, each.broker) for each in others} == expected

@@ -1,0 +1,243 @@
+"""What `log diagnose` says of an excerpt is true of the whole log, and pasted lines are used or counted."""
+
+import json
+import random
+import re
+from collections import Counter
+from functools import cache
+
+import pytest
+
+from pykraft import LogError, open_log
+from pykraft.cli.main import main
+from pykraft.log_tools.diagnosis.report import diagnose
+from pykraft.log_tools.json_dump import JsonDump
+from pykraft.log_tools.points import Window
+from pykraft.protocol.uuids import uuid_to_text
+from tests.log_tools.fault_stories import FaultStory
+from tests.log_tools.samples import DATA, dump_text
+from tests.profile import seeds
+
+INCIDENT = DATA / "incident/follower"
+TYPES = "NO_OP", "PARTITION_CHANGE", "PARTITION_RECORD", "TOPIC", "REGISTER_BROKER", "REGISTRATION_CHANGE", "CONFIG"
+WORDS = *TYPES, "baseOffset", "payload", '"fenced":1', '"fenced":-1', '"leader":-1', '"partitionId":0', '"isr"'
+
+
+class Whole:
+    """A binary log, its texts, and what is true of it."""
+
+    def __init__(self, path):
+        log = open_log(path)
+        segment = log.reader.segments[0]
+        texts = [dump_text(segment, each) for each in ("3.9", "4.1")]
+        texts += ["".join(JsonDump(segment, "4.4.0").lines()), dump_text(segment, "4.1", skip_record_metadata=True)]
+        self.texts = [each.split("\n") for each in texts]
+        self.image, self.history = cache(log.image), [*log.history()]
+        self.findings = cache(lambda offset: log.diagnose(until=offset, risks=True))
+        headers = [each.batch.header for each in log.reader.batches()]
+        self.times = [each.max_timestamp_ms for each in headers for _ in range(each.record_count)]
+        self.names = {
+            uuid_to_text(each.message.topic_id): each.message.name for each in log if each.message.API_KEY == 2
+        }
+
+    def state(self, finding, offset):
+        topic = self.image(offset).topics_by_name.get(self.names.get(finding.topic, finding.topic))
+        return topic and topic.partitions.get(finding.partition)
+
+    def holds(self, finding, offset):
+        """Return whether a finding's sentence is true of the cluster at an offset."""
+        state, text = self.state(finding, offset), finding.text
+        own = [each for each in self.history if each.offset >= offset and each.broker == finding.broker]
+        match finding.kind:
+            case "offline-partition" | "past-outage":
+                return state and state.leader < 0
+            case "fenced-broker":
+                return (
+                    finding.broker in self.image(offset).brokers and self.image(offset).brokers[finding.broker].fenced
+                )
+            case "stuck-reassignment":
+                return state and state.is_reassigning
+            case "under-replicated" | "under-min-isr":
+                named = {*map(int, re.findall("[0-9]+", re.search("lacks brokers? ([0-9, and]+)", text)[1]))}
+                configs = self.image(offset).topic_configs(finding.topic)
+                is_below = finding.kind == "under-replicated" or f" is {configs['min.insync.replicas']}" in text
+                return is_below and f"only {len(state.isr)} " in text and named <= {*state.replicas} - {*state.isr}
+            case "unclean-election":
+                is_unclean = any((each.kind, each.offset) == (finding.kind, offset) for each in self.history)
+                return is_unclean and state and f"broker {state.leader} " in text
+            case "past-fencing" | "flapping-broker":
+                kinds = " ".join(each.kind for each in own if each.kind.startswith("broker-"))
+                lost, times = "broker-fenced broker-unfenced", int([1, *re.findall("least ([0-9]+)", text)][-1])
+                return kinds.startswith(lost) and kinds.count(lost) >= times
+            case "past-quorum-outage":
+                is_planned = all(each.fenced for each in self.image(offset).brokers.values())
+                is_known = any((each.kind, each.offset) == (finding.kind, offset) for each in self.findings(offset + 1))
+                length_s = round((self.times[offset + 1] - self.times[offset]) / 1000)
+                return f" {length_s} s " in text and (is_known or (is_planned and "planned if" in text))
+        pytest.fail(f"no check for {finding}")
+
+
+def shortened(lines, whole, draw):
+    pattern = re.compile("|".join(draw.sample([*WORDS, *whole.names], draw.randrange(1, 4))))
+    first, last = sorted(draw.choices(range(len(lines) + 1), k=2))
+    chance, width = draw.choice((0.005, 0.05, 0.5)), draw.randrange(150, 400)
+    return draw.choice([
+        lambda: lines[first:],
+        lambda: lines[:last],
+        lambda: [*lines[:first], "...", *lines[last:]],
+        lambda: [each for each in lines if pattern.search(each)],
+        lambda: [each for each in lines if not pattern.search(each)],
+        lambda: [each for each in lines if "NO_OP" not in each],
+        lambda: [each for each in lines if draw.random() > chance],
+        lambda: [each[:width] for each in lines],
+        lambda: [each[: draw.randint(0, len(each))] if draw.random() < chance else each for each in lines],
+    ])()  # fmt: skip
+
+
+def check_statements(whole, found):
+    findings = found.findings(with_risks=True)
+    assert found.timestamp_ms in (0, whole.times[found.offset])
+    if found.checked:  # It has run every check, so it has to agree with the whole log.
+        told, true = (
+            {re.sub(r" \(if the missing[^)]*\)", "", each.text) for each in side if each.kind not in NEED_ALL_RECORDS}
+            for side in (findings, whole.findings(found.offset))
+        )
+        assert told == true
+        findings = [each for each in findings if each.kind == "past-quorum-outage"]
+    else:
+        assert (bool(found.lacks), found.is_conclusive) == (True, False)
+    for each in findings:
+        assert "unclean" not in each.repair
+        if each.timestamp_ms is None:
+            assert "at some time" in each.text
+            assert any(whole.holds(each, change.offset) for change in whole.history), each
+            continue
+        assert each.timestamp_ms == whole.times[each.offset]
+        assert whole.holds(each, each.offset), each
+        if each.level == "problem" and not each.assumed and each.kind not in ("unclean-election", "flapping-broker"):
+            assert whole.holds(each, found.offset), each
+
+
+NEED_ALL_RECORDS = "past-quorum-outage", "unregistered-voter"
+"""The first needs the NoOpRecords, and the second the voters, which Kafka's tool prints only from 4.1 on."""
+
+
+def check_outages(whole, found, offsets):
+    """Return the number of outages whose records are at these offsets, and which the excerpt therefore reports."""
+    told = {(each.kind, each.offset) for each in found.findings(with_risks=True)}
+    needed = {"offline-partition": [0], "past-quorum-outage": [-1, 0, 1]}
+    held = {
+        (each.kind, each.offset)
+        for each in whole.findings(found.offset)
+        if each.kind in needed and all(each.offset + step in offsets for step in needed[each.kind])
+    }
+    assert held <= told
+    return len(held)
+
+
+@pytest.mark.integration
+def test_each_statement_about_a_random_excerpt_is_true_of_the_whole_log(tmp_path):
+    paths = [INCIDENT, *sorted(each.parent for each in DATA.glob("diagnosis/*/__cluster_metadata-0"))]
+    logs = [Whole(each) for each in (*paths, *(FaultStory(n, tmp_path / str(n)).log.path for n in range(10)))]
+    counts, failures = Counter(), {}
+    for seed in seeds(300, nightly=2200):
+        draw = random.Random(seed)
+        whole = draw.choice([*logs, *logs[:1] * 3])
+        lines = original = draw.choice(whole.texts)
+        for _ in range(draw.randrange(1, 4)):
+            lines = shortened(lines, whole, draw)
+        (path := tmp_path / f"{seed}.txt").write_text("\n".join(lines))
+        intact = "\n".join({*lines} & {*original})
+        try:
+            found = diagnose(open_log(path).reader, Window(), None, 1)
+        except LogError:
+            assert '_RECORD"' not in intact, seed
+            continue
+        try:
+            check_statements(whole, found)
+            offsets = {*map(int, re.findall(r'(?m)^(?:\| offset: |\{"offset":)([0-9]+)', intact))}
+            counts.update(excerpts=1, statements=len(found.findings(with_risks=True)))
+            counts.update(outages=check_outages(whole, found, offsets))
+            path.unlink()
+        except AssertionError as error:
+            failures[seed] = str(error)[:600]
+    print(dict(counts), *failures.items(), sep="\n")  # noqa: T201
+    assert not [*failures]
+    assert counts["outages"] > 20
+
+
+@cache
+def lines_of(path):
+    return dump_text(open_log(path).reader.segments[0], "3.9").splitlines()
+
+
+def grep(pattern, path=INCIDENT):
+    return [each for each in lines_of(path) if re.search(pattern, each)]
+
+
+@pytest.fixture
+def run(tmp_path, capfd, caplog):
+    def save_and_run(lines, *words):
+        (path := tmp_path / f"{len([*tmp_path.iterdir()])}.txt").write_text("\n".join(lines))
+        code, printed = main(["log", *(words or ["diagnose"]), str(path)]), capfd.readouterr()
+        return code, printed.out.splitlines(), printed.err + caplog.text
+
+    return save_and_run
+
+
+def test_one_topic_shows_its_outage_and_nothing_about_brokers(run):
+    code, printed, _ = run(grep("Pgvb5ijTSoOtfOiOTJDrHA"))
+    assert (code, "excerpt" in printed[0], printed[1].split()[0]) == (1, True, "orders-7")
+    assert not re.search("running|unclean", " ".join(printed))
+
+
+@pytest.mark.parametrize("excerpt", [
+    lambda: [each[:200] for each in lines_of(INCIDENT)],
+    lambda: grep("TOPIC_RECORD|PARTITION_RECORD|REGISTER_BROKER", DATA / "diagnosis/routine"),
+    lambda: grep("FEATURE_LEVEL"),
+])  # fmt: skip
+def test_too_little_is_no_verdict(excerpt, run):
+    code, [headline], _ = run(excerpt())
+    assert (code, headline.startswith("Cannot tell"), "excerpt" in headline) == (2, True, True)
+    assert run(excerpt(), "diagnose", "--json", "--topic", "unheard-of")[:2] == (2, [])
+
+
+@pytest.mark.parametrize("pattern", ["^(?!.*NO_OP)", "payload(?!.*NO_OP)"])
+@pytest.mark.parametrize("path", [INCIDENT, DATA / "diagnosis/kafka-killed"], ids=lambda path: path.name)
+def test_a_dump_without_no_ops_keeps_its_problems(pattern, path, run):
+    code, printed, _ = run(grep(pattern, path), "diagnose", "--json")
+    found = [json.loads(each) for each in printed]
+    assert [(each["kind"], each["offset"]) for each in found] == [
+        (each.kind, each.offset) for each in open_log(path).diagnose()
+    ]
+    assert (code, all("missing records" in each["assumed"] for each in found)) == (1, True)
+
+
+def test_unreadable_lines_without_an_offset_are_counted(run):
+    lines = [each[each.index("payload") :] for each in grep("TOPIC_RECORD|PARTITION_RECORD")[:4]]
+    assert "3 record(s) without an offset" in run([lines[0], *(f"{each[:-2]}, ...}}}}" for each in lines[1:])])[2]
+
+
+@pytest.mark.parametrize(("old", "new"), [
+    ('"data":{"', '"data":{"ofAFork":1,"'), ('"addingReplicas":[]', '"addingReplicas":null'), (',"fenced":true', ""),
+    ("_RECORD", "\x1b[01;31m\x1b[K_RECORD\x1b[m\x1b[K"), ("payload: {", r"payload: \{"), ("payload: ", ""), ("\n", " "),
+])  # fmt: skip
+def test_other_fields_colours_and_markup_cost_no_record(old, new, run):
+    lines = lines_of(DATA / "diagnosis/empty-disk")
+    assert old in (text := "\n".join(lines))
+    assert run([text.replace(old, new)], "dump", "--json")[1] == run(lines, "dump", "--json")[1]
+
+
+def test_records_without_anything_before_them_are_read(run):
+    lines = [each[each.index("{") :] for each in grep("TOPIC_RECORD")]
+    assert len(run(lines, "history")[1]) == len(lines)
+
+
+def test_a_refusal_names_its_cause(run):
+    assert "only control records" in run(grep("controlType|isControl: true"))[2]
+    assert "shortened" in run([each[:-9] for each in grep("TOPIC_RECORD")])[2]
+
+
+def test_the_dump_of_an_excerpt_has_no_stand_in(run):
+    lines = grep("PARTITION_CHANGE")[::9]
+    assert [each for each in run(lines, "dump")[1] if each.startswith("|")] == lines
