@@ -136,4 +136,7 @@ def orchestrated(directory: Path, plan: Path, version: str = jars.DEFAULT_VERSIO
     with Lab(directory, version) as lab, operating.operated(act) as operator:
         made.append(Cluster(lab, **options))
         made[0].write_plan(plan, operator)
-        yield made[0]
+        try:
+            yield made[0]
+        finally:
+            del made[0].admin  # Or it would go on reconnecting, and write to stderr during later tests.
