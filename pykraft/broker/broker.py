@@ -34,6 +34,7 @@ from pykraft.broker.state import SimulatedBrokerError as SimulatedBrokerError
 from pykraft.broker.switch_interval import short_switch_interval
 from pykraft.common import real_time
 from pykraft.common.descriptors import require_descriptors
+from pykraft.common.polling import wait_cancellably
 from pykraft.controller.releases import Release
 from pykraft.faults.requests import api_key, is_true
 from pykraft.gate import Gate
@@ -286,8 +287,7 @@ class SimulatedBroker:
                 missing = f"; the condition raised {error!r}"
             return is_met or self.failure is not None
 
-        with self.changed:
-            self.changed.wait_for(is_over, timeout_s)
+        wait_cancellably(self.changed, is_over, timeout_s)
         if not is_met:
             self._server.raised_failure = self.failure or self._server.raised_failure
             raise SimulatedBrokerError(

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import math
+import threading
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Final, TypeVar
 
 import trio
@@ -29,6 +32,16 @@ def poll(
     while not until(result := probe()) and (left_s := deadline_s - real_time.monotonic()) > 0:
         real_time.sleep(min(interval_s, left_s))
     return result
+
+
+def wait_cancellably(changed: threading.Condition, condition: Callable[[], object], timeout_s: float | None) -> None:
+    """Like `changed.wait_for`, but in a worker thread of trio it raises trio.Cancelled when the task is cancelled."""
+    deadline_s = math.inf if timeout_s is None else real_time.monotonic() + timeout_s
+    with changed:
+        while not condition() and (left_s := deadline_s - real_time.monotonic()) > 0:
+            changed.wait(min(left_s, POLL_INTERVAL_S))
+            with suppress(RuntimeError):  # Not a worker thread of trio.
+                trio.from_thread.check_cancelled()
 
 
 async def async_poll(

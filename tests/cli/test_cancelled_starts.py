@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.waiting import until
+
 pytestmark = pytest.mark.integration
 
 HOME = Path(__file__).parents[2]
@@ -23,3 +25,18 @@ def test_the_command_ends_and_leaves_no_node_running(name, tmp_path):
     done = subprocess.run(command, cwd=HOME, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr[-5000:]
     assert "/server/" in done.stdout, "no signal arrived inside the node"
+
+
+def test_a_cluster_does_not_wait_for_brokers_that_cannot_register(tmp_path):
+    plan, journal = tmp_path / "plan.toml", tmp_path / "journal"
+    plan.write_text('[[on]]\napi = "BrokerRegistration"\nhold = true\ntimes = inf\n')
+    command = [sys.executable, "-m", "pykraft", *COMMANDS["cluster"].split(), "--faults", plan, "--journal", journal]
+    with subprocess.Popen(command) as process:
+        try:
+            until(
+                lambda: journal.exists() and b"ApiVersions" in journal.read_bytes(), "a broker connects", deadline_s=60
+            )
+            process.terminate()
+            assert process.wait(60) == 0, "the start has run into its timeout"
+        finally:
+            process.kill()
