@@ -8,9 +8,10 @@ from pykraft.broker.replication.fetch_session import fetch_response
 from pykraft.broker.replication.partition_read import Fetcher
 from pykraft.broker.replication.session_cache import FetchSessionCache, next_epoch
 from pykraft.broker.storage.record_batch import Marker, encode_batch
-from pykraft.image.model import TopicPartition
+from pykraft.image.model import ResourceType, TopicPartition
 from pykraft.protocol.errors import error_name
 from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic, ForgottenTopic
+from pykraft.protocol.records.config_record import ConfigRecord
 from tests.broker.replicas import TOPIC_ID, Broker, batch, error_of, write
 
 CONSUMER, FOLLOWER = Fetcher(12), Fetcher(12, follower_id=0)
@@ -204,3 +205,29 @@ def test_the_content_of_a_session_is_that_of_its_moment_and_takes_bounded_memory
         content.complete(request := FetchRequestData())
         assert [each.fetch_offset for each in request.topics[0].partitions] == ([offset, 0] if offset < 300 else [0])
         assert content.length < 150
+
+
+@pytest.mark.parametrize(("fetcher", "counts"), [(FOLLOWER, True), (CONSUMER, False)])
+def test_only_what_followers_read_counts_against_the_leaders_throttle(alone, fetcher, counts):
+    alone.apply(
+        ConfigRecord(ResourceType.BROKER, "1", "leader.replication.throttled.rate", "50"),
+        ConfigRecord(ResourceType.TOPIC, "t", "leader.replication.throttled.replicas", "*"),
+    )
+    write(alone[0], 20)
+    Client(alone, fetcher).fetch({0: 0})
+    assert sizes(Client(alone, FOLLOWER).fetch({0: 0})) == [(0, 0 if counts else 20 * SIZE)]
+
+
+def test_a_zstd_topic_needs_fetch_10(alone):
+    alone.apply(ConfigRecord(ResourceType.TOPIC, "t", "compression.type", "zstd"))
+    results = [Client(alone, Fetcher(version)).fetch({0: 0})[0] for version in (9, 10, 11)]
+    expected = [("UNSUPPORTED_COMPRESSION_TYPE", -1), ("NONE", 0), ("NONE", 0)]
+    assert [(error_name(each.error_code), each.high_watermark) for each in results] == expected
+
+
+def test_idle_partitions_are_not_read_again_unless_their_follower_is_outside_the_isr():
+    broker = Broker()
+    for fetcher, reads in ((CONSUMER, 0), (FOLLOWER, 0), (Fetcher(12, follower_id=2), 2)):
+        client = Client(broker, fetcher)
+        client.fetch({0: 0, 1: 0})
+        assert len(client.begin({}).finish(1000)) == reads

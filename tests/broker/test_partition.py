@@ -5,6 +5,8 @@ import math
 import pytest
 from msgspec.structs import replace
 
+from pykraft.broker.storage.log_validator import LogConfig
+from pykraft.broker.storage.record_batch import Marker
 from pykraft.log.errors import CorruptBatchError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import alter_partition_response
@@ -214,3 +216,18 @@ def test_the_followers_throttle_spares_a_replica_that_has_caught_up(host, high_w
 def test_the_throttled_replicas_are_pairs_of_partition_and_broker(host):
     assert host.leader_throttle.partitions({"leader.replication.throttled.replicas": "4:1, 1:2,5:0,x:1,6"}) == {4}
     assert 99 in host.leader_throttle.partitions({"leader.replication.throttled.replicas": "*"})
+
+
+@pytest.mark.parametrize(("has_log_append_time", "time_ms"), [(False, -1), (True, 100_000)])
+def test_a_write_returns_its_offsets_and_only_a_log_append_time(host, has_log_append_time, time_ms):
+    leader = replica(host, epochs=[0])
+    leader.configure(LogConfig(has_log_append_time=has_log_append_time))
+    assert leader.append(batch(count=2), needs_min_isr=True) == (1, 3, time_ms)
+
+
+def test_a_marker_has_kafkas_format_and_needs_the_minimum_isr(host):
+    leader, marker = replica(host, min_isr=3), Marker(4, 0, True, 9)
+    leader.append_marker(marker)
+    assert [(each.key.hex(), each.value.hex()) for each in leader.log.records()] == [("00000001", "000000000009")]
+    change(leader, isr=(1, 2))
+    assert error_of(leader.append_marker, marker) == "NOT_ENOUGH_REPLICAS"

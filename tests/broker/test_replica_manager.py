@@ -3,7 +3,9 @@
 import math
 
 import pytest
+import trio
 
+from pykraft.broker.replication.replica_manager import wait_for, wait_for_commits
 from pykraft.broker.replication.replica_reports import IsrChanges
 from pykraft.image.model import ResourceType, TopicPartition
 from pykraft.protocol.errors import ErrorCode
@@ -14,6 +16,7 @@ from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from tests.broker.replicas import LAG_S, TOPIC_ID, Broker, batch, error_of, fetch, write
 
+OK, LATE = ErrorCode.NONE, ErrorCode.REQUEST_TIMED_OUT
 FIRST, SECOND = TopicPartition(TOPIC_ID, 0), TopicPartition(TOPIC_ID, 1)
 
 
@@ -167,3 +170,24 @@ def test_a_full_broker_still_stores_offsets():
     assert [error_of(write, broker[0]) for _ in range(3)] == [None, None, "POLICY_VIOLATION"]
     errors = [error_of(broker.replicas.check_room, "__consumer_offsets", 2**26 + more) for more in (0, 1)]
     assert errors == [None, "POLICY_VIOLATION"]
+
+
+def test_a_dropped_or_failed_result_does_not_hide_the_next(follower, session):
+    results = [PartitionData(9), PartitionData(0, ErrorCode.FENCED_LEADER_EPOCH), PartitionData(1, records=batch())]
+    session.on_response(FetchResponseData(responses=[FetchableTopicResponse("t", partitions=results)]))
+    assert follower[1].log.end_offset == 1
+
+
+@pytest.mark.parametrize(("timeout_s", "results"), [(0, [LATE, LATE]), (1.5, [OK, LATE]), (9, [OK, OK])])
+async def test_a_write_waits_for_each_of_its_partitions_until_the_timeout(nursery, autojump_clock, timeout_s, results):
+    async def replicate():
+        for index in range(2):
+            await trio.sleep(1)
+            fetch(broker, broker[index], 0, 1)
+
+    broker = Broker()
+    nursery.start_soon(replicate)
+    assert await wait_for_commits([(broker[each], write(broker[each])) for each in range(2)], timeout_s) == results
+    assert trio.current_time() == min(timeout_s, 2)
+    await wait_for([broker[0], broker[1]], lambda: broker[1].log.high_watermark == 1, 9)
+    assert (trio.current_time(), broker[0].watchers, broker[1].watchers) == (2, {}, {})

@@ -132,3 +132,17 @@ def test_a_proposal_keeps_the_broker_epoch_in_which_the_leader_saw_the_follower(
     )
     members = request.topics[0].partitions[0].new_isr_with_epochs
     assert [(each.broker_id, each.broker_epoch) for each in members] == [(1, 10), (2, 20)]
+
+
+def test_a_follower_that_has_missed_a_deletion_continues_at_the_leaders_start(target):
+    c, topic = target.handle, target.create_topic(assignment=[[1, 2]], configs={"retention.bytes": 0})
+    c.broker(2).shut_down(DEADLINE_S)
+    c.produce(topic, b"deleted")
+    c.apply_retention(topic)
+    c.produce(topic, b"kept")
+    c.broker(2).start()
+    target.wait_partition(topic, lambda each: len(each.isr_nodes) == 2)
+    c.broker(1).shut_down(DEADLINE_S)
+    assert [(each.offset, each.value) for each in c.wait_records(topic, count=1, timeout_s=DEADLINE_S)] == [
+        (1, b"kept")
+    ]

@@ -2,7 +2,14 @@
 
 import os
 
+import pytest
+
+from pykraft.log import recovery
+from pykraft.log.errors import CorruptLogError, LogError
 from pykraft.log.files import replace_file
+from pykraft.log.metadata_log import MetadataLog
+from pykraft.log.new_directory import new_log_directory
+from tests.log.samples import batch
 
 
 def test_a_state_file_is_synced_before_it_replaces_the_old_one_and_its_directory_afterwards(tmp_path, monkeypatch):
@@ -11,3 +18,31 @@ def test_a_state_file_is_synced_before_it_replaces_the_old_one_and_its_directory
     monkeypatch.setattr(os, "fsync", lambda fd: synced.append((os.fstat(fd).st_ino, path.read_text())))
     replace_file(path, "new")
     assert synced == [(path.stat().st_ino, "old"), (tmp_path.stat().st_ino, "new")]
+
+
+def test_a_new_log_is_synced_before_it_gets_its_name_and_replaces_nothing(tmp_path, monkeypatch):
+    log, synced = tmp_path / "__cluster_metadata-0", []
+    (tmp_path / "lost+found").mkdir()
+    monkeypatch.setattr(os, "fsync", lambda fd: synced.append((os.fstat(fd).st_ino, log.exists())))
+    with new_log_directory(tmp_path) as part:
+        (part / "file").touch()
+    assert synced == [(each.stat().st_ino, each == tmp_path) for each in (log / "file", log, tmp_path)]
+    assert log.stat().st_mode & 0o777 == 0o700
+    with pytest.raises(LogError), new_log_directory(tmp_path):
+        pass
+
+
+def test_a_torn_tail_is_cut_but_never_an_intact_batch_behind_damage(tmp_path, monkeypatch):
+    monkeypatch.setattr(os, "fsync", lambda fd: None)
+    with MetadataLog.open(tmp_path) as log:
+        assert log.recovery[:4] == (1, 0, 0, None)
+        [path] = log.directory.glob("*.log")
+    kept, torn = batch(0, epoch=0), batch(1, [b"x" * 999], epoch=0)[:100]
+    path.write_bytes(kept + torn)
+    with MetadataLog.open(tmp_path) as log:
+        assert (log.recovery[:3], log.recovery.torn_tail.size, path.read_bytes()) == ((1, 1, len(kept)), 100, kept)
+    path.write_bytes(kept + torn + batch(2, epoch=0))
+    for page_bytes in range(30, 110):  # The batch lies across the end of a page in every way.
+        monkeypatch.setattr(recovery, "_PAGE_BYTES", page_bytes)
+        with pytest.raises(CorruptLogError):
+            MetadataLog.open(tmp_path)

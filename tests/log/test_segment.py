@@ -6,7 +6,8 @@ from contextlib import closing
 import pytest
 
 from pykraft.log import segment
-from pykraft.log.batch import read_header
+from pykraft.log.batch import iter_headers, read_header
+from pykraft.log.errors import CorruptBatchError
 from tests.log.samples import batch
 
 
@@ -31,3 +32,31 @@ def test_batches_of_another_size_are_found_after_a_truncation(tmp_path, monkeypa
             three = b"".join(batches[offset : offset + 3])
             assert opened.read(offset, 1)[1] == batches[offset]
             assert opened.read(offset, len(three))[1] == opened.read(offset, len(three) + 1)[1] == three
+
+
+def test_a_read_walks_through_several_blocks(tmp_path, monkeypatch):
+    with closing(segment.Segment.open(tmp_path, 0, create=True)) as opened:
+        batches = append(opened, range(5), 10)
+        for walk_bytes in range(30, 130):
+            monkeypatch.setattr(segment, "WALK_BYTES", walk_bytes)
+            assert opened.read(4, 1)[1] == batches[4]
+
+
+@pytest.mark.parametrize(("kept", "named"), [(60, "unreadable offset"), (61, "offset 8"), (-1, "offset 8")])
+def test_a_batch_that_is_cut_off_is_named_by_its_position_and_by_its_offset_if_that_is_left(tmp_path, kept, named):
+    (tmp_path / "log").write_bytes(data := batch(7) + batch(8)[:kept])
+    for reader in (iter_headers(data), segment.iter_file(tmp_path / "log")):
+        with pytest.raises(CorruptBatchError, match=named) as raised:
+            list(reader)
+        assert raised.value.position == len(batch(7))
+
+
+def test_only_the_ends_of_an_intact_run_of_no_ops_are_read(tmp_path):
+    batches = [batch(offset, at_ms=500 * offset) for offset in range(300)]
+    with closing(segment.Segment.open(tmp_path, 0, create=True)) as opened:
+        size = os.write(opened.fd, b"".join(batches))
+        assert [(header.base_offset, skipped) for header, _, skipped in opened.scan(size)] == [(0, 0), (299, 298)]
+        for damaged in (150, 0):
+            os.pwrite(opened.fd, b"CRC!", damaged * len(batches[0]) + 17)
+            with pytest.raises(CorruptBatchError, match=f"offset {damaged}"):
+                list(opened.scan(size))

@@ -248,3 +248,26 @@ def test_damage_that_appears_while_the_log_is_open_is_not_served(tmp_path: Path)
             with pytest.raises(CorruptLogError, match=f"corrupt at byte {len(batch(0))}.*fails its CRC"):
                 log.read(offset, size)
         assert log.read(2, 1) == batch(2)
+
+
+def test_only_a_whole_snapshot_of_the_leader_replaces_the_log_and_the_older_snapshots(tmp_path):
+    data, fetched = write_checkpoint(directory_of(tmp_path / "leader"), 50, 3).read_bytes(), OffsetAndEpoch(50, 3)
+    with MetadataLog.open(tmp_path / "follower") as log:
+        log.append([batch(0)])
+        snapshot(log, 1, 1)
+        assert log.receive_snapshot(fetched, 0, data[:-1], is_last=True) == 1
+        assert log.receive_snapshot(fetched, 0, data + b"of an earlier attempt", is_last=False) == 1
+        assert log.receive_snapshot(fetched, 0, data[:10], is_last=False) == 1
+        assert log.receive_snapshot(fetched, 10, data[10:], is_last=True) == 50
+    with MetadataLog.open(tmp_path / "follower") as log:
+        assert (log.start_offset, log.end_offset, log.last_epoch, log.snapshots) == (50, 50, 3, [fetched])
+
+
+@pytest.mark.parametrize(
+    "limits", [{"retention_bytes": 0, "retention_ms": -1}, {"retention_bytes": -1, "retention_ms": 0}]
+)
+def test_a_retention_of_0_keeps_only_the_latest_snapshot(tmp_path, limits):
+    with MetadataLog.open(tmp_path) as log:
+        log.append([batch(0), batch(1)])
+        snapshot(log, 1, 1), snapshot(log, 2, 1)
+        assert (log.clean(**limits, now_ms=TIMESTAMP_MS + 1), log.snapshots) == ([(1, 1)], [(2, 1)])

@@ -159,3 +159,12 @@ async def test_configs_of_topics_that_do_not_exist_go(sides: Sides) -> None:
     make(sides.server, {paths.topic_config("ghost"): '{"config":{"k":"v"}}', paths.topic_config("empty"): "{}"})
     assert await sides.reconcile() == {"DeleteTopicConfig": 2}
     assert await sides.reconcile() == {}
+
+
+@pytest.mark.parametrize("field", ["adding_replicas", "removing_replicas"])
+async def test_a_new_controller_writes_a_reassignment_that_has_changed_no_replica(sides, field):
+    await sides.both(*topic(1, "t"))
+    for replicas in ([0], [1], [0], []):
+        sides.apply(PartitionChangeRecord(topic_id=topic_id(1), partition_id=0, **{field: replicas}))
+        await sides.reconcile()
+        assert content(sides.server, paths.topic("t"))[field].get("0", []) == replicas
