@@ -78,12 +78,10 @@ class Gate:
         """Whether operations on the disk are to pass: that costs two changes of threads, more than most of them do."""
         return bool(self.interceptors)
 
-    async def pass_on(
+    def pass_on(
         self, message: MessageT, deliver: Callable[[MessageT], Awaitable[AnswerT]], *, is_incoming: bool = False
-    ) -> AnswerT:
+    ) -> Awaitable[AnswerT]:
         """The response to a message. Raises what `deliver` or an interceptor raises."""
-        if not self.interceptors:
-            return await deliver(message)
         for interceptor in reversed(self.interceptors) if is_incoming else self.interceptors:
             deliver = partial(interceptor, deliver=deliver)
-        return await deliver(message)
+        return deliver(message)

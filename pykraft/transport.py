@@ -18,7 +18,7 @@ import trio
 
 from pykraft.errors import PykraftError
 from pykraft.gate import Gate, NoResponseError
-from pykraft.protocol.api import ApiKey, response_class
+from pykraft.protocol.api import response_class
 from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.frame import decode_request_header, decode_response, encode_request, encode_response
 from pykraft.protocol.message import Message
@@ -117,19 +117,24 @@ class FrameStream:
 
         Raises FrameError for a length that is not allowed and for a frame cut short, trio.BrokenResourceError.
         """
-        if not await self._fill(_LENGTH.size):
-            return None
-        (size,) = _LENGTH.unpack_from(self._buffer)
-        if not 0 <= size <= self.bytes_max:
-            raise FrameError(
-                f"a frame of {size} bytes, allowed are 0 to {self.bytes_max} (socket.request.max.bytes): does the"
-                " other side speak Kafka's protocol, without TLS?"
-            )
-        end = _LENGTH.size + size
-        await self._fill(end)
-        frame = bytes(memoryview(self._buffer)[_LENGTH.size : end])
-        del self._buffer[:end]
-        return frame
+        buffer, end = self._buffer, _LENGTH.size
+        while True:
+            if len(buffer) >= _LENGTH.size:
+                (size,) = _LENGTH.unpack_from(buffer)
+                if not 0 <= size <= self.bytes_max:
+                    raise FrameError(
+                        f"a frame of {size} bytes, allowed are 0 to {self.bytes_max} (socket.request.max.bytes): does"
+                        " the other side speak Kafka's protocol, without TLS?"
+                    )
+                if len(buffer) >= (end := _LENGTH.size + size):
+                    frame = bytes(memoryview(buffer)[_LENGTH.size : end])
+                    del buffer[:end]
+                    return frame
+            if not (data := await self._stream.receive_some(RECEIVE_BYTES_MAX)):
+                if not buffer:
+                    return None
+                raise FrameError(f"the connection ended {end - len(buffer)} bytes before the end of a frame")
+            buffer += data
 
     async def write(self, frame: bytes) -> None:
         """Send one frame. Raises trio.BrokenResourceError."""
@@ -151,16 +156,6 @@ class FrameStream:
             self._buffer.clear()
             while await self._stream.receive_some(RECEIVE_BYTES_MAX):
                 pass
-
-    async def _fill(self, size: int) -> bool:
-        while len(self._buffer) < size:
-            data = await self._stream.receive_some(RECEIVE_BYTES_MAX)
-            if not data:
-                if not self._buffer:
-                    return False
-                raise FrameError(f"the connection ended {size - len(self._buffer)} bytes before the end of a frame")
-            self._buffer += data
-        return True
 
 
 class Connection:
@@ -190,9 +185,8 @@ class Connection:
         Raises FrameError, ProtocolError for a response that cannot be decoded, trio.BrokenResourceError when the
         connection is lost.
         """
-        key = ApiKey(request.API_KEY)
         self._correlation_id += 1
-        header = RequestHeaderData(key, version, self._correlation_id, self._client_id)
+        header = RequestHeaderData(request.API_KEY, version, self._correlation_id, self._client_id)
         message = KafkaRequest(encode_request(header, request), self.peer, False, self._broker_id)
         try:
             frame = await self._gate.pass_on(message, self._exchange)

@@ -121,6 +121,8 @@ class ClientContext:
     injected: InjectedError | None = None
     login: Login | None = None
     """The connection's SASL exchange, if the listener has SASL."""
+    has_fault: bool = False
+    """Whether a fault rule has fired on the request."""
 
     @property
     def image(self) -> MetadataImage:

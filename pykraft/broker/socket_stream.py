@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from functools import partial
 from typing import Final
 
 import trio
@@ -10,6 +11,7 @@ import trio
 from pykraft.transport import RECEIVE_BYTES_MAX
 
 READS_IN_ONE_TURN_MAX: Final = 4
+_read, _write = partial(os.read), partial(os.write)  # pyfakefs would replace the functions themselves.
 
 
 class LeanSocketStream(trio.abc.Stream):
@@ -30,10 +32,11 @@ class LeanSocketStream(trio.abc.Stream):
         else:
             await trio.lowlevel.checkpoint()
         self._has_waited = False
-        rest = memoryview(data)
+        rest = data
         while rest:
             try:
-                rest = rest[os.write(self._socket.fileno(), rest) :]
+                sent = _write(self._socket.fileno(), rest)
+                rest = memoryview(rest)[sent:] if sent < len(rest) else b""
             except BlockingIOError:
                 await trio.lowlevel.wait_writable(self._socket)
             except OSError as error:
@@ -46,7 +49,7 @@ class LeanSocketStream(trio.abc.Stream):
                 await trio.lowlevel.wait_readable(self._socket)
                 self._has_waited = True
             try:
-                data = os.read(self._socket.fileno(), max_bytes)
+                data = _read(self._socket.fileno(), max_bytes)
             except BlockingIOError:
                 self._full_reads = 0
             except OSError as error:

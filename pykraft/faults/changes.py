@@ -23,14 +23,16 @@ class Changes:
     """Wakes waiting threads. All methods may be called from any thread."""
 
     def __init__(self) -> None:
-        self._changed = threading.Condition()
-        self._count = 0
+        self._lock = threading.RLock()
+        self._changed = threading.Condition(self._lock)
+        self._count = self._waiting = 0
 
     def notify(self) -> None:
         """Report a change."""
-        with self._changed:
+        with self._lock:
             self._count += 1
-            self._changed.notify_all()
+            if self._waiting:
+                self._changed.notify_all()
 
     def wait_for(self, found: Callable[[], T], timeout_s: float) -> T:
         """Call `found` now and after each change, and return its first true result, or its last after `timeout_s`.
@@ -47,7 +49,9 @@ class Changes:
                 return result
             with self._changed:
                 if self._count == count:
+                    self._waiting += 1
                     self._changed.wait(min(left_s, RECHECK_INTERVAL_S))
+                    self._waiting -= 1
             with suppress(RuntimeError):  # Not a worker thread of trio.
                 trio.from_thread.check_cancelled()
 

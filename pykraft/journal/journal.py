@@ -93,6 +93,7 @@ class Journal:
         requests_kept_max: int = REQUESTS_KEPT_MAX,
     ) -> None:
         self._kept = _Kept(on_change, sink, requests_kept_max)
+        self._has_readers = sink is not None or requests_kept_max > 0
         self._node_id: int | None = None
         self._is_standby: Callable[[], bool] = lambda: False
 
@@ -160,3 +161,8 @@ class Journal:
         finally:
             current_request.reset(around)
             self._kept.end(request, kept, real_time.monotonic() - begun_s)
+
+
+def has_readers(journal: Journal) -> bool:
+    """Return whether a journal keeps or writes its requests. Otherwise a gate can do without it."""
+    return journal._has_readers  # noqa: SLF001

@@ -120,16 +120,19 @@ def message_class(name: str) -> type[Message]:
     return found
 
 
+@functools.cache
 def api_name(key: int) -> str:
     """Kafka's name of an API (`FetchSnapshot`). Raises UnsupportedVersionError for an unknown key."""
     return _known(key)[0]
 
 
+@functools.cache
 def request_class(key: int) -> type[Message]:
     """The class of an API's request."""
     return message_class(_known(key)[0] + "RequestData")
 
 
+@functools.cache
 def response_class(key: int) -> type[Message]:
     """The class of an API's response."""
     return message_class(_known(key)[0] + "ResponseData")
@@ -143,6 +146,7 @@ def record_class(key: int) -> type[Message]:
     return message_class(name)
 
 
+@functools.lru_cache
 def request_header_version(key: int, version: int) -> int:
     """Return 2 for flexible versions, 0 for ControlledShutdown v0, and otherwise 1 (`ApiMessageType.java`)."""
     if key == ApiKey.CONTROLLED_SHUTDOWN and version == 0:
@@ -151,6 +155,7 @@ def request_header_version(key: int, version: int) -> int:
     return 2 if 0 <= flexible_from <= version else 1
 
 
+@functools.lru_cache
 def response_header_version(key: int, version: int) -> int:
     """Return 1 for flexible versions, else 0. ApiVersions always has 0, so that any client can parse it (KIP-511)."""
     flexible_from = _known(key)[1]

@@ -21,6 +21,8 @@ _LENGTH_LIKELY_MAX: Final = 1 << 16
 """Numbers below it are hardly the first four bytes of a request without its length: their API would be Produce."""
 
 Buffer = bytes | bytearray | memoryview
+RequestHead = tuple[RequestHeaderData, int, int]
+"""The header of a request, its version, and the position of the body."""
 H = TypeVar("H", RequestHeaderData, ResponseHeaderData)
 
 
@@ -105,7 +107,7 @@ def _with_or_without_length(data: bytes, decode: Callable[[bytes], Frame[H]]) ->
     raise errors[0]
 
 
-def decode_request_header(frame: bytes) -> tuple[RequestHeaderData, int, int]:
+def decode_request_header(frame: bytes) -> RequestHead:
     """The header of a request, its version, and the position of the body.
 
     DecodeError for bytes that are no header, UnsupportedVersionError for an API key that is not known; the
@@ -133,12 +135,13 @@ def _with_readable_client_id(frame: bytes) -> bytes:
     return frame[:start] + bytes(byte if byte < 0x80 else ord("?") for byte in frame[start:end]) + frame[end:]
 
 
-def decode_request(frame: bytes) -> Frame[RequestHeaderData]:
+def decode_request(frame: bytes, head: RequestHead | None = None) -> Frame[RequestHeaderData]:
     """Decode a request, and ignore bytes after its body as Kafka does: librdkafka sends some.
 
+    `head` is the result of `decode_request_header`, if the caller has it.
     Raises DecodeError (offsets count from the frame's start), UnsupportedVersionError.
     """
-    header, header_version, p = decode_request_header(frame)
+    header, header_version, p = head or decode_request_header(frame)
     cls = request_class(header.request_api_key)
     return _with_body(header, header_version, *_decode_body(cls, header.request_api_version, frame, p))
 

@@ -25,7 +25,7 @@ from pykraft.faults.zookeeper import ZooKeeperRule, zookeeper_rule
 from pykraft.gate import Gate
 from pykraft.image.detached import detached
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.journal.journal import Journal
+from pykraft.journal.journal import Journal, has_readers
 from pykraft.journal.request import Request, RequestT, ResponseT
 from pykraft.protocol.errors import ErrorCode
 from pykraft.server.diagnostics import diagnostic_interceptor
@@ -284,7 +284,8 @@ class Handle(SetUpCalls):
         if self.rules.scope is not None:
             self.rules.scope.broker_apis.update(apis)
         journal = diagnostic_interceptor("the journal", self.journal.of_node(broker_id))
-        return Gate(journal, RequestFaults(self.rules, broker_id))
+        faults = RequestFaults(self.rules, broker_id)
+        return Gate(journal, faults) if has_readers(self.journal) else Gate(faults)
 
     # -- requests and events -----------------------------------------------------------------------------------------
 

@@ -66,6 +66,8 @@ TIMEOUT_S: Final = 120.0
 SETTLE_S: Final = 2.0
 FURTHER_CLUSTERS: Final = 5
 WRITES: Final = 500
+COSTED_WRITES: Final = 3000
+"""More than WRITES, because a process's CPU time comes in steps of 10 ms."""
 STORED_MB: Final = 200
 WITH_NEW_GROUPS: Final = "4.4.0"
 CLIENT: Final = {"retry.backoff.ms": 5, "reconnect.backoff.ms": 5, "log_level": 2}
@@ -149,12 +151,12 @@ def produce(servers: str, count: int, *, topic: str = TOPIC, value: bytes = VALU
     return time.monotonic()
 
 
-def single_writes_s(servers: str) -> float:
-    """Return the time for WRITES messages to one partition, each after the acknowledgement of the one before."""
+def single_writes_s(servers: str, count: int = WRITES) -> float:
+    """Return the time for messages to one partition, each after the acknowledgement of the one before."""
     errors: list[object] = []
     producer = Producer({"bootstrap.servers": servers, "acks": "all", "linger.ms": 0, **CLIENT})
     begun_s = 0.0
-    for _ in range(1 + WRITES):
+    for _ in range(1 + count):
         producer.produce(TOPIC, VALUE, partition=0, on_delivery=lambda error, _: errors.append(error))
         if producer.flush(TIMEOUT_S) or errors.pop():
             raise LabError("a message was not acknowledged")
@@ -243,6 +245,7 @@ def beside_kfake(args: argparse.Namespace) -> list[Figure]:
     """Measure the part `kfake`."""
     trip = Figure(f"{args.messages} messages there and back, against kfake", "s", ratio_max=1.5, baseline="kfake")
     single = Figure(f"{WRITES} writes, against kfake", "s", ratio_max=10, baseline="kfake")
+    cost = Figure("CPU time of one such write, against kfake", "ms", baseline="kfake")
     beside = {
         count: Figure(f"beside {count} idle partitions, against none", "s", ratio_max=1.5, baseline="none")
         for count in (1_000, 10_000)
@@ -256,6 +259,9 @@ def beside_kfake(args: argparse.Namespace) -> list[Figure]:
                 first_message(servers)
                 trip.values[impl].append(round_trip_s(servers, args.messages))
                 single.values[impl].append(single_writes_s(servers))
+                before_s = processor_s(pids)
+                single_writes_s(servers, COSTED_WRITES)
+                cost.values[impl].append(1000 * (processor_s(pids) - before_s) / COSTED_WRITES)
                 created = 0
                 for count, figure in beside.items() if impl == "pykraft" else ():
                     create_topics(servers, [f"idle-{n}" for n in range(created, count, 1_000)], 1_000)
@@ -264,7 +270,7 @@ def beside_kfake(args: argparse.Namespace) -> list[Figure]:
                     figure.values[impl].append(single_writes_s(servers))
                     figure.values["none"].append(single.values[impl][-1])
             progress(f"run {run + 1} {impl:<8} {trip.values[impl][-1]:8.3f} s  {single.values[impl][-1]:8.3f} s")
-    return [trip, single, *beside.values()]
+    return [trip, single, cost, *beside.values()]
 
 
 def with_coordinators(args: argparse.Namespace) -> list[Figure]:

@@ -14,11 +14,10 @@ from functools import partial
 from random import Random
 from typing import Final
 
-import trio
-
 from pykraft.broker.client_quotas import ClientQuotas
 from pykraft.broker.context import BrokerServices, ClientContext
 from pykraft.broker.leader_hints import LeaderHints
+from pykraft.broker.purgatory import Delayed
 from pykraft.broker.registry import handles, part
 from pykraft.broker.replication.fetch_session import FetchSession, Result, fetch_response
 from pykraft.broker.replication.partition_read import Fetcher, rejected
@@ -29,10 +28,9 @@ from pykraft.controller.authorizer import AclOperation, AclResourceType
 from pykraft.controller.errors import default_error
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.journal.request import current_request
 from pykraft.protocol.api import ApiKey
-from pykraft.protocol.errors import ErrorCode, ProtocolError
-from pykraft.protocol.frame import decode_request_header
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.frame import RequestHead
 from pykraft.protocol.messages import fetch_response as m
 from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.server.services import RequestError
@@ -67,16 +65,16 @@ class Fetches:
     def _on_metadata(self, image: MetadataImage, delta: MetadataDelta | None) -> None:
         self.acl_changes += delta is None or bool(delta.acls)
 
-    def completion(self, frame: bytes) -> Callable[[FetchRequestData], None] | None:
+    def completion(self, frame: bytes, head: RequestHead) -> Callable[[FetchRequestData], None] | None:
         """For the frame of an incremental Fetch, return a function that adds its session's partitions to it."""
         if not self.cache.sessions or not frame.startswith(_API_KEY):
             return None
         try:
-            header, _, position = decode_request_header(frame)
+            header, _, position = head
             version = header.request_api_version
             position += _REPLICA_ID_BYTES if version < REPLICA_STATE_SINCE else 0
             session_id, epoch = _UP_TO_SESSION.unpack_from(frame, position)
-        except (ProtocolError, struct.error):
+        except struct.error:
             return None
         session = self.cache.sessions.get(session_id)
         is_incremental = session is not None and version >= _SESSIONS_SINCE and epoch == session.epoch
@@ -112,14 +110,14 @@ def _unsupported_version(context: ClientContext, request: FetchRequestData) -> m
 async def handle(context: ClientContext, request: FetchRequestData) -> m.FetchResponseData:
     if context.injected is not None and context.injected.code in _OF_THE_SESSION:
         raise context.injected.as_error()
-    fetches, entry = context.part(Fetches), current_request.get()
+    fetches = context.part(Fetches)
     fetcher = _fetcher(context, request, fetches)
     session = fetches.cache.open(request, fetcher, context.requester.client_id)
     session_id, epoch, bytes_max = session.id, session.epoch, min(request.max_bytes, fetches.bytes_max)
     quotas = fetches.quotas if fetcher.follower_id < 0 and fetches.quotas.is_active else None
     if quotas is not None:
         bytes_max = min(bytes_max, quotas.fetch_bytes_max(context.requester))
-    is_complete = context.injected is not None or (entry is not None and bool(entry.faults))
+    is_complete = context.injected is not None or context.has_fault
     begin = partial(session.begin, fetcher, min(request.min_bytes, bytes_max), _check(context, fetcher))
     try:
         begin(is_complete=is_complete)
@@ -183,14 +181,13 @@ def _check(context: ClientContext, fetcher: Fetcher) -> Callable[[str | None, in
 
 async def _wait(context: ClientContext, session: FetchSession, timeout_s: float) -> None:
     """Wait until the session is ready, until the timeout, or until the client closes its side of the connection."""
-    epoch = session.epoch
-    with trio.move_on_after(timeout_s) as waiting:
-        session.wait(waiting.cancel)
-        try:
-            await context.wait_disconnected()
-        finally:
-            if session.epoch == epoch:
-                session.stop_waiting()
+    epoch, delayed = session.epoch, Delayed()
+    session.wait(delayed.complete)
+    try:
+        await delayed.wait(timeout_s, context.wait_disconnected)
+    finally:
+        if session.epoch == epoch:
+            session.stop_waiting()
 
 
 def _with_leader_hints(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Awaitable, Mapping
 from typing import Any
 
 from pykraft.broker import registry
@@ -39,6 +39,10 @@ class Dispatcher:
         """The ids of the topics that the broker knows, by name."""
         return self._services.replicas.topic_ids
 
+    def forwards(self, key: ApiKey) -> bool:
+        """Return whether requests of an API may go to the controller."""
+        return key not in registry.handled_apis() or key in self._services.forwarder.forwardable
+
     def versions(self, api: ApiSpec) -> range:
         """Return the versions that are served: the release's stable ones, for forwarding within the controller's."""
         broker, forwarder = self._services.broker, self._services.forwarder
@@ -48,7 +52,7 @@ class Dispatcher:
         if api.key in registry.FIXED_VERSIONS:
             return registry.FIXED_VERSIONS[api.key]
         lowest = max(lowest, registry.MIN_VERSIONS.get(api.key, 0))
-        if api.key not in registry.handled_apis() or api.key in forwarder.forwardable:
+        if self.forwards(api.key):
             forwarded = forwarder.version(api.key)
             highest = -1 if forwarded is None else min(highest, forwarded)
         return range(lowest, highest + 1)
@@ -59,20 +63,21 @@ class Dispatcher:
             return True
         return await self._services.part(ConnectionQuota).admit(connection)
 
-    async def respond(
-        self, request: KafkaRequest, decoded: Frame[RequestHeaderData], connection: Connection
-    ) -> Message | bytes:
+    def respond(
+        self, key: ApiKey, request: KafkaRequest, decoded: Frame[RequestHeaderData], connection: Connection
+    ) -> Awaitable[Message | bytes]:
         """Return the response, or the controller's frame. Raises NoResponseError, OneWayRequestError."""
         header, _, body = decoded
         context = ClientContext(
-            self._services, ApiKey(header.request_api_key), header.request_api_version,
+            self._services, key, header.request_api_version,
             connection.requester(header.client_id), request.frame, connection.wait_closed, None, connection.login,
+            bool(request.faults),
         )  # fmt: skip
         if request.error:
             context.injected = InjectedError(request.error, request.error_topic, request.error_partition)
         if self._quotas.is_active:
-            return await self._quotas.enforce(context, request.peer, body, self._handle(context, body))
-        return await self._handle(context, body)
+            return self._quotas.enforce(context, request.peer, body, self._handle(context, body))
+        return self._handle(context, body)
 
     async def _handle(self, context: ClientContext, body: Message) -> Message | bytes:
         services, key = self._services, context.api_key

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import ExitStack
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import trio
 from msgspec.structs import replace
@@ -23,7 +23,7 @@ from pykraft.common import real_time
 from pykraft.gate import Gate
 from pykraft.protocol.api import ApiKey, api_name, release_apis, response_class
 from pykraft.protocol.errors import EncodeError, ErrorCode, ProtocolError
-from pykraft.protocol.frame import decode_request, decode_request_header, encode_response
+from pykraft.protocol.frame import RequestHead, decode_request, decode_request_header, encode_response
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.api_versions_response import ApiVersion, ApiVersionsResponseData
 from pykraft.security.settings import ANONYMOUS, HandshakeAbandonedError, HandshakeError
@@ -37,6 +37,8 @@ if TYPE_CHECKING:
 
 Handler: TypeAlias = Callable[[Any, int], Awaitable[Message]]
 """Called with a request and its version; returns the response."""
+
+_KEYS: Final = {each.value: each for each in ApiKey}
 
 log = logging.getLogger(__name__)
 
@@ -73,10 +75,13 @@ class BrokerListener:
         """The number of connections that were closed because a SASL session had run out, by client id."""
         self.network = Listener(self, plain_stream=LeanSocketStream)
         self._broker = broker
+        self._served: dict[ApiKey, range] = {}
+        """The versions that do not depend on the controller, and so last until the next start."""
         self._bound: list[BoundListener] = []
 
     async def bind(self, stack: ExitStack) -> None:
         """Open the sockets of all listeners until the end of `stack`, and note their ports. Raises OSError."""
+        self._served.clear()
         sockets = []
         for each in self._broker.listener_addresses():
             sockets.append(await trio.open_tcp_listeners(each.port, host=each.host))
@@ -138,12 +143,18 @@ class BrokerListener:
         try:
             if faults.current is not HEALTHY:
                 await faults.admit(frame)
+            try:
+                head = decode_request_header(frame)
+            except ProtocolError:  # The journal gets the request before the handler raises this again.
+                head = None
             if (dispatcher := self.dispatcher) is None:
                 request = KafkaRequest(frame, peer, True, broker.broker_id)
             else:
-                topic_ids, complete = dispatcher.topic_ids, dispatcher.session_completion(frame)
+                topic_ids, complete = dispatcher.topic_ids, head and dispatcher.session_completion(frame, head)
                 request = KafkaRequest(frame, peer, True, broker.broker_id, topic_ids=topic_ids, complete=complete)
-            response = await self.gate.pass_on(request, partial(self._handle, connection), is_incoming=True)
+            response = await self.gate.pass_on(
+                request, partial(self._handle, connection, frame, head), is_incoming=True
+            )
             if faults.current is not HEALTHY:
                 await faults.release(frame)
             sent = None if self.observer is None or connection.is_closed else response
@@ -153,10 +164,14 @@ class BrokerListener:
                 self.observer(Exchange(broker, peer, arrived_s, frame, sent, was_abandoned))
             broker.notify()
 
-    async def _handle(self, connection: Connection, request: KafkaRequest) -> bytes:
-        broker, arrived_s = self._broker, real_time.monotonic()
-        header = decode_request_header(request.frame)[0]
-        key, version = ApiKey(header.request_api_key), header.request_api_version
+    async def _handle(
+        self, connection: Connection, frame: bytes, head: RequestHead | None, request: KafkaRequest
+    ) -> bytes:
+        """Handle a request that has arrived as `frame` with `head`, and that a rule may have changed since."""
+        if head is None or request.frame is not frame:
+            head = decode_request_header(request.frame)
+        broker, header = self._broker, head[0]
+        key, version = _KEYS[header.request_api_key], header.request_api_version
         broker.requests[api_name(key)] += 1
         if connection.login is not None:
             connection.login.session_ms_max = self.faults.current.session_s * 1000
@@ -167,21 +182,21 @@ class BrokerListener:
                     self.expired_sessions[header.client_id or ""] += 1
                 raise
         if broker.tap is not None and key is not ApiKey.API_VERSIONS:
-            broker.tap(broker.broker_id, arrived_s, key, request.frame)
+            broker.tap(broker.broker_id, real_time.monotonic(), key, request.frame)
             return encode_response(key, version, header.correlation_id, response_class(key)())
-        if version not in (versions := self._versions(key)):
+        if version not in self._served.get(key, ()) and version not in (versions := self._versions(key)):
             if key is not ApiKey.API_VERSIONS:
                 raise _UnsupportedRequestError(header.client_id, key, version, versions)
             refusal = ApiVersionsResponseData(ErrorCode.UNSUPPORTED_VERSION, [ApiVersion(key, 0, versions[-1])])
             return encode_response(key, 0, header.correlation_id, refusal)
-        decoded = decode_request(request.frame)
+        decoded = decode_request(request.frame, head)
         response: Message | bytes
         if self.faults.current is not HEALTHY and not request.error:
             if (empty := self.faults.response(key, decoded.body)) is not None:
                 return encode_response(key, version, header.correlation_id, empty)
             request = replace(request, error=self.faults.error(key, decoded.body))
         if self.dispatcher is not None and (request.error or key not in self.handlers):
-            response = await self.dispatcher.respond(request, decoded, connection)
+            response = await self.dispatcher.respond(key, request, decoded, connection)
         else:
             response = await self.handlers[key](decoded.body, version)
         if isinstance(response, bytes):
@@ -192,7 +207,10 @@ class BrokerListener:
 
     def _versions(self, key: ApiKey) -> range:
         versions = self._release_versions(key)
-        return range(versions.start, min(versions.stop, self.versions_max.get(key, versions.stop) + 1))
+        versions = range(versions.start, min(versions.stop, self.versions_max.get(key, versions.stop) + 1))
+        if self.dispatcher is not None and not self.dispatcher.forwards(key):
+            self._served[key] = versions
+        return versions
 
     def _release_versions(self, key: ApiKey) -> range:
         api = release_apis(self._broker.release).get(key)

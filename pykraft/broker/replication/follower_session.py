@@ -157,7 +157,7 @@ class FollowerSession:
         Returns the partitions that are out of range, which need `on_start_offset`.
         """
         self._id, self._epoch = response.session_id, self._epoch % _EPOCH_MAX + 1 if response.session_id else 0
-        out_of_range, now_s = [], self._host.now_s()
+        out_of_range = []
         for topic in response.responses:
             topic_id = self._ids.get(topic.topic, topic.topic_id)
             for result in topic.partitions:
@@ -166,7 +166,7 @@ class FollowerSession:
                     continue
                 if result.error_code:
                     backoff_s = self._backoffs_s[key] = self.settings.next_backoff_s(self._backoffs_s.get(key, 0))
-                    self._delay(key, now_s + backoff_s)
+                    self._delay(key, self._host.now_s() + backoff_s)
                     self._changed[key] = None
                     if result.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
                         out_of_range.append(key)

@@ -48,9 +48,8 @@ class ReplicaHost(Protocol):
     storage: Storage
     leader_throttle: ReplicationThrottle
     follower_throttle: ReplicationThrottle
-
-    def now_s(self) -> float:
-        """Return the monotonic time."""
+    now_s: Callable[[], float]
+    """Returns the monotonic time."""
 
     def wall_time_ms(self) -> int:
         """Return the time since 1970."""
@@ -221,13 +220,13 @@ class SimulatedPartition:
 
     def _store(self, batch: bytes) -> int:
         """Append a valid batch, and return its end offset."""
-        log = self.log
+        log, now_s = self.log, self._host.now_s()
         for follower in self.followers.values():
-            self._note_caught_up(follower)
+            self._note_caught_up(follower, now_s)
         log.append(stamped(batch, log.end_offset, self.state.leader_epoch))
         end_offset = log.end_offset  # A watcher may append more.
         if self.followers:
-            self._host.check_isr_by(self, self._host.now_s() + self._host.lag_time_max_s / 2)
+            self._host.check_isr_by(self, now_s + self._host.lag_time_max_s / 2)
         self.advance()
         self._notify()
         return end_offset
@@ -300,7 +299,7 @@ class SimulatedPartition:
         follower.end_offset, follower.start_offset = wanted.fetch_offset, wanted.log_start_offset
         follower.broker_epoch, follower.fetched_s, follower.leader_end_offset = broker_epoch, now_s, self.log.end_offset
         follower.presence = presence
-        self._note_caught_up(follower)
+        self._note_caught_up(follower, now_s)
         if broker_id not in self.state.isr:
             self._expand_isr(broker_id)
         if follower.end_offset != self.log.end_offset:
@@ -312,13 +311,13 @@ class SimulatedPartition:
         """Note that a session of a follower no longer has this partition."""
         follower = self.followers.get(broker_id)
         if follower is not None and follower.presence is presence:
-            self._note_caught_up(follower)
+            self._note_caught_up(follower, self._host.now_s())
             follower.presence = None
 
-    def _note_caught_up(self, follower: Follower) -> None:
+    def _note_caught_up(self, follower: Follower, now_s: float) -> None:
         """Count a follower that has the whole log as caught up at the last use of its session."""
         if follower.end_offset == self.log.end_offset and (presence := follower.presence) is not None:
-            seen_s = self._host.now_s() if presence.is_waiting else presence.seen_s
+            seen_s = now_s if presence.is_waiting else presence.seen_s
             follower.caught_up_s = max(follower.caught_up_s, seen_s)
 
     def _expand_isr(self, broker_id: int) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -74,15 +75,15 @@ class ReplicaFetcher:
     def _end_links(self) -> None:
         for leader, link in list(self._links.items()):
             if self._address(leader) != link.address:
-                self._links.pop(leader).scope.cancel()
+                self._links.pop(leader).end()
         self._replicas.changed.notify()
 
 
 class _Link:
-    """Runs a session with the leader at one address, until `scope` is cancelled."""
+    """Runs a session with the leader at one address, until `end`."""
 
     def __init__(self, broker: BrokerState, session: FollowerSession, leader: int, address: tuple[str, int]) -> None:
-        self.address, self.scope = address, trio.CancelScope()
+        self.address, self._scope, self._has_ended = address, trio.CancelScope(), False
         self._broker, self._session, self._leader = broker, session, leader
         self._versions: NodeApiVersions | None = None
         self._backoff_s = 0.0
@@ -96,7 +97,7 @@ class _Link:
     async def run(self) -> None:
         """Fetch, and reconnect after errors."""
         session = self._session
-        with self.scope:
+        with self._scope:
             while True:
                 with suppress(*CONNECTION_ERRORS), trio.CancelScope() as self._timeout:
                     async with connect_to_broker(self._broker, self._leader, "fetcher-0", self._versions) as connection:
@@ -106,6 +107,11 @@ class _Link:
                 session.reset()
                 self._versions, self._backoff_s = None, session.settings.next_backoff_s(self._backoff_s)
                 await trio.sleep(self._backoff_s)
+
+    def end(self) -> None:
+        """Stop fetching, and apply no further response."""
+        self._has_ended = True
+        self._scope.cancel()
 
     def pass_on_news(self) -> None:
         """End the wait of the current Fetch if the session has new partitions.
@@ -125,7 +131,7 @@ class _Link:
         """Fetch on one connection. Returns whether the session goes on. Raises CONNECTION_ERRORS."""
         broker, session = self._broker, self._session
         self._versions, version = connection.versions, connection.version(ApiKey.FETCH)
-        while not self.scope.cancel_called:
+        while not self._has_ended:
             self._has_news = False
             if (request := session.next_request()) is None:
                 self._timeout.deadline, self._woken = float("inf"), trio.Event()
@@ -133,13 +139,15 @@ class _Link:
                     await self._woken.wait()
                 continue
             set_replica(request, version, broker.broker_id, broker.epoch)
-            self._timeout.deadline = trio.current_time() + request.max_wait_ms / 1000 + REQUEST_TIMEOUT_S
+            deadline_s = math.ceil(trio.current_time() + request.max_wait_ms / 1000 + REQUEST_TIMEOUT_S)
+            if deadline_s != self._timeout.deadline:  # Whole seconds spare most requests a new timer.
+                self._timeout.deadline = deadline_s
             self._waiting = connection
             try:
                 response = await connection.ask(request, version, FetchResponseData)
             finally:
                 is_interrupted, self._waiting = self._waiting is None, None
-            if response.error_code or self.scope.cancel_called:
+            if response.error_code or self._has_ended:
                 break
             out_of_range, self._backoff_s = session.on_response(response), 0.0
             if is_interrupted:
@@ -160,7 +168,7 @@ class _Link:
         request = offsets.ListOffsetsRequestData(self._broker.broker_id, topics=list(topics.values()))
         self._timeout.deadline = float("inf")
         response = await connection.send(request)
-        for topic in () if self.scope.cancel_called else response.topics:
+        for topic in () if self._has_ended else response.topics:
             for each in topic.partitions:
                 if not each.error_code and each.offset >= 0 and (topic.name, each.partition_index) in asked:
                     self._session.on_start_offset(*asked[topic.name, each.partition_index], each.offset)

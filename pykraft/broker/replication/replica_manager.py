@@ -9,6 +9,7 @@ from typing import Final, TypeAlias
 
 import trio
 
+from pykraft.broker.purgatory import Delayed
 from pykraft.broker.rate import Rate
 from pykraft.broker.replication.follower_session import FetchSettings, FollowerSession
 from pykraft.broker.replication.partition import SimulatedPartition
@@ -62,7 +63,9 @@ class ReplicaManager:
         self.isr_check_s = math.inf
         """The time when `isr_proposals` has to be called next."""
         self.on_earlier_isr_check: Callable[[], object] = lambda: None
-        self._broker, self._clock = broker, clock
+        self.now_s = clock
+        """Returns the time of the event loop."""
+        self._broker = broker
         self._leadership_watchers: list[LeadershipWatcher] = []
         self._isr_checks: dict[SimulatedPartition, None] = {}
         self._failed: set[TopicPartition] = set()
@@ -318,10 +321,6 @@ class ReplicaManager:
 
     # -- the host of the replicas --------------------------------------------------------------------------------
 
-    def now_s(self) -> float:
-        """Return the time of the event loop."""
-        return self._clock()
-
     def wall_time_ms(self) -> int:
         """Return the time since 1970."""
         return self.storage.wall_time_ms()
@@ -363,19 +362,19 @@ async def wait_for(replicas: Collection[SimulatedPartition], condition: Callable
     """Wait until `condition` holds after a change of a replica, or until the timeout."""
 
     def check() -> None:
-        if not waiting.cancel_called and condition():
-            waiting.cancel()
+        if condition():
+            delayed.complete()
 
     if timeout_s <= 0 or condition():
         return
-    with trio.move_on_after(timeout_s) as waiting:
+    delayed = Delayed()
+    for replica in replicas:
+        replica.watchers[check] = None
+    try:
+        await delayed.wait(timeout_s)
+    finally:
         for replica in replicas:
-            replica.watchers[check] = None
-        try:
-            await trio.sleep_forever()
-        finally:
-            for replica in replicas:
-                replica.watchers.pop(check, None)
+            replica.watchers.pop(check, None)
 
 
 async def wait_for_commits(appends: Sequence[tuple[SimulatedPartition, int]], timeout_s: float) -> list[ErrorCode]:
@@ -389,17 +388,16 @@ async def wait_for_commits(appends: Sequence[tuple[SimulatedPartition, int]], ti
         if result is not None:
             del replica.watchers[watchers.pop(position)]
             if not watchers:
-                complete.set()
+                delayed.complete()
 
     if None in results and timeout_s > 0:
-        complete = trio.Event()
+        delayed = Delayed()
         for position, (replica, _) in enumerate(appends):
             if results[position] is None:
                 watchers[position] = partial(check, position)
                 replica.watchers[watchers[position]] = None
         try:
-            with trio.move_on_after(timeout_s):
-                await complete.wait()
+            await delayed.wait(timeout_s)
         finally:
             for position, watcher in watchers.items():
                 appends[position][0].watchers.pop(watcher, None)

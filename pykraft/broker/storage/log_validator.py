@@ -163,7 +163,8 @@ def validate(batch: bytes, config: LogConfig, partition: str, now_ms: int) -> by
     latest_ms, are_consecutive = _check_records(header, records, config, partition, now_ms)
     target = codec if config.compression is None else config.compression
     attributes = header.attributes & ~(COMPRESSION_MASK | LOG_APPEND_TIME_ATTRIBUTE) | target
-    stored = header._replace(attributes=attributes, max_timestamp_ms=latest_ms)
+    is_right = attributes == header.attributes and latest_ms == header.max_timestamp_ms
+    stored = header if is_right else header._replace(attributes=attributes, max_timestamp_ms=latest_ms)
     if config.has_log_append_time:
         stored = header._replace(attributes=attributes | LOG_APPEND_TIME_ATTRIBUTE, max_timestamp_ms=now_ms)
     if codec and target == codec and not are_consecutive:  # Kafka leaves the offsets in an uncompressed batch alone.

@@ -35,6 +35,8 @@ RECORDS_READ_MAX: Final = 1_000_000
 """The number of records in a batch: the most that librdkafka can be told to send."""
 _TIMESTAMP_SPAN_MS: Final = 2**31
 """More than any delta that `summarize` reads."""
+_STAMP: Final = struct.Struct(">qii")
+"""The base offset, the length and the leader epoch, with which a batch begins."""
 _MARKER_KEY, _MARKER_VALUE = struct.Struct(">hh"), struct.Struct(">hi")
 """A version, and then the type of the control record or the coordinator epoch."""
 
@@ -122,8 +124,7 @@ def with_crc(header: BatchHeader, body: bytes) -> bytes:
 
 def stamped(batch: bytes, base_offset: int, leader_epoch: int) -> bytes:
     """Return a validated batch as the leader stores it. The CRC covers neither field."""
-    header = read_header(batch)._replace(base_offset=base_offset, leader_epoch=leader_epoch)
-    return HEADER.pack(*header) + memoryview(batch)[HEADER_SIZE:]
+    return _STAMP.pack(base_offset, len(batch) - LENGTH_OVERHEAD, leader_epoch) + memoryview(batch)[_STAMP.size :]
 
 
 def split_batches(data: bytes) -> Iterator[bytes]:

@@ -1,0 +1,61 @@
+"""Where requests wait for records or for followers. As in Kafka's purgatory, the short waits share one timer.
+
+Most waits end within a millisecond. A timer of its own and its cancellation would cost each more than its other work.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+import trio
+from trio.lowlevel import Abort, Task
+
+TICK_S: Final = 0.02
+"""After at most this long, a wait gets its own timer and notices an interruption."""
+
+_PARKED: Final = trio.lowlevel.RunVar[dict["Delayed", Task] | None]("purgatory", None)
+"""The waits that have begun since the last tick, while another tick is due."""
+
+
+class Delayed:
+    """One wait of one task, which `complete` ends."""
+
+    __slots__ = ("_is_complete", "_parked", "_scope")
+
+    def __init__(self) -> None:
+        self._is_complete = False
+        self._parked: dict[Delayed, Task] = {}
+        self._scope: trio.CancelScope | None = None
+
+    def complete(self) -> None:
+        """End the wait. Further calls do nothing."""
+        self._is_complete = True
+        if self in self._parked:
+            trio.lowlevel.reschedule(self._parked.pop(self))
+        elif self._scope is not None:
+            self._scope.cancel()
+
+    async def wait(self, timeout_s: float, interruption: Callable[[], Awaitable[object]] = trio.sleep_forever) -> None:
+        """Return after `complete`, after the timeout, or when `interruption` returns."""
+        deadline_s = trio.current_time() + timeout_s
+        if timeout_s > TICK_S and not self._is_complete:
+            if (parked := _PARKED.get()) is None:
+                _PARKED.set(parked := {})
+                trio.lowlevel.spawn_system_task(_tick, parked)
+            self._parked, parked[self] = parked, trio.lowlevel.current_task()
+            await trio.lowlevel.wait_task_rescheduled(self._abort)
+        if not self._is_complete:
+            with trio.CancelScope(deadline=deadline_s) as self._scope:
+                await interruption()
+
+    def _abort(self, _: object) -> Abort:
+        del self._parked[self]
+        return Abort.SUCCEEDED
+
+
+async def _tick(parked: dict[Delayed, Task]) -> None:
+    await trio.sleep(TICK_S)
+    _PARKED.set(None)
+    while parked:
+        trio.lowlevel.reschedule(parked.popitem()[1])
