@@ -51,8 +51,16 @@ def test_secured_cluster_is_migrated_with_its_own_settings(tmp_path, real_nodes,
     assert "advertised.listeners in /config/brokers" in result["replaced"]["addresses"]
     assert "anonymous-super-user" not in log, "a finding about the lab's own files"
     assert "restart each with" not in caplog.text
+    assert "fenced-broker-listed" in caplog.text
     assert "not-compared" not in log
     assert "site-secret" not in log + json.dumps(result)
+
+
+@pytest.mark.integration
+def test_controllers_like_kafkas_avoid_no_problem(tmp_path, real_nodes, rehearse, caplog):
+    code, _, log = rehearse(write_cluster(tmp_path, real_nodes), "--timeout", "60", "--like-kafka")
+    assert code == 0, log
+    assert "fenced-broker-listed" not in caplog.text
 
 
 @pytest.mark.integration

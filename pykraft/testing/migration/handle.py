@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, Literal, TypeAlias, cast
 
@@ -236,7 +237,8 @@ class KafkaMigration:
         if stage not in (STAGES[0], FINALIZED):
             handle = self.controller
             if handle.read(lambda image: image.zk_migration_state.name) == "MIGRATION":
-                handle.migration.wait("DUAL_WRITE", timeout_s)
+                with suppress(FaultError):  # Before 3.6.2, Kafka does not show the state.
+                    handle.migration.wait("DUAL_WRITE", timeout_s)
 
     def rollback(self, *, accept: Sequence[str] = (), timeout_s: float = STEP_TIMEOUT_S) -> None:
         """Return to ZooKeeper mode, as `pykraft migration rollback` does. `advance` then begins a new migration.

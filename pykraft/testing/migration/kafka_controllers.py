@@ -32,6 +32,7 @@ from pykraft.testing.searches import ImageCondition
 from pykraft.testing.set_up_calls import SetUpCalls
 
 RETRY_INTERVAL_S: Final = 0.1
+SILENT_VERSIONS: Final = ("3.6.0", "3.6.1")
 _INSTANCE_MEMBERS: Final = ("rules", "journal", "events", "controllers", "broker_session_timeout_ms")
 
 T = TypeVar("T")
@@ -152,6 +153,9 @@ class _DriverLog:
 
     def wait(self, state: str, timeout_s: float = 10.0) -> None:
         """Wait until the active controller has entered this state since its start. Raises WaitTimeoutError."""
+        for version in SILENT_VERSIONS:
+            if any(node.process.has_logged(f"Kafka version: {version} ") for node in self._processes.values()):
+                raise FaultError(f"Kafka {version} does not log the states of its migration: use 3.6.2 or later")
         line = f" to {state_named(state).name} state"
         if not poll(
             lambda: self._processes[self._leader_id()].process.has_logged(line), timeout_s, interval_s=RETRY_INTERVAL_S

@@ -14,6 +14,7 @@ from pykraft.cli.controller_settings import configure
 from pykraft.cli.main import parse
 from pykraft.migration.differences import Differences
 from pykraft.migration.operations import repair
+from pykraft.protocol.messages.create_delegation_token_request import CreateDelegationTokenRequestData
 from pykraft.testing import kafka_migration, quorum
 from pykraft.testing.handle import group_of
 from pykraft.zookeeper import paths
@@ -33,8 +34,8 @@ def like_kafka(request):
 
 @pytest.fixture
 def m(like_kafka):
-    topics = {"orders": 1, "witness": 1}
-    with kafka_migration(simulated=True, like_kafka=like_kafka, topics=topics, **twins.AUTHORIZER) as m:
+    options = {"topics": {"orders": 1, "witness": 1}, "delegation_token_secret_key": "secret", **twins.AUTHORIZER}
+    with kafka_migration(simulated=True, like_kafka=like_kafka, **options) as m:
         m.advance("dual-write")
         yield m
         assert not (like_kafka and told(m.controller))
@@ -93,6 +94,27 @@ def test_quotas(m, like_kafka):
     missing(m)
     assert m.zookeeper.get_children(paths.CONFIG_IPS) == ["%3A%3A1" if like_kafka else "::1"]
     assert like_kafka or told(m.controller).keys() == {"last-quota", "escaped-address"}
+
+
+def test_a_new_token(m, like_kafka):
+    group_of(m.controller).set_up("token", CreateDelegationTokenRequestData(max_lifetime_ms=-1))
+    assert missing(m) == []
+    assert ("token_changes" in m.zookeeper.get_children("/delegation_token")) != like_kafka
+    assert like_kafka or [*told(m.controller)] == ["token-not-announced"]
+
+
+@pytest.mark.nightly
+@pytest.mark.expiry
+def test_a_quorum_like_kafkas_fails_over_and_rolls_back():
+    with kafka_migration(simulated=True, like_kafka=True, controllers=3, topics={"orders": 1}) as m:
+        m.advance("dual-write")
+        m.controller.kill_leader()
+        m.controller.start()
+        m.controller.migration.wait("DUAL_WRITE", TIMEOUT_S)
+        assert missing(m) == []
+        m.advance("kraft-brokers")
+        m.rollback()
+        assert twins.in_zookeeper(m)[1] == [1, 2]
 
 
 def test_zookeeper_is_down(m, like_kafka):
