@@ -24,6 +24,8 @@ LOGS_SHOWN_MAX: Final = 10
 _SNAPSHOT_ID: Final = re.compile(r"(\d{20})-(\d{10})")
 _STATE_FILES: Final = frozenset(
     {"meta.properties", "partition.metadata", "quorum-state", "leader-epoch-checkpoint", BOOTSTRAP_NAME}
+    # A recovery needs these to tell where a broker's replicas begin and end.
+    | {".kafka_cleanshutdown", *(f"{each}-offset-checkpoint" for each in ("recovery-point", "log-start", "cleaner"))}
 )
 _SET_ASIDE: Final = ".deleted", ".part", ".swap", ".cleaned", DAMAGED_SUFFIX
 _MACOS_PREFIX: Final = "._"

@@ -261,3 +261,20 @@ def test_topics_of_a_diverged_copy_are_named(log, tmp_path, capsys):
 def test_copies_with_different_cluster_ids_diverge(log, tmp_path, capsys):
     write_meta_properties(shutil.copytree(tmp_path / "c", tmp_path / "other"), MetaProperties("A" * 21 + "w", 9))
     assert [each["conflict"] for each in objects(capsys, "compare", "c", "other", code=1)] == [False, True]
+
+
+def test_a_topic_that_was_created_again_is_left_to_the_operator(log, tmp_path, capsys):
+    old = replica(tmp_path, 1, 0, 5)
+    write_replica(node(tmp_path / "b2", 2), "a-0", topic_id("again"), messages(3, 0), [(0, 0)])
+    assert "Move the directories of the deleted topic" in refusal(capsys, "c", "b1", "b2")
+    shutil.rmtree(old)
+    found, image, _ = recovered(capsys, "c", "b1", "b2", "--lost-broker=1")
+    assert (found["replaced_topics"], image.topics_by_name["a"].id) == (["a"], topic_id("again"))
+
+
+def test_an_archive_shows_the_deletion_that_the_best_replica_has_missed(log, tmp_path, capsys):
+    data, _ = replica(tmp_path, 1, 0, 5).parent, replica(tmp_path, 2, 0, 6)
+    shutil.copytree(log.path, data / METADATA_DIRECTORY)
+    write_offsets(data / "log-start-offset-checkpoint", {("a", 0): 3})
+    found, _, _ = recovered(capsys, shutil.make_archive("one", "gztar", data), "b2")
+    assert found["deletions"] == [{"topic": "a", "partition": 0, "offset": 3}]

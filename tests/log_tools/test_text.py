@@ -94,6 +94,7 @@ PASTED = {
         textwrap.fill(line, 72, break_long_words=False, break_on_hyphens=False) for line in text.splitlines()
     ),
     "wrapped by a terminal": wrapped,
+    "with a record quoted": lambda text: f"{(one := re.search('{.type...TOPIC.*', text)[0])}\n{text}Why {one}?",
     "twice": lambda text: text + text,
 }
 

@@ -108,6 +108,9 @@ class Parser:
         self._batch, self._batch_number = _Batch(), 0
         self._last = TextRecord(0, UNKNOWN, 0, 0, None, None)
         self._next_in_batch = 0
+        self._loose: set[int] = set()
+        """The places in `records` of those that came without an offset or a batch."""
+        self._has_offsets = False
 
     def read(self, lines: Iterable[str]) -> Iterator[None]:
         """Take the lines of a text, and yield after each entry."""
@@ -118,6 +121,15 @@ class Parser:
                 getattr(self, f"_on_{kind}")(text)
             yield
         self._end_batch(None)
+        self._drop_quotations()
+
+    def _drop_quotations(self) -> None:
+        """Leave out the records without an offset that only repeat one with an offset, as the text of a ticket does."""
+        if self._loose and self._has_offsets:
+            numbered = {each.value for at, each in enumerate(self.records) if at not in self._loose}
+            quoted = {at for at in self._loose if self.records[at].value in numbered}
+            self.records = [each for at, each in enumerate(self.records) if at not in quoted]
+            self.unnumbered -= len(quoted)
 
     def _end_batch(self, next_offset: int | None) -> None:
         """Payloads get their offsets by counting, which is wrong if a line among them is missing."""
@@ -172,7 +184,7 @@ class Parser:
         if found is None or (value is None and "key" not in text):  # A line that was cut may end inside a number.
             self.unplaced += 1
             return
-        offset, batch = int(found[1]), self._batch
+        offset, batch, self._has_offsets = int(found[1]), self._batch, True
         is_inside = batch.first <= offset <= batch.last
         self.unnumbered += not found[2] and not is_inside
         timestamp_ms = int(found[2]) if found[2] else batch.timestamp_ms if is_inside else self._last.timestamp_ms
@@ -181,19 +193,22 @@ class Parser:
     def _on_payload(self, text: str) -> None:
         """Take a record of --skip-record-metadata, whose batch tells the offset."""
         batch, (control_type, value) = self._batch, _content(text)
-        if self._next_in_batch <= batch.last and not batch.is_control:
+        is_numbered = self._last.batch == self._batch_number and self._last.offset >= self._next_in_batch
+        if self._next_in_batch <= batch.last and not batch.is_control and not is_numbered:
             self._add(self._next_in_batch, batch.epoch, batch.timestamp_ms, control_type, value, True)
             self._next_in_batch += 1
         elif value is None:
             self.unplaced += 1
         else:
             self.unnumbered += 1
+            self._loose.update([len(self.records)] if self._target is self.records else ())
             self._add(self._last.offset + 1, UNKNOWN, self._last.timestamp_ms, control_type, value, False)
 
     def _on_json(self, text: str) -> None:
         found = _object(text)
         numbers = [found.get(name) for name in ("offset", "epoch", "timestamp")]
         if all(type(each) is int and 0 <= each < 10**18 for each in numbers) and found["epoch"] < 2**31:
+            self._has_offsets = True
             kind = ControlRecordType.__members__.get(str(found.get("type")))
             value = _metadata_value(found) if kind is None else _control_value(kind, found.get("data"))
             self._add(found["offset"], found["epoch"], found["timestamp"], kind, value, False)
