@@ -137,10 +137,12 @@ def test_an_internal_topic_is_not_compacted_while_an_absent_replica_may_diverge(
         with c.inject("pause_replication", broker=2), c.inject("pause_replication", broker=3):
             first.side.state = "paused followers"
             assert first.commit("a", 999) == "REQUEST_TIMED_OUT"
+            c.broker(1).pause_replication()  # Or it would truncate during its shutdown.
             c.broker(1).shut_down(DEADLINE_S)
         second = lead(2, 3, 4, 1)
         assert not any(second.commit("b", each) for each in range(40))
         c.broker(4).start()
         assert lead(4, 2, 3, 1).offset("a") == 1
+        c.broker(1).resume_replication()
         c.broker(1).start()
         assert lead(1, 2, 3, 4).offset("a") == 1
