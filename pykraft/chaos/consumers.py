@@ -7,14 +7,19 @@ from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Se
 from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 
+from pykraft.chaos.causes import DROP_RECORDS
+from pykraft.chaos.commits import GroupCommits
 from pykraft.chaos.evidence import Evidence
 from pykraft.chaos.markers import transaction_of
 from pykraft.chaos.ranges import Ranges
+from pykraft.image.model import TopicPartition
 from pykraft.log.batch import BatchHeader
 from pykraft.protocol.errors import ErrorCode
 
 PartitionName: TypeAlias = tuple[str, int]
 _KEEP_POLLING: Final = "keep polling after errors; if the application does, try a later version of the client"
+_FOLLOWER_RESPONSES: Final = 10
+"""A reader without a group follows a partition once this many responses have brought it to the end."""
 _RESTORE_CONSUMER: Final = "-restore-consumer"
 """The end of the client id with which Kafka Streams reads a changelog until a store is restored, and no further."""
 
@@ -59,6 +64,9 @@ class _Position:
     was_at_end: bool = False
     is_read_committed: bool = False
     out_of_range_s: float | None = None
+    first_offset: int | None = None
+    has_records: bool = False
+    times_at_end: int = 0
 
 
 class _Joined(NamedTuple):
@@ -71,7 +79,10 @@ class _Joined(NamedTuple):
 
 
 class Behind(NamedTuple):
-    """A group, or the consumers without one, that has not reached an offset of a partition."""
+    """A group, or the consumers without one, that has not reached an offset of a partition.
+
+    `may_be_done`: the reader has no group, has got records and does not follow the partition.
+    """
 
     name: PartitionName
     group: str | None
@@ -80,14 +91,23 @@ class Behind(NamedTuple):
     wanted: int
     broker: int
     moved_s: float
+    fetched_s: float
+    may_be_done: bool
 
 
 class Consumers:
-    """The consumers by client id. A Fetch names no group, so a client's group is the one in its other requests."""
+    """The consumers by client id. A Fetch names no group, so a client's groups are those in its other requests.
+
+    `commits` has the groups that have tried to commit. `reread` has the topics of the redelivered records.
+    `latest_client` was the last to be sent records.
+    """
 
     def __init__(self) -> None:
         self.records_sent = self.records_redelivered = 0
         self.longest_stall_s = 0.0
+        self.commits: dict[str, GroupCommits] = {}
+        self.latest_client = ""
+        self.reread: set[str] = set()
         self._groups = defaultdict[str, set[str]](set)
         self._joined: dict[str, _Joined] = {}
         self._positions = defaultdict[PartitionName, dict[str, _Position]](dict)
@@ -131,8 +151,44 @@ class Consumers:
                 what = f"it began to join the group for topic {topic}, and has never fetched"
                 yield Evidence("stalled", what, _KEEP_POLLING, time_s, time_s + 1, client, group, topic, broker=broker)
 
-    def _group_of(self, client: str) -> str | None:
-        return ", ".join(sorted(self._groups.get(client, ()))) or None
+    def _groups_of(self, client: str, topic: str) -> list[str]:
+        """Return the groups of a client id, except those that are known to subscribe to other topics."""
+        groups, joined = sorted(self._groups.get(client, ())), self._joined
+        return [each for each in groups if each not in joined or topic in (joined[each].topics or [topic])]
+
+    def _group_of(self, client: str, topic: str) -> str | None:
+        return ", ".join(self._groups_of(client, topic)) or None
+
+    def committing(self) -> list[GroupCommits]:
+        """Return the groups that commit their progress, with all partitions that they read of their topics. A single
+        commit from outside a group is no progress: tools set offsets so."""
+        for (topic, partition), positions in self._positions.items():
+            for client, each in positions.items():
+                for group in filter(None, map(self.commits.get, self._groups_of(client, topic))):
+                    if topic in group.topics and each.first_offset is not None:
+                        group.expect(topic, TopicPartition(each.topic_id, partition), each.first_offset)
+        joined = {group for each in self._groups.values() for group in each}
+        return [each for name, each in self.commits.items() if name in joined or each.advances > 1]
+
+    def without_commits(self) -> list[str]:
+        """Name the groups, and the readers without one, that have been sent records and have committed none."""
+        found, committing = set[str](), {each.name: each.client for each in self.committing()}
+        for (topic, _), positions in self._positions.items():
+            for client in (client for client, each in positions.items() if each.has_records):
+                groups = self._groups_of(client, topic)
+                found.update(f"group {each!r}" for each in groups if each not in committing)
+                if not (groups or client in committing.values() or client.endswith(_RESTORE_CONSUMER)):
+                    found.add(f"consumer {client!r}")
+        return sorted(found)
+
+    def committed_offsets(self) -> dict[TopicPartition, int]:
+        """Return for each partition the offset that all its groups have committed."""
+        offsets = (each for group in self.committing() for each in group.offsets.items())
+        return dict(sorted(offsets, key=lambda each: -each[1]))
+
+    def sent_offsets(self) -> dict[TopicPartition, int]:
+        """Return for each partition the offset after the last record that a consumer was sent."""
+        return {TopicPartition(*key): end for key, each in self._sent.items() for _, end in each}
 
     def on_fetch(self, name: PartitionName, bounds: Bounds, fetched: Fetched) -> None:
         """Note one partition of a Fetch that has ended."""
@@ -142,13 +198,16 @@ class Consumers:
             known = self._positions[name][client] = _Position(bounds.topic_id, -1, fetched.broker, now_s, now_s)
         if fetched.sent:
             self._on_sent(name, bounds.topic_id, fetched)
+            known.has_records, self.latest_client = True, client
+        if known.first_offset is None:
+            known.first_offset = fetched.offset
         if fetched.arrived_s < known.arrived_s:
             return  # A broker has held this request, and a fetch session would not state the later position again.
         offset = known.offset if fetched.offset is None else fetched.offset
         if known.out_of_range_s is not None and offset > known.offset and self._committed.get(key):
             what = "{records} {were} passed over by a reset after OFFSET_OUT_OF_RANGE"
             found = Evidence("skipped", what, "use auto.offset.reset=earliest", known.out_of_range_s, now_s, client)
-            self._pass(name, bounds, known.offset, offset, found, ("delete_records",))
+            self._pass(name, bounds, known.offset, offset, found, ("delete_records", "recreate_topic", *DROP_RECORDS))
         if offset != known.offset or fetched.error == ErrorCode.NONE:
             known.out_of_range_s = None
         if fetched.error == ErrorCode.OFFSET_OUT_OF_RANGE:
@@ -158,17 +217,20 @@ class Consumers:
             known.offset, known.moved_s = offset, now_s
         known.broker, known.is_read_committed = fetched.broker, fetched.is_read_committed
         known.was_at_end = offset >= bounds.readable(is_read_committed=fetched.is_read_committed)
+        known.times_at_end += bool(fetched.sent) and known.was_at_end
         known.arrived_s, known.fetched_s = fetched.arrived_s, now_s
 
     def _on_sent(self, name: PartitionName, topic_id: bytes, fetched: Fetched) -> None:
         start = fetched.sent[0].base_offset if fetched.offset is None else fetched.offset
-        own = self._sent_to[topic_id, name[1], self._group_of(fetched.client)]
+        own = self._sent_to[topic_id, name[1], self._group_of(fetched.client, name[0])]
         for each in fetched.sent:
             if each.is_control:
                 continue
             offsets = max(start, each.base_offset), each.next_offset
             self.records_sent += min(each.record_count, offsets[1] - offsets[0])
-            self.records_redelivered += min(each.record_count, sum(b - a for a, b in own.within(*offsets)))
+            if again := own.within(*offsets):
+                self.records_redelivered += min(each.record_count, sum(b - a for a, b in again))
+                self.reread.add(name[0])
             if not fetched.is_read_committed and transaction_of(each) is not None:
                 self._sent_uncommitted[fetched.client, name, topic_id].add(*offsets)
         own.add(start, fetched.sent[-1].next_offset)
@@ -182,15 +244,33 @@ class Consumers:
             counts[client] += sum(b - a for each in sent for a, b in aborted(topic_id, name[1]).within(*each))
         return +counts
 
-    def on_commit(
+    def _commits_of(
+        self, name: PartitionName, bounds: Bounds, client: str, group: str, offset: int, now_s: float
+    ) -> GroupCommits:
+        starts = [each.first_offset for each in self._positions.get(name, {}).values() if each.first_offset is not None]
+        member = self._joined[group].client if group in self._joined else client
+        commits = self.commits.setdefault(group, GroupCommits(group, member, now_s))
+        commits.expect(name[0], TopicPartition(bounds.topic_id, name[1]), min([offset, *starts]))
+        return commits
+
+    def on_failed_commit(
         self, name: PartitionName, bounds: Bounds, client: str, group: str, offset: int, now_s: float
     ) -> None:
-        """Note an offset that the coordinator has accepted."""
+        """Note an offset that got an error or no response."""
+        commits = self._commits_of(name, bounds, client, group, offset, now_s)
+        commits.failed_s = commits.failed_s or now_s
+
+    def on_commit(
+        self, name: PartitionName, bounds: Bounds, client: str, group: str, offset: int, now_s: float
+    ) -> bool:
+        """Note an offset that the coordinator has accepted, and return whether its group has advanced."""
         committed = self._committed[bounds.topic_id, name[1]]
         before, committed[group] = committed.get(group, offset), offset
         what = "{records} {were} passed over by a commit before any consumer was sent them"
         advice = "commit only the offset after the last record that was processed"
         self._pass(name, bounds, before, offset, Evidence("skipped", what, advice, now_s, now_s, client, group), None)
+        commits = self._commits_of(name, bounds, client, group, offset, now_s)
+        return commits.add(TopicPartition(bounds.topic_id, name[1]), offset, now_s)
 
     def _pass(
         self,
@@ -202,7 +282,7 @@ class Consumers:
         suspects: tuple[str, ...] | None,
     ) -> None:
         key = bounds.topic_id, name[1]
-        group = found.group or self._group_of(found.client or "")
+        group = found.group or self._group_of(found.client or "", name[0])
         found = found._replace(group=group, topic=name[0], partition=name[1], suspects=suspects)
         for unsent in self._sent[key].missing(max(start, bounds.start), end):
             for first, after in self._reported[key].missing(*unsent):
@@ -225,16 +305,23 @@ class Consumers:
                 if (each.fetched_s < since_s and each.was_at_end) or client.endswith(_RESTORE_CONSUMER):
                     continue
                 is_valid = each.topic_id == bounds.topic_id and each.out_of_range_s is None
-                offset, group = each.offset if is_valid else -1, self._group_of(client)
+                offset, group = each.offset if is_valid else -1, self._group_of(client, name[0])
+                end = bounds.readable(is_read_committed=each.is_read_committed)
+                if is_valid and end - 1 in self._sent_to[bounds.topic_id, name[1], group]:
+                    offset = max(offset, end)  # Another reader with this client id may have fetched since.
                 if group not in best or offset > best[group].offset:
-                    end = bounds.readable(is_read_committed=each.is_read_committed)
-                    best[group] = Behind(name, group, client, offset, end, each.broker, each.moved_s)
+                    may_be_done = group is None and each.has_records and each.times_at_end < _FOLLOWER_RESPONSES
+                    best[group] = Behind(
+                        name, group, client, offset, end, each.broker, each.moved_s, each.fetched_s, may_be_done
+                    )
             yield from (each for each in best.values() if max(each.offset, bounds.start) < each.wanted)
 
     def sample(self, current: Mapping[PartitionName, Bounds], since_s: float, now_s: float) -> None:
         """Measure how long consumers stay where they are while records wait for them."""
         before, self._behind_since_s = self._behind_since_s, {}
         for each in self.behind(current, since_s):
+            if each.may_be_done:
+                continue
             key = each.name, each.group
             self._behind_since_s[key] = max(before.get(key, now_s), each.moved_s)
             self.longest_stall_s = max(self.longest_stall_s, now_s - self._behind_since_s[key])

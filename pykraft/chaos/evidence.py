@@ -4,15 +4,30 @@ from __future__ import annotations
 
 from typing import Final, Literal, NamedTuple, TypeAlias, get_args
 
-Kind: TypeAlias = Literal["lost", "duplicated", "reordered", "skipped", "stalled", "crashed", "left_open"]
+Kind: TypeAlias = Literal[
+    "lost", "duplicated", "reordered", "skipped", "stalled", "crashed", "left_open", "abandoned", "missing", "repeated"
+]
 KINDS: Final[tuple[Kind, ...]] = get_args(Kind)
+NO_RESPONSE: Final = "no response"
+PRODUCER_APIS: Final = frozenset({
+    "Produce", "InitProducerId", "FindCoordinator", "AddPartitionsToTxn", "AddOffsetsToTxn", "TxnOffsetCommit",
+    "EndTxn",
+})  # fmt: skip
+
+
+class Doubt(NamedTuple):
+    """The reason why some kinds cannot pass. With `voids_run`, a run without a finding has no verdict."""
+
+    kinds: tuple[Kind, ...]
+    reason: str
+    voids_run: bool = False
 
 
 class Evidence(NamedTuple):
     """Records, or a client, that came to harm between two times in seconds since 1970.
 
     `what` is the finding's sentence, with `{records}` for "12 records of orders-1" and `{were}` for the verb. `start`
-    is the first offset, or -1 if the records have none. `api` and `broker` are those of the request that failed.
+    is the first offset, or -1 if the records have none. `api`, `broker` and `error` are those of the failed request.
     """
 
     kind: Kind
@@ -30,3 +45,4 @@ class Evidence(NamedTuple):
     broker: int | None = None
     suspects: tuple[str, ...] | None = ()
     """The names of the faults that have this effect; None if the application needs no fault for it."""
+    error: str | None = None

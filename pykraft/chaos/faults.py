@@ -7,6 +7,7 @@ the manual take the name, the options and the description from it. `pykraft.test
 from __future__ import annotations
 
 import inspect
+import math
 import re
 from collections.abc import Mapping
 from types import MappingProxyType
@@ -430,6 +431,26 @@ class AlterConfigs(Fault, frozen=True, kw_only=True):
     delete: Annotated[list[str] | None, _about("the configs that go back to their defaults")] = None
 
 
+class RestartApplication(Fault, frozen=True, kw_only=True):
+    """`pykraft chaos` ends its application at the next moment when that has work in hand, and starts it again."""
+
+    sentence = "the application gets {signal} {subject}, and starts again"
+    signal: Annotated[Literal["SIGKILL", "SIGTERM"], _about("SIGKILL or SIGTERM")] = "SIGKILL"
+
+
+_RULE_ACTIONS: Final = {
+    "delay_s": "wait for {} s", "hold": "are held", "error": "get {}", "drop": "are ignored",
+    "close": "lose their connection", "lose_response": "lose their response", "truncate": "get a cut response",
+    "corrupt": "get a batch with a damaged {}", "respond": "get a given response", "change": "get a changed response",
+    "change_request": "are changed",
+}  # fmt: skip
+_RULE_SELECTORS: Final = {
+    "version": " of version {}", "client_id": " of client {!r}", "topic": " for {}", "partition": "-{}",
+    "broker": " at broker {}",
+}  # fmt: skip
+_RULE_LIMITS: Final = {"probability": "{:.0%} of them", "every": "one in {}", "nth": "from number {} on"}
+
+
 class On(Lasting, frozen=True, kw_only=True):
     """A rule for requests, with the options of `on`, as a step of a schedule."""
 
@@ -440,10 +461,14 @@ class On(Lasting, frozen=True, kw_only=True):
         ON.make(Rules(), self.rule)
 
     def describe(self, subject: str) -> str:
-        harm = "lost" if self.rule.get("lose_response") else "cut short" if "truncate" in self.rule else None
-        if harm is None or self.rule.keys() - {"api", "lose_response", "truncate", "times"} != {"probability"}:
-            return subject
-        return f"{self.rule['probability']:.0%} of {self.rule['api']} responses are {harm}"
+        rule = {key: value for key, value in self.rule.items() if value is not False and value is not None}
+        actions = [words.format(rule[key]) for key, words in _RULE_ACTIONS.items() if key in rule]
+        selectors = "".join(words.format(rule[key]) for key, words in _RULE_SELECTORS.items() if key in rule)
+        limits = [words.format(rule[key]) for key, words in _RULE_LIMITS.items() if key in rule]
+        if (times := self.rule.get("times", 1)) not in (None, math.inf):
+            limits.append("once" if times == 1 else f"at most {times} times")
+        shown = f" ({', '.join(limits)})" if limits else ""
+        return f"{rule['api']} requests{selectors} {' and '.join(actions)}{shown}" if actions else subject
 
     @property
     def options(self) -> dict[str, Any]:
@@ -490,7 +515,7 @@ def fault_named(name: object, options: Mapping[str, object]) -> Fault:
     if name == On.name:
         rule = {key: value for key, value in options.items() if key != "for_s"}
         return On(for_s=converted("for_s", options.get("for_s"), ForSeconds), rule=rule)
-    kind = kind_named(name)
+    kind = RestartApplication if name == RestartApplication.name else kind_named(name)
     fields = {each.name: each for each in msgspec.structs.fields(kind)}
     for key in options:
         if key not in fields:

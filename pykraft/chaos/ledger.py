@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import cache
@@ -11,28 +11,33 @@ from typing import Any, Final
 from pykraft.broker.network.conditions import follower_of
 from pykraft.broker.network.connection import Exchange
 from pykraft.broker.replication.partition import SimulatedPartition
+from pykraft.broker.storage.committed import count_committed
 from pykraft.broker.storage.record_batch import split_batches
 from pykraft.chaos.consumers import Bounds, Consumers, Fetched, PartitionName
-from pykraft.chaos.evidence import Evidence
+from pykraft.chaos.evidence import NO_RESPONSE, Doubt, Evidence
 from pykraft.chaos.markers import Contents, contents_of, transaction_of
-from pykraft.chaos.producers import Producers
+from pykraft.chaos.producers import Producers, Step
 from pykraft.chaos.ranges import Ranges
+from pykraft.chaos.tokens import Restart
+from pykraft.chaos.topic_writes import TopicWrites
 from pykraft.chaos.transactions import Transactions
-from pykraft.chaos.writes import Attempt, PartitionWrites
+from pykraft.chaos.writes import Attempt, BatchSequence, PartitionWrites
 from pykraft.common import real_time
 from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.controller.errors import ApiError
 from pykraft.image.model import TopicPartition
 from pykraft.log.batch import HEADER_SIZE, read_header
-from pykraft.protocol.api import ApiKey
+from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ProtocolError, error_name
 from pykraft.protocol.frame import decode_request, decode_request_header, decode_response
 from pykraft.protocol.messages.consumer_protocol_subscription import ConsumerProtocolSubscription
 
 ATTEMPTS_MAX: Final = 2_000_000
 """A batch in a Produce request takes about 600 bytes here, and each of its records 16."""
-NO_RESPONSE: Final = "no response"
 _GROUP_KEY: Final = 0
+_TRANSACTION_KEY: Final = 1
+_SESSION_S: Final = 45.0
+"""Kafka's default for a member of a group."""
 _READ_COMMITTED: Final = 1
 _OFFSET_MAX: Final = 2**63 - 1
 
@@ -41,7 +46,9 @@ class Ledger:
     """An observer for the brokers' listeners. All methods run in the brokers' thread; times are seconds since 1970.
 
     `leader_of` returns the current leader of a partition. `acknowledged` and `delivered` count records, and `failed`
-    batches, by the second.
+    batches, by the second. `requests` counts those that are read, by API. `on_work` is called with the API and the
+    topic when records are acknowledged, delivered or committed, before the client has the response. `session_s` and
+    `transaction_s` are the longest timeouts that clients have stated. `reauthenticated` has client ids.
     """
 
     def __init__(self, leader_of: Callable[[TopicPartition], SimulatedPartition | None]) -> None:
@@ -50,6 +57,15 @@ class Ledger:
         self.expects_consumer = False
         self.first_use_s: float | None = None
         self.acknowledged, self.delivered, self.failed = Counter[int](), Counter[int](), Counter[int]()
+        self.requests = Counter[str]()
+        self.on_work: Callable[[str, str], None] = lambda *_: None
+        self.restarts: list[Restart] = []
+        self.is_restarting = False
+        self.session_s = self.transaction_s = 0.0
+        self.reauthenticated: set[str] = set()
+        self._authenticated: set[tuple[int, str]] = set()
+        self._lives: dict[tuple[int, str], int] = {}
+        """By broker and peer, the number of restarts before a connection was opened."""
         self._leader_of = leader_of
         self._writes: dict[TopicPartition, PartitionWrites] = {}
         self._begin_offsets: dict[TopicPartition, int] = {}
@@ -66,6 +82,9 @@ class Ledger:
             ApiKey.TXN_OFFSET_COMMIT: self._on_transactional_commit,
             ApiKey.END_TXN: self._on_end_transaction,
             ApiKey.INIT_PRODUCER_ID: self._on_init_producer,
+            ApiKey.ADD_PARTITIONS_TO_TXN: self._on_add_partitions,
+            ApiKey.ADD_OFFSETS_TO_TXN: self._on_add_offsets,
+            ApiKey.SASL_HANDSHAKE: self._on_handshake,
         }
 
     def now_s(self) -> float:
@@ -77,6 +96,23 @@ class Ledger:
         self._begin_offsets[key] = end_offset
         if may_be_read:
             self.consumers.assume_sent(*key, end_offset)
+
+    def on_restart(self) -> None:
+        """Note that the application has been ended. `is_restarting` holds until it fetches, or only produces, again."""
+        self.restarts.append(Restart(self.now_s(), self.consumers.committed_offsets(), self.consumers.sent_offsets()))
+        self.is_restarting = True
+        self.producers.on_restart()
+        self.transactions.on_restart()
+
+    def _life(self, exchange: Exchange) -> int:
+        key = exchange.broker.broker_id, exchange.peer
+        if key not in self._lives or exchange.response is not None:  # A later process may get the same port.
+            self._lives[key] = sum(each.time_s < self._epoch_s + exchange.arrived_s for each in self.restarts)
+        return self._lives[key]
+
+    def _is_current(self, exchange: Exchange) -> bool:
+        """Return whether a request is from the application's latest start."""
+        return self._life(exchange) == len(self.restarts)
 
     def __call__(self, exchange: Exchange) -> None:
         """Read a request and its response."""
@@ -91,6 +127,7 @@ class Ledger:
                 response = decode_response(exchange.response, header.request_api_key, header.request_api_version).body
         except ProtocolError:
             return  # Its client cannot have meant or read anything by it.
+        self.requests[api_name(header.request_api_key)] += 1
         read(exchange, header.client_id or "", request, response)
 
     @staticmethod
@@ -133,6 +170,8 @@ class Ledger:
                     request.acks, header.producer_id >= 0, records, None,
                     was_abandoned=exchange.was_abandoned and request.acks != 0,
                     producer_id=transaction_of(header), transactional_id=request.transactional_id,
+                    sequence=BatchSequence(header.producer_id, header.producer_epoch, header.base_sequence),
+                    life=self._life(exchange),
                 )  # fmt: skip
                 if (result := results.get((topic.name, topic.topic_id, data.index))) is None:
                     attempt.error = NO_RESPONSE if request.acks else None
@@ -147,15 +186,20 @@ class Ledger:
         writes = self._writes[key]
         self.attempts += 1
         writes.attempts.append(attempt)
-        self.producers.add(writes.topic, writes.partition, attempt)
         if attempt.error is None:
             self.acknowledged[int(attempt.ended_s)] += len(attempt.records.contents)
+        else:
+            self.failed[int(attempt.ended_s)] += 1
+        if attempt.life < len(self.restarts):
+            return
+        self.producers.add(writes.topic, writes.partition, attempt)
+        if attempt.error is None:
             if attempt.producer_id is not None and (name := attempt.transactional_id) is not None:
                 self.transactions.on_records(
                     name, attempt.client, attempt.arrived_s, writes.topic, key, attempt.base_offset
                 )
-        else:
-            self.failed[int(attempt.ended_s)] += 1
+            self.is_restarting &= self.expects_consumer
+            self.on_work("Produce", writes.topic)
 
     def _on_fetch(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
         if exchange.was_abandoned or max(request.replica_id, request.replica_state.replica_id) >= 0:
@@ -178,13 +222,48 @@ class Ledger:
                 sent = [read_header(each) for each in split_batches(result.records or b"")]
                 fetched = fetched._replace(sent=sent, error=result.error_code)
             self.consumers.on_fetch((named[0], place[2]), self.bounds(TopicPartition(named[1], place[2])), fetched)
+            if result is not None and self._is_current(exchange):
+                self.is_restarting = False
+                if fetched.sent:
+                    self.on_work("Fetch", named[0])
         self.delivered[int(now_s)] += self.consumers.records_sent - before
 
     def _on_find_coordinator(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
         self.expects_consumer |= request.key_type == _GROUP_KEY
+        if request.key_type == _TRANSACTION_KEY:
+            codes = response and [response.error_code, *(each.error_code for each in response.coordinators)]
+            for each in request.coordinator_keys or [request.key]:
+                self._step(exchange, client, each, codes)
+
+    def _step(self, exchange: Exchange, client: str, transactional_id: str | None, codes: list[int] | None) -> bool:
+        """Note a producer's request with the error codes in its response, and return whether it has succeeded."""
+        error = NO_RESPONSE if codes is None else next(map(error_name, filter(None, codes)), None)
+        if self._is_current(exchange) and not exchange.was_abandoned:
+            api, times = (
+                api_name(int.from_bytes(exchange.request[:2])),
+                (self._epoch_s + exchange.arrived_s, self.now_s()),
+            )
+            self.producers.on_step(Step(api, client, transactional_id, exchange.broker.broker_id, *times, error))
+        return error is None
+
+    def _on_add_partitions(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
+        if name := request.v3_and_below_transactional_id:  # Only brokers send the later versions.
+            topics = () if response is None else response.results_by_topic_v3_and_below
+            codes = [each.partition_error_code for topic in topics for each in topic.results_by_partition]
+            self._step(exchange, client, name, response and codes)
+
+    def _on_add_offsets(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
+        if self._step(exchange, client, request.transactional_id, response and [response.error_code]):
+            self.transactions.on_group(request.transactional_id)
+
+    def _on_handshake(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
+        if (connection := (exchange.broker.broker_id, exchange.peer)) in self._authenticated:
+            self.reauthenticated.add(client)
+        self._authenticated.add(connection)
 
     def _on_join(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
         topics: list[str] = []
+        self.session_s = max(self.session_s, request.session_timeout_ms / 1000)
         if request.protocol_type == "consumer" and request.protocols:
             with suppress(ProtocolError):  # Every version begins as version 0 does.
                 topics = ConsumerProtocolSubscription.decode_prefix(request.protocols[0].metadata, 0, 2)[0].topics
@@ -195,10 +274,14 @@ class Ledger:
 
     def _on_consumer_heartbeat(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
         topics = request.subscribed_topic_names or ()
+        self.session_s = max(self.session_s, _SESSION_S)
         self.consumers.on_join(client, request.group_id, topics, exchange.broker.broker_id, self.now_s())
 
-    def _accepted(self, exchange: Exchange, request: Any, response: Any) -> Iterator[tuple[str, TopicPartition, int]]:
-        """Yield the topic, partition and offset of each success in an OffsetCommit or TxnOffsetCommit."""
+    def _accepted(
+        self, exchange: Exchange, client: str, request: Any, response: Any
+    ) -> Iterator[tuple[str, TopicPartition, int]]:
+        """Yield the topic, partition and offset of each success in an OffsetCommit or TxnOffsetCommit, and note the
+        failures."""
         topics = () if response is None else response.topics
         done = {
             (t.name, t.topic_id, each.partition_index) for t in topics for each in t.partitions if not each.error_code
@@ -207,23 +290,32 @@ class Ledger:
             named = self._topic(exchange, topic.name, topic.topic_id)
             for each in topic.partitions:
                 index, offset = each.partition_index, each.committed_offset
-                if named is not None and offset >= 0 and (topic.name, topic.topic_id, index) in done:
-                    yield named[0], TopicPartition(named[1], index), offset
+                if named is None or offset < 0:
+                    continue
+                name, key = (named[0], index), TopicPartition(named[1], index)
+                if (topic.name, topic.topic_id, index) in done:
+                    yield named[0], key, offset
+                else:
+                    group = request.group_id
+                    self.consumers.on_failed_commit(name, self.bounds(key), client, group, offset, self.now_s())
 
     def _commit(self, client: str, group: str, topic: str, key: TopicPartition, offset: int) -> None:
-        self.consumers.on_commit((topic, key.partition), self.bounds(key), client, group, offset, self.now_s())
+        if self.consumers.on_commit((topic, key.partition), self.bounds(key), client, group, offset, self.now_s()):
+            self.on_work("OffsetCommit", topic)
 
     def _on_commit(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
-        for each in self._accepted(exchange, request, response):
+        for each in self._accepted(exchange, client, request, response):
             self._commit(client, request.group_id, *each)
 
     def _on_transactional_commit(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
-        for topic, key, offset in self._accepted(exchange, request, response):
+        codes = response and [each.error_code for topic in response.topics for each in topic.partitions]
+        self._step(exchange, client, request.transactional_id, codes)
+        for topic, key, offset in self._accepted(exchange, client, request, response):
             arrived_s, place = self._epoch_s + exchange.arrived_s, (request.group_id, topic, key)
             self.transactions.on_offset(request.transactional_id, client, arrived_s, place, offset)
 
     def _on_end_transaction(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
-        if response is None or response.error_code:
+        if not self._step(exchange, client, request.transactional_id, response and [response.error_code]):
             self.transactions.on_end_failed(request.transactional_id)
             return
         offsets = self.transactions.on_end(request.transactional_id, self.now_s())
@@ -232,7 +324,9 @@ class Ledger:
                 self._commit(client, *place, offset)
 
     def _on_init_producer(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
-        if request.transactional_id is not None and response is not None and not response.error_code:
+        has_succeeded = self._step(exchange, client, request.transactional_id, response and [response.error_code])
+        if request.transactional_id is not None and has_succeeded:
+            self.transaction_s = max(self.transaction_s, request.transaction_timeout_ms / 1000)
             self.transactions.on_end(request.transactional_id, self.now_s())
 
     def follow_logs(self) -> None:
@@ -253,10 +347,35 @@ class Ledger:
         logs = {each: leader.log for key, each in self._writes.items() if (leader := self._leader_of(key))}
         return {each.topic for each, log in logs.items() if log.high_watermark > log.start_offset}
 
-    def evidence(self) -> Iterator[Evidence]:
-        """Yield the records that are lost, duplicated or reordered. Call `follow_logs` first; any thread will do."""
-        for writes in self._writes.values():
-            yield from writes.evidence()
+    def has_dropped(self, topic: str | None) -> bool:
+        """Return whether a deletion or compaction has removed records that the run has written to a topic."""
+        return any(
+            self.count_from(key, self._begin_offsets.get(key, 0)) < each.count_before(self.bounds(key).stable)
+            for key, each in self._writes.items()
+            if each.topic == topic
+        )
+
+    def count_from(self, key: TopicPartition, offset: int) -> int:
+        """Return the number of a partition's committed records from an offset on."""
+        return 0 if (leader := self._leader_of(key)) is None else count_committed(leader.log, offset)
+
+    def evidence(self) -> Iterator[Evidence | Doubt]:
+        """Yield what has become of the produced records. Call `follow_logs` first; any thread will do."""
+        topics = defaultdict[str, list[PartitionWrites]](list)
+        for each in self._writes.values():
+            topics[each.topic].append(each)
+        for topic, partitions in topics.items():
+            may_reprocess = bool(self.consumers.reread - {topic})
+            yield from TopicWrites(partitions, len(self.restarts), may_reprocess=may_reprocess).evidence()
+
+    def unused(self) -> Iterator[Doubt]:
+        """Yield the kinds for which the application did nothing that could be checked."""
+        if not self.attempts:
+            yield Doubt(("lost", "duplicated", "reordered", "abandoned"), "the application produced no record")
+        if not self.consumers.commits:
+            yield Doubt(("skipped",), "no group committed an offset")
+        if not self.transactions.were_used:
+            yield Doubt(("left_open",), "the application used no transaction")
 
     def skipped(self) -> list[Evidence]:
         """Return the records that a commit or a reset has passed."""

@@ -1,21 +1,39 @@
-"""Follows whether producers get their records through; no IO."""
+"""Follows whether producers get their requests through; no IO."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Container, Iterator
-from dataclasses import dataclass
-from typing import Final
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
 
-from pykraft.chaos.evidence import Evidence
+from pykraft.chaos.causes import BREAK_WRITES
+from pykraft.chaos.evidence import Doubt, Evidence
 from pykraft.chaos.writes import Attempt
 
 FAILURES_MIN: Final = 3
 """A producer that succeeds at other partitions keeps failing at one if it has failed there this often."""
+_UNUSUAL_PAUSES: Final = 5
+_UNEXPLAINED_S: Final = 1.5
+"""A pause may hide dropped records if it lasts as long as several usual ones, and this much longer than any wait."""
 _OWN_ERRORS: Final = frozenset({
     "MESSAGE_TOO_LARGE", "RECORD_LIST_TOO_LARGE", "INVALID_RECORD", "INVALID_TIMESTAMP", "INVALID_TOPIC_EXCEPTION",
     "TOPIC_AUTHORIZATION_FAILED", "POLICY_VIOLATION", "UNSUPPORTED_COMPRESSION_TYPE",
 })  # fmt: skip
 """A broker rejects the records for what they are, so no retry is due."""
+_RETRY: Final = "retry until delivery.timeout.ms, and replace a producer after a fatal error"
+
+
+class Step(NamedTuple):
+    """A producer's request other than Produce. `error` is None if it has succeeded."""
+
+    api: str
+    client: str
+    transactional_id: str | None
+    broker: int
+    arrived_s: float
+    ended_s: float
+    error: str | None
 
 
 @dataclass(slots=True)
@@ -24,55 +42,134 @@ class _Progress:
 
     failures: list[Attempt]
     success: Attempt | None = None
+    successes: int = 0
+    longest_pause_s: float = 0.0
+
+
+@dataclass(slots=True)
+class _Producer:
+    """`failed_steps` are the first and the latest failure since the producer last got on."""
+
+    client: str
+    first_s: float
+    success_s: float = -math.inf
+    longest_wait_s: float = 0.0
+    partitions: dict[tuple[str, int], _Progress] = field(default_factory=dict)
+    failed_steps: list[Step] = field(default_factory=list)
+
+    @property
+    def topics(self) -> set[str]:
+        return {topic for topic, _ in self.partitions}
 
 
 class Producers:
-    """The producers by client id. `longest_pause_s` is the longest time between two successes at a partition."""
+    """A producer is known by its transactional id, or else by its client id and its producer id.
+
+    `clients` have sent records. `longest_pause_s` is the longest time between two successes at a partition.
+    """
 
     def __init__(self) -> None:
-        self.last_success_s: dict[str, float] = {}
+        self.clients: set[str] = set()
         self.longest_pause_s = 0.0
-        self._transaction_success_s: dict[str | None, float] = {}
-        self._progress: dict[tuple[str, str, int], _Progress] = {}
+        self._producers: dict[str | tuple[str, int], _Producer] = {}
+        self._success_s: dict[tuple[str, str, int], float] = {}
 
-    @property
-    def clients(self) -> set[str]:
-        """The client ids that have sent records."""
-        return {client for client, _, _ in self._progress}
+    def on_restart(self) -> None:
+        """Forget the producers of an application that has been ended."""
+        self._producers.clear()
+
+    def _producer(self, request: Attempt | Step, producer_id: int) -> _Producer:
+        key = request.transactional_id or (request.client, producer_id)
+        if key not in self._producers:
+            self._producers[key] = _Producer(request.client, request.arrived_s)
+        return self._producers[key]
 
     def add(self, topic: str, partition: int, attempt: Attempt) -> None:
         """Note an attempt that has ended."""
         if attempt.was_abandoned or attempt.error in _OWN_ERRORS:
             return
-        progress = self._progress.setdefault((attempt.client, topic, partition), _Progress([]))
-        before = progress.success
+        self.clients.add(attempt.client)
+        producer = self._producer(attempt, attempt.sequence.producer_id)
+        progress = producer.partitions.setdefault((topic, partition), _Progress([]))
         if attempt.error is None:
-            self.last_success_s[attempt.client] = attempt.ended_s
-            if attempt.transactional_id is not None:
-                self._transaction_success_s[attempt.transactional_id] = attempt.ended_s
-            if before is not None:
-                self.longest_pause_s = max(self.longest_pause_s, attempt.ended_s - before.ended_s)
-            progress.success, progress.failures = attempt, []
-        elif before is None or before.arrived_s < attempt.arrived_s:
+            pause_s = attempt.ended_s - self._success_s.get((attempt.client, topic, partition), attempt.ended_s)
+            producer.success_s = self._success_s[attempt.client, topic, partition] = attempt.ended_s
+            self.longest_pause_s = max(self.longest_pause_s, pause_s)
+            progress.longest_pause_s = max(progress.longest_pause_s, pause_s)
+            producer.longest_wait_s = max(producer.longest_wait_s, attempt.ended_s - attempt.made_s(0))
+            progress.success, progress.failures, progress.successes = attempt, [], progress.successes + 1
+            if producer.failed_steps and producer.failed_steps[-1].arrived_s < attempt.arrived_s:
+                producer.failed_steps = []
+        elif progress.success is None or progress.success.arrived_s < attempt.arrived_s:
             progress.failures.append(attempt)
             del progress.failures[1:-FAILURES_MIN]
 
+    def on_step(self, step: Step) -> None:
+        """Note another request of a producer that has ended."""
+        producer = self._producer(step, -1)
+        failed = producer.failed_steps
+        if step.error is not None:
+            if step.arrived_s > producer.success_s:
+                producer.failed_steps = [*failed[:1], step]
+        elif step.api != "FindCoordinator":
+            producer.failed_steps = []
+            if step.api == "EndTxn":
+                producer.success_s = step.ended_s
+        else:
+            producer.failed_steps = [each for each in failed if each.api != step.api]
+
+    def _was_replaced(self, old: _Producer, since_s: float) -> bool:
+        """Return whether a producer that began after the last success of `old` has written its topics since a time."""
+        topics, last_s = old.topics, max(old.success_s, old.first_s)
+        return any(
+            each.first_s > last_s and each.success_s > since_s and (not topics or topics & each.topics)
+            for each in reversed(self._producers.values())
+        )
+
+    def silent(self, healed_s: float) -> list[str]:
+        """Return the client ids of the producers that have written, but not since the healing."""
+        quiet = (each for each in self._producers.values() if each.partitions and each.success_s < healed_s)
+        return sorted({each.client for each in quiet if not self._was_replaced(each, each.success_s)})
+
+    def unexplained_pauses(self) -> Iterator[Doubt]:
+        """Yield a doubt for each steady writer that paused for longer than any of its records waited."""
+        for producer in self._producers.values():
+            for (topic, partition), each in producer.partitions.items():
+                usual_s = (producer.success_s - producer.first_s - each.longest_pause_s) / max(1, each.successes)
+                if each.longest_pause_s > max(_UNUSUAL_PAUSES * usual_s, producer.longest_wait_s + _UNEXPLAINED_S):
+                    pause = f"wrote nothing to {topic}-{partition} for {each.longest_pause_s:.0f} s"
+                    yield Doubt(("abandoned",), f"producer {producer.client!r} {pause}, and may have dropped records")
+
     def stalled(self, healed_s: float, topics: Container[str]) -> Iterator[Evidence]:
         """Yield the producers that keep failing at an existing topic, or have had no success since a failure."""
-        for (client, topic, partition), progress in self._progress.items():
+        for producer in self._producers.values():
+            yield from [*self._failing_writes(producer, healed_s, topics)] or self._failing_step(producer)
+
+    def _failing_step(self, producer: _Producer) -> Iterator[Evidence]:
+        if (failed := producer.failed_steps) and not self._was_replaced(producer, failed[-1].arrived_s):
+            first, last = failed[0], failed[-1]
+            what = f"its {last.api} request got {last.error}, and it has written nothing since"
+            advice = "retry the request, and replace a producer that can neither commit nor abort"
+            yield Evidence(
+                "stalled", what, advice, first.arrived_s, first.ended_s, last.client, api=first.api,
+                broker=first.broker, error=first.error,
+            )  # fmt: skip
+
+    def _failing_writes(self, producer: _Producer, healed_s: float, topics: Container[str]) -> Iterator[Evidence]:
+        for (topic, partition), progress in producer.partitions.items():
             if not progress.failures or topic not in topics:
                 continue
             first, last = progress.failures[0], progress.failures[-1]
-            successor_s = self._transaction_success_s.get(last.transactional_id, 0)  # It has fenced this producer.
+            if self._was_replaced(producer, last.arrived_s):
+                continue
             if sum(each.arrived_s > healed_s for each in progress.failures) >= FAILURES_MIN:
                 what = f"its writes to {{partition}} still get {last.error} from broker {last.broker}"
                 advice = "check that the client refreshes its metadata; a later version may do so"
-            elif max(self.last_success_s.get(client, 0), successor_s) < last.arrived_s:
-                what = f"its write to {{partition}} got {last.error}, and none has succeeded since"
-                advice = "retry until delivery.timeout.ms, and replace a producer after a fatal error"
+            elif producer.success_s < last.arrived_s:
+                what, advice = f"its write to {{partition}} got {last.error}, and none has succeeded since", _RETRY
             else:
                 continue
             yield Evidence(
-                "stalled", what, advice, first.arrived_s, first.ended_s, client, None, topic, partition, api="Produce",
-                broker=first.broker,
+                "stalled", what, advice, first.arrived_s, first.ended_s, last.client, None, topic, partition,
+                api="Produce", broker=first.broker, suspects=BREAK_WRITES, error=first.error,
             )  # fmt: skip

@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final, TypeAlias
 from xml.etree import ElementTree as ET
 
 import msgspec
 
+from pykraft.chaos.checks import Check
 from pykraft.chaos.evidence import KINDS
-from pykraft.chaos.findings import Finding
+from pykraft.chaos.findings import Finding, merged
 
 SHOWN_OF_A_KIND_MAX: Final = 3
-UNSEEN: Final = (
-    "The wire cannot show a record that was fetched but not processed, one that a producer dropped before it sent it,"
-    " or a retry with a new timestamp. Consumers that share a client id count as one."
+_UNSEEN: Final = (
+    "pykraft cannot see a record that was fetched but not processed, or one that a producer never sent, as when it"
+    " exits without a flush. For a service, an input and an output show both."
 )
 _NOT_IN_XML: Final = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 
@@ -35,11 +36,16 @@ class FaultRow(msgspec.Struct, frozen=True):
     until_s: float | None
     skipped: str | None
     note: str | None
+    took_effect: bool = True
 
 
 class Figures(msgspec.Struct, frozen=True):
     """What the clients did. `records_redelivered` were sent to a group again, as after a rebalance. The longest pause
-    is between two acknowledgements at a partition; in the longest stall a consumer got none of the waiting records."""
+    is between two acknowledgements at a partition; in the longest stall a consumer got none of the waiting records.
+
+    `records_abandoned` were sent and never stored. Of the acknowledged `inputs`, `inputs_found` are in the output, and
+    `inputs_repeated` are there more than once; each is None without an input or an output.
+    """
 
     producers: list[str]
     consumers: list[str]
@@ -49,6 +55,10 @@ class Figures(msgspec.Struct, frozen=True):
     records_redelivered: int
     longest_pause_s: float
     longest_stall_s: float
+    records_abandoned: int = 0
+    inputs: int | None = None
+    inputs_found: int | None = None
+    inputs_repeated: int | None = None
 
 
 class ChaosReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -56,6 +66,8 @@ class ChaosReport(msgspec.Struct, frozen=True, kw_only=True):
 
     `findings` lacks the `allowed` ones. `was_used` is false if no client produced or consumed. `schedule` is its name
     and `seed` its seed, if any; `schedule_file` repeats the run. `notes` say what limits the verdict.
+    `checks` has for each `kind` the `result` `passed`, `failed` or `not_checked`, the last with a `reason`.
+    `no_verdict` is the reason if a run without a finding has not passed either.
     """
 
     findings: list[Finding]
@@ -70,6 +82,8 @@ class ChaosReport(msgspec.Struct, frozen=True, kw_only=True):
     faults: list[FaultRow]
     figures: Figures
     notes: list[str]
+    checks: list[Check] = []
+    no_verdict: str | None = None
 
     def __str__(self) -> str:
         return "\n".join("".join(text for text, _ in line) for line in report_lines(self))
@@ -77,19 +91,43 @@ class ChaosReport(msgspec.Struct, frozen=True, kw_only=True):
 
 def headline(report: ChaosReport) -> str:
     """Return the verdict in one line."""
-    faults = sum(not each.skipped for each in report.faults)
+    faults = sum(each.took_effect for each in report.faults)
     run = f"{report.schedule}, {faults} fault{'s' * (faults != 1)} in {report.duration_s:.0f} s"
-    if not report.was_used:
-        return "No verdict: the application never produced or consumed"
-    counts = Counter(each.kind for each in report.findings)
-    found = ", ".join(f"{count} {kind}" for kind, count in counts.items())
-    if not counts:
-        return f"No finding ({run})"
-    return f"{counts.total()} finding{'s' * (counts.total() != 1)}: {found} ({run})"
+    if counts := Counter(each.kind for each in merged(report.findings)):
+        found = ", ".join(f"{count} {kind}" for kind, count in counts.items())
+        verdict = f"{counts.total()} finding{'s' * (counts.total() != 1)}: {found}"
+    elif report.no_verdict:
+        verdict = f"No verdict: {report.no_verdict}"
+    else:
+        passed = sum(each.result == "passed" for each in report.checks)
+        verdict = f"No finding: {passed} of {len(report.checks)} kinds checked"
+    if abandoned := report.figures.records_abandoned:
+        verdict += f"; {abandoned:,} {'record was' if abandoned == 1 else 'records were'} sent and never stored"
+    return f"{verdict} ({run})"
+
+
+def tone(report: ChaosReport) -> str:
+    """Return the tone of the headline."""
+    return "bad" if report.findings else "warn" if report.no_verdict or report.figures.records_abandoned else "good"
+
+
+def check_rows(report: ChaosReport) -> list[tuple[str, str]]:
+    """Return a result and a text for the kinds that passed, and for those that share a reason not to be checked."""
+    kinds = defaultdict[str | None, list[str]](list)
+    for each in sorted(report.checks, key=lambda each: each.result != "passed"):
+        if each.result != "failed":
+            kinds[each.reason].append(each.kind)
+    named = {reason: "all kinds" if len(each) == len(KINDS) else ", ".join(each) for reason, each in kinds.items()}
+    return [("not checked", f"{each}: {reason}") if reason else ("passed", each) for reason, each in named.items()]
+
+
+def blind_spots(report: ChaosReport) -> list[str]:
+    """Return the sentence about what the run could not see, unless it has compared an input with an output."""
+    return [_UNSEEN] if report.checks and report.was_used and report.figures.inputs_found is None else []
 
 
 def figure_lines(figures: Figures) -> list[str]:
-    """Return a sentence about the producers and one about the consumers."""
+    """Return a sentence each about the producers, the consumers and the input."""
     produced = (
         f"Producers: {figures.records_acknowledged:,} records acknowledged, {figures.failed_batches:,} batches failed;"
         f" longest pause {figures.longest_pause_s:.1f} s."
@@ -98,15 +136,21 @@ def figure_lines(figures: Figures) -> list[str]:
         f"Consumers: {figures.records_delivered:,} records sent, {figures.records_redelivered:,} of them again;"
         f" longest stall {figures.longest_stall_s:.1f} s."
     )
-    return [produced if figures.producers else "No producer.", consumed if figures.consumers else "No consumer."]
+    lines = [produced if figures.producers else "No producer.", consumed if figures.consumers else "No consumer."]
+    if figures.inputs_found is not None:
+        found = f"{figures.inputs_found:,} of them in the output, {figures.inputs_repeated:,} more than once"
+        lines.append(f"Input: {figures.inputs:,} records, {found}.")
+    elif figures.inputs is not None:
+        lines.append(f"Input: {figures.inputs:,} records.")
+    return lines
 
 
 def report_lines(report: ChaosReport) -> Iterator[Line]:
     """Yield the text of a report."""
-    yield [(headline(report), "bad" if report.findings or not report.was_used else "good")]
+    yield [(headline(report), tone(report))]
     times = {each.number: each for each in report.faults}
     for kind in KINDS:
-        found = [each for each in report.findings if each.kind == kind]
+        found = merged(each for each in report.findings if each.kind == kind)
         for each in found[:SHOWN_OF_A_KIND_MAX]:
             yield []
             yield [(f"{kind:<11}", "bad"), (each.what, "")]
@@ -120,12 +164,15 @@ def report_lines(report: ChaosReport) -> Iterator[Line]:
                 (f"{'':<11}and {len(more)} more of this kind" + f", with {records:,} record(s)" * bool(records), "warn")
             ]
     yield []
+    for result, text in check_rows(report):
+        yield [(f"{result:<13}", "good" if result == "passed" else "warn"), (text, "")]
+    yield []
     for kind, count in Counter(each.kind for each in report.allowed).items():
         yield [(f"Allowed: {count} {kind}.", "warn")]
     yield from ([(each, "warn")] for each in report.notes)
     if report.was_used:
         yield from ([(each, "")] for each in figure_lines(report.figures))
-        yield [(UNSEEN, "quiet")]
+        yield from ([(each, "quiet")] for each in blind_spots(report))
     if report.findings and report.schedule_file:
         yield [(f"The schedule is in {report.schedule_file}. It fixes the faults, not the application's timing.", "")]
 
@@ -135,15 +182,15 @@ def junit_xml(reports: Sequence[ChaosReport]) -> bytes:
     root = ET.Element("testsuites", name="pykraft chaos")
     for report in reports:
         suite = ET.SubElement(root, "testsuite", name=_in_xml(report.schedule), time=f"{report.duration_s:.3f}")
-        for kind in KINDS:
+        for check in report.checks:
+            kind = check.kind
             case = ET.SubElement(suite, "testcase", classname=_in_xml(f"pykraft.chaos.{report.schedule}"), name=kind)
             messages = [_in_xml(each.message) for each in report.findings if each.kind == kind]
-            if not report.was_used:
-                ET.SubElement(case, "error", message=headline(report))
-            elif messages:
+            if check.result == "failed":
                 ET.SubElement(case, "failure", type=kind, message=messages[0]).text = "\n".join(messages)
-            elif any(each.kind == kind for each in report.allowed):
-                ET.SubElement(case, "skipped", message="allowed")
+            elif check.reason is not None:
+                tag = "error" if check.reason == report.no_verdict else "skipped"
+                ET.SubElement(case, tag, message=_in_xml(check.reason))
         ET.SubElement(suite, "system-out").text = _in_xml(str(report))
     for each in (root, *root):
         tags = {"tests": "testcase", "failures": "failure", "errors": "error", "skipped": "skipped"}

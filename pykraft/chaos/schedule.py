@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from pykraft.chaos.faults import Fault, Seconds, converted, fault_named
+from pykraft.chaos.faults import Fault, RestartApplication, Seconds, converted, fault_named
 from pykraft.common.documents import read_toml
 from pykraft.common.formats import check_format_version
 from pykraft.common.user_files import UserFileError
@@ -41,12 +41,16 @@ class Step(NamedTuple):
 
 
 class Schedule(NamedTuple):
-    """Steps in the order of their times. The cluster is healed after `duration_s`. `name` is for reports."""
+    """Steps in the order of their times. The cluster is healed after `duration_s`. `name` is for reports.
+
+    `was_cut`: a shorter duration has left out steps.
+    """
 
     name: str
     description: str
     duration_s: float
     steps: tuple[Step, ...]
+    was_cut: bool = False
 
     @property
     def faults(self) -> list[Fault]:
@@ -60,7 +64,15 @@ class Schedule(NamedTuple):
 
     def lasting(self, duration_s: float) -> Schedule:
         """Return the schedule with another duration, without the steps that begin after it."""
-        return self._replace(duration_s=duration_s, steps=tuple(each for each in self.steps if each.at_s <= duration_s))
+        steps = tuple(each for each in self.steps if each.at_s <= duration_s)
+        return self._replace(duration_s=duration_s, steps=steps, was_cut=steps != self.steps)
+
+    def with_restarts(self, count: int) -> Schedule:
+        """Return the schedule with evenly spread restarts of the application, by SIGKILL and SIGTERM in turn."""
+        faults = RestartApplication(), RestartApplication(signal="SIGTERM")
+        times_s = (min(round(self.duration_s * (n + 1) / (count + 1), 2), self.duration_s) for n in range(count))
+        restarts = (Step(at_s, faults[n % 2]) for n, at_s in enumerate(times_s))
+        return self._replace(steps=tuple(sorted((*self.steps, *restarts), key=lambda each: each.at_s)))
 
     def to_toml(self) -> str:
         """Return the text of the schedule's file."""

@@ -11,7 +11,7 @@ change what a seed means to other applications.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import cycle
 from random import Random
 from typing import Final, TypeAlias
@@ -26,6 +26,10 @@ DURATION_S_MAX: Final = float(STEPS_MAX)
 """The tracks have less than one step in a second."""
 _CUT_BYTES_MAX: Final = 16
 """Less than the shortest response, so that a response is always cut short."""
+_AIMED_APIS: Final = ("Produce", "OffsetCommit", "Fetch")
+_HITS_MIN: Final = 3
+_RARE_REQUEST_S: Final = 6.0
+"""Longer than the default interval of commits."""
 
 _Draw: TypeAlias = Callable[[float], f.Fault]
 """Makes a fault that lasts for the given seconds."""
@@ -58,6 +62,22 @@ def seeded_schedule(
         steps.append(Step(round(random.uniform(0.2, 0.6) * duration_s, 1), f.RecreateTopic(for_s=1.0)))
     description = f"Seed {seed}, for the brokers {', '.join(map(str, ids))}"
     return Schedule(f"seed {seed}", description, float(duration_s), tuple(sorted(steps, key=lambda each: each.at_s)))
+
+
+def aimed(fault: f.Fault, rates: Mapping[str, float], consumer: str) -> f.Fault:
+    """Fit a seed's rule to an application that sends `rates` requests of each API in a second.
+
+    A rule for an unused API goes to a used one. If chance might spare all requests, the rule hits the next one.
+    Followers fetch too, so a rule for Fetch names the client id `consumer`.
+    """
+    if not isinstance(fault, f.On):
+        return fault
+    api = next((each for each in (fault.rule["api"], *_AIMED_APIS) if rates.get(each)), fault.rule["api"])
+    rule = fault.rule | {"api": api} | ({"client_id": consumer} if api == "Fetch" and consumer else {})
+    if rates.get(api, 0) * (fault.for_s or 0) * fault.rule["probability"] >= _HITS_MIN:
+        return f.On(for_s=fault.for_s, rule=rule)
+    del rule["probability"], rule["times"]
+    return f.On(for_s=_RARE_REQUEST_S, rule=rule)
 
 
 def _track(

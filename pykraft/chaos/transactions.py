@@ -13,6 +13,10 @@ from pykraft.image.model import TopicPartition
 _ADVICE: Final = (
     "commit or abort after every error and before closing a producer, and give its successor the same transactional.id"
 )
+_OFFSETS_NEVER_SENT: Final = (
+    "the client added a group to the transaction, and never got its offsets there; with librdkafka this is a known bug"
+    " after the group's coordinator has left (confluentinc/librdkafka#5511): try another release of the client"
+)
 
 
 @dataclass(slots=True)
@@ -27,6 +31,7 @@ class _Open:
     offsets: dict[tuple[str, str, TopicPartition], int] = field(default_factory=dict)
     """By group, topic and partition."""
     was_told_to_end: bool = False
+    has_group: bool = False
 
 
 class Transactions:
@@ -35,13 +40,24 @@ class Transactions:
     def __init__(self) -> None:
         self._open: dict[str, _Open] = {}
         self._ended_s: dict[str, float] = {}
+        self._orphans: list[tuple[str, TopicPartition, int]] = []
+        self.were_used = False
+
+    def on_restart(self) -> None:
+        """Stop expecting an end of the transactions of an application that has been ended."""
+        self._orphans += [each.first for each in self._open.values() if each.first is not None]
+        self._open.clear()
+
+    def has_orphans(self, stable_offset: Callable[[TopicPartition], int]) -> bool:
+        """Return whether a transaction from before a restart still holds back consumers."""
+        return any(stable_offset(key) <= offset for _, key, offset in self._orphans)
 
     def _use(self, transactional_id: str, client: str, arrived_s: float) -> _Open | None:
         """Return the transaction of a successful write; None if that has ended before the response was sent."""
         if arrived_s < self._ended_s.get(transactional_id, -math.inf):
             return None
         found = self._open.setdefault(transactional_id, _Open(client, arrived_s, arrived_s))
-        found.used_s = arrived_s
+        found.used_s, self.were_used = arrived_s, True
         return found
 
     def on_records(
@@ -57,6 +73,11 @@ class Transactions:
         """Note an offset of a group, topic and partition that the group's coordinator has accepted."""
         if (found := self._use(transactional_id, client, arrived_s)) is not None:
             found.offsets[place] = offset
+
+    def on_group(self, transactional_id: str) -> None:
+        """Note a successful AddOffsetsToTxn."""
+        if (found := self._open.get(transactional_id)) is not None:
+            found.has_group = True
 
     def on_end_failed(self, transactional_id: str) -> None:
         """Note an EndTxn that may or may not have taken effect."""
@@ -77,7 +98,9 @@ class Transactions:
             if each.began_s >= since_s or (each.was_told_to_end and not is_blocking):
                 continue
             what = f"transaction {transactional_id!r} was left open".replace("{", "{{").replace("}", "}}")
-            found = Evidence("left_open", what, _ADVICE, each.used_s, each.used_s + 1, each.client, api="EndTxn")
+            is_hung = each.has_group and not (each.offsets or each.was_told_to_end)
+            advice = _OFFSETS_NEVER_SENT if is_hung else _ADVICE
+            found = Evidence("left_open", what, advice, each.used_s, each.used_s + 1, each.client, api="EndTxn")
             if each.first is None:
                 what += ", and its group cannot fetch stable offsets until it times out"
             else:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from pykraft.chaos.evidence import KINDS
 from pykraft.cli.cluster import cluster_options, prepare
-from pykraft.cli.common import UsageError, json_option
+from pykraft.cli.common import UsageError, alias, json_option
 
 SHIPPED = Path(__file__).parents[1] / "chaos" / "schedules"
 RUNS_MAX = 1000
@@ -22,16 +22,20 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Start a cluster, run COMMAND against it, and put the cluster through a schedule of faults. Then heal the"
         " cluster, let the application catch up, end it with SIGTERM, and report records that were lost, duplicated,"
-        " reordered or skipped, clients that stalled, and transactions that were left open.\n"
+        " reordered or skipped, clients that stalled, and transactions that were left open. For a service, it"
+        " writes an input and reports what is missing from the output. Each kind of finding has passed, has failed, or"
+        " was not checked.\n"
         "COMMAND finds the cluster in KAFKA_BOOTSTRAP_SERVERS, or as {bootstrap_servers} in its arguments. With"
         " --security, the files with its settings are in KAFKA_JAVA_PROPERTIES and KAFKA_LIBRDKAFKA_PROPERTIES, or"
         " {java_properties} and {librdkafka_properties}. Topics default to three replicas and min.insync.replicas=2. A"
         " seed fixes the faults, not the application's timing.\n"
-        "Exit code: 0 no finding, 1 a finding, 2 the application never produced or consumed, or an error."
+        "Exit code: 0 no finding, 1 a finding, 2 an error or no verdict: no record moved, no fault took effect, the"
+        " cluster did not heal, or the output could not be compared."
     )
     parser.epilog = (
         "example: pykraft chaos --topic orders:3 --seed 1 -- python app.py\n"
         "example: pykraft chaos --schedule lost-responses -- java -jar app.jar --brokers {bootstrap_servers}\n"
+        "example: pykraft chaos --topic orders:3 --input orders --output-topic invoices --restarts 2 -- ./billing\n"
         "example: pykraft chaos --runs 5 --allow duplicated --junit chaos.xml -- ./app\n\n"
         f"Shipped schedules: {', '.join(sorted(each.stem for each in SHIPPED.glob('*.toml')))}"
     )
@@ -55,10 +59,26 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--start-timeout", type=float, default=60.0, metavar="SECONDS",
         help="wait this long for the application's first Produce or Fetch (default: 60)",
     )  # fmt: skip
+    option("--strict", action="store_true", help="report records that were sent and never stored as `abandoned`")
+    option(
+        "--restarts", type=int, default=0, metavar="N",
+        help="end the application N times while it works, by SIGKILL and SIGTERM in turn, and start it again",
+    )  # fmt: skip
     option("--junit", type=Path, metavar="FILE", help="write the verdict as JUnit XML")
     option("--html", type=Path, metavar="FILE", help="write the page of the first run with a finding, or of the last")
+    option = parser.add_argument_group("a service's input and output").add_argument
+    option("--input", metavar="TOPIC", help="write records with unique tokens, from the first Fetch until the healing")
+    option("--input-value", metavar="TEXT", help="the records' value, with {id} for the token (default: the token)")
+    option("--output-topic", metavar="TOPIC", help="look for the tokens in this topic's committed records")
+    option(
+        "--output-command", metavar="COMMAND",
+        help="look for the tokens in the lines that this shell command prints; it runs several times",
+    )  # fmt: skip
+    option("--exactly-once", action="store_true", help="report a token in several records or lines as `repeated`")
     json_option(parser, "print the verdict as one JSON object; the application's stdout goes to stderr")
     cluster_options(parser, port=0)
+    alias(parser, "--start-timeout", "--st")  # Abbreviations from before --strict and --output-topic.
+    alias(parser, "--override", "--o")
     parser.set_defaults(func=run)
 
 

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import argparse
-import os
 import random
-import signal
 import sys
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Mapping
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -21,17 +19,17 @@ from pykraft.chaos.report import ChaosReport, junit_xml, report_lines
 from pykraft.chaos.schedule import Schedule, load_schedule
 from pykraft.cli.cluster_process import run_cluster
 from pykraft.cli.colour import Painter
-from pykraft.cli.common import CANNOT_RUN, CHECK_FAILED, DONE, UsageError, say
+from pykraft.cli.common import CANNOT_RUN, CHECK_FAILED, DONE, say
 from pykraft.cli.signals import until_signal
 from pykraft.common import real_time
-from pykraft.common.polling import async_poll
 from pykraft.common.terminal import one_line
+from pykraft.testing.application_process import ApplicationProcess
+from pykraft.testing.chaos_options import ChaosOptions
 from pykraft.testing.chaos_run import ChaosDriver
 from pykraft.testing.cluster_faults import SEEDS_DRAWN
 from pykraft.testing.cluster_handle import Cluster, faults_of
+from pykraft.ui.clients_page import exported_clients
 
-TERMINATION_S: Final = 10.0
-"""The time between SIGTERM and SIGKILL."""
 CHECK_INTERVAL_S: Final = 0.1
 
 
@@ -50,17 +48,24 @@ async def run_all(options: argparse.Namespace) -> int:
         return CANNOT_RUN
     if any(each.findings for each in runs.reports):
         return CHECK_FAILED
-    return DONE if all(each.was_used for each in runs.reports) else CANNOT_RUN
+    return CANNOT_RUN if runs.has_no_page or any(each.no_verdict for each in runs.reports) else DONE
 
 
 class _Runs:
     def __init__(self, options: argparse.Namespace) -> None:
         self.reports: list[ChaosReport] = []
-        self.is_concluded = False
+        self.is_concluded = self.has_no_page = False
         self._options = options
         self._client_files: Mapping[str, str] = {}
         self._schedule = None if options.schedule is None else load_schedule(options.schedule)
         self._first_seed = random.randrange(SEEDS_DRAWN) if options.seed is None else options.seed
+        self._run_options = ChaosOptions(
+            seed=None, schedule=self._schedule, duration_s=options.duration, allow=options.allow,
+            recreate_topics=options.recreate_topics, catch_up_s=options.catch_up, start_timeout_s=options.start_timeout,
+            strict=options.strict, input=options.input, input_value=options.input_value,
+            output_topic=options.output_topic, output_command=options.output_command,
+            exactly_once=options.exactly_once, restarts=options.restarts,
+        )  # fmt: skip
         _fit_cluster(options, self._schedule)
 
     async def run(self) -> None:
@@ -77,30 +82,33 @@ class _Runs:
 
     async def _use(self, cluster: Cluster) -> None:
         options, seed = self._options, self._first_seed + len(self.reports) if self._schedule is None else None
-        run = faults_of(cluster).chaos_driver(
-            seed, self._schedule, options.duration, options.allow, options.recreate_topics, options.catch_up,
-            options.start_timeout,
-        )  # fmt: skip
         values = {f"{client}_properties": path for client, path in self._client_files.items()}
         values["bootstrap_servers"] = cluster.bootstrap_servers
-        report = await _run_application(run, options.command, values, quiet=options.json)
-        if options.html and not any(each.findings for each in self.reports):
-            from pykraft.ui.clients_page import exported_clients
-
-            view = await trio.to_thread.run_sync(faults_of(cluster).clients_view)
-            assert view is not None
-            options.html.write_text(exported_clients(view), encoding="utf-8")
+        application = ApplicationProcess(options.command, values, sys.stderr.fileno() if options.json else None, say)
+        prepare = partial(faults_of(cluster).chaos_driver, replace(self._run_options, seed=seed), application)
+        report = await _run_application(await trio.to_thread.run_sync(prepare), application)
         self.reports.append(report)
         if not options.json:
             painter = Painter()
             for line in ([], *report_lines(report)):
                 painter.line(*line)
             sys.stdout.flush()
+        if options.html and not any(each.findings for each in self.reports[:-1]):
+            await trio.to_thread.run_sync(self._write_page, cluster)
         if len(self.reports) == options.runs or not report.was_used:
             self._conclude()
             if options.ui:
                 say("The web page stays until Ctrl-C.")
                 await trio.sleep_forever()
+
+    def _write_page(self, cluster: Cluster) -> None:
+        try:
+            view = faults_of(cluster).clients_view()
+            assert view is not None
+            self._options.html.write_text(exported_clients(view), encoding="utf-8")
+        except Exception as error:  # No error in the page may cost the verdict.
+            self.has_no_page = True
+            say(one_line(f"pykraft chaos: {self._options.html} was not written: {error!r}"))
 
     def _conclude(self) -> None:
         options, reports = self._options, self.reports
@@ -114,6 +122,8 @@ class _Runs:
             failed = ", ".join(dict.fromkeys(each.schedule for each in reports if each.findings))
             count = sum(bool(each.findings) for each in reports)
             print(f"\n{count} of {len(reports)} runs had findings{f': {failed}' if failed else ''}", flush=True)
+            if void := [each.schedule for each in reports if each.no_verdict]:
+                print(f"{len(void)} had no verdict: {', '.join(dict.fromkeys(void))}", flush=True)
 
 
 def _fit_cluster(options: argparse.Namespace, schedule: Schedule | None) -> None:
@@ -131,56 +141,19 @@ def _fit_cluster(options: argparse.Namespace, schedule: Schedule | None) -> None
             options.log_dirs = 2
 
 
-async def _run_application(
-    run: ChaosDriver, words: Sequence[str], values: Mapping[str, str], *, quiet: bool
-) -> ChaosReport:
-    """Run a command in a session of its own, so that signals reach all its processes, until it or the run ends.
-
-    It gets each of `values` as `{name}` in its words, and as `KAFKA_NAME` in its environment.
-    """
-    command, environment = list(words), dict(os.environ)
-    for name, value in values.items():
-        command = [each.replace(f"{{{name}}}", value) for each in command]
-        environment[f"KAFKA_{name.upper()}"] = value
-    crash, ended_s, process = None, 0.0, None
+async def _run_application(run: ChaosDriver, application: ApplicationProcess) -> ChaosReport:
+    """Run the application until it or the run ends."""
+    crash, ended_s = None, 0.0
     await trio.to_thread.run_sync(run.begin, lambda at_s, text: say(f"{at_s:6.1f} s  {one_line(text)}"))
     try:
-        try:
-            process = await trio.lowlevel.open_process(
-                command, env=environment, start_new_session=True, stdout=sys.stderr.fileno() if quiet else None
-            )
-        except OSError as error:
-            raise UsageError(f"{command[0]} cannot be run: {error.strerror}") from None
-        while not run.done.is_set() and process.poll() is None:  # noqa: ASYNC110 - the run has its own threads
+        application.start()
+        while not run.done.is_set() and application.exit_code is None:  # noqa: ASYNC110 - the run has threads
             await trio.sleep(CHECK_INTERVAL_S)
-        if (code := process.poll()) is not None:
+        if (code := application.exit_code) is not None:
             how = f"exited with code {code}" if code >= 0 else f"was ended by signal {-code}"
             crash, ended_s = f"the application {how}" if code else None, real_time.time()
             say(f"The application {how}.")
     finally:
         with trio.CancelScope(shield=True):
-            run.runner.interrupted.set()
-            if process is not None:
-                await _terminate(process)
             report = await trio.to_thread.run_sync(partial(run.finish, crash, ended_s, Path()))
     return report
-
-
-async def _terminate(process: trio.Process) -> None:
-    async def has_ended() -> bool:
-        process.poll()
-        return not _signal_all(process, 0)
-
-    if _signal_all(process, signal.SIGTERM) and not await async_poll(has_ended, TERMINATION_S):
-        if process.poll() is None:
-            say(f"The application has not ended {TERMINATION_S:g} s after SIGTERM, and is killed.")
-        _signal_all(process, signal.SIGKILL)
-    await process.wait()
-
-
-def _signal_all(process: trio.Process, number: int) -> bool:
-    """Send a signal to the application's process group, and return whether that still exists."""
-    with suppress(ProcessLookupError, PermissionError):
-        os.killpg(process.pid, number)
-        return True
-    return False

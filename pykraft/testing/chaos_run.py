@@ -4,30 +4,38 @@ from __future__ import annotations
 
 import math
 import os
+import random
 import re
 import tempfile
 import threading
 import warnings
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, nullcontext
 from itertools import count
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
-from pykraft.broker.broker import clients_of
-from pykraft.chaos import consumers
-from pykraft.chaos.consumers import Behind, Bounds, PartitionName
-from pykraft.chaos.evidence import KINDS, Evidence
-from pykraft.chaos.faults import Seconds, converted
+from pykraft.broker.broker import SimulatedBrokerError, clients_of
+from pykraft.chaos.catch_up import CATCH_UPS_MAX, CatchUp
+from pykraft.chaos.causes import NO_CONSUMER, took_effect
+from pykraft.chaos.checks import checks_of
+from pykraft.chaos.consumers import Bounds, PartitionName
+from pykraft.chaos.evidence import KINDS, Doubt, Evidence
+from pykraft.chaos.faults import Fault, HoldFetches, RestartApplication, Seconds, converted
 from pykraft.chaos.findings import findings_of
 from pykraft.chaos.ledger import ATTEMPTS_MAX, Ledger
 from pykraft.chaos.report import ChaosReport, FaultRow, Figures
 from pykraft.chaos.schedule import Schedule, load_schedule
-from pykraft.chaos.seeded import DURATION_S, seeded_schedule
-from pykraft.faults.errors import FaultError, unknown
+from pykraft.chaos.seeded import DURATION_S, aimed, seeded_schedule
+from pykraft.faults.errors import FaultError
+from pykraft.testing.application_process import ApplicationProcess
+from pykraft.testing.chaos_input import InputWriter
+from pykraft.testing.chaos_options import ChaosOptions
+from pykraft.testing.chaos_output import OUTPUT_KINDS, OutputReader
+from pykraft.testing.chaos_restarts import Restarter, restart_timeout_s
 from pykraft.testing.cluster_brokers import ClusterBrokers
 from pykraft.testing.errors import ChaosError, WaitTimeoutError
 from pykraft.testing.fault_injector import FaultInjector, InjectedFault
@@ -38,10 +46,10 @@ JOIN_S: Final = 10.0
 """How long the schedule waits for the first Fetch of a client that has looked for a group's coordinator."""
 POLL_S_MAX: Final = 1.0
 """Twice the time for which consumers let a Fetch wait by default."""
-RESUME_S: Final = 5.0
-"""How long a healed cluster waits for a producer that has no failure; it may have nothing more to send."""
-CATCH_UPS_MAX: Final = 5
-"""Consumers that are behind and advance get this many times `catch_up_s`."""
+OUTPUT_POLL_S: Final = 1.0
+OUTPUT_QUIET_S: Final = 10.0
+"""How long an incomplete output is watched for growth, once the application has committed all its input."""
+STEPS_NAMED_MAX: Final = 5
 
 Progress = Callable[[float, str], None]
 """Called with the seconds since the schedule's start, and a sentence."""
@@ -100,27 +108,30 @@ class ChaosDriver:
         injector: FaultInjector,
         brokers: ClusterBrokers,
         schedule: Schedule,
-        *,
         seed: int | None,
-        allow: Collection[str],
-        catch_up_s: float,
-        start_timeout_s: float,
+        options: ChaosOptions,
+        application: ApplicationProcess | None,
     ) -> None:
         """Raises FaultError."""
-        self._allow = {allow} if isinstance(allow, str) else set(allow)
-        for each in self._allow.difference(KINDS):
-            raise unknown("kind of finding", each, KINDS)
         self.report: ChaosReport | None = None
-        self._catch_up_s = converted("catch_up_s", catch_up_s, Seconds)
-        self._start_timeout_s = converted("start_timeout_s", start_timeout_s, Seconds)
-        self._injector, self._brokers, self._seed = injector, brokers, seed
-        self.runner = ScheduleRunner(injector, schedule)
-        self.ledger = Ledger(brokers.leader_of)
+        self._injector, self._brokers, self._seed, self._options = injector, brokers, seed, options
+        ledger = self.ledger = Ledger(brokers.leader_of)
+        turn = random.randrange(2) if seed is None else seed
+        self._restarter = Restarter(application, injector, brokers, ledger, options, turn) if application else None
+        self.runner = ScheduleRunner(
+            injector, schedule, self._aim, self._restarter.restart if self._restarter else None
+        )
+        self._input = InputWriter(brokers, ledger, options.input, options.input_value) if options.input else None
+        self._output = (
+            OutputReader(brokers, ledger, self._input, options) if self._input and options.has_output else None
+        )
         self._progress: Progress = lambda *_: None
         self.begun_s = self.ledger.now_s()
         self._faults_before = max((each.number for each in injector.faults), default=0)
         self._expired_before = Counter[str]()
-        self._stalled: list[Evidence] = []
+        self._caught_up: CatchUp | None = None
+        self._is_output_growing = False
+        self._unhealed: str | None = None
         self._notes: list[str] = []
         self._failure: BaseException | None = None
         self._is_complete = False
@@ -176,19 +187,32 @@ class ChaosDriver:
                 return False
         return True
 
+    def _aim(self, fault: Fault) -> Fault:
+        if self._seed is None:
+            return fault
+        used_s = max(1.0, self.ledger.now_s() - (self.ledger.first_use_s or self.begun_s))
+        rates = {api: n / used_s for api, n in self._brokers.call(self.ledger.requests.copy).items()}
+        return aimed(fault, rates, self.ledger.consumers.latest_client)
+
     def _drive(self) -> None:
-        if not self._sleep_until(lambda: self.ledger.first_use_s, self._start_timeout_s):
+        ledger = self.ledger
+        if not self._sleep_until(
+            lambda: ledger.consumers.clients if self._input else ledger.first_use_s, self._options.start_timeout_s
+        ):
             return
-        self._sleep_until(lambda: self.ledger.consumers.clients or not self.ledger.expects_consumer, JOIN_S)
-        self.begun_s = self.ledger.now_s()
+        self._sleep_until(lambda: ledger.consumers.clients or not ledger.expects_consumer, JOIN_S)
+        self.begun_s = ledger.now_s()
         self._say(f"the application has begun; {self.runner.schedule.name} lasts {self.runner.schedule.duration_s:g} s")
-        self.runner.run()
-        self._say("healing the cluster")
-        try:
-            self.runner.heal()
-        except WaitTimeoutError as error:
-            self._notes.append(f"The cluster did not heal, so no client was checked for a stall: {error}.")
-        else:
+        with self._input.writing() if self._input else nullcontext():
+            self.runner.run()
+            due = sum(isinstance(each.fault, RestartApplication) for each in self.runner.schedule.steps)
+            due -= len(ledger.restarts)
+            self._say("healing the cluster" + f"; {due} restart(s) wait until the application has work" * (due > 0))
+            try:
+                self.runner.heal()
+            except (WaitTimeoutError, SimulatedBrokerError) as error:
+                self._unhealed = f"the cluster did not heal: {error}"
+        if self._unhealed is None and not self.runner.interrupted.is_set():
             self._catch_up()
         self._is_complete = not self.runner.interrupted.is_set()
 
@@ -218,50 +242,48 @@ class ChaosDriver:
         return self.begun_s + steps[0].at_s - POLL_S_MAX if steps else -math.inf
 
     def _catch_up(self) -> None:
-        """Wait until producers succeed again and end their transactions, and then until consumers have what the
-        partitions hold by then."""
-        ledger, healed_s = self.ledger, self.ledger.now_s()
-        if self.runner.interrupted.is_set():
-            return
+        """Wait until each client has caught up or stalled, and then for the output."""
+        ledger, options = self.ledger, self._options
+
+        def is_back() -> bool:
+            return not (ledger.is_restarting or ledger.transactions.has_orphans(lambda key: ledger.bounds(key).stable))
+
+        def is_over() -> bool:
+            stored = {g.id: {name: each.offset for name, each in own.items()} for g, own in self._brokers.groups()}
+            return clients.is_over(ledger.now_s(), self._topic_ids(), stored)
+
+        if not self._brokers.call(is_back):
+            self._say("waiting for the restarted application, whose old session or transaction may have to time out")
+            self._sleep_until(is_back, restart_timeout_s(ledger, options))
         self._say("waiting for the application to catch up")
+        clients = CatchUp(ledger, ledger.now_s(), options.catch_up_s, self._first_fault_s(), options.input)
+        if self._sleep_until(is_over, math.inf):
+            self._caught_up = clients
+            if self._output is not None and clients.has_caught_up:
+                self._is_output_growing = not self._wait_for_output(self._output)
 
-        def silent() -> list[str]:
-            return sorted(client for client, each in ledger.producers.last_success_s.items() if each < healed_s)
-
-        def failing() -> list[Evidence]:
-            groups = ledger.consumers.never_fetched(ledger.filled_topics())
-            return [*ledger.producers.stalled(healed_s, self._topic_ids()), *groups, *ledger.left_open(healed_s)]
-
-        def behind() -> list[Behind]:
-            return list(ledger.consumers.behind(wanted, self._first_fault_s()))
-
-        def advancing() -> list[Behind]:
-            return [each for each in behind() if ledger.now_s() - max(each.moved_s, healed_s) < self._catch_up_s]
-
-        self._sleep_until(lambda: not silent(), min(RESUME_S, self._catch_up_s))
-        self._sleep_until(lambda: not failing(), healed_s + self._catch_up_s - ledger.now_s())
-        wanted = self._brokers.call(self._read_bounds)
-        self._sleep_until(lambda: not behind(), RESUME_S)
-        self._sleep_until(lambda: not advancing(), CATCH_UPS_MAX * self._catch_up_s)
-        self._sleep_until(lambda: not failing(), self._catch_up_s - (ledger.now_s() - healed_s))
-        if self.runner.interrupted.is_set():
-            return
-        failed, slow, late, quiet = self._brokers.call(lambda: (failing(), advancing(), behind(), silent()))
-        stuck = [(wanted[each.name], each) for each in late if each not in slow]
-        unread = [(bounds.topic_id, consumers.stalled(each, bounds.start)) for bounds, each in stuck]
-        self._stalled = failed + self._brokers.call(ledger.of_records, unread)
-        for client in sorted({each.client for each in slow}):
-            self._notes.append(f"Consumer {client!r} advanced, but had not caught up when the run ended.")
-        for client in set(quiet).difference(each.client for each in failed):
-            self._notes.append(
-                f"Producer {client!r} sent nothing after the cluster had healed: it was done, or it is stuck."
-            )
+    def _wait_for_output(self, output: OutputReader) -> bool:
+        """Return whether the output became complete, or stopped growing, in time."""
+        patience_s, begun_s = self._options.catch_up_s, self.ledger.now_s()
+        has_committed = not self._brokers.call(self.ledger.consumers.without_commits)
+        quiet_s, found, grown_s = min(patience_s, OUTPUT_QUIET_S) if has_committed else patience_s, 0, begun_s
+        self._say("waiting for the output")
+        while True:
+            output.read()
+            now_s, before, found = self.ledger.now_s(), found, max(found, len(output.inputs_with(1)))
+            grown_s = now_s if found > before else grown_s
+            if output.is_complete or now_s - grown_s >= quiet_s:
+                return True
+            if now_s - begun_s > CATCH_UPS_MAX * patience_s or self.runner.interrupted.wait(OUTPUT_POLL_S):
+                return False
 
     # -- the verdict -------------------------------------------------------------------------------------------------
 
     def _interrupt(self) -> None:
-        """End the schedule now, unless it has ended, and return when the cluster is healed."""
+        """End the schedule and the application's process, and return when the cluster is healed."""
         self.runner.interrupted.set()
+        if self._restarter is not None:
+            self._restarter.end_application()
         self._threads[0].join()
 
     def finish(self, crash: str | None = None, ended_s: float = 0.0, directory: Path | None = None) -> ChaosReport:
@@ -276,7 +298,11 @@ class ChaosDriver:
         self._brokers.call(self._close_ledger)
         if self._failure is not None:
             raise self._failure
-        evidence = [*self.ledger.evidence(), *self._brokers.call(self.ledger.skipped), *self._stalled]
+        for fault in self._faults():
+            if fault.name == HoldFetches.name and not self.ledger.requests["Fetch"]:
+                fault.note = NO_CONSUMER
+        observed = [*self._doubts(), *self._observed()]
+        evidence = [each for each in observed if isinstance(each, Evidence)]
         if crash is not None:
             advice = "retry after errors that pass; the application's output has the error"
             evidence.append(Evidence("crashed", crash, advice, ended_s, ended_s))
@@ -284,20 +310,87 @@ class ChaosDriver:
             left = self._brokers.call(self.ledger.left_open, math.inf)
             evidence += [each._replace(suspects=None) for each in left]
         self._note_transactions(evidence)
-        for client, closed in sorted((self._brokers.call(self._expired_sessions) - self._expired_before).items()):
-            self._notes.append(
-                f"Client {client!r} did not authenticate again before its SASL session expired (KIP-368), and brokers"
-                f" closed {closed:,} of its connections."
-            )
-        report = self.report_with(evidence)
-        if report.ended_early and report.was_used:
-            report.notes.append("The application ended before the run did, so it was not checked for a stall.")
-        if skipped := sum(each.skipped is not None for each in report.faults):
-            report.notes.append(f"{skipped} of {len(report.faults)} steps did not fit the cluster's state then.")
+        self._note_sessions()
+        self._note_idle_steps()
+        report = self._verdict(evidence, [each for each in observed if isinstance(each, Doubt)])
         if report.findings:
             report = msgspec.structs.replace(report, schedule_file=self._save_schedule(directory, report.notes))
         self.report = report
         return report
+
+    def _doubts(self) -> Iterator[Doubt]:
+        """Yield what the course of the run leaves unchecked, the gravest first."""
+        ledger, schedule = self.ledger, self.runner.schedule
+        if ledger.first_use_s is None:
+            yield Doubt(KINDS, "the application never produced or consumed", voids_run=True)
+        if self._input is not None and not self._input.acknowledged:
+            reason = self._input.failure or f"the application did not fetch from {self._input.topic} in time"
+            yield Doubt(KINDS, f"no input was written: {reason}", voids_run=True)
+        if not (ledger.acknowledged.total() or ledger.consumers.records_sent):
+            hint = "" if ledger.attempts or self._input else "; a consumer needs an input"
+            yield Doubt(KINDS, f"the application moved no record{hint}", voids_run=True)
+        if (schedule.steps or schedule.was_cut) and not any(map(took_effect, self.runner.faults)):
+            reason = "no step of the schedule took effect" if self.runner.faults else "the run ended before any fault"
+            yield Doubt(KINDS, reason, voids_run=True)
+        if self._unhealed is not None:
+            yield Doubt(KINDS, self._unhealed, voids_run=True)
+        yield from ledger.unused()
+        if self._caught_up is None:
+            yield Doubt(("stalled", "left_open"), "the run ended before the application could catch up")
+        elif ledger.is_restarting:
+            yield Doubt(("stalled",), "the application did no work after its restart", voids_run=True)
+
+    def _observed(self) -> Iterator[Evidence | Doubt]:
+        """Yield what the requests, the logs and the output show."""
+        output, clients = self._output, self._caught_up
+        yield from self.ledger.evidence()
+        yield from self._brokers.call(self.ledger.skipped)
+        if output is None:
+            yield Doubt(OUTPUT_KINDS, "no output was given" if self._input else "no input and output were given")
+        else:
+            output.read()
+            yield from output.evidence(
+                has_caught_up=clients is not None and clients.has_caught_up and not self._is_output_growing
+            )
+        if not (is_complete := output is not None and output.is_complete):
+            yield from self.ledger.producers.unexplained_pauses()
+        if clients is not None:
+            yield from clients.evidence(is_output_complete=is_complete)
+
+    def _verdict(self, evidence: list[Evidence], doubts: list[Doubt]) -> ChaosReport:
+        report, allow = self.report_so_far(), self._options.allowed
+        abandoned = sum(each.records for each in evidence if each.kind == "abandoned")
+        if abandoned and not self._options.strict:
+            evidence = [each for each in evidence if each.kind != "abandoned"]
+            reason = "the application may have handled their errors; in a strict run they are a finding"
+            doubts = [Doubt(("abandoned",), f"{abandoned:,} record(s) were never stored, but {reason}"), *doubts]
+        found = findings_of(evidence, self._faults(), self.begun_s) if report.was_used else []
+        findings, allowed = [e for e in found if e.kind not in allow], [e for e in found if e.kind in allow]
+        figures = msgspec.structs.replace(report.figures, records_abandoned=abandoned)
+        if (output := self._output) is not None and output.failure is None:
+            once, again = (len(output.inputs_with(copies)) for copies in (1, 2))
+            figures = msgspec.structs.replace(figures, inputs_found=once, inputs_repeated=again)
+        return msgspec.structs.replace(
+            report, findings=findings, allowed=allowed, figures=figures, checks=checks_of(findings, allowed, doubts),
+            no_verdict=next((each.reason for each in doubts if each.voids_run and not findings), None),
+        )  # fmt: skip
+
+    def _note_idle_steps(self) -> None:
+        idle = [fault_row(each, self.begun_s) for each in self._faults() if not took_effect(each)]
+        for each in idle[:STEPS_NAMED_MAX]:
+            reason = (each.skipped or each.note or "").rstrip(".")
+            self._notes.append(
+                f"No effect at {each.at_s:.1f} s: {each.description}: {reason}" + "." * (reason[-1:] != "?")
+            )
+        if more := idle[STEPS_NAMED_MAX:]:
+            self._notes.append(f"{len(more):,} more step(s) had no effect.")
+
+    def _note_sessions(self) -> None:
+        for client, closed in sorted((self._brokers.call(self._expired_sessions) - self._expired_before).items()):
+            how = "did not authenticate again before its SASL session expired"
+            if client in self.ledger.reauthenticated:
+                how = "authenticates again, but was at times too late for these short SASL sessions"
+            self._notes.append(f"Client {client!r} {how} (KIP-368), and brokers closed {closed:,} of its connections.")
 
     def _expired_sessions(self) -> Counter[str]:
         return sum((clients_of(each).listener.expired_sessions for each in self._brokers), Counter())
@@ -320,19 +413,17 @@ class ChaosDriver:
         self.ledger.follow_logs()
         self._read_bounds()
 
-    def report_with(self, evidence: list[Evidence]) -> ChaosReport:
-        """Return a report with the figures so far. While the run lasts, call this in the brokers' thread."""
+    def report_so_far(self) -> ChaosReport:
+        """Return a report without a verdict. While the run lasts, call this in the brokers' thread."""
         ledger, faults, begun_s = self.ledger, self._faults(), self.begun_s
-        found = findings_of(evidence, faults, begun_s) if ledger.first_use_s else []
         figures = Figures(
             sorted(ledger.producers.clients), sorted(ledger.consumers.clients), ledger.acknowledged.total(),
             ledger.failed.total(), ledger.consumers.records_sent, ledger.consumers.records_redelivered,
             round(ledger.producers.longest_pause_s, 1), round(ledger.consumers.longest_stall_s, 1),
+            inputs=None if self._input is None else len(self._input.acknowledged),
         )  # fmt: skip
         return ChaosReport(
-            findings=[each for each in found if each.kind not in self._allow],
-            allowed=[each for each in found if each.kind in self._allow],
-            was_used=ledger.first_use_s is not None, ended_early=not self._is_complete,
+            findings=[], allowed=[], was_used=ledger.first_use_s is not None, ended_early=not self._is_complete,
             schedule=self.runner.schedule.name, seed=self._seed, schedule_file=None, began_ms=int(begun_s * 1000),
             duration_s=round(ledger.now_s() - begun_s, 1), faults=[fault_row(each, begun_s) for each in faults],
             figures=figures, notes=list(self._notes),
@@ -360,13 +451,14 @@ def fault_row(fault: InjectedFault, begun_s: float) -> FaultRow:
         fault.ended_ms and round(fault.ended_ms / 1000 - begun_s, 2),
     )
     return FaultRow(
-        fault.number, fault.name, fault.description, list(fault.brokers), at_s, until_s, fault.skipped, fault.note
-    )
+        fault.number, fault.name, fault.description, list(fault.brokers), at_s, until_s, fault.skipped, fault.note,
+        took_effect(fault),
+    )  # fmt: skip
 
 
 @contextmanager
 def around_block(run: ChaosDriver) -> Iterator[ChaosRun]:
-    """Make a test's block the application of a run. Raises ChaosError for a finding, or if no client came."""
+    """Make a test's block the application of a run. Raises ChaosError for a finding, or without a verdict."""
     run.begin()
     try:
         yield ChaosRun(run)
@@ -375,7 +467,7 @@ def around_block(run: ChaosDriver) -> Iterator[ChaosRun]:
         error.add_note(str(report))
         raise
     report = run.finish()
-    if report.findings or not report.was_used:
+    if report.findings or report.no_verdict:
         raise ChaosError(str(report), report)
     if report.ended_early:
         warnings.warn(

@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-import os
 import random
 import threading
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
 import trio
 
 from pykraft.broker.broker import SimulatedBrokerError
-from pykraft.chaos.schedule import Schedule
 from pykraft.common import real_time
 from pykraft.faults.errors import FaultError
+from pykraft.testing.application_process import ApplicationProcess
+from pykraft.testing.chaos_options import ChaosOptions
 from pykraft.testing.chaos_run import ChaosDriver, chosen_schedule
 from pykraft.testing.cluster_brokers import ClusterBrokers
 from pykraft.testing.cluster_view import clients_view
@@ -72,32 +72,20 @@ class ClusterFaults:
         if self._injector is not None:
             self._injector.end_all()
 
-    def chaos_driver(
-        self,
-        seed: int | None,
-        source: str | os.PathLike[str] | Schedule | None,
-        duration_s: float | None,
-        allow: Collection[str],
-        recreate_topics: bool,
-        catch_up_s: float,
-        start_timeout_s: float,
-    ) -> ChaosDriver:
-        """Prepare a run with the options of `Cluster.chaos`. Raises FaultError."""
-        if source is not None and seed is not None:
-            raise FaultError("give either a seed or a schedule")
+    def chaos_driver(self, options: ChaosOptions, application: ApplicationProcess | None = None) -> ChaosDriver:
+        """Prepare a run. Raises FaultError."""
+        seed, source = options.seed, options.schedule
         if source is None and seed is None:
             seed = random.randrange(SEEDS_DRAWN)
         schedule = chosen_schedule(
-            self._brokers, seed or 0, source, duration_s, recreate_topics=recreate_topics,
+            self._brokers, seed or 0, source, options.duration_s, recreate_topics=options.recreate_topics,
             controllers=len(self._quorum.controllers),
             session_timeout_s=self._quorum.broker_session_timeout_ms / 1000,
         )  # fmt: skip
         if schedule.moves_ports and not self._has_bootstrap:
             raise FaultError(f"{schedule.name} moves brokers to other ports: start the cluster with bootstrap_port=0")
-        self._latest_run = ChaosDriver(
-            self.injector(), self._brokers, schedule, seed=seed, allow=allow, catch_up_s=catch_up_s,
-            start_timeout_s=start_timeout_s,
-        )  # fmt: skip
+        schedule = schedule.with_restarts(options.restarts)
+        self._latest_run = ChaosDriver(self.injector(), self._brokers, schedule, seed, options, application)
         return self._latest_run
 
     def clients_view(self) -> ClientsView | None:

@@ -46,6 +46,7 @@ from pykraft.server.running_clock import Stalls
 from pykraft.testing import cluster_groups, cluster_records
 from pykraft.testing import cluster_layout as layout
 from pykraft.testing.admin import set_scram_passwords
+from pykraft.testing.chaos_options import ChaosOptions, OutputFunction
 from pykraft.testing.chaos_run import ChaosRun, around_block
 from pykraft.testing.client_settings import ClientCredentials, client_settings
 from pykraft.testing.cluster_brokers import ClusterBrokers
@@ -400,6 +401,13 @@ class Cluster(Quorum):
         recreate_topics: bool = False,
         catch_up_s: float = 60.0,
         start_timeout_s: float = 60.0,
+        strict: bool = False,
+        input: str | None = None,  # noqa: A002 - as --input
+        input_value: str | None = None,
+        output_topic: str | None = None,
+        output_command: str | None = None,
+        output: OutputFunction | None = None,
+        exactly_once: bool = False,
     ) -> AbstractContextManager[ChaosRun]:
         """Put the cluster through a schedule of faults while the block runs, and give a verdict on its clients.
 
@@ -407,18 +415,26 @@ class Cluster(Quorum):
         shipped `schedule`. It begins with the first Produce or Fetch, for which it waits `start_timeout_s`. With
         `recreate_topics` a seed also deletes a topic and creates it again. Then the cluster heals, and a client that
         does not advance for `catch_up_s` has stalled. The block should last while `run.is_running`; if it ends sooner,
-        so does the run, with a warning.
+        so does the run, with a warning. With `strict`, records that were sent and never stored are a finding.
+
+        The topic `input` gets records from the first Fetch until the healing. Each is `input_value` with a unique token
+        in place of `{id}`, or the token alone. Every token has to arrive in `output_topic`, in what the shell command
+        `output_command` prints, or in the text or items that the function `output` returns; with `exactly_once`, only
+        once. The command or function is called several times, also from another thread.
 
         Raises ChaosError, an AssertionError, at the end of the block for a finding whose kind is not in `allow`, or
-        if no client produced or consumed; and FaultError for invalid options.
+        if the run has no verdict; and FaultError for invalid options.
 
         >>> with c.chaos(seed=1) as run:
         ...     while not run.wait(0.01):
         ...         producer.produce("orders", next(orders))
         """
-        return around_block(
-            self._faults.chaos_driver(seed, schedule, duration_s, allow, recreate_topics, catch_up_s, start_timeout_s)
-        )
+        options = ChaosOptions(
+            seed=seed, schedule=schedule, duration_s=duration_s, allow=allow, recreate_topics=recreate_topics,
+            catch_up_s=catch_up_s, start_timeout_s=start_timeout_s, strict=strict, input=input, input_value=input_value,
+            output_topic=output_topic, output_command=output_command, output=output, exactly_once=exactly_once,
+        )  # fmt: skip
+        return around_block(self._faults.chaos_driver(options))
 
     def _page_of_clients(self) -> Callable[[], ClientsView | None]:
         return self._faults.clients_view

@@ -9,7 +9,9 @@ from typing import Final
 
 from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.storage.record_batch import decode_records
-from pykraft.chaos.report import UNSEEN, figure_lines, headline
+from pykraft.broker.storage.replica_log import SimulatedLog
+from pykraft.chaos.findings import merged
+from pykraft.chaos.report import blind_spots, check_rows, figure_lines, headline, tone
 from pykraft.common import real_time
 from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.controller.errors import ApiError
@@ -24,6 +26,7 @@ ROWS_MAX: Final = 200
 """Of partitions, groups and faults."""
 LATEST_RECORDS_MAX: Final = 30
 """The fullest partitions show their latest record, for which a whole batch is read."""
+_LANES: Final = {"on": ["requests"], "restart_application": ["application"]}
 
 
 def clients_view(
@@ -53,14 +56,16 @@ def clients_view(
 
 
 def _with_run(view: ClientsView, run: ChaosDriver) -> ClientsView:
-    report, ledger = run.report or run.report_with([]), run.ledger
+    report, ledger = run.report or run.report_so_far(), run.ledger
     seconds = range(round(run.begun_s), round(run.begun_s + report.duration_s) + 1)
     counts = {"acknowledged": ledger.acknowledged, "failed batches": ledger.failed, "consumed": ledger.delivered}
     return view._replace(
         duration_s=report.duration_s,
         verdict=headline(report) if run.report else f"Running {report.schedule}",
-        remarks=[*report.notes, *figure_lines(report.figures), *([UNSEEN] if run.report else [])],
-        findings=[FindingView(f.kind, f.what, f.advice, f.at_s, f.fault_number) for f in report.findings],
+        remarks=[*report.notes, *figure_lines(report.figures), *blind_spots(report)],
+        tone=tone(report),
+        checks=check_rows(report),
+        findings=[FindingView(f.kind, f.what, f.advice, f.at_s, f.fault_number) for f in merged(report.findings)],
         rates={label: [each[second] for second in seconds] for label, each in counts.items() if each},
     )
 
@@ -69,22 +74,28 @@ def _bar(fault: InjectedFault, begun_s: float) -> Bar:
     row = fault_row(fault, begun_s)
     if row.skipped is not None:
         return Bar(f"{row.name} was skipped", (), row.at_s, row.at_s, row.number, row.skipped)
+    if not row.took_effect:
+        return Bar(row.description, (), row.at_s, row.until_s, row.number, row.note)
     lanes = [f"broker {each}" for each in row.brokers] or ["cluster"]
-    return Bar(
-        row.description, ["requests"] if row.name == "on" else lanes, row.at_s, row.until_s, row.number, row.note
-    )
+    return Bar(row.description, _LANES.get(row.name, lanes), row.at_s, row.until_s, row.number, row.note)
 
 
 def _partition(found: Found, leader: SimulatedPartition | None, with_record: bool) -> PartitionView:
     if leader is None:
-        return PartitionView(str(found), -1, (), found.state.replicas, 0, 0, None)
-    log, state, latest = leader.log, leader.state, None
-    if with_record and log.high_watermark > log.start_offset:
-        with suppress(ApiError):
-            for batch in log.batches(log.high_watermark - 1, log.high_watermark):
-                record = decode_records(batch)[-1]
+        return PartitionView(str(found), -1, (), found.state.replicas, 0, 0, None, 0)
+    log, state = leader.log, leader.state
+    start, end = log.start_offset, log.high_watermark
+    written = [each for each in log.headers(start, end) if each.record_count and not each.is_control]
+    messages = sum(min(each.record_count, each.next_offset - start) for each in written)
+    latest = _last_record(log, written[-1].next_offset) if written and with_record else None
+    return PartitionView(str(found), state.leader, state.isr, state.replicas, start, end, latest, messages)
+
+
+def _last_record(log: SimulatedLog, next_offset: int) -> RecordView | None:
+    """Return the last record of the batch that ends before an offset, unless it is unreadable or deleted."""
+    with suppress(ApiError):
+        for batch in log.batches(next_offset - 1, next_offset):
+            if (record := decode_records(batch)[-1]).offset >= log.start_offset:
                 key, value = (each and each[: SHOWN_BYTES_MAX + 1] for each in (record.key, record.value))
-                latest = RecordView(record.offset, key, value)
-    return PartitionView(
-        str(found), state.leader, state.isr, state.replicas, log.start_offset, log.high_watermark, latest
-    )
+                return RecordView(record.offset, key, value)
+    return None

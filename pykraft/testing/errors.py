@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class ChaosError(PykraftError, AssertionError):
-    """A chaos run has a finding, or no client took part in it. `report` is the verdict."""
+    """A chaos run has a finding, or no verdict. `report` says which."""
 
     def __init__(self, message: str, report: ChaosReport) -> None:
         super().__init__(message, report)

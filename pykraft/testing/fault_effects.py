@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, clients_of
 from pykraft.broker.state import known_release
 from pykraft.chaos import faults as f
+from pykraft.chaos.causes import NO_COMMIT, NO_MATCH, NO_MOVE
 from pykraft.common.polling import poll
 from pykraft.controller.errors import ApiError
 from pykraft.controller.releases import Release
@@ -34,6 +35,7 @@ from pykraft.testing.replica_effects import drop_from_isrs, elect, listed, named
 
 WAIT_S: Final = 60.0
 """For a broker to serve, for its replicas to catch up, and for a reassignment; a session timeout comes on top."""
+NO_APPLICATION: Final = "restart_application is a step for `pykraft chaos`, which starts the application itself"
 
 
 class Effect(NamedTuple):
@@ -83,6 +85,11 @@ class FaultEffects:
         """The ids of the cluster's brokers."""
         return list(self._brokers.by_id)
 
+    @property
+    def rules(self) -> Rules:
+        """The cluster's rules for requests."""
+        return self._handle.rules
+
     def heal(self) -> None:
         """Once all faults have ended, start the brokers that are down for another reason, let all replicas fetch, and
         wait until they are in sync. Raises WaitTimeoutError."""
@@ -124,6 +131,10 @@ class FaultEffects:
         """Aim a fault and check it, without any effect yet. Raises FaultError."""
         raise TypeError(f"{fault.name} has no effect")
 
+    @plan.register
+    def _restart_application(self, fault: f.RestartApplication) -> Effect:
+        raise FaultError(NO_APPLICATION)
+
     # -- conditions and rules ----------------------------------------------------------------------------------------
 
     @plan.register
@@ -152,7 +163,7 @@ class FaultEffects:
 
         def end() -> str | None:
             added[0].remove()
-            return None if added[0].applied else "no request matched"
+            return None if added[0].applied else NO_MATCH
 
         broker = fault.rule.get("broker")
         return Effect(ON.make(Rules(), fault.rule).description, () if broker is None else (broker,), begin, end)
@@ -193,7 +204,7 @@ class FaultEffects:
         def end() -> str:
             self._brokers.call(trap.disarm)
             if (broker := trap.victim) is None:
-                return "no transaction committed"
+                return NO_COMMIT
             self._wait(lambda: trap.has_stopped, f"broker {broker.broker_id} has stopped")
             if not broker.running and broker.broker_id in self._brokers.by_id:
                 broker.start()
@@ -421,6 +432,8 @@ class FaultEffects:
         return [(each, new) for each, new in moves if new != each.state.leader]
 
     def _move(self, moves: Sequence[tuple[Found, int]]) -> str | None:
+        if not moves:
+            return NO_MOVE
         for each, to in moves:
             replicas = each.state.replicas
             order = [to, *(b for b in replicas if b != to)][: len(replicas)]

@@ -100,8 +100,13 @@ class FaultInjector:
         with self._lock:
             return list(self._faults)
 
-    def inject(self, fault: Fault, *, may_skip: bool = False) -> InjectedFault:
-        """Begin a fault. With `may_skip`, a PykraftError becomes the result's `skipped` instead of being raised."""
+    def inject(
+        self, fault: Fault, *, may_skip: bool = False, plan: Callable[[Fault], Effect] | None = None
+    ) -> InjectedFault:
+        """Begin a fault. With `may_skip`, a PykraftError becomes the result's `skipped` instead of being raised.
+
+        `plan` gives the effect of a fault that is not the cluster's.
+        """
         with self._lock:
             self._count += 1
             injected = InjectedFault(self._count, fault, self._on_end)
@@ -110,7 +115,7 @@ class FaultInjector:
             try:
                 if len(self._active) >= ACTIVE_MAX:
                     raise FaultError(f"{ACTIVE_MAX} faults have not ended: end some first")
-                effect = self.effects.plan(fault)
+                effect = (plan or self.effects.plan)(fault)
                 injected.brokers, injected.description = effect.brokers, fault.describe(effect.subject)
                 self._add(injected)
                 injected.note = effect.begin()

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import threading
+from collections.abc import Callable
 
 from pykraft.chaos import faults as f
-from pykraft.chaos.schedule import Schedule
+from pykraft.chaos.schedule import Schedule, Step
 from pykraft.common import real_time
 from pykraft.faults.errors import FaultError
+from pykraft.testing.fault_effects import NO_APPLICATION
 from pykraft.testing.fault_injector import FaultInjector, InjectedFault
 
 _IN_ORDER = (
@@ -27,13 +29,23 @@ class ScheduleRunner:
     """Begins each step at its time, in a thread of its own, since a shutdown or a restart takes a while.
 
     A step that does not fit the cluster's state at that moment is skipped. `interrupted` ends `run` early.
+    `aim` may change a fault when its time has come; `schedule` then has the changed one. `restart` carries out the
+    restarts of an application, each after the one before it.
     """
 
-    def __init__(self, injector: FaultInjector, schedule: Schedule) -> None:
+    def __init__(
+        self,
+        injector: FaultInjector,
+        schedule: Schedule,
+        aim: Callable[[f.Fault], f.Fault] = lambda fault: fault,
+        restart: Callable[[f.RestartApplication, threading.Event], InjectedFault] | None = None,
+    ) -> None:
         """Raises FaultError if the schedule names a broker that the cluster will never have, or needs SASL in vain."""
         self.schedule = schedule
         self.interrupted = threading.Event()
-        self._injector = injector
+        self._injector, self._aim, self._restart = injector, aim, restart
+        if restart is None and any(isinstance(each, f.RestartApplication) for each in schedule.faults):
+            raise FaultError(f"{schedule.name}: {NO_APPLICATION}")
         self._faults: list[InjectedFault] = []
         self._threads: list[threading.Thread] = []
         self._failures: list[Exception] = []
@@ -49,23 +61,35 @@ class ScheduleRunner:
     def run(self) -> None:
         """Return at the end of the schedule's duration. Faults may still last then."""
         begun_s = real_time.monotonic()
-        for step in self.schedule.steps:
+        restarting: threading.Thread | None = None
+        for index, step in enumerate(self.schedule.steps):
             if self.interrupted.wait(begun_s + step.at_s - real_time.monotonic()):
                 return
             self._threads = [each for each in self._threads if each.is_alive()]
             fault = step.fault
             if step.with_transactions is not None and self._injector.effects.targets.has_transactions():
                 fault = step.with_transactions
-            thread = threading.Thread(target=self._begin, args=(fault,), name="pykraft fault", daemon=True)
+            if (aimed := self._aim(fault)) != fault:
+                steps = list(self.schedule.steps)
+                steps[index] = Step(step.at_s, aimed)
+                self.schedule = self.schedule._replace(steps=tuple(steps))
+            thread = threading.Thread(target=self._begin, args=(aimed, restarting), name="pykraft fault", daemon=True)
             thread.start()
             self._threads.append(thread)
             if isinstance(fault, _IN_ORDER):
                 thread.join()
+            elif isinstance(fault, f.RestartApplication):
+                restarting = thread
         self.interrupted.wait(begun_s + self.schedule.duration_s - real_time.monotonic())
 
-    def _begin(self, fault: f.Fault) -> None:
+    def _begin(self, fault: f.Fault, restarting: threading.Thread | None) -> None:
         try:
-            self._faults.append(self._injector.inject(fault, may_skip=True))
+            if isinstance(fault, f.RestartApplication) and self._restart is not None:
+                if restarting is not None:
+                    restarting.join()
+                self._faults.append(self._restart(fault, self.interrupted))
+            else:
+                self._faults.append(self._injector.inject(fault, may_skip=True))
         except Exception as error:
             self._failures.append(error)
 

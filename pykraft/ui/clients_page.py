@@ -28,8 +28,8 @@ def clients_page(view: ClientsView | None, version: int, links: Mapping[str, str
     if view is None:
         return View("Clients", LINK, version, [e("header", e("h1", "Reading …"), nav)])
     began = e("p", f"from {clock(view.began_ms, with_day=True)} UTC")
-    title = e("h1", e("bdi", view.verdict or "Clients"), class_="bad" if view.findings else None)
-    main = [*_findings(view), *(e("p", each, class_="remark") for each in view.remarks)]
+    title = e("h1", e("bdi", view.verdict or "Clients"), class_=view.tone)
+    main = [*_findings(view), *_checks(view), *(e("p", each, class_="remark") for each in view.remarks)]
     main += [*_groups(view.groups), *_partitions(view.partitions, view.partition_count)]
     nodes: list[Node] = [
         e("header", title, began, nav),
@@ -62,6 +62,14 @@ def _findings(view: ClientsView) -> Iterator[Element]:
         yield e("p", f"and {len(view.findings) - FINDINGS_MAX:,} more; --json has all", class_="more")
 
 
+def _checks(view: ClientsView) -> Iterator[Element]:
+    def item(result: str, text: str) -> Element:
+        return e("li", e("b", result, class_=None if result == "passed" else "warn"), e("bdi", text))
+
+    if view.checks:
+        yield e("ul", *(item(*each) for each in view.checks), class_="findings checks")
+
+
 def _table(titles: Sequence[str], rows: Iterable[Sequence[Node]]) -> Element:
     head = e("thead", e("tr", *(e("th", each, scope="col") for each in titles)))
     body = e("tbody", *(e("tr", *(e("td", e("bdi", cell)) for cell in row)) for row in rows))
@@ -89,7 +97,7 @@ def _partitions(partitions: Sequence[PartitionView], count: int) -> Iterator[Ele
         isr = e("span", f"{len(each.isr)} of {len(each.replicas)}", class_=tone)
         offsets = f"{each.start:,} to {each.end - 1:,}" if each.end > each.start else ""
         latest = [e("code", data_text(data)) for data in each.latest[1:]] if each.latest else ["", ""]
-        return [each.name, leader, isr, f"{each.end - each.start:,}" if each.leader >= 0 else "", offsets, *latest]
+        return [each.name, leader, isr, f"{each.messages:,}" if each.leader >= 0 else "", offsets, *latest]
 
     yield e("h3", "Partitions")
     if partitions:

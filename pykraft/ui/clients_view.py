@@ -24,6 +24,8 @@ class PartitionView(NamedTuple):
     start: int
     end: int
     latest: RecordView | None
+    messages: int
+    """The records that producers wrote, without the markers of transactions."""
 
 
 class GroupView(NamedTuple):
@@ -71,3 +73,6 @@ class ClientsView(NamedTuple):
     partitions: Sequence[PartitionView]
     partition_count: int
     topic_names: Mapping[bytes, str]
+    tone: str | None = None
+    checks: Sequence[tuple[str, str]] = ()
+    """The results other than failures, each with a text that names its kinds."""

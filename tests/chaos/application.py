@@ -97,7 +97,8 @@ def transactional_producer(client_id, transactional_id):
     from confluent_kafka import Producer
 
     settings = {"bootstrap.servers": SERVERS, "client.id": client_id, "transactional.id": transactional_id}
-    # After a new bootstrap, librdkafka 2.16 may wait forever to send TxnOffsetCommit to a broker that it has retired.
+    # librdkafka 2.16 may wait forever to send TxnOffsetCommit to a broker that it has retired (its bug 5511). Without
+    # new bootstraps that is rarer, but it still happens when the group's coordinator shuts down.
     settings["metadata.recovery.strategy"] = "none"
     producer = Producer(settings | {"log_level": 0} | SECURITY | PRODUCER)
     retried(producer.init_transactions)

@@ -24,13 +24,12 @@ CUSTOMERS, PARTITIONS = 7, 2
 PATIENCE_S = 180
 
 
-def streams_application(directory, servers, version):
+def streams_command(directory, servers, version=jars.DEFAULT_VERSION):
     streams = jars.ensure_more(version, "streams", [("org.apache.kafka", "kafka-streams", version)])
     libraries = f"{jars.ensure(version)}{os.pathsep}{streams}"
     class_path = f"{libraries}{os.pathsep}{jars.compile_sources(version, HERE / 'streams', libraries)}"
     arguments = [servers, str(directory / "state")]
-    command = jvm_command(version, directory, "Counter", arguments, class_path=class_path, heap_mb=128)
-    return Process("streams", command, directory)
+    return jvm_command(version, directory, "Counter", arguments, class_path=class_path, heap_mb=128)
 
 
 class Committed:
@@ -79,7 +78,7 @@ def counts_after(directory, *, version=jars.DEFAULT_VERSION, **chaos):
         def has_caught_up():
             return all(counts[-1] in output.values[customer] for customer, counts in right.items())
 
-        streams = streams_application(directory, c.bootstrap_servers, version).start()
+        streams = Process("streams", streams_command(directory, c.bootstrap_servers, version), directory).start()
         try:
             order()
             streams.wait_for(output.read, "counted the first order", PATIENCE_S)

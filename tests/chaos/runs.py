@@ -41,7 +41,7 @@ def verdict_of(directory, application, *options, topic="orders:3", **environment
     sys.stdout.write(done.stderr + done.stdout)  # pytest shows them if the test fails.
     verdict = json.loads(done.stdout)
     assert done.returncode == bool(verdict["findings"])
-    assert all(run["figures"]["producers"] for run in verdict["runs"])
+    assert all(run["figures"]["producers"] or run["figures"]["inputs"] for run in verdict["runs"])
     return verdict
 
 

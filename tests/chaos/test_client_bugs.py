@@ -51,8 +51,8 @@ def test_kafka_13488_a_producer_stops_when_a_topic_returns_with_a_lower_epoch(tm
     )
     options = ("--schedule", "recreated-topic", "--override", "auto.create.topics.enable=false", *PATIENCE)
     [run] = verdict_of(tmp_path, java_application(tmp_path, client), *options, topic="orders:1")["runs"]
-    # The producer falls silent, and on the wire that is a note and not a finding.
-    assert any("'shop' sent nothing" in each for each in run["notes"]) == expected
+    # The producer falls silent, and on the wire that leaves the kind unchecked.
+    assert any("'shop' sent nothing" in (each["reason"] or "") for each in run["checks"]) == expected
 
 
 @releases("2.2.0", "2.3.0", "crashed")

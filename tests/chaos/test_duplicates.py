@@ -13,7 +13,7 @@ pytestmark = pytest.mark.integration
 
 @pytest.fixture(autouse=True)
 def no_wait_for_clients(monkeypatch):
-    monkeypatch.setattr("pykraft.testing.chaos_run.RESUME_S", 0)
+    monkeypatch.setattr("pykraft.chaos.catch_up.RESUME_S", 0)
 
 
 def findings(retry):

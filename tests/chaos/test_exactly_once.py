@@ -11,7 +11,8 @@ from pykraft.lab.jvm import jvm_command
 from pykraft.lab.ports import free_port
 from pykraft.lab.process import Process
 from pykraft.testing import cluster
-from tests.chaos.counting import PATIENCE_S, Committed, counts_after
+from tests.chaos.counting import PATIENCE_S, Committed, counts_after, streams_command
+from tests.chaos.runs import verdict_of
 
 pytestmark = [pytest.mark.nightly, pytest.mark.oracle, pytest.mark.timeout(900)]
 
@@ -20,6 +21,15 @@ def test_streams_counts_exactly_while_brokers_and_coordinators_are_killed(tmp_pa
     counted, right, report = counts_after(tmp_path, seed=1)
     assert counted == right
     assert {"kill", "kill_in_commit"} <= {each.name for each in report.faults}
+
+
+def test_streams_has_no_finding_with_three_restarts(tmp_path):
+    service = ("--topic", "counts:3", "--input", "orders", "--output-topic", "counts", "--exactly-once", "--strict")
+    options = ("--seed", 1, "--restarts", 3, "--start-timeout", PATIENCE_S)
+    [run] = verdict_of(tmp_path, streams_command(tmp_path, "{bootstrap_servers}"), *service, *options)["runs"]
+    assert run["findings"] == []
+    assert [each["took_effect"] for each in run["faults"] if each["name"] == "restart_application"] == [True] * 3
+    assert {"missing", "repeated", "stalled"} <= {each["kind"] for each in run["checks"] if each["result"] == "passed"}
 
 
 def connect_worker(directory, servers, port):

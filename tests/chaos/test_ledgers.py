@@ -6,9 +6,11 @@ import pytest
 
 from pykraft.broker.storage.record_batch import Marker, decode_records, encode_batch, encode_marker, stamped, with_crc
 from pykraft.chaos.consumers import Bounds, Consumers, Fetched
+from pykraft.chaos.evidence import Evidence
 from pykraft.chaos.markers import contents_of
 from pykraft.chaos.producers import Producers
 from pykraft.chaos.ranges import Ranges
+from pykraft.chaos.topic_writes import TopicWrites
 from pykraft.chaos.transactions import Transactions
 from pykraft.chaos.writes import Attempt, Fingerprints, PartitionWrites
 from pykraft.image.model import TopicPartition
@@ -103,7 +105,9 @@ class History:
 
     def found(self):
         self.follow()
-        return sorted((each.kind, each.start) for each in self.writes.evidence())
+        return sorted(
+            (each.kind, each.start) for each in TopicWrites([self.writes]).evidence() if isinstance(each, Evidence)
+        )
 
 
 @pytest.fixture(params=[False, True], ids=["create time", "append time"])

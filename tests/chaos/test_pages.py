@@ -1,6 +1,7 @@
 """What the pages of a running cluster show of its clients."""
 
 import pytest
+from confluent_kafka import Producer
 
 from pykraft.testing import cluster
 from pykraft.testing.cluster_handle import faults_of
@@ -8,7 +9,7 @@ from pykraft.ui.clients_page import clients_page
 from pykraft.ui.elements import to_html
 from pykraft.ui.frame_table import frame_tables
 from pykraft.ui.record_text import data_text
-from tests.chaos.wire import commit, coordinator, produce
+from tests.chaos.wire import commit, coordinator, produce, until
 
 
 def test_keys_and_values_are_text_if_they_can_be():
@@ -30,3 +31,20 @@ def test_the_pages_have_lag_messages_faults_and_records():
     assert [(each.lanes, each.until_s) for each in view.faults] == [(["broker 1"], None)]
     assert "t-0: 2" in to_html(clients_page(view, 0, {}).nodes)
     assert "value second" in request
+
+
+@pytest.mark.integration
+def test_the_marker_of_a_transaction_is_no_message():
+    with cluster(brokers=1, broker_session_timeout_ms=600_000) as c:
+        c.create_topic("t")
+        producer = Producer({"bootstrap.servers": c.bootstrap_servers, "transactional.id": "shop", "log_level": 0})
+        producer.list_topics("t")
+        producer.init_transactions()
+        producer.begin_transaction()
+        producer.produce("t", b"two teas")
+        producer.commit_transaction()
+        until(lambda: faults_of(c).clients_view().partitions[0].end == 2)
+        [whole] = faults_of(c).clients_view().partitions
+        c.inject("delete_records", before=1)
+        [only_marker] = faults_of(c).clients_view().partitions
+    assert (whole.messages, whole.latest.value, only_marker.messages, only_marker.latest) == (1, b"two teas", 0, None)

@@ -9,8 +9,11 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from pykraft.chaos import faults as f
+from pykraft.chaos.report import junit_xml
 from pykraft.chaos.schedule import Schedule, Step, load_schedule
-from pykraft.testing import ChaosError, FaultError, async_cluster, cluster
+from pykraft.testing import ChaosError, FaultError, WaitTimeoutError, async_cluster, cluster
+from pykraft.testing.chaos_run import ChaosDriver
+from pykraft.testing.schedule_runner import ScheduleRunner
 from tests.chaos.wire import commit, coordinator, fetch, produce, produce_request_of, send, until
 
 pytestmark = pytest.mark.integration
@@ -60,7 +63,7 @@ def test_findings_name_the_client_the_offsets_the_fault_and_the_setting(c, monke
 
 def test_a_consumer_that_stays_behind_has_stalled(c, monkeypatch, tmp_path):
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
-    monkeypatch.setattr("pykraft.testing.chaos_run.RESUME_S", 0)
+    monkeypatch.setattr("pykraft.chaos.catch_up.RESUME_S", 0)
     produce(c.broker(1), b"a")
     with pytest.raises(ChaosError) as raised, c.chaos(schedule=CALM, catch_up_s=0) as run:  # noqa: PT012 - one run
         c.on("Fetch", client_id="stuck", error="NOT_LEADER_OR_FOLLOWER")
@@ -96,8 +99,9 @@ def test_a_block_without_clients_or_that_ends_early_does_not_pass_in_silence(c):
     request = produce_request_of([b"a"])
     data = request.topic_data[0].partition_data[0]
     data.records = data.records[:22] + b"\x07" + data.records[23:]  # No codec has this number: the ledger must cope.
-    with pytest.warns(UserWarning, match="run.wait"), c.chaos(schedule=endless()):
+    with pytest.warns(UserWarning, match="run.wait"), c.chaos(schedule=endless()):  # noqa: PT031 - one run
         assert send(c.broker(1), request, 9).responses[0].partition_responses[0].error_code
+        assert produce(c.broker(1), b"a") == "NONE"
     for options, message in [
         ({"seed": 1, "schedule": "backlog"}, "either"),
         ({"schedule": "backlogg"}, "did you mean 'backlog'"),
@@ -105,9 +109,129 @@ def test_a_block_without_clients_or_that_ends_early_does_not_pass_in_silence(c):
         ({"schedule": "expired-sessions"}, "needs a listener with SASL"),
         ({"allow": ["duplicate"]}, "did you mean 'duplicated'"),
         ({"seed": 1, "duration_s": 0}, "seconds"),
+        ({"schedule": CALM.with_restarts(1)}, "starts the application itself"),
+        ({"input": "tt"}, "create the input topic"),
+        ({"output_topic": "t"}, "give an input topic"),
+        ({"input": "t", "output_topic": "t"}, "give another"),
+        ({"input": "t", "output": "u"}, "must be a function"),
+        ({"input": "t", "exactly_once": True}, "an input and an output"),
+        ({"input": "t", "output": list, "output_topic": "u"}, "only one output"),
+        ({"input": "t", "output": list, "input_value": "order"}, "for the token"),
     ]:
         with pytest.raises(FaultError, match=message):
             c.chaos(**options)
+
+
+def report_of(c, application, schedule=CALM, **options):
+    """Return the report of a run, and check that the block raises exactly if the run has not passed."""
+    try:
+        with c.chaos(schedule=schedule, catch_up_s=0, **options) as run:
+            application()
+            run.wait()
+    except ChaosError:
+        assert run.report.findings or run.report.no_verdict
+    else:
+        assert (run.report.findings, run.report.no_verdict) == ([], None)
+    return run.report
+
+
+def test_a_run_that_tested_nothing_has_no_verdict(c, monkeypatch):
+    def write():
+        assert produce(c.broker(1), b"a") == "NONE"
+
+    def never_heal(_):
+        raise WaitTimeoutError("timed out")
+
+    idle = (
+        f.Isolate(broker="leader", topic="misspelt"), f.On(rule={"api": "EndTxn", "lose_response": True}),
+        f.KillInCommit(), f.MoveLeader(to=1), f.HoldFetches(broker=1),
+    )  # fmt: skip
+    slow = f.Slow(broker=1, delay_s=0)
+    void = {
+        "moved no record": report_of(c, lambda: fetch(c.broker(1))),
+        "no step": report_of(c, write, endless(*idle).lasting(0)),
+        "before any fault": report_of(c, write, "backlog", duration_s=0),
+    }
+    partly = report_of(c, write, endless(*idle, slow).lasting(0))
+    assert (partly.no_verdict, [each.name for each in partly.faults if each.took_effect]) == (None, ["slow"])
+    assert all(each in str(partly) for each in ("1 fault in", "misspelt"))
+    monkeypatch.setattr("pykraft.testing.fault_effects.FaultEffects.heal", never_heal)
+    for reason, report in (void | {"did not heal": report_of(c, write)}).items():
+        assert reason in report.no_verdict
+        assert {each.result for each in report.checks} == {"not_checked"}
+        assert ET.fromstring(junit_xml([report])).get("errors") == str(len(report.checks))
+
+
+@pytest.mark.filterwarnings("ignore:the block ended")
+@pytest.mark.parametrize(("strict", "found"), [(False, []), (True, ["abandoned"])])
+def test_records_that_were_never_stored_are_in_the_headline(c, strict, found):
+    with c.chaos(schedule=endless(), strict=strict, allow=["abandoned"]) as run:
+        c.on("Produce", error="NOT_ENOUGH_REPLICAS")
+        assert [produce(c.broker(1), b"a", b"b"), produce(c.broker(1), b"c")] == ["NOT_ENOUGH_REPLICAS", "NONE"]
+    assert [each.kind for each in run.report.allowed] == found
+    assert "2 records were sent and never stored" in str(run.report).splitlines()[0]
+    assert "without a flush" in str(run.report)
+    passed = [each.get("name") for each in ET.fromstring(junit_xml([run.report])).iter("testcase") if not len(each)]
+    assert passed == ["lost", "duplicated", "reordered", "crashed"]
+
+
+@pytest.fixture
+def serve(c, monkeypatch, tmp_path):
+    """Runs a service that gets at least three inputs, and passes their values to a function."""
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(ScheduleRunner, "run", lambda _: c.wait_records("t", count=3, timeout_s=60))
+    monkeypatch.setattr("pykraft.testing.chaos_input.WRITE_S", 60)
+
+    def serve(process, **options):
+        def catch_up(driver, original=ChaosDriver._catch_up):
+            process(fetch(c.broker(1)))
+            original(driver)
+
+        monkeypatch.setattr(ChaosDriver, "_catch_up", catch_up)
+        return report_of(c, lambda: fetch(c.broker(1)), input="t", **options)
+
+    return serve
+
+
+def test_tokens_are_found_in_keys_values_and_headers(c, serve):
+    def process(values):
+        first, second, *others = (json.loads(each)["order"] for each in values)
+        c.produce("out", key=first, value=None)
+        c.produce("out", value="paid", headers={"order": second})
+        for each in others:
+            c.produce("out", key=each, value=each)
+
+    report = serve(process, input_value='{"order": "{id}"}', output_topic="out", exactly_once=True)
+    assert {"missing", "repeated"} <= {each.kind for each in report.checks if each.result == "passed"}
+    assert report.figures.inputs_found == report.figures.inputs >= 3
+
+
+@pytest.mark.parametrize(
+    ("options", "found"),
+    [
+        ({"output_command": "cat out.log"}, [("missing", [(0, 0)])]),
+        ({"output": Path("out.log").read_text, "exactly_once": True}, [("missing", [(0, 0)]), ("repeated", [(2, 2)])]),
+    ],
+)
+def test_an_output_shows_missing_and_repeated_input(serve, options, found):
+    report = serve(lambda values: Path("out.log").write_bytes(b"\n".join([*values[1:], values[2]])), **options)
+    assert ([(each.kind, each.offsets) for each in report.findings], report.figures.inputs_repeated) == (found, 1)
+
+
+@pytest.mark.parametrize(
+    ("options", "reason"),
+    [
+        ({"output": list}, "tokens arrived"),
+        ({"output": lambda: 1 / 0}, "ZeroDivisionError"),
+        ({"output_command": "echo no table >&2; exit 3"}, "code 3: no table"),
+        ({"output_command": "seq 1000"}, "printed more than"),
+        ({"output_topic": "misspelt"}, "no topic"),
+    ],
+)
+def test_an_output_without_tokens_gives_no_verdict(serve, monkeypatch, options, reason):
+    monkeypatch.setattr("pykraft.testing.chaos_output.COMMAND_BYTES_MAX", 1000)
+    assert reason in serve(len, **options).no_verdict
 
 
 async def test_a_run_is_awaitable():
@@ -176,3 +300,9 @@ def test_the_command_ends_its_application_and_tells_an_idle_one(tmp_path):
     result = chaos(tmp_path, f"{code}; signal.pause()", "--duration", "0", "--catch-up", "0")
     assert (result.returncode, result.stdout.split()[0]) == (0, "terminated"), result.stderr
     assert chaos(tmp_path, "pass").returncode == 2
+
+
+def test_a_page_that_cannot_be_written_does_not_cost_the_verdict(tmp_path):
+    result = chaos(tmp_path, "produce(a, b'a'); os.mkdir('run.html'); sys.exit(3)", "--json", "--html", "run.html")
+    assert (result.returncode, json.loads(result.stdout)["findings"][0]["kind"]) == (1, "crashed")
+    assert "run.html was not written" in result.stderr

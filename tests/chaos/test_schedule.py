@@ -7,7 +7,7 @@ import pytest
 
 from pykraft.chaos import faults as f
 from pykraft.chaos.schedule import Schedule, Step, load_schedule, shipped_names
-from pykraft.chaos.seeded import seeded_schedule
+from pykraft.chaos.seeded import aimed, seeded_schedule
 from pykraft.common.formats import FormatVersionError
 from pykraft.testing import FaultError, cluster
 from tests.chaos.wire import state
@@ -27,6 +27,7 @@ def load(tmp_path):
 def test_a_schedule_is_the_same_after_it_is_saved(load):
     odd = f.CreateTopic(topic='a"\\\x7f\N{SNOWMAN}\n', assignments=[[1, 2]], configs={"retention.ms": 5, "x": True})
     schedules = [seeded_schedule(seed, controllers=3, log_dirs=2, recreate_topics=True) for seed in range(5)]
+    schedules.append(schedules[0].with_restarts(3))
     for schedule in (*schedules, *map(load_schedule, shipped_names()), Schedule("", "", 1.0, (Step(1.0, odd),))):
         assert load(schedule.to_toml())[1:] == schedule[1:]
 
@@ -41,6 +42,21 @@ def test_a_seed_keeps_its_meaning_for_an_application_without_transactions():
     plain = [each._replace(steps=tuple(Step(*step[:2]) for step in each.steps)).to_toml() for each in schedules]
     assert sha256("".join(plain).encode()).hexdigest()[:16] == "8811509decf02d58"
     assert all({"kill_in_commit"} < {fault.name for fault in each.faults} for each in schedules)
+
+
+def test_a_seed_aims_its_rules_at_the_apis_in_use():
+    rules = [each for each in seeded_schedule(1, 60).faults if isinstance(each, f.On)]
+    assert len({each.rule["api"] for each in rules}) > 3
+    busy = [aimed(each, {"Produce": 100}, "").rule for each in rules]
+    assert {(each["api"], each["probability"]) for each in busy} == {("Produce", 0.2)}
+    calm = [aimed(each, {"Fetch": 2, "OffsetCommit": 0.2}, "c").rule for each in rules]
+    assert {(each["api"], each.get("client_id")) for each in calm} == {("Fetch", "c"), ("OffsetCommit", None)}
+    assert not any("probability" in each for each in calm)
+
+
+def test_restarts_are_spread_and_take_the_signals_in_turn():
+    steps = Schedule("", "", 8, ()).with_restarts(3).steps
+    assert [(each.at_s, each.fault.signal) for each in steps] == [(2, "SIGKILL"), (4, "SIGTERM"), (6, "SIGKILL")]
 
 
 def test_seeds_overlap_their_faults_and_stay_within_what_kafka_survives():

@@ -1,0 +1,122 @@
+"""Decides after the healing whether clients have caught up, are on their way, or have stalled; no IO."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from pykraft.chaos import consumers
+from pykraft.chaos.commits import Lag
+from pykraft.chaos.consumers import Behind, Bounds, PartitionName
+from pykraft.chaos.evidence import Doubt, Evidence
+from pykraft.chaos.ledger import Ledger
+from pykraft.image.model import TopicPartition
+
+RESUME_S: Final = 5.0
+"""How long a healed cluster waits for a producer that has no failure; it may have nothing more to send."""
+CATCH_UPS_MAX: Final = 5
+"""Consumers that are behind and advance get this many times the patience."""
+
+
+class CatchUp:
+    """First producers have to succeed again and end their transactions. Then consumers have to fetch, and groups to
+    commit, what the partitions hold by then. Who does not advance for `patience_s` has stalled.
+
+    A reader that was at the end before `first_fault_s` and has not fetched since is done. With an `input_topic`, a
+    producer that is silent after the healing has run out of work.
+    """
+
+    def __init__(
+        self, ledger: Ledger, healed_s: float, patience_s: float, first_fault_s: float, input_topic: str | None
+    ) -> None:
+        self._ledger, self._healed_s, self._patience_s = ledger, healed_s, patience_s
+        self._first_fault_s, self._input_topic = first_fault_s, input_topic
+        self._wanted: dict[PartitionName, Bounds] | None = None
+        self._wanted_s = healed_s
+        self._failing: list[Evidence] = []
+        self._unfetched: list[Behind] = []
+        self._uncommitted: dict[str, list[Lag]] = {}
+        self._progress: dict[str | None, tuple[list[int], float]] = {}
+        """By group, the offsets at which it is behind, and the time since which it is there."""
+        self._slow: set[str | None] = set()
+        self._found: list[Evidence | Doubt] = []
+        self._silent: list[str] = []
+
+    def is_over(
+        self, now_s: float, topic_ids: dict[str, bytes], stored: Mapping[str, Mapping[tuple[str, int], int]]
+    ) -> bool:
+        """Look at the clients, and return whether waiting longer would tell nothing. `stored` has the offsets that
+        the coordinators hold, by group."""
+        ledger, healed_s, patience_s = self._ledger, self._healed_s, self._patience_s
+        filled = ledger.filled_topics().union(filter(None, [self._input_topic]))
+        self._failing = [
+            *ledger.producers.stalled(healed_s, topic_ids), *ledger.consumers.never_fetched(filled),
+            *ledger.left_open(healed_s),
+        ]  # fmt: skip
+        self._silent = [] if self._input_topic else ledger.producers.silent(healed_s)
+        recent = [each for each in self._failing if now_s - max(each.from_s, healed_s) < patience_s]
+        if self._wanted is None:
+            if now_s - healed_s < (patience_s if recent else min(RESUME_S, patience_s) if self._silent else 0):
+                return False
+            self._wanted, self._wanted_s = ledger.read_bounds(topic_ids), now_s
+        self._follow_consumers(now_s, self._wanted, stored)
+        waited_s = now_s - self._wanted_s
+        if (self._progress and waited_s < RESUME_S) or (
+            (recent or self._slow) and waited_s < CATCH_UPS_MAX * patience_s
+        ):
+            return False
+        self._found = [*(each for each in self._failing if each not in recent), *self._stalled_consumers(self._wanted)]
+        self._found += [Doubt(("stalled",), f"client {each.client!r} was still retrying") for each in recent]
+        return True
+
+    def _follow_consumers(
+        self, now_s: float, wanted: Mapping[PartitionName, Bounds], stored: Mapping[str, Mapping[tuple[str, int], int]]
+    ) -> None:
+        known, offsets = self._ledger.consumers, defaultdict[str | None, list[int]](list)
+        ends = {TopicPartition(each.topic_id, name[1]): each.stable for name, each in wanted.items()}
+        self._uncommitted = {}
+        for group in known.committing():
+            group.adopt(stored.get(group.name, {}), now_s)
+            if lags := group.lags(ends, self._ledger.count_from):
+                self._uncommitted[group.name] = lags
+                offsets[group.name] += [each.offset for each in lags]
+        behind = known.behind(wanted, self._first_fault_s)
+        self._unfetched = [
+            e for e in behind if not e.may_be_done or e.fetched_s > max(self._healed_s, now_s - RESUME_S)
+        ]
+        for each in self._unfetched:
+            offsets[each.group].append(each.offset)
+        before, self._progress = self._progress, {}
+        for name, places in offsets.items():
+            self._progress[name] = before[name] if name in before and before[name][0] == places else (places, now_s)
+        self._slow = {name for name, (_, since_s) in self._progress.items() if now_s - since_s < self._patience_s}
+
+    def _stalled_consumers(self, wanted: Mapping[PartitionName, Bounds]) -> Iterator[Evidence | Doubt]:
+        stuck = [(wanted[each.name], each) for each in self._unfetched if each.group not in self._slow]
+        unread = self._ledger.of_records((at.topic_id, consumers.stalled(each, at.start)) for at, each in stuck)
+        yield from unread
+        for name, lags in self._uncommitted.items():
+            if name not in self._slow and all(each.group != name for each in unread):
+                yield from self._ledger.consumers.commits[name].stalled(lags)
+
+    @property
+    def has_caught_up(self) -> bool:
+        """Whether no client is stalled or on its way."""
+        return not self._slow and not any(isinstance(each, Evidence) for each in self._found)
+
+    def evidence(self, *, is_output_complete: bool) -> Iterator[Evidence | Doubt]:
+        """Yield the stalls, the open transactions and the doubts. A complete output clears the only group of all but
+        failed commits."""
+        commits, uncommitting = self._ledger.consumers.commits, self._ledger.consumers.without_commits()
+        if is_output_complete and len(commits) + len(uncommitting) == 1:
+            has_failed = any(each.failed_s for each in commits.values())
+            yield from (e for e in self._found if isinstance(e, Evidence) and (has_failed or e.api != "OffsetCommit"))
+            return
+        yield from self._found
+        for each in sorted("a reader without a group" if name is None else f"group {name!r}" for name in self._slow):
+            yield Doubt(("stalled",), f"{each} advanced, but had not caught up when the run ended")
+        for client in self._silent:
+            yield Doubt(("stalled",), f"producer {client!r} sent nothing after the healing: it was done, or is stuck")
+        for each in uncommitting:
+            yield Doubt(("stalled",), f"{each} commits no offsets, and its fetches do not show that it works")

@@ -1,0 +1,92 @@
+"""An application that keeps its own account in `account.log`: `application.py SHAPE FLAW ODDITY LIBRARY [WORD ...]`.
+
+It knows nothing of pykraft. A producer writes invoices, a consumer stores orders in SQLite, and a transform writes an
+invoice for each order. LIBRARY is `confluent` or `aiokafka`, or a command that drives a client in another language.
+"""
+
+import os
+import signal
+import sqlite3
+import sys
+import threading
+import time
+from itertools import count
+
+from libraries import library
+
+SHAPE, FLAW, ODDITY = sys.argv[1:4]
+ACCOUNT = os.open("account.log", os.O_WRONLY | os.O_APPEND | os.O_CREAT)
+PATIENT_MS, IMPATIENT_MS = 600_000, 1000
+stopping = threading.Event()
+
+
+def note(event, value="-"):
+    os.write(ACCOUNT, f"{event} {value}\n".encode())
+
+
+def die():
+    """The work ends, and the process lives on."""
+    note("died")
+    stopping.wait()
+
+
+def send(key, value):
+    note("meant", value)
+    while not client.send(key, value, IMPATIENT_MS if FLAW == "resends" else PATIENT_MS):
+        if FLAW in ("gives-up", "stops") or stopping.wait(0.1):
+            note("failed", value)
+            if FLAW == "stops":
+                die()
+            return False
+    note("acknowledged", value)
+    return True
+
+
+def write(number, value):
+    if number == 0 or (ODDITY == "new-producers" and number % 30 == 0):
+        client.producer(f"shop-{number}", "gives-up" if FLAW == "stops" else FLAW)
+    if ODDITY == "heartbeats" and number % 6 == 0:
+        send("heartbeat", "alive")
+    return not stopping.is_set() and send(f"customer-{int(value) % 7}", value)
+
+
+def produce():
+    for number in count():
+        if stopping.wait(0.4 if ODDITY == "slow" else 0.15):
+            return
+        write(number, str(number))
+
+
+def serve():
+    database, numbers, done, uncommitted = sqlite3.connect("orders.db", 60, isolation_level=None), count(), {}, 0
+    database.execute("pragma synchronous = off")
+    database.execute(f"create table if not exists orders (id text {'' if FLAW == 'repeats' else 'primary key'})")
+    while not stopping.is_set():
+        records = client.poll()
+        if FLAW == "commits-first" and records:
+            client.commit({partition: offset + 1 for partition, offset, _ in records})
+        for partition, offset, value in records:
+            number = next(numbers)
+            if FLAW == "dies" and number == 15:
+                die()
+            time.sleep(0.13 * (ODDITY == "slow"))
+            if stopping.is_set():
+                return
+            if FLAW == "drops" and number % 17 == 16:
+                note("dropped", value)
+            elif SHAPE == "consumer":
+                database.execute("insert or ignore into orders values (?)", [value])
+            elif not write(number, value) and stopping.is_set():
+                return
+            done[partition], uncommitted = offset + 1, uncommitted + 1
+        if FLAW != "commits-first" and uncommitted >= (20 if ODDITY == "rare-commits" else 1) and client.commit(done):
+            done, uncommitted = {}, 0
+        stopping.wait(0.2)
+
+
+signal.signal(signal.SIGTERM, signal.SIG_IGN)  # A client's process inherits this, and ends when it is told.
+client = library(sys.argv[4:])
+signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=stopping.set).start())
+note("started")
+produce() if SHAPE == "producer" else serve()
+client.close()

@@ -1,0 +1,182 @@
+"""Draws an application from a seed, takes it through a chaos run, and compares the verdict with its own account.
+
+`python -m tests.chaos.accounts.generated DIRECTORY $(seq 0 99)` does so for many seeds, several at a time, and keeps
+each run's account, output and report in the directory.
+"""
+
+import os
+import shutil
+import sqlite3
+import subprocess
+import sys
+from collections import Counter, defaultdict
+from concurrent.futures import ProcessPoolExecutor, as_completed
+from contextlib import closing
+from functools import partial
+from multiprocessing import get_context
+from pathlib import Path
+from random import Random
+from typing import NamedTuple
+
+from pykraft.lab import jars
+from pykraft.lab.jvm import jvm_command
+from pykraft.testing import ChaosReport, cluster
+from pykraft.testing.application_process import ApplicationProcess
+from pykraft.testing.chaos_options import ChaosOptions
+from pykraft.testing.cluster_handle import faults_of
+
+HERE = Path(__file__).parent
+AT_ONCE = 8
+LIBRARIES = ("confluent", "aiokafka", "java", "kafkajs", "kafka-go")
+FLAWS = {
+    "producer": ("acks-1", "no-idempotence", "gives-up", "resends", "stops"),
+    "consumer": ("commits-first", "dies", "drops", "repeats"),
+    "transform": ("commits-first", "dies", "drops", "repeats", "acks-1", "gives-up"),
+}
+ODDITIES = {
+    "producer": ("heartbeats", "new-producers", "slow"),
+    "consumer": ("rare-commits", "slow"),
+    "transform": ("heartbeats", "new-producers", "rare-commits", "slow"),
+}
+CLIENT_BUGS = {}
+"""By a word in the application's errors."""
+
+
+class Case(NamedTuple):
+    seed: int
+    library: str
+    shape: str
+    flaw: str
+    oddity: str
+
+    @classmethod
+    def of(cls, seed):
+        random, shape = Random(seed), [*FLAWS][seed % len(FLAWS)]
+        flaw = random.choice(FLAWS[shape]) if random.random() < 0.6 else "none"
+        return cls(seed, LIBRARIES[seed % len(LIBRARIES)], shape, flaw, random.choice(ODDITIES[shape]))
+
+
+class Outcome(NamedTuple):
+    """`harm` has the kinds that the account shows."""
+
+    case: Case
+    harm: set
+    report: ChaosReport
+    client_bugs: list
+
+    @property
+    def found(self):
+        return {each.kind for each in self.report.findings}
+
+    @property
+    def mistakes(self):
+        """Findings without such harm, and harm that passed in a run without a finding."""
+        passed = set() if self.found else {each.kind for each in self.report.checks if each.result == "passed"}
+        return [*(f"false {each}" for each in self.found - self.harm), *(f"passed {e}" for e in self.harm & passed)]
+
+    def __str__(self):
+        remarks = filter(None, [*self.mistakes, *self.client_bugs, self.report.no_verdict])
+        case = " ".join(map(str, self.case))
+        return "; ".join([f"{case}: harm {sorted(self.harm)}, found {sorted(self.found)}", *remarks])
+
+
+def library_words(library, directory):
+    """Install a library in a directory unless it is there, and return the words that name it to the application."""
+    place = directory / library
+    if library == "java":
+        version, libraries = jars.DEFAULT_VERSION, jars.ensure()
+        path = f"{libraries}{os.pathsep}{jars.compile_sources(version, HERE / 'java', libraries)}"
+        options = {"class_path": path, "heap_mb": 64, "log_level": "ERROR", "log_target": "System.err"}
+        return jvm_command(version, place, "Client", [], **options)
+    if library == "kafkajs":
+        if not place.exists():
+            install = ["npm", "install", "--silent", "--ignore-scripts", "--prefix", place, "kafkajs@2.2.4"]
+            subprocess.run(install, check=True)
+        return ["node", shutil.copy(HERE / "client.js", place)]
+    if library == "kafka-go":
+        if not place.exists():
+            shutil.copytree(HERE / "go", place)
+            for words in ("mod init client", "get github.com/segmentio/kafka-go@v0.4.47", "build -mod=mod"):
+                subprocess.run(["go", *words.split()], cwd=place, check=True)
+        return [str(place / "client")]
+    return [library]
+
+
+def rows(directory):
+    with closing(sqlite3.connect(directory / "orders.db", 60)) as database:
+        return [each for (each,) in database.execute("select id from orders")]
+
+
+def harm_of(case, options, directory, orders, invoices):
+    """Return the kinds of harm, from the application's account, its database, and the values in the two topics."""
+    account, is_dead = defaultdict(Counter), False
+    for event, value in map(str.split, (directory / "account.log").read_text().splitlines()):
+        account[event][value] += 1
+        is_dead = event == "died" or (is_dead and event != "started")
+    output = Counter(rows(directory)) if case.shape == "consumer" else invoices
+    due = Counter({each: count if each == "alive" else 1 for each, count in account["meant"].items()})
+    harm = {
+        "lost": account["acknowledged"] - invoices,
+        "duplicated": invoices - account["meant"],
+        "abandoned": account["failed"] & (due - invoices),
+        "stalled": is_dead,
+        "missing": orders - output,
+        "repeated": options.exactly_once and any(output[each] > 1 for each in orders),
+    }
+    return {kind for kind, each in harm.items() if each}
+
+
+def run(case, directory, words, settings=(), **changes):
+    """Return the outcome of a case. `settings` are the cluster's, and `changes` are options of the run."""
+    is_service, is_consumer = case.shape != "producer", case.shape == "consumer"
+    options = ChaosOptions(**{
+        "seed": case.seed, "schedule": None, "duration_s": 12, "allow": (), "recreate_topics": False, "catch_up_s": 45,
+        "start_timeout_s": 120, "strict": True, "input": "orders" if is_service else None, "input_value": None,
+        "output_topic": "invoices" if case.shape == "transform" else None, "output_command": None,
+        "output": partial(rows, directory) if is_consumer else None,
+        "exactly_once": is_consumer or case.flaw == "repeats",
+        "restarts": (1 + case.seed % 2) * (is_service and case.flaw != "dies"), **changes,
+    })  # fmt: skip
+    directory.mkdir()
+    in_directory = ["sh", "-c", 'cd "$0" && exec "$@" 2>>errors.log', str(directory)]
+    command = [*in_directory, sys.executable, str(HERE / "application.py"), *case[2:], *words]
+    with cluster(min_insync_replicas=2, **dict(settings)) as c:
+        for topic in ("orders", "invoices"):
+            c.create_topic(topic, 3, 3)
+        application = ApplicationProcess(command, {"bootstrap_servers": c.bootstrap_servers}, None, lambda _: None)
+        driver = faults_of(c).chaos_driver(options, application)
+        driver.begin()
+        try:
+            application.start()
+            while not driver.done.wait(0.5) and application.exit_code is None:
+                pass
+        finally:
+            crash = application.exit_code and "the application failed"
+            report = driver.finish(crash, driver.ledger.now_s() if crash else 0, directory)
+        topics = [Counter(each.value.decode() for each in c.records(topic)) for topic in ("orders", "invoices")]
+    (directory / "report.txt").write_text("\n".join(map(str, [report, *report.faults, *topics, ""])))
+    bugs = [each for word, each in CLIENT_BUGS.items() if word in (directory / "errors.log").read_text()]
+    return Outcome(case, harm_of(case, options, directory, *topics) | ({"crashed"} if crash else set()), report, bugs)
+
+
+def outcomes(directory, seeds):
+    """Yield the outcomes of some seeds as they come. Java's runs go one at a time, to spare the processor."""
+    cases = [Case.of(each) for each in seeds]
+    words = {library: library_words(library, directory) for library in {each.library for each in cases}}
+    with (
+        ProcessPoolExecutor(AT_ONCE, get_context("spawn")) as light,
+        ProcessPoolExecutor(1, get_context("spawn")) as java,
+    ):
+        runs = [
+            (java if each.library == "java" else light).submit(
+                run, each, directory / str(each.seed), words[each.library]
+            )
+            for each in cases
+        ]
+        yield from (each.result() for each in as_completed(runs))
+
+
+if __name__ == "__main__":
+    for outcome in outcomes(Path(sys.argv[1]).absolute(), map(int, sys.argv[2:])):
+        sys.stdout.write(f"{outcome}\n")
+        sys.stdout.flush()
