@@ -47,8 +47,8 @@ def test_findings_name_the_client_the_offsets_the_fault_and_the_setting(c, monke
         with c.inject("on", api="Produce", lose_response=True), pytest.raises(Exception, match="closed"):
             produce(c.broker(2), b"d")
         assert produce(c.broker(2), b"d") == "NONE"
-        group = c.broker(coordinator(c.broker(2)))
-        assert [commit(group, each) for each in (0, 2)] == ["NONE", "NONE"]
+        until(lambda: commit(c.broker(coordinator(c.broker(2))), 0) == "NONE")
+        until(lambda: commit(c.broker(coordinator(c.broker(2))), 2) == "NONE")
 
     with pytest.raises(ChaosError) as raised, c.chaos(schedule=schedule, allow=["skipped"]):
         application()

@@ -2,6 +2,7 @@
 
 from pykraft.broker.storage.record_batch import decode_records, encode_batch, split_batches
 from pykraft.common.address import HostPort
+from pykraft.common.polling import poll
 from pykraft.protocol.api import response_class
 from pykraft.protocol.errors import error_name
 from pykraft.protocol.messages import fetch_request, metadata_request, offset_commit_request, produce_request
@@ -60,7 +61,9 @@ def directories(address):
 
 
 def coordinator(address, group="g"):
-    return send(address, FindCoordinatorRequestData(key=group), 3).node_id
+    """Return the coordinator's id. On a busy machine, the first request may end before the offsets topic exists."""
+    request = FindCoordinatorRequestData(key=group)
+    return poll(lambda: send(address, request, 3).node_id, TIMEOUT_S, until=lambda each: each >= 0)
 
 
 def commit(address, offset, group="g", topic="t", partition=0):
