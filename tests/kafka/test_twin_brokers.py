@@ -16,8 +16,8 @@ pytestmark = pytest.mark.nightly
 log = logging.getLogger(__name__)
 
 BROKERS = [1, 2, 3]
-STEPS = 14
-QUIET_S = 0.7
+STEPS = 10
+QUIET_S = 0.5
 CONTROL_APIS = ("LeaderAndIsr", "UpdateMetadata", "StopReplica")
 WITHOUT_TIMERS = {
     "replica_lag_time_max_ms": 3_600_000, "auto_leader_rebalance_enable": False,
@@ -49,9 +49,8 @@ def draw(rng, m, names):
     if name not in m.controller.read(lambda image: list(image.topics_by_name)):
         width = rng.randint(2, 3)
         return "create", name, [rng.sample(BROKERS, width) for _ in range(2)]
-    if rng.random() < (0.2 if stopped else 0.35):
-        mode = rng.choice(["migration", "migration", "kraft"])
-        return ("start", stopped[0], mode) if stopped else ("stop", rng.choice(running))
+    if rng.random() < (0.1 if stopped else 0.3):
+        return draw_start(rng, stopped[0]) if stopped else ("stop", rng.choice(running))
     return rng.choice([
         *[("delete_topic", name)] * 2,
         *[("reassign", name, rng.randrange(2), rng.sample(BROKERS, rng.randint(1, 3)))] * 3,
@@ -61,6 +60,10 @@ def draw(rng, m, names):
         ("stale", name, rng.choice(["controller_epoch", "broker_epoch"]), rng.choice(running)),
         ("failover",),
     ])  # fmt: skip
+
+
+def draw_start(rng, broker_id):
+    return "start", broker_id, "kraft" if broker_id == BROKERS[-1] and rng.random() < 0.6 else "migration"
 
 
 def apply(m, kind, *arguments):
@@ -120,7 +123,7 @@ def step(clusters, operation):
     assert simulated == real
 
 
-@pytest.mark.parametrize("seed", seeds(5, nightly=5))
+@pytest.mark.parametrize("seed", seeds(1, nightly=10))
 def test_a_story_ends_alike(clusters, seed):
     like_kafka, *both = clusters
     rng, names = Random(f"{seed} {like_kafka}"), [f"first-{seed}", f"second-{seed}"]
@@ -128,8 +131,8 @@ def test_a_story_ends_alike(clusters, seed):
         for _ in range(STEPS):
             step(both, draw(rng, both[1], names))
         for each in both[1].brokers:
-            if not each.is_running or each.mode == "kraft":
-                step(both, ("start", each.broker_id, "migration"))
+            if not each.is_running:
+                step(both, draw_start(rng, each.broker_id))
     finally:
         for m in both:
             for name in names:
