@@ -87,12 +87,18 @@ class Restarter:
         ledger.on_work = self._on_work
 
     def _on_work(self, api: str, topic: str) -> None:
-        if api == "Produce" and self._options.has_output and topic != self._options.output_topic:
+        if api == "Produce" and not self._holds_results(topic):
             return
         if api != "Fetch" and self._ledger.consumers.records_sent:
             self._first_reaction = self._first_reaction or api
         self._is_idle = False
         self._on_moment(api)
+
+    def _holds_results(self, topic: str) -> bool:
+        """Return whether a topic is the output, or one on the way there, such as a repartition topic of Streams."""
+        if not self._options.has_output or topic == self._options.output_topic:
+            return True
+        return any(name == topic for name, _ in self._ledger.consumers.partitions)
 
     def _on_moment(self, moment: str) -> bool:
         return self._trap is not None and self._trap.on_moment(moment, self._ledger.now_s())
