@@ -12,18 +12,19 @@ import trio
 from trio.lowlevel import Abort, Task
 
 TICK_S: Final = 0.02
-"""After at most this long, a wait gets its own timer and notices an interruption."""
+"""After this long, a wait gets its own timer and notices an interruption."""
 
 _PARKED: Final = trio.lowlevel.RunVar[dict["Delayed", Task] | None]("purgatory", None)
-"""The waits that have begun since the last tick, while another tick is due."""
+"""The waits that share the timer, oldest first, while the timer runs."""
 
 
 class Delayed:
     """One wait of one task, which `complete` ends."""
 
-    __slots__ = ("_is_complete", "_parked", "_scope")
+    __slots__ = ("_is_complete", "_parked", "_scope", "begun_s")
 
     def __init__(self) -> None:
+        self.begun_s = trio.current_time()
         self._is_complete = False
         self._parked: dict[Delayed, Task] = {}
         self._scope: trio.CancelScope | None = None
@@ -38,7 +39,6 @@ class Delayed:
 
     async def wait(self, timeout_s: float, interruption: Callable[[], Awaitable[object]] = trio.sleep_forever) -> None:
         """Return after `complete`, after the timeout, or when `interruption` returns."""
-        deadline_s = trio.current_time() + timeout_s
         if timeout_s > TICK_S and not self._is_complete:
             if (parked := _PARKED.get()) is None:
                 _PARKED.set(parked := {})
@@ -46,7 +46,7 @@ class Delayed:
             self._parked, parked[self] = parked, trio.lowlevel.current_task()
             await trio.lowlevel.wait_task_rescheduled(self._abort)
         if not self._is_complete:
-            with trio.CancelScope(deadline=deadline_s) as self._scope:
+            with trio.CancelScope(deadline=self.begun_s + timeout_s) as self._scope:
                 await interruption()
 
     def _abort(self, _: object) -> Abort:
@@ -55,7 +55,10 @@ class Delayed:
 
 
 async def _tick(parked: dict[Delayed, Task]) -> None:
-    await trio.sleep(TICK_S)
-    _PARKED.set(None)
     while parked:
-        trio.lowlevel.reschedule(parked.popitem()[1])
+        oldest = next(iter(parked))
+        if (due_s := oldest.begun_s + TICK_S) > trio.current_time():
+            await trio.sleep_until(due_s)
+        else:
+            trio.lowlevel.reschedule(parked.pop(oldest))
+    _PARKED.set(None)
