@@ -150,6 +150,7 @@ class KazooPort:
         self._hosts = ",".join(map(str, servers))
         self._chroot = jute.Chroot("")
         self._wanted_chroot = root
+        self._must_create_chroot = bool(root) and config.create_chroot
         self._multi_read = True
         self._token = trio.lowlevel.current_trio_token()
         self._in_flight = trio.Semaphore(config.max_in_flight_requests)
@@ -191,8 +192,9 @@ class KazooPort:
                 status = await self.session.wait_connected()
                 try:
                     await self._probe_multi_read(status.connections)
-                    if self._wanted_chroot and self._config.create_chroot:
+                    if self._must_create_chroot:
                         await ensure_paths(self, [self._wanted_chroot])
+                        self._must_create_chroot = False  # A later call would create it again, inside itself.
                     break
                 except (ConnectionLossError, NotConnectedError, SessionExpiredError):
                     continue

@@ -149,6 +149,7 @@ async def test_refused_credentials_are_reported_and_tried_again(
 async def test_a_chroot_that_does_not_exist_is_created(zookeeper_node: Node) -> None:
     address = zookeeper_node.address
     async with open_zookeeper(ZooKeeperConfig(connect=f"{address}/made/for/us")) as port:
+        await port.first_connect()  # A controller waits for the connection more than once.
         (created,) = await port.multi([Create("/x", b"1")])
         assert created.path == "/x"
         assert await get_children(port, "/") == ["x"]

@@ -101,6 +101,8 @@ class Explanations:
     def _rewrites(self, kafka, pykraft):
         """Writes that leave the meaning of a znode as it was do not count, nor do the versions that they raise."""
         is_equal = (kafka["znodes"], kafka["notifications"]) == (pykraft["znodes"], pykraft["notifications"])
+        if kafka["operation"] == ["copy"]:  # An empty config may be deleted before it is first seen.
+            pykraft["znodes"] = dict.fromkeys(kafka["znodes"]) | pykraft["znodes"]
         for outcome, tree in zip((kafka, pykraft), self._trees, strict=True):
             for path, znode in list(outcome["znodes"].items()):
                 before, tree[path] = tree.get(path), _meaning(znode)
