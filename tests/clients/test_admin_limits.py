@@ -65,13 +65,15 @@ def test_the_log_says_once_why_there_is_no_coordinator(target, caplog):
 
 
 @own_cluster(offsets_commit_timeout_ms=100)
-def test_an_offset_is_visible_once_it_is_replicated(target, name):
+def test_kafka_3_forgets_a_commit_that_has_timed_out(target, name):
     topic, group = target.create_topic(), RawGroup(target, name)
     follower = target.broker(next(each for each in target.broker_ids if each != group.coordinator))
     follower.pause_replication()
     assert (group.commit(topic, 1), group.offsets()) == (E.REQUEST_TIMED_OUT, {})
     follower.resume_replication()
-    eventually(group.offsets, {(topic, 0): 1})
+    other = target.create_topic()
+    eventually(lambda: group.commit(other, 2), E.NONE)
+    assert group.offsets() == {(other, 0): 2}
 
 
 def test_the_new_group_protocols_fail_at_once(target, clients, name, caplog):

@@ -249,7 +249,7 @@ def test_offsets_in_a_transaction_need_the_members_epoch(clients, group, topic):
 @pytest.mark.pykraft_only
 @pytest.mark.faults
 @pytest.mark.cluster(min_insync_replicas=3)
-def test_a_change_that_cannot_be_written_is_undone(target, group, topic):
+def test_a_change_that_is_not_committed_is_invisible_and_delays_heartbeats(target, group, topic):
     first = group.enter("first", topic)
     follower = next(each for each in target.broker_ids if each != group.coordinator)
     target.broker(follower).shut_down()
@@ -258,7 +258,7 @@ def test_a_change_that_cannot_be_written_is_undone(target, group, topic):
     target.wait_partition("__consumer_offsets", lambda each: follower not in each.isr_nodes, index)
     assert group.enter("second", topic).error_code == E.COORDINATOR_NOT_AVAILABLE
     assert group.state() == before
-    assert not group.beat("first", first.member_epoch).error_code
+    assert group.beat("first", first.member_epoch).error_code == E.COORDINATOR_NOT_AVAILABLE
     target.heal()
     assert not group.enter("second", topic).error_code
     assert group.state().group_epoch == first.member_epoch + 1

@@ -100,6 +100,7 @@ fences_before_every_verification           -    -    -    -    -    -    -  yes 
 requires_sequence_0_in_version_2           -    -    -    -    -    -    -  yes  yes  yes  yes
 refuses_zstd_to_old_consumers            yes  yes  yes  yes  yes  yes    -    -    -    -    -
 fails_fetch_with_null_records            yes  yes  yes  yes  yes  yes    -    -    -    -    -
+waits_before_deleting_groups               -    -    -    -    -    -    -  yes  yes  yes  yes
 commits_only_with_min_isr                  -    -    -  yes  yes  yes  yes  yes  yes  yes  yes
 reassigns_when_racks_change                -    -    -    -    -    -    -  yes  yes  yes  yes
 reassigns_after_a_dropped_pattern          -    -    -    -    -    -    -  yes  yes  yes  yes
