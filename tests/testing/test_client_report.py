@@ -28,7 +28,7 @@ def consumer_of(c, group):
 
 def test_too_large(c):
     c.create_topic("orders", configs={"max.message.bytes": 100})
-    producer = Producer(c.client_settings("librdkafka") | {"client.id": "shop\\x1b[2J"})
+    producer = Producer(c.client_settings("librdkafka") | {"client.id": "shop\\x1b[2J", "log_level": 0})
     for size in 500, 500, 1:
         producer.produce("orders", bytes(size))
         producer.flush(60)
