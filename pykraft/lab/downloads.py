@@ -11,7 +11,7 @@ from pykraft.lab.errors import LabError
 
 VARIABLE: Final = "PYKRAFT_KAFKA_HOME"
 _CORE_JAR: Final = re.compile(r"kafka_2\.\d+-(.+)\.jar")
-_BUILD: Final = re.compile(r"(?P<major>\d+)(?P<rest>\.\d+\.\d+)(?P<suffix>\D.*)?")
+_BUILD: Final = re.compile(r"(?P<major>\d+)(?P<rest>\.\d+\.\d+)(?P<suffix>[-.+_A-Za-z][-.+\w]*)?")
 _CONFLUENT_MAJORS: Final = {"7": "3", "8": "4"}
 """Confluent Platform 7.9 is built from Apache Kafka 3.9."""
 
