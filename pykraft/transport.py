@@ -130,7 +130,8 @@ class FrameStream:
                     frame = bytes(memoryview(buffer)[_LENGTH.size : end])
                     del buffer[:end]
                     return frame
-            if not (data := await self._stream.receive_some(RECEIVE_BYTES_MAX)):
+            data = await self._stream.receive_some(RECEIVE_BYTES_MAX)
+            if not data:
                 if not buffer:
                     return None
                 raise FrameError(f"the connection ended {end - len(buffer)} bytes before the end of a frame")
