@@ -70,7 +70,10 @@ class BrokerServer:
         self.state.failure, self.state.running, self.scope = None, True, trio.CancelScope()
         try:
             with self.scope, ExitStack() as sockets:
+                keeps_port = bool(self.state.port)
                 await self._listener.bind(sockets)
+                if keeps_port:  # Not earlier: another process could take the port before the broker listens.
+                    self.port_holder.close()
                 async with trio.open_nursery() as nursery:
                     if self.clients is not None:
                         self.clients.start(nursery)
@@ -91,10 +94,6 @@ class BrokerServer:
 
         The stopped broker keeps its port bound, without listening, so that no other socket gets it before a restart.
         """
-        if (
-            self.state.port or self.state.listener_setup.additional
-        ):  # Otherwise it holds on, so that the free port is another.
-            self.port_holder.close()
         try:
             await self.serve(task_status=task_status)
         except* Exception as errors:

@@ -1,8 +1,12 @@
 """Each fault by name has its effect on clients and in the metadata, and its end undoes it."""
 
+import socket
+import sys
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import pytest
+import trio
 
 from pykraft.chaos.faults import FAULTS
 from pykraft.chaos.schedule import Schedule
@@ -227,3 +231,18 @@ async def test_faults_are_awaitable():
             assert c.broker(1).is_cut_off
         await c.inject("add_broker")
         assert (list(c.brokers), c.broker(1).is_cut_off) == ([1, 2], False)
+
+
+@pytest.mark.skipif(sys.platform == "darwin", reason="macOS holds no port")
+def test_a_port_is_held_until_its_broker_listens_again(monkeypatch):
+    async def bind_after_a_stranger(port, *, host, original=trio.open_tcp_listeners):
+        with socket.socket() as stranger, suppress(OSError):
+            stranger.bind((host, port))
+            taken.append(port)
+        return await original(port, host=host)
+
+    taken = []
+    with cluster(brokers=1) as c:
+        monkeypatch.setattr(trio, "open_tcp_listeners", bind_after_a_stranger)
+        c.inject("restart", broker=1)
+        assert (c.broker(1).running, taken) == (True, [])
