@@ -97,6 +97,12 @@ class Ledger:
         if may_be_read:
             self.consumers.assume_sent(*key, end_offset)
 
+    def follow_if_grown(self, topic: str, key: TopicPartition) -> None:
+        """Follow a partition that has got records in the run, even if no request has written them."""
+        leader, begin_offset = self._leader_of(key), self._begin_offsets.get(key, 0)
+        if key not in self._writes and leader is not None and leader.log.end_offset > begin_offset:
+            self._writes[key] = PartitionWrites(topic, key.partition, begin_offset)
+
     def on_restart(self) -> None:
         """Note that the application has been ended. `is_restarting` holds until it fetches, or only produces, again."""
         self.restarts.append(Restart(self.now_s(), self.consumers.committed_offsets(), self.consumers.sent_offsets()))

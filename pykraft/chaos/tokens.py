@@ -44,6 +44,17 @@ class Restart(NamedTuple):
     fetched: Mapping[TopicPartition, int]
 
 
+class Tally(NamedTuple):
+    """For each token, the number of records or lines that have it.
+
+    One result may name its token twice, as in a key and a value. So an item with several results, such as a JSON
+    array, `may_hide_repeats` if it has a token twice.
+    """
+
+    copies: Counter[bytes]
+    may_hide_repeats: bool
+
+
 class Tokens:
     """The tokens of one run. Their prefix keeps them apart from what earlier runs have left in the output."""
 
@@ -55,9 +66,14 @@ class Tokens:
         """Return the token of the input record with this number."""
         return b"%d%07d" % (self._prefix, number)
 
-    def count(self, items: Iterable[bytes]) -> Counter[bytes]:
-        """Return for each token the number of records or lines that have it."""
-        return Counter(token for each in items for token in set(self._pattern.findall(each)))
+    def count(self, items: Iterable[bytes]) -> Tally:
+        """Count the tokens in some records or lines."""
+        copies, may_hide_repeats = Counter[bytes](), False
+        for item in items:
+            mentions = Counter(self._pattern.findall(item))
+            copies.update(mentions.keys())
+            may_hide_repeats |= 1 < len(mentions) < mentions.total()
+        return Tally(copies, may_hide_repeats)
 
 
 def missing(

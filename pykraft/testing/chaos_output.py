@@ -36,7 +36,7 @@ class OutputReader:
     def __init__(self, brokers: ClusterBrokers, ledger: Ledger, writer: InputWriter, options: ChaosOptions) -> None:
         self.failure: str | None = None
         self._brokers, self._ledger, self._writer, self._options = brokers, ledger, writer, options
-        self._counts = Counter[bytes]()
+        self._counts, self._may_hide_repeats = Counter[bytes](), False
 
     def inputs_with(self, copies_min: int) -> list[tokens.Input]:
         """Return the acknowledged inputs that the latest `read` has found at least this often."""
@@ -57,7 +57,8 @@ class OutputReader:
         else:
             items = self._records(options.output_topic or "")
         try:
-            self._counts, self.failure = self._writer.tokens.count(items), None
+            self._counts, self._may_hide_repeats = self._writer.tokens.count(items)
+            self.failure = None
         except PykraftError as error:
             self._counts, self.failure = Counter(), f"the output could not be read: {error}"
 
@@ -76,6 +77,9 @@ class OutputReader:
             return
         if self._options.exactly_once:
             yield from tokens.repeated(writer.topic, self.inputs_with(2), ledger.restarts)
+            if self._may_hide_repeats:
+                reason = "a line or record of the output has several tokens, and one twice: give each result its own"
+                yield Doubt(("repeated",), reason, voids_run="repeated" not in self._options.allowed)
         else:
             yield Doubt(("repeated",), "exactly once was not required")
         if self._brokers.call(ledger.has_dropped, self._options.output_topic):
@@ -88,7 +92,7 @@ class OutputReader:
         writer, committed = self._writer, self._ledger.consumers.committed_offsets()
         absent = [each for each in writer.acknowledged if not self._counts[each.token]]
         try:
-            kept = writer.tokens.count(self._records(writer.topic))
+            kept = writer.tokens.count(self._records(writer.topic)).copies
         except PykraftError:
             kept = Counter()
         if gone := sum(not kept[each.token] for each in absent):

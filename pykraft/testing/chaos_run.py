@@ -30,7 +30,9 @@ from pykraft.chaos.ledger import ATTEMPTS_MAX, Ledger
 from pykraft.chaos.report import ChaosReport, FaultRow, Figures
 from pykraft.chaos.schedule import Schedule, load_schedule
 from pykraft.chaos.seeded import DURATION_S, aimed, seeded_schedule
+from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.faults.errors import FaultError
+from pykraft.image.model import TopicPartition
 from pykraft.testing.application_process import ApplicationProcess
 from pykraft.testing.chaos_input import InputWriter
 from pykraft.testing.chaos_options import ChaosOptions
@@ -227,6 +229,12 @@ class ChaosDriver:
                 self._notes.append(f"The verdict holds at most {ATTEMPTS_MAX:,} batches, so the run was cut short.")
                 self.runner.interrupted.set()
 
+    def _follow_direct_writes(self) -> None:
+        """Show the ledger the partitions that have grown without a request, as by `Cluster.produce`."""
+        for name, topic in self._brokers.image().topics_by_name.items():
+            for partition in () if name in INTERNAL_TOPICS else topic.partitions:
+                self.ledger.follow_if_grown(name, TopicPartition(topic.id, partition))
+
     def _topic_ids(self) -> dict[str, bytes]:
         return clients_of(max(self._brokers, key=lambda each: each.fetched_offset)).replicas.topic_ids
 
@@ -256,6 +264,7 @@ class ChaosDriver:
             self._say("waiting for the restarted application, whose old session or transaction may have to time out")
             self._sleep_until(is_back, restart_timeout_s(ledger, options))
         self._say("waiting for the application to catch up")
+        self._brokers.call(self._follow_direct_writes)
         clients = CatchUp(ledger, ledger.now_s(), options.catch_up_s, self._first_fault_s(), options.input)
         if self._sleep_until(is_over, math.inf):
             self._caught_up = clients
@@ -326,6 +335,8 @@ class ChaosDriver:
         if self._input is not None and not self._input.acknowledged:
             reason = self._input.failure or f"the application did not fetch from {self._input.topic} in time"
             yield Doubt(KINDS, f"no input was written: {reason}", voids_run=True)
+        elif self._input is not None and all(topic != self._input.topic for topic, _ in ledger.consumers.partitions):
+            yield Doubt(KINDS, f"the application never fetched its input from {self._input.topic}", voids_run=True)
         if not (ledger.acknowledged.total() or ledger.consumers.records_sent):
             hint = "" if ledger.attempts or self._input else "; a consumer needs an input"
             yield Doubt(KINDS, f"the application moved no record{hint}", voids_run=True)
@@ -335,10 +346,11 @@ class ChaosDriver:
         if self._unhealed is not None:
             yield Doubt(KINDS, self._unhealed, voids_run=True)
         yield from ledger.unused()
-        if self._caught_up is None:
-            yield Doubt(("stalled", "left_open"), "the run ended before the application could catch up")
-        elif ledger.is_restarting:
+        if ledger.is_restarting:
             yield Doubt(("stalled",), "the application did no work after its restart", voids_run=True)
+        if self._caught_up is None:  # A job may be done early, but a service whose input goes on has given up.
+            reason = "the run ended before the application could catch up"
+            yield Doubt(("stalled", "left_open"), reason, voids_run=self._input is not None)
 
     def _observed(self) -> Iterator[Evidence | Doubt]:
         """Yield what the requests, the logs and the output show."""
@@ -410,6 +422,7 @@ class ChaosDriver:
 
     def _close_ledger(self) -> None:
         self._brokers.observe(None)
+        self._follow_direct_writes()
         self.ledger.follow_logs()
         self._read_bounds()
 

@@ -234,6 +234,32 @@ def test_an_output_without_tokens_gives_no_verdict(serve, monkeypatch, options, 
     assert reason in serve(len, **options).no_verdict
 
 
+@pytest.mark.parametrize(("again", "result"), [(0, "passed"), (1, "not_checked")])
+def test_an_output_on_one_line_hides_no_repeat(serve, again, result):
+    stored = []
+    report = serve(lambda values: stored.extend(values + values[:again]), output=stored.__repr__, exactly_once=True)
+    assert {each.kind: each.result for each in report.checks}["repeated"] == result
+    assert bool(report.no_verdict) == bool(again)
+
+
+def test_an_output_that_the_test_wrote_and_compacted_is_not_missing(c, serve):
+    def process(values):
+        for each in values:
+            c.produce("out", each, key="latest")
+        assert c.compact("out") == len(values) - 1
+
+    c.create_topic("out", configs={"cleanup.policy": "compact"})
+    report = serve(process, output_topic="out")
+    assert (report.findings, "compacted" in str(report.no_verdict)) == ([], True)
+
+
+def test_a_service_that_reads_another_topic_has_no_verdict(c, serve, monkeypatch):
+    monkeypatch.setattr("pykraft.testing.chaos_input.POSITIONING_S", 0)
+    c.create_topic("other", assignments=[[1]])
+    c.produce("other", "a")
+    assert "never fetched" in report_of(c, lambda: fetch(c.broker(1), topic="other"), input="t").no_verdict
+
+
 async def test_a_run_is_awaitable():
     async with async_cluster(brokers=1, **PATIENT) as c:
         with pytest.raises(ChaosError):
@@ -264,6 +290,18 @@ def test_the_command_reports_a_crash_in_all_forms(tmp_path):
     page = (tmp_path / "run.html").read_text()
     assert "exited with code 3" in page
     assert "&lt;b&gt;order" in page
+
+
+def test_a_service_that_gives_up_with_exit_code_0_has_no_verdict(tmp_path):
+    result = chaos(tmp_path, "until(lambda: fetch(a))", "--input", "t")
+    assert (result.returncode, "No verdict: the run ended before" in result.stdout) == (2, True), result.stdout
+
+
+def test_an_application_that_exits_at_its_restart_has_no_verdict(tmp_path):
+    (tmp_path / "again.toml").write_text('duration_s = 600\n[[step]]\nat_s = 0\nfault = "restart_application"')
+    code = "os.path.exists('lock') and sys.exit(); os.mkdir('lock')\nwhile True: produce(a, os.urandom(8))"
+    result = chaos(tmp_path, code, "--schedule", "again.toml")
+    assert (result.returncode, "no work after its restart" in result.stdout) == (2, True), result.stdout
 
 
 def test_the_command_gives_its_application_the_credentials(tmp_path):

@@ -38,8 +38,6 @@ ODDITIES = {
     "consumer": ("rare-commits", "slow"),
     "transform": ("heartbeats", "new-producers", "rare-commits", "slow"),
 }
-CLIENT_BUGS = {}
-"""By a word in the application's errors."""
 
 
 class Case(NamedTuple):
@@ -62,7 +60,6 @@ class Outcome(NamedTuple):
     case: Case
     harm: set
     report: ChaosReport
-    client_bugs: list
 
     @property
     def found(self):
@@ -75,7 +72,7 @@ class Outcome(NamedTuple):
         return [*(f"false {each}" for each in self.found - self.harm), *(f"passed {e}" for e in self.harm & passed)]
 
     def __str__(self):
-        remarks = filter(None, [*self.mistakes, *self.client_bugs, self.report.no_verdict])
+        remarks = filter(None, [*self.mistakes, self.report.no_verdict])
         case = " ".join(map(str, self.case))
         return "; ".join([f"{case}: harm {sorted(self.harm)}, found {sorted(self.found)}", *remarks])
 
@@ -155,8 +152,7 @@ def run(case, directory, words, settings=(), **changes):
             report = driver.finish(crash, driver.ledger.now_s() if crash else 0, directory)
         topics = [Counter(each.value.decode() for each in c.records(topic)) for topic in ("orders", "invoices")]
     (directory / "report.txt").write_text("\n".join(map(str, [report, *report.faults, *topics, ""])))
-    bugs = [each for word, each in CLIENT_BUGS.items() if word in (directory / "errors.log").read_text()]
-    return Outcome(case, harm_of(case, options, directory, *topics) | ({"crashed"} if crash else set()), report, bugs)
+    return Outcome(case, harm_of(case, options, directory, *topics) | ({"crashed"} if crash else set()), report)
 
 
 def outcomes(directory, seeds):
