@@ -278,3 +278,20 @@ def test_an_archive_shows_the_deletion_that_the_best_replica_has_missed(log, tmp
     write_offsets(data / "log-start-offset-checkpoint", {("a", 0): 3})
     found, _, _ = recovered(capsys, shutil.make_archive("one", "gztar", data), "b2")
     assert found["deletions"] == [{"topic": "a", "partition": 0, "offset": 3}]
+
+
+def test_a_follower_without_messages_has_an_empty_file_of_epochs(log, tmp_path, capsys):
+    replica(tmp_path, 1, 0, 0)
+    (replica(tmp_path, 2, 0, 0) / "leader-epoch-checkpoint").write_text("")
+    assert recovered(capsys, "c", "b1", "b2")[2].isr == (1, 2)
+
+
+@pytest.mark.parametrize("is_clean", [False, True])
+def test_without_a_file_of_epochs_the_batches_show_that_a_replica_continues_a_torn_one(is_clean, log, tmp_path, capsys):
+    batches = messages(5, 0) + messages(10, 1)[5:]
+    write_replica(node(tmp_path / "b1", 1), "a-0", topic_id("a"), batches[:3], [(0, 0), (1, 5), (2, 10)])
+    whole = write_replica(node(tmp_path / "b2", 2), "a-0", topic_id("a"), batches, [])
+    (whole / "leader-epoch-checkpoint").unlink()
+    if is_clean:
+        (whole.parent / ".kafka_cleanshutdown").touch()
+    assert recovered(capsys, "c", "b1", "b2")[2].isr == (2,)

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from pykraft.image.model import DIRECTORY_UNASSIGNED
+from pykraft.log.epochs import FILE_NAME as EPOCHS
 from pykraft.log.epochs import read_epochs
 from pykraft.log.errors import LogStateError
 from pykraft.log.files import read_state_file
@@ -17,7 +18,7 @@ from pykraft.log.meta_properties import MetaProperties
 from pykraft.log.partition_metadata import FILE_NAME as PARTITION_METADATA
 from pykraft.log_tools.locate import SEARCHED_DIRECTORIES_MAX
 from pykraft.log_tools.reader import Progress
-from pykraft.log_tools.recovery.replica_log import log_end, segments_in, segments_to_read
+from pykraft.log_tools.recovery.replica_log import epochs_in, log_end, segments_in, segments_to_read
 from pykraft.log_tools.recovery.replicas import Disks, RecoveryError, Replica
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.uuids import Uuid, uuid_from_text
@@ -76,6 +77,7 @@ class _LogDirectory:
             for each in sorted(path.iterdir())
             if _PARTITION_DIRECTORY.fullmatch(each.name) and each.name != METADATA_DIRECTORY and each.is_dir()
         ]
+        self._epochs = {each: _checkpointed_epochs(each) for each in self._partitions}
         self._is_clean = (path / ".kafka_cleanshutdown").exists()
         self._recovery_points = _offsets(path / _RECOVERY_POINTS)
         self._starts = _offsets(path / "log-start-offset-checkpoint")
@@ -85,7 +87,8 @@ class _LogDirectory:
         """False for a copy that was made without the partitions, which does not show that the broker lacks them."""
 
     def bytes_to_read(self) -> int:
-        read = (segments_to_read(segments_in(each), self._recovery_point(each)) for each in self._partitions)
+        read = [segments_to_read(segments_in(each), self._recovery_point(each)) for each in self._partitions]
+        read += [segments_in(each) for each in self._partitions if not self._epochs[each]]
         return sum(each.stat().st_size for segments in read for each in segments)
 
     def replicas(self, on_bytes: Callable[[int], None]) -> Iterator[Replica]:
@@ -93,7 +96,8 @@ class _LogDirectory:
             if not (segments := segments_in(directory)):
                 continue
             read = segments_to_read(segments, self._recovery_point(directory))
-            end, epochs = log_end(read, on_bytes, is_clean=self._is_clean), read_epochs(directory)
+            end = log_end(read, on_bytes, is_clean=self._is_clean)
+            epochs = self._epochs[directory] or epochs_in(segments, end.offset, on_bytes)
             if end.epoch > max((epoch for epoch, _ in epochs), default=-1):
                 epochs.append((end.epoch, end.offset - 1 if epochs else 0))
             topic, _, number = directory.name.rpartition("-")
@@ -108,6 +112,11 @@ class _LogDirectory:
 
     def _recovery_point(self, directory: Path) -> int | None:
         return None if self._is_clean else self._recovery_points.get(directory.name, 0)
+
+
+def _checkpointed_epochs(directory: Path) -> list[tuple[int, int]]:
+    """Return the entries of a replica's file of epochs, which has no byte until a follower gets its first message."""
+    return read_epochs(directory) if read_state_file(directory / EPOCHS) else []
 
 
 def _offsets(path: Path) -> dict[str, int]:

@@ -70,6 +70,20 @@ def log_end(segments: Sequence[Path], on_bytes: Callable[[int], None], *, is_cle
     return LogEnd(offset, epoch, gap)
 
 
+def epochs_in(segments: Sequence[Path], end_offset: int, on_bytes: Callable[[int], None]) -> list[tuple[int, int]]:
+    """Return the leader epochs of the batches before an offset, each with its start offset. Raises OSError."""
+    starts: dict[int, int] = {}
+    for segment in segments:
+        offset = int(segment.stem)
+        with segment.open("rb", CHUNK_BYTES) as file:
+            for length, epoch, next_offset in _batches(file, segment.stat().st_size, is_trusted=True):
+                if epoch >= 0 and offset < end_offset:
+                    starts.setdefault(epoch, offset)
+                offset = next_offset
+                on_bytes(length)
+    return sorted(starts.items())
+
+
 def _last_indexed(index: Path, segment_size: int) -> int:
     """Return the position in the last entry of a closed offset index, or 0 if it has no usable one."""
     with index.open("rb") as file:
