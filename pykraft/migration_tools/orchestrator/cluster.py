@@ -260,6 +260,7 @@ class PlannedCluster:
             partitions.under_replicated(self.partitions),
             self.acceptances,
             partitions.accepted_in_preflight(self.partitions, self.acceptances),
+            partitions.accepted_as_gone(self.partitions, {node.node_id for node in nodes}, self.acceptances),
         )
         end_s = self.lock.state.changed_s + self.plan.reversible_days * DAY_S
         left_s = max(0.0, end_s - real_time.time())

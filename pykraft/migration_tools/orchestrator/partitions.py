@@ -19,6 +19,7 @@ from pykraft.zookeeper.port import DataResult, ZooKeeperPort
 MIN_ISR: Final = "min.insync.replicas"
 NO_SPARE_REPLICA: Final = Wait.NO_SPARE_REPLICA.value.code
 REASSIGNMENT: Final = "reassignment"
+BROKER_MISSING: Final = "broker-with-replicas-missing"
 UNKNOWN_MIN_ISR: Final = 2
 """Assumed where a broker's value comes from a config provider."""
 
@@ -72,14 +73,21 @@ def accepted_in_preflight(partitions: Sequence[Partition], acceptances: Acceptan
     return found
 
 
+def accepted_as_gone(partitions: Iterable[Partition], planned: Collection[int], acceptances: Acceptances) -> set[int]:
+    """Return the brokers whose absence the operator has accepted. A broker of the plan always has to catch up."""
+    others = {broker for each in partitions for broker in each.replicas if broker not in planned}
+    return {each for each in others if acceptances.accepts(finding_id(BROKER_MISSING, f"broker {each}"))}
+
+
 def unaccepted(
-    found: Mapping[str, set[int]], acceptances: Acceptances, excused: Collection[str] = ()
+    found: Mapping[str, set[int]], acceptances: Acceptances, excused: Collection[str] = (), gone: Collection[int] = ()
 ) -> Mapping[str, set[int]]:
-    """Return the result of `under_replicated` without the partitions that are excused or accepted."""
+    """Return the result of `under_replicated` without excused or accepted partitions, and without `gone` brokers."""
     code = Wait.UNDER_REPLICATED.value.code
     left = found.keys() - acceptances.accepted_names(code, found) - {*excused}
+    left = {name for name in left if found[name].difference(gone)}
     left -= acceptances.accepted_names(code, left)
-    return {name: missing for name, missing in found.items() if name in left}
+    return {name: missing.difference(gone) for name, missing in found.items() if name in left}
 
 
 def under_replicated_id(names: Iterable[str]) -> str:

@@ -138,3 +138,11 @@ def test_a_finding_of_the_preflight_does_not_block_again_as_under_replicated(acc
     assert [*partitions.unaccepted(partitions.under_replicated(found), acceptances, excused)] == [
         f"a-{each}" for each in left
     ]
+
+
+@pytest.mark.parametrize(("planned", "left"), [({1, 2}, {"a-1": {2}}), ({1, 2, 3}, {"a-0": {3}, "a-1": {2, 3}})])
+def test_a_broker_that_is_accepted_as_missing_excuses_only_its_own_replicas(planned, left):
+    found = [partitions.Partition("a", number, 1, [1, 2, 3], isr, 1) for number, isr in enumerate(([1, 2], [1]))]
+    acceptances = Acceptances(["broker-with-replicas-missing:broker-3"])
+    gone = partitions.accepted_as_gone(found, planned, acceptances)
+    assert partitions.unaccepted(partitions.under_replicated(found), acceptances, gone=gone) == left
