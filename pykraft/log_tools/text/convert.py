@@ -173,8 +173,10 @@ class Conversion:
             base = base[0], [*content, *map(excerpt.repaired, base[1])]
         records = [*records[: len(records) - len(later)], *map(excerpt.repaired, later)]
         self.early_changes = excerpt.early_changes
-        self._misses_changes = (
-            excerpt.misses_changes or bool(excerpt.left_out or excerpt.stand_ins) or not excerpt.has_brokers
+        begun = excerpt.open_transaction  # The end of a transaction is as small as a NoOpRecord.
+        may_miss_end = begun is not None and gaps_in(begun, [each for each in later if each.offset >= begun])
+        self._misses_changes = bool(
+            excerpt.misses_changes or excerpt.left_out or excerpt.stand_ins or may_miss_end or not excerpt.has_brokers
         )
         self.lacks += _consequences(excerpt)
         if not _sets_version(every):
@@ -204,6 +206,7 @@ class Conversion:
         seems_idle = (
             has_beginning
             and not (unread or parser.unnumbered or self._misses_changes)
+            and not any(parser.busy_offsets.intersection(gap) for gap in gaps)
             and fits_idle_time(timed, parser.idle_offsets)
         )
         state = [each._replace(offset=start - 1, timestamp_ms=0) for each in content if each.value is not None]

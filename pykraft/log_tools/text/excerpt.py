@@ -77,6 +77,11 @@ class Excerpt:
         """Whether a broker is registered after the records so far."""
         return bool(self._image.brokers)
 
+    @property
+    def open_transaction(self) -> int | None:
+        """The first offset of a transaction that the records so far do not end."""
+        return self._image.transaction_start_offset
+
     def repaired(self, record: TextRecord) -> TextRecord:
         """Return a record that fits after the earlier ones; it has no value if it is left out."""
         if record.control_type is not None or record.value in (None, NO_OP_VALUE):

@@ -7,8 +7,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Iterator
-from contextlib import suppress
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import takewhile
@@ -51,6 +50,7 @@ _CONTROL_TYPES: Final = {
     "KRaftVoters": ControlRecordType.KRAFT_VOTERS,
 }
 _IDLE_IN_A_BATCH_MAX: Final = 16
+_ELLIPSIS: Final = re.compile(r"[\[(<]?(?:\.{3,}|…|snip)[\])>]?\s*")
 _DATA: Final = re.compile(r'"version":[0-9]+,"data":')
 _MARKUP_ESCAPE: Final = re.compile(r"(\\\\)|\\([{}\[\]_*-])")
 """Jira and Markdown put a backslash before these characters."""
@@ -89,6 +89,14 @@ class _Batch(NamedTuple):
     is_control: bool = False
     size: int = 0
 
+    def has_size_of(self, known: Mapping[int, bytes | None]) -> bool:
+        """Return whether the batch has its size with these values by offset, and NoOpRecords at the other offsets."""
+        values = [known.get(each) or NO_OP_VALUE for each in range(self.first, self.last + 1)]
+        try:
+            return len(encode_batch(values, base_offset=0, leader_epoch=0, timestamp_ms=0)) == self.size
+        except LogError:  # No batch can be so large.
+            return False
+
 
 class Parser:
     """Collects the `records` of all segments in a text, in its order, and its `snapshots`.
@@ -103,6 +111,8 @@ class Parser:
         self.snapshots: list[TextSnapshot] = []
         self.idle_offsets: set[int] = set()
         """The missing records that, by the line of their batch, are control records or as small as a NoOpRecord."""
+        self.busy_offsets: set[int] = set()
+        """For each batch whose size shows that it lacks more than NoOpRecords, the first offset that it lacks."""
         self.unnumbered = self.unplaced = self.adjusted = self.damaged_batches = self.undecoded = 0
         self._target = self.records
         self._batch, self._batch_number = _Batch(), 0
@@ -119,6 +129,8 @@ class Parser:
             self.unplaced += max(0, len(_DATA.findall(text)) - (kind in ("record", "payload", "json")))
             if kind != "other":
                 getattr(self, f"_on_{kind}")(text)
+            if kind in ("batch", "payload") and any(map(_ELLIPSIS.fullmatch, parts[1:])):
+                self._end_batch(None)
             yield
         self._end_batch(None)
         self._drop_quotations()
@@ -134,26 +146,33 @@ class Parser:
     def _end_batch(self, next_offset: int | None) -> None:
         """Payloads get their offsets by counting, which is wrong if a line among them is missing."""
         batch = self._batch
-        if self._next_in_batch != batch.last + 1 or next_offset not in (None, self._next_in_batch):
-            self.unnumbered += self._next_in_batch - batch.first
-        self._note_idle(batch)
-        self._batch, self._next_in_batch = _Batch(), 0
-
-    def _note_idle(self, batch: _Batch) -> None:
-        """Note the missing records of a batch if it has its size with NoOpRecords in their places."""
-        offsets = range(batch.first, batch.last + 1)
         own = takewhile(
-            lambda each: each.batch == self._batch_number and each.offset in offsets, reversed(self.records)
+            lambda each: each.batch == self._batch_number and batch.first <= each.offset <= batch.last,
+            reversed(self._target),
         )
         known = {each.offset: each.value for each in own}
-        if self._target is self.records and 0 < len(offsets) - len(known) <= _IDLE_IN_A_BATCH_MAX:
-            values = [known.get(each) or NO_OP_VALUE for each in offsets]
-            with suppress(LogError):  # No batch can be so large.
-                if (
-                    batch.is_control
-                    or len(encode_batch(values, base_offset=0, leader_epoch=0, timestamp_ms=0)) == batch.size
-                ):
-                    self.idle_offsets.update({*offsets} - known.keys())
+        if self._next_in_batch != batch.last + 1 or not (
+            next_offset == self._next_in_batch or (next_offset is None and self._may_be_its_own(batch, known))
+        ):
+            self.unnumbered += self._next_in_batch - batch.first
+        if self._target is self.records:
+            self._note_missing(batch, known)
+        self._batch, self._next_in_batch = _Batch(), 0
+
+    def _may_be_its_own(self, batch: _Batch, known: Mapping[int, bytes | None]) -> bool:
+        """Return whether the counted payloads fit a batch's size, or cannot be compared with it."""
+        is_comparable = batch.size and known and all(known.values()) and not self.adjusted
+        return not is_comparable or batch.has_size_of(known)
+
+    def _note_missing(self, batch: _Batch, known: Mapping[int, bytes | None]) -> None:
+        """Note what the line of a batch shows about its missing records."""
+        offsets = range(batch.first, batch.last + 1)
+        if not (missing := len(offsets) - len(known)):
+            return
+        if missing <= _IDLE_IN_A_BATCH_MAX and (batch.is_control or batch.has_size_of(known)):
+            self.idle_offsets.update({*offsets} - known.keys())
+        elif batch.size:
+            self.busy_offsets.add(next(each for each in offsets if each not in known))
 
     def _on_segment(self, text: str) -> None:
         self._end_batch(None)
