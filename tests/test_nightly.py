@@ -16,7 +16,9 @@ from tests.nightly.__main__ import run, selected, status
 from tests.nightly.catalog import HOME, Entry
 from tests.nightly.history import History, LastRun
 from tests.nightly.jobs import TIERS, plan
+from tests.nightly.passed import note_passed
 from tests.profile import nightly_environment
+from tests.results import Result
 
 
 @pytest.fixture
@@ -95,3 +97,12 @@ def test_every_dependency_has_a_lowest_version() -> None:
     declared = chain(project["dependencies"], *project["optional-dependencies"].values())
     assert {each.replace(">=", "==") for each in declared} < pinned
     assert not any("==" in each for each in environments.requirements("newest"))
+
+
+def test_a_pass_of_an_ordinary_run_neither_hides_a_failure_nor_replaces_a_nightly_run(history):
+    entries = [Entry("kafka", name) for name in ("old", "ordinary", "skipped", "failing")]
+    history.save({"failing": LastRun("failed", 2), "old": LastRun("passed", 1)})
+    found = [Result("kafka", each.name, "skipped" if each.name == "skipped" else "passed", 3, 4) for each in entries]
+    note_passed(found, history, "abc")
+    assert names(plan(entries, history)) == [["failing"], ["skipped"], ["ordinary"], ["old"]]
+    assert "not run or skipped: 1 test functions, and 1 parameter sets in all" in status(entries, history)

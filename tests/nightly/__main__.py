@@ -7,19 +7,17 @@ import argparse
 import math
 import random
 import signal
-import subprocess
 import sys
 import time
 from collections import Counter
 
 from tests import verdict
 from tests.nightly import catalog
-from tests.nightly.history import NOT_RUN, History
+from tests.nightly.history import NOT_RUN, PATH, History, current_commit_id
 from tests.nightly.jobs import TIERS, plan
 from tests.nightly.runner import run_job
 from tests.results import FAILED, PASSED, SKIPPED
 
-HISTORY = catalog.HOME / ".nightly" / "results.sqlite"
 SEEDS = range(10**6, 10**9)
 FILES_SHOWN_MAX = 20
 
@@ -37,8 +35,7 @@ def main():
     entries = selected(catalog.entries(), options.words)
     if not entries:
         parser.error(f"no test matches {' '.join(options.words)}")
-    HISTORY.parent.mkdir(exist_ok=True)
-    history, found = History(HISTORY), []
+    history, found = History(PATH), []
     if not options.status:
         found = run(plan(entries, history), history, random.choice(SEEDS), deadline_s)
     _print("\n".join(["", *status(entries, history, None if options.status else FILES_SHOWN_MAX)]))
@@ -79,7 +76,7 @@ def run(jobs, history, new_seed, deadline_s):
         if (left_s := deadline_s - time.monotonic()) > job.expected_s:
             seed = new_seed if job.failed_seed is None else job.failed_seed
             _print(f"nightly: job {number} of {len(jobs)}, {left_s / 60:.0f} min left, PYKRAFT_SEED={seed}: {job}")
-            found += run_job(job, history, seed, _commit_id(), left_s)
+            found += run_job(job, history, seed, current_commit_id(), left_s)
     return found
 
 
@@ -102,11 +99,6 @@ def status(entries, history, files_max=None):
     for each in entries:
         if (last := history[each.name]).outcome == FAILED:
             yield f"FAILED at {last.commit_id}: {each.name}\n    {last.detail}"
-
-
-def _commit_id():
-    command = ["git", "describe", "--always", "--dirty"]
-    return subprocess.run(command, cwd=catalog.HOME, capture_output=True, text=True).stdout.strip() or "no commit"
 
 
 def _print(text):

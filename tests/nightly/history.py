@@ -1,10 +1,21 @@
 """The last result of each test, which is kept across runs and commits."""
 
 import sqlite3
+import subprocess
 from contextlib import closing, contextmanager
+from pathlib import Path
 from typing import NamedTuple
 
+PATH = Path(__file__).parents[2] / ".nightly" / "results.sqlite"
 NOT_RUN = "not run"
+
+
+def current_commit_id():
+    command = ["git", "describe", "--always", "--dirty"]
+    try:
+        return subprocess.check_output(command, cwd=PATH.parents[1], stderr=subprocess.DEVNULL, text=True).strip()
+    except (OSError, subprocess.CalledProcessError):
+        return "no commit"
 
 
 class LastRun(NamedTuple):
@@ -23,6 +34,7 @@ class History(dict):
 
     def __init__(self, path):
         self._path = path
+        path.parent.mkdir(exist_ok=True)
         with self._transaction() as database:
             database.execute(f"CREATE TABLE IF NOT EXISTS runs (name PRIMARY KEY, {', '.join(LastRun._fields)})")
             super().__init__((name, LastRun(*fields)) for name, *fields in database.execute("SELECT * FROM runs"))

@@ -3,6 +3,7 @@
 from collections import defaultdict
 from typing import NamedTuple
 
+from tests.nightly.history import LastRun
 from tests.results import FAILED
 
 JOB_S_MAX = 180.0
@@ -37,7 +38,7 @@ def plan(entries, history):
 
     Among tests that have never run, one parameter set of every function comes before the other sets.
     """
-    has_run = {each.function for each in entries if history[each.name].tried_s}
+    has_run = {each.function for each in entries if history[each.name] != LastRun()}
     firsts = {each.function: each for each in reversed(entries) if each.function not in has_run}
 
     def urgency(entry):
