@@ -146,3 +146,10 @@ def test_a_follower_that_has_missed_a_deletion_continues_at_the_leaders_start(ta
     assert [(each.offset, each.value) for each in c.wait_records(topic, count=1, timeout_s=DEADLINE_S)] == [
         (1, b"kept")
     ]
+
+
+def test_a_new_partition_does_not_wait_for_the_end_of_an_idle_fetch():
+    patient = {"replica.fetch.wait.max.ms": 500_000, "replica.lag.time.max.ms": 600_000}
+    with pykraft_target(SETTINGS | patient) as target:
+        for _ in range(3):
+            assert produce(target, target.create_topic(assignment=[[1, 2]]), batch(b"v")).error_code == 0

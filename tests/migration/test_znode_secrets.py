@@ -1,9 +1,12 @@
 """The data of a znode is shown without its secrets."""
 
+from unittest.mock import Mock
+
 import pytest
 
+from pykraft.migration.zk_contents import decode_passwords
 from pykraft.migration.znode_secrets import znode_text
-from pykraft.zookeeper.znodes import encode_config
+from pykraft.zookeeper.znodes import ZnodeError, encode_config
 
 
 @pytest.mark.parametrize(
@@ -17,3 +20,9 @@ def test_a_secret_is_hidden_also_in_a_znode_that_cannot_be_read(path, secret, pl
     data = encode_config({secret: "hunter2", plain: "77"})
     assert "77" in znode_text(path, data)
     assert "hunter2" not in znode_text(path, data) + znode_text(path, data[:-1])
+
+
+def test_a_secret_that_cannot_be_decoded_is_an_error_of_its_znode():
+    passwords = Mock(decode=Mock(side_effect=ValueError("bad padding")))
+    with pytest.raises(ZnodeError, match=r"/config/brokers/1 .*ssl\.key\.password"):
+        decode_passwords("/config/brokers/1", {"ssl.key.password": "x"}, passwords)
