@@ -98,7 +98,16 @@ class TopicWrites:
         singles = sum(each == 1 for each in self._stored.values())
         if singles < SINGLES_MIN or len(repeats - once) > min(singles, len(repeats & once)):
             once -= repeats
+        else:
+            once.update(content for content, each in sends.items() if self._is_retry_beside_restart(each, timeout_s))
         return once, any(_was_delayed(sends[each][0], timeout_s) for each in repeats - once)
+
+    def _is_retry_beside_restart(self, sends: list[_Send], timeout_s: float) -> bool:
+        """Return whether several starts of the application each meant a content once, and it has more copies."""
+        lives, content = _by_life(sends), sends[0].attempt.records.contents[sends[0].position]
+        return 1 < len(lives) < self._stored[content] and all(
+            len(_successes(each)) <= 1 and self._may_be_one(each, timeout_s) for each in lives
+        )
 
     def _may_be_one(self, sends: list[_Send], timeout_s: float) -> bool:
         """Return whether no send of a content was made when the application had to know that one had succeeded."""
@@ -148,13 +157,13 @@ class TopicWrites:
                 yield from self._lost(each, len(copies[key]))
             if copies[key] and _is_one_life(each):
                 yield from _retried(each, copies[key], 1 if is_once else _times_meant(each), order)
-            elif len(copies[key]) > max(len(_successes(each)), len({send.attempt.life for send in each})):
-                yield Doubt(("duplicated",), "a record was retried, and also processed again after a restart")
+            elif len(copies[key]) > max(len(_successes(each)), len(_by_life(each))):
+                yield from _retried_beside_restart(each, copies[key], order, is_once=is_once)
             if _successes(each):
                 continue
             if is_once or last.client in keep_timestamps or not self._stored[last.records.contents[each[-1].position]]:
                 yield from self._abandoned(each, is_stored=bool(copies[key]))
-            elif not (copies[key] and last.is_idempotent) and last.life == self._restarts:
+            elif not (copies[key] and last.is_idempotent) and self._had_time_to_retry(each[-1]):
                 reason = f"producer {last.client!r} sends equal records, so its retries look like new records"
                 yield Doubt(("duplicated" if copies[key] else "abandoned",), reason)
 
@@ -176,14 +185,20 @@ class TopicWrites:
             what = f"{{records}} {{were}} {verb} by broker {attempt.broker} with acks={acks}, and then lost"
             yield _evidence("lost", what, *_explain_loss(send), attempt, _Place(send.writes, send.offset))
 
+    def _went_on(self, send: _Send) -> bool:
+        """Return whether the same start of the application has written to the partition after a send."""
+        return self._success_s.get((send.writes, send.attempt.life), 0) > send.attempt.ended_s
+
+    def _had_time_to_retry(self, send: _Send) -> bool:
+        return send.attempt.life == self._restarts or self._went_on(send)
+
     def _abandoned(self, sends: list[_Send], *, is_stored: bool) -> Iterator[Evidence | Doubt]:
         first, last = sends[0].attempt, sends[-1].attempt
-        went_on = self._success_s.get((sends[-1].writes, last.life), 0) > last.ended_s
         if is_stored:
-            if went_on and not last.is_idempotent:
+            if self._went_on(sends[-1]) and not last.is_idempotent:
                 reason = f"producer {last.client!r} did not retry a failed request, and may have dropped records"
                 yield Doubt(("abandoned",), reason)
-        elif all(each.is_seen for each in sends) and (went_on or last.life == self._restarts):
+        elif all(each.is_seen for each in sends) and self._had_time_to_retry(sends[-1]):
             what = f"{{records}} {{were}} sent and never stored, after a Produce request got {first.error}"
             advice = "raise retries and delivery.timeout.ms, and handle the error of every send"
             found = _evidence("abandoned", what, advice, BREAK_WRITES, first, _Place(sends[0].writes, -1))
@@ -194,6 +209,14 @@ def _successes(sends: Iterable[_Send]) -> list[_Send]:
     """Return the successful sends. An idempotent producer that missed an acknowledgement gets the same offset again."""
     succeeded = (each for each in sends if each.attempt.error is None)
     return [*{(each.writes, each.offset) if each.offset >= 0 else each: each for each in succeeded}.values()]
+
+
+def _by_life(sends: Iterable[_Send]) -> list[list[_Send]]:
+    """Return the sends of each start of the application."""
+    lives = defaultdict[int, list[_Send]](list)
+    for each in sends:
+        lives[each.attempt.life].append(each)
+    return [*lives.values()]
 
 
 def _is_one_life(sends: Iterable[_Send]) -> bool:
@@ -239,6 +262,18 @@ def _retried(
     if meant == 1 and kept.writes is first.writes and order(kept.writes).was_overtaken(first, peers, kept.offset):
         what = f"{{records}} {{were}} stored behind later ones by a retry, after {reason}"
         yield _evidence("reordered", what, advice, BREAK_WRITES, failed, kept)
+
+
+def _retried_beside_restart(
+    sends: list[_Send], copies: list[_Place], order: Callable[[PartitionWrites], _Order], *, is_once: bool
+) -> Iterator[Evidence | Doubt]:
+    """Yield the verdict on a record with more copies than the one that each start of the application may store."""
+    lives = _by_life(sends)
+    retrying = [number for number, each in enumerate(lives) if len(each) > 1]
+    if is_once and len(retrying) == 1 and len(_successes(own := lives[retrying[0]])) <= 1:
+        yield from _retried(own, copies[retrying[0] :][: len(copies) - len(lives) + 1], 1, order)
+    else:
+        yield Doubt(("duplicated",), "a record was retried, and also processed again after a restart")
 
 
 def _evidence(kind: Kind, what: str, advice: str, suspects: tuple[str, ...], attempt: Attempt, at: _Place) -> Evidence:

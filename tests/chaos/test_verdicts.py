@@ -216,6 +216,19 @@ def test_what_a_restart_interrupts_or_repeats_is_no_finding(w):
 
 
 @pytest.mark.parametrize(
+    ("others", "stores", "found"), [(4, True, ["duplicated"]), (0, True, ["duplicated?"]), (4, False, [])]
+)
+def test_processing_again_after_a_restart_does_not_hide_a_retry(w, others, stores, found):
+    w.fill(others)
+    w.send("a", SILENCE, stores=stores)
+    w.send("a")
+    w.ledger.on_restart()
+    w.now_s += 10
+    w.send("a")
+    assert [each for each in kinds(w.writes()) if each != "abandoned?"] == found
+
+
+@pytest.mark.parametrize(
     "sent",
     [
         EndTxnRequestData("x"), AddOffsetsToTxnRequestData("x"), InitProducerIdRequestData("x"),
