@@ -29,7 +29,7 @@ async def replay_case(
 ) -> None:
     """Replay a case against the report's controller, or the one at `address`. Raises ReportError, OSError."""
     if report.target.kind != "controller":
-        raise ReportError("only controller cases can be replayed: run a broker case again with --case")
+        raise ReportError("only controller cases can be replayed: run another case again with --case")
     result = next((each for each in report.cases if each.id == case_id.upper()), None)
     if result is None or not result.wire:
         raise ReportError(f"the report has no recorded requests of case {case_id}")

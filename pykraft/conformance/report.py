@@ -90,6 +90,12 @@ class Result(msgspec.Struct):
     """The APIs, or versions of them, for whose absence the case was skipped or failed."""
     checked_s: float | None = None
     """The time of the last frame before the check failed. Later frames belong to the clean-up."""
+    sequence: list[str] | msgspec.UnsetType = msgspec.UNSET
+    """The shortest sequence of requests that shows a difference of an endpoint."""
+    seen: str | msgspec.UnsetType = msgspec.UNSET
+    """The APIs and versions in which that difference was seen."""
+    rerun: str | msgspec.UnsetType = msgspec.UNSET
+    """The command that finds that difference again."""
 
 
 class CauseKind(StrEnum):
@@ -124,8 +130,21 @@ class Ability(msgspec.Struct):
     departures: list[str] = []
 
 
+class Coverage(msgspec.Struct):
+    """The versions of an endpoint's API that were compared, and its other ones. `reason` says why none was."""
+
+    api: str
+    requests: int
+    compared: list[int]
+    not_compared: list[int]
+    reason: str | None
+
+
 class Target(msgspec.Struct):
-    """The `controller` or `broker` under test. `name` and `version`, such as `kafka` and `3.9`, are inferred."""
+    """The `controller`, `broker` or `endpoint` under test.
+
+    `name` and `version`, such as `kafka` and `3.9`, are inferred. An endpoint has the version of its reference.
+    """
 
     kind: str
     node_id: int | None
@@ -154,6 +173,8 @@ class Report(msgspec.Struct):
     abilities: list[Ability] = []
     causes: list[Cause] = []
     """Most cases first. Like `abilities`, it is derived from `cases`, and empty in the reports of pykraft 0.1.0."""
+    coverage: list[Coverage] = []
+    notes: list[str] = []
 
 
 class _Header(msgspec.Struct):

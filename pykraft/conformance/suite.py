@@ -43,6 +43,23 @@ class Output:
     show: Callable[[Iterable[Line]], None] = print_plain
     """Prints lines to stdout."""
 
+    def check_files(self) -> None:
+        """Fail before the run, not after it, if a file cannot be written. Raises OSError."""
+        for path in filter(None, (self.junit_xml, self.report)):
+            _write_private(path, b"", "ab")
+        if self.rewrite_known and self.known_failures is not None:
+            self.known_failures.open("a").close()
+
+    def write(self, report: Report) -> None:
+        """Write the JSON and the JUnit XML of a report where they are wanted. Raises OSError."""
+        encoded = msgspec.json.encode(report)
+        if self.json:
+            print(encoded.decode())  # noqa: T201 - the output of --json
+        if self.report is not None:
+            _write_private(self.report, encoded + b"\n")
+        if self.junit_xml is not None:
+            _write_private(self.junit_xml, junit_xml(report))
+
 
 async def run_suite(
     groups: Sequence[Group[T]], target: T, selection: Selection, output: Output, target_arguments: Sequence[str]
@@ -52,11 +69,7 @@ async def run_suite(
     `target_arguments` name the target on the command line. Raises SelectionError, UserFileError,
     FormatVersionError, and OSError for a file that cannot be written.
     """
-    # Fail before the run, not after it.
-    for path in filter(None, (output.junit_xml, output.report)):
-        _write_private(path, b"", "ab")
-    if output.rewrite_known and output.known_failures is not None:
-        output.known_failures.open("a").close()
+    output.check_files()
     facts = await target.facts()
     if output.known_failures is None:
         known = KnownFailures.of_kafka(facts)
@@ -85,13 +98,7 @@ async def run_suite(
         )  # fmt: skip
         with redirect_stdout(sys.stderr if output.json else sys.stdout):
             output.show(report_lines(report, again, verbose=output.verbose))
-    encoded = msgspec.json.encode(report)
-    if output.json:
-        print(encoded.decode())  # noqa: T201 - the output of --json
-    if output.report is not None:
-        _write_private(output.report, encoded + b"\n")
-    if output.junit_xml is not None:
-        _write_private(output.junit_xml, junit_xml(report))
+    output.write(report)
     if output.rewrite_known and output.known_failures is not None:
         known.write(output.known_failures, results)
     return exit_code(report)

@@ -41,17 +41,14 @@ PROGRESS_INTERVAL_S: Final = 10.0
 """The time between two lines of progress where the output is no terminal."""
 
 
-class Progress(Watcher):
-    """Shows which of `total` cases runs, and keeps the results of the finished groups."""
+class Status:
+    """One line of progress, which a terminal shows in place. Other outputs get a line from time to time."""
 
-    def __init__(self, out: TextIO, total: int) -> None:
-        self.results: list[Result] = []
+    def __init__(self, out: TextIO) -> None:
         self._out = out
-        self._total = total
         self._shown_s = real_time.monotonic()
 
-    def begins(self, group: Group[Any], case: Case[Any], number: int, count: int) -> None:
-        status = f"{group.title}, case {len(self.results) + number} of {self._total}: {case.id}"
+    def show(self, status: str) -> None:
         if self._out.isatty():
             show_status(self._out, status)
         elif real_time.monotonic() - self._shown_s > PROGRESS_INTERVAL_S:
@@ -59,10 +56,25 @@ class Progress(Watcher):
             self._out.write(f"{status}\n")
             self._out.flush()
 
-    def ends(self, group: Group[Any], results: Sequence[Result]) -> None:
-        self.results += results
+    def clear(self) -> None:
         if self._out.isatty():
             show_status(self._out, "")
+
+
+class Progress(Watcher):
+    """Shows which of `total` cases runs, and keeps the results of the finished groups."""
+
+    def __init__(self, out: TextIO, total: int) -> None:
+        self.results: list[Result] = []
+        self._status = Status(out)
+        self._total = total
+
+    def begins(self, group: Group[Any], case: Case[Any], number: int, count: int) -> None:
+        self._status.show(f"{group.title}, case {len(self.results) + number} of {self._total}: {case.id}")
+
+    def ends(self, group: Group[Any], results: Sequence[Result]) -> None:
+        self.results += results
+        self._status.clear()
 
 
 def print_plain(lines: Iterable[Line]) -> None:
@@ -74,7 +86,7 @@ def report_lines(report: Report, again: Callable[[str], str], *, verbose: bool =
     """Yield the whole report. `again` returns the command that runs one case alone."""
     yield [(_described(report.target), "title")]
     for section in (
-        _next(report), _abilities(report), _groups(report, verbose=verbose),
+        _next(report), ability_lines(report), _groups(report, verbose=verbose),
         _failures(report, again, verbose=verbose), _summary(report),
     ):  # fmt: skip
         if lines := list(section):
@@ -101,7 +113,8 @@ def _level(metadata_version: int | None) -> str | None:
         return str(metadata_version)
 
 
-def _abilities(report: Report) -> Iterator[Line]:
+def ability_lines(report: Report) -> Iterator[Line]:
+    """Yield what the target can do, with or without faults, what it cannot do, and what was not tested."""
     abilities = without_combined(report.abilities)
     by_reason: dict[str, list[str]] = {}
     for each in (each for each in abilities if each.works is False):

@@ -1,4 +1,4 @@
-"""The arguments that `conformance controller` and `conformance broker` share."""
+"""The arguments that the conformance suites share."""
 
 from __future__ import annotations
 
@@ -33,19 +33,27 @@ def add_run_options(parser: argparse.ArgumentParser, group: str, timeout_s: floa
            help="response timeout: the longest wait for an expected message (default: %(default)g)")  # fmt: skip
     option("--quiet-period", type=seconds, default=quiet_s, metavar="SECONDS",
            help="how long a case waits to confirm that nothing is sent (default: %(default)g)")  # fmt: skip
-    option("--known-failures", type=Path, metavar="FILE",
-           help="file with the ids of expected failures, one per line; a listed case that passes fails the run."
-           " Without it, an Apache Kafka target uses a built-in list, whose cases may also pass")  # fmt: skip
-    option("--rewrite-known", action="store_true", help="write the failures of this run to --known-failures")
-    option("-v", "--verbose", action="store_true",
-           help="also print passed and skipped cases, and every failure with its requests and responses")  # fmt: skip
-    option("--report", type=Path, metavar="FILE", help="write the JSON report, for the commands matrix and replay")
-    option("--junit-xml", type=Path, metavar="FILE", help="write a JUnit XML report, for CI systems")
-    json_option(parser, "print the report as one JSON object; all other output goes to stderr")
+    add_report_options(
+        parser,
+        "file with the ids of expected failures, one per line; a listed case that passes fails the run."
+        " Without it, an Apache Kafka target uses a built-in list, whose cases may also pass",
+        "also print passed and skipped cases, and every failure with its requests and responses",
+    )
     alias(parser, "--case", "--run")
     alias(parser, "--release", "--like-kafka")
     alias(parser, "--timeout", "--patience")
     alias(parser, "--quiet-period", "--silence")
+
+
+def add_report_options(parser: argparse.ArgumentParser, known_help: str, verbose_help: str) -> None:
+    """Add the arguments that `output` reads."""
+    option = parser.add_argument
+    option("--known-failures", type=Path, metavar="FILE", help=known_help)
+    option("--rewrite-known", action="store_true", help="write the failures of this run to --known-failures")
+    option("-v", "--verbose", action="store_true", help=verbose_help)
+    option("--report", type=Path, metavar="FILE", help="write the JSON report, for the commands matrix and replay")
+    option("--junit-xml", type=Path, metavar="FILE", help="write a JUnit XML report, for CI systems")
+    json_option(parser, "print the report as one JSON object; all other output goes to stderr")
 
 
 def seconds(text: str) -> float:
@@ -56,9 +64,7 @@ def seconds(text: str) -> float:
 
 
 def selection(options: argparse.Namespace, groups: Sequence[Group[T]]) -> Selection:
-    """Return the selected cases. Raises SelectionError, UsageError and UnknownMetadataVersionError."""
-    if options.rewrite_known and options.known_failures is None:
-        raise UsageError("--rewrite-known needs --known-failures FILE")
+    """Return the selected cases. Raises SelectionError and UnknownMetadataVersionError."""
     selected = Selection(
         run=options.case,
         skip=options.skip,
@@ -72,6 +78,8 @@ def selection(options: argparse.Namespace, groups: Sequence[Group[T]]) -> Select
 
 def output(options: argparse.Namespace) -> Output:
     """Return where the results go. Raises for a bad file of known failures, before the target is contacted."""
+    if options.rewrite_known and options.known_failures is None:
+        raise UsageError("--rewrite-known needs --known-failures FILE")
     if options.known_failures is not None:
         KnownFailures.of_file(options.known_failures, rewrite=options.rewrite_known)
     return Output(

@@ -59,7 +59,8 @@ def _section(columns: Sequence[_Column]) -> Element:
         e("details", e("summary", f"Requests and responses of {name}"), *conversation(each), id=number, open=not index)
         for index, (number, name, each) in enumerate(recorded)
     ]
-    return e("section", heading, _rows(result), *(e("p", each) for each in notes if each), *conversations)
+    sequence = e("ol", *(e("li", *breakable(each)) for each in result.sequence)) if result.sequence else None
+    return e("section", heading, sequence, _rows(result), *(e("p", each) for each in notes if each), *conversations)
 
 
 def _rows(result: Result) -> Element | None:

@@ -63,7 +63,7 @@ def _findings(column: int, name: str, report: Report) -> Element:
         if more := items[NEXT_MAX[heading] :]:
             summary = e("summary", f"{len(more)} more")
             parts.append(e("details", summary, e("ul", *more, class_="causes"), class_="more"))
-    judged = without_combined(abilities(report.cases))
+    judged = without_combined(abilities(report.cases) or report.abilities)
     for title, works, departs, symbol, class_ in _ABILITIES:
         items = [
             e("li", e("span", symbol, class_=class_), e("div", each.name, " ", e("small", each.reason)))
