@@ -6,7 +6,7 @@ The planner and the propagator cannot find these, because they get changes that 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final, TypeAlias
 
 from pykraft.image.delta import MetadataDelta
@@ -23,16 +23,24 @@ TOPICS_NAMED_MAX: Final = 5
 
 Problem: TypeAlias = tuple[Difference, str]
 """A difference with a consequence, and its subject."""
+Replica: TypeAlias = tuple[str, int, Uuid]
+"""A topic's name, a partition, and the topic's id."""
 
 
 class AvoidedProblems:
-    """Follows the changes of dual write, and remembers the replicas that brokers would keep under Kafka."""
+    """Follows the changes of dual write, and remembers the replicas that brokers would keep under Kafka.
 
-    def __init__(self) -> None:
+    `undeleted` returns the replicas whose deletion a broker has not acknowledged.
+    """
+
+    def __init__(self, undeleted: Callable[[MetadataImage, int], Iterable[Replica]]) -> None:
+        self._undeleted = undeleted
+        self._away: set[int] = set()
         self._strays: defaultdict[int, dict[tuple[str, int], Uuid]] = defaultdict(dict)
 
     def of_change(self, image: MetadataImage, delta: MetadataDelta) -> list[Problem]:
         """Return the problems of a change that has led to `image`."""
+        self._note_lost_requests(image, delta)
         self._note_removed_replicas(image, delta)
         return [*self._of_strays(image, delta), *_of_brokers(image, delta), *_of_znodes(image, delta)]
 
@@ -41,16 +49,33 @@ class AvoidedProblems:
         for broker in filter(gets_requests, image.brokers.values()):
             self._strays.pop(broker.id, None)
 
+    def continue_from(self, earlier: AvoidedProblems) -> None:
+        """Remember what the controller knew before its restart of the brokers that were away."""
+        for broker_id in earlier._away:
+            self._strays[broker_id].update(earlier._strays[broker_id])
+        self._away |= earlier._away
+
+    def _note_stray(self, broker_id: int, name: str, number: int, topic_id: Uuid) -> None:
+        if len(strays := self._strays[broker_id]) < STRAYS_MAX:
+            strays.setdefault((name, number), topic_id)
+
+    def _note_lost_requests(self, image: MetadataImage, delta: MetadataDelta) -> None:
+        """A crashed broker is away before it is fenced. When it is fenced, Kafka drops its queued requests."""
+        for broker_id, before in delta.brokers.items():
+            now = image.brokers.get(broker_id)
+            if before is not None and now is not None and gets_requests(before) and now.fenced:
+                for replica in self._undeleted(image, broker_id):
+                    self._note_stray(broker_id, *replica)
+
     def _note_removed_replicas(self, image: MetadataImage, delta: MetadataDelta) -> None:
-        away = {each.id for each in image.brokers.values() if each.is_migrating_zk_broker and each.fenced}
+        away = self._away = {each.id for each in image.brokers.values() if each.is_migrating_zk_broker and each.fenced}
         for topic_id, change in delta.topics.items() if away else ():
             topic = image.topics_by_id.get(topic_id)
             for number, before in (change.partitions if change.removed is None else change.partitions_before()).items():
                 remaining = () if topic is None else topic.partitions[number].replicas
                 if before is not None and before.replicas != remaining:
                     for broker_id in away.intersection(before.replicas).difference(remaining):
-                        if len(strays := self._strays[broker_id]) < STRAYS_MAX:
-                            strays.setdefault((change.name, number), topic_id)
+                        self._note_stray(broker_id, change.name, number, topic_id)
 
     def _of_strays(self, image: MetadataImage, delta: MetadataDelta) -> Iterator[Problem]:
         for broker_id, strays in list(self._strays.items()) if delta.topics or delta.brokers else ():

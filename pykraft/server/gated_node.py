@@ -61,6 +61,8 @@ class NodeRunner:
             run = self._settings.stand_in or run_node
             node: Node = await nursery.start(run, self._config, self._settings, emit, self.gate)
             self._settings = node.bound_settings or self._settings
+            if self.node is not None and self.node.migration is not None and node.migration is not None:
+                node.migration.runner.avoided.continue_from(self.node.migration.runner.avoided)
             self.node, self._is_ready = node, True
             diagnostic("the start callback", on_start)(node)
 

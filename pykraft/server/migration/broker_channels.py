@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from functools import partial
@@ -25,6 +25,7 @@ from pykraft.gate import Gate
 from pykraft.image.delta import MetadataDelta, TopicDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import BrokerRegistration, Endpoint
+from pykraft.migration.avoided_problems import Replica
 from pykraft.migration.differences import Difference
 from pykraft.migration.propagator import (
     LEADER_AND_ISR_VERSION,
@@ -136,6 +137,17 @@ class BrokerChannels:
     def is_sending(self) -> bool:
         """Whether a broker with a channel has not responded to all changes yet."""
         return any((self._unsent, self._held, *(each.queue or each.needs_full for each in self._channels.values())))
+
+    def undeleted_replicas(self, image: MetadataImage, broker_id: int) -> Iterator[Replica]:
+        """Yield the replicas whose deletion a broker has not acknowledged: of deleted topics, then moved ones."""
+        for topic_id, change in self._pending_deletions.get(broker_id, {}).items():
+            for number, before in change.partitions_before().items():
+                if broker_id in before.replicas:
+                    yield change.name, number, topic_id
+        for request in self._channels[broker_id].queue if broker_id in self._channels else ():
+            for stopped in request.topic_states if isinstance(request, StopReplicaRequestData) else ():
+                if topic := image.topics_by_name.get(stopped.topic_name):
+                    yield from ((topic.name, each.partition_index, topic.id) for each in stopped.partition_states)
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run the channels until cancelled."""

@@ -95,7 +95,7 @@ class MigrationRunner:
         self._zookeeper_connect = config.zookeeper_connect
         self._port = port
         self._differences = Differences(config.like_kafka, self._report_avoided)
-        self._avoided = AvoidedProblems()
+        self.avoided = AvoidedProblems(channels.undeleted_replicas)
         self._reported_outage = -1
         self._zookeeper = MigrationZooKeeper(port, now_ms, self._differences, set_acl=config.zookeeper_set_acl)
         self._writer = writer
@@ -142,7 +142,7 @@ class MigrationRunner:
             self._changes.append(delta)
         self._changed.set()
         if image.zk_migration_state is ZkMigrationState.MIGRATION and delta.zk_migration_state is None:
-            problems = self._avoided.of_change(image, delta)  # A standby has to remember the stray replicas too.
+            problems = self.avoided.of_change(image, delta)  # A standby has to remember the stray replicas too.
             if self.driver.state is MigrationDriverState.DUAL_WRITE:
                 for each in problems:
                     self._report_avoided(*each)
@@ -243,7 +243,7 @@ class MigrationRunner:
                 self._timer_at_s = effect.at_ms / 1000
                 self._timer_set.set()
             case effects.SendFullRpcs():
-                self._avoided.note_failover(image)
+                self.avoided.note_failover(image)
                 self._channels.publish_full(image, effect.zk_controller_epoch)
             case effects.SendDeltaRpcs():
                 self._channels.publish_delta(image, effect.delta, effect.zk_controller_epoch)

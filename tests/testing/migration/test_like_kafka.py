@@ -84,6 +84,29 @@ def test_a_topic_is_created_again_after_the_broker_has_returned(m, like_kafka):
         assert "recreated-topic" in told(m.controller)
 
 
+@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1, "moved": 1, "early": 1})
+@pytest.mark.parametrize("ends_by", ["kill", "stop"])
+def test_a_problem_is_told_of_an_unfenced_dead_broker_and_after_a_controllers_restart(kafka_migration, ends_by):
+    m, c = kafka_migration, kafka_migration.controller
+    m.advance("dual-write")
+    c.delete_topic("early")
+    assert m.zk_diff(timeout_s=TIMEOUT_S) == []
+    c.create_topic("witness", assignments=[[1]])
+    c.reassign("witness", 0, [1, 2])
+    assert reaches(m, "witness", [1, 2])  # So broker 2 has responded to the first deletion.
+    getattr(m.broker(2), ends_by)()
+    c.reassign("moved", 0, [1])
+    c.delete_topic("orders")
+    assert m.zk_diff(timeout_s=TIMEOUT_S) == []
+    if ends_by == "stop":
+        twins.fail_over(c)
+    for name in ("orders", "early"):
+        c.create_topic(name, assignments=[[1, 2]])
+    m.broker(2).start()
+    assert told(c).get("recreated-topic") == "topic orders on broker 2"
+    assert told(c).get("stray-replica") == "topic moved on broker 2"
+
+
 def test_quotas(m, like_kafka):
     twins.set_quota(m.controller, 1000.0)
     twins.set_quota(m.controller, None)
