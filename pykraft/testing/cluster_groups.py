@@ -76,7 +76,7 @@ def _assignment(brokers: ClusterBrokers, group: AnyGroup) -> dict[str, list[Part
 
 
 def _topics(group: AnyGroup, commits: Commits) -> list[str]:
-    return sorted(group.subscribed or {topic for topic, _ in commits})
+    return sorted(group.subscribed or group.last_subscribed | {topic for topic, _ in commits})
 
 
 def _lags(brokers: ClusterBrokers, group: AnyGroup, commits: Commits) -> dict[PartitionName, int]:

@@ -315,7 +315,8 @@ class Cluster(Quorum):
     def wait_consumed(self, group: str, *, timeout_s: float = CLIENTS_TIMEOUT_S) -> None:
         """Wait until a group's committed offsets are past all `records` of its topics. Raises WaitTimeoutError.
 
-        These are the topics that its members subscribe to, or without members those in which it has committed.
+        These are the topics that its members subscribe to. Without members, they are those of its last members, and
+        those in which it has committed.
         """
         check_name("group", group)
         look = partial(cluster_groups.require_consumed, self._brokers, group)

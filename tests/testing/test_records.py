@@ -181,6 +181,18 @@ def test_a_group_has_consumed_whatever_follows_its_last_record(c, clients, proto
         c.wait_assigned("billing", timeout_s=0)
 
 
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_a_group_has_not_consumed_a_topic_by_leaving_it(c, clients, protocol):
+    for topic in ("orders", "refunds"):
+        c.produce(topic, "x")
+    consumer = clients.confluent_consumer({"enable.auto.commit": False, "group.protocol": protocol})
+    consumer.subscribe(["orders", "refunds"])
+    consumer.commit(consumer.poll(WAIT_S), asynchronous=False)
+    consumer.close()
+    with pytest.raises(WaitTimeoutError, match="its lag is 1"):
+        c.wait_consumed("billing", timeout_s=0.2)
+
+
 def test_an_unknown_name_is_not_taken_for_an_empty_one(c):
     with pytest.raises(FaultError, match="did you mean 'orders'"):
         c.records("order")

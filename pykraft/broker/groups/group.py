@@ -146,6 +146,8 @@ class Group:
         self.members: dict[str, Member] = {}
         self.subscribed: set[str] | None = None
         """The topics of the current generation's members, if they are consumers whose metadata can be read."""
+        self.last_subscribed: set[str] = set()
+        """For an empty group, the topics of its last members."""
         self._settings = settings
         self._pending: dict[str, float] = {}
         """The ids that were handed out with MEMBER_ID_REQUIRED, and when they expire."""
@@ -494,7 +496,7 @@ class Group:
         if not self.members:
             self._move(Event.NOBODY_JOINED)
             self.generation, self.protocol, self._phase_end_s = self.generation + 1, None, math.inf
-            self.subscribed = set()
+            self.subscribed, self.last_subscribed = set(), self.subscribed or self.last_subscribed
             self._store({}, None)
         elif not joined:
             self._phase_end_s = now_s + self._rebalance_timeout_s if self._rebalance_timeout_s else math.inf

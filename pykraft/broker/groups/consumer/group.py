@@ -146,6 +146,8 @@ class ConsumerGroup:
         """The classic group that takes this one's place, now that only classic members are left."""
         self.is_matching = False
         """Whether the caller is looking for the topics of the `stale_patterns`."""
+        self.last_subscribed: set[str] = set()
+        """For an empty group, the topics of its last members."""
         self._environment, self._release = environment, environment.release
         self._timers: dict[tuple[str, Timer], float] = {}
         self._have_topics_changed = True
@@ -155,7 +157,7 @@ class ConsumerGroup:
     def load(cls, group_id: str, environment: Environment, state: State, now_s: float) -> ConsumerGroup:
         """Return the group as it was last stored; the sessions of its members begin again."""
         group = cls(group_id, environment)
-        group.state, group.stored = state.copy(), state
+        group.state, group.stored, group.last_subscribed = state.copy(), state, state.subscribed
         for member_id, each in state.ownerships.items():
             group._renew_session(member_id, now_s)
             if each.state is MemberState.UNREVOKED and each.epoch != STATIC_LEAVE_EPOCH:
@@ -602,6 +604,7 @@ class ConsumerGroup:
         """Begin a new epoch if it `is_needed`, or if the subscribed topics have changed."""
         state = self.state
         if is_needed or self._have_topics_changed:
+            self.last_subscribed = self.subscribed or self.last_subscribed
             topics_hash, self._have_topics_changed = self._topics_hash(), False
             if is_needed or topics_hash != state.topics_hash:
                 state.epoch, state.topics_hash = state.epoch + 1, topics_hash
