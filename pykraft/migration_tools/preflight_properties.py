@@ -19,7 +19,7 @@ from pykraft.config.errors import ConfigError, UnknownValueError
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, VOTERS, KafkaConfig
 from pykraft.config.listeners import SecurityProtocol
 from pykraft.config.properties import Properties
-from pykraft.controller.configs.kafka_checks import invalid_values, tolerated
+from pykraft.controller.configs.kafka_checks import invalid_values, out_of_range, tolerated
 from pykraft.controller.releases import Release
 from pykraft.controller.secrets import HIDDEN
 from pykraft.image.metadata_version import (
@@ -487,7 +487,8 @@ def _rejected_by_kafka(file: _File) -> Iterator[Finding]:
     """A broker's file has passed Kafka's checks in ZooKeeper mode; a controller's file is new."""
     name, config, _, _ = file
     release = Release(3, 9)
-    problems = [*invalid_values(config, [key for key in config.known if config[key] != HIDDEN], release)]
+    keys = [key for key in config.known if config[key] != HIDDEN]
+    problems = [*dict.fromkeys([*invalid_values(config, keys, release), *out_of_range(config, keys, release)])]
     if not config.is_set("listeners"):
         yield warning(
             "no-listeners", name, "has no listeners, without which only pykraft's controller starts", "set it"

@@ -124,6 +124,8 @@ def test_a_controller_gets_what_the_brokers_decided():
     (by_hand("", SASL_LISTENER, CLIENT), [f"no-login:{ALL}:{LOGIN_KEY}"]),
     (by_hand(f"{MAP}=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL\n"), [f"controller-protocol:{BROKERS}"]),
     (by_hand("", "listeners=CONTROLLER://0.0.0.0:9093\n"), [f"rejected-by-kafka:{C3000}:listeners"]),
+    (by_hand("", "num.io.threads=0\n"), [f"rejected-by-kafka:{C3000}:num.io.threads"]),
+    (by_hand("", "num.io.threads=x\n"), [f"rejected-by-kafka:{C3000}:num.io.threads"]),
     (by_hand(release="3.8"), ["release-version:format"]),
     (by_hand("", "controller.quorum.voters=\ncontroller.quorum.bootstrap.servers=c:9093\n"), ["initial-voters:format"]),
     (by_hand(second="config.providers=env\nauthorizer.class.name=${env:A}\n"),
