@@ -25,6 +25,7 @@ from pykraft.cli.common import (
     say,
     table,
 )  # fmt: skip
+from pykraft.common.address import HostPort
 from pykraft.faults.plan import check_plan
 from pykraft.lab import jars, releases, state, up
 from pykraft.lab.cluster import Lab
@@ -92,7 +93,7 @@ def add_up(parser: argparse.ArgumentParser) -> None:
     _cluster_arguments(parser)
     option("--mode", choices=BROKER_MODES, default="kraft", help="broker mode (default: %(default)s)")
     option("--faults", type=Path, metavar="FILE", help="TOML file of fault injection rules for the pykraft controller")
-    option("--control", type=host_port, metavar="HOST:PORT",
+    option("--control", type=_control, action=_Control, metavar="HOST:PORT",
            help="serve the pykraft controller's control interface here, for `pykraft faults`")  # fmt: skip
     # Abbreviations that were unique before --control and --faults were added.
     alias(parser, "--controllers", "--c", "--co", "--con", "--cont", "--contr", "--contro")
@@ -143,6 +144,17 @@ def _controllers(text: str) -> tuple[str, ...]:
     if text.isdecimal():
         return (PYKRAFT,) * _positive(text)
     return tuple(each if each in (PYKRAFT, KAFKA) else _version(each) for each in text.split(","))
+
+
+def _control(text: str) -> object:
+    return (text,) if text in (PYKRAFT, KAFKA) else host_port(text)
+
+
+class _Control(argparse.Action):
+    """`--control` takes an address. Before `pykraft` or `kafka`, it is the released abbreviation of `--controller`."""
+
+    def __call__(self, parser: object, namespace: argparse.Namespace, value: object, flag: object = None) -> None:
+        setattr(namespace, "control" if isinstance(value, HostPort) else "controllers", value)
 
 
 def _versions(text: str) -> tuple[str, ...]:

@@ -9,6 +9,7 @@ import urllib.request
 import pytest
 
 import pykraft.testing
+from pykraft.cli.main import parse
 from tools.surface.samples import started
 
 pytestmark = pytest.mark.integration
@@ -93,3 +94,10 @@ def slow_controller(kraft_controller):
 
 def test_a_fixture_may_clear_a_rule_that_never_fired(slow_controller):
     assert [rule.applied for rule in slow_controller.rules] == [0]
+
+
+def test_lab_up_takes_control_as_an_abbreviation_and_as_a_flag():
+    options = parse(["lab", "up", "--control", "kafka"])
+    assert (options.controllers, options.control) == (("kafka",), None)
+    options = parse(["lab", "up", "--control", "127.0.0.1:7"])
+    assert (options.controllers, str(options.control)) == (("pykraft",), "127.0.0.1:7")

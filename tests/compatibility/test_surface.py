@@ -58,7 +58,7 @@ def test_nothing_released_is_gone_or_narrower(part, tmp_path):
         released = read(release / f"{part}.txt")
         assert released
         accepted = MOVED_FIELDS | NO_BREAKS if release.name == "f04b79b" else set()
-        if (release.name, part) == ("f04b79b", "abbreviations"):  # Since 9c3c5b1, --control is a flag of its own.
+        if (release.name, part) == ("f04b79b", "abbreviations"):  # --control has two meanings: test_programs.py.
             released["pykraft lab up --controller"] = released["pykraft lab up --controller"].replace(
                 " --control ", " "
             )
