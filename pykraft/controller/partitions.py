@@ -187,7 +187,8 @@ _FIBONACCI_HASH = 0x9E3779B97F4A7C15
 def _replication_factor(topic: TopicImage) -> int:
     """Kafka takes the first partition that its hash table yields, which is the last one in the table's first slot.
 
-    Partitions differ in their number of replicas during a reassignment. Source: BaseHashTable.java.
+    Partitions differ in their number of replicas during a reassignment. Kafka's table grows before a put, also before
+    one that replaces a partition, so this is its size once any partition has changed. Source: BaseHashTable.java.
     """
     slots = 2
     while (len(topic.partitions) + 1) * _LOAD_FACTOR > slots:

@@ -44,7 +44,9 @@ class MigratingBroker:
         self.broker_id = broker_id
 
     def __repr__(self) -> str:
-        return f"<broker {self.broker_id} in {self._nodes.mode(self.broker_id).label} mode>"
+        with suppress(OSError):  # The broker's file is gone after the end of the migration.
+            return f"<broker {self.broker_id} in {self._nodes.mode(self.broker_id).label} mode>"
+        return f"<broker {self.broker_id}>"
 
     @property
     def mode(self) -> ModeName:

@@ -83,8 +83,10 @@ def kafka_settings(
     return settings
 
 
-def migratable_version(release: str) -> str:
-    """Return the Kafka version to run for a release. Raises LabError unless it has a ZooKeeper mode."""
+def migratable_version(release: object) -> str:
+    """Return the Kafka version to run for a release. Raises FaultError, and LabError if it has no ZooKeeper mode."""
+    if not isinstance(release, str):
+        raise FaultError(f"{release!r:.100} is no release: give it as text, such as '3.9'")
     releases.require_migratable([version := jars.patch_release(release)], [])
     return version
 

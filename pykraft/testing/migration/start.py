@@ -142,7 +142,7 @@ def _check_real_options(controller: str, log_dirs: object, security: str | None,
 
 
 def _versions(release: str | Sequence[str], brokers: Sequence[int]) -> dict[int, str]:
-    versions = [migratable_version(each) for each in ([release] if isinstance(release, str) else release)]
+    versions = [migratable_version(each) for each in ([release] if isinstance(release, str | float) else release)]
     if not 0 < len(versions) <= len(brokers):
         raise FaultError(
             f"release={release!r}: give at least one release, and at most one for each of {len(brokers)} brokers"

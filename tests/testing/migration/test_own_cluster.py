@@ -84,3 +84,15 @@ def test_a_build_may_have_any_suffix(tmp_path, monkeypatch, build, version):
         jars.patch_release(f"{version}-other")
     with kafka_migration(simulated=True, release=build, like_kafka=True) as m:
         assert m.broker(1).is_running
+
+
+def test_a_migration_has_a_repr_after_its_end():
+    with kafka_migration(simulated=True, brokers=1) as m:
+        assert repr(m) == "<migration of <broker 1 in ZooKeeper mode>>"
+    assert repr(m) == "<migration of <broker 1>>"
+
+
+@pytest.mark.parametrize("options", [{"release": 3.8}, {"release": [3.8]}, {"controller_release": 3.8}])
+def test_a_release_is_text(options):
+    with pytest.raises(FaultError, match="as text"), kafka_migration(simulated=True, **options):
+        pass
