@@ -47,7 +47,6 @@ from pykraft.testing import cluster_groups, cluster_records
 from pykraft.testing import cluster_layout as layout
 from pykraft.testing.admin import set_scram_passwords
 from pykraft.testing.chaos_options import ChaosOptions, OutputFunction
-from pykraft.testing.chaos_run import ChaosRun, around_block
 from pykraft.testing.client_settings import ClientCredentials, client_settings
 from pykraft.testing.cluster_brokers import ClusterBrokers
 from pykraft.testing.cluster_cleaning import apply_retention, compact
@@ -67,6 +66,7 @@ from pykraft.testing.start import directory_or_temporary, running
 if TYPE_CHECKING:
     from pykraft.image.metadata_image import MetadataImage
     from pykraft.log_tools.reader import Point
+    from pykraft.testing.chaos_run import ChaosRun
     from pykraft.testing.from_log.shape import Shape
     from pykraft.testing.from_log.source import LogSource
     from pykraft.ui.clients_view import ClientsView
@@ -430,6 +430,8 @@ class Cluster(Quorum):
         ...     while not run.wait(0.01):
         ...         producer.produce("orders", next(orders))
         """
+        from pykraft.testing.chaos_run import around_block  # See cluster_faults.
+
         options = ChaosOptions(
             seed=seed, schedule=schedule, duration_s=duration_s, allow=allow, recreate_topics=recreate_topics,
             catch_up_s=catch_up_s, start_timeout_s=start_timeout_s, strict=strict, input=input, input_value=input_value,
