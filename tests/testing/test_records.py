@@ -262,3 +262,10 @@ def test_kafkas_defaults_yield_to_the_tests_own_settings():
         given = {key: each.value for key, each in configs.result(WAIT_S).items() if not each.is_default}
         assert {key: given.get(key) for key in expected} == expected
         assert c.broker_session_timeout_ms == 9000
+
+
+def test_the_log_names_the_error_that_a_producer_without_acks_never_gets(c, clients, caplog):
+    caplog.set_level("INFO", "pykraft")
+    c.alter_configs({"max.message.bytes": 100}, topic="orders")
+    clients.confluent_producer({"acks": 0, "enable.idempotence": False}).produce("orders", bytes(500))
+    until(lambda: "'orders' with acks=0 has failed with MESSAGE_TOO_LARGE" in caplog.text, "the log", deadline_s=WAIT_S)

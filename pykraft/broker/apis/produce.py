@@ -26,7 +26,7 @@ from pykraft.controller.errors import ApiError, default_error
 from pykraft.gate import NoResponseError, OneWayRequestError
 from pykraft.log.batch import read_header
 from pykraft.protocol.api import ApiKey
-from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.errors import ErrorCode, error_name
 from pykraft.protocol.messages import produce_response as m
 from pykraft.protocol.messages.produce_request import PartitionProduceData, ProduceRequestData
 from pykraft.protocol.uuids import Uuid
@@ -113,6 +113,9 @@ async def handle(context: ClientContext, request: ProduceRequestData) -> m.Produ
         result.error_code = context.injected_error(name, result.index) or result.error_code
     failed = [each for each in writes if each.result.error_code]
     if request.acks == 0:
+        for name, result, _ in failed[:1]:
+            error = error_name(result.error_code)
+            log.info("Closing a producer's connection: its write to %.249r with acks=0 has failed with %s", name, error)
         raise NoResponseError(closes=True) if failed else OneWayRequestError("acks=0")
     if failed and context.api_version >= _LEADER_HINTS_SINCE:
         hints = LeaderHints(context)
