@@ -241,6 +241,10 @@ def _retried(
     if len(_successes(sends)) > meant:
         what = "{records} {were} stored again, because the application sent again what its producer still had"
         advice = "wait for the result of a send, and limit the wait with delivery.timeout.ms"
+        one, other = _successes(sends)[:2]
+        how, cause = _explain_duplicate(one.attempt.sequence, other.attempt.sequence)
+        if cause is not None and one.made_s == other.made_s:  # The client had stopped waiting for the first response.
+            what, advice = f"{{records}} {{were}} stored again by a retry{how}", cause
         for place in copies[meant:]:
             found = _evidence("duplicated", what, advice, BREAK_WRITES, sends[0].attempt, place)
             yield found._replace(from_s=sends[0].made_s, error=None)

@@ -70,12 +70,16 @@ class Wire:
             frames = frames[0], encode_response(request.API_KEY, version, 1, response)
         self.ledger(Exchange(BROKER, client, self.now_s - 0.005, *frames, False))
 
-    def send(self, value, error=None, *, stores=None, at=None, to=0, sequence=None, age_s=0, acks=-1, client="p"):
+    def send(
+        self, value, error=None, *, stores=None, at=None, to=0, sequence=None, epoch=0, age_s=0, acks=-1, client="p"
+    ):
         """Each attempt has a new timestamp. With `at`, the broker takes it for a retry of the batch there."""
         request, log = produce_request_of([b""], partition=to, acks=acks), self.leaders[to]
         batch = encode_batch([(None, str(value).encode())], int((self.now_s - age_s) * 1000))
         if sequence is not None:
-            header = read_header(batch)._replace(producer_id=sequence[0], producer_epoch=0, base_sequence=sequence[1])
+            header = read_header(batch)._replace(
+                producer_id=sequence[0], producer_epoch=epoch, base_sequence=sequence[1]
+            )
             batch = with_crc(header, batch[HEADER_SIZE:])
         request.topic_data[0].partition_data[0].records = batch
         code = ErrorCode.NONE if error in (None, SILENCE) else ErrorCode[error]
@@ -169,6 +173,15 @@ def test_copies_that_follow_a_failure_without_a_pause_were_queued(w, pause_s, fo
         w.send("a")
         w.now_s += pause_s
     assert kinds(w.writes()) == found
+
+
+def test_a_clients_retry_in_a_new_epoch_is_not_put_down_to_the_application(w):
+    w.fill(9)
+    for epoch in (0, 1):
+        w.now_s = 1005 + epoch
+        w.send("a", age_s=3 + epoch, sequence=(7, 0), epoch=epoch)
+    [found] = w.writes()
+    assert (found.kind, "raised its epoch" in found.advice) == ("duplicated", True)
 
 
 def test_a_producer_that_does_not_retry_may_have_dropped_records(w):
