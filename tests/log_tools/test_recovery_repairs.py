@@ -295,3 +295,9 @@ def test_without_a_file_of_epochs_the_batches_show_that_a_replica_continues_a_to
     if is_clean:
         (whole.parent / ".kafka_cleanshutdown").touch()
     assert recovered(capsys, "c", "b1", "b2")[2].isr == (2,)
+
+
+def test_a_refusal_says_why_an_emptied_directory_does_not_count(log, tmp_path, capsys):
+    replica(tmp_path, 1, 0, 5)
+    write_offsets(node(tmp_path / "b2", 2) / "recovery-point-offset-checkpoint", {("a", 0): 0})
+    assert "b2/recovery-point-offset-checkpoint lists partitions" in refusal(capsys, "c", "b1", "b2")

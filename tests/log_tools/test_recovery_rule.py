@@ -167,6 +167,8 @@ class Story:
                 self.refusals.append("a broker is neither named nor declared lost")
                 for node in map(int, re.findall("[0-9]+", wanted[1])):
                     (self.declared if node in self.lost else self.named).add(node)
+                for checkpoint in re.findall(r"(\S+) lists partitions that are not there", error):
+                    (self.path / checkpoint).write_text("")
             else:
                 assert "Move the directories of the deleted" in error
                 self.refusals.append("two topics have one name")

@@ -58,6 +58,8 @@ def read_disks(metas: Mapping[Path, MetaProperties], progress: Progress | None) 
         for each in directories:
             if each.is_log_directory:
                 found.directory_ids.setdefault(each.broker, set()).add(each.id)
+            elif each.checkpoint.exists():
+                found.emptied[each.checkpoint] = each.broker
             found.replicas += each.replicas(on_bytes)
     except (OSError, LogStateError) as error:
         raise RecoveryError(
@@ -71,7 +73,7 @@ class _LogDirectory:
     """A data directory with its checkpoint files. Raises OSError, LogStateError."""
 
     def __init__(self, path: Path, broker: int, directory_id: Uuid) -> None:
-        self.broker, self.id = broker, directory_id
+        self.broker, self.id, self.checkpoint = broker, directory_id, path / _RECOVERY_POINTS
         self._partitions = [
             each
             for each in sorted(path.iterdir())
@@ -79,10 +81,10 @@ class _LogDirectory:
         ]
         self._epochs = {each: _checkpointed_epochs(each) for each in self._partitions}
         self._is_clean = (path / ".kafka_cleanshutdown").exists()
-        self._recovery_points = _offsets(path / _RECOVERY_POINTS)
+        self._recovery_points = _offsets(self.checkpoint)
         self._starts = _offsets(path / "log-start-offset-checkpoint")
         self._cleaned = _offsets(path / "cleaner-offset-checkpoint")
-        is_unused = (path / _RECOVERY_POINTS).exists() and not self._recovery_points
+        is_unused = self.checkpoint.exists() and not self._recovery_points
         self.is_log_directory = is_unused or any(map(segments_in, self._partitions))
         """False for a copy that was made without the partitions, which does not show that the broker lacks them."""
 

@@ -207,10 +207,15 @@ class _Plan:
                 self._add(record, version.partition_record_version)
         if self._undecided:
             brokers = sorted({each for wanted in self._undecided.values() for each in wanted})
+            hints = "".join(
+                f". {path} lists partitions that are not there: if the broker itself has none of them, empty that file"
+                for path, broker in self._disks.emptied.items()
+                if broker in brokers
+            )
             raise RecoveryError(
                 f"no leader is safe for {some([*map(str, self._undecided)], NAMES_SHOWN_MAX)}: a replica that is not"
                 f" among the inputs may have more or fewer messages than the others. Name all log.dirs of"
-                f" {brokers_text(brokers)}, or give up what is not named of a broker with --lost-broker ID"
+                f" {brokers_text(brokers)}, or give up what is not named of a broker with --lost-broker ID{hints}"
             )
 
     def _by_partition(self) -> dict[tuple[Uuid, int], dict[int, Replica]]:

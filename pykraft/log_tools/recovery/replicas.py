@@ -66,10 +66,14 @@ class Replica(NamedTuple):
 
 
 class Disks(msgspec.Struct):
-    """The replicas in the named log directories, and the ids of those directories by broker."""
+    """The replicas in the named log directories, and the ids of those directories by broker.
+
+    `emptied` has the broker of each checkpoint file whose directory has none of the partitions that the file lists.
+    """
 
     replicas: list[Replica] = []
     directory_ids: dict[int, set[Uuid]] = {}
+    emptied: dict[Path, int] = {}
 
 
 def best_replica(state: PartitionRegistration, replicas: Collection[Replica]) -> Replica:
