@@ -243,11 +243,18 @@ def test_the_dump_of_an_excerpt_has_no_stand_in(run):
     assert [each for each in run(lines, "dump")[1] if each.startswith("|")] == lines
 
 
-@pytest.mark.parametrize("missing", ["END_TRANSACTION", '"fenced":-1'])
-def test_a_missing_change_is_not_taken_for_a_no_op(missing, run):
+@pytest.mark.parametrize(
+    ("missing", "last"),
+    [
+        ("END_TRANSACTION", "PARTITION_RECORD"),
+        ("REGISTER_CONTROLLER", "PARTITION_RECORD"),
+        ('baseOffset|"fenced":-1', "TOPIC_RECORD"),
+    ],
+)
+def test_a_missing_change_is_not_taken_for_a_no_op(missing, last, run):
     lines = lines_of(DATA / "diagnosis/same-address")
-    end = next(at for at, each in enumerate(lines) if "TOPIC_RECORD" in each)
-    code, [headline], _ = run([each for each in lines[: end + 1] if missing not in each])
+    end = next(at for at, each in enumerate(lines) if last in each)
+    code, [headline], _ = run([each for each in lines[: end + 1] if not re.search(missing, each)])
     assert (code, headline.startswith("Cannot tell")) == (2, True)
 
 
@@ -256,3 +263,8 @@ def test_a_payload_behind_a_cut_does_not_get_the_offset_before_it(mark, later, r
     lines = dump_text(open_log(INCIDENT).reader.segments[0], "4.1", skip_record_metadata=True).splitlines()
     end = next(at for at, each in enumerate(lines) if '"fenced":-1' in each and "count: 1 " in lines[at - 1])
     assert "lacks offsets or times" in run([*lines[:end], *mark, next(each for each in lines if later in each)])[1][0]
+
+
+@pytest.mark.parametrize("stump", ['{"o', "| offs"])
+def test_a_line_that_was_cut_at_its_beginning_is_counted(stump, run):
+    assert "1 record(s) without an offset" in run([*grep("TOPIC_RECORD"), stump])[2]

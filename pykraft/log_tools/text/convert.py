@@ -176,7 +176,7 @@ class Conversion:
         begun = excerpt.open_transaction  # The end of a transaction is as small as a NoOpRecord.
         may_miss_end = begun is not None and gaps_in(begun, [each for each in later if each.offset >= begun])
         self._misses_changes = bool(
-            excerpt.misses_changes or excerpt.left_out or excerpt.stand_ins or may_miss_end or not excerpt.has_brokers
+            excerpt.misses_changes or excerpt.left_out or excerpt.stand_ins or may_miss_end or not excerpt.is_plausible
         )
         self.lacks += _consequences(excerpt)
         if not _sets_version(every):

@@ -73,9 +73,10 @@ class Excerpt:
             self._stand_in(each for _, each in _messages(records))
 
     @property
-    def has_brokers(self) -> bool:
-        """Whether a broker is registered after the records so far."""
-        return bool(self._image.brokers)
+    def is_plausible(self) -> bool:
+        """Whether the records so far leave a registered broker, and each topic with its partitions from 0 on."""
+        partitions = (each.partitions for each in self._image.topics_by_id.values())
+        return bool(self._image.brokers) and all(max(each, default=0) == len(each) - 1 for each in partitions)
 
     @property
     def open_transaction(self) -> int | None:

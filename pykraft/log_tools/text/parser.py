@@ -127,6 +127,7 @@ class Parser:
         for kind, parts in entries(lines):
             text = _unwrapped(parts)
             self.unplaced += max(0, len(_DATA.findall(text)) - (kind in ("record", "payload", "json")))
+            self.unplaced += sum(map(_is_stump, parts))
             if kind != "other":
                 getattr(self, f"_on_{kind}")(text)
             if kind in ("batch", "payload") and any(map(_ELLIPSIS.fullmatch, parts[1:])):
@@ -247,6 +248,11 @@ class Parser:
         self._target.append(self._last)
         if control_type == ControlRecordType.SNAPSHOT_FOOTER:
             self._target = self.records
+
+
+def _is_stump(line: str) -> bool:
+    """Return whether the line of a record was cut before its first colon."""
+    return len(line) > 1 and any(each.startswith(line) for each in ('{"offset"', "| offset"))
 
 
 def _unwrapped(parts: list[str]) -> str:
