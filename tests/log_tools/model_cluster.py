@@ -54,6 +54,7 @@ class ModelCluster:
             self.append(FeatureLevelRecord(ELR_VERSION, 1))
         self.brokers = {each: Broker() for each in broker_ids}
         self.acknowledged, self.deleted_at = defaultdict(set), {}
+        self._deleted = set()  # A later leader may have missed the deletion.
         for each in broker_ids:
             self.start(each)
 
@@ -159,7 +160,7 @@ class ModelCluster:
                 self.fetch(key, node)
         replicas = [self.brokers[node].replicas.get(key) for node in state.isr]
         if all(each and each.messages == leader.messages for each in replicas):
-            self.acknowledged[key] |= leader.readable
+            self.acknowledged[key] |= leader.readable - self._deleted
 
     def lag(self, key):
         state = self.image.partition(*key)
@@ -176,6 +177,7 @@ class ModelCluster:
         leader = self.leader(key)
         assert offset <= len(leader.messages)
         leader.start = max(leader.start, offset)
+        self._deleted.update(leader.messages[: leader.start])
         self.acknowledged[key] &= leader.readable
 
     def delete_topic(self, topic_id):

@@ -301,3 +301,18 @@ def test_a_refusal_says_why_an_emptied_directory_does_not_count(log, tmp_path, c
     replica(tmp_path, 1, 0, 5)
     write_offsets(node(tmp_path / "b2", 2) / "recovery-point-offset-checkpoint", {("a", 0): 0})
     assert "b2/recovery-point-offset-checkpoint lists partitions" in refusal(capsys, "c", "b1", "b2")
+
+
+@pytest.mark.parametrize(("epochs", "leader"), [([(0, 0)], 2), ([(0, 0), (2, 4)], 1)])
+def test_an_unclean_election_counts_only_if_its_winner_has_led(epochs, leader, log, tmp_path, capsys):
+    log.add(change("a", 0, isr=[2], leader=2), change("a", 0, isr=[1], leader=1, leader_recovery_state=1))
+    write_replica(node(tmp_path / "b1", 1), "a-0", topic_id("a"), messages(4, 0), epochs)
+    replica(tmp_path, 2, 1, 4)
+    assert recovered(capsys, "c", "b1", "b2")[2].isr == (leader,)
+
+
+def test_a_checkpointed_deletion_is_repeated_in_a_restored_topic(log, tmp_path, capsys):
+    replica(tmp_path, 1, 0, 5), replica(tmp_path, 2, 0, 5)
+    replica(tmp_path, 1, 0, 6, "later"), replica(tmp_path, 2, 0, 7, "later")
+    write_offsets(tmp_path / "b1/log-start-offset-checkpoint", {("later", 0): 3})
+    assert recovered(capsys, "c", "b1", "b2")[0]["deletions"] == [{"topic": "later", "partition": 0, "offset": 3}]

@@ -286,11 +286,12 @@ class _Plan:
         complete = {each.broker: each for each in replicas if each.end == best.end}
         if not complete.keys() >= {*state.replicas}:
             self._endangered.add(key.topic)
-        configs, start = self._image.topic_configs(key.topic), deleted_before(state, best, replicas)
+        configs = self._image.topic_configs(key.topic)
         # With tiered storage, which a restored topic may have had, the messages before the first segment still exist.
         is_local = key not in self._restored and not _is_true(configs.get("remote.storage.enable"))
+        start = deleted_before(state, best, replicas, is_local=is_local)
         is_behind = any(each.start_offset < start for each in complete.values())
-        if is_behind and is_local and "delete" in configs.get("cleanup.policy", "delete"):
+        if is_behind and "delete" in configs.get("cleanup.policy", "delete"):
             self.report.deletions.append(Deletion(key.topic, key.partition, start))
         if (electable := _electable(state)) and electable <= complete.keys():
             return state

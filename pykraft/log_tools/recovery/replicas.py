@@ -9,7 +9,7 @@ from typing import NamedTuple
 import msgspec
 
 from pykraft.errors import PykraftError
-from pykraft.image.model import PartitionRegistration
+from pykraft.image.model import LeaderRecoveryState, PartitionRegistration
 from pykraft.protocol.uuids import Uuid
 
 
@@ -82,10 +82,12 @@ def best_replica(state: PartitionRegistration, replicas: Collection[Replica]) ->
     The replica of the latest leader epoch follows the history that counts. A crash may have shortened it, so a replica
     that continues it is better still.
     """
+    # The winner of an unclean election may never have led. If it has, its own epochs show that.
+    in_sync = () if state.leader_recovery_state == LeaderRecoveryState.RECOVERING else (*state.isr, *state.elr)
 
     def rank(each: Replica) -> tuple[int, ...]:
         # A follower in the ISR stores a new epoch only with the first message of that epoch.
-        epoch = max(each.leader_epoch, state.leader_epoch if each.broker in (*state.isr, *state.elr) else -1)
+        epoch = max(each.leader_epoch, state.leader_epoch if each.broker in in_sync else -1)
         return epoch, each.leader_epoch, each.end_offset, each.broker == state.leader, -each.broker
 
     ranked = sorted(replicas, key=rank, reverse=True)
@@ -96,11 +98,12 @@ def best_replica(state: PartitionRegistration, replicas: Collection[Replica]) ->
     return next((each for each in ranked if each.end == best.end and each.broker in state.replicas), best)
 
 
-def deleted_before(state: PartitionRegistration, best: Replica, replicas: Iterable[Replica]) -> int:
-    """Return the offset before which a leader is known to have deleted the messages."""
+def deleted_before(state: PartitionRegistration, best: Replica, replicas: Iterable[Replica], *, is_local: bool) -> int:
+    """Return the offset before which a leader is known to have deleted the messages. Its first segment shows that
+    only if the topic `is_local`, without tiered storage."""
     starts = (
         each.start_offset
-        if (each.broker, each.leader_epoch) == (state.leader, state.leader_epoch)
+        if is_local and (each.broker, each.leader_epoch) == (state.leader, state.leader_epoch)
         else each.deleted_before
         for each in replicas
         if each.leader_epoch >= best.end[0]
