@@ -28,7 +28,10 @@ def test_a_shipped_schedule_finds_a_flaw(tmp_path, flaw, schedule, kind, advice)
 @pytest.mark.parametrize(("flaw", "found"), [("abandons", {"left_open"}), ("commit-ahead", {"skipped"}), ("", set())])
 def test_a_flaw_of_a_transactional_application_is_found(tmp_path, flaw, found):
     application = python_application("transactional", flaw)
-    assert kinds(findings(tmp_path, application, "--schedule", "transaction-failover", "--catch-up", 30)) == found
+    result = findings(tmp_path, application, "--schedule", "transaction-failover", "--catch-up", 30)
+    # librdkafka can hang in the consumer's own transaction too, and then that consumer has indeed stalled.
+    has_hung = any((each["kind"], each["client"]) == ("left_open", "invoicing") for each in result)
+    assert kinds(result) - ({"stalled"} if has_hung else set()) == found
 
 
 @pytest.mark.parametrize(("flaw", "found"), [("gives-up", {"stalled"}), ("commit-ahead", {"skipped"}), ("", set())])
