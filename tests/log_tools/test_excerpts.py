@@ -195,6 +195,7 @@ def test_one_topic_shows_its_outage_and_nothing_about_brokers(run):
     lambda: [each[:200] for each in lines_of(INCIDENT)],
     lambda: grep("TOPIC_RECORD|PARTITION_RECORD|REGISTER_BROKER", DATA / "diagnosis/routine"),
     lambda: grep("FEATURE_LEVEL"),
+    lambda: grep("TRANSACTION|FEATURE_LEVEL|ZK_MIGRATION|REGISTER_", DATA / "diagnosis/kafka-killed"),
 ])  # fmt: skip
 def test_too_little_is_no_verdict(excerpt, run):
     code, [headline], _ = run(excerpt())

@@ -43,7 +43,7 @@ class Conversion:
         self.early_changes: Sequence[EarlyChange] = ()
         self.coverage: Coverage | None = None
         self.files_as_read: list[Path] = []
-        self._misses_changes = False
+        self._misses_changes = self._had_running_broker = False
         self._shown, self._directory = shown, directory
         parser = self._parse(path)
         records = self._in_order(parser.records)
@@ -172,7 +172,7 @@ class Conversion:
             content += [TextRecord(0, 0, time_ms, 0, None, each) for each in excerpt.stand_ins]
             base = base[0], [*content, *map(excerpt.repaired, base[1])]
         records = [*records[: len(records) - len(later)], *map(excerpt.repaired, later)]
-        self.early_changes = excerpt.early_changes
+        self.early_changes, self._had_running_broker = excerpt.early_changes, excerpt.had_running_broker
         begun = excerpt.open_transaction  # The end of a transaction is as small as a NoOpRecord.
         may_miss_end = begun is not None and gaps_in(begun, [each for each in later if each.offset >= begun])
         self._misses_changes = bool(
@@ -207,6 +207,8 @@ class Conversion:
             has_beginning
             and not (unread or parser.unnumbered or self._misses_changes)
             and not any(parser.busy_offsets.intersection(gap) for gap in gaps)
+            # Times alone do not tell brokers that never ran from a filter that has removed each unfencing.
+            and (self._had_running_broker or bool(parser.idle_offsets))
             and fits_idle_time(timed, parser.idle_offsets)
         )
         state = [each._replace(offset=start - 1, timestamp_ms=0) for each in content if each.value is not None]

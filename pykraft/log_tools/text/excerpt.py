@@ -54,7 +54,7 @@ class Excerpt:
     `stand_ins` are the records of the snapshot that has to come before them, for the `unknown_brokers` and for
     `unknown_topics`. `unknown_partitions` appear without their creation, `early_changes` are their changes before
     that, and `left_out` counts the other records that do not fit. `misses_changes` says that a record shows a
-    change of a broker or partition to be missing.
+    change of a broker or partition to be missing, and `had_running_broker` that some broker has been unfenced.
     """
 
     def __init__(self, records: Sequence[TextRecord], *, lacks_beginning: bool) -> None:
@@ -63,7 +63,7 @@ class Excerpt:
         self.unknown_topics = self.left_out = 0
         self.unknown_partitions: dict[TopicPartition, dict[str, Any]] = {}
         self.early_changes: list[EarlyChange] = []
-        self.misses_changes = False
+        self.misses_changes = self.had_running_broker = False
         self._image = MetadataImage()
         self._holders = defaultdict[TopicPartition, dict[int, None]](dict)
         self._stopping: dict[int, int] = {}
@@ -102,6 +102,7 @@ class Excerpt:
         except ReplayError:
             self.left_out += 1
             return record._replace(value=None)
+        self.had_running_broker = self.had_running_broker or not all(e.fenced for e in self._image.brokers.values())
         return record._replace(value=encode_record(message, version))
 
     def _contradicts(self, message: Any) -> bool:
