@@ -65,6 +65,7 @@ nav:
       - Go, Java and other languages: other-languages.md
       - Real Kafka clusters: lab.md
       - Conformance suite: conformance.md
+      - Conformance of an endpoint: conformance-endpoint.md
       - Conformance results: conformance/README.md
       - Protocol rules:
           - Overview: conformance/rules/README.md

@@ -1,4 +1,4 @@
-"""`pykraft conformance`: tests any implementation of a KRaft controller or a broker."""
+"""`pykraft conformance`: tests any implementation of a KRaft controller, a broker or the client protocol."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from pykraft.cli.common import add_subcommands
 SUBCOMMANDS: Final = {
     "controller": ("conformance.controller", "test a running KRaft controller"),
     "broker": ("conformance.broker", "test a broker, with pykraft as its controller"),
+    "endpoint": ("conformance.endpoint", "test a broker, proxy or mock through the client protocol"),
     "list": ("conformance.cases", "print the id, level and title of every test case"),
     "matrix": ("conformance.matrix", "compare several reports in one table"),
     "replay": ("conformance.replay", "send the recorded requests of a case again"),
@@ -18,6 +19,6 @@ SUBCOMMANDS: Final = {
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of `conformance`."""
-    parser.description = "Test whether a controller or broker behaves as Kafka's brokers and controllers require."
+    parser.description = "Test whether a controller, broker or endpoint behaves as Kafka's nodes and clients require."
     parser.epilog = "example: pykraft conformance controller --bootstrap-controller 127.0.0.1:9093"
     add_subcommands(parser, SUBCOMMANDS)

@@ -128,6 +128,10 @@ class ConsumerGroupRecorder(Recorder):
         """The members of a group agree, because Kafka breaks a tie by the order in a hash table."""
         return self.assignors.setdefault(self.group, self.rng.choice(["range", "range", "uniform"]))
 
+    def subscribed(self, names):
+        """The member keeps its pattern."""
+        return {"subscribed_topic_names": names}
+
     def subscription(self):
         if not self.has_patterns or self.rng.random() < 0.4:
             return {"subscribed_topic_names": self.topics(), "subscribed_topic_regex": self.pick([None, None, ""])}

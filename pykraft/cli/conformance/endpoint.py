@@ -1,0 +1,73 @@
+"""`pykraft conformance endpoint`: tests anything that speaks Kafka's client protocol."""
+
+from __future__ import annotations
+
+import argparse
+import signal
+from typing import Final
+
+from pykraft.cli.common import UsageError, client_security, command_config_option, host_port
+from pykraft.cli.conformance.common import add_report_options, given, output, seconds
+from pykraft.conformance.endpoint.apis import GROUPS
+from pykraft.conformance.endpoint.discovery import discover
+from pykraft.conformance.endpoint.suite import Plan, run_endpoint
+from pykraft.controller.releases import Release
+
+TIMEOUT_S: Final = 15.0
+PATIENCE_S: Final = 2.0
+
+
+def add_endpoint(parser: argparse.ArgumentParser) -> None:
+    """Add the arguments of `endpoint`."""
+    parser.description = (
+        "Test a broker, proxy or mock that speaks Kafka's client protocol. The same generated requests go to the target"
+        " and to pykraft's own cluster, and each cause of a difference is reported with the shortest sequence that"
+        " shows it. The run changes only topics, groups and transactional ids with its own random prefix, and cleans up"
+        " afterwards. Use a test cluster all the same."
+    )
+    parser.epilog = (
+        "example: pykraft conformance endpoint --bootstrap-server 127.0.0.1:9092\n"
+        "Exit code: 0 without a failure, 1 with one, 2 when the run was interrupted or could not begin."
+    )
+    option = parser.add_argument
+    option("--bootstrap-server", required=True, metavar="HOST:PORT,…", help="a broker of the target",
+           type=lambda text: [host_port(each) for each in text.split(",")])  # fmt: skip
+    command_config_option(parser)
+    option("--release", metavar="RELEASE",
+           help="the Kafka release to compare with, such as 3.9 (default: the nearest by API versions)")  # fmt: skip
+    option("--seed", type=int, default=0, metavar="N", help="each seed generates other requests (default: 0)")
+    option("--duration", type=seconds, metavar="SECONDS",
+           help="go on with the following seeds, and begin no round of episodes after this time")  # fmt: skip
+    option("--case", action="append", default=[], type=str.upper, metavar="ID",
+           help=f"look only for this cause, or in this group ({', '.join(GROUPS)}); can be repeated")  # fmt: skip
+    option("--skip", action="append", default=[], type=str.upper, metavar="ID",
+           help="leave out this cause or group; can be repeated")  # fmt: skip
+    option("--strict", action="store_true", help="count a cause of level SHOULD as a failure, not a warning")
+    option("--timeout", type=seconds, metavar="SECONDS",
+           help=f"the longest wait for a response, a leader or a coordinator (default: {TIMEOUT_S:g})")  # fmt: skip
+    option("--settle-time", type=seconds, metavar="SECONDS",
+           help=f"how long a change may take to show in later responses (default: {PATIENCE_S:g})")  # fmt: skip
+    add_report_options(
+        parser, "file with the ids of expected failures, one per line",
+        "also print allowed differences, and all requests and responses of each cause",
+    )  # fmt: skip
+    parser.set_defaults(func=_test_endpoint)
+
+
+def _test_endpoint(options: argparse.Namespace) -> int:
+    if options.timeout == 0:
+        raise UsageError("--timeout must be more than 0")
+    plan = Plan(
+        options.seed, PATIENCE_S if options.settle_time is None else options.settle_time, options.duration,
+        None if options.release is None else Release.from_text(options.release), options.case, options.skip,
+        options.strict,
+    )  # fmt: skip
+    results = output(options)
+    target = discover(options.bootstrap_server, options.timeout or TIMEOUT_S, client_security(options))
+    arguments = ["--bootstrap-server", str(target.address), *["--strict"] * options.strict]
+    arguments += given(options, "--command-config", "--release", "--timeout", "--settle-time")
+    before = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        return run_endpoint(target, plan, results, arguments)
+    finally:
+        signal.signal(signal.SIGTERM, before)

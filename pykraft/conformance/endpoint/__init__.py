@@ -1,0 +1,1 @@
+"""Compares anything that speaks the client protocol with pykraft's broker, on generated sequences of requests."""

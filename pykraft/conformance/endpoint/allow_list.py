@@ -1,0 +1,144 @@
+"""Decides which requests may go to a target. Every connection asks it before it sends, whatever made the request."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from pykraft.broker.storage.record_batch import decode_records, with_crc
+from pykraft.conformance.endpoint.apis import APIS
+from pykraft.conformance.endpoint.messages import (
+    GROUP,
+    GROUP_RESOURCE,
+    TOPIC,
+    TOPIC_RESOURCE,
+    TRANSACTIONAL_ID,
+    UNKNOWN_TOPIC_ID,
+    named,
+    role,
+    values,
+    walk,
+)
+from pykraft.errors import PykraftError
+from pykraft.log.batch import COMPRESSION_MASK, HEADER_SIZE, MAGIC, TRANSACTIONAL_ATTRIBUTE, read_header
+from pykraft.protocol.api import ApiKey, api_name
+from pykraft.protocol.errors import ProtocolError
+from pykraft.protocol.uuids import ZERO_UUID
+
+K = ApiKey
+REQUEST_BYTES_MAX: Final = 1 << 16
+ENTRIES_MAX: Final = 32
+_RANGES: Final = {
+    "num_partitions": range(-1, 9), "count": range(9), "replication_factor": range(-1, 4),
+    "partition": range(100), "partition_index": range(100), "index": range(100), "key_type": range(2),
+    "replica_id": (-1,), "session_id": (0,), "session_epoch": (-1,), "enable2_pc": (False,),
+    "keep_prepared_txn": (False,), "subscribed_topic_regex": (None, ""),
+    "resource_type": (TOPIC_RESOURCE, GROUP_RESOURCE),
+}  # fmt: skip
+"""The values that a field may have. A fetch session could displace that of another client."""
+
+
+class RefusedError(PykraftError):
+    """A request was not sent."""
+
+
+class AllowList:
+    """Allows requests about names that begin with `prefix`, and remembers what they may have left in the cluster."""
+
+    def __init__(self, prefix: str) -> None:
+        self.prefix = prefix
+        self.touched: dict[str, set[str]] = {TOPIC: set(), GROUP: set(), TRANSACTIONAL_ID: set()}
+        self.configured_groups: set[str] = set()
+        self.topic_names: dict[bytes, str] = {}
+        self.producers: dict[int, tuple[str | None, int]] = {}
+        """The transactional id and the latest epoch of each producer id that the target has issued."""
+        self._covered: set[tuple[str, int, int, str]] = set()
+
+    def check(self, request: Any, version: int) -> None:
+        """Raises RefusedError unless the request may be sent."""
+        key = request.API_KEY
+        if key in (K.API_VERSIONS, K.DESCRIBE_CONFIGS):  # Discovery reads the settings of a broker.
+            return
+        if (problem := self._problem(request, version)) is not None:
+            raise RefusedError(f"{api_name(key)} v{version} was not sent: {problem}")
+        for kind, name in named(request, version):
+            self.touched[kind].add(name)
+            if kind == GROUP and key in (K.ALTER_CONFIGS, K.INCREMENTAL_ALTER_CONFIGS):
+                self.configured_groups.add(name)
+        if key in (K.END_TXN, K.INIT_PRODUCER_ID):
+            self._covered = {each for each in self._covered if each[0] != request.transactional_id}
+
+    def learn(self, request: Any, response: Any) -> None:
+        """Take note of the ids and the transactions that a response confirms."""
+        key = request.API_KEY
+        if key in (K.METADATA, K.CREATE_TOPICS):
+            own = (each for each in response.topics if (each.name or "").startswith(self.prefix))
+            self.topic_names |= {each.topic_id: each.name for each in own if any(each.topic_id)}
+        elif key in (K.INIT_PRODUCER_ID, K.END_TXN) and not response.error_code and response.producer_id >= 0:
+            self.producers[response.producer_id] = request.transactional_id, response.producer_epoch
+        elif key == K.ADD_OFFSETS_TO_TXN and not response.error_code:
+            self._covered.add(_coverage(request))
+
+    def _problem(self, request: Any, version: int) -> str | None:
+        key = request.API_KEY
+        if key not in APIS or version not in APIS[key].versions:
+            return "the API or its version is not on the list"
+        try:
+            if len(request.encode(version)) > REQUEST_BYTES_MAX:
+                return f"it has more than {REQUEST_BYTES_MAX} bytes"
+        except ProtocolError as error:
+            return str(error)
+        for kind, name in named(request, version):
+            if not name.startswith(self.prefix):
+                return f"the {kind} {name!r} does not belong to this run"
+        if key == K.TXN_OFFSET_COMMIT and _coverage(request) not in self._covered:
+            return "the transaction does not cover the group"
+        for _, field, value in walk(request, version):
+            is_long = field.is_array and len(value or ()) > ENTRIES_MAX
+            if is_long or not self._allows(request, version, role(field), value):
+                return f"{field.name} is not allowed to have this value"
+        return None
+
+    def _allows(self, request: Any, version: int, name: str, value: Any) -> bool:
+        if name == "topic_id":
+            return value in self.topic_names or value in (ZERO_UUID, UNKNOWN_TOPIC_ID)
+        if name == "producer_id":
+            [epoch] = values(request, version, ["producer_epoch"])
+            return (request.API_KEY, value, epoch) == (K.INIT_PRODUCER_ID, -1, -1) or self._was_issued(value, epoch)
+        if name == "records":
+            return _is_well_formed(value) and self._may_write(request.transactional_id, value)
+        return name not in _RANGES or value in _RANGES[name]
+
+    def _was_issued(self, producer_id: int, epoch: int) -> bool:
+        """An idempotent producer raises its epoch itself. In a transaction, a later epoch would fence the markers."""
+        if producer_id not in self.producers or epoch < 0:
+            return False
+        transactional_id, latest = self.producers[producer_id]
+        return transactional_id is None or epoch <= latest
+
+    def _may_write(self, transactional_id: str | None, batch: bytes) -> bool:
+        header = read_header(batch)
+        if bool(header.attributes & TRANSACTIONAL_ATTRIBUTE) != (transactional_id is not None):
+            return False
+        if header.producer_id == -1:
+            return transactional_id is None
+        was_issued = self._was_issued(header.producer_id, header.producer_epoch)
+        return was_issued and self.producers[header.producer_id][0] == transactional_id and header.base_sequence >= 0
+
+
+def _coverage(request: Any) -> tuple[str, int, int, str]:
+    return request.transactional_id, request.producer_id, request.producer_epoch, request.group_id
+
+
+def _is_well_formed(batch: bytes | None) -> bool:
+    """Return whether the bytes are one whole batch of data records, as a client library builds it."""
+    if batch is None or len(batch) < HEADER_SIZE:
+        return False
+    header = read_header(batch)
+    if header.magic != MAGIC or header.attributes & ~(COMPRESSION_MASK | TRANSACTIONAL_ATTRIBUTE):
+        return False
+    try:
+        offsets = [each.offset for each in decode_records(batch)]
+    except (PykraftError, ValueError):
+        return False
+    is_counted = 0 < len(offsets) == header.last_offset_delta + 1 and offsets == list(range(len(offsets)))
+    return is_counted and with_crc(header, batch[HEADER_SIZE:]) == batch

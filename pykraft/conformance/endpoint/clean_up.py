@@ -1,0 +1,79 @@
+"""Ends the transactions of an episode, and removes its groups and topics, as far as the cluster's APIs allow."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any, Final
+
+from pykraft.conformance.endpoint.client import Client
+from pykraft.conformance.endpoint.connection import UnreachableError
+from pykraft.conformance.endpoint.messages import GROUP, GROUP_RESOURCE, TOPIC
+from pykraft.journal.request import error_names
+from pykraft.protocol.api import ApiKey
+
+K = ApiKey
+_ABSENT: Final = frozenset({"UNKNOWN_TOPIC_OR_PARTITION", "INVALID_TOPIC_EXCEPTION", "GROUP_ID_NOT_FOUND"})
+_TIMEOUT_MS: Final = 10_000
+_DELETE: Final = 1
+
+
+def clean_up(client: Client) -> set[str]:
+    """Remove what a client has made and close it. Return the kinds of things that may be left, such as `topics`."""
+    client.is_cleaning_up = True
+    left = set()
+    for kind, remove in (
+        ("open transactions", _end_transactions),
+        ("groups", _remove_groups),
+        ("topics", _remove_topics),
+    ):
+        try:
+            if not remove(client):
+                left.add(kind)
+        except UnreachableError:
+            left.add(kind)
+    client.close()
+    return left
+
+
+def _is_gone(response: Any) -> bool:
+    return response is not None and _ABSENT.issuperset(error_names(response))
+
+
+def _end_transactions(client: Client) -> bool:
+    """Abort with the latest epoch. If that fails, a new producer aborts whatever its predecessor has begun."""
+    have_ended = True
+    for producer_id, (name, epoch) in list(client.allowed.producers.items()):
+        if name is None or epoch < 0 or client.transaction_state(name).startswith(("Empty", "Complete")):
+            continue
+        ended = client.ask(K.END_TXN, 4, transactional_id=name, producer_id=producer_id, producer_epoch=epoch)
+        if not _is_gone(ended):
+            ended = client.ask(K.INIT_PRODUCER_ID, transactional_id=name, transaction_timeout_ms=_TIMEOUT_MS)
+        have_ended &= _is_gone(ended) and client.wait("an abort", partial(_has_ended, client, name))
+    return have_ended
+
+
+def _has_ended(client: Client, name: str) -> bool:
+    return not client.transaction_state(name).startswith(("Ongoing", "Prepare"))
+
+
+def _remove_groups(client: Client) -> bool:
+    for group_id in {group_id for key, group_id, _ in client.members if key == K.JOIN_GROUP}:
+        members = getattr(client.describe(group_id), "members", ())
+        client.members |= {(K.JOIN_GROUP, group_id, each.member_id) for each in members}
+    for key, group_id, member_id in sorted(client.members):
+        if key == K.JOIN_GROUP:
+            client.ask(K.LEAVE_GROUP, group_id=group_id, member_id=member_id, members=[{"member_id": member_id}])
+        else:
+            client.ask(K.CONSUMER_GROUP_HEARTBEAT, group_id=group_id, member_id=member_id, member_epoch=-1)
+    for group_id in sorted(client.allowed.configured_groups):
+        configs = [{"name": "consumer.assignment.interval.ms", "config_operation": _DELETE}]
+        resource = {"resource_type": GROUP_RESOURCE, "resource_name": group_id, "configs": configs}
+        client.ask(K.INCREMENTAL_ALTER_CONFIGS, resources=[resource])
+    groups = sorted(client.allowed.touched[GROUP])
+    return not groups or _is_gone(client.ask(K.DELETE_GROUPS, groups_names=groups))
+
+
+def _remove_topics(client: Client) -> bool:
+    names = sorted(client.allowed.touched[TOPIC])
+    topics = [{"name": each} for each in names]
+    return not names or _is_gone(client.ask(K.DELETE_TOPICS, topic_names=names, topics=topics, timeout_ms=_TIMEOUT_MS))

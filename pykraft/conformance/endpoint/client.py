@@ -1,0 +1,299 @@
+"""The client of one episode: it finds leaders and coordinators, and waits out what a cluster does asynchronously."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import count
+from threading import Event
+from typing import Any, Final
+
+from pykraft.common import real_time
+from pykraft.common.address import HostPort
+from pykraft.conformance.endpoint import routing
+from pykraft.conformance.endpoint.allow_list import AllowList, RefusedError
+from pykraft.conformance.endpoint.apis import APIS, Route
+from pykraft.conformance.endpoint.connection import CLOSED, NO_RESPONSE, Connection
+from pykraft.conformance.endpoint.messages import GROUP, GROUP_RESOURCE, TRANSACTIONAL_ID, message_in, named, values
+from pykraft.conformance.wire import Sent
+from pykraft.errors import PykraftError
+from pykraft.journal.request import error_names
+from pykraft.protocol.api import ApiKey, api_name
+from pykraft.protocol.errors import ErrorCode
+from pykraft.security.client import ClientSecurity
+
+K = ApiKey
+TRANSIENT: Final = frozenset({
+    "COORDINATOR_LOAD_IN_PROGRESS", "COORDINATOR_NOT_AVAILABLE", "NOT_COORDINATOR", "CONCURRENT_TRANSACTIONS",
+    "NOT_LEADER_OR_FOLLOWER", "LEADER_NOT_AVAILABLE", "OFFSET_NOT_AVAILABLE", "NOT_ENOUGH_REPLICAS", "NOT_CONTROLLER",
+    "THROTTLING_QUOTA_EXCEEDED",
+})  # fmt: skip
+"""The errors after which a client sends the same request again."""
+SHORT_WAIT_S: Final = 0.3
+"""The longest wait for something that has not happened within the whole timeout before."""
+_POLL_S_MAX: Final = 0.2
+
+
+class StoppedError(PykraftError):
+    """The run is ending, so only the clean-up may send requests."""
+
+
+@dataclass
+class Endpoint:
+    """A cluster as its clients know it. All episodes of a run share it."""
+
+    brokers: Mapping[int, HostPort]
+    versions: Mapping[ApiKey, Sequence[int]]
+    timeout_s: float
+    security: ClientSecurity | None = None
+    controller_id: int = -1
+    stop: Event = field(default_factory=Event)
+    in_vain: set[str] = field(default_factory=set)
+    """What a client has waited for until the timeout."""
+    unanswered: list[str] = field(default_factory=list)
+    """The requests whose connections were closed since the last response."""
+
+
+class Client:
+    """Sends requests about the names with one prefix. Its methods raise RefusedError and UnreachableError."""
+
+    def __init__(self, endpoint: Endpoint, prefix: str) -> None:
+        self.endpoint = endpoint
+        self.allowed = AllowList(prefix)
+        self.topics: dict[str, Any] = {}
+        """The metadata of the topics that the client has created."""
+        self.members: set[tuple[ApiKey, str, str]] = set()
+        """The API, the group and the member id of each join."""
+        self.traffic: list[Sent] = []
+        self.is_cleaning_up = False
+        self.group_wait_s = endpoint.timeout_s
+        """The response timeout of JoinGroup and SyncGroup."""
+        self._first = next(iter(endpoint.brokers))
+        self._connections: dict[int, Connection] = {}
+        self._coordinators: dict[tuple[str, str], int] = {}
+        self._joins: dict[str, Connection] = {}
+        self._numbers, self._begun_s = count(1), real_time.monotonic()
+
+    @property
+    def versions(self) -> Mapping[ApiKey, Sequence[int]]:
+        return self.endpoint.versions
+
+    def close(self) -> None:
+        for each in (*self._connections.values(), *self._joins.values()):
+            each.close()
+
+    def ask(self, key: ApiKey, /, at_most: int = 99, node: int | None = None, **fields: Any) -> Any:
+        """Send a request that is not compared, in its latest version. Return None if there is no response."""
+        if (version := max((each for each in self.versions.get(key, ()) if each <= at_most), default=None)) is None:
+            return None
+        request = message_in(key, version, **fields)
+        response = self._retried(request, version) if node is None else self._send(node, request, version)
+        return None if isinstance(response, str) else response
+
+    def exchange(self, request: Any, version: int) -> Any:
+        """Return the response to a request, or the text of another outcome, once its effect can be seen."""
+        response = self._retried(request, version)
+        if not isinstance(response, str) and not getattr(request, "validate_only", False):
+            self._settle(request, response)
+        if request.API_KEY == K.METADATA and request.allow_auto_topic_creation and K.CREATE_TOPICS not in self.versions:
+            self._wait_for_topics(K.METADATA, {each.name: 1 for each in request.topics})
+            return self._retried(request, version)
+        return response
+
+    def wait(self, subject: str, is_done: Callable[[], object]) -> bool:
+        """Wait until a condition holds or the timeout ends, and return whether it holds."""
+        endpoint = self.endpoint
+        if not (holds := poll(is_done, lambda: SHORT_WAIT_S if subject in endpoint.in_vain else endpoint.timeout_s)):
+            endpoint.in_vain.add(subject)
+        return holds
+
+    # -- classic groups ------------------------------------------------------------------------------------------
+
+    def describe(self, group_id: str) -> Any:
+        """Return a group as DescribeGroups has it, or None."""
+        return next(iter(getattr(self.ask(K.DESCRIBE_GROUPS, 5, groups=[group_id]), "groups", ())), None)
+
+    def begin_join(self, request: Any, version: int) -> Any:
+        """Send a JoinGroup, and return its response, or None once the group shows that it waits for other members."""
+        group_id, response = request.group_id, None
+
+        def state() -> Any:
+            group = self.describe(group_id)
+            return group and (group.group_state, {each.member_id for each in group.members})
+
+        def is_taken() -> bool:
+            nonlocal response
+            response = connection.poll(0.002 if before else SHORT_WAIT_S)
+            if response is not None or not before:
+                return True
+            return bool((now := state()) and now != before and now[0] == "PreparingRebalance")
+
+        if group_id in self._joins:
+            raise RefusedError(f"another JoinGroup waits in {group_id}")
+        before = state()
+        connection = self._joins[group_id] = self._connect(self._coordinator(GROUP, group_id))
+        connection.send(request, version)
+        self.wait("a join", is_taken)
+        if response is not None:
+            self._joins.pop(group_id).close()
+            self._note_member(K.JOIN_GROUP, group_id, response)
+        return response
+
+    def end_join(self, group_id: str) -> Any:
+        """Return the response to the JoinGroup that has waited."""
+        if group_id not in self._joins:
+            raise RefusedError(f"no JoinGroup waits in {group_id}")
+        response = self._group_response(self._joins[group_id])
+        self._joins.pop(group_id).close()
+        self._note_member(K.JOIN_GROUP, group_id, response)
+        return response
+
+    def _group_response(self, connection: Connection) -> Any:
+        if (response := connection.poll(self.group_wait_s)) is None:
+            connection.close()
+        return response or NO_RESPONSE
+
+    def _note_member(self, key: ApiKey, group_id: str, response: Any) -> None:
+        if member_id := getattr(response, "member_id", None):
+            self.members.add((key, group_id, member_id))
+
+    # -- routes --------------------------------------------------------------------------------------------------
+
+    def _connect(self, node: int) -> Connection:
+        endpoint, number = self.endpoint, next(self._numbers)
+
+        def record(frame: bytes, is_request: bool) -> None:
+            self.traffic.append(Sent(real_time.monotonic() - self._begun_s, number, is_request, frame))
+
+        address = endpoint.brokers.get(node, endpoint.brokers[self._first])
+        return Connection(address, self.allowed, endpoint.timeout_s, endpoint.security, record)
+
+    def _send(self, node: int, request: Any, version: int) -> Any:
+        if self.endpoint.stop.is_set() and not self.is_cleaning_up:
+            raise StoppedError
+        if node not in self._connections:
+            self._connections[node] = self._connect(node)
+        key, connection = request.API_KEY, self._connections[node]
+        if key in (K.JOIN_GROUP, K.SYNC_GROUP):
+            connection.send(request, version)
+            response = self._group_response(connection)
+        else:
+            response = connection.exchange(request, version)
+        if key in (K.JOIN_GROUP, K.CONSUMER_GROUP_HEARTBEAT):
+            self._note_member(key, request.group_id, response)
+        if response is CLOSED:
+            self.endpoint.unanswered.append(f"{api_name(key)} v{version}")
+        else:
+            self.endpoint.unanswered.clear()
+        return response
+
+    def _retried(self, request: Any, version: int) -> Any:
+        response: Any = None
+
+        def is_final() -> bool:
+            nonlocal response
+            if response is not None:
+                self._coordinators.clear()
+                if APIS[request.API_KEY].route is Route.LEADER:
+                    self.topics |= self.metadata(self._first, self.topics)
+            parts = self._routes(request, version).items()
+            response = routing.joined([self._send(node, part, version) for node, part in parts], version)
+            if TRANSIENT.isdisjoint(error_names(response)):
+                return True
+            return request.API_KEY == K.PRODUCE and ErrorCode.NONE in values(response, version, ["error_code"])
+
+        self.wait(api_name(request.API_KEY), is_final)
+        return response
+
+    def _routes(self, request: Any, version: int) -> dict[int, Any]:
+        route = APIS[request.API_KEY].route if request.API_KEY in APIS else Route.ANY
+        if route is Route.LEADER:
+            return routing.by_leader(request, version, self._leader)
+        if route is Route.EACH:
+            return dict.fromkeys(self.endpoint.brokers, request)
+        if route in (Route.GROUP, Route.TRANSACTION):
+            kind = GROUP if route is Route.GROUP else TRANSACTIONAL_ID
+            names = [name for each, name in named(request, version) if each == kind]
+            if len(names) > 1:
+                return routing.by_coordinator(request, version, lambda name: self._coordinator(kind, name))
+            if names:
+                return {self._coordinator(kind, names[0]): request}
+        return {self.endpoint.controller_id if route is Route.CONTROLLER else self._first: request}
+
+    def _leader(self, topic: str | bytes, index: int) -> int:
+        known = self.topics.get(topic if isinstance(topic, str) else self.allowed.topic_names.get(topic, ""))
+        partitions = known.partitions if known else ()
+        return next((each.leader_id for each in partitions if each.partition_index == index), self._first)
+
+    def _coordinator(self, kind: str, name: str) -> int:
+        if (kind, name) not in self._coordinators:
+            found = self.ask(K.FIND_COORDINATOR, key=name, coordinator_keys=[name], key_type=int(kind != GROUP))
+            self._coordinators[kind, name] = (found.coordinators or [found])[0].node_id if found else self._first
+        return self._coordinators[kind, name]
+
+    # -- effects -------------------------------------------------------------------------------------------------
+
+    def metadata(self, node: int, names: Collection[str]) -> dict[str, Any]:
+        """Return those of some topics that a broker knows, without creating any."""
+        if not names:
+            return {}
+        topics = [{"name": each} for each in names] if self.versions[K.METADATA][-1] >= 4 else None
+        response = self.ask(K.METADATA, node=node, topics=topics, allow_auto_topic_creation=False)
+        listed = response.topics if response else ()
+        return {each.name: each for each in listed if each.name in names and each.partitions and not each.error_code}
+
+    def _settle(self, request: Any, response: Any) -> None:
+        key = request.API_KEY
+        if key == K.CREATE_TOPICS:
+            self._wait_for_topics(key, {each.name: 1 for each in response.topics if not each.error_code})
+        elif key == K.CREATE_PARTITIONS:
+            grown = {each.name for each in response.results if not each.error_code}
+            self._wait_for_topics(key, {each.name: each.count for each in request.topics if each.name in grown})
+        elif key == K.DELETE_TOPICS:
+            self._wait_for_topics(key, {each.name: 0 for each in response.responses if not each.error_code})
+        elif key in (K.END_TXN, K.INIT_PRODUCER_ID) and request.transactional_id:
+            self.wait("the markers", lambda: not self.transaction_state(request.transactional_id).startswith("Prepare"))
+        elif key == K.INCREMENTAL_ALTER_CONFIGS and not error_names(response):
+            groups = [each for each in request.resources if each.resource_type == GROUP_RESOURCE]
+            self.wait("a group's configs", lambda: all(map(self._has_configs, groups)))
+
+    def transaction_state(self, transactional_id: str) -> str:
+        """Return the state of a transaction, or an empty text if the cluster does not tell."""
+        response = self.ask(K.DESCRIBE_TRANSACTIONS, transactional_ids=[transactional_id])
+        return "".join(each.transaction_state for each in getattr(response, "transaction_states", ()))
+
+    def _has_configs(self, group: Any) -> bool:
+        wanted = {(each.name, each.value) for each in group.configs}
+        resource = {"resource_type": GROUP_RESOURCE, "resource_name": group.resource_name, "configuration_keys": None}
+        found = self.ask(K.DESCRIBE_CONFIGS, node=self._coordinator(GROUP, group.resource_name), resources=[resource])
+        return not found or wanted <= {(each.name, each.value) for result in found.results for each in result.configs}
+
+    def _wait_for_topics(self, key: int, wanted: Mapping[str, int]) -> None:
+        """Wait until all brokers know at least so many partitions of each topic, or none, and the leaders serve."""
+        sizes = {name: size for name, size in wanted.items() if name and name.startswith(self.allowed.prefix)}
+
+        def knows(node: int) -> bool:
+            found = self.metadata(node, sizes)
+            self.topics = {name: each for name, each in self.topics.items() if name not in sizes} | found
+            led = {name: sum(each.leader_id >= 0 for each in topic.partitions) for name, topic in found.items()}
+            return all(led.get(name, 0) >= size if size else name not in found for name, size in sizes.items())
+
+        self.wait(f"the effect of {api_name(key)}", lambda: all(map(knows, self.endpoint.brokers)))
+        topics = [
+            {"name": name, "partitions": [{"partition_index": at, "timestamp": -1} for at in range(min(size, 8))]}
+            for name in sizes
+            if name in self.topics and (size := len(self.topics[name].partitions))
+        ]
+        if topics:
+            self.wait("leaders", lambda: not error_names(self.ask(K.LIST_OFFSETS, replica_id=-1, topics=topics)))
+
+
+def poll(is_done: Callable[[], object], timeout_s: Callable[[], float]) -> bool:
+    """Test a condition at growing intervals, the last time after the timeout. Return whether it holds."""
+    begun_s, pause_s, is_last = real_time.monotonic(), 0.005, not timeout_s()
+    while not is_done():
+        if is_last:
+            return False
+        real_time.sleep(pause_s := min(2 * pause_s, _POLL_S_MAX))
+        is_last = real_time.monotonic() - begun_s > timeout_s()
+    return True

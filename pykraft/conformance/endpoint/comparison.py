@@ -1,0 +1,199 @@
+"""Compares what a client can rely on in two responses, and leaves out what is only Kafka's habit."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+from pykraft.broker.storage.record_batch import decode_with_headers, split_batches, with_crc
+from pykraft.conformance.endpoint.generator.episodes import AGE_MS
+from pykraft.conformance.endpoint.generator.requests import CONFIGS
+from pykraft.conformance.endpoint.messages import fields_of
+from pykraft.conformance.endpoint.trees import Difference, compare, merged
+from pykraft.errors import PykraftError
+from pykraft.log.batch import CONTROL_ATTRIBUTE, HEADER_SIZE, TRANSACTIONAL_ATTRIBUTE, read_header
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import error_name
+from pykraft.protocol.layout import Field
+
+K = ApiKey
+WAITS: Final = "a wait for the other members"
+TOO_MANY: Final = "bytes_beyond_the_limit"
+"""The field of the difference that a Fetch returns more batches than its limits allow."""
+_NOT_COMPARED: Final = frozenset({
+    # The cluster's own layout and settings.
+    "brokers", "cluster_id", "controller_id", "host", "port", "client_host", "node_endpoints", "current_leader",
+    "replica_nodes", "isr_nodes", "offline_replicas", "eligible_leader_replicas", "last_known_elr", "throttle_time_ms",
+    "replication_factor", "preferred_read_replica", "heartbeat_interval_ms", "authorized_operations",
+    "topic_authorized_operations", "cluster_authorized_operations",
+    # Words for people, and counters that clients do not read.
+    "error_message", "record_errors", "documentation", "synonyms", "config_type", "is_default", "config_source",
+    "coordinator_epoch", "group_epoch", "assignment_epoch", "transaction_start_time_ms", "last_timestamp",
+    # Compared through the records that a consumer drops.
+    "aborted_transactions",
+})  # fmt: skip
+_NOT_COMPARED_IN: Final[Mapping[int, Collection[str]]] = {
+    K.CREATE_TOPICS: ("configs", "topic_config_error_code"),
+    K.DELETE_TOPICS: ("name", "topic_id"),
+    K.DESCRIBE_PRODUCERS: ("producer_epoch",),
+    K.DESCRIBE_TRANSACTIONS: ("producer_epoch",),
+    K.LEAVE_GROUP: ("member_id", "group_instance_id"),
+}
+_NAMES: Final = ("name", "topic", "group_id", "key", "transactional_id", "resource_name")
+_BESIDE_AN_ERROR: Final = (*_NAMES, "partition_index", "index", "partition", "error_code")
+_TOPIC_CONFIG: Final = 1
+_MAX_TIMESTAMP: Final = -3
+
+
+@dataclass(frozen=True, slots=True)
+class View:
+    """How the responses to one request are read. `truncated` has the topics that have got DeleteRecords."""
+
+    request: Any
+    version: int
+    prefix: str
+    now_ms: int
+    topic_names: Mapping[bytes, str]
+    truncated: Collection[str] = ()
+
+    def differences(self, expected: Any, actual: Any) -> Iterator[Difference]:
+        """Yield the differences between two responses, or other outcomes, that have the same ids."""
+        for each in compare(self._struct(expected or WAITS), self._struct(actual or WAITS)):
+            if each.field.endswith(".records"):
+                yield from self._of_records(each)
+            else:
+                yield each
+
+    def _struct(self, struct: Any, topic: str = "") -> Any:
+        if isinstance(struct, str):
+            return struct
+        left_out = _NOT_COMPARED_IN.get(self.request.API_KEY, ())
+        fields = {
+            each.attr: each
+            for each in fields_of(struct.__class__, self.version)
+            if each.attr not in _NOT_COMPARED and each.attr not in left_out
+        }
+        found: dict[str, Any] = {}
+        if fields.pop("topic_id", None):
+            name = self.topic_names.get(struct.topic_id, "an unknown topic")
+            found = {"has_topic_id": any(struct.topic_id)} if "name" in fields else {"name": name}
+        topic = topic or self._topic(struct)
+        for name, field in fields.items():
+            key = "error_code" if name == "partition_error_code" else name
+            is_fetched = field.kind == "records"
+            found[key] = (
+                self._records(topic, struct) if is_fetched else self._value(field, getattr(struct, name), topic)
+            )
+        if "transactional_id" in found:
+            found = {"name": found.pop("transactional_id"), "producer": found.pop("producer_id"), **found}
+        found.pop("resource_type", None)
+        if "node_id" in found:
+            found["has_node"] = found.pop("node_id") >= 0
+        if found.get("error_code", "NONE") != "NONE":
+            return {name: value for name, value in found.items() if name in _BESIDE_AN_ERROR}
+        return self._without_habits(found, topic)
+
+    def _topic(self, struct: Any) -> str:
+        name = getattr(struct, "name", None) or getattr(struct, "topic", None)
+        return name or self.topic_names.get(getattr(struct, "topic_id", b""), "")
+
+    def _value(self, field: Field, value: Any, topic: str) -> Any:
+        """Null is the same as empty."""
+        if field.is_array and field.struct is not None:
+            return merged(self._struct(each, topic) for each in value or () if self._is_compared(each))
+        if field.is_array:
+            return sorted(value or ())
+        if field.struct is not None:
+            return value and self._struct(value, topic)
+        if field.attr.endswith("error_code"):
+            return error_name(value)
+        if field.attr in ("log_append_time_ms", "timestamp"):
+            return self._time(value)
+        if field.attr == "leader_id":
+            return "a broker" if value >= 0 else value
+        if field.kind == "bytes":
+            return bytes(value or b"")
+        return "" if value is None else value
+
+    def _is_compared(self, entry: Any) -> bool:
+        """Leave out what belongs to others or to the cluster itself, and the configs that no request has set."""
+        if hasattr(entry, "read_only"):
+            is_set = entry.config_source == _TOPIC_CONFIG if self.version else not entry.is_default
+            return is_set and entry.name in dict(CONFIGS)
+        if self.request.API_KEY in (K.LIST_GROUPS, K.LIST_TRANSACTIONS, K.DESCRIBE_TRANSACTIONS):
+            return any(getattr(entry, each, "").startswith(self.prefix) for each in _NAMES)
+        return True
+
+    def _without_habits(self, found: dict[str, Any], topic: str) -> dict[str, Any]:
+        key, dropped = self.request.API_KEY, set[str]()
+        if key == K.DESCRIBE_GROUPS and found.get("group_state", "Stable") != "Stable":
+            dropped = {"protocol_data"}
+            found["members"] = [each | {"member_assignment": b"", "member_metadata": b""} for each in found["members"]]
+        elif key == K.CREATE_TOPICS and self.request.validate_only:
+            dropped = {"has_topic_id"}
+        elif key == K.FETCH and not self.request.isolation_level:
+            dropped = {"last_stable_offset"}
+        elif key == K.LIST_OFFSETS and "offset" in found:
+            wanted = self._wanted(topic, found["partition_index"])
+            if wanted and wanted.timestamp == _MAX_TIMESTAMP and topic in self.truncated:
+                dropped = {"offset", "timestamp", "leader_epoch"}  # Kafka may name a deleted record.
+            elif found["offset"] < 0:
+                dropped = {"timestamp", "leader_epoch"}
+            found = {"offset": found["offset"]} | found
+        return {name: value for name, value in found.items() if name not in dropped}
+
+    def _time(self, time_ms: int) -> int | str:
+        return "the broker's time" if AGE_MS / 2 < time_ms - self.now_ms < 10**8 else time_ms
+
+    def _wanted(self, topic: str, index: int) -> Any:
+        """Return the request's entry for a partition, or None."""
+        entries = (each for own in self.request.topics if self._topic(own) == topic for each in own.partitions)
+        name = "partition" if self.request.API_KEY == K.FETCH else "partition_index"
+        return next((each for each in entries if getattr(each, name) == index), None)
+
+    # -- records -------------------------------------------------------------------------------------------------
+
+    def _records(self, topic: str, partition: Any) -> tuple[dict[str, Any], ...] | str:
+        """Return the records that a consumer takes from a partition, however they are batched and compressed."""
+        begin = getattr(self._wanted(topic, partition.partition_index), "fetch_offset", 0)
+        listed = (partition.aborted_transactions or ()) if self.request.isolation_level else ()
+        aborted, found = {(each.producer_id, each.first_offset) for each in listed}, []
+        for batch in split_batches(bytes(partition.records or b"")):
+            header = read_header(batch)
+            begun = {each for each in aborted if each[0] == header.producer_id and each[1] <= header.base_offset}
+            try:
+                if with_crc(header, batch[HEADER_SIZE:]) != batch:
+                    return "a batch with a wrong CRC"
+                records = list(decode_with_headers(batch))
+            except (PykraftError, ValueError) as error:
+                return f"a batch that cannot be decoded: {error}"
+            for record, headers in records:
+                entry: dict[str, Any] = {"offset": record.offset}
+                if header.attributes & CONTROL_ATTRIBUTE:
+                    entry["type"] = "commit marker" if any(record.key or b"") else "abort marker"
+                    aborted -= begun if entry["type"] == "abort marker" else set()
+                else:
+                    is_transactional = header.attributes & TRANSACTIONAL_ATTRIBUTE
+                    entry["type"] = (
+                        "data" if not is_transactional else "aborted data" if begun else "transactional data"
+                    )
+                    entry |= {"key": record.key, "value": record.value, "headers": headers}
+                    entry["timestamp"] = self._time(record.timestamp_ms)
+                found.append(entry)
+        return tuple(each for each in found if each["offset"] >= begin)
+
+    def _of_records(self, difference: Difference) -> Iterator[Difference]:
+        """A broker may return fewer records than it has, as long as the consumer gets on."""
+        field, expected, actual, where = difference
+        if isinstance(actual, str):
+            yield Difference(field, "valid batches", actual, where)
+            return
+        offsets = [[each["offset"] for each in records] for records in (expected, actual)]
+        if not (expected and actual) or any(one != other for one, other in zip(*offsets, strict=False)):
+            yield Difference(f"{field}.offset", offsets[0], offsets[1], where)
+        elif pairs := [(one, other) for one, other in zip(expected, actual, strict=False) if one != other]:
+            yield next(compare(*pairs[0], field, f"{where}/offset {pairs[0][0]['offset']}"))
+        elif len(actual) > len(expected):
+            limit = min(self.request.max_bytes, self.request.topics[0].partitions[0].partition_max_bytes)
+            yield Difference(f"{field}.{TOO_MANY if limit < 1 << 20 else 'offset'}", offsets[0], offsets[1], where)

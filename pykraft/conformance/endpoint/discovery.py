@@ -1,0 +1,149 @@
+"""Finds out a target's brokers, APIs and settings, and starts a reference that is set up like it."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from pykraft.client.api_versions import NodeApiVersions
+from pykraft.common.address import HostPort
+from pykraft.conformance.endpoint.apis import APIS
+from pykraft.conformance.endpoint.client import Client, Endpoint
+from pykraft.conformance.endpoint.connection import UnreachableError
+from pykraft.conformance.endpoint.messages import message
+from pykraft.controller.configs.release_definitions import broker_definitions
+from pykraft.controller.releases import Release
+from pykraft.errors import PykraftError
+from pykraft.protocol.api import ApiKey, release_apis, releases, request_class
+from pykraft.security.client import ClientSecurity
+from pykraft.testing.cluster_handle import cluster
+
+K = ApiKey
+MIRRORED: Final = (
+    "compression.type", "delete.topic.enable", "group.consumer.max.size", "group.max.session.timeout.ms",
+    "group.max.size", "group.min.session.timeout.ms", "log.cleanup.policy", "log.message.timestamp.after.max.ms",
+    "log.message.timestamp.before.max.ms", "log.message.timestamp.type", "message.max.bytes", "num.partitions",
+    "offset.metadata.max.bytes", "transaction.max.timeout.ms", "transaction.partition.verification.enable",
+)  # fmt: skip
+"""The settings that change responses. The reference takes them from the target."""
+ASSIGNMENT_INTERVAL: Final = "group.consumer.assignment.interval.ms"
+_OF_THE_REFERENCE: Final = {
+    "group.initial.rebalance.delay.ms": "0", "offsets.topic.num.partitions": "1", ASSIGNMENT_INTERVAL: "0",
+    "transaction.state.log.num.partitions": "1", "broker.session.timeout.ms": "600000",
+}  # fmt: skip
+_BROKER_RESOURCE: Final = 4
+_REFERENCE_TIMEOUT_S: Final = 60.0
+
+
+class TargetError(PykraftError):
+    """The target cannot be tested. The message says why."""
+
+
+@dataclass
+class Target:
+    """The cluster under test. `listed` has all its APIs, and `switched_off` says why some cannot be used."""
+
+    address: HostPort
+    endpoint: Endpoint
+    listed: NodeApiVersions
+    features: Mapping[str, int]
+    cluster_id: str | None
+    settings: dict[str, str] = field(default_factory=dict)
+    switched_off: dict[ApiKey, str] = field(default_factory=dict)
+
+    @property
+    def nearest_release(self) -> Release:
+        """The latest of the releases whose API versions are nearest to the target's."""
+
+        def distance(release: str) -> int:
+            own = {key: each.max_version - each.latest_version_unstable for key, each in release_apis(release).items()}
+            return sum(abs(own.get(key, -1) - self.listed[key][1]) for key in ApiKey if key in self.listed)
+
+        return Release.from_text(min(reversed(releases()), key=distance))
+
+
+def new_prefix() -> str:
+    """Return the beginning of the names of a run."""
+    return f"pykraft-{secrets.token_hex(4)}-"
+
+
+def discover(addresses: Sequence[HostPort], timeout_s: float, security: ClientSecurity | None = None) -> Target:
+    """Describe the cluster of the first address that responds. Raises TargetError, UnreachableError."""
+    endpoint = Endpoint({-1: addresses[0]}, {K.API_VERSIONS: [0]}, timeout_s, security)
+    try:
+        with closing(Client(endpoint, new_prefix())) as client:
+            target = _target(client, addresses[0])
+    except UnreachableError:
+        if len(addresses) == 1:
+            raise
+        return discover(addresses[1:], timeout_s, security)
+    with closing(Client(endpoint, new_prefix())) as client:
+        for node in endpoint.brokers:
+            try:
+                own = NodeApiVersions.of(client.ask(K.API_VERSIONS, 0, node) or _fail(endpoint.brokers[node]))
+            except UnreachableError as error:
+                raise TargetError(
+                    f"{error}; this is the address that the target advertises for broker {node}"
+                ) from None
+            common = {key: [v for v in each if own.supports(key, v)] for key, each in endpoint.versions.items()}
+            endpoint.versions = {K.API_VERSIONS: [0]} | {key: each for key, each in common.items() if each}
+        target.settings = _settings(client)
+    return target
+
+
+def _fail(address: HostPort) -> Any:
+    raise TargetError(
+        f"{address} gives no valid response to ApiVersions v0: is it a Kafka listener? TLS needs --command-config"
+    )
+
+
+def _target(client: Client, address: HostPort) -> Target:
+    endpoint = client.endpoint
+    listed = NodeApiVersions.of(client.ask(K.API_VERSIONS) or _fail(address))
+    if K.BROKER_REGISTRATION in listed and K.PRODUCE not in listed:
+        raise TargetError(
+            f"{address} is a controller's listener: give a broker, or use"
+            f" `pykraft conformance controller --bootstrap-controller {address}`"
+        )
+    usable = {
+        key: [each for each in api.versions if listed.supports(key, each) and each <= request_class(key).MAX_VERSION]
+        for key, api in APIS.items()
+    }
+    endpoint.versions = {K.API_VERSIONS: [0]} | {key: each for key, each in usable.items() if each}
+    features = {}
+    if listed.supports(K.API_VERSIONS, 3):
+        request = message(K.API_VERSIONS, client_software_name="pykraft", client_software_version="1")
+        finalized = getattr(client.exchange(request, 3), "finalized_features", ())
+        features = {each.name: each.max_version_level for each in finalized}
+    found = client.ask(K.METADATA, topics=[])
+    if found is None or not found.brokers:
+        raise TargetError(f"{address} names no broker in response to Metadata; SASL needs --command-config")
+    endpoint.brokers = dict(sorted((each.node_id, HostPort(each.host, each.port)) for each in found.brokers))
+    endpoint.controller_id = found.controller_id
+    return Target(address, endpoint, listed, features, found.cluster_id)
+
+
+def _settings(client: Client) -> dict[str, str]:
+    wanted, node = [*MIRRORED, ASSIGNMENT_INTERVAL], next(iter(client.endpoint.brokers))
+    resource = {"resource_type": _BROKER_RESOURCE, "resource_name": str(node), "configuration_keys": wanted}
+    results = getattr(client.ask(K.DESCRIBE_CONFIGS, node=node, resources=[resource]), "results", ())
+    return {
+        each.name: each.value for result in results for each in result.configs if each.name in wanted and each.value
+    }
+
+
+@contextmanager
+def reference(target: Target, release: Release) -> Iterator[Endpoint]:
+    """Run pykraft's cluster with the target's settings. Raises ConfigError for a value that it cannot obey."""
+    creates = K.CREATE_TOPICS in target.endpoint.versions
+    settings = target.settings | _OF_THE_REFERENCE | {"auto.create.topics.enable": str(not creates).lower()}
+    known = broker_definitions(release)
+    overrides: dict[str, Any] = {key.replace(".", "_"): value for key, value in settings.items() if key in known}
+    with cluster(1, release=str(release), **overrides) as running:
+        endpoint = discover([HostPort.parse(running.bootstrap_servers)], _REFERENCE_TIMEOUT_S).endpoint
+        endpoint.stop = target.endpoint.stop
+        endpoint.versions = {key: each for key, each in endpoint.versions.items() if creates or key != K.CREATE_TOPICS}
+        yield endpoint

@@ -1,0 +1,144 @@
+"""Gives a difference its cause: an id that is the same in every run, a level and a title."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Iterable
+from typing import Any, Final, NamedTuple
+
+from pykraft.conformance.case import Level
+from pykraft.conformance.endpoint.apis import APIS
+from pykraft.conformance.endpoint.comparison import TOO_MANY, WAITS
+from pykraft.conformance.endpoint.connection import CLOSED, SILENT
+from pykraft.conformance.endpoint.trees import ABSENT, Difference
+from pykraft.protocol.api import ApiKey, api_name
+
+K = ApiKey
+ID: Final = re.compile(r"(E-[A-Z]{3})-[0-9A-F]{5}")
+_NONE: Final = "NONE"
+_PROTECTIVE: Final = frozenset({
+    "OFFSET_OUT_OF_RANGE", "OUT_OF_ORDER_SEQUENCE_NUMBER", "INVALID_PRODUCER_EPOCH", "PRODUCER_FENCED",
+    "UNKNOWN_MEMBER_ID", "ILLEGAL_GENERATION", "REBALANCE_IN_PROGRESS", "FENCED_INSTANCE_ID", "FENCED_MEMBER_EPOCH",
+    "STALE_MEMBER_EPOCH", "UNRELEASED_INSTANCE_ID", "UNSTABLE_OFFSET_COMMIT", "TOPIC_ALREADY_EXISTS", "NON_EMPTY_GROUP",
+})  # fmt: skip
+"""The errors that a correct client meets, and without which it loses its place or works beside its successor."""
+_ALIKE: Final = (
+    {"PRODUCER_FENCED", "INVALID_PRODUCER_EPOCH"},
+    {"UNKNOWN_TOPIC_OR_PARTITION", "UNKNOWN_TOPIC_ID", "NOT_LEADER_OR_FOLLOWER"},
+    {"INVALID_TXN_STATE", "TRANSACTION_ABORTABLE"},
+    {"UNKNOWN_MEMBER_ID", "ILLEGAL_GENERATION"},
+)
+"""Errors that clients handle in the same way."""
+_ESSENTIAL: Final = {
+    K.METADATA: "topics partitions leader_id",
+    K.PRODUCE: "responses partition_responses base_offset",
+    K.FETCH: "responses partitions high_watermark last_stable_offset records offset type key value headers",
+    K.LIST_OFFSETS: "topics partitions offset",
+    K.DELETE_RECORDS: "low_watermark",
+    K.FIND_COORDINATOR: "coordinators has_node",
+    K.OFFSET_FETCH: "groups committed_offset metadata",
+    K.JOIN_GROUP: "members metadata protocol_name",
+    K.SYNC_GROUP: "assignment",
+    K.INIT_PRODUCER_ID: "producer_epoch",
+    K.END_TXN: "producer_epoch",
+}
+"""The fields of level MUST."""
+_OF_THE_STATE: Final = frozenset({
+    "base_offset", "log_append_time_ms", "low_watermark", "generation_id", "leader", "members", "group_state",
+    "assignment", "topic_partitions", "topics", "partitions", "configs", "value", "producer_id", "producer_epoch",
+    "transaction_state", "protocol_name",
+})  # fmt: skip
+
+
+class Symptom(NamedTuple):
+    """What all differences of one cause share. In the `title`, `{}` stands for the API."""
+
+    id: str
+    level: Level
+    title: str
+
+    def title_for(self, keys: Iterable[int]) -> str:
+        """Return the title with the names of some APIs."""
+        *others, last = map(api_name, keys)
+        return self.title.replace("{}", f"{', '.join(others)} or {last}" if others else last, 1)
+
+
+def symptom(key: ApiKey, difference: Difference) -> Symptom:
+    """Classify a difference in a response of an API."""
+    field, expected, actual, _ = difference
+    scope, name = api_name(key), field.rpartition(".")[2]
+    if not field:
+        facts = kind_of(expected), kind_of(actual)
+        level, title = _of_outcomes(*facts)
+    elif name == "error_code":
+        facts = expected, actual
+        level, title = _of_errors(expected, actual)
+        if _NONE not in facts or expected == "INVALID_CONFIG":  # The APIs of a group usually share this code.
+            scope = ""
+    else:
+        facts = name, ""
+        level = Level.MUST if name in _ESSENTIAL.get(key, "").split() else Level.SHOULD
+        if _is_a_choice(key, field):
+            level, facts = Level.KAFKA, (name, "a choice")
+        title = _of_values(field, expected, actual)
+    digest = hashlib.sha256(" ".join([scope, *facts]).encode()).hexdigest()
+    return Symptom(f"{APIS[key].group}-{digest[:5].upper()}", level, title)
+
+
+def splits_states(difference: Difference) -> bool:
+    """Return whether the two clusters may be in different states after a change that has this difference."""
+    field, expected, actual, _ = difference
+    if field.endswith("error_code"):
+        return not {_NONE, "MEMBER_ID_REQUIRED"}.isdisjoint([expected, actual])
+    return not field or field.rpartition(".")[2] in _OF_THE_STATE
+
+
+def kind_of(outcome: Any) -> str:
+    """Return the kind of an outcome, without its details."""
+    return outcome.partition(":")[0] if isinstance(outcome, str) else "a response"
+
+
+def camel_case(field: str) -> str:
+    """Return a field's name as Kafka writes it in JSON."""
+    return re.sub(r"_(\w)", lambda found: found[1].upper(), field)
+
+
+def _is_a_choice(key: ApiKey, field: str) -> bool:
+    """A coordinator is free in who leads, and in which of the partitions a member gets."""
+    is_of_consumers = key in (K.CONSUMER_GROUP_HEARTBEAT, K.CONSUMER_GROUP_DESCRIBE)
+    return field == "leader" or (is_of_consumers and "assignment" in field)
+
+
+def _of_outcomes(expected: str, actual: str) -> tuple[Level, str]:
+    if (expected, actual) == (CLOSED, SILENT):
+        return Level.SHOULD, "{} with acks=0 fails, but the connection stays open"
+    if WAITS in (expected, actual):
+        return Level.SHOULD, "{} " + (
+            "does not wait for the other members" if expected == WAITS else "waits needlessly"
+        )
+    return (
+        Level.KAFKA if expected == CLOSED else Level.MUST,
+        f"{{}}{' with acks=0' * (expected == SILENT)} gets {actual}",
+    )
+
+
+def _of_errors(expected: str, actual: str) -> tuple[Level, str]:
+    if expected == _NONE:
+        return Level.MUST, f"{{}} gets {actual} where Kafka succeeds"
+    title = f"{{}} {'succeeds' if actual == _NONE else f'gets {actual}'} where Kafka returns {expected}"
+    is_optional = expected == "UNKNOWN_SERVER_ERROR" or (expected, actual) == ("MEMBER_ID_REQUIRED", _NONE)
+    if is_optional or any({expected, actual} <= each for each in _ALIKE):
+        return Level.KAFKA, title
+    return Level.MUST if expected in _PROTECTIVE and actual not in _PROTECTIVE else Level.SHOULD, title
+
+
+def _of_values(field: str, expected: Any, actual: Any) -> str:
+    name = camel_case(field.rpartition(".")[2])
+    if field.endswith(TOO_MANY):
+        return "{} returns more batches than its byte limits allow"
+    if ".records." in field:
+        return "{} returns other records" if name == "offset" else f"{{}} returns a record with another {name}"
+    if ABSENT in (expected, actual):
+        return f"{{}} {'lacks an' if actual == ABSENT else 'has an extra'} entry in {name}"
+    return f"{{}} has another value in {name}"

@@ -1,0 +1,180 @@
+"""Consumer groups of KIP-848, whose members follow the rules or nearly so.
+
+Each request that may change a group is followed by its description. No timeout ends during an episode.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from itertools import count
+from typing import Any, ClassVar
+
+from pykraft.conformance.endpoint.generator.episodes import Recorder, Side, Versions
+from pykraft.conformance.endpoint.messages import GROUP_RESOURCE
+from pykraft.protocol.api import ApiKey
+
+K = ApiKey
+
+
+class ConsumerGroups(Recorder):
+    """Each of the `actions` is a method that takes a turn. The assignor is `range`, which has only one right result."""
+
+    actions: ClassVar[Mapping[str, int]] = {
+        "join": 10, "follow": 36, "resubscribe": 6, "err": 9, "leave": 9, "commit": 8, "fetch": 4, "administer": 5,
+    }  # fmt: skip
+
+    def __init__(self, side: Side, offered: Versions, seed: int | str, prefix: str) -> None:
+        super().__init__(side, offered, seed, prefix)
+        self.numbers = count()
+        self.group = f"{prefix}group"
+        self.groups, self.wrong_groups = [self.group], [f"{prefix}absent"]
+        self.described: dict[str, Any] = defaultdict(lambda: None)
+        self.told: dict[str, list[Any]] = defaultdict(list)
+        """The assignments that each member has got."""
+
+    def assign_at_once(self) -> None:
+        """Switch off the pause between two assignments, which would make the responses depend on time."""
+        configs = [{"name": "consumer.assignment.interval.ms", "value": "0"}]
+        resource = {"resource_type": GROUP_RESOURCE, "resource_name": self.group, "configs": configs}
+        self.ask(K.INCREMENTAL_ALTER_CONFIGS, resources=[resource])
+
+    def take_turn(self) -> None:
+        [action] = self.rng.choices(list(self.actions), list(self.actions.values()))
+        self.group, before = self.vary(self.groups[:1], *self.groups[1:], rate=0.25), len(self.steps)
+        getattr(self, action)()
+        if len(self.steps) > before and action != "fetch":
+            [group] = self.look(K.CONSUMER_GROUP_DESCRIBE, group_ids=[self.group]).groups
+            self.described[self.group] = None if group.error_code else group
+
+    def members(self, *, is_classic: bool | None = None) -> list[Any]:
+        """Return the members of a consumer group, or those of one protocol, oldest first."""
+        members = self.oldest_first(getattr(self.described[self.group], "members", []))
+        return [each for each in members if is_classic in (None, each.member_type == 0)]
+
+    def topics(self) -> list[str]:
+        names = self.vary([["plain"], ["plain", "strict"], ["plain", "strict"], ["plain", "spare"]])
+        return [self.make.prefix + each for each in names]
+
+    def subscription(self) -> dict[str, Any]:
+        return self.subscribed(self.topics())
+
+    def subscribed(self, names: Sequence[str]) -> dict[str, Any]:
+        """Return the fields of a whole subscription to some topics."""
+        return {"subscribed_topic_names": names, "subscribed_topic_regex": ""}
+
+    def heartbeat(self, version: int | None = None, **fields: Any) -> Any:
+        response = self.ask(K.CONSUMER_GROUP_HEARTBEAT, version, **{"group_id": self.group} | fields)
+        if response.assignment is not None:
+            topics = response.assignment.topic_partitions
+            self.told[response.member_id].append([{"topic_id": t.topic_id, "partitions": t.partitions} for t in topics])
+        return response
+
+    def joining(self) -> dict[str, Any]:
+        """Return the fields of a new member's first heartbeat."""
+        return self.subscription() | {
+            "member_id": f"m{next(self.numbers)}",
+            "instance_id": self.vary([None, None, None, "i1", "i2"]),
+            "rebalance_timeout_ms": self.make.timeout_ms,
+            "server_assignor": "range",
+            "topic_partitions": [],
+        }
+
+    def acting(self, member: Any) -> dict[str, Any]:
+        """Return the fields of a member's heartbeat, which has taken what it was told, or not yet."""
+        told = self.told[member.member_id] or [[]]
+        return {
+            "member_id": member.member_id,
+            "member_epoch": member.member_epoch,
+            "instance_id": member.instance_id,
+            "topic_partitions": self.vary([told[-1]], None, told[-2:][0], rate=0.3),
+        }
+
+    def join(self) -> None:
+        fields = self.joining()
+        if self.members() and self.rng.random() < 0.25:
+            member = self.rng.choice(self.members())
+            fields |= {"member_id": member.member_id, "instance_id": member.instance_id}
+        self.heartbeat(**fields)
+
+    def follow(self, **changed: Any) -> None:
+        if not (members := [each for each in self.members(is_classic=False) if each.member_epoch > 0]):
+            self.join()
+            return
+        member = self.rng.choice(members)
+        fields = self.acting(member)
+        if self.rng.random() < 0.2:
+            fields["rebalance_timeout_ms"] = self.make.timeout_ms
+            fields |= self.subscribed(member.subscribed_topic_names)
+        fields["member_epoch"] = self.epoch(member.member_epoch)
+        self.heartbeat(**fields | changed)
+
+    def epoch(self, right: int) -> int:
+        """Return a member's epoch, or one that it never had: implementations count differently."""
+        return int(self.pick([right], right + 50, rate=0.15))
+
+    def resubscribe(self) -> None:
+        self.follow(**self.subscription())
+
+    def err(self) -> None:
+        self.make.mistakes += 1
+        of_joins: list[dict[str, Any]] = [{"server_assignor": "unknown"}, {"rebalance_timeout_ms": -1}]
+        if self.rng.random() < 0.5:
+            self.follow(member_id="unknown")
+        else:
+            self.heartbeat(**self.joining() | {"instance_id": None} | self.rng.choice(of_joins))
+
+    def leave(self) -> None:
+        if members := self.members(is_classic=False):
+            member = self.rng.choice(members)
+            epoch = self.vary([-2, -2, -1] if member.instance_id else [-1])
+            self.heartbeat(**self.acting(member) | {"member_epoch": epoch})
+
+    def identity(self, members: Sequence[Any]) -> tuple[str, str | None, int]:
+        """Return the id, instance id and epoch of one of some members, or wrong ones."""
+        known = [(each.member_id, each.instance_id, each.member_epoch) for each in members if each.member_epoch > 0]
+        member_id, instance_id, epoch = self.pick(known or [("", None, -1)], ("unknown", None, 1), ("", None, -1))
+        return member_id, instance_id, self.epoch(epoch) if member_id else epoch
+
+    def topic(self, version: int, ids_since: int, **fields: Any) -> dict[str, Any]:
+        name = self.make.prefix + self.rng.choice(["plain", *self.topic_names[:3]])
+        return {"topic_id": self.make.topic_ids[name], **fields} if version >= ids_since else {"name": name, **fields}
+
+    def version_with_epoch(self, key: ApiKey) -> int:
+        """Return a version of OffsetCommit or OffsetFetch that knows member epochs."""
+        return self.rng.choice([each for each in self.versions.get(key, ()) if each >= 9] or [9])
+
+    def commit(self) -> None:
+        member_id, instance_id, epoch = self.identity(self.members())
+        version = self.version_with_epoch(K.OFFSET_COMMIT)
+        offsets = [{"partition_index": self.rng.randrange(3), "committed_offset": next(self.numbers)}]
+        if self.described[self.group] is not None or epoch < 0 or member_id:
+            self.ask(
+                K.OFFSET_COMMIT, version, group_id=self.group, member_id=member_id, group_instance_id=instance_id,
+                generation_id_or_member_epoch=epoch, topics=[self.topic(version, 10, partitions=offsets)],
+            )  # fmt: skip
+
+    def fetch(self) -> None:
+        member_id, _, epoch = self.identity(self.members())
+        version = self.version_with_epoch(K.OFFSET_FETCH)
+        topics = self.vary([[self.topic(version, 10, partition_indexes=[0, 1])], None])
+        group = {"group_id": self.group, "topics": topics}
+        if version >= 9:
+            group |= self.vary([{"member_id": member_id or None, "member_epoch": epoch}], {}, rate=0.2)
+        self.ask(K.OFFSET_FETCH, version, groups=[group])
+
+    def administration(self) -> dict[ApiKey, dict[str, Any]]:
+        """Return the fields of each request that an administrator may send."""
+        others = self.rng.sample(self.wrong_groups, min(len(self.wrong_groups), self.rng.randrange(3)))
+        offsets = [self.topic(0, 1, partitions=[{"partition_index": 0}])]
+        return {
+            K.CONSUMER_GROUP_DESCRIBE: {"group_ids": [self.group, *others]},
+            K.DELETE_GROUPS: {"groups_names": [self.group]},
+            K.OFFSET_DELETE: {"group_id": self.group, "topics": offsets},
+            K.LIST_GROUPS: {"types_filter": self.vary([[], ["consumer"], ["classic"]])},
+        }
+
+    def administer(self) -> None:
+        key, fields = self.rng.choice(list(self.administration().items()))
+        if key in self.versions:
+            self.ask(key, include_authorized_operations=self.rng.random() < 0.5, **fields)

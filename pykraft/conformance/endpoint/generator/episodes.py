@@ -1,0 +1,258 @@
+"""Generates requests about topics, records and classic groups while it sends them, and records the responses."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from random import Random
+from typing import Any, ClassVar, Final, NamedTuple, Protocol, TypeAlias
+
+from pykraft.common import real_time
+from pykraft.conformance.endpoint.allow_list import RefusedError
+from pykraft.conformance.endpoint.generator.requests import TOPICS, Requests
+from pykraft.conformance.endpoint.messages import message, message_in
+from pykraft.log.batch import read_header
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode
+
+K = ApiKey
+Versions: TypeAlias = Mapping[ApiKey, Sequence[int]]
+_Member: TypeAlias = tuple[str, str | None]
+"""A member id and its instance id."""
+AGE_MS: Final = 5 * 3_600_000
+"""How old the records' timestamps are, which tells them from log append times."""
+PARTITIONS: Final = 3
+OF_MEMBERS: Final = frozenset({K.JOIN_GROUP, K.SYNC_GROUP, K.HEARTBEAT, K.LEAVE_GROUP, K.OFFSET_COMMIT})
+STATE: Final = "the state"
+"""The note of a request that looks at what the request before has changed."""
+
+
+class Step(NamedTuple):
+    """A request and its response. `how` is the method of the side that sends it, such as `exchange`."""
+
+    how: str
+    request: Any
+    version: int
+    response: Any
+    note: str = ""
+
+
+class Side(Protocol):
+    """The cluster on which an episode is recorded. A text in place of a response says why there is none."""
+
+    @property
+    def versions(self) -> Versions: ...
+
+    def exchange(self, request: Any, version: int) -> Any: ...
+
+    def describe(self, group_id: str) -> Any:
+        """Return a group as DescribeGroups has it."""
+
+    def begin_join(self, request: Any, version: int) -> Any:
+        """Send a JoinGroup, and return its response, or None once it waits for other members."""
+
+    def end_join(self, group_id: str) -> Any:
+        """Return the response to the JoinGroup that has waited."""
+
+
+class Recorder:
+    """Runs one episode on a side, with those of its APIs and versions that are also `offered`.
+
+    All names begin with `prefix`. `weights` says how often each API has its turn.
+    """
+
+    requests: ClassVar[type[Requests]] = Requests
+    weights: ClassVar[Mapping[ApiKey, float]] = {}
+    length: ClassVar[int] = 40
+    topic_names: ClassVar[Sequence[str]] = ("plain", "strict")
+
+    def __init__(self, side: Side, offered: Versions, seed: int | str, prefix: str) -> None:
+        self.side, self.rng = side, Random(seed)
+        self.steps: list[Step] = []
+        self.versions = {
+            key: common
+            for key, listed in offered.items()
+            if (common := [each for each in listed if each in side.versions.get(key, ())])
+        }
+        self.make = self.requests(self.rng, prefix, real_time.time_ms() - AGE_MS, self.topic_names)
+        self.pick, self.vary = self.make.pick, self.make.vary
+        self.generations: dict[str, int] = {}
+        self.leaders: dict[str, str] = {}
+        self.waiting: dict[str, tuple[Any, int, set[str]]] = {}
+        """For each group, the JoinGroup that waits, its version, and the members that it waits for."""
+        self.hides_new_groups = 6 in side.versions[K.DESCRIBE_GROUPS]
+        """Kafka 4 describes a new group only after the next write to its partition."""
+        self.seen: dict[str, int] = {}
+        """The position of each member in the order of their appearance; their ids are random."""
+
+    def create_topics(self, layout: Mapping[str, Any], without_configs: Sequence[str] = ()) -> None:
+        """Create the episode's topics with these partitions and replicas; without CreateTopics, by Metadata."""
+        topics = [
+            {"name": self.make.prefix + name, **layout, "configs": [
+                {"name": key, "value": value}
+                for key, value in self.rng.choice(TOPICS[name]).items() if key not in without_configs
+            ]}
+            for name in self.topic_names
+        ]  # fmt: skip
+        if K.CREATE_TOPICS in self.versions:
+            self.ask(K.CREATE_TOPICS, self.versions[K.CREATE_TOPICS][-1], topics=topics, timeout_ms=60_000)
+        else:
+            version, names = self.versions[K.METADATA][-1], [{"name": each["name"]} for each in topics]
+            self.send(message(K.METADATA, topics=names), version)
+            self.look_up_topics()
+
+    def look_up_topics(self) -> None:
+        listed = self.side.exchange(message(K.METADATA, topics=None, allow_auto_topic_creation=False), 12).topics
+        self.make.topic_ids |= {each.name: each.topic_id for each in listed}
+
+    def set_up(self) -> None:
+        """Send what the turns need besides the topics."""
+
+    def generate(self) -> None:
+        self.set_up()
+        self.take_turns(self.length)
+
+    def take_turns(self, count: int) -> None:
+        for _ in range(count):
+            self.make.mistakes = 0
+            with suppress(RefusedError):
+                self.take_turn()
+
+    def choose(self, weights: Mapping[ApiKey, float]) -> ApiKey:
+        keys = [each for each in weights if each in self.versions]
+        return self.rng.choices(keys, [weights[each] for each in keys])[0]
+
+    def take_turn(self) -> None:
+        self.take(self.choose(self.weights))
+
+    def take(self, key: ApiKey) -> None:
+        version = self.rng.choice(self.versions[key])
+        if key in OF_MEMBERS:
+            self.act_as_member(key, version)
+        else:
+            self.send(self.make.make(key, version), version)
+
+    def ask(self, key: ApiKey, version: int | None = None, **fields: Any) -> Any:
+        """Send a request in any version, or the given one, without the fields that this version lacks."""
+        version = self.rng.choice(self.versions.get(key) or self.side.versions[key]) if version is None else version
+        return self.send(message_in(key, version, **fields), version)
+
+    def look(self, key: ApiKey, **fields: Any) -> Any:
+        """Send a request that shows what the last one has changed, so that a difference is found where it begins."""
+        self.make.notes = [STATE]
+        return self.ask(key, (self.versions.get(key) or self.side.versions[key])[-1], **fields)
+
+    def send(self, request: Any, version: int, how: str = "exchange") -> Any:
+        note, self.make.notes = "; ".join(self.make.notes), []
+        response = getattr(self.side, how)(request, version)
+        self.steps.append(Step(how, request, version, response, note))
+        if not isinstance(response, str | None):
+            self.learn(request, response)
+        return response
+
+    def learn(self, request: Any, response: Any) -> None:
+        if request.API_KEY == K.PRODUCE:
+            self._learn_batches(request, response)
+        elif request.API_KEY == K.CREATE_TOPICS and not request.validate_only:
+            self.look_up_topics()
+        elif request.API_KEY == K.DELETE_GROUPS:
+            for each in (each for each in response.results if not each.error_code):
+                self.generations.pop(each.group_id, None)
+        elif request.API_KEY == K.JOIN_GROUP and not response.error_code:
+            self.seen.setdefault(response.member_id, len(self.seen))
+            self.generations[request.group_id], self.leaders[request.group_id] = response.generation_id, response.leader
+
+    def _learn_batches(self, request: Any, response: Any) -> None:
+        make = self.make
+        names = {topic_id: name for name, topic_id in make.topic_ids.items()}
+        sent = {
+            (topic.name or names.get(topic.topic_id, ""), each.index): each.records
+            for topic in request.topic_data
+            for each in topic.partition_data
+        }
+        for topic in response.responses:
+            for each in (each for each in topic.partition_responses if not each.error_code):
+                partition = topic.name or names.get(topic.topic_id, ""), each.index
+                batch = read_header(sent[partition])
+                make.ends[partition] = max(make.ends.get(partition, 0), each.base_offset + batch.record_count)
+                following = batch.base_sequence + batch.record_count
+                make.sequences[*partition, batch.producer_id] = batch.producer_epoch, batch.base_sequence, following
+
+    def oldest_first(self, members: Sequence[Any]) -> list[Any]:
+        for each in members:
+            self.seen.setdefault(each.member_id, len(self.seen))
+        return sorted(members, key=lambda each: self.seen[each.member_id])
+
+    def sender(self, key: ApiKey, known: Sequence[_Member]) -> Any:
+        """Return the member id and the instance id of a request. Only a commit needs no member."""
+        if not known and key is not K.OFFSET_COMMIT:
+            self.make.mistakes += 1
+            return "unknown", None
+        member_id, instance_id = self.vary(known or [("", None)])
+        return self.pick([member_id], "unknown", *[""] * (key is K.OFFSET_COMMIT and not instance_id)), instance_id
+
+    def act_as_member(self, key: ApiKey, version: int) -> None:
+        """Send a request that names a member. Only a JoinGroup may wait, and only one in each group."""
+        make, group_id = self.make, self.make.group()
+        group = self.side.describe(group_id)
+        is_hidden = self.hides_new_groups and group.group_state == "Dead" and group_id in self.generations
+        if is_hidden or group.error_code == ErrorCode.GROUP_AUTHORIZATION_FAILED:
+            key, version = K.HEARTBEAT, 3  # Nothing tells whether another request would wait.
+        known = [(each.member_id, each.group_instance_id) for each in self.oldest_first(group.members)]
+        make.mistakes += group.group_state == "Dead"  # Whether a rejected request creates its group is only a habit.
+        if key is K.JOIN_GROUP:
+            self._join(version, group_id, known)
+        else:
+            member_id, instance_id = self.sender(key, known)
+            generation = self.generations.get(group_id, 1)
+            generation = make.pick([generation if member_id else -1], generation + 1, generation - 1, -1)
+            if key is K.SYNC_GROUP and group.group_state == "CompletingRebalance" and member_id in dict(known):
+                member_id = self.leaders[group_id]
+                instance_id = dict(known).get(member_id)
+            given = {"group_id": group_id, "member_id": member_id, "group_instance_id": instance_id}
+            given |= {"generation_id": generation, "generation_id_or_member_epoch": generation}
+            if key is K.SYNC_GROUP:
+                shares = [{"member_id": each, "assignment": b"a%d" % at} for at, (each, _) in enumerate(known)]
+                given["assignments"] = message(key, assignments=make.pick([shares], shares[:1], [])).assignments
+            request = make.make(key, version, **given)
+            if key is K.LEAVE_GROUP:
+                request.members = request.members[:1]
+            self.send(request, version)
+        if group_id in self.waiting:
+            request, version, others = self.waiting[group_id]
+            group = self.side.describe(group_id)
+            members = {each.member_id for each in group.members}
+            if not group.error_code and (group.group_state != "PreparingRebalance" or members <= others):
+                del self.waiting[group_id]
+                response = self.side.end_join(group_id)
+                self.steps.append(Step("end_join", request, version, response))
+                self.learn(request, response)
+
+    def joiner(self, known: Sequence[_Member], version: int) -> Any:
+        """Return a member that joins again, or a new one. A third one would make two requests wait."""
+        new = [("", None), ("", None), ("", "i1")] if len(known) < 2 else []
+        restarted = [("", instance_id) for _, instance_id in known if instance_id and version >= 5]
+        return self.pick([*known, *restarted, *new], ("unknown", None))
+
+    def _join(self, version: int, group_id: str, known: Sequence[_Member]) -> None:
+        make, is_waiting = self.make, group_id in self.waiting
+        idle = [each for each in known if not is_waiting or each[0] in self.waiting[group_id][2]]
+        member_id, instance_id = make.pick(idle, ("unknown", None)) if is_waiting else self.joiner(known, version)
+        protocols = message(K.JOIN_GROUP, protocols=make.protocols()).protocols
+        given = {"group_id": group_id, "member_id": member_id, "group_instance_id": instance_id, "protocols": protocols}
+        request = make.make(K.JOIN_GROUP, version, **given)
+        instance_id = request.group_instance_id
+        others = {
+            each for each, instance in idle if each != member_id and (instance is None or instance != instance_id)
+        }
+        is_alone = is_waiting or not others
+        if not is_alone and self.side.describe(group_id).group_state == "PreparingRebalance" and member_id:
+            return
+        for _ in range(2):
+            response = self.send(request, version, "exchange" if is_alone else "begin_join")
+            if response is None:
+                self.waiting[group_id] = request, version, others
+            if getattr(response, "error_code", 0) != ErrorCode.MEMBER_ID_REQUIRED:
+                return
+            request = type(request).decode(request.encode(version), version)
+            request.member_id = response.member_id

@@ -1,0 +1,102 @@
+"""The kinds of episodes that a run has."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import ClassVar, Final, NamedTuple
+
+from pykraft.conformance.endpoint.generator.consumer_groups import ConsumerGroups
+from pykraft.conformance.endpoint.generator.episodes import Recorder
+from pykraft.conformance.endpoint.generator.requests import CONFIGS, TOPICS
+from pykraft.conformance.endpoint.generator.transactions import Transactions
+from pykraft.conformance.endpoint.messages import TOPIC_RESOURCE, named
+from pykraft.protocol.api import ApiKey
+
+K = ApiKey
+
+
+class Topics(Recorder):
+    """Metadata, and topics that are created, changed and deleted."""
+
+    weights: ClassVar[Mapping[ApiKey, float]] = {
+        K.CREATE_TOPICS: 7, K.DELETE_TOPICS: 3, K.CREATE_PARTITIONS: 3, K.METADATA: 6, K.DESCRIBE_CONFIGS: 2,
+        K.INCREMENTAL_ALTER_CONFIGS: 4, K.ALTER_CONFIGS: 2, K.DESCRIBE_TOPIC_PARTITIONS: 2, K.DESCRIBE_CLUSTER: 1,
+    }  # fmt: skip
+    length = 25
+
+    def take(self, key: ApiKey) -> None:
+        super().take(key)
+        names = [name for _, name in named(self.steps[-1].request, self.steps[-1].version) if " " not in name]
+        if names and key in (K.CREATE_TOPICS, K.DELETE_TOPICS, K.CREATE_PARTITIONS):
+            self.look(K.METADATA, topics=[{"name": each} for each in names], allow_auto_topic_creation=False)
+        elif key in (K.ALTER_CONFIGS, K.INCREMENTAL_ALTER_CONFIGS):
+            wanted = {"resource_type": TOPIC_RESOURCE, "configuration_keys": [name for name, _ in CONFIGS]}
+            self.look(K.DESCRIBE_CONFIGS, resources=[wanted | {"resource_name": each} for each in names])
+
+
+class Records(Recorder):
+    """Producers, of which one is idempotent and sends a batch again at times, and readers."""
+
+    weights: ClassVar[Mapping[ApiKey, float]] = {
+        K.PRODUCE: 45, K.FETCH: 30, K.LIST_OFFSETS: 16, K.DELETE_RECORDS: 5, K.OFFSET_FOR_LEADER_EPOCH: 3,
+        K.DESCRIBE_PRODUCERS: 2,
+    }  # fmt: skip
+    length = 70
+    topic_names: ClassVar[Sequence[str]] = tuple(TOPICS)
+
+    def set_up(self) -> None:
+        if K.INIT_PRODUCER_ID in self.versions:
+            self.take(K.INIT_PRODUCER_ID)
+            self.make.producers.append(self.steps[-1].response.producer_id)
+
+    def take(self, key: ApiKey) -> None:
+        super().take(key)
+        if key is K.PRODUCE and self.rng.random() < 0.1:
+            self.send(self.steps[-1].request, self.steps[-1].version)
+
+
+class Offsets(Recorder):
+    """The offsets of groups without members."""
+
+    weights: ClassVar[Mapping[ApiKey, float]] = {
+        K.OFFSET_COMMIT: 10, K.OFFSET_FETCH: 10, K.OFFSET_DELETE: 2, K.DELETE_GROUPS: 1, K.LIST_GROUPS: 1,
+        K.FIND_COORDINATOR: 3,
+    }  # fmt: skip
+    length = 25
+
+
+class ClassicGroups(Recorder):
+    """Groups of up to two members that join, sync, commit and leave."""
+
+    weights: ClassVar[Mapping[ApiKey, float]] = {
+        K.JOIN_GROUP: 14, K.SYNC_GROUP: 12, K.HEARTBEAT: 8, K.LEAVE_GROUP: 3, K.OFFSET_COMMIT: 7, K.OFFSET_FETCH: 2,
+        K.DESCRIBE_GROUPS: 2, K.OFFSET_DELETE: 3, K.DELETE_GROUPS: 2, K.LIST_GROUPS: 2,
+    }  # fmt: skip
+
+    def take(self, key: ApiKey) -> None:
+        before = len(self.steps)
+        super().take(key)
+        if key in (K.JOIN_GROUP, K.SYNC_GROUP, K.LEAVE_GROUP) and len(self.steps) > before:
+            self.look(K.DESCRIBE_GROUPS, groups=[self.steps[-1].request.group_id])
+
+
+class Theme(NamedTuple):
+    """A kind of episodes, the groups of the report in which it finds causes, and the APIs that it needs."""
+
+    recorder: type[Recorder]
+    groups: str
+    needs: Sequence[ApiKey]
+
+    def runs(self, offered: Collection[ApiKey], groups: Collection[str]) -> bool:
+        """Return whether a run with these APIs and groups has the theme."""
+        return all(each in offered for each in self.needs) and any(each in self.groups for each in groups)
+
+
+THEMES: Final = (
+    Theme(ClassicGroups, "E-GRP E-OFF", [K.FIND_COORDINATOR, K.JOIN_GROUP]),
+    Theme(Topics, "E-TOP", [K.METADATA]),
+    Theme(Records, "E-REC E-TXN", [K.PRODUCE]),
+    Theme(Offsets, "E-OFF E-GRP", [K.FIND_COORDINATOR, K.OFFSET_COMMIT]),
+    Theme(ConsumerGroups, "E-CON E-OFF E-GRP", [K.FIND_COORDINATOR, K.CONSUMER_GROUP_HEARTBEAT]),
+    Theme(Transactions, "E-TXN E-REC E-OFF", [K.FIND_COORDINATOR, K.INIT_PRODUCER_ID, K.END_TXN]),
+)

@@ -1,0 +1,196 @@
+"""Transactional producers that mostly follow the protocol, and readers of what they wrote.
+
+Each request that may change a transaction is followed by its description.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, ClassVar, Final, TypeAlias
+
+from pykraft.conformance.endpoint.apis import TRANSACTIONS_V2_SINCE
+from pykraft.conformance.endpoint.generator import batches
+from pykraft.conformance.endpoint.generator.episodes import Recorder
+from pykraft.conformance.endpoint.messages import UNKNOWN_TOPIC_ID, message
+from pykraft.log.batch import TRANSACTIONAL_ATTRIBUTE
+from pykraft.protocol.api import ApiKey
+
+K = ApiKey
+_Fields: TypeAlias = dict[str, Any]
+_Partition: TypeAlias = tuple[str, int]
+CHANGES: Final[Mapping[ApiKey, float]] = {
+    K.INIT_PRODUCER_ID: 5, K.ADD_PARTITIONS_TO_TXN: 14, K.PRODUCE: 26, K.ADD_OFFSETS_TO_TXN: 7, K.TXN_OFFSET_COMMIT: 12,
+    K.END_TXN: 12,
+}  # fmt: skip
+READS: Final[Mapping[ApiKey, float]] = {
+    K.FETCH: 14, K.LIST_OFFSETS: 7, K.DESCRIBE_PRODUCERS: 3, K.OFFSET_FETCH: 9, K.DESCRIBE_TRANSACTIONS: 1,
+    K.LIST_TRANSACTIONS: 3, K.FIND_COORDINATOR: 1,
+}  # fmt: skip
+
+
+class Transactions(Recorder):
+    """The method with an API's name returns the fields of its request, for the producer whose turn it is."""
+
+    weights: ClassVar[Mapping[ApiKey, float]] = {**CHANGES, **READS}
+    length = 50
+    topic_names: ClassVar[Sequence[str]] = ("plain",)
+
+    def set_up(self) -> None:
+        prefix = self.make.prefix
+        self.groups = {f"{prefix}tx-{each}": f"{prefix}group-{each}" for each in range(self.rng.choice([1, 2]))}
+        """The group of each transactional id."""
+        self.known: dict[str, Any] = {}
+        self.topics = [prefix + "plain"]
+        self._keep_to_one_protocol()
+
+    def _keep_to_one_protocol(self) -> None:
+        """Use the versions from before KIP-890 or those since, as a client does."""
+        since = {key: first for key, first in TRANSACTIONS_V2_SINCE.items() if key in self.versions}
+        is_new = all(self.versions[key][-1] >= first for key, first in since.items()) and self.rng.random() < 0.5
+        for key, first in since.items():
+            versions = self.versions[key]
+            self.versions[key] = [each for each in versions if (each >= first) == is_new] or versions
+
+    def take_turn(self) -> None:
+        self.id = self.rng.choice(list(self.groups))
+        self.act(self.weights if self.id in self.known else {K.INIT_PRODUCER_ID: 1})
+
+    def act(self, weights: Mapping[ApiKey, float]) -> None:
+        self.state: Any = self.known.get(self.id)
+        key = self.choose(weights)
+        self.version = version = self.vary(self.versions[key], self.versions[key][-1], rate=0.4)
+        self.send(message(key, **getattr(self, key.name.lower())()), version)
+        if key not in READS:
+            self.observe()
+
+    def observe(self) -> None:
+        [state] = self.look(K.DESCRIBE_TRANSACTIONS, transactional_ids=[self.id]).transaction_states
+        if not state.error_code:
+            self.known[self.id] = state
+
+    # -- values --------------------------------------------------------------------------------------------------
+
+    def producer(self, rate: float = 0.15) -> Any:
+        """Return the producer's id and epoch, or those of its fenced predecessor."""
+        if self.state is None:
+            return -1, -1
+        producer_id, epoch = self.state.producer_id, self.state.producer_epoch
+        return producer_id, self.pick([epoch], 0, rate=rate)
+
+    def any_id(self) -> str:
+        return str(self.pick([self.id], f"{self.make.prefix}absent", rate=0.04))
+
+    def identity(self, rate: float = 0.15) -> _Fields:
+        producer_id, epoch = self.producer(rate)
+        return {"transactional_id": self.any_id(), "producer_id": producer_id, "producer_epoch": epoch}
+
+    def partition(self, *wrong: _Partition) -> Any:
+        return self.pick([(each, index) for each in self.topics for index in (0, 1)], *wrong, rate=0.05)
+
+    def partitions(self, *wrong: _Partition) -> Iterable[tuple[str, list[int]]]:
+        """Return one or two partitions, or three, by topic."""
+        topics: dict[str, list[int]] = {}
+        for topic, index in sorted({self.partition(*wrong) for _ in range(self.vary([1, 2], 3))}):
+            topics.setdefault(topic, []).append(index)
+        return topics.items()
+
+    def added(self) -> list[_Partition]:
+        """Return the episode's partitions that the transaction has."""
+        topics = self.state.topics if self.state else ()
+        return sorted((each.topic, index) for each in topics if each.topic in self.topics for index in each.partitions)
+
+    def topic(self, name: str, ids_since: int, field: str = "name") -> _Fields:
+        if self.version < ids_since:
+            return {field: name}
+        return {"topic_id": self.make.topic_ids.get(name, UNKNOWN_TOPIC_ID)}
+
+    def batch(self, partition: _Partition, producer: tuple[int, int], attributes: int) -> bytes:
+        epoch, last, following = self.make.sequences.get((*partition, producer[0]), (-1, 0, 0))
+        sequence = self.sequence(last, following, is_first=epoch != producer[1])
+        size, time_ms = self.rng.choice([1, 2]), self.make.now_ms + self.rng.randrange(1000)
+        body = b"".join(batches.record(at, b"v", b"k") for at in range(size))
+        return batches.batch_of(body, size, time_ms, attributes=attributes, producer=(*producer, sequence))
+
+    def sequence(self, last: int, following: int, *, is_first: bool) -> Any:
+        return 0 if is_first else self.pick([following], last, following + 1, rate=0.15)
+
+    # -- requests ------------------------------------------------------------------------------------------------
+
+    def init_producer_id(self) -> _Fields:
+        timeout_ms = self.pick([self.make.timeout_ms], 0, 2**31 - 1)
+        producer_id, epoch = self.producer(0.4) if self.version >= 3 and self.rng.random() < 0.5 else (-1, -1)
+        fields = {"producer_id": producer_id, "producer_epoch": epoch}
+        return fields | {"transactional_id": self.id, "transaction_timeout_ms": timeout_ms}
+
+    def add_partitions_to_txn(self) -> _Fields:
+        wrong = (f"{self.make.prefix}absent", 0), (self.topics[0], 99)
+        topics = [{"name": topic, "partitions": indexes} for topic, indexes in self.partitions(*wrong)]
+        return {f"v3_and_below_{name}": value for name, value in (self.identity() | {"topics": topics}).items()}
+
+    def produce(self) -> _Fields:
+        topic, index = partition = self.vary(self.added() or [self.partition()], self.partition(), rate=0.2)
+        self.make.mistakes += partition not in self.added() and self.version < TRANSACTIONS_V2_SINCE[K.PRODUCE]
+        records = self.batch(partition, self.producer(), TRANSACTIONAL_ATTRIBUTE)
+        data = [self.topic(topic, 13) | {"partition_data": [{"index": index, "records": records}]}]
+        return {"transactional_id": self.id, "acks": -1, "timeout_ms": 60_000, "topic_data": data}
+
+    def add_offsets_to_txn(self) -> _Fields:
+        return self.identity() | {"group_id": self.groups[self.id]}
+
+    def txn_offset_commit(self) -> _Fields:
+        offset = {"committed_offset": self.rng.randrange(99), "committed_metadata": self.pick(["m", None], "x" * 5000)}
+        topics = [
+            self.topic(topic, 6) | {"partitions": [offset | {"partition_index": each} for each in indexes]}
+            for topic, indexes in self.partitions((f"{self.make.prefix}absent", 0))
+        ]
+        return self.identity() | {"group_id": self.groups[self.id], "topics": topics}
+
+    def end_txn(self) -> _Fields:
+        return self.identity(0.25) | {"committed": self.rng.random() < 0.5}
+
+    def fetch_bytes(self, topic: str) -> int:
+        return 1 << 20
+
+    def fetch(self) -> _Fields:
+        def wanted(topic: str, index: int) -> _Fields:
+            offset = self.vary([0], self.rng.randint(0, self.make.ends.get((topic, index), 0) + 1), rate=0.4)
+            return {"partition": index, "fetch_offset": offset, "partition_max_bytes": self.fetch_bytes(topic)}
+
+        topics = [
+            self.topic(topic, 13, "topic") | {"partitions": [wanted(topic, each) for each in indexes]}
+            for topic, indexes in self.partitions()
+        ]
+        return {"isolation_level": self.vary([1], 0, rate=0.25), "max_bytes": 1 << 24, "topics": topics}
+
+    def list_offsets(self) -> _Fields:
+        time_ms = self.vary([-1], -2, self.make.now_ms + self.rng.randrange(1000), self.make.now_ms + 10**6, rate=0.5)
+        topics = [
+            {"name": topic, "partitions": [{"partition_index": each, "timestamp": time_ms} for each in indexes]}
+            for topic, indexes in self.partitions()
+        ]
+        is_committed = self.version >= 2 and self.rng.random() < 0.8
+        return {"replica_id": -1, "isolation_level": int(is_committed), "topics": topics}
+
+    def describe_producers(self) -> _Fields:
+        return {"topics": [{"name": topic, "partition_indexes": indexes} for topic, indexes in self.partitions()]}
+
+    def offset_fetch(self) -> _Fields:
+        topics = [self.topic(topic, 10) | {"partition_indexes": indexes} for topic, indexes in self.partitions()]
+        is_of_all = self.version >= 2 and self.rng.random() < 0.4
+        group: _Fields = {"group_id": self.groups[self.id], "topics": None if is_of_all else topics}
+        stable = {"require_stable": self.version >= 7 and self.rng.random() < 0.7}
+        return stable | ({"groups": [group]} if self.version >= 8 else group)
+
+    def describe_transactions(self) -> _Fields:
+        return {"transactional_ids": list(dict.fromkeys([self.any_id(), self.vary(list(self.groups))]))}
+
+    def list_transactions(self) -> _Fields:
+        states = ["Ongoing", "Empty", "CompleteAbort", "CompleteCommit"]
+        return {
+            "state_filters": self.rng.sample(states, self.vary([0], 1, 3, rate=0.5)),
+            "producer_id_filters": self.vary([[]], [self.producer()[0]], rate=0.3),
+        }
+
+    def find_coordinator(self) -> _Fields:
+        keys: _Fields = {"coordinator_keys": [self.any_id()]} if self.version >= 4 else {"key": self.any_id()}
+        return keys | {"key_type": min(self.version, 1)}

@@ -1,0 +1,102 @@
+"""Repeats a difference under new names, finds its shortest sequence, and asks other releases about it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
+
+from pykraft.common import real_time
+from pykraft.conformance.case import Level
+from pykraft.conformance.endpoint.client import SHORT_WAIT_S
+from pykraft.conformance.endpoint.clusters import Clusters
+from pykraft.conformance.endpoint.findings import Symptom
+from pykraft.conformance.endpoint.generator.episodes import Step
+from pykraft.conformance.endpoint.playback import Compared, Playback, record_again
+from pykraft.conformance.endpoint.shrinking import shrunk
+from pykraft.conformance.endpoint.translation import Episode
+from pykraft.conformance.endpoint.trees import Difference
+from pykraft.conformance.wire import Sent
+from pykraft.controller.releases import RELEASES, Release
+from pykraft.journal.request import error_names
+
+SHRINKING_S_MAX: Final = 30.0
+OTHER_RELEASES: Final = (Release(3, 9), Release(4, 0), RELEASES[-1])
+"""The last release with the old group coordinator, the first with the new one, and the latest."""
+_PAUSE_S: Final = 0.1
+
+
+class Evidence(NamedTuple):
+    """Requests of which the last shows a difference. `like` is another release that responds as the target does."""
+
+    symptom: Symptom
+    difference: Difference
+    sequence: Sequence[Compared]
+    prefix: str
+    topic_names: Mapping[bytes, str]
+    traffic: Sequence[Sent]
+    like: Release | None = None
+
+    @property
+    def level(self) -> Level:
+        return Level.KAFKA if self.like else self.symptom.level
+
+
+class Investigation:
+    """Follows up the difference in the last step of an episode."""
+
+    def __init__(self, clusters: Clusters, episode: Episode, symptom: Symptom, patience_s: float) -> None:
+        self._clusters, self._episode, self._symptom, self._patience_s = clusters, episode, symptom, patience_s
+
+    def run(self) -> Evidence | None:
+        """Return the evidence, or None if the difference does not repeat when the target is given time."""
+        whole, deadline_s = self._episode.steps, real_time.monotonic() + SHRINKING_S_MAX
+        if self._evidence(whole) is None:
+            return None
+        steps = shrunk(whole, lambda each: real_time.monotonic() < deadline_s and self._evidence(each) is not None)
+        for each in [steps] if steps is whole else [steps, whole]:
+            if evidence := self._evidence(each, is_patient=True):
+                others = (other for other in OTHER_RELEASES if other != self._clusters.release)
+                return evidence._replace(like=next((other for other in others if self._agrees(each, other)), None))
+        return None
+
+    def _recorded(self, steps: Sequence[Step], release: Release | None, *, is_patient: bool) -> Episode | None:
+        with self._clusters.client(self._clusters.reference(release)) as client:
+            # Without some of the steps, a member may wait for another one that never comes.
+            client.group_wait_s = 10 * SHORT_WAIT_S if is_patient or steps is self._episode.steps else SHORT_WAIT_S
+            return record_again(self._episode._replace(steps=steps), client)
+
+    def _evidence(self, steps: Sequence[Step], *, is_patient: bool = False) -> Evidence | None:
+        episode = self._recorded(steps, None, is_patient=is_patient)
+        if episode is None or not all(map(_has_no_new_error, steps, episode.steps)):
+            return None
+        with self._clusters.client(self._clusters.target.endpoint, episode.prefix) as client:
+            sequence = list(Playback(episode, client, self._patience_s * is_patient, _PAUSE_S * is_patient))
+            if sequence and sequence[-1].position == len(steps) - 1:
+                for symptom, difference in sequence[-1].differences:
+                    if symptom.id == self._symptom.id:
+                        names = client.allowed.topic_names
+                        return Evidence(symptom, difference, sequence, episode.prefix, names, list(client.traffic))
+        return None
+
+    def _agrees(self, steps: Sequence[Step], release: Release) -> bool:
+        """Return whether a release responds as the target does, in the versions that both have."""
+        target, offered = self._clusters.target.endpoint, self._clusters.reference(release).versions
+
+        def fitted(step: Step) -> Step:
+            key = step.request.API_KEY
+            common = set(offered.get(key, ())).intersection(target.versions.get(key, ()))
+            return step._replace(version=min(common, key=lambda each: abs(each - step.version), default=step.version))
+
+        fitting = [fitted(each) for each in steps]
+        episode = self._recorded(fitting, release, is_patient=True)
+        if episode is None or not all(map(_has_no_new_error, steps[:-1], episode.steps)):
+            return False
+        with self._clusters.client(target, episode.prefix) as client:
+            sequence = list(Playback(episode, client, 0, _PAUSE_S))
+        is_alike = bool(sequence) and sequence[-1].position == len(steps) - 1 and not sequence[-1].differences
+        return is_alike and self._evidence(fitting) is not None  # Else only the versions have made the difference.
+
+
+def _has_no_new_error(before: Step, after: Step) -> bool:
+    """A shorter sequence must not put a request into a worse situation, in which it differs for another reason."""
+    return set(error_names(after.response)) <= set(error_names(before.response))

@@ -1,0 +1,95 @@
+"""Builds, searches and copies messages of any API by the names of their fields."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator
+from functools import cache
+from typing import Any, Final
+
+from pykraft.faults.fields import Fields
+from pykraft.protocol.api import ApiKey, request_class
+from pykraft.protocol.layout import Field, layout
+
+KEYS: Final = (
+    "name", "topic", "topic_name", "topic_id", "group_id", "key", "partition_index", "index", "partition",
+    "partition_id", "resource_type", "resource_name", "api_key", "node_id", "broker_id", "replica_id", "member_id",
+    "user", "batch_index", "producer_id",
+)  # fmt: skip
+"""The fields that identify an entry of a list."""
+TOPIC_RESOURCE: Final = 2
+GROUP_RESOURCE: Final = 32
+UNKNOWN_TOPIC_ID: Final = b"\7" * 16
+TOPIC: Final = "topic"
+GROUP: Final = "group"
+TRANSACTIONAL_ID: Final = "transactional id"
+_KINDS: Final = {
+    **dict.fromkeys(("name", "topic", "topic_name", "topic_names", "subscribed_topic_names"), TOPIC),
+    **dict.fromkeys(("group_id", "group_ids", "groups", "groups_names"), GROUP),
+    **dict.fromkeys(("transactional_id", "transactional_ids"), TRANSACTIONAL_ID),
+}
+
+
+def message(key: ApiKey, /, **fields: Any) -> Any:
+    """Return a request; dictionaries stand for its structs."""
+    return Fields(request_class(key), fields).new()
+
+
+def message_in(key: ApiKey, version: int, /, **fields: Any) -> Any:
+    """Return a request without the fields that a version lacks."""
+    cls: Any = request_class(key)
+    has = {each.attr for each in fields_of(cls, version)}
+    return message(key, **{name: value for name, value in fields.items() if name in has})
+
+
+@cache
+def fields_of(cls: Any, version: int) -> tuple[Field, ...]:
+    """Return the fields that a struct has in a version."""
+    return tuple(each for each in layout(cls) if version in each.versions)
+
+
+def role(field: Field) -> str:
+    """Return a field's name without the prefix that AddPartitionsToTxn gives it."""
+    return field.attr.removeprefix("v3_and_below_")
+
+
+def walk(struct: Any, version: int) -> Iterator[tuple[Any, Field, Any]]:
+    """Yield each field of a message at any depth, with its struct and its value."""
+    for field in fields_of(struct.__class__, version):
+        yield struct, field, (value := getattr(struct, field.attr))
+        if field.struct is not None and value is not None:
+            for each in value if field.is_array else [value]:
+                yield from walk(each, version)
+
+
+def values(struct: Any, version: int, roles: Collection[str]) -> list[Any]:
+    """Return the values of the fields with these names, at any depth."""
+    return [value for _, field, value in walk(struct, version) if role(field) in roles]
+
+
+def named(request: Any, version: int) -> Iterator[tuple[str, str]]:
+    """Yield the kind and the name of each topic, group and transactional id that a request names."""
+    for struct, field, value in walk(request, version):
+        if field.kind != "string" or value is None or type(struct).__name__.endswith(("Config", "Protocol")):
+            continue
+        kind = _KINDS.get(role(field))
+        if field.attr == "resource_name":
+            kind = GROUP if struct.resource_type == GROUP_RESOURCE else TOPIC
+        elif field.attr in ("key", "coordinator_keys"):
+            kind = TRANSACTIONAL_ID if struct.key_type else GROUP
+        if kind is not None:
+            yield from ((kind, each) for each in (value if field.is_array else [value]))
+
+
+def mapped(struct: Any, change: Callable[[Any, Field, Any], Any]) -> Any:
+    """Return a copy of a message, with `change(struct, field, value)` for each value that is no struct."""
+    found = {}
+    for field in layout(type(struct)):
+        value = getattr(struct, field.attr)
+        if value is not None:
+            entries = [
+                change(struct, field, each) if field.struct is None else mapped(each, change)
+                for each in (value if field.is_array else [value])
+            ]
+            value = entries if field.is_array else entries[0]
+        found[field.attr] = value
+    return type(struct)(**found)

@@ -1,0 +1,151 @@
+"""Sends a recorded episode to a cluster: to record it anew, or to compare the responses."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from pykraft.common import real_time
+from pykraft.conformance.endpoint.allow_list import RefusedError
+from pykraft.conformance.endpoint.apis import APIS, Route
+from pykraft.conformance.endpoint.client import Client, poll
+from pykraft.conformance.endpoint.comparison import View
+from pykraft.conformance.endpoint.connection import NO_RESPONSE
+from pykraft.conformance.endpoint.findings import Symptom, splits_states, symptom
+from pykraft.conformance.endpoint.generator.episodes import STATE, Step
+from pykraft.conformance.endpoint.messages import GROUP, TOPIC, TRANSACTIONAL_ID, named, values, walk
+from pykraft.conformance.endpoint.translation import Episode, Translation
+from pykraft.conformance.endpoint.trees import Difference
+from pykraft.journal.request import error_names
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode
+
+K = ApiKey
+
+
+class Compared(NamedTuple):
+    """A step of an episode in the target's ids, with the `actual` response and its differences."""
+
+    position: int
+    step: Step
+    actual: Any
+    differences: Sequence[tuple[Symptom, Difference]]
+
+    @property
+    def key(self) -> ApiKey:
+        return ApiKey(self.step.request.API_KEY)
+
+
+def _send(client: Client, step: Step, request: Any) -> Any:
+    if step.version not in client.versions.get(request.API_KEY, ()):
+        raise RefusedError("the cluster does not offer this version")
+    if step.how == "end_join":
+        return client.end_join(request.group_id)
+    return getattr(client, step.how)(request, step.version)
+
+
+def record_again(episode: Episode, client: Client) -> Episode | None:
+    """Return an episode with the responses of a client's cluster, or None if its steps make no sense there."""
+    translation, steps = Translation(episode, client, is_strict=False), []
+    for step in episode.steps:
+        request = translation.of(step.request, step)
+        try:
+            response = _send(client, step, request)
+        except RefusedError:
+            return None
+        if response is NO_RESPONSE:
+            return None
+        translation.learn(step, response)
+        steps.append(step._replace(request=request, response=response))
+    return Episode(client.allowed.prefix, episode.now_ms, steps, dict(client.allowed.topic_names))
+
+
+def is_rejected(step: Step) -> bool:
+    """Return whether every part of a request has failed, so that it has changed nothing."""
+    if isinstance(step.response, str | None):
+        return False
+    codes = [value for _, field, value in walk(step.response, step.version) if field.attr.endswith("error_code")]
+    if step.request.API_KEY in (K.OFFSET_DELETE, K.LEAVE_GROUP) and codes[0] == ErrorCode.NONE:
+        del codes[0]  # Their entries have the errors.
+    return bool(codes) and all(codes) and ErrorCode.MEMBER_ID_REQUIRED not in codes
+
+
+@dataclass
+class Playback:
+    """Compares a cluster's responses with the recorded ones, and goes on after a difference.
+
+    A read is repeated for `patience_s` while it has a difference that is not `known`, by id. `accepted` has the APIs
+    and errors of requests that the cluster is known not to reject; they are left out to keep the states alike.
+    """
+
+    episode: Episode
+    client: Client
+    patience_s: float = 0
+    pause_s: float = 0
+    known: Collection[str] = ()
+    accepted: Collection[tuple[int, str]] = ()
+    _diverged: set[str] = field(default_factory=set)
+    """The topics, groups and transactional ids whose states may differ. Their responses are no longer compared."""
+    _truncated: set[str] = field(default_factory=set)
+
+    def __iter__(self) -> Iterator[Compared]:
+        translation = Translation(self.episode, self.client, is_strict=True)
+        for position, step in enumerate(self.episode.steps):
+            key, request = ApiKey(step.request.API_KEY), translation.of(step.request, step)
+            subjects, changes = self._subjects(step), APIS[key].changes
+            if changes and is_rejected(step) and any((key, e) in self.accepted for e in error_names(step.response)):
+                continue
+            if key is K.DELETE_RECORDS:
+                self._truncated |= subjects
+            try:
+                if self._diverged and subjects <= self._diverged:
+                    continue
+                compared = self._compare(translation, position, step, request)
+            except RefusedError:
+                diverged = subjects if changes and not is_rejected(step) else set()
+            else:
+                yield compared
+                diverged = self._split(compared, subjects)
+            if diverged and any(kind == TRANSACTIONAL_ID for kind, _ in named(request, step.version)):
+                return  # A transaction reaches into topics and groups.
+            self._diverged |= diverged
+            real_time.sleep(self.pause_s * changes)
+
+    def _subjects(self, step: Step) -> set[str]:
+        """Return the groups that a request is about, or else its topics and transactional ids."""
+        names = list(named(step.request, step.version))
+        ids = values(step.request, step.version, ["topic_id"])
+        names += [(TOPIC, self.episode.topic_names[each]) for each in ids if each in self.episode.topic_names]
+        is_of_groups = APIS[step.request.API_KEY].route is Route.GROUP
+        return {name for kind, name in names if kind == GROUP or not is_of_groups}
+
+    def _split(self, compared: Compared, subjects: set[str]) -> set[str]:
+        found = set()
+        for _, each in compared.differences:
+            is_of_state = APIS[compared.key].changes or (compared.step.note == STATE and each.field)
+            if is_of_state and splits_states(each):
+                found |= {name for name in subjects if name in each.where} or subjects
+        return found
+
+    def _compare(self, translation: Translation, position: int, step: Step, request: Any) -> Compared:
+        key, allowed, attempts = ApiKey(request.API_KEY), self.client.allowed, []
+        view = View(request, step.version, allowed.prefix, self.episode.now_ms, allowed.topic_names, self._truncated)
+
+        def is_settled() -> bool:
+            actual = _send(self.client, step, request)
+            translation.learn(step, actual)
+            expected = translation.of(step.response, step)
+            first: dict[str, Difference] = {}
+            for each in view.differences(expected, actual):
+                if not any(name in each.where for name in self._diverged):
+                    place = "".join(each.where.split("/")[:2]) if key not in (K.JOIN_GROUP, K.LEAVE_GROUP) else ""
+                    if place not in first or (splits_states(each) and not splits_states(first[place])):
+                        first[place] = each  # The other fields of the same thing mostly follow from this one.
+            found = [(symptom(key, each), each) for each in first.values()]
+            attempts.append(Compared(position, step._replace(request=request, response=expected), actual, found))
+            return APIS[key].changes or isinstance(actual, str) or all(each.id in self.known for each, _ in found)
+
+        if not poll(is_settled, lambda: self.patience_s):
+            self.known = {*self.known, *(each.id for each, _ in attempts[-1].differences)}
+        return attempts[-1]

@@ -1,0 +1,135 @@
+"""Turns what a search has seen into the cases, abilities and coverage of a report.
+
+Each cause is a case. So is each API without a cause: it has passed, or was skipped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+from pykraft.conformance.case import Level
+from pykraft.conformance.endpoint.apis import APIS, GROUPS
+from pykraft.conformance.endpoint.discovery import Target
+from pykraft.conformance.endpoint.search import Tally
+from pykraft.conformance.endpoint.wording import Wording, version_ranges
+from pykraft.conformance.report import Ability, Coverage, Result, Verdict, exchanges
+from pykraft.conformance.runner import PASSED_BYTES_MAX, UNREACHABLE
+from pykraft.controller.releases import RELEASES, Release
+from pykraft.protocol.api import ApiKey, api_name
+from pykraft.protocol.errors import ProtocolError
+
+K = ApiKey
+ABILITIES: Final[Mapping[str, tuple[Sequence[ApiKey], Sequence[ApiKey]]]] = {
+    "describe topics": ([K.METADATA], [K.DESCRIBE_CLUSTER, K.DESCRIBE_TOPIC_PARTITIONS]),
+    "manage topics": ([K.CREATE_TOPICS, K.DELETE_TOPICS], [K.CREATE_PARTITIONS]),
+    "change topic configs": ([K.DESCRIBE_CONFIGS, K.INCREMENTAL_ALTER_CONFIGS], [K.ALTER_CONFIGS]),
+    "store records": ([K.PRODUCE], []),
+    "serve records": ([K.FETCH], []),
+    "look up offsets": ([K.LIST_OFFSETS], [K.OFFSET_FOR_LEADER_EPOCH]),
+    "delete records": ([K.DELETE_RECORDS], []),
+    "keep committed offsets": ([K.OFFSET_COMMIT, K.OFFSET_FETCH], [K.FIND_COORDINATOR, K.OFFSET_DELETE]),
+    "run classic groups": ([K.JOIN_GROUP, K.SYNC_GROUP, K.HEARTBEAT], [K.LEAVE_GROUP]),
+    "run KIP-848 groups": ([K.CONSUMER_GROUP_HEARTBEAT], [K.CONSUMER_GROUP_DESCRIBE]),
+    "manage groups": ([K.DESCRIBE_GROUPS, K.LIST_GROUPS], [K.DELETE_GROUPS]),
+    "give out producer ids": ([K.INIT_PRODUCER_ID], [K.DESCRIBE_PRODUCERS]),
+    "run transactions": ([K.ADD_PARTITIONS_TO_TXN, K.END_TXN], [K.DESCRIBE_TRANSACTIONS, K.LIST_TRANSACTIONS]),
+    "commit offsets in transactions": ([K.ADD_OFFSETS_TO_TXN, K.TXN_OFFSET_COMMIT], []),
+}
+"""For each ability, the APIs that all have to work, and those of its details."""
+NOT_IN_THE_SUITE: Final = "not part of the suite"
+NOT_OFFERED: Final = "not offered by the target"
+_FAULTY: Final = (Verdict.FAIL, Verdict.WARN, Verdict.KNOWN)
+
+
+class Results:
+    """The results of a search. With `is_strict`, a cause of level SHOULD is a failure."""
+
+    def __init__(self, tally: Tally, target: Target, release: Release, *, is_strict: bool) -> None:
+        self._tally, self._target, self._release, self._is_strict = tally, target, release, is_strict
+
+    def cases(self) -> list[Result]:
+        """Return the cases in the order of their groups."""
+        found = [self._cause(id_) for id_ in sorted(self._tally.causes)]
+        faulty = {key for each in found if each.verdict in _FAULTY for key in self._apis(each.id)}
+        found += [self._api(key) for key in APIS if key not in faulty]
+        return sorted(found, key=lambda each: list(GROUPS).index(each.group))
+
+    def outage(self, error: Exception) -> Result:
+        """Return the failure of a target that has ended during the run."""
+        last = ", ".join(dict.fromkeys(self._target.endpoint.unanswered))
+        reason = f"{error}; the last requests without a response were {last}" if last else str(error)
+        return self._result("E-TOP-DOWN", Level.MUST, UNREACHABLE, Verdict.FAIL, cause=UNREACHABLE, reason=reason)
+
+    def abilities(self, cases: Sequence[Result]) -> Iterator[Ability]:
+        """Yield the abilities whose APIs are among the cases."""
+        for name, (needed, details) in ABILITIES.items():
+            keys = {*needed, *details}
+            own = [each for each in cases if keys & set(self._apis(each.id)) or each.id in map(_id_of, keys)]
+            ids, departures = [each.id for each in own], [each.id for each in own if each.verdict in _FAULTY]
+            lacking = [key for key in needed if key not in self._tally.working]
+            if not own:
+                continue
+            if not lacking:
+                yield Ability(name, True, ", ".join(departures), ids, departures)
+            elif missing := [api_name(key) for key in lacking if key not in self._target.listed]:
+                yield Ability(name, False, f"{missing[0]} is missing", ids)
+            elif any(each.level == Level.MUST and lacking[0] in self._apis(each.id) for each in own):
+                yield Ability(name, False, f"no {api_name(lacking[0])} has succeeded", ids)
+            else:
+                yield Ability(name, None, self._why_not(lacking[0]) or "no valid request was compared", ids)
+
+    def coverage(self) -> Iterator[Coverage]:
+        """Yield each API of the suite, and then the target's other ones."""
+        listed = self._target.listed
+        for key in dict.fromkeys([*APIS, *sorted(listed)]):
+            name = f"API {key}"
+            with suppress(ProtocolError):
+                name = api_name(key)
+            compared: Mapping[int, int] = self._tally.compared.get(ApiKey(key), {}) if key in APIS else {}
+            offered = range(listed[key][0], min(listed[key][1], 99) + 1) if key in listed else ()
+            others = [each for each in offered if each not in compared]
+            why = self._why_not(ApiKey(key)) if key in APIS else NOT_IN_THE_SUITE
+            yield Coverage(name, sum(compared.values()), sorted(compared), others, why)
+
+    def _apis(self, id_: str) -> list[ApiKey]:
+        return sorted({key for key, _ in self._tally.sightings.get(id_, ())})
+
+    def _why_not(self, key: ApiKey) -> str | None:
+        if self._tally.compared.get(key):
+            return None
+        if key not in self._target.listed:
+            return NOT_OFFERED
+        return self._target.switched_off.get(key, "no request of this run was compared")
+
+    def _result(self, id_: str, level: Level, title: str, verdict: Verdict, **fields: Any) -> Result:
+        source = f"the responses of release {self._release}"
+        return Result(id_, id_.rpartition("-")[0], level, title, source, str(RELEASES[0]), None, verdict, **fields)
+
+    def _api(self, key: ApiKey) -> Result:
+        why, title = self._why_not(key), f"{api_name(key)} gets the responses that Kafka gives"
+        missing = [api_name(key)] * (why == NOT_OFFERED)
+        verdict = Verdict.SKIP if why else Verdict.PASS
+        return self._result(_id_of(key), Level.MUST, title, verdict, reason=why, missing=missing)
+
+    def _cause(self, id_: str) -> Result:
+        evidence, sightings = self._tally.causes[id_], self._tally.sightings[id_]
+        wording, level, title = Wording(evidence), evidence.level, evidence.symptom.title_for(self._apis(id_))
+        verdict = Verdict.FAIL if level is Level.MUST or self._is_strict else Verdict.WARN
+        reason = wording.explanation()
+        if level is Level.KAFKA:
+            verdict = Verdict.SKIP
+            reason = f"Kafka {evidence.like} responds as the target does" if evidence.like else "only Kafka's habit"
+        versions = {key: version_ranges(each for own, each in sightings if own is key) for key in self._apis(id_)}
+        row = wording.row()
+        return self._result(
+            id_, level, title, verdict, expected=row.expected, got=row.actual, rows=[row], reason=reason,
+            cause=None if level is Level.KAFKA else title, sequence=list(wording.sequence()),
+            seen="; ".join(f"{api_name(key)} v{each}" for key, each in versions.items()),
+            wire=exchanges(evidence.traffic, PASSED_BYTES_MAX),
+        )  # fmt: skip
+
+
+def _id_of(key: ApiKey) -> str:
+    return f"{APIS[key].group}-{api_name(key)}"

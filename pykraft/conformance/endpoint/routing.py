@@ -1,0 +1,53 @@
+"""Splits a request among the brokers that have to get it, and joins their responses."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from msgspec.structs import replace
+
+from pykraft.conformance.endpoint.messages import fields_of
+
+
+def by_leader(request: Any, version: int, leader: Callable[[str | bytes, int], int]) -> dict[int, Any]:
+    """Return the request for each broker. `leader` takes the name or id of a topic, and a partition."""
+    outer, topics = _first_list(request, version)
+    shares = defaultdict(list)
+    for topic in topics:
+        inner, partitions = _first_list(topic, version)
+        own = defaultdict(list)
+        for each in partitions:
+            own[leader(_key(topic, version), _key(each, version))].append(each)
+        for node, entries in own.items():
+            shares[node].append(replace(topic, **{inner: entries}))
+    return {node: replace(request, **{outer: entries}) for node, entries in shares.items()}
+
+
+def by_coordinator(request: Any, version: int, coordinator: Callable[[str], int]) -> dict[int, Any]:
+    """Return the request for each broker, of one that has a list of groups or of transactional ids."""
+    name, entries = _first_list(request, version)
+    shares = defaultdict(list)
+    for each in entries:
+        shares[coordinator(_key(each, version))].append(each)
+    return {node: replace(request, **{name: own}) for node, own in shares.items()}
+
+
+def joined(responses: Sequence[Any], version: int) -> Any:
+    """Return one response with the entries of all, or the first that has failed as a whole."""
+    for each in responses:
+        if len(responses) == 1 or isinstance(each, str) or getattr(each, "error_code", False):
+            return each
+    lists = [each.attr for each in fields_of(responses[0].__class__, version) if each.is_array and each.struct]
+    return replace(responses[0], **{name: [e for each in responses for e in getattr(each, name)] for name in lists})
+
+
+def _first_list(struct: Any, version: int) -> tuple[str, list[Any]]:
+    name = next(each.attr for each in fields_of(struct.__class__, version) if each.is_array)
+    return name, getattr(struct, name)
+
+
+def _key(entry: Any, version: int) -> Any:
+    """Return what names an entry: its first field."""
+    return entry if isinstance(entry, int | str) else getattr(entry, fields_of(entry.__class__, version)[0].attr)

@@ -1,0 +1,152 @@
+"""Runs episodes in rounds, and follows up each new kind of difference between two rounds.
+
+The episodes of a round run side by side, because a target may let each wait for seconds. They know only what earlier
+rounds have found, so the order in which they end changes nothing.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Sequence
+from concurrent.futures import Executor
+from dataclasses import dataclass, field
+from typing import Final
+
+from pykraft.conformance.endpoint.apis import TRANSACTIONS_V2_SINCE
+from pykraft.conformance.endpoint.clusters import Clusters
+from pykraft.conformance.endpoint.discovery import ASSIGNMENT_INTERVAL
+from pykraft.conformance.endpoint.findings import Symptom
+from pykraft.conformance.endpoint.generator.consumer_groups import ConsumerGroups
+from pykraft.conformance.endpoint.generator.requests import TOPICS
+from pykraft.conformance.endpoint.generator.themes import THEMES, Theme
+from pykraft.conformance.endpoint.generator.transactions import Transactions
+from pykraft.conformance.endpoint.investigation import Evidence, Investigation
+from pykraft.conformance.endpoint.playback import Compared, Playback
+from pykraft.conformance.endpoint.probes import probe_topic, switched_off, topic_layout
+from pykraft.conformance.endpoint.translation import Episode
+from pykraft.controller.configs.release_definitions import broker_definitions
+from pykraft.image.metadata_version import TRANSACTION_VERSION
+from pykraft.journal.request import error_names
+from pykraft.protocol.api import ApiKey
+
+K = ApiKey
+ROUNDS: Final = (2, 4, 5, 5)
+"""The number of episodes of each theme in the rounds of one seed."""
+WORKERS: Final = 10
+ATTEMPTS_MAX: Final = 3
+"""How many sightings of a difference are followed up in a round before it counts as not repeated."""
+
+
+@dataclass
+class Tally:
+    """What a run has seen so far. Causes are keyed by their ids."""
+
+    generated: int = 0
+    compared: dict[ApiKey, Counter[int]] = field(default_factory=lambda: defaultdict(Counter))
+    """The number of compared requests of each version."""
+    working: set[ApiKey] = field(default_factory=set)
+    """The APIs of which a request has succeeded on both sides."""
+    sightings: dict[str, Counter[tuple[ApiKey, int]]] = field(default_factory=lambda: defaultdict(Counter))
+    causes: dict[str, Evidence] = field(default_factory=dict)
+    seeds: dict[str, int] = field(default_factory=dict)
+    """The seed that has shown each cause."""
+    unrepeated: dict[str, str] = field(default_factory=dict)
+    """The titles of the differences that did not repeat."""
+
+
+class Search:
+    """Searches a target for differences in some `groups`. Only the causes that are `wanted` are followed up."""
+
+    def __init__(
+        self, clusters: Clusters, groups: Collection[str], wanted: Callable[[str], bool], patience_s: float,
+        show: Callable[[str], None],
+    ) -> None:  # fmt: skip
+        self.tally = Tally()
+        self.offered: dict[ApiKey, Sequence[int]] = {}
+        """The versions that both the target and the reference serve."""
+        self._clusters, self._groups, self._wanted = clusters, groups, wanted
+        self._patience_s, self._show = patience_s, show
+        self._known: set[str] = set()
+        self._accepted: set[tuple[int, str]] = set()
+
+    def prepare(self) -> None:
+        """Try out the target and start the reference. Raises TargetError, UnreachableError, ConfigError."""
+        clusters, target = self._clusters, self._clusters.target
+        with clusters.client(target.endpoint) as client:
+            target.settings["num.partitions"] = str(probe_topic(client))
+            target.switched_off = switched_off(client)
+        with clusters.client(clusters.reference()) as client:
+            lacking = dict.fromkeys(switched_off(client), f"Kafka {clusters.release} does not serve it: see --release")
+        target.switched_off = lacking | target.switched_off
+        for key, versions in target.endpoint.versions.items():
+            common = [each for each in versions if each in clusters.reference().versions.get(key, ())]
+            if common and key not in target.switched_off:
+                self.offered[key] = common
+
+    def run_round(self, pool: Executor, seed: int, number: int) -> None:
+        """Run one of the ROUNDS of a seed. Raises UnreachableError."""
+        themes = [each for each in THEMES if each.runs(self.offered, self._groups)]
+        plans = [(each, f"{seed}-{number}-{at}") for at in range(ROUNDS[number]) for each in themes]
+        stage, played = f"seed {seed}, round {number + 1} of {len(ROUNDS)}", []
+        for done, each in enumerate(pool.map(lambda plan: self._episode(*plan), plans), 1):
+            self._show(f"{stage}: episode {done} of {len(plans)}")
+            played.append(each)
+        new: dict[str, list[tuple[Episode, Symptom]]] = defaultdict(list)
+        for episode, sequence in played:
+            self.tally.generated += len(episode.steps)
+            for at, compared in enumerate(sequence):
+                self._count(compared)
+                for symptom in (each for each, _ in compared.differences if each.id not in self._known):
+                    steps = [episode.steps[each.position] for each in sequence[: at + 1]]
+                    new[symptom.id].append((episode._replace(steps=steps), symptom))
+        for done, (id_, evidence) in enumerate(zip(new, pool.map(self._follow_up, new.values()), strict=True), 1):
+            self._show(f"{stage}: shortening difference {done} of {len(new)}")
+            if evidence is not None:
+                self.tally.causes[id_], self.tally.seeds[id_] = evidence, seed
+                self.tally.unrepeated.pop(id_, None)
+            elif self._wanted(id_):
+                episode, symptom = new[id_][0]
+                self.tally.unrepeated[id_] = symptom.title_for([episode.steps[-1].request.API_KEY])
+                continue
+            self._known.add(id_)
+        self._accepted |= {
+            (compared.key, difference.expected)
+            for _, sequence in played
+            for compared in sequence
+            for symptom, difference in compared.differences
+            if symptom.id in self._known and difference.actual == "NONE"
+        }
+
+    def _count(self, compared: Compared) -> None:
+        tally, key, version = self.tally, compared.key, compared.step.version
+        tally.compared[key][version] += 1
+        if not isinstance(compared.actual, str | None) and not error_names([compared.actual, compared.step.response]):
+            tally.working.add(key)
+        for each, _ in compared.differences:
+            tally.sightings[each.id][key, version] += 1
+
+    def _follow_up(self, sightings: Sequence[tuple[Episode, Symptom]]) -> Evidence | None:
+        for episode, symptom in sorted(sightings, key=lambda each: len(each[0].steps))[:ATTEMPTS_MAX]:
+            if self._wanted(symptom.id) and (
+                evidence := Investigation(self._clusters, episode, symptom, self._patience_s).run()
+            ):
+                return evidence
+        return None
+
+    def _episode(self, theme: Theme, seed: str) -> tuple[Episode, list[Compared]]:
+        clusters, target, offered = self._clusters, self._clusters.target, dict(self.offered)
+        if theme.recorder is Transactions and target.features.get(TRANSACTION_VERSION, 0) < 2:
+            for key in offered.keys() & TRANSACTIONS_V2_SINCE:
+                offered[key] = [each for each in offered[key] if each < TRANSACTIONS_V2_SINCE[key]] or offered[key]
+        defined = broker_definitions(clusters.release)
+        too_new = [name for name in TOPICS["strict"][0] if "timestamp" in name and f"log.{name}" not in defined]
+        with clusters.client(clusters.reference()) as client:
+            recorder = theme.recorder(client, offered, seed, client.allowed.prefix)
+            recorder.create_topics(topic_layout(offered), too_new)
+            if isinstance(recorder, ConsumerGroups) and target.settings.get(ASSIGNMENT_INTERVAL, "0") != "0":
+                recorder.assign_at_once()
+            recorder.generate()
+            episode = Episode(client.allowed.prefix, recorder.make.now_ms, recorder.steps, client.allowed.topic_names)
+        with clusters.client(target.endpoint, episode.prefix) as client:
+            playback = Playback(episode, client, self._patience_s, known=self._known, accepted=self._accepted)
+            return episode, list(playback)

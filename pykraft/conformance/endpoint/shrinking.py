@@ -1,0 +1,55 @@
+"""Shortens a sequence of requests while its last one still shows a difference."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any
+
+from msgspec.structs import replace
+
+from pykraft.conformance.endpoint.apis import APIS
+from pykraft.conformance.endpoint.generator.episodes import Step
+from pykraft.conformance.endpoint.messages import fields_of
+from pykraft.conformance.endpoint.playback import is_rejected
+
+
+def shrunk(steps: Sequence[Step], shows: Callable[[Sequence[Step]], bool]) -> Sequence[Step]:
+    """Return steps that pass the test `shows`, and from which no step and no entry of a list can be removed."""
+    changing = [each for each in steps[:-1] if APIS[each.request.API_KEY].changes and not is_rejected(each)]
+    for before in [], steps[:1], changing:
+        if len(before) < len(steps) - 1 and shows(shorter := [*before, steps[-1]]):
+            steps = shorter
+            break
+    steps = _with_fewer_steps(steps, shows)
+    for at in reversed(range(len(steps))):
+        while True:
+            requests = _smaller(steps[at].request, steps[at].version)
+            trials = ([*steps[:at], steps[at]._replace(request=each), *steps[at + 1 :]] for each in requests)
+            if (smaller := next(filter(shows, trials), None)) is None:
+                break
+            steps = smaller
+    return steps
+
+
+def _with_fewer_steps(steps: Sequence[Step], shows: Callable[[Sequence[Step]], bool]) -> Sequence[Step]:
+    size = max(1, len(steps) // 2)
+    while size:
+        end, before = len(steps) - 1, len(steps)
+        while end > 0:
+            if shows(shorter := [*steps[: max(0, end - size)], *steps[end:]]):
+                steps = shorter
+            end -= size
+        size = 1 if size == 1 and len(steps) < before else size // 2
+    return steps
+
+
+def _smaller(struct: Any, version: int) -> Iterator[Any]:
+    """Yield copies of a request in which a list is shorter. Only the configs of a new topic may become empty."""
+    for field in (each for each in fields_of(struct.__class__, version) if each.is_array):
+        entries = getattr(struct, field.attr) or []
+        lists: list[Any] = [[]] * (field.attr == "configs" and bool(entries) and hasattr(struct, "num_partitions"))
+        lists += [[each] for each in entries] * (len(entries) > 1)
+        lists += [[*entries[:at], *entries[at + 1 :]] for at in range(len(entries))] * (len(entries) > 2)
+        for at, entry in enumerate(entries if field.struct else ()):
+            lists += [[*entries[:at], each, *entries[at + 1 :]] for each in _smaller(entry, version)]
+        yield from (replace(struct, **{field.attr: each}) for each in lists)

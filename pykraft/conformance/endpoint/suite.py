@@ -1,0 +1,182 @@
+"""Runs the search against a target, prints the results and writes the reports."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from collections.abc import Collection, Iterator, Sequence
+from concurrent.futures import Executor, ThreadPoolExecutor
+from contextlib import ExitStack, redirect_stdout
+from dataclasses import dataclass
+from itertools import count
+
+from pykraft.common import real_time
+from pykraft.conformance import report
+from pykraft.conformance.causes import causes
+from pykraft.conformance.endpoint.apis import GROUPS
+from pykraft.conformance.endpoint.clusters import Clusters
+from pykraft.conformance.endpoint.connection import UnreachableError
+from pykraft.conformance.endpoint.discovery import Target, TargetError
+from pykraft.conformance.endpoint.findings import ID
+from pykraft.conformance.endpoint.results import Results
+from pykraft.conformance.endpoint.search import ROUNDS, WORKERS, Search
+from pykraft.conformance.endpoint.terminal import report_lines
+from pykraft.conformance.known import KnownFailures
+from pykraft.conformance.runner import SelectionError
+from pykraft.conformance.suite import SUITE_ERROR, Output, exit_code
+from pykraft.conformance.terminal import Status
+from pykraft.controller.releases import Release
+from pykraft.journal.text import utc
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """What a run searches for, and how long. `cases` and `skipped` have ids of groups or causes.
+
+    Without `duration_s`, the run has the rounds of one seed. Raises SelectionError.
+    """
+
+    seed: int
+    patience_s: float
+    duration_s: float | None = None
+    release: Release | None = None
+    cases: Sequence[str] = ()
+    skipped: Sequence[str] = ()
+    is_strict: bool = False
+
+    def __post_init__(self) -> None:
+        _require_ids({*self.cases, *self.skipped} - GROUPS.keys())
+        if not self.groups:
+            raise SelectionError("--case and --skip leave nothing to compare")
+
+    @property
+    def groups(self) -> set[str]:
+        """The groups that the run has to compare."""
+        return {each for each in GROUPS if any(case.startswith(each) for case in self.cases or [each])} - {
+            *self.skipped
+        }
+
+    def includes(self, id_: str) -> bool:
+        """Return whether a case is selected."""
+        names = {id_, id_.rpartition("-")[0]}
+        return (not self.cases or not names.isdisjoint(self.cases)) and names.isdisjoint(self.skipped)
+
+
+def _require_ids(ids: Collection[str]) -> None:
+    for each in sorted(ids):
+        if not (found := ID.fullmatch(each)) or found[1] not in GROUPS:
+            raise SelectionError(f"{each} is not the id of a cause; the groups are {', '.join(GROUPS)}")
+
+
+def run_endpoint(target: Target, plan: Plan, output: Output, arguments: Sequence[str]) -> int:
+    """Compare a target with the reference, print the results, and return the exit code.
+
+    `arguments` are those that a rerun shares with this run. Raises PykraftError, OSError.
+    """
+    output.check_files()
+    known = KnownFailures()
+    if output.known_failures is not None:
+        known = KnownFailures.of_file(output.known_failures, rewrite=output.rewrite_known)
+        _require_ids(known.listed)
+    with ExitStack() as stack:
+        run = _Run(Clusters(target, plan.release or target.nearest_release, stack), plan, arguments)
+        run.search()
+    made = run.report(known)
+    with redirect_stdout(sys.stderr if output.json else sys.stdout):
+        output.show(report_lines(made, verbose=output.verbose))
+    if run.is_interrupted:
+        return SUITE_ERROR
+    output.write(made)
+    if output.rewrite_known and output.known_failures is not None and run.outage is None:
+        known.listed = {id_: note for id_, note in known.listed.items() if not plan.includes(id_)}
+        known.write(output.known_failures, made.cases)
+    if run.outage is None and not any(each.verdict is not report.Verdict.SKIP for each in run.cases_of_groups):
+        raise TargetError("the target offers none of the selected APIs, so nothing was compared")
+    return exit_code(made)
+
+
+class _Run:
+    def __init__(self, clusters: Clusters, plan: Plan, arguments: Sequence[str]) -> None:
+        self.is_interrupted = False
+        self.outage: UnreachableError | None = None
+        self._clusters, self._plan, self._arguments, self._status = clusters, plan, arguments, Status(sys.stderr)
+        self._search = Search(clusters, plan.groups, plan.includes, plan.patience_s, self._status.show)
+        self._results = Results(self._search.tally, clusters.target, clusters.release, is_strict=plan.is_strict)
+        self._began_ms, self._begun_s = real_time.time_ms(), real_time.monotonic()
+
+    def search(self) -> None:
+        """Only the pool's threads send requests, so Ctrl-C cuts off neither a request nor a clean-up."""
+        with ThreadPoolExecutor(WORKERS, "pykraft endpoint") as pool:
+            try:
+                self._status.show("trying out topics and coordinators")
+                pool.submit(self._search.prepare).result()
+                self._run_rounds(pool)
+            except UnreachableError as error:
+                self.outage = error
+            except KeyboardInterrupt:
+                self.is_interrupted = True
+                self._status.clear()
+                sys.stderr.write(f"Interrupted: removing the topics and groups of {self._clusters.prefix}*\n")
+            finally:
+                self._clusters.target.endpoint.stop.set()
+                self._status.clear()
+
+    def _run_rounds(self, pool: Executor) -> None:
+        plan = self._plan
+        for seed in [plan.seed] if plan.duration_s is None else count(plan.seed):
+            for number in range(len(ROUNDS)):
+                self._search.run_round(pool, seed, number)
+                is_late = plan.duration_s is not None and real_time.monotonic() - self._begun_s >= plan.duration_s
+                if is_late or (plan.cases and self._search.tally.causes.keys() >= set(plan.cases)):
+                    return
+
+    @property
+    def cases_of_groups(self) -> list[report.Result]:
+        return [each for each in self._results.cases() if each.group in self._plan.groups]
+
+    def _command(self, *words: str) -> str:
+        return shlex.join(["pykraft", "conformance", "endpoint", *self._arguments, *words])
+
+    def report(self, known: KnownFailures) -> report.Report:
+        plan, target, tally = self._plan, self._clusters.target, self._search.tally
+        cases = [each for each in self.cases_of_groups if plan.includes(each.id)]
+        for each in (each for each in cases if each.id in tally.causes):
+            each.rerun = self._command("--seed", str(tally.seeds[each.id]), "--case", each.id)
+            known.apply(each)
+            if each.verdict is report.Verdict.KNOWN:
+                each.reason = each.reason or each.title
+        if self.outage is not None:
+            cases.insert(0, self._results.outage(self.outage))
+        words = ["--seed", str(plan.seed), *([] if plan.duration_s is None else ["--duration", f"{plan.duration_s:g}"])]
+        for flag, ids in ("--case", plan.cases), ("--skip", plan.skipped):
+            words += (word for each in ids for word in (flag, each))
+        facts = report.Target(
+            "endpoint", None, str(target.address), target.cluster_id, None, str(self._clusters.release), None,
+            dict(target.listed),
+        )  # fmt: skip
+        options = {
+            "strict": plan.is_strict, "seed": plan.seed, "duration": plan.duration_s, "prefix": self._clusters.prefix,
+            "brokers": len(target.endpoint.brokers), "generated": tally.generated,
+        }  # fmt: skip
+        return report.Report(
+            suite=report.SUITE, time=utc(self._began_ms), command=self._command(*words), target=facts, options=options,
+            seconds=round(real_time.monotonic() - self._begun_s, 3), summary=report.summary(cases), groups=GROUPS,
+            cases=cases, abilities=list(self._results.abilities(cases)), causes=causes(cases),
+            coverage=list(self._results.coverage()), notes=list(self._notes(known)),
+        )  # fmt: skip
+
+    def _notes(self, known: KnownFailures) -> Iterator[str]:
+        tally, clusters = self._search.tally, self._clusters
+        if self.is_interrupted:
+            yield "The run was interrupted, so it may have missed differences."
+        if left_out := tally.generated - sum(each.total() for each in tally.compared.values()):
+            yield (
+                f"{left_out} of {tally.generated} requests were left out, because they depend on a difference or on a"
+                " missing API. A fix may uncover further causes."
+            )
+        for title in tally.unrepeated.values():
+            yield f"This difference did not repeat, and is not counted: {title}."
+        if gone := sorted(each for each in known.listed if self._plan.includes(each) and each not in tally.causes):
+            yield f"These known failures were not seen, and --rewrite-known removes them: {', '.join(gone)}."
+        if clusters.left:
+            yield f"The target may still have {' and '.join(sorted(clusters.left))} named {clusters.prefix}*."

@@ -1,0 +1,106 @@
+"""A run as text: a line for each cause, the abilities, the evidence, what was compared, and a summary."""
+
+from __future__ import annotations
+
+import textwrap
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from pykraft.conformance.case import Level
+from pykraft.conformance.endpoint.results import NOT_IN_THE_SUITE
+from pykraft.conformance.endpoint.wording import version_ranges
+from pykraft.conformance.report import Report, Result, Verdict
+from pykraft.conformance.terminal import Line, ability_lines
+from pykraft.conformance.transcript import text_lines
+
+_WIDTH: Final = 120
+_SECTIONS: Final = {
+    Verdict.FAIL: ("Wrong behaviour", "bad", "failure"),
+    Verdict.WARN: ("Warnings", "warn", "warning"),
+    Verdict.KNOWN: ("Known failures", "warn", "known failure"),
+    Verdict.SKIP: ("Allowed differences", "quiet", "allowed difference"),
+}
+"""The heading, the tone and the noun of the causes with each verdict."""
+
+
+def report_lines(report: Report, *, verbose: bool) -> Iterator[Line]:
+    """Yield the whole report."""
+    causes = {
+        verdict: [each for each in report.cases if each.verdict is verdict and (each.cause or each.rows)]
+        for verdict in _SECTIONS
+    }
+    in_full = list(_SECTIONS) if verbose else [Verdict.FAIL, Verdict.WARN]
+    brokers = _counted(report.options["brokers"], "broker")
+    yield [(f"endpoint at {report.target.address}, {brokers}, compared with Kafka {report.target.version}", "title")]
+    for section in (
+        *(_overview(found) for verdict, found in causes.items() if found and (verbose or verdict is not Verdict.SKIP)),
+        ability_lines(report),
+        *(_evidence(each, verbose=verbose) for verdict in in_full for each in causes[verdict]),
+        _coverage(report, verbose=verbose),
+        (line for each in report.notes for line in _labelled("Note: ", each)),
+    ):
+        if lines := list(section):
+            yield []
+            yield from lines
+    compared = [each.requests for each in report.coverage if each.requests]
+    counts = [_counted(len(found), _SECTIONS[verdict][2]) for verdict, found in causes.items() if found]
+    yield []
+    yield [
+        (f"{_counted(sum(compared), 'request')} of {_counted(len(compared), 'API')} compared: ", ""),
+        (", ".join(counts) or "no difference", "bad" if causes[Verdict.FAIL] else "good"),
+        (f"{' (see -v)' * bool(causes[Verdict.SKIP] and not verbose)}   {report.seconds:.0f} s", ""),
+    ]
+
+
+def _counted(count: int, noun: str) -> str:
+    return f"{count} {noun}{'s' * (count != 1)}"
+
+
+def _heading(result: Result) -> Line:
+    return [(f"{result.id}  {result.level:<{len(Level.SHOULD)}}  ", _SECTIONS[result.verdict][1]), (result.title, "")]
+
+
+def _overview(results: Sequence[Result]) -> Iterator[Line]:
+    yield [(_SECTIONS[results[0].verdict][0], "title")]
+    yield from ([("  ", ""), *_heading(each)] for each in results)
+
+
+def _labelled(label: str, words: str, tone: str = "") -> Iterator[Line]:
+    lines = textwrap.wrap(words, _WIDTH - len(label), break_long_words=False, break_on_hyphens=False)
+    for number, line in enumerate(lines):
+        yield [(" " * len(label) if number else label, "quiet"), (line, tone)]
+
+
+def _evidence(result: Result, *, verbose: bool) -> Iterator[Line]:
+    yield _heading(result)
+    for number, request in enumerate(result.sequence or (), 1):
+        yield from _labelled(f"  {number}. ", request)
+    for row in result.rows:
+        yield from _labelled("  field     ", row.field + (f" of {row.part}" if row.part else ""))
+        yield from _labelled("  expected  ", row.expected, "good")
+        yield from _labelled("  actual    ", row.actual, "bad")
+    yield from _labelled("  reason    ", result.reason or "")
+    yield from _labelled("  seen in   ", result.seen or "")
+    if result.rerun:
+        yield [("  rerun     ", "quiet"), (result.rerun, "")]
+    if verbose:
+        yield from ([(f"  {line}", "quiet")] for line in text_lines(result.wire))
+
+
+def _coverage(report: Report, *, verbose: bool) -> Iterator[Line]:
+    rows = [("API", "requests", "versions compared", "offered, not compared")]
+    left_out: dict[str, list[str]] = {}
+    for each in report.coverage:
+        if each.reason is None:
+            rows.append(
+                (each.api, str(each.requests), version_ranges(each.compared), version_ranges(each.not_compared))
+            )
+        else:
+            left_out.setdefault(each.reason, []).append(each.api)
+    width = max(len(row[2]) for row in rows)
+    for number, (api, requests, compared, others) in enumerate(rows):
+        yield [(f"{api:<24}{requests:>8}  {compared:<{width}}  {others}".rstrip(), "" if number else "title")]
+    for why, names in left_out.items():
+        is_brief = why == NOT_IN_THE_SUITE and not verbose
+        listed = f"{_counted(len(names), 'other API')}, which -v lists" if is_brief else ", ".join(names)
+        yield from _labelled("Not compared: ", f"{listed} ({why})")

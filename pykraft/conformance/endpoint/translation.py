@@ -1,0 +1,119 @@
+"""Turns the names, ids and epochs of a recorded episode into those of the cluster that gets it again."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from pykraft.broker.storage.record_batch import split_batches, with_crc
+from pykraft.conformance.endpoint.client import Client
+from pykraft.conformance.endpoint.generator.episodes import Step
+from pykraft.conformance.endpoint.messages import mapped, role, values
+from pykraft.log.batch import HEADER_SIZE, read_header
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.layout import Field
+
+K = ApiKey
+_NOT_ISSUED: Final = 1 << 62
+
+
+class Episode(NamedTuple):
+    """Recorded steps. `topic_names` has the topics by id, in the order of their creation."""
+
+    prefix: str
+    now_ms: int
+    steps: Sequence[Step]
+    topic_names: Mapping[bytes, str]
+
+
+class Translation:
+    """Pairs what two clusters choose freely. Epochs may count differently; if `is_strict`, they must rise together."""
+
+    def __init__(self, episode: Episode, client: Client, *, is_strict: bool) -> None:
+        self._episode, self._client, self._is_strict = episode, client, is_strict
+        self._prefixes = episode.prefix, client.allowed.prefix
+        self._members: dict[str, str] = {}
+        self._producers = {-1: -1}
+        self._epochs: dict[object, list[tuple[int, int]]] = defaultdict(list)
+        """The pairs of recorded and actual epochs, by producer id, group id or member id."""
+
+    def of(self, message: Any, step: Step) -> Any:
+        """Return a copy of a step's request or response."""
+        if isinstance(message, str | None):
+            return message
+        return mapped(message, partial(self._value, getattr(step.request, "group_id", None)))
+
+    def learn(self, step: Step, actual: Any) -> None:
+        """Pair the values in the recorded and in the actual response."""
+        recorded, key = step.response, step.request.API_KEY
+        if isinstance(recorded, str | None) or isinstance(actual, str | None):
+            return
+        if key in (K.JOIN_GROUP, K.DESCRIBE_GROUPS, K.CONSUMER_GROUP_HEARTBEAT):
+            old, new = (dict.fromkeys(values(each, step.version, ["member_id"])) for each in (recorded, actual))
+            self._members |= zip(
+                [each for each in old if each and each not in self._members and each != "unknown"],
+                [each for each in new if each and each not in self._members.values() and each != "unknown"],
+                strict=False,
+            )
+        if key == K.DELETE_GROUPS:
+            for each in (each for each in recorded.results if not each.error_code):
+                self._epochs.pop(each.group_id, None)
+        if getattr(recorded, "error_code", 0) or getattr(actual, "error_code", 0):
+            return
+        if key == K.JOIN_GROUP:
+            self._pair(step.request.group_id, recorded.generation_id, actual.generation_id)
+        elif key == K.CONSUMER_GROUP_HEARTBEAT:
+            self._pair(recorded.member_id, recorded.member_epoch, actual.member_epoch, is_free=True)
+        elif key in (K.INIT_PRODUCER_ID, K.END_TXN) and actual.producer_id >= 0:
+            self._producers.setdefault(recorded.producer_id, actual.producer_id)
+            self._pair(recorded.producer_id, recorded.producer_epoch, actual.producer_epoch)
+
+    def _pair(self, owner: object, recorded: int, actual: int, *, is_free: bool = False) -> None:
+        pairs = self._epochs[owner]
+        is_in_step = not pairs or (recorded > pairs[-1][0]) == (actual > pairs[-1][1])
+        if min(recorded, actual) >= 0 and (is_in_step or is_free or not self._is_strict):
+            pairs.append((recorded, actual))
+
+    def _epoch(self, owner: object, value: int) -> int:
+        if value < 0 or not (pairs := self._epochs[owner]):
+            return value
+        return dict(pairs).get(value, max(0, value - pairs[-1][0] + pairs[-1][1]))
+
+    def _value(self, group_id: str | None, struct: Any, field: Field, value: Any) -> Any:
+        match role(field):
+            case "member_id" | "leader":
+                return self._members.get(value, value)
+            case "topic_id":
+                return self._topic_id(value)
+            case "producer_id" | "producer_id_filters":
+                return self._producers.get(value, _NOT_ISSUED)
+            case "producer_epoch":
+                return self._epoch(getattr(struct, field.attr.replace("epoch", "id")), value)
+            case "generation_id" | "generation_id_or_member_epoch" | "member_epoch":
+                is_of_member = self._epochs[struct.member_id]
+                return value and self._epoch(struct.member_id if is_of_member else group_id, value)
+            case "current_leader_epoch" | "leader_epoch" if value >= 0:
+                return value + max([0, *(each.partitions[0].leader_epoch for each in self._client.topics.values())])
+            case "records":
+                return b"".join(map(self._batch, split_batches(bytes(value))))
+        old, new = self._prefixes
+        if field.kind == "bytes":
+            return bytes(value).replace(old.encode(), new.encode())
+        return value.replace(old, new) if field.kind == "string" else value
+
+    def _topic_id(self, value: bytes) -> bytes:
+        if (name := self._episode.topic_names.get(value)) is None:
+            return value
+        recorded = [each for each, own in self._episode.topic_names.items() if own == name]
+        actual = [
+            each for each, own in self._client.allowed.topic_names.items() if own == name.replace(*self._prefixes)
+        ]
+        return dict(zip(recorded, actual, strict=False)).get(value, value)
+
+    def _batch(self, batch: bytes) -> bytes:
+        header = read_header(batch)
+        producer_id = self._producers.get(header.producer_id, _NOT_ISSUED)
+        epoch = self._epoch(header.producer_id, header.producer_epoch)
+        return with_crc(header._replace(producer_id=producer_id, producer_epoch=epoch), batch[HEADER_SIZE:])

@@ -1,0 +1,146 @@
+"""Requests and values as short texts, without the run's prefix and without what has its default."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import groupby
+from typing import Any, Final
+
+from pykraft.broker.storage.record_batch import decode_records
+from pykraft.conformance.endpoint.comparison import TOO_MANY
+from pykraft.conformance.endpoint.findings import camel_case, kind_of
+from pykraft.conformance.endpoint.generator.batches import CODECS
+from pykraft.conformance.endpoint.investigation import Evidence
+from pykraft.conformance.endpoint.messages import KEYS, fields_of, role, values
+from pykraft.conformance.rows import Comparison, text
+from pykraft.journal.request import error_names
+from pykraft.log.batch import COMPRESSION_MASK, read_header
+from pykraft.protocol.api import api_name
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.layout import Field
+from pykraft.ui.elements import shortened
+
+_TEXT_MAX: Final = 60
+_VALUE_MAX: Final = 160
+_ALWAYS: Final = frozenset({
+    *KEYS, "acks", "committed", "fetch_offset", "offset", "timestamp", "committed_offset", "member_epoch",
+    "generation_id", "config_operation", "num_partitions", "replication_factor", "transaction_timeout_ms",
+})  # fmt: skip
+_NEVER: Final = frozenset({"timeout_ms", "replica_id", "replica_state", "min_bytes", "resource_type"})
+_GRANTED: Final = ("member_id", "generation_id", "member_epoch", "producer_id", "producer_epoch", "base_offset")
+
+
+def version_ranges(versions: Iterable[int]) -> str:
+    """Return a text such as `0-3, 5`."""
+    runs = (
+        [each for _, each in run] for _, run in groupby(enumerate(sorted(versions)), lambda pair: pair[1] - pair[0])
+    )
+    return ", ".join(f"{run[0]}-{run[-1]}" if len(run) > 1 else str(run[0]) for run in runs)
+
+
+class Wording:
+    """Describes the evidence of one cause. Member ids that the target chose become `member-1` and so on."""
+
+    def __init__(self, evidence: Evidence) -> None:
+        self._evidence = evidence
+        members = dict.fromkeys(
+            member_id
+            for each in evidence.sequence
+            for message in (each.step.request, each.actual, each.step.response)
+            if not isinstance(message, str | None)
+            for member_id in values(message, each.step.version, ["member_id"])
+            if len(member_id or "") > len("unknown")
+        )
+        self._names = {each: f"member-{at}" for at, each in enumerate(members, 1)} | {evidence.prefix: ""}
+
+    def row(self) -> Comparison:
+        """Return the difference, expected beside actual."""
+        field, expected, actual, where = self._evidence.difference
+        if not field:
+            expected, actual = (each if isinstance(each, str) else kind_of(each) for each in (expected, actual))
+        elif field.endswith("error_code"):
+            codes = ErrorCode.__members__
+            expected, actual = (f"{codes[each]:d} {each}" if each in codes else each for each in (expected, actual))
+        name = f"{api_name(self._evidence.sequence[-1].key)}Response.{camel_case(field.replace(TOO_MANY, 'offset'))}"
+        expected, actual = (shortened(self._short(self._plain(each)), _VALUE_MAX) for each in (expected, actual))
+        return Comparison(name.rstrip("."), expected, actual, part=self._short(where).strip("/"))
+
+    def explanation(self) -> str | None:
+        """Return the reference's message about the error that the target lacks, if it has one."""
+        step = self._evidence.sequence[-1].step
+        if isinstance(step.response, str | None) or len(set(error_names(step.response))) != 1:
+            return None
+        return next(
+            (self._short(each) for each in values(step.response, step.version, ["error_message"]) if each), None
+        )
+
+    def sequence(self) -> Iterator[str]:
+        """Yield each request, with what later requests need of the target's response."""
+        for each in self._evidence.sequence:
+            step, outcome = each.step, each.actual or "waits"
+            request = "that has waited" if step.how == "end_join" else self._struct(step.request, step.version)
+            if not isinstance(outcome, str):
+                errors = dict.fromkeys(error_names(outcome))
+                granted = {name: values(outcome, step.version, [name])[:1] for name in _GRANTED if not errors}
+                shown = (f"{camel_case(name)}={found[0]}" for name, found in granted.items() if found)
+                outcome = " ".join([*errors, *shown])
+            is_told = outcome and each is not self._evidence.sequence[-1]
+            yield self._short(f"{api_name(each.key)} v{step.version} {request}{f' → {outcome}' if is_told else ''}")
+
+    def _short(self, words: str) -> str:
+        for name, short in self._names.items():
+            words = words.replace(name, short)
+        return words
+
+    def _plain(self, value: Any) -> str:
+        if isinstance(value, dict):
+            return "{" + " ".join(f"{camel_case(name)}={self._plain(each)}" for name, each in value.items()) + "}"
+        if isinstance(value, list | tuple):
+            return f"[{', '.join(map(self._plain, value))}]"
+        if isinstance(value, bytes):
+            return f'"{value.decode()}"' if value.isalnum() and len(value) < _TEXT_MAX else f"({len(value)} bytes)"
+        return "null" if value is None else text(value) or '""'
+
+    def _struct(self, struct: Any, version: int) -> str:
+        found = []
+        for field in fields_of(struct.__class__, version):
+            name, value = role(field), getattr(struct, field.attr)
+            is_idle = (name.endswith("max_bytes") and value >= 1 << 20) or (name == "topic_id" and not any(value))
+            is_idle |= value is None and name in ("transactional_id", "member_id", "name", "assignments")
+            if name not in _NEVER and not is_idle and (name in _ALWAYS or not field.is_default(value) or (
+                name == "producer_epoch" and value >= 0
+            )):  # fmt: skip
+                is_list = field.is_array and value is not None
+                shown = ", ".join(self._value(field, each, version) for each in (value if is_list else [value]))
+                found.append(f"{camel_case(name)}={f'[{shown}]' if is_list else shown}")
+        return " ".join(found)
+
+    def _value(self, field: Field, value: Any, version: int) -> str:
+        if field.struct is not None and value is not None:
+            return "{" + self._struct(value, version) + "}"
+        if field.kind == "records":
+            return _batch(value)
+        if field.attr == "topic_id":
+            return f"(of {self._evidence.topic_names.get(value, 'no topic')})"
+        if isinstance(value, str):
+            value = self._short(value)
+            return f"({len(value)} characters)" if len(value) > _TEXT_MAX else f'"{value}"'
+        if field.attr == "metadata":
+            return f"(subscribes to {value[8:-4].decode()})"
+        return self._plain(value)
+
+
+def _batch(batch: bytes) -> str:
+    header, records = read_header(batch), decode_records(batch)
+    first_ms = header.base_timestamp_ms
+    facts = {
+        f"{len(records)} record{'s' * (len(records) > 1)}": True,
+        list(CODECS)[header.attributes & COMPRESSION_MASK]: header.attributes & COMPRESSION_MASK,
+        f"{len(batch)} bytes": True,
+        "a null key": any(each.key is None for each in records),
+        f"time {first_ms} {' '.join(f'{each.timestamp_ms - first_ms:+d}' for each in records)}": True,
+        f"producer {header.producer_id} epoch {header.producer_epoch} sequence {header.base_sequence}": (
+            header.producer_id >= 0
+        ),
+    }
+    return f"({', '.join(fact for fact, holds in facts.items() if holds)})"
