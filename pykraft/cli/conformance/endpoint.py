@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import logging
 import signal
 from typing import Final
 
@@ -66,6 +67,7 @@ def _test_endpoint(options: argparse.Namespace) -> int:
     target = discover(options.bootstrap_server, options.timeout or TIMEOUT_S, client_security(options))
     arguments = ["--bootstrap-server", str(target.address), *["--strict"] * options.strict]
     arguments += given(options, "--command-config", "--release", "--timeout", "--settle-time")
+    logging.getLogger("pykraft.broker").setLevel(logging.ERROR)  # The reference would warn of the intended mistakes.
     before = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         return run_endpoint(target, plan, results, arguments)

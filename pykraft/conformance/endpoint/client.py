@@ -65,6 +65,8 @@ class Client:
         self.members: set[tuple[ApiKey, str, str]] = set()
         """The API, the group and the member id of each join."""
         self.traffic: list[Sent] = []
+        self.trailing_bytes: dict[tuple[int, int], int] = {}
+        """The bytes after the end of the last response of each API and version."""
         self.is_cleaning_up = False
         self.group_wait_s = endpoint.timeout_s
         """The response timeout of JoinGroup and SyncGroup."""
@@ -181,6 +183,7 @@ class Client:
             response = connection.exchange(request, version)
         if key in (K.JOIN_GROUP, K.CONSUMER_GROUP_HEARTBEAT):
             self._note_member(key, request.group_id, response)
+        self.trailing_bytes[key, version] = connection.trailing_bytes
         if response is CLOSED:
             self.endpoint.unanswered.append(f"{api_name(key)} v{version}")
         else:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from functools import cached_property
 from itertools import count
 from threading import Lock
 
@@ -16,13 +17,18 @@ from pykraft.controller.releases import Release
 class Clusters:
     """Starts each reference when it is first needed, and leaves its end to `stack`. Several threads may use it."""
 
-    def __init__(self, target: Target, release: Release, stack: ExitStack) -> None:
-        self.target, self.release = target, release
+    def __init__(self, target: Target, release: Release | None, stack: ExitStack) -> None:
+        self.target, self._chosen = target, release
         self.prefix = new_prefix()
         self.left: set[str] = set()
         """The kinds of things that could not be removed from the target."""
         self._stack, self._lock, self._numbers = stack, Lock(), count()
         self._references: dict[Release, Endpoint] = {}
+
+    @cached_property
+    def release(self) -> Release:
+        """The release of the reference. The nearest one depends on the probes of the target, so they come first."""
+        return self._chosen or self.target.nearest_release
 
     def reference(self, release: Release | None = None) -> Endpoint:
         """Return pykraft's cluster as the run's release, or as another one."""

@@ -35,7 +35,7 @@ _NOT_COMPARED: Final = frozenset({
 })  # fmt: skip
 _NOT_COMPARED_IN: Final[Mapping[int, Collection[str]]] = {
     K.CREATE_TOPICS: ("configs", "topic_config_error_code"),
-    K.DELETE_TOPICS: ("name", "topic_id"),
+    K.CONSUMER_GROUP_DESCRIBE: ("assignment", "member_epoch", "topic_name"),
     K.DESCRIBE_PRODUCERS: ("producer_epoch",),
     K.DESCRIBE_TRANSACTIONS: ("producer_epoch",),
     K.LEAVE_GROUP: ("member_id", "group_instance_id"),
@@ -87,6 +87,10 @@ class View:
             )
         if "transactional_id" in found:
             found = {"name": found.pop("transactional_id"), "producer": found.pop("producer_id"), **found}
+        if self.request.API_KEY == K.DELETE_TOPICS and "name" in found:
+            found = {"name": topic, "error_code": found["error_code"]}
+        elif self.request.API_KEY == K.LEAVE_GROUP and found.get("members") and found["error_code"] == "NONE":
+            found = found["members"][0]  # The error of the only member, where older versions have it.
         found.pop("resource_type", None)
         if "node_id" in found:
             found["has_node"] = found.pop("node_id") >= 0
@@ -130,6 +134,13 @@ class View:
         if key == K.DESCRIBE_GROUPS and found.get("group_state", "Stable") != "Stable":
             dropped = {"protocol_data"}
             found["members"] = [each | {"member_assignment": b"", "member_metadata": b""} for each in found["members"]]
+        elif key == K.CONSUMER_GROUP_DESCRIBE and "members" in found:
+            shares = (each for member in found["members"] for each in member["target_assignment"]["topic_partitions"])
+            assigned = sorted(f"{each['name']}-{index}" for each in shares for index in each["partitions"])
+            state = (
+                "Stable or Reconciling" if found["group_state"] in ("Stable", "Reconciling") else found["group_state"]
+            )
+            found = {"assigned_partitions": assigned} | found | {"group_state": state}
         elif key == K.CREATE_TOPICS and self.request.validate_only:
             dropped = {"has_topic_id"}
         elif key == K.FETCH and not self.request.isolation_level:

@@ -16,10 +16,11 @@ from pykraft.common.blocking import run_blocking
 from pykraft.conformance.endpoint.messages import message
 from pykraft.conformance.wire import CLIENT_ID, CONNECT_TIMEOUT_S, framed
 from pykraft.errors import PykraftError
-from pykraft.protocol.api import ApiKey
+from pykraft.protocol.api import ApiKey, response_class, response_header_version
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.frame import decode_response, encode_request
 from pykraft.protocol.messages.request_header import RequestHeaderData
+from pykraft.protocol.messages.response_header import ResponseHeaderData
 from pykraft.security.client import ClientSecurity
 
 CLOSED: Final = "a closed connection"
@@ -58,6 +59,8 @@ class Connection:
         self._socket: socket.socket | None = None
         self._received = bytearray()
         self._correlation_id = 0
+        self.trailing_bytes = 0
+        """The number of bytes after the end of the last response, which most clients ignore."""
 
     def close(self) -> None:
         if self._socket is not None:
@@ -80,6 +83,7 @@ class Connection:
         header = RequestHeaderData(request.API_KEY, version, self._correlation_id, CLIENT_ID)
         frame = framed(encode_request(header, request))
         self._record(frame, True)
+        self.trailing_bytes = 0
         with suppress(OSError):  # `receive` notices it.
             opened.settimeout(self._timeout_s)
             opened.sendall(frame)
@@ -126,7 +130,14 @@ class Connection:
     def _decode(self, frame: bytes) -> Any:
         if int.from_bytes(frame[:4]) != self._correlation_id:
             raise ProtocolError("its correlation id belongs to no request that expects a response")
-        return decode_response(frame, self._request.API_KEY, self._version).body
+        key, version = self._request.API_KEY, self._version
+        try:
+            return decode_response(frame, key, version).body
+        except ProtocolError:
+            _, begin = ResponseHeaderData.decode_prefix(frame, response_header_version(key, version))
+            response, end = response_class(key).decode_prefix(frame, version, begin)
+        self.trailing_bytes = len(frame) - end
+        return response
 
     def _open(self) -> socket.socket:
         host, security = self._address.host, self._security

@@ -56,13 +56,15 @@ class Target:
 
     @property
     def nearest_release(self) -> Release:
-        """The latest of the releases whose API versions are nearest to the target's."""
+        """The latest of the releases whose API versions are nearest to the target's, and that has its groups."""
 
         def distance(release: str) -> int:
             own = {key: each.max_version - each.latest_version_unstable for key, each in release_apis(release).items()}
             return sum(abs(own.get(key, -1) - self.listed[key][1]) for key in ApiKey if key in self.listed)
 
-        return Release.from_text(min(reversed(releases()), key=distance))
+        needs_new = K.CONSUMER_GROUP_HEARTBEAT in self.endpoint.versions.keys() - self.switched_off
+        fitting = [each for each in releases() if not needs_new or Release.from_text(each).has_new_group_coordinator]
+        return Release.from_text(min(reversed(fitting), key=distance))
 
 
 def new_prefix() -> str:
@@ -120,7 +122,9 @@ def _target(client: Client, address: HostPort) -> Target:
         features = {each.name: each.max_version_level for each in finalized}
     found = client.ask(K.METADATA, topics=[])
     if found is None or not found.brokers:
-        raise TargetError(f"{address} names no broker in response to Metadata; SASL needs --command-config")
+        raise TargetError(
+            f"{address} gives no valid response to Metadata that names a broker; SASL needs --command-config"
+        )
     endpoint.brokers = dict(sorted((each.node_id, HostPort(each.host, each.port)) for each in found.brokers))
     endpoint.controller_id = found.controller_id
     return Target(address, endpoint, listed, features, found.cluster_id)
@@ -140,10 +144,13 @@ def reference(target: Target, release: Release) -> Iterator[Endpoint]:
     """Run pykraft's cluster with the target's settings. Raises ConfigError for a value that it cannot obey."""
     creates = K.CREATE_TOPICS in target.endpoint.versions
     settings = target.settings | _OF_THE_REFERENCE | {"auto.create.topics.enable": str(not creates).lower()}
-    known = broker_definitions(release)
+    has_consumer_groups = release.has_new_group_coordinator
+    known = [key for key in broker_definitions(release) if has_consumer_groups or not key.startswith("group.consumer.")]
     overrides: dict[str, Any] = {key.replace(".", "_"): value for key, value in settings.items() if key in known}
     with cluster(1, release=str(release), **overrides) as running:
         endpoint = discover([HostPort.parse(running.bootstrap_servers)], _REFERENCE_TIMEOUT_S).endpoint
         endpoint.stop = target.endpoint.stop
-        endpoint.versions = {key: each for key, each in endpoint.versions.items() if creates or key != K.CREATE_TOPICS}
+        unused = [K.CREATE_TOPICS] * (not creates)
+        unused += [K.CONSUMER_GROUP_HEARTBEAT, K.CONSUMER_GROUP_DESCRIBE] * (not has_consumer_groups)
+        endpoint.versions = {key: each for key, each in endpoint.versions.items() if key not in unused}
         yield endpoint

@@ -16,6 +16,8 @@ from pykraft.protocol.api import ApiKey, api_name
 
 K = ApiKey
 ID: Final = re.compile(r"(E-[A-Z]{3})-[0-9A-F]{5}")
+TRAILING: Final = "bytes_after_the_end"
+"""The field of the difference that a frame is longer than its response."""
 _NONE: Final = "NONE"
 _PROTECTIVE: Final = frozenset({
     "OFFSET_OUT_OF_RANGE", "OUT_OF_ORDER_SEQUENCE_NUMBER", "INVALID_PRODUCER_EPOCH", "PRODUCER_FENCED",
@@ -30,6 +32,8 @@ _ALIKE: Final = (
     {"UNKNOWN_MEMBER_ID", "ILLEGAL_GENERATION"},
 )
 """Errors that clients handle in the same way."""
+_SHARED_CHECKS: Final = ("INVALID_CONFIG", "INVALID_PRODUCER_ID_MAPPING")
+"""Like a wrong error code, the lack of these checks usually has one cause for all APIs of a group."""
 _ESSENTIAL: Final = {
     K.METADATA: "topics partitions leader_id",
     K.PRODUCE: "responses partition_responses base_offset",
@@ -45,9 +49,9 @@ _ESSENTIAL: Final = {
 }
 """The fields of level MUST."""
 _OF_THE_STATE: Final = frozenset({
-    "base_offset", "log_append_time_ms", "low_watermark", "generation_id", "leader", "members", "group_state",
-    "assignment", "topic_partitions", "topics", "partitions", "configs", "value", "producer_id", "producer_epoch",
-    "transaction_state", "protocol_name",
+    "base_offset", "log_append_time_ms", "low_watermark", "generation_id", "leader", "members",
+    "group_state", "assigned_partitions", "topic_partitions", "topics", "partitions", "configs", "value",
+    "producer_id", "producer_epoch", "protocol_name",
 })  # fmt: skip
 
 
@@ -74,7 +78,7 @@ def symptom(key: ApiKey, difference: Difference) -> Symptom:
     elif name == "error_code":
         facts = expected, actual
         level, title = _of_errors(expected, actual)
-        if _NONE not in facts or expected == "INVALID_CONFIG":  # The APIs of a group usually share this code.
+        if _NONE not in facts or expected in _SHARED_CHECKS:
             scope = ""
     else:
         facts = name, ""
@@ -91,6 +95,10 @@ def splits_states(difference: Difference) -> bool:
     field, expected, actual, _ = difference
     if field.endswith("error_code"):
         return not {_NONE, "MEMBER_ID_REQUIRED"}.isdisjoint([expected, actual])
+    if field.endswith("transaction_state"):
+        return "Ongoing" in (expected, actual)
+    if field == "assignment":  # A coordinator may repeat an assignment.
+        return expected is not None
     return not field or field.rpartition(".")[2] in _OF_THE_STATE
 
 
@@ -135,6 +143,8 @@ def _of_errors(expected: str, actual: str) -> tuple[Level, str]:
 
 def _of_values(field: str, expected: Any, actual: Any) -> str:
     name = camel_case(field.rpartition(".")[2])
+    if field == TRAILING:
+        return "{} has bytes after the end of its response"
     if field.endswith(TOO_MANY):
         return "{} returns more batches than its byte limits allow"
     if ".records." in field:

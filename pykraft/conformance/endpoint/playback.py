@@ -12,7 +12,7 @@ from pykraft.conformance.endpoint.apis import APIS, Route
 from pykraft.conformance.endpoint.client import Client, poll
 from pykraft.conformance.endpoint.comparison import View
 from pykraft.conformance.endpoint.connection import NO_RESPONSE
-from pykraft.conformance.endpoint.findings import Symptom, splits_states, symptom
+from pykraft.conformance.endpoint.findings import TRAILING, Symptom, splits_states, symptom
 from pykraft.conformance.endpoint.generator.episodes import STATE, Step
 from pykraft.conformance.endpoint.messages import GROUP, TOPIC, TRANSACTIONAL_ID, named, values, walk
 from pykraft.conformance.endpoint.translation import Episode, Translation
@@ -142,6 +142,8 @@ class Playback:
                     place = "".join(each.where.split("/")[:2]) if key not in (K.JOIN_GROUP, K.LEAVE_GROUP) else ""
                     if place not in first or (splits_states(each) and not splits_states(first[place])):
                         first[place] = each  # The other fields of the same thing mostly follow from this one.
+            if excess := self.client.trailing_bytes.get((key, step.version)):
+                first[TRAILING] = Difference(TRAILING, 0, excess, "")
             found = [(symptom(key, each), each) for each in first.values()]
             attempts.append(Compared(position, step._replace(request=request, response=expected), actual, found))
             return APIS[key].changes or isinstance(actual, str) or all(each.id in self.known for each, _ in found)

@@ -11,12 +11,12 @@ from typing import Any, Final
 
 from pykraft.conformance.case import Level
 from pykraft.conformance.endpoint.apis import APIS, GROUPS
-from pykraft.conformance.endpoint.discovery import Target
+from pykraft.conformance.endpoint.clusters import Clusters
 from pykraft.conformance.endpoint.search import Tally
 from pykraft.conformance.endpoint.wording import Wording, version_ranges
 from pykraft.conformance.report import Ability, Coverage, Result, Verdict, exchanges
 from pykraft.conformance.runner import PASSED_BYTES_MAX, UNREACHABLE
-from pykraft.controller.releases import RELEASES, Release
+from pykraft.controller.releases import RELEASES
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ProtocolError
 
@@ -46,8 +46,8 @@ _FAULTY: Final = (Verdict.FAIL, Verdict.WARN, Verdict.KNOWN)
 class Results:
     """The results of a search. With `is_strict`, a cause of level SHOULD is a failure."""
 
-    def __init__(self, tally: Tally, target: Target, release: Release, *, is_strict: bool) -> None:
-        self._tally, self._target, self._release, self._is_strict = tally, target, release, is_strict
+    def __init__(self, tally: Tally, clusters: Clusters, *, is_strict: bool) -> None:
+        self._tally, self._target, self._clusters, self._is_strict = tally, clusters.target, clusters, is_strict
 
     def cases(self) -> list[Result]:
         """Return the cases in the order of their groups."""
@@ -78,7 +78,9 @@ class Results:
             elif any(each.level == Level.MUST and lacking[0] in self._apis(each.id) for each in own):
                 yield Ability(name, False, f"no {api_name(lacking[0])} has succeeded", ids)
             else:
-                yield Ability(name, None, self._why_not(lacking[0]) or "no valid request was compared", ids)
+                yield Ability(
+                    name, None, self._why_not(lacking[0]) or "no valid request had the expected response", ids
+                )
 
     def coverage(self) -> Iterator[Coverage]:
         """Yield each API of the suite, and then the target's other ones."""
@@ -104,7 +106,7 @@ class Results:
         return self._target.switched_off.get(key, "no request of this run was compared")
 
     def _result(self, id_: str, level: Level, title: str, verdict: Verdict, **fields: Any) -> Result:
-        source = f"the responses of release {self._release}"
+        source = f"the responses of release {self._clusters.release}"
         return Result(id_, id_.rpartition("-")[0], level, title, source, str(RELEASES[0]), None, verdict, **fields)
 
     def _api(self, key: ApiKey) -> Result:

@@ -15,7 +15,7 @@ from typing import Final
 from pykraft.conformance.endpoint.apis import TRANSACTIONS_V2_SINCE
 from pykraft.conformance.endpoint.clusters import Clusters
 from pykraft.conformance.endpoint.discovery import ASSIGNMENT_INTERVAL
-from pykraft.conformance.endpoint.findings import Symptom
+from pykraft.conformance.endpoint.findings import Symptom, splits_states
 from pykraft.conformance.endpoint.generator.consumer_groups import ConsumerGroups
 from pykraft.conformance.endpoint.generator.requests import TOPICS
 from pykraft.conformance.endpoint.generator.themes import THEMES, Theme
@@ -75,12 +75,11 @@ class Search:
         with clusters.client(target.endpoint) as client:
             target.settings["num.partitions"] = str(probe_topic(client))
             target.switched_off = switched_off(client)
-        with clusters.client(clusters.reference()) as client:
-            lacking = dict.fromkeys(switched_off(client), f"Kafka {clusters.release} does not serve it: see --release")
-        target.switched_off = lacking | target.switched_off
         for key, versions in target.endpoint.versions.items():
             common = [each for each in versions if each in clusters.reference().versions.get(key, ())]
-            if common and key not in target.switched_off:
+            if not common:
+                target.switched_off.setdefault(key, f"Kafka {clusters.release} serves none of these versions")
+            elif key not in target.switched_off:
                 self.offered[key] = common
 
     def run_round(self, pool: Executor, seed: int, number: int) -> None:
@@ -121,7 +120,7 @@ class Search:
         tally, key, version = self.tally, compared.key, compared.step.version
         tally.compared[key][version] += 1
         if not isinstance(compared.actual, str | None) and not error_names([compared.actual, compared.step.response]):
-            tally.working.add(key)
+            tally.working |= set() if any(splits_states(each) for _, each in compared.differences) else {key}
         for each, _ in compared.differences:
             tally.sightings[each.id][key, version] += 1
 

@@ -28,7 +28,7 @@ def shrunk(steps: Sequence[Step], shows: Callable[[Sequence[Step]], bool]) -> Se
             if (smaller := next(filter(shows, trials), None)) is None:
                 break
             steps = smaller
-    return steps
+    return _with_fewer_steps(steps, shows)
 
 
 def _with_fewer_steps(steps: Sequence[Step], shows: Callable[[Sequence[Step]], bool]) -> Sequence[Step]:

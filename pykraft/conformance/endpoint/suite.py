@@ -79,7 +79,7 @@ def run_endpoint(target: Target, plan: Plan, output: Output, arguments: Sequence
         known = KnownFailures.of_file(output.known_failures, rewrite=output.rewrite_known)
         _require_ids(known.listed)
     with ExitStack() as stack:
-        run = _Run(Clusters(target, plan.release or target.nearest_release, stack), plan, arguments)
+        run = _Run(Clusters(target, plan.release, stack), plan, arguments)
         run.search()
     made = run.report(known)
     with redirect_stdout(sys.stderr if output.json else sys.stdout):
@@ -101,7 +101,7 @@ class _Run:
         self.outage: UnreachableError | None = None
         self._clusters, self._plan, self._arguments, self._status = clusters, plan, arguments, Status(sys.stderr)
         self._search = Search(clusters, plan.groups, plan.includes, plan.patience_s, self._status.show)
-        self._results = Results(self._search.tally, clusters.target, clusters.release, is_strict=plan.is_strict)
+        self._results = Results(self._search.tally, clusters, is_strict=plan.is_strict)
         self._began_ms, self._begun_s = real_time.time_ms(), real_time.monotonic()
 
     def search(self) -> None:

@@ -48,7 +48,7 @@ class Wording:
             for each in evidence.sequence
             for message in (each.step.request, each.actual, each.step.response)
             if not isinstance(message, str | None)
-            for member_id in values(message, each.step.version, ["member_id"])
+            for member_id in values(message, each.step.version, ["member_id", "leader"])
             if len(member_id or "") > len("unknown")
         )
         self._names = {each: f"member-{at}" for at, each in enumerate(members, 1)} | {evidence.prefix: ""}

@@ -200,6 +200,7 @@ class Recorder:
             key, version = K.HEARTBEAT, 3  # Nothing tells whether another request would wait.
         known = [(each.member_id, each.group_instance_id) for each in self.oldest_first(group.members)]
         make.mistakes += group.group_state == "Dead"  # Whether a rejected request creates its group is only a habit.
+        make.mistakes += key is K.OFFSET_COMMIT and group.group_state == "CompletingRebalance"
         if key is K.JOIN_GROUP:
             self._join(version, group_id, known)
         else:

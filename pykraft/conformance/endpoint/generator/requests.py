@@ -198,13 +198,14 @@ class Requests:
         elif self.producers and self.rng.random() < 0.4:
             producer_id = self.rng.choice(self.producers)
             known = self.sequences.get((self.chosen_topic, self.chosen_partition, producer_id))
-            producer = (producer_id, *self.sequence(known))
+            producer = (producer_id, *self.sequence(producer_id, known))
         return self.batch(producer)
 
-    def sequence(self, known: tuple[int, int, int] | None) -> Any:
+    def sequence(self, producer_id: int, known: tuple[int, int, int] | None) -> Any:
         """Return the epoch and the sequence number of an idempotent producer's next batch."""
-        if known is None:
-            return 0, 0
+        latest = max((each[0] for key, each in self.sequences.items() if key[2] == producer_id), default=0)
+        if known is None or known[0] < latest:
+            return latest, 0
         epoch, last, following = known
         wrong = (epoch, following + 1), (epoch + 1, 0), (epoch + 1, 3), (max(0, epoch - 1), 0), (epoch, last)
         return self.pick([(epoch, following)], *wrong, rate=0.5)

@@ -19,8 +19,8 @@ K = ApiKey
 _Fields: TypeAlias = dict[str, Any]
 _Partition: TypeAlias = tuple[str, int]
 CHANGES: Final[Mapping[ApiKey, float]] = {
-    K.INIT_PRODUCER_ID: 5, K.ADD_PARTITIONS_TO_TXN: 14, K.PRODUCE: 26, K.ADD_OFFSETS_TO_TXN: 7, K.TXN_OFFSET_COMMIT: 12,
-    K.END_TXN: 12,
+    K.INIT_PRODUCER_ID: 7, K.ADD_PARTITIONS_TO_TXN: 14, K.PRODUCE: 26, K.ADD_OFFSETS_TO_TXN: 7, K.TXN_OFFSET_COMMIT: 7,
+    K.END_TXN: 16,
 }  # fmt: skip
 READS: Final[Mapping[ApiKey, float]] = {
     K.FETCH: 14, K.LIST_OFFSETS: 7, K.DESCRIBE_PRODUCERS: 3, K.OFFSET_FETCH: 9, K.DESCRIBE_TRANSACTIONS: 1,
@@ -54,10 +54,13 @@ class Transactions(Recorder):
     def take_turn(self) -> None:
         self.id = self.rng.choice(list(self.groups))
         self.act(self.weights if self.id in self.known else {K.INIT_PRODUCER_ID: 1})
+        if self.key is K.ADD_OFFSETS_TO_TXN:
+            for key in (each for each in (K.TXN_OFFSET_COMMIT, K.OFFSET_FETCH) if each in self.versions):
+                self.act({key: 1})
 
     def act(self, weights: Mapping[ApiKey, float]) -> None:
         self.state: Any = self.known.get(self.id)
-        key = self.choose(weights)
+        key = self.key = self.choose(weights)
         self.version = version = self.vary(self.versions[key], self.versions[key][-1], rate=0.4)
         self.send(message(key, **getattr(self, key.name.lower())()), version)
         if key not in READS:
