@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 import trio
+from msgspec.structs import replace
 
 from pykraft.broker.apis.init_producer_id import ProducerIds
 from pykraft.common.address import HostPort
@@ -29,6 +30,7 @@ class Defect:
     def begin_incarnation(self, broker, voters):
         self._broker, self._clients = broker, broker.serve_clients()
         self._voters = [HostPort.parse(each.partition("@")[2]) for each in voters.split(",")]
+        self._was_unfenced = self._wants_fence = False
         self._late_s = []
         """The durations of the latest heartbeats, as long as each took a quiet period or more."""
 
@@ -60,6 +62,19 @@ class Defect:
         request.answer = await deliver(request.sent)
         if request.api == "BrokerHeartbeat" and request.response.throttle_time_ms:
             self._exit("an exit after a ThrottleTimeMs")
+        return request.answer
+
+    async def fences_itself(self, request, deliver):
+        if request.api != "BrokerHeartbeat":
+            return await deliver(request.sent)
+        if self._wants_fence:
+            self.changes += 1
+            request.message.want_fence = True
+            return await deliver(replace(request.sent, frame=encode_request(request.header, request.message)))
+        request.answer = await deliver(request.sent)
+        if not request.errors:
+            self._wants_fence = self._was_unfenced and request.response.is_fenced
+            self._was_unfenced = not request.response.is_fenced
         return request.answer
 
     async def reads_once(self, request, deliver):

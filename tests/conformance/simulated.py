@@ -87,7 +87,7 @@ class SimulatedProcess:
                 cluster_id=values["cluster_id"],
                 controller=running[0],
                 release=self._release,
-                heartbeat_interval_s=0.02,
+                heartbeat_interval_s=self._quiet_s / 5,
                 seed=self.rules.rng.randrange(2**32),  # Another broker has other incarnations.
                 port=int(values["port"]),
                 kind="kraft" if self._zookeeper is None else "zookeeper",

@@ -26,41 +26,48 @@ from tests.conformance.broker_runs import CASES, GROUPS, RELEASE, TIMINGS, run_c
 from tests.conformance.simulated import SimulatedProcess
 
 AT_ONCE: Final = 8
+PATIENT: Final = 30.0, 3.0
+"""`timeout_s` and `quiet_s` for an overloaded machine. The simulated broker's own timeouts grow with `quiet_s`."""
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
 
 
-async def with_mutant(directory: Path, case: Case[Any]) -> None:
-    """Run a case with its mutant, and assert that the case fails at its own check, with the mutant's symptom.
+async def mutant_problems(directory: Path, case: Case[Any], timing: tuple[float, float]) -> list[str]:
+    """Run a case with its mutant, and say why it has not failed at its own check, with the mutant's symptom.
 
     A control run without the mutant has the same timeouts and, as it runs concurrently, the same load. It must pass.
-    The timeouts are raised while they are too short for the control run, or for the mutant to take effect.
     The mutated broker gets one attempt, because a second one would begin with the damage of the first.
     """
     assert case.symptom, f"{case.id} must name the symptom of its mutant"
-    for timing in TIMINGS:
-        control, mutated = await concurrently(
-            partial(run_cases, directory / f"{case.id}-{timing[0]}-control", case.id, None, *timing),
-            partial(run_cases, directory / f"{case.id}-{timing[0]}", case.id, case.mutant, *timing, attempts=1),
-        )
-        (result,) = mutated.results
-        problems = [f"also without the mutant: {each}" for each in not_so(control.results, Verdict.PASS)]
-        problems += [f"before the mutant changed anything: {each}" for each in mutated.wrongly_blamed]
-        problems += [f"with the mutant: {each}" for each in not_so(mutated.results, Verdict.FAIL)]
-        if result.step is not None:
-            problems.append(f"in the set-up, while {result.step}")
-        if not any(case.symptom in str(row) for row in differences(result)):
-            problems.append(f"without the symptom {case.symptom!r}: {outcome(result)}")
-        if not problems:
-            return
-    raise AssertionError(f"{case.id} does not fail because of the mutant {case.mutant}: {problems}")
+    control, mutated = await concurrently(
+        partial(run_cases, directory / f"{case.id}-{timing[0]}-control", case.id, None, *timing),
+        partial(run_cases, directory / f"{case.id}-{timing[0]}", case.id, case.mutant, *timing, attempts=1),
+    )
+    (result,) = mutated.results
+    problems = [f"also without the mutant: {each}" for each in not_so(control.results, Verdict.PASS)]
+    problems += [f"before the mutant changed anything: {each}" for each in mutated.wrongly_blamed]
+    problems += [f"with the mutant: {each}" for each in not_so(mutated.results, Verdict.FAIL)]
+    if result.step is not None:
+        problems.append(f"in the set-up, while {result.step}")
+    if not any(case.symptom in str(row) for row in differences(result)):
+        problems.append(f"without the symptom {case.symptom!r}: {outcome(result)}")
+    return problems
 
 
-def at_once(runs: Iterable[Callable[[], Awaitable[Any]]]) -> list[Any]:
+def assert_mutants_are_found(directory: Path, cases: Iterable[Case[Any]]) -> None:
+    """Try the mutants in rounds. Each round has longer timeouts, and fewer runs that compete for the GIL."""
+    for timing, width in zip((*TIMINGS, PATIENT), (AT_ONCE, AT_ONCE // 2, 2, 1), strict=True):
+        found = at_once((partial(mutant_problems, directory, case, timing) for case in cases), width)
+        missed = {case.id: problems for case, problems in zip(cases, found, strict=True) if problems}
+        cases = [case for case in cases if case.id in missed]
+    assert not missed, f"these cases do not fail because of their mutants: {missed}"
+
+
+def at_once(runs: Iterable[Callable[[], Awaitable[Any]]], width: int = AT_ONCE) -> list[Any]:
     """Return the results of several runs. They run concurrently, because they mostly wait."""
 
     async def run_all() -> list[Any]:
-        limit = trio.CapacityLimiter(AT_ONCE)
+        limit = trio.CapacityLimiter(width)
 
         async def run_one(run):
             async with limit:
@@ -82,6 +89,13 @@ def not_so(results: Iterable[Result], verdict: Verdict) -> list[str]:
 
 def test_a_simulated_broker_passes_and_is_asked_for_the_declared_apis(tmp_path: Path) -> None:
     outcomes = at_once(partial(run_cases, tmp_path / group.id, group.id) for group in GROUPS)
+    # The runs share the GIL, so on a busy machine the simulated brokers' own timeouts expire. Those groups run alone.
+    outcomes = [
+        trio.run(run_cases, tmp_path / f"{group.id}-alone", group.id, None, *TIMINGS[-1])
+        if not_so(first.results, Verdict.PASS)
+        else first
+        for group, first in zip(GROUPS, outcomes, strict=True)
+    ]
     results = [result for each in outcomes for result in each.results]
     assert len(results) == len(CASES)
     assert not_so(results, Verdict.PASS) == []
@@ -121,7 +135,7 @@ async def test_a_late_request_for_the_topic_of_an_earlier_case_is_left_alone(
 
 @pytest.mark.parametrize("group", GROUPS, ids=lambda group: group.id)
 def test_every_mutant_is_found(tmp_path: Path, group: Group[Any]) -> None:
-    at_once(partial(with_mutant, tmp_path, case) for case in group)
+    assert_mutants_are_found(tmp_path, group)
 
 
 @pytest.mark.parametrize(
@@ -133,7 +147,7 @@ def test_every_mutant_is_found(tmp_path: Path, group: Group[Any]) -> None:
         ("throttle", "starting", False, "in the set-up"),
     ],
 )
-async def test_a_mutant_counts_as_found_only_for_its_own_reason(tmp_path, monkeypatch, field, step, always, problem):
+def test_a_mutant_counts_as_found_only_for_its_own_reason(tmp_path, monkeypatch, field, step, always, problem):
     group, mutant = Group[Broker]("B-TMP", "of a test"), on("BrokerHeartbeat", change={"throttle_time_ms": 0})
 
     @group.case("B-TMP-01", Level.MUST, "misses its mutant", source="", mutant=mutant, symptom="throttle")
@@ -145,4 +159,4 @@ async def test_a_mutant_counts_as_found_only_for_its_own_reason(tmp_path, monkey
 
     monkeypatch.setattr(broker_runs, "GROUPS", [group])
     with pytest.raises(AssertionError, match=problem):
-        await with_mutant(tmp_path, *group)
+        assert_mutants_are_found(tmp_path, group)

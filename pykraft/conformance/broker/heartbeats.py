@@ -138,7 +138,7 @@ async def metadata_offset(broker: Broker) -> None:
     "ask to be fenced.",
     apis="Produce v3-12",
     source="BrokerLifecycleManager.BrokerHeartbeatResponseEvent",
-    mutant=on("BrokerHeartbeat", want_fence=False, nth=3, change_request={"want_fence": True}), symptom="wantFence",
+    mutant=defect("fences_itself"), symptom="wantFence",
 )  # fmt: skip
 async def fenced(broker: Broker) -> None:
     def change(_: Request, response: Any) -> None:

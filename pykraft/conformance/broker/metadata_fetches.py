@@ -126,7 +126,7 @@ def ignores_new_leader(_: Request, response: Any) -> None:
 
 
 async def expect_redirect(broker: Broker, address: HostPort, journal: Journal) -> None:
-    """Respond to a Fetch with a new leader of the next epoch at `address`.
+    """Respond to each Fetch with a new leader of the next epoch at `address`.
 
     Raises FailedError unless the broker sends a Fetch to that address.
     """
@@ -142,7 +142,7 @@ async def expect_redirect(broker: Broker, address: HostPort, journal: Journal) -
         return any(each.api == "Fetch" for each in journal) or None
 
     await broker.serving()
-    await broker.fired(broker.on("Fetch", change=change))
+    await broker.fired(broker.on("Fetch", change=change, times=None))  # A slow broker may time out on one response.
     await broker.until(requested, f"a Fetch at {address}, where node {OTHER_LEADER} leads")
     await broker.kill()  # The broker has stored a leader epoch that the controller is not in.
 

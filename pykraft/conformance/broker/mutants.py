@@ -23,7 +23,7 @@ def assumes(api: str, response: Callable[[Request], Message]) -> Mutant:
 
 
 def defect(name: str) -> Mutant:
-    """Return a mutant with a defect inside the broker, which no change of its traffic can imitate."""
+    """Return a mutant with a defect inside the target, which no change of its traffic can imitate."""
     return {"defect": name}
 
 

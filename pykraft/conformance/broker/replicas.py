@@ -57,9 +57,19 @@ async def followed(broker: Broker) -> tuple[Topic, Request]:
     await broker.serving()
     await broker.cluster.peer()
     topic = await Topic.create(broker, PEER_ID)
-    await topic.shown(leader_id=broker.id, isr_nodes=[broker.id, PEER_ID])
-    await topic.accepts(acks=ALL)
-    return topic, broker.requests.latest
+
+    async def replicated() -> Request:
+        # On a slow machine the peer may leave the ISR before its first Fetch, and acks=all then succeeds without it.
+        latest = broker.requests.latest
+        await topic.shown(leader_id=broker.id, isr_nodes=[broker.id, PEER_ID])
+        await topic.accepts(acks=ALL)
+        state = await broker.controller.read(lambda image: image.partition(topic.id, 0))
+        isrs = [isr_of(each) for each in broker.requests.sent("AlterPartition", latest)]
+        is_steady = state is not None and PEER_ID in state.isr and not isrs
+        require(is_steady, "ISR", "no change while the follower fetches", isrs or [broker.id])
+        return latest
+
+    return topic, await broker.eventually(replicated)
 
 
 async def catching_up(broker: Broker) -> tuple[Topic, Request]:
