@@ -156,24 +156,31 @@ async def run(
     """Run the selected cases. A case that fails while it is disturbed runs again, up to `attempts` times in all."""
     known, watcher = known or KnownFailures(), watcher or Watcher()
     results: list[Result] = []
-    is_unreachable = False
+    unreachable: str | None = None
     for group in groups:
         chosen = list(filter(selection.includes, group))
         found = []
         for number, case in enumerate(chosen, 1):
             watcher.begins(group, case, number, len(chosen))
-            reason = selection.missing(case, target.release) or (NO_CONNECTION if is_unreachable else None)
+            reason = selection.missing(case, target.release) or (NO_CONNECTION if unreachable else None)
             if reason is not None:
-                cause = UNREACHABLE if reason == NO_CONNECTION else None
+                cause = unreachable if reason == NO_CONNECTION else None
                 found.append(result(case, Verdict.SKIP, reason=reason, cause=cause))
                 continue
             found.append(await _run_with_retries(case, target, attempts, strict=selection.strict))
-            is_unreachable = found[-1].reason == NO_CONNECTION
+            if found[-1].reason == NO_CONNECTION:
+                found[-1].cause = unreachable = _loss([*results, *found])
             known.apply(found[-1])
         if found:
             watcher.ends(group, found)
         results += found
     return results
+
+
+def _loss(results: Sequence[Result]) -> str:
+    """Describe a target to which the last case could not connect. The case that ran before may have ended it."""
+    ran = [each.id for each in results[:-1] if each.verdict is not Verdict.SKIP or each.wire]
+    return f"{UNREACHABLE} since {results[-1].id}" + (f"; the case before was {ran[-1]}" if ran else "")
 
 
 async def _run_with_retries(case: Case[T], target: T, attempts: int, *, strict: bool) -> Result:

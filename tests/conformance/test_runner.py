@@ -155,6 +155,12 @@ async def test_nothing_is_asked_of_a_target_that_is_gone() -> None:
     assert results[2].reason == NO_CONNECTION
 
 
+async def test_a_target_that_is_gone_is_reported_with_the_case_that_ran_before() -> None:
+    results = await run_cases(None, None, ConnectionRefusedError("refused"), None)
+    assert results[2].cause == results[3].cause
+    assert re.findall(r"C-TMP-\d", results[2].cause) == ["C-TMP-2", "C-TMP-1"]
+
+
 async def test_a_failure_is_not_blamed_on_a_mutant_that_has_changed_nothing() -> None:
     target = Nothing()
     changes = Changes(lambda: "01" in target.tested)  # It changes something in the first case.

@@ -19,6 +19,8 @@ from pykraft.protocol.messages.describe_cluster_request import DescribeClusterRe
 from pykraft.raft.requests import describe_quorum
 from pykraft.security.client import ClientSecurity
 
+CONTROLLER_APIS: Final = (ApiKey.BROKER_REGISTRATION, ApiKey.BROKER_HEARTBEAT, ApiKey.VOTE)
+"""A listener with one of these belongs to a controller, even if it serves clients too."""
 UNKNOWN_QUORUM: Final = QuorumFacts(-1, 0, -1, {}, {})
 """The quorum of a controller that has neither DescribeQuorum nor Fetch."""
 
@@ -40,6 +42,20 @@ class Discovery:
         self._security = security
         self._has_describe_quorum: bool | None = None
         """Whether DescribeQuorum finds the leader; None until the first search has ended."""
+
+    async def require_controllers(self) -> None:
+        """Raises NodeRequestError for an address that serves clients. Other problems are left to `leader`."""
+        for address in self._addresses:
+            try:
+                versions = NodeApiVersions.of(await self.api_versions(address))
+            except NodeRequestError:
+                continue
+            if ApiKey.PRODUCE in versions and not any(key in versions for key in CONTROLLER_APIS):
+                raise NodeRequestError(
+                    f"{address} is a listener for clients: it offers Produce, and no BrokerRegistration. Give"
+                    " the address of the controller's listener, or test this one with"
+                    f" `pykraft conformance endpoint --bootstrap-server {address}`"
+                )
 
     async def leader(self) -> tuple[str, QuorumFacts]:
         """Return the leader's address and its view of the quorum. Raises NodeRequestError."""

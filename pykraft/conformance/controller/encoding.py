@@ -79,6 +79,7 @@ async def heartbeat_closes(
     connection, version, body = await heartbeat(controller)
     await connection.send_bytes(framed(raw_request(ApiKey.BROKER_HEARTBEAT, version, change(body), tags=tags)))
     await connection.closes()
+    await controller.connect()  # A process that ends closes the connection too.
 
 
 @GROUP.case(

@@ -35,6 +35,7 @@ async def closes(controller: Controller, data: bytes) -> None:
     connection = await controller.connect()
     await connection.send_bytes(data)
     await connection.closes()
+    await controller.connect()  # A process that ends closes the connection too.
 
 
 @GROUP.case(

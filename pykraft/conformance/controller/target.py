@@ -149,6 +149,7 @@ class Controller:
     async def find(cls, settings: Settings) -> Controller:
         """Find the leader among the addresses, and the broker if there is one. Raises NodeRequestError."""
         discovery = Discovery(settings.addresses, max(settings.timeout_s, CONNECT_TIMEOUT_S), settings.security)
+        await discovery.require_controllers()
         address, quorum = await discovery.leader()
         broker = await discovery.broker(settings.brokers) if settings.brokers else None
         controller = cls(settings, discovery, address, quorum, await discovery.api_versions(address), broker)
