@@ -24,18 +24,23 @@ from tempfile import TemporaryDirectory
 from typing import Final, NamedTuple
 
 import msgspec
+import trio
 
 from pykraft.conformance import reference
 from pykraft.conformance.abilities import abilities
 from pykraft.conformance.case import Option
 from pykraft.conformance.catalog import all_groups
 from pykraft.conformance.causes import causes
+from pykraft.conformance.controller.migration.znodes import Znodes
 from pykraft.conformance.matrix import LEGEND, Matrix
 from pykraft.conformance.report import Report, load, summary
+from pykraft.controller.releases import Release
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab, Node, new_cluster_id
 from pykraft.lab.jvm import jvm_command
 from pykraft.lab.prepare import prepare
+from pykraft.zookeeper import paths
+from pykraft.zookeeper.kazoo_port import ZooKeeperConfig, open_zookeeper
 
 ROOT: Final = Path(__file__).parents[1]
 REPORTS: Final = ROOT / ".conformance"
@@ -45,6 +50,13 @@ SNAPSHOT_BYTES: Final = 5000
 START_S_MAX: Final = 120.0
 START: Final = "./kafka-server-start.sh"
 KAFKA: Final = ("3.4.1", "3.7.2", "3.9.1", "4.1.2", "4.4.0")
+MIGRATION: Final = ("C-MIG",)
+MIGRATION_SETTINGS: Final = {
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "super.users": "User:ANONYMOUS",
+    "delegation.token.secret.key": "conformance",
+}
+"""With these, no migration case is skipped."""
 
 
 class Column(NamedTuple):
@@ -69,6 +81,10 @@ class Table(NamedTuple):
     columns: Sequence[Column]
     started: Callable[[Column, Path], AbstractContextManager[list[str]]]
 
+    def parts_of(self, column: Column) -> list[Sequence[str]]:
+        """Return the parts that apply to a target."""
+        return [each for each in self.parts if each != MIGRATION or Release.from_text(column.version).has_zookeeper]
+
 
 @contextmanager
 def _controller(column: Column, directory: Path) -> Iterator[list[str]]:
@@ -91,6 +107,30 @@ def _controller(column: Column, directory: Path) -> Iterator[list[str]]:
         yield ["controller", *options]
 
 
+def migrating_controller(lab: Lab, column: Column) -> list[str]:
+    """Start an empty ZooKeeper and a controller that migrates from it. Returns the arguments that test them."""
+    cluster_id, zookeeper = new_cluster_id(), lab.zookeeper().address
+
+    async def write_cluster_id() -> None:
+        async with open_zookeeper(ZooKeeperConfig(connect=zookeeper)) as port:
+            await Znodes(port).write({paths.CLUSTER_ID: {"version": "1", "id": cluster_id}})
+
+    trio.run(write_cluster_id)
+    options = ["--zookeeper", zookeeper, "--cluster-id", cluster_id]
+    if column.is_kafka:
+        node = lab.kraft_controller(NODE_ID, cluster_id, zookeeper=zookeeper, extra=MIGRATION_SETTINGS)
+    else:
+        node = lab.pykraft(NODE_ID, zookeeper=zookeeper, release=column.version, extra=MIGRATION_SETTINGS)
+        options += ["--known-failures", "/dev/null"]
+    return ["controller", "--bootstrap-controller", node.address, *options]
+
+
+@contextmanager
+def _migration(column: Column, directory: Path) -> Iterator[list[str]]:
+    with Lab(directory, column.version) if column.is_kafka else Lab(directory) as lab:
+        yield migrating_controller(lab, column)
+
+
 @contextmanager
 def _broker(column: Column, directory: Path, *, has_zookeeper: bool = False) -> Iterator[list[str]]:
     """A command that starts brokers, and a ZooKeeper for those that need one."""
@@ -106,9 +146,10 @@ def _broker(column: Column, directory: Path, *, has_zookeeper: bool = False) -> 
 TABLES: Final[Mapping[str, Table]] = {
     "controllers": Table(
         "Controllers",
-        "C-FOL and C-MIG need several controllers and a ZooKeeper, which these runs do not have.",
+        "C-FOL needs several controllers, which these runs do not have. C-MIG has its own run, with `--zookeeper`."
+        " There is no `--restart-command`, so the cases that need an election run only where a Vote forces one.",
         "controller",
-        [()],
+        [(), MIGRATION],
         [
             *(Column(f"kafka-{each}", each) for each in KAFKA),
             Column("pykraft-3.9", "3.9"),
@@ -193,7 +234,7 @@ def main() -> int:
             if args.repeat:
                 differing += _repeat(table, column, load(_path(name.partition("/")[0], column)), args.repeat)
                 continue
-            for groups, report in zip(table.parts, _reports(table, column), strict=True):
+            for groups, report in zip(table.parts_of(column), _reports(table, column), strict=True):
                 _write_report(table, column, groups, report)
     if not args.repeat:
         _publish()
@@ -201,7 +242,7 @@ def main() -> int:
 
 
 def _repeat(table: Table, column: Column, earlier: Report, times: int) -> int:
-    """Run all cases but the slow ones again and again; how many runs differ, whose reports are kept."""
+    """Run all cases but the slow ones and the migration repeatedly; how many runs differ, whose reports are kept."""
     verdicts = {each.id: each.verdict for each in earlier.cases}
     differing = 0
     REPORTS.mkdir(exist_ok=True)
@@ -211,7 +252,9 @@ def _repeat(table: Table, column: Column, earlier: Report, times: int) -> int:
             run_suite((), path)
             report = load(path)
             other = [
-                each.id for each in report.cases if each.reason != Option.SLOW and each.verdict != verdicts.get(each.id)
+                each.id
+                for each in report.cases
+                if each.reason not in (Option.SLOW, Option.ZOOKEEPER) and each.verdict != verdicts.get(each.id)
             ]
             outcome = f"OTHER VERDICTS of {', '.join(other)}: see {path}" if other else "as published"
             _say(f"run {number} of {times}, {report.seconds:.0f} s at a load of {os.getloadavg()[0]:.1f}: {outcome}")
@@ -230,7 +273,7 @@ def _write_report(table: Table, column: Column, groups: Sequence[str], report: P
         return
     report.parent.mkdir(parents=True, exist_ok=True)
     unfinished = report.with_suffix(".unfinished")
-    with _started(table, column) as run_suite:
+    with _started(table._replace(started=_migration) if groups == MIGRATION else table, column) as run_suite:
         run_suite(groups, unfinished)
     unfinished.rename(report)
 
@@ -325,7 +368,7 @@ def _latest(directory: str, table: Table, column: Column) -> Report | None:
         return load(path) if path.exists() else None
     whole, *others = map(load, parts)
     for each in others:
-        whole.cases += each.cases
+        whole.cases = list({case.id: case for case in (*whole.cases, *each.cases)}.values())
         whole.seconds += each.seconds
     whole.summary, whole.abilities, whole.causes = summary(whole.cases), abilities(whole.cases), causes(whole.cases)
     whole.command = re.sub(r" --case \S+", "", whole.command)
@@ -343,7 +386,7 @@ def _reports(table: Table, column: Column) -> list[Path]:
         if others.isdisjoint(path.parents):
             found.update(path.read_bytes())
     directory = REPORTS / found.hexdigest()[:12]
-    return [directory / f"{column.name}-{number}.json" for number in range(1, len(table.parts) + 1)]
+    return [directory / f"{column.name}-{number}.json" for number in range(1, len(table.parts_of(column)) + 1)]
 
 
 def _say(text: str) -> None:

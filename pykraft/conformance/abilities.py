@@ -7,6 +7,11 @@ from typing import Final
 
 from pykraft.conformance.report import Ability, Result, Verdict, reason
 
+
+def _migration_cases(*numbers: int) -> str:
+    return " ".join(f"C-MIG-{each:02}" for each in numbers)
+
+
 ABILITIES: Final[Mapping[str, tuple[str, str]]] = {
     "negotiate API versions": ("C-FRM-01 C-AV-01 C-AV-05", "C-AV-02 C-AV-09 C-AV-14"),
     "serve the metadata log": ("C-LOG-01", "C-FET-01 C-FET-12 C-FET-13 C-FET-14 C-LOG-04 C-LOG-13"),
@@ -25,7 +30,13 @@ ABILITIES: Final[Mapping[str, tuple[str, str]]] = {
     "shut a broker down": ("C-SHD-01 C-SHD-02", "C-SHD-08 C-SHD-09"),
     "survive a failover": ("C-TIM-05", "C-VOT-09"),
     "survive a crash": ("C-TIM-06", ""),
-    "migrate from ZooKeeper": ("C-MIG-06", "C-MIG-01 C-MIG-07"),
+    "migrate from ZooKeeper": (
+        _migration_cases(6, 7, 14, 17, 27, 35, 37, 40, 53),
+        _migration_cases(
+            1, *range(8, 13), 15, 16, *range(18, 26), *range(28, 34), 36, 38, 39, *range(41, 50), 52, 54, 55, 56
+        ),
+    ),
+    "migrate ACLs": ("C-MIG-21 C-MIG-45", "C-MIG-46"),
     "register": ("B-REG-01 B-REG-05 Z-REG-01", "B-REG-02 B-REG-06"),
     "send heartbeats": ("B-HB-03 B-HB-05", "B-HB-01 B-HB-02"),
     "follow the metadata log": ("B-FET-03", "B-FET-01 B-FET-04"),
@@ -44,12 +55,15 @@ ABILITIES: Final[Mapping[str, tuple[str, str]]] = {
 
 Controllers come first, then brokers, each in the order in which most are implemented.
 """
+NEEDS_ALL: Final = frozenset({"migrate from ZooKeeper", "migrate ACLs"})
+"""The abilities of which each case shows only a part, such as the copy or the dual writes, so that all must pass."""
 COMBINED: Final[Mapping[str, Sequence[str]]] = {
     "unfence and fence brokers": ("unfence a broker", "fence a broker"),
     "create and delete topics": ("create a topic", "delete a topic"),
     "shrink and expand an ISR": ("shrink an ISR", "expand an ISR", "send AlterPartition"),
 }
 """The abilities of 0.2.0 that are now several. Programs look them up in the JSON, and people see only their parts."""
+_NOT_SELECTED: Final = "not all of its cases were selected"
 _NOT_PASSED: Final = (Verdict.FAIL, Verdict.WARN, Verdict.KNOWN)
 
 
@@ -59,11 +73,14 @@ def abilities(results: Sequence[Result]) -> list[Ability]:
     for name, ids in ABILITIES.items():
         proofs, details = ([by_id[id_] for id_ in each.split() if id_ in by_id] for each in ids)
         cases = [each.id for each in (*proofs, *details)]
-        if any(each.verdict in (Verdict.PASS, Verdict.WARN) for each in proofs):
+        lacking = [each for each in proofs if each.verdict not in (Verdict.PASS, Verdict.WARN)]
+        if len(proofs) - len(lacking) >= (len(ids[0].split()) if name in NEEDS_ALL else 1):
             departures = [id_ for id_ in cases if by_id[id_].verdict in _NOT_PASSED]
             found.append(Ability(name, True, ", ".join(departures), cases, departures))
+        elif lacking:
+            found.append(Ability(name, *_why_not(lacking), cases))
         elif proofs:
-            found.append(Ability(name, *_why_not(proofs), cases))
+            found.append(Ability(name, None, _NOT_SELECTED, cases))
     for name, names in COMBINED.items():
         if parts := [each for each in found if each.name in names]:
             found.append(_combined(name, parts))
@@ -82,7 +99,7 @@ def _combined(name: str, parts: Sequence[Ability]) -> Ability:
         return Ability(name, lacking[0].works, lacking[0].reason, cases)
     target = cases[0].partition("-")[0]
     if len(parts) < sum(ABILITIES[each][0].startswith(target) for each in COMBINED[name]):
-        return Ability(name, None, "not all of its cases were selected", cases)
+        return Ability(name, None, _NOT_SELECTED, cases)
     departures = [id_ for each in parts for id_ in each.departures]
     return Ability(name, True, ", ".join(departures), cases, departures)
 

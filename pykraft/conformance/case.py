@@ -220,6 +220,11 @@ def on(api: str, **options: object) -> Mutant:
     return {"api": api, "times": None, **options}
 
 
+def defect(name: str) -> Mutant:
+    """Return a mutant with a defect inside the target, which no change of its traffic can imitate."""
+    return {"defect": name}
+
+
 def one_of(*values: object) -> OneOf:
     """Return a value for `expect` that matches any of `values`."""
     return OneOf(values)

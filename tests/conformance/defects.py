@@ -1,4 +1,4 @@
-"""The defects that `pykraft.conformance.broker.mutants.defect` names. Each needs the stimulus of its case."""
+"""The defects of brokers that `pykraft.conformance.case.defect` names. Each needs the stimulus of its case."""
 
 from __future__ import annotations
 

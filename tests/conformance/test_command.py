@@ -42,6 +42,26 @@ def test_exit_codes(controller: pykraft.testing.Controller, capsys: pytest.Captu
     assert conformance(*command_line, "C-REG", "--rewrite-known") == 2
 
 
+@pytest.mark.integration
+def test_a_client_listener_is_refused_before_any_case(controller, capsys):
+    with pykraft.testing.cluster(brokers=1) as cluster:
+        broker = cluster.bootstrap_servers
+        for addresses in broker, f"{controller.address},{broker}":
+            assert conformance("controller", "--bootstrap-controller", addresses) == 2
+            out, err = capsys.readouterr()
+            assert f"pykraft conformance endpoint --bootstrap-server {broker}" in err
+            assert "C-FRM" not in out + err
+
+
+@pytest.mark.integration
+def test_a_failover_is_not_claimed_without_an_election(controller, capsys):
+    words = "--bootstrap-controller", controller.address, "--disruptive", "--case", "C-TIM-05", "--json"
+    assert conformance("controller", *words) == 0
+    [ability] = json.loads(capsys.readouterr().out)["abilities"]
+    assert ability["works"] is None
+    assert "--restart-command" in ability["reason"]
+
+
 def test_replay_sends_the_requests_again(
     controller: pykraft.testing.Controller, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -5,14 +5,18 @@ from __future__ import annotations
 import json
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
+from functools import partial
 from typing import Final
+from unittest.mock import patch
 
 import pytest
 import trio
 
 import pykraft.testing
-from pykraft.conformance.case import Case, Option
-from pykraft.conformance.controller.migration import GROUP
+from pykraft.conformance.abilities import abilities
+from pykraft.conformance.case import Case, Mutant, Option, defect
+from pykraft.conformance.controller.migration import GROUP, steps
+from pykraft.conformance.controller.migration import run as migration_run
 from pykraft.conformance.controller.target import Controller, Settings
 from pykraft.conformance.report import Result, Verdict
 from pykraft.conformance.runner import Selection, run
@@ -21,14 +25,21 @@ from pykraft.controller.releases import Release
 from pykraft.faults.kinds import ON
 from pykraft.protocol.api import ApiKey
 from pykraft.zookeeper.fake.server import FakeZooKeeper
+from pykraft.zookeeper.fake.small_cluster import TOPICS, small_zookeeper
+from pykraft.zookeeper.ops import get_children
 from pykraft.zookeeper.port import Create, ZooKeeperPort
 from tests.conformance.blame import unrelated_to
 from tests.conformance.controller_runs import declared_versions, listing
+from tests.conformance.migration_defects import AS_RULES, patched
+from tools.conformance_matrix import MIGRATION_SETTINGS
 
 CLUSTER_ID: Final = "X-9PC9aZTaKjyjLnbX3gmA"
 RELEASE: Final = Release(3, 9)
-RESPONSE_TIMEOUT_S: Final = 5.0
-MUTANT_TIMEOUT_S: Final = 0.2
+RESPONSE_TIMEOUT_S: Final = 15.0
+QUICK: Final = 0.6, 0.4
+PATIENT: Final = 20.0, 5.0
+"""The seconds for which a case with a mutant waits for something to happen, and to see that nothing happens."""
+TAKEOVER: Final = ("C-MIG-02", "C-MIG-01", "C-MIG-06", "C-MIG-07")
 
 pytestmark = pytest.mark.integration
 
@@ -42,7 +53,9 @@ def migrating(zookeeper: FakeZooKeeper, release: Release) -> Iterator[pykraft.te
         await zookeeper.connect().multi([Create("/cluster", None), Create("/cluster/id", cluster_id)])
 
     trio.run(fill)
-    with pykraft.testing.controller(release=str(release), zookeeper=zookeeper, seed=2) as c:  # The suite has seed 1.
+    settings = {name.replace(".", "_"): value for name, value in MIGRATION_SETTINGS.items()}
+    # The suite has seed 1.
+    with pykraft.testing.controller(release=str(release), zookeeper=zookeeper, seed=2, **settings) as c:
         yield c
 
 
@@ -62,7 +75,7 @@ def run_cases(
     async def run_them() -> list[Result]:
         settings = Settings(
             [c.address], cluster_id=c.cluster_id, like_kafka=release, seed=1, timeout_s=timeout_s, quiet_s=0.1,
-            zookeeper=connected,
+            zookeeper=connected, restart=partial(trio.to_thread.run_sync, c.restart),
         )  # fmt: skip
         selection = Selection(run=chosen, like_kafka=release, strict=True, allowed=[Option.ZOOKEEPER])
         return await run([GROUP], await Controller.find(settings), selection)
@@ -77,7 +90,8 @@ def test_pykraft_passes(release: Release) -> None:
         results = run_cases(c, zookeeper, release, ["C-MIG"], RESPONSE_TIMEOUT_S)
     wrong = [line for each in results if each.verdict not in (Verdict.PASS, Verdict.SKIP) for line in details(each, "")]
     assert not wrong, "\n".join(wrong)
-    assert any(each.verdict is Verdict.PASS for each in results)
+    passed = [each.id for each in results if each.verdict is Verdict.PASS]
+    assert passed == [case.id for case in GROUP if case.applies_to(release)]
 
 
 @pytest.mark.parametrize("hidden", [None, ApiKey.DELETE_TOPICS, ApiKey.BROKER_HEARTBEAT], ids=str)
@@ -95,17 +109,67 @@ def test_the_declared_apis_are_enough_and_a_missing_one_only_skips(hidden) -> No
     }
 
 
-def with_mutant(case: Case[Controller], timeout_s: float) -> Result:
+def with_mutant(mutant: Mutant, ids: Sequence[str], timeout_s: float, quiet_s: float) -> list[Result]:
+    """Run the takeover and these cases. Only their own waits, which a mutant makes expire, have the given lengths."""
+
+    def hurried(step):
+        async def check(migration):
+            controller = migration.controller
+            with (
+                patch.object(migration_run, "STEP_TIMEOUT_FACTOR", timeout_s / RESPONSE_TIMEOUT_S),
+                patch.object(migration, "has_failed", False),
+                patch.object(migration_run, "QUIET_PERIODS", quiet_s / controller.settings.quiet_s),
+            ):
+                await step.check(migration)
+
+        return step._replace(check=check) if step.case.id in ids else step
+
+    mutant = AS_RULES.get(mutant.get("defect"), mutant)
+    chosen = [hurried(each) for each in steps.STEPS if each.case.id in (*TAKEOVER, *ids)]
+    while chosen[-1].case.id not in ids:
+        chosen.pop()
     zookeeper = FakeZooKeeper()
-    with migrating(zookeeper, RELEASE) as c:
-        ON.make(c.rules, {**case.mutant, "optional": True})
-        (result,) = run_cases(c, zookeeper, RELEASE, [case.id], timeout_s)
-    return result
+    with (
+        patched(mutant),
+        patch.object(steps, "STEPS", chosen),
+        patch.object(migration_run, "QUIET_PERIODS", 0),
+        migrating(zookeeper, RELEASE) as c,
+    ):
+        if callable(mutant.get("change")):
+            c.on(**mutant, optional=True)
+        elif "api" in mutant:
+            ON.make(c.rules, {**mutant, "optional": True})
+        return run_cases(c, zookeeper, RELEASE, ids, RESPONSE_TIMEOUT_S)
 
 
 @pytest.mark.parametrize("case", list(GROUP), ids=lambda case: case.id)
 def test_the_mutant_is_found(case: Case[Controller]) -> None:
-    result = with_mutant(case, MUTANT_TIMEOUT_S)
-    if unrelated_to(case.mutant, result):  # On a loaded machine, the short timeout may be to blame.
-        result = with_mutant(case, RESPONSE_TIMEOUT_S)
+    (result,) = with_mutant(case.mutant, [case.id], *QUICK)
+    if unrelated_to(case.mutant, result):  # On a loaded machine, the short waits may be to blame.
+        (result,) = with_mutant(case.mutant, [case.id], *PATIENT)
     assert not (problem := unrelated_to(case.mutant, result)), "\n".join([problem, *details(result, "")])
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("case", list(GROUP), ids=lambda case: case.id)
+def test_a_case_passes_alone_without_its_mutant(case: Case[Controller]) -> None:
+    (result,) = with_mutant({}, [case.id], PATIENT[0], QUICK[1])
+    assert result.verdict is Verdict.PASS, "\n".join(details(result, ""))
+
+
+def test_a_zookeeper_that_holds_a_cluster_is_left_alone():
+    zookeeper = small_zookeeper()
+    with pykraft.testing.controller(release=str(RELEASE), zookeeper=zookeeper) as c:
+        (result,) = run_cases(c, zookeeper, RELEASE, ["C-MIG-56"], RESPONSE_TIMEOUT_S)
+    assert result.verdict is Verdict.FAIL
+    assert "--zookeeper" in result.cause
+    assert sorted(trio.run(get_children, zookeeper.connect(), "/brokers/topics")) == sorted(TOPICS)
+
+
+def test_a_controller_without_dual_writes_cannot_migrate():
+    results = with_mutant(defect("never_writes"), ["C-MIG-35", "C-MIG-40", "C-MIG-45"], *QUICK)
+    assert {each.verdict for each in results} == {Verdict.FAIL}
+    assert {each.name: each.works for each in abilities(results)} == {
+        "migrate from ZooKeeper": False,
+        "migrate ACLs": False,
+    }

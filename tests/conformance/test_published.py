@@ -11,13 +11,13 @@ def test_the_page_is_generated_from_the_reports():
     assert (PUBLISHED / "README.md").read_text("utf-8") == page(), "run tools/conformance --page-only"
 
 
-def test_every_published_case_keeps_its_id_and_gets_no_stricter_level():
+def test_every_published_case_keeps_its_id_and_level():
     cases = {case.id: case for group in all_groups() for case in group}
     reports = published().values()
     assert len(reports) == sum(len(table.columns) for table in TABLES.values())
-    assert max(int(report.suite) for report in reports) <= int(SUITE)
+    assert {report.suite for report in reports} == {SUITE}
     for result in (each for report in reports for each in report.cases):
-        assert cases[result.id].level == result.level or result.level == "MUST", result.id
+        assert cases[result.id].level == result.level, result.id
 
 
 def test_no_case_declares_an_api_that_a_release_lacks_which_passed_it():

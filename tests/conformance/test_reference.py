@@ -77,9 +77,8 @@ def test_a_report_without_rows_has_its_field_marked():
     )
 
 
-def test_a_stored_report_gets_its_titles_back_and_packs_to_the_same_cases():
+def test_a_stored_report_gets_its_titles_back_and_packs_to_the_same_bytes():
     report = reference.load_reference("brokers", "kafka-3.9.1")
     assert all(each.title and each.source for each in report.cases)
     stored = reference.path_of("brokers", "kafka-3.9.1").read_bytes()
-    packed, before = (json.loads(gzip.decompress(each))["cases"] for each in (reference.packed(report), stored))
-    assert packed == before
+    assert gzip.decompress(reference.packed(report)) == gzip.decompress(stored)

@@ -135,6 +135,16 @@ def test_an_ability_of_0_2_0_works_if_all_its_parts_do(name, verdicts, works):
     assert {each.name: each.works for each in found}[name] is works
 
 
+@pytest.mark.parametrize(
+    ("dual_write", "works"), [([Verdict.PASS], True), ([Verdict.FAIL], False), ([Verdict.SKIP], None), ([], None)]
+)
+def test_a_migration_is_claimed_only_when_all_its_parts_have_passed(dual_write, works):
+    others = [id_ for id_ in CASES if id_.startswith("C-MIG") and id_ != "C-MIG-35"]
+    results = [result(CASES[id_], Verdict.PASS) for id_ in others]
+    found = abilities([*results, *(result(CASES["C-MIG-35"], verdict) for verdict in dual_write)])
+    assert {each.name: each.works for each in found}["migrate from ZooKeeper"] is works
+
+
 def test_cases_that_fail_at_one_step_share_a_cause_whatever_their_rows():
     results = [failed(f"C-HB-0{n}", require, False, field, 1, 2, step="reading") for n, field in ((1, "a"), (2, "b"))]
     assert [(each.title, len(each.cases)) for each in causes(results)] == [("reading fails", 2)]

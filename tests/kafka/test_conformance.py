@@ -8,6 +8,7 @@ from typing import Final
 from pykraft.cli import main
 from pykraft.conformance.report import Verdict, load
 from pykraft.lab.cluster import Lab, new_cluster_id
+from tools.conformance_matrix import Column, migrating_controller
 
 SHORT: Final = ("C-FRM", "C-REG", "C-SNP", "C-CFG")
 """All groups take half a minute; `tools/conformance` runs them."""
@@ -23,3 +24,11 @@ def test_a_stock_controller_passes(lab: Lab, tmp_path: Path) -> None:
     assert (report.target.name, report.target.version) == ("kafka", "3.9")
     assert report.summary["pass"] > 0.8 * len(report.cases)
     assert {"C-CFG-05", "C-SNP-02"} <= {each.id for each in report.cases if each.verdict is Verdict.KNOWN}
+
+
+def test_a_migrating_controller_passes(lab: Lab, tmp_path: Path) -> None:
+    path = tmp_path / "report.json"
+    command = ["conformance", *migrating_controller(lab, Column("kafka", lab.version)), "--release", lab.version]
+    assert main.main([*command, "--strict", "--case", "C-MIG", "--timeout", "10", "--report", str(path)]) == 0
+    others = {each.id: each.verdict for each in load(path).cases if each.verdict is not Verdict.PASS}
+    assert others == dict.fromkeys(("C-MIG-50", "C-MIG-51"), Verdict.KNOWN)

@@ -20,7 +20,8 @@ def add_controller(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of `controller`."""
     parser.description = (
         "Test a running KRaft controller by sending it the requests of brokers, clients and other controllers. The"
-        " cases register brokers and create topics, and remove them afterwards."
+        " cases register brokers and create topics, and remove them afterwards. Some send malformed frames, so use a"
+        " test cluster."
     )
     example = "pykraft conformance controller --bootstrap-controller 127.0.0.1:9093 --case C-REG"
     parser.epilog = f"example: {example}\n{EXIT_CODES}"
@@ -44,7 +45,7 @@ def add_controller(parser: argparse.ArgumentParser) -> None:
            help="shell command that kills and restarts the leader; adds the durability case")  # fmt: skip
     option("--zookeeper", metavar="HOST:PORT",
            help="the empty ZooKeeper that the controller (3.4 to 3.9) is configured to migrate from; adds the"
-           " migration cases, which write to it")  # fmt: skip
+           " migration cases, which write to it and force elections (use with --case C-MIG)")  # fmt: skip
     add_run_options(parser, "C-REG", RESPONSE_TIMEOUT_S, QUIET_PERIOD_S)
     parser.set_defaults(func=in_trio(_test_controller))
 

@@ -6,10 +6,10 @@ from typing import Any, Final
 
 import trio
 
-from pykraft.conformance.broker.mutants import defect, gives_up
+from pykraft.conformance.broker.mutants import gives_up
 from pykraft.conformance.broker.replicas import catching_up
 from pykraft.conformance.broker.target import Broker
-from pykraft.conformance.case import Group, Level, on, own_check, require
+from pykraft.conformance.case import Group, Level, defect, on, own_check, require
 from pykraft.controller.releases import Release
 from pykraft.journal.request import Request
 from pykraft.lab.ports import free_port

@@ -7,10 +7,10 @@ from typing import Any, Final
 
 import trio
 
-from pykraft.conformance.broker.mutants import defect, gives_up
+from pykraft.conformance.broker.mutants import gives_up
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.broker.topic import Topic
-from pykraft.conformance.case import FailedError, Group, Level, expect, on, own_check, require
+from pykraft.conformance.case import FailedError, Group, Level, defect, expect, on, own_check, require
 from pykraft.journal.request import Request
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 

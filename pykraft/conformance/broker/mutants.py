@@ -22,11 +22,6 @@ def assumes(api: str, response: Callable[[Request], Message]) -> Mutant:
     return {"assumes": api, "response": response}
 
 
-def defect(name: str) -> Mutant:
-    """Return a mutant with a defect inside the target, which no change of its traffic can imitate."""
-    return {"defect": name}
-
-
 def misreads(record: str, **fields: object) -> Mutant:
     """Return a mutant that reads other values in `fields` of a record type; without fields, it skips these records."""
 

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from pykraft.conformance.broker.mutants import defect
 from pykraft.conformance.broker.target import Broker
-from pykraft.conformance.case import Group, Level, expect, on, one_of, require
+from pykraft.conformance.case import Group, Level, defect, expect, on, one_of, require
 from pykraft.conformance.wire import framed
 from pykraft.journal.request import Request
 from pykraft.protocol.api import ApiKey

@@ -6,10 +6,9 @@ from typing import Any, Final
 
 import trio
 
-from pykraft.conformance.broker.mutants import defect
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.broker.topic import Topic
-from pykraft.conformance.case import Group, Level, expect, on, require
+from pykraft.conformance.case import Group, Level, defect, expect, on, require
 from pykraft.journal.request import Request
 
 GROUP: Final = Group[Broker]("B-SHD", "controlled shutdown")

@@ -10,10 +10,10 @@ import trio
 
 from pykraft.common.address import HostPort
 from pykraft.conformance.broker.forwarding import leader_of_quorum
-from pykraft.conformance.broker.mutants import defect, gives_up
+from pykraft.conformance.broker.mutants import gives_up
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.broker.topic import Topic
-from pykraft.conformance.case import Group, Level, own_check
+from pykraft.conformance.case import Group, Level, defect, own_check
 from pykraft.journal.request import Request
 
 GROUP: Final = Group[Broker]("B-FLT", "unreliable connection")

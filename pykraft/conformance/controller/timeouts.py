@@ -205,13 +205,33 @@ async def without_leader(controller: Controller) -> None:
 
 
 async def depose(controller: Controller) -> float:
-    """Force an election with a Vote, and return the seconds until there is a leader again. Raises FailedError."""
+    """Send a Vote for the next epoch, and return the seconds until there is a leader. Raises FailedError."""
     epoch = (await describe(controller)).leader_epoch + 1
     non_voter = controller.random.choice(BROKER_IDS)
     begun_s = trio.current_time()
     await controller.send(vote(candidate_epoch=epoch, candidate_id=non_voter, last_offset=2**40))
     await controller.follow_leader()
     return trio.current_time() - begun_s
+
+
+async def _restart(controller: Controller) -> None:
+    assert controller.settings.restart is not None, "the case needs --restart-command"
+    await controller.settings.restart()
+    with trio.move_on_after(RESTART_S_MAX):
+        while True:
+            with suppress(FailedError):
+                await controller.follow_leader()
+                break
+
+
+async def force_election(controller: Controller) -> None:
+    """Begin a new leader epoch with a Vote, or else with --restart-command. Raises FailedError, SkippedError."""
+    epoch = (await describe(controller)).leader_epoch
+    await depose(controller)
+    if controller.leader_epoch == epoch:
+        if controller.settings.restart is None:
+            raise SkippedError("needs --restart-command: a Vote from a non-voter forces no election here")
+        await _restart(controller)
 
 
 @GROUP.case(
@@ -225,7 +245,7 @@ async def depose(controller: Controller) -> float:
 async def next_leader(controller: Controller) -> None:
     session = await session_s(controller)
     serving, idle = await controller.live_brokers(2)
-    await depose(controller)
+    await force_election(controller)
     expect(await serving.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
     await trio.sleep(session / 2)
     require(
@@ -246,17 +266,11 @@ async def next_leader(controller: Controller) -> None:
     mutant=on("CreateTopics", validate_only=True, change={"topics": {"error_code": "NONE"}}),
 )  # fmt: skip
 async def crash(controller: Controller) -> None:
-    assert controller.settings.restart is not None, "the case needs --restart-command"
     (broker,), before = await controller.live_brokers(1), await describe(controller)
     names = [controller.topic_name() for _ in range(TOPICS_BEFORE_RESTART)]
     for name in names:
         expect((await create(controller, topic(name)))[name], error_code=ErrorCode.NONE)
-    await controller.settings.restart()
-    with trio.move_on_after(RESTART_S_MAX):
-        while True:
-            with suppress(FailedError):
-                await controller.follow_leader()
-                break
+    await _restart(controller)
     after = await describe(controller)
     require(
         after.leader_epoch > before.leader_epoch,

@@ -1,0 +1,78 @@
+"""Runs the cases of C-MIG as the steps of one migration."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any, Final, NamedTuple, TypeAlias
+
+import trio
+
+from pykraft.conformance.case import Case, FailedError, Group, Level, Option, SkippedError
+from pykraft.conformance.controller.migration.run import MigrationRun, Seed, StuckError
+from pykraft.conformance.controller.observation import Failures, Observation
+from pykraft.conformance.controller.target import Controller
+
+GROUP: Final = Group[Controller]("C-MIG", "migration from ZooKeeper")
+TAKEOVER_APIS: Final = "BrokerRegistration v1+, BrokerHeartbeat, Fetch v13+"
+
+Check: TypeAlias = Callable[[MigrationRun], Awaitable[None]]
+
+
+class Step(NamedTuple):
+    """A case, its part of the migration, and the znodes that it needs before the copy."""
+
+    case: Case[Controller]
+    check: Check
+    seed: Seed | None
+
+
+STEPS: Final[list[Step]] = []
+
+
+async def migrate(controller: Controller) -> Failures:
+    """Run all steps that apply to the release. Only a StuckError ends the migration early."""
+    assert controller.settings.zookeeper is not None, "the case needs --zookeeper"
+    if controller.release.advertises_migration_readiness and not controller.is_migrating:
+        raise SkippedError("this controller runs without zookeeper.metadata.migration.enable")
+    steps = [each for each in STEPS if each.case.applies_to(controller.release)]
+    failures: dict[str, FailedError | SkippedError | None] = {}
+    end: FailedError | SkippedError | None = None
+    async with controller.settings.zookeeper() as zookeeper, trio.open_nursery() as nursery:
+        migration = MigrationRun(controller, zookeeper, nursery, [each.seed for each in steps if each.seed])
+        for case, check, _ in steps:
+            failures[case.id] = end
+            try:
+                if end is None:
+                    controller.require_apis(case)
+                    await check(migration)
+            except StuckError as stuck:
+                failures[case.id] = stuck
+                end = FailedError(stuck.expected, stuck.got, stuck.field, cause=stuck.cause)
+                end.step = "migrating"
+            except (FailedError, SkippedError) as failure:
+                failures[case.id] = failure
+                migration.has_failed |= isinstance(failure, FailedError) and case.level is Level.MUST
+                if isinstance(failure, SkippedError) and failure.cause and not migration.brokers:
+                    end = failure  # Without the cluster id, no broker can start.
+        nursery.cancel_scope.cancel()
+    return failures
+
+
+MIGRATION: Final = Observation(migrate, only_once=True)
+
+
+def step(
+    case_id: str, level: Level, title: str, *, sends: str = "", seed: Seed | None = None, **options: Any
+) -> Callable[[Check], Check]:
+    """Add the decorated function as a case, and as the next step. It `sends` APIs besides those of the takeover."""
+    options.setdefault("apis", f"{TAKEOVER_APIS}, {sends}")
+
+    def add(run_step: Check) -> Check:
+        async def check(controller: Controller) -> None:
+            await MIGRATION.check(controller, case_id)
+
+        GROUP.case(case_id, level, title, until="3.9", needs=Option.ZOOKEEPER, **options)(check)
+        STEPS.append(Step(GROUP.cases[-1], run_step, seed))
+        return run_step
+
+    return add
