@@ -6,9 +6,9 @@ from pykraft.broker.storage.compaction import compact, compact_now
 from pykraft.broker.storage.log_validator import LogConfig
 from pykraft.broker.storage.record_batch import Marker, encode_batch, encode_marker, stamped
 from pykraft.broker.storage.replica_log import SimulatedLog, Storage
+from pykraft.conformance.endpoint.generator.batches import batch_of, record
 from pykraft.log.batch import read_header
 from tests.clients.raw_records import batch
-from tests.wire.batches import batch_of, record
 
 CONFIG = LogConfig(is_compacted=True)
 

@@ -13,6 +13,7 @@ from pykraft.broker.groups.group import PREPARING, Group, GroupSettings, Join
 from pykraft.broker.patterns.matching import matching
 from pykraft.broker.patterns.syntax import PATTERN_INSTRUCTIONS_MAX, compile_pattern
 from pykraft.config.errors import ConfigError
+from pykraft.conformance.endpoint.messages import message
 from pykraft.controller.errors import ApiError
 from pykraft.controller.releases import RELEASES, Release
 from pykraft.image.metadata_image import MetadataImage
@@ -20,7 +21,6 @@ from pykraft.image.model import TopicImage
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode as E
 from pykraft.protocol.messages.consumer_protocol_subscription import ConsumerProtocolSubscription
-from tests.wire.sides import message
 
 SESSION_S, REBALANCE_S = 45, 30
 NEWEST = RELEASES[-1]

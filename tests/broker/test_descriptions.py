@@ -3,12 +3,12 @@
 import pytest
 
 from pykraft.config.errors import ConfigError
+from pykraft.conformance.endpoint.messages import message
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode as E
 from pykraft.testing import cluster
 from tests.broker.serving import serving
 from tests.clients.raw_records import batch, list_offset, produce
-from tests.wire.sides import message
 
 
 @pytest.fixture(scope="module")

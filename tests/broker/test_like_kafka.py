@@ -2,12 +2,12 @@
 
 import pytest
 
+from pykraft.conformance.endpoint.messages import message
 from pykraft.protocol.api import ApiKey as K
 from pykraft.protocol.errors import ErrorCode as E
 from tests.broker.serving import DEADLINE_S, serving
 from tests.clients.raw_records import batch, fetch, produce
 from tests.waiting import until
-from tests.wire.sides import message
 
 pytestmark = pytest.mark.integration
 

@@ -7,6 +7,7 @@ import pytest
 
 from pykraft.broker.network.connection_quota import ConnectionQuota
 from pykraft.common.address import HostPort
+from pykraft.conformance.endpoint.messages import message
 from pykraft.controller.authorizer import AclOperation, AclResourceType
 from pykraft.protocol.api import ApiKey, response_class
 from pykraft.protocol.errors import ErrorCode as E
@@ -18,7 +19,6 @@ from tests.clients.authentications import watch_authentications
 from tests.clients.raw_records import batch
 from tests.security import bearer_cases
 from tests.waiting import until
-from tests.wire.sides import message
 
 pytestmark = pytest.mark.integration
 

@@ -12,6 +12,7 @@ import pytest
 from pykraft.broker.storage.compression import Compression
 from pykraft.broker.storage.log_validator import LogConfig, is_transactional, only_batch, validate
 from pykraft.broker.storage.record_batch import decode_records, read_records, split_batches, summarize
+from pykraft.conformance.endpoint.generator.batches import batch_of, record
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.configs.effective import BrokerConfigs, broker_configs, topic_defaults
 from pykraft.controller.errors import ApiError
@@ -20,7 +21,6 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.log.batch import check_crc, read_header
 from pykraft.protocol.errors import ErrorCode as E
 from tests.broker.replicas import error_of
-from tests.wire.batches import batch_of, record
 
 NOW_MS = 1_000_000
 TWO = record(0, b"a") + record(1, b"b")

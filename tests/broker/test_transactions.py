@@ -8,6 +8,7 @@ import pytest
 
 from pykraft.broker.storage.record_batch import encode_batch
 from pykraft.common.address import HostPort
+from pykraft.conformance.endpoint.messages import message
 from pykraft.protocol.api import ApiKey as K
 from pykraft.protocol.api import response_class
 from pykraft.protocol.errors import ErrorCode as E
@@ -15,7 +16,6 @@ from pykraft.testing import cluster
 from pykraft.transport import BlockingConnection
 from tests.clients.raw_records import fetch, produce_request
 from tests.waiting import until
-from tests.wire.sides import message
 
 pytestmark = pytest.mark.integration
 DEADLINE_S = 60

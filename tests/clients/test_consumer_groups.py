@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from pykraft.broker.coordinator.records import partition_for
+from pykraft.conformance.endpoint.messages import message
 from pykraft.lab import jars, tools
 from pykraft.lab.admin import AdminShell
 from pykraft.protocol.api import ApiKey
@@ -16,7 +17,6 @@ from tests.clients.members import SESSION_MS, Consumer, RawGroup
 from tests.clients.outcomes import eventually, only, settle
 from tests.clients.targets import DEADLINE_S, SETTINGS
 from tests.waiting import until
-from tests.wire.sides import message
 
 VERSION = "4.4.0"
 HEARTBEAT_MS = 400

@@ -2,9 +2,9 @@
 
 import pytest
 
+from pykraft.conformance.endpoint.generator.batches import batch_of, record
 from pykraft.log.batch import read_header
 from pykraft.log.irregular import decode_irregular
-from tests.wire.batches import batch_of, record
 
 CONTROL, VALUE = 0x20, bytes(200)
 

@@ -1,17 +1,18 @@
 """Sends a recorded episode to pykraft, and compares each response with Kafka's."""
 
 import re
-from collections import defaultdict
 from typing import Any, NamedTuple
 
 from pykraft.broker.storage.record_batch import decode_records, split_batches
+from pykraft.conformance.endpoint.generator.episodes import AGE_MS
+from pykraft.conformance.endpoint.messages import mapped
+from pykraft.conformance.endpoint.trees import compare, merged
 from pykraft.log.batch import read_header
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import error_name
 from pykraft.protocol.layout import layout
 from pykraft.protocol.message import AnyStruct, Message
-from tests.wire.episodes import AGE_MS, CHANGE_METADATA, end
-from tests.wire.requests import KEYS
+from tests.wire.episodes import CHANGE_METADATA, end
 from tests.wire.sides import MARKER
 
 K = ApiKey
@@ -34,7 +35,6 @@ CHANGE_STATE = CHANGE_METADATA | {
     K.DELETE_GROUPS,
 }  # fmt: skip
 _MEMBER_ID = re.compile(r"\w+-[0-9a-f-]{36}")
-ABSENT = "(absent)"
 
 
 class Difference(NamedTuple):
@@ -100,7 +100,7 @@ class Replay:
                     step = step._replace(note="after a deletion")
                 kafkas = self.normal(step, step.response, {})
                 own = self.normal(step, response, {value: name for name, value in self.ids.items()})
-                found = [Difference(api_name(key), step.version, *each, step) for each in _compare(kafkas, own, "", "")]
+                found = [Difference(api_name(key), step.version, *each, step) for each in compare(kafkas, own)]
                 yield step, found
                 if key in self.change_state and any(each.splits_states for each in found):
                     return
@@ -119,13 +119,7 @@ class Replay:
 
     def translated(self, struct):
         """Return a copy of a request, or of a struct in it, with pykraft's ids."""
-        values = {}
-        for field in layout(type(struct)):
-            value = getattr(struct, field.attr)
-            if field.struct is not None and value is not None:
-                value = [self.translated(each) for each in value] if field.is_array else self.translated(value)
-            values[field.attr] = self.ids.get(value, value) if field.attr in self.chosen else value
-        return type(struct)(**values)
+        return mapped(struct, lambda _, field, old: self.ids.get(old, old) if field.attr in self.chosen else old)
 
     def learn(self, kafkas, own):
         """Pair the ids that the two responses have."""
@@ -189,7 +183,7 @@ class Normal:
         if field.struct is not None:
             if not field.is_array:
                 return self.of(value)
-            return _merged([self.of(each) for each in value if self._is_compared(each)])
+            return merged([self.of(each) for each in value if self._is_compared(each)])
         if name.endswith("error_code"):
             return error_name(value)
         if field.kind == "records":
@@ -234,49 +228,7 @@ class Normal:
         return len(found), len(data) - sum(map(len, batches)), found
 
 
-def _merged(entries):
-    """Return the entries of a list with each topic once, and none twice or without partitions."""
-    merged = {}
-    for entry in entries:
-        inner = next((each for each in ("partitions", "partition_responses") if each in entry), None)
-        if inner is None or "error_code" in entry:
-            merged[repr(entry)] = entry
-        elif entry[inner]:
-            known = merged.setdefault(repr(entry | {inner: None}), entry | {inner: []})
-            known[inner] = _merged(known[inner] + entry[inner])
-    return list(merged.values())
-
-
 _ONLY_SIGNS = {
     (K.INIT_PRODUCER_ID, "producer_id"), (K.METADATA, "controller_id"), (K.DESCRIBE_CLUSTER, "controller_id"),
     (K.DESCRIBE_QUORUM, "high_watermark"), (K.DESCRIBE_QUORUM, "leader_epoch"),
 }  # fmt: skip
-
-
-def _in_any_order(value):
-    """Return a text that does not depend on the order of the entries in a value's lists."""
-    if isinstance(value, dict):
-        return repr([_in_any_order(each) for each in value.values()])
-    return repr(sorted(map(_in_any_order, value)) if isinstance(value, list) else value)
-
-
-def _compare(kafka, pykraft, field, where):
-    """Yield (field, Kafka's value, pykraft's value, where). Beside another error code, no other field counts."""
-    if kafka == pykraft:
-        return
-    if isinstance(kafka, dict) and isinstance(pykraft, dict):
-        for name in ["error_code"] if kafka.get("error_code") != pykraft.get("error_code") else kafka:
-            yield from _compare(kafka[name], pykraft[name], f"{field}.{name}".lstrip("."), where)
-    elif isinstance(kafka, list) and isinstance(pykraft, list) and isinstance((kafka or pykraft)[0], dict):
-        pairs = defaultdict(lambda: ([], []))
-        for position, entries in enumerate((kafka, pykraft)):
-            for entry in sorted(entries, key=_in_any_order):
-                pairs[" ".join(str(entry[name]) for name in KEYS if name in entry)][position].append(entry)
-        for key, (kafkas, own) in pairs.items():
-            if len(kafkas) != len(own):
-                yield field, kafkas or ABSENT, own or ABSENT, f"{where}/{key}"
-            else:
-                for pair in zip(kafkas, own, strict=True):
-                    yield from _compare(*pair, field, f"{where}/{key}")
-    else:
-        yield field, kafka, pykraft, where

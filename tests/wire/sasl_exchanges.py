@@ -1,11 +1,11 @@
 """Every short sequence of requests on a new connection to a SASL listener, and a broker's responses to it."""
 
 from pykraft.common.address import HostPort
+from pykraft.conformance.endpoint.messages import message
 from pykraft.protocol.api import ApiKey, response_class
 from pykraft.protocol.errors import error_name
 from pykraft.security.login_contexts import PLAIN_MODULE, SCRAM_MODULE
 from pykraft.transport import BlockingConnection
-from tests.wire.sides import message
 
 STEPS_MAX = 5
 HANDSHAKES_MAX = 2

@@ -7,12 +7,12 @@ from itertools import count
 
 from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.common.address import HostPort
-from pykraft.faults.fields import Fields
+from pykraft.conformance.endpoint.messages import message
 from pykraft.lab.cluster import Lab
 from pykraft.lab.configs import KRAFT_AUTHORIZER
 from pykraft.lab.ports import HOST, free_port
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
-from pykraft.protocol.api import ApiKey, request_class
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.frame import decode_response, encode_request
 from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.testing import cluster
@@ -43,11 +43,6 @@ SETTINGS = {
     "replica.lag.time.max.ms": "30000",
 }
 CLOSED, SILENT = "the connection is closed", "there is no response"
-
-
-def message(key, /, **fields):
-    """Return a request; dictionaries stand for its structs."""
-    return Fields(request_class(key), fields).new()
 
 
 class Connection:

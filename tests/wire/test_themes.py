@@ -2,8 +2,9 @@
 
 import pytest
 
+from pykraft.conformance.endpoint.trees import ABSENT
 from pykraft.protocol.api import ApiKey
-from tests.wire.comparison import ABSENT, Difference
+from tests.wire.comparison import Difference
 from tests.wire.sides import CLOSED, pykraft_side
 from tests.wire.themes import themes
 

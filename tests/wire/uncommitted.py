@@ -8,11 +8,11 @@ import time
 from itertools import islice
 
 from pykraft.broker.coordinator.records import partition_for
+from pykraft.conformance.endpoint.generator.episodes import OF_MEMBERS
 from pykraft.journal.request import error_names
 from pykraft.protocol.api import ApiKey
-from tests.wire import replicated_sides
+from tests.wire import episodes, replicated_sides
 from tests.wire.comparison import Replay
-from tests.wire.episodes import OF_MEMBERS, WEIGHTS, Recorder
 from tests.wire.replicated_sides import FROZEN, PROBE
 from tests.wire.requests import TIMEOUT_MS
 from tests.wire.sides import UNUSED_GROUPS, message
@@ -79,12 +79,12 @@ class Phases:
             self.send(message(K.OFFSET_COMMIT, group_id=UNUSED_GROUPS[index], topics=topics), 8)
 
 
-class General(Phases, Recorder):
+class General(Phases, episodes.General):
     apis = OF_MEMBERS | {
         K.PRODUCE, K.FETCH, K.LIST_OFFSETS, K.DELETE_RECORDS, K.OFFSET_FOR_LEADER_EPOCH, K.DESCRIBE_PRODUCERS,
         K.OFFSET_FETCH, K.DESCRIBE_GROUPS, K.LIST_GROUPS, K.DELETE_GROUPS, K.OFFSET_DELETE, K.FIND_COORDINATOR,
     }  # fmt: skip
-    weights = WEIGHTS | {K.PRODUCE: 12, K.FETCH: 5, K.LIST_OFFSETS: 4, K.JOIN_GROUP: 10, K.DELETE_GROUPS: 4}
+    weights = episodes.WEIGHTS | {K.PRODUCE: 12, K.FETCH: 5, K.LIST_OFFSETS: 4, K.JOIN_GROUP: 10, K.DELETE_GROUPS: 4}
 
     def set_up(self):
         for group_id in self.make.groups[:2]:

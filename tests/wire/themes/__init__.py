@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from tests.wire import sides
 from tests.wire.comparison import Replay
-from tests.wire.episodes import Recorder
+from tests.wire.episodes import General
 
 
 class Theme(NamedTuple):
@@ -19,7 +19,7 @@ class Theme(NamedTuple):
     the functions that start the clusters. Every build runs `ci_seeds` on the first of the `releases`.
     """
 
-    recorder: Callable = Recorder
+    recorder: Callable = General
     replay: Callable = Replay
     settings: Callable = lambda _release: {}
     prepare: Callable = lambda _side: None

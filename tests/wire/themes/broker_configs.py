@@ -1,11 +1,11 @@
 """Every broker config with every operation, and values around the ends of the ranges."""
 
 from pykraft.config.values import ConfigType
+from pykraft.conformance.endpoint.messages import message
 from pykraft.controller.configs.release_definitions import UpdateMode, broker_definitions
 from pykraft.controller.releases import RELEASES
 from pykraft.protocol.api import ApiKey as K
 from tests.wire.episodes import Recorder
-from tests.wire.sides import message
 from tests.wire.themes import Theme
 
 LENGTH = 1000

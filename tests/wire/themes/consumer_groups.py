@@ -3,12 +3,13 @@
 Each request that may change a group is followed by its description. No timeout ends during an episode.
 """
 
-from collections import defaultdict
 from functools import partial
 from unittest.mock import patch
 
 from pykraft.broker.coordinator.records import partition_for
 from pykraft.broker.groups.consumer.assignors import ASSIGNORS
+from pykraft.conformance.endpoint.generator.consumer_groups import ConsumerGroups
+from pykraft.conformance.endpoint.generator.episodes import STATE
 from pykraft.controller.releases import Release
 from pykraft.image.model import TopicPartition
 from pykraft.protocol.api import ApiKey
@@ -25,9 +26,6 @@ from tests.wire.sides import DEADLINE_S, message
 from tests.wire.themes import Theme
 
 K = ApiKey
-LENGTH = 150
-STATE = "the state"
-"""The note of the descriptions that follow the changes."""
 ACTIONS = {
     "join": 14, "follow": 36, "resubscribe": 7, "err": 7, "leave": 6, "classic_join": 12, "classic_act": 12,
     "commit": 8, "fetch": 3, "administer": 5, "change_topics": 3, "configure": 1, "deny": 1,
@@ -50,18 +48,15 @@ def settings(release):
     return known
 
 
-def _partitions(assignment):
-    return [{"topic_id": each.topic_id, "partitions": list(each.partitions)} for each in assignment.topic_partitions]
-
-
 def _versioned(embedded, version):
     return version.to_bytes(2) + embedded.encode(min(version, 3))
 
 
-class ConsumerGroupRecorder(Recorder):
+class ConsumerGroupRecorder(Recorder, ConsumerGroups):
     """Odd seeds have regular expressions. Kafka resolves those at most every 10 s, so a group has one at a time, and
     these episodes create no topics."""
 
+    actions, length = ACTIONS, 150
     apis = frozenset({
         K.CONSUMER_GROUP_HEARTBEAT, K.CONSUMER_GROUP_DESCRIBE, K.JOIN_GROUP, K.SYNC_GROUP, K.HEARTBEAT, K.LEAVE_GROUP,
         K.OFFSET_COMMIT, K.OFFSET_FETCH, K.OFFSET_DELETE, K.DESCRIBE_GROUPS, K.LIST_GROUPS, K.DELETE_GROUPS,
@@ -69,44 +64,12 @@ class ConsumerGroupRecorder(Recorder):
 
     def __init__(self, kafka, served, seed):
         super().__init__(kafka, served, seed)
-        self.has_patterns, self.pick, self.numbers = seed % 2, self.make.pick, iter(range(10**6))
+        self.has_patterns = seed % 2
         names = [f"{self.make.prefix}group-{each}" for each in range(8)]
         self.groups = [each for each in names if partition_for(each, 4) != 3][:2]
         self.wrong_groups = ["", " ", next(each for each in names if partition_for(each, 4) == 3), names[0] + "-absent"]
-        self.described, self.told = dict.fromkeys(self.groups), defaultdict(list)
         self.assignors = {}
         self.sizes = {self.make.prefix + each: 3 for each in ("plain", "strict", "stamped", "packed")}
-
-    def generate(self):
-        self.take_turns(LENGTH)
-
-    def take_turns(self, count):
-        for action in self.rng.choices(list(ACTIONS), list(ACTIONS.values()), k=count):
-            self.group = self.pick(self.groups[:1], self.groups[1], rate=0.25)
-            before = len(self.steps)
-            getattr(self, action)()
-            if len(self.steps) > before and action not in ("fetch", "change_topics", "configure"):
-                self.describe()
-
-    def ask(self, key, version=None, **fields):
-        """Send a request in any version, or the given one, without the fields that this version lacks."""
-        version = self.rng.choice(self.versions[key]) if version is None else version
-        has = {each.attr for each in layout(type(message(key))) if version in each.versions}
-        return self.send(message(key, **{name: value for name, value in fields.items() if name in has}), version)
-
-    def describe(self):
-        self.make.notes = [STATE]
-        [group] = self.ask(K.CONSUMER_GROUP_DESCRIBE, 1, group_ids=[self.group]).groups
-        self.make.notes, self.described[self.group] = [], None if group.error_code else group
-
-    def members(self, kind=None):
-        """Return the members of a consumer group, or its classic (0) or other (1) ones, oldest first."""
-        members = getattr(self.described[self.group], "members", [])
-        for each in members:
-            self.seen.setdefault(each.member_id, len(self.seen))
-        return sorted(
-            (each for each in members if kind in (None, each.member_type)), key=lambda m: self.seen[m.member_id]
-        )
 
     def topics(self):
         usual = [
@@ -150,9 +113,7 @@ class ConsumerGroupRecorder(Recorder):
     def heartbeat(self, version=None, **fields):
         pattern = fields.get("subscribed_topic_regex")
         is_new = pattern and all(each.subscribed_topic_regex != pattern for each in self.members())
-        response = self.ask(K.CONSUMER_GROUP_HEARTBEAT, 1 if pattern else version, **{"group_id": self.group} | fields)
-        if response.assignment is not None:
-            self.told[response.member_id].append(_partitions(response.assignment))
+        response = super().heartbeat(1 if pattern else version, **fields)
         if is_new and not response.error_code and response.member_epoch >= 0:
             request = message(K.CONSUMER_GROUP_DESCRIBE, group_ids=[self.group])
             until(
@@ -174,32 +135,10 @@ class ConsumerGroupRecorder(Recorder):
         }
 
     def acting(self, member):
-        """Return the fields of a member's heartbeat, which has taken what it was told, or not yet."""
-        told = self.told[member.member_id] or [[]]
-        return {
-            "member_id": member.member_id,
-            "member_epoch": member.member_epoch,
-            "instance_id": self.pick([member.instance_id], None, rate=0.3),
-            "topic_partitions": self.pick([told[-1]], None, told[-2:][0], rate=0.3),
-        }
+        return super().acting(member) | {"instance_id": self.pick([member.instance_id], None, rate=0.3)}
 
-    def join(self):
-        fields = self.joining()
-        if self.members() and self.rng.random() < 0.25:
-            member = self.rng.choice(self.members())
-            fields |= {"member_id": member.member_id, "instance_id": member.instance_id}
-        self.heartbeat(**fields)
-
-    def follow(self, **changed):
-        if not (members := [each for each in self.members(1) if each.member_epoch > 0]):
-            return self.join()
-        member = self.rng.choice(members)
-        fields = self.acting(member)
-        if self.rng.random() < 0.2:
-            fields |= {"rebalance_timeout_ms": TIMEOUT_MS, "subscribed_topic_names": member.subscribed_topic_names}
-        if self.rng.random() < 0.15:
-            fields["member_epoch"] = max(1, member.member_epoch + self.rng.choice([-1, -1, -2, 1]))
-        return self.heartbeat(**fields | changed)
+    def epoch(self, right):
+        return max(1, right + self.pick([0], -1, -1, -2, 1, rate=0.15))
 
     def resubscribe(self):
         others = {"server_assignor": self.assignor()}, {"rack_id": "c"}
@@ -220,12 +159,6 @@ class ConsumerGroupRecorder(Recorder):
         else:
             self.heartbeat(**self.joining() | wrong)
 
-    def leave(self):
-        if members := self.members(1):
-            member = self.rng.choice(members)
-            epoch = self.pick([-2, -2, -1] if member.instance_id else [-1])
-            self.heartbeat(**self.acting(member) | {"member_epoch": epoch})
-
     # -- the classic protocol ------------------------------------------------------------------------------------
 
     def protocols(self, member=None):
@@ -241,7 +174,7 @@ class ConsumerGroupRecorder(Recorder):
 
     def classic_join(self):
         """A classic group gets a JoinGroup only if it would not wait for another member."""
-        member = self.pick([None, *self.members(0), *self.members(0)])
+        member = self.pick([None, *self.members(is_classic=True), *self.members(is_classic=True)])
         identity = {"member_id": "", "group_instance_id": self.pick([None, None, "i1", "i2"])}
         if member is not None:
             identity = {"member_id": self.pick([member.member_id], ""), "group_instance_id": member.instance_id}
@@ -273,18 +206,15 @@ class ConsumerGroupRecorder(Recorder):
         """Return the id, instance id and epoch of one of some members, or wrong ones."""
         known = [(each.member_id, each.instance_id, each.member_epoch) for each in members]
         if self.described[self.group] is None:
-            classic = self.kafka.describe(self.group).members
-            for each in classic:
-                self.seen.setdefault(each.member_id, len(self.seen))
+            classic = self.oldest_first(self.kafka.describe(self.group).members)
             generation = self.generations.get(self.group, 1)
-            classic.sort(key=lambda each: self.seen[each.member_id])
             known = [(each.member_id, each.group_instance_id, generation) for each in classic]
         member_id, instance_id, epoch = self.pick(known or [("", None, -1)], ("unknown", None, 1), ("", None, -1))
         wrong = (epoch - 1, epoch - 1, epoch - 2, epoch + 1)
         return member_id, self.pick([instance_id], None, "i1"), self.pick([epoch], *wrong, rate=0.25)
 
     def classic_act(self):
-        member_id, instance_id, epoch = self.identity(self.pick([self.members(0)], self.members()))
+        member_id, instance_id, epoch = self.identity(self.pick([self.members(is_classic=True)], self.members()))
         fields = {"group_id": self.group, "member_id": member_id, "group_instance_id": instance_id}
         key = self.rng.choice([K.HEARTBEAT, K.HEARTBEAT, K.HEARTBEAT, K.SYNC_GROUP, K.LEAVE_GROUP])
         if key is K.LEAVE_GROUP:
@@ -297,50 +227,18 @@ class ConsumerGroupRecorder(Recorder):
 
     # -- offsets, administration and topics ----------------------------------------------------------------------
 
-    def topic(self, version, ids_since, **fields):
-        name = self.make.prefix + self.rng.choice(["plain", "plain", "strict", "stamped"])
-        return ({"topic_id": self.make.topic_ids[name]} if version >= ids_since else {"name": name}) | fields
+    def version_with_epoch(self, key):
+        return self.pick([super().version_with_epoch(key)], *((2, 7, 8) if key is K.OFFSET_COMMIT else (8,)), rate=0.2)
 
-    def commit(self):
-        member_id, instance_id, epoch = self.identity(self.members())
-        version = self.pick([each for each in self.versions[K.OFFSET_COMMIT] if each >= 9], 2, 7, 8, rate=0.2)
-        offsets = [{"partition_index": self.rng.randrange(3), "committed_offset": next(self.numbers)}]
-        if self.described[self.group] is not None or epoch < 0 or member_id:
-            self.ask(
-                K.OFFSET_COMMIT, version, group_id=self.group, member_id=member_id, group_instance_id=instance_id,
-                generation_id_or_member_epoch=epoch, topics=[self.topic(version, 10, partitions=offsets)],
-            )  # fmt: skip
-
-    def fetch(self):
-        member_id, _, epoch = self.identity(self.members())
-        version = self.rng.choice([each for each in self.versions[K.OFFSET_FETCH] if each >= 8])
-        group = {
-            "group_id": self.group,
-            "topics": self.pick([[self.topic(version, 10, partition_indexes=[0, 1])], None]),
-        }
-        if version >= 9:
-            group |= self.pick([{"member_id": member_id, "member_epoch": epoch}], {}, rate=0.2)
-        self.ask(K.OFFSET_FETCH, version, groups=[group])
-
-    def administer(self):
-        names = [self.group, *self.rng.sample(self.wrong_groups, self.rng.randrange(3))]
-        key = self.rng.choice(
-            [K.CONSUMER_GROUP_DESCRIBE, K.DESCRIBE_GROUPS, K.LIST_GROUPS, K.DELETE_GROUPS, K.OFFSET_DELETE]
-        )
-        fields = {
-            K.CONSUMER_GROUP_DESCRIBE: {"group_ids": names},
-            K.DESCRIBE_GROUPS: {"groups": names},
-            K.DELETE_GROUPS: {"groups_names": [self.group]},
-            K.OFFSET_DELETE: {
-                "group_id": self.group,
-                "topics": [self.topic(0, 1, partitions=[{"partition_index": 0}])],
-            },
+    def administration(self):
+        usual = super().administration()
+        return usual | {
+            K.DESCRIBE_GROUPS: {"groups": usual[K.CONSUMER_GROUP_DESCRIBE]["group_ids"]},
             K.LIST_GROUPS: {
                 "states_filter": self.pick([[], ["stable"], ["Reconciling", " Assigning"], ["EMPTY"]]),
                 "types_filter": self.pick([[], ["Consumer"], ["classic"]], ["share"]),
             },
-        }[key]
-        self.ask(key, include_authorized_operations=self.rng.random() < 0.5, **fields)
+        }
 
     def change_topics(self):
         name = self.make.prefix + self.rng.choice(["plain", "strict", "packed", "packed", "spare"])
@@ -374,7 +272,7 @@ class ConsumerGroupRecorder(Recorder):
         resource = {"resource_type": kind, "resource_name": name, "resource_pattern_type": 3}
         self.send(message(K.CREATE_ACLS, creations=[acl | resource]), 3)
         self.ask(K.CONSUMER_GROUP_DESCRIBE, group_ids=[self.group], include_authorized_operations=True)
-        if members := [each for each in self.members(1) if each.member_epoch > 0]:
+        if members := [each for each in self.members(is_classic=False) if each.member_epoch > 0]:
             self.heartbeat(**self.acting(members[0]), subscribed_topic_names=self.pick([None, self.topics()]))
         everything = {"resource_type_filter": 1, "pattern_type_filter": 1, "operation": 1, "permission_type": 1}
         everything |= dict.fromkeys(("resource_name_filter", "principal_filter", "host_filter"))

@@ -9,10 +9,12 @@ from itertools import count
 from msgspec.structs import asdict
 
 from pykraft.broker.coordinator.records import partition_for
+from pykraft.conformance.endpoint.generator import transactions
+from pykraft.conformance.endpoint.generator.episodes import STATE
+from pykraft.conformance.endpoint.generator.transactions import READS
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import error_name
 from tests.waiting import until
-from tests.wire import batches
 from tests.wire.comparison import CHANGE_STATE, Replay
 from tests.wire.episodes import Recorder
 from tests.wire.requests import TIMEOUT_MS
@@ -20,20 +22,11 @@ from tests.wire.sides import DEADLINE_S, message
 from tests.wire.themes import Theme
 
 K = ApiKey
-LENGTH = 150
 HASTY_MS = 1
 """A transaction with this timeout counts as settled once the coordinator has aborted it."""
 UNKNOWN_ID = 10**6
 """A producer id that no coordinator has given out."""
-SETTLED = "once settled"
-CHANGES = {
-    K.INIT_PRODUCER_ID: 5, K.ADD_PARTITIONS_TO_TXN: 14, K.PRODUCE: 26, K.ADD_OFFSETS_TO_TXN: 5, K.TXN_OFFSET_COMMIT: 7,
-    K.END_TXN: 12, K.WRITE_TXN_MARKERS: 3, K.DELETE_RECORDS: 1,
-}  # fmt: skip
-READS = {
-    K.FETCH: 12, K.LIST_OFFSETS: 5, K.DESCRIBE_PRODUCERS: 4, K.OFFSET_FETCH: 5, K.DESCRIBE_TRANSACTIONS: 2,
-    K.LIST_TRANSACTIONS: 3, K.FIND_COORDINATOR: 1,
-}  # fmt: skip
+CHANGES = transactions.CHANGES | {K.WRITE_TXN_MARKERS: 3, K.DELETE_RECORDS: 1}
 TOPIC, GROUP, TRANSACTIONAL_ID = 2, 3, 5
 ALL, READ, WRITE, DESCRIBE = 2, 3, 4, 8
 DENY, ALLOW = 2, 3
@@ -58,13 +51,12 @@ def names(stem, *, at_broker_2=False):
     return (name for n in count() if (partition_for(name := f"{stem}{n}", 4) == 3) == at_broker_2)
 
 
-class Transactions(Recorder):
-    """The method with an API's name returns the fields of its request, for the producer whose turn it is."""
-
+class Transactions(Recorder, transactions.Transactions):
+    length = 150
     apis = frozenset({*CHANGES, *READS})
 
     def set_up(self):
-        prefix, self.pick = self.make.prefix, self.make.pick
+        prefix = self.make.prefix
         ids, groups = names(f"{prefix}tx-"), names(f"{prefix}group-")
         self.groups = {next(ids): next(groups) for _ in range(3)}
         self.elsewhere, self.known = next(names(f"{prefix}tx-", at_broker_2=True)), {}
@@ -72,34 +64,22 @@ class Transactions(Recorder):
         for _ in range(5):
             self.kafka.exchange(message(K.INIT_PRODUCER_ID, transactional_id=None), 0)
 
-    def generate(self):
-        self.set_up()
-        for _ in range(LENGTH):
-            self.id = self.rng.choice(list(self.groups))
-            if self.rng.random() < 0.03:
-                self.act_without_permission()
-            else:
-                self.act(CHANGES | READS if self.id in self.known else {K.INIT_PRODUCER_ID: 1, K.END_TXN: 0.2})
+    def take_turn(self):
+        self.id = self.rng.choice(list(self.groups))
+        if self.rng.random() < 0.03:
+            self.act_without_permission()
+        else:
+            self.act(CHANGES | READS if self.id in self.known else {K.INIT_PRODUCER_ID: 1, K.END_TXN: 0.2})
 
-    def act(self, weights):
-        [key] = self.rng.choices(list(weights), list(weights.values()))
-        self.state = self.known.get(self.id)
+    def choose(self, weights):
+        key = super().choose(weights)
         if key in (K.PRODUCE, K.TXN_OFFSET_COMMIT) and self.state and self.state.transaction_timeout_ms == HASTY_MS:
-            key = K.INIT_PRODUCER_ID  # The write would race with the timeout.
-        self.version = self.pick(self.versions[key], self.versions[key][-1], rate=0.4)
-        version, self.make.notes = self.version, []
-        self.send(message(key, **getattr(self, key.name.lower())()), version)
-        if key in CHANGES:
-            self.observe()
+            return K.INIT_PRODUCER_ID  # The write would race with the timeout.
+        return key
 
     def observe(self):
-        request = message(K.DESCRIBE_TRANSACTIONS, transactional_ids=[self.id])
-        settled(self.kafka, request)
-        self.make.notes = [SETTLED]
-        [state] = self.send(request, 0).transaction_states
-        self.make.notes = []
-        if not state.error_code:
-            self.known[self.id] = state
+        [state] = settled(self.kafka, message(K.DESCRIBE_TRANSACTIONS, transactional_ids=[self.id])).transaction_states
+        super().observe()
         if state.transaction_state != "Ongoing":
             self.wait_stable()
 
@@ -145,24 +125,11 @@ class Transactions(Recorder):
     def any_id(self):
         return self.pick([self.id], "", self.elsewhere, next(names(f"{self.make.prefix}absent-")), rate=0.06)
 
-    def sender(self, rate=0.15):
-        return dict(
-            zip(
-                ("transactional_id", "producer_id", "producer_epoch"),
-                (self.any_id(), *self.producer(rate)),
-                strict=True,
-            )
-        )
+    def sequence(self, last, following, *, is_first):
+        return self.pick([0 if is_first else following], last, following + 1, 0, rate=0.15)
 
-    def partition(self, *wrong):
-        return self.pick([(each, index) for each in self.topics for index in (0, 1)], *wrong, rate=0.05)
-
-    def partitions(self, *wrong):
-        """Return one or two partitions, or three, by topic."""
-        topics = {}
-        for topic, index in sorted({self.partition(*wrong) for _ in range(self.pick([1, 2], 3))}):
-            topics.setdefault(topic, []).append(index)
-        return topics.items()
+    def fetch_bytes(self, topic):
+        return self.pick([1 << 20], 1, 200, rate=0.3) if topic == self.topics[0] else 1 << 20
 
     # -- requests ------------------------------------------------------------------------------------------------
 
@@ -181,14 +148,13 @@ class Transactions(Recorder):
     def add_partitions_to_txn(self):
         wrong = ("absent", 0), (self.topics[0], 9), *[("__consumer_offsets", 0)] * (self.version < 4)
         topics = [{"name": topic, "partitions": indexes} for topic, indexes in self.partitions(*wrong)]
-        fields = self.sender() | {"topics": self.pick([topics], [], rate=0.02)}
+        fields = self.identity() | {"topics": self.pick([topics], [], rate=0.02)}
         if self.version < 4:
             return {f"v3_and_below_{name}": value for name, value in fields.items()}
         return {"transactions": [fields | {"verify_only": self.rng.random() < 0.3}]}
 
     def produce(self):
-        added = [(t.topic, index) for t in (self.state.topics if self.state else ()) for index in t.partitions]
-        added = [each for each in added if each[0] in self.topics]
+        added = self.added()
         chosen = {self.pick(added or [self.partition()], self.partition(), (self.topics[0], 2), rate=0.2) for _ in "ab"}
         producer, topics, is_transactional = self.producer(), {}, self.rng.random() < 0.93
         for topic, index in sorted(chosen)[: self.pick([1], 2, rate=0.3)]:
@@ -196,29 +162,14 @@ class Transactions(Recorder):
             producer = self.pick([producer], (UNKNOWN_ID + 1, 0), (-1, -1), rate=0.02)
             if self.state and producer[1] > self.state.producer_epoch and not (is_transactional and is_new):
                 producer = UNKNOWN_ID, 0  # It would be stored, and Kafka's coordinator would never get its marker in.
-            epoch, last, following = self.make.sequences.get((topic, index, producer[0]), (0, 0, 0))
-            sequence = self.pick([following if epoch == producer[1] else 0], last, following + 1, 0, rate=0.15)
-            size = self.rng.choice([1, 2])
-            body = b"".join(batches.record(at, b"v", b"k") for at in range(size))
-            time_ms, flags = self.make.now_ms + self.rng.randrange(1000), 16 * is_transactional
-            records = batches.batch_of(body, size, time_ms, attributes=flags, producer=(*producer, sequence))
+            records = self.batch((topic, index), producer, 16 * is_transactional)
             topics.setdefault(topic, []).append({"index": index, "records": records})
         name = self.pick([self.id], None, next(names(f"{self.make.prefix}absent-")), rate=0.04)
         data = [self.topic(topic, 13) | {"partition_data": each} for topic, each in topics.items()]
         return {"transactional_id": name, "acks": self.pick([-1], 1), "timeout_ms": 60_000, "topic_data": data}
 
-    def topic(self, name, ids_since, field="name"):
-        return (
-            {"topic_id": self.make.topic_ids.get(name, bytes(15) + b"\7")}
-            if self.version >= ids_since
-            else {field: name}
-        )
-
-    def add_offsets_to_txn(self):
-        return self.sender() | {"group_id": self.groups[self.id]}
-
     def txn_offset_commit(self):
-        fields = self.sender()
+        fields = super().txn_offset_commit()
         if fields["transactional_id"] == self.elsewhere:
             fields["transactional_id"] = self.id
         has_offsets = self.state and any(each.topic == "__consumer_offsets" for each in self.state.topics)
@@ -226,15 +177,7 @@ class Transactions(Recorder):
             fields["producer_id"] = UNKNOWN_ID  # As in `produce`.
         if self.version >= 3:
             fields |= self.pick([{}], {"generation_id": 1}, {"member_id": "unknown"}, {"group_instance_id": "i"})
-        offset = {"committed_offset": self.rng.randrange(99), "committed_metadata": self.pick(["m", None], "x" * 5000)}
-        topics = [
-            self.topic(topic, 6) | {"partitions": [offset | {"partition_index": each} for each in indexes]}
-            for topic, indexes in self.partitions(("absent", 0))
-        ]
-        return fields | {"group_id": self.groups[self.id], "topics": topics}
-
-    def end_txn(self):
-        return self.sender(0.25) | {"committed": self.rng.random() < 0.5}
+        return fields
 
     def write_txn_markers(self):
         producer_id, epoch = self.producer(0.3)
@@ -257,42 +200,6 @@ class Transactions(Recorder):
             "timeout_ms": 60_000,
         }
 
-    def fetch(self):
-        def wanted(topic, index):
-            offset = self.pick([0], self.rng.randint(0, self.make.ends.get((topic, index), 0) + 1), rate=0.6)
-            size = self.pick([1 << 20], 1, 200, rate=0.3) if topic == self.topics[0] else 1 << 20
-            return {"partition": index, "fetch_offset": offset, "partition_max_bytes": size}
-
-        topics = [
-            self.topic(topic, 13, "topic") | {"partitions": [wanted(topic, each) for each in indexes]}
-            for topic, indexes in self.partitions()
-        ]
-        return {"isolation_level": self.pick([1], 0, rate=0.25), "topics": topics}
-
-    def list_offsets(self):
-        time_ms = self.pick([-1], -2, self.make.now_ms + self.rng.randrange(1000), self.make.now_ms + 10**6, rate=0.5)
-        topics = [
-            {"name": topic, "partitions": [{"partition_index": each, "timestamp": time_ms} for each in indexes]}
-            for topic, indexes in self.partitions()
-        ]
-        return {
-            "replica_id": -1,
-            "isolation_level": int(self.version >= 2 and self.rng.random() < 0.8),
-            "topics": topics,
-        }
-
-    def describe_producers(self):
-        return {"topics": [{"name": topic, "partition_indexes": indexes} for topic, indexes in self.partitions()]}
-
-    def offset_fetch(self):
-        topics = [self.topic(topic, 10) | {"partition_indexes": indexes} for topic, indexes in self.partitions()]
-        group = {
-            "group_id": self.groups[self.id],
-            "topics": None if self.version >= 2 and self.rng.random() < 0.4 else topics,
-        }
-        stable = {"require_stable": self.version >= 7 and self.rng.random() < 0.7}
-        return stable | ({"groups": [group]} if self.version >= 8 else group)
-
     def describe_transactions(self):
         return {
             "transactional_ids": list(dict.fromkeys([self.any_id(), self.pick(list(self.groups), "", self.elsewhere)]))
@@ -308,18 +215,12 @@ class Transactions(Recorder):
             "transactional_id_pattern": self.pick([None], *patterns, rate=0.6) if self.version >= 2 else None,
         }
 
-    def find_coordinator(self):
-        name = self.pick([self.id], "", self.elsewhere, rate=0.3)
-        return {"key_type": min(self.version, 1)} | (
-            {"coordinator_keys": [name]} if self.version >= 4 else {"key": name}
-        )
-
 
 class TransactionsReplay(Replay):
     change_state = CHANGE_STATE | CHANGES.keys()
 
     def send(self, step):
-        if step.note == SETTLED:
+        if step.note == STATE:
             return settled(self.side, step.request)
         response = super().send(step)
         while step.request.API_KEY == K.INIT_PRODUCER_ID and step.request.transactional_id is None:

@@ -8,13 +8,16 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from itertools import count
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Final
 
+from pykraft.conformance.endpoint.apis import APIS
 from pykraft.conformance.endpoint.generator.episodes import Recorder, Side, Versions
 from pykraft.conformance.endpoint.messages import GROUP_RESOURCE
 from pykraft.protocol.api import ApiKey
 
 K = ApiKey
+_UNSEEN: Final = frozenset({K.OFFSET_FETCH, *(key for key, api in APIS.items() if api.group == "E-TOP")})
+"""The requests that do not show in a group before its next heartbeat."""
 
 
 class ConsumerGroups(Recorder):
@@ -43,7 +46,7 @@ class ConsumerGroups(Recorder):
         [action] = self.rng.choices(list(self.actions), list(self.actions.values()))
         self.group, before = self.vary(self.groups[:1], *self.groups[1:], rate=0.25), len(self.steps)
         getattr(self, action)()
-        if len(self.steps) > before and action != "fetch":
+        if len(self.steps) > before and self.steps[-1].request.API_KEY not in _UNSEEN:
             [group] = self.look(K.CONSUMER_GROUP_DESCRIBE, group_ids=[self.group]).groups
             self.described[self.group] = None if group.error_code else group
 
