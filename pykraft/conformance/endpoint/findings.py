@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 from pykraft.conformance.case import Level
 from pykraft.conformance.endpoint.apis import APIS
 from pykraft.conformance.endpoint.comparison import TOO_MANY, WAITS
-from pykraft.conformance.endpoint.connection import CLOSED, SILENT
+from pykraft.conformance.endpoint.connection import CLOSED, SILENT, UNDECODABLE
 from pykraft.conformance.endpoint.trees import ABSENT, Difference
 from pykraft.protocol.api import ApiKey, api_name
 
@@ -49,7 +49,7 @@ _ESSENTIAL: Final = {
 }
 """The fields of level MUST."""
 _OF_THE_STATE: Final = frozenset({
-    "base_offset", "log_append_time_ms", "low_watermark", "generation_id", "leader", "members",
+    "base_offset", "low_watermark", "generation_id", "leader", "members",
     "group_state", "assigned_partitions", "topic_partitions", "topics", "partitions", "configs", "value",
     "producer_id", "producer_epoch", "protocol_name",
 })  # fmt: skip
@@ -71,6 +71,8 @@ class Symptom(NamedTuple):
 def symptom(key: ApiKey, difference: Difference) -> Symptom:
     """Classify a difference in a response of an API."""
     field, expected, actual, _ = difference
+    if actual == WAITS and expected == {"error_code": "MEMBER_ID_REQUIRED"}:
+        field, expected, actual = "error_code", "MEMBER_ID_REQUIRED", _NONE
     scope, name = api_name(key), field.rpartition(".")[2]
     if not field:
         facts = kind_of(expected), kind_of(actual)
@@ -97,6 +99,8 @@ def splits_states(difference: Difference) -> bool:
         return not {_NONE, "MEMBER_ID_REQUIRED"}.isdisjoint([expected, actual])
     if field.endswith("transaction_state"):
         return "Ongoing" in (expected, actual)
+    if field.endswith("log_append_time_ms"):
+        return bool(expected != -1)
     if field == "assignment":  # A coordinator may repeat an assignment.
         return expected is not None
     return not field or field.rpartition(".")[2] in _OF_THE_STATE
@@ -121,14 +125,14 @@ def _is_a_choice(key: ApiKey, field: str) -> bool:
 def _of_outcomes(expected: str, actual: str) -> tuple[Level, str]:
     if (expected, actual) == (CLOSED, SILENT):
         return Level.SHOULD, "{} with acks=0 fails, but the connection stays open"
-    if WAITS in (expected, actual):
-        return Level.SHOULD, "{} " + (
-            "does not wait for the other members" if expected == WAITS else "waits needlessly"
-        )
-    return (
-        Level.KAFKA if expected == CLOSED else Level.MUST,
-        f"{{}}{' with acks=0' * (expected == SILENT)} gets {actual}",
-    )
+    if (expected, actual) == (SILENT, UNDECODABLE):
+        return Level.MUST, "{} with acks=0 gets a response"
+    if expected == WAITS:
+        return Level.SHOULD, "{} does not wait for the other members"
+    if actual == WAITS:
+        return Level.SHOULD, "{} waits where Kafka responds at once"
+    request = "{} with acks=0" if expected == SILENT else "{}"
+    return Level.KAFKA if expected == CLOSED else Level.MUST, f"{request} gets {actual}"
 
 
 def _of_errors(expected: str, actual: str) -> tuple[Level, str]:

@@ -7,18 +7,19 @@ rounds have found, so the order in which they end changes nothing.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import Executor
 from dataclasses import dataclass, field
 from typing import Final
 
+from pykraft.conformance.case import Level
 from pykraft.conformance.endpoint.apis import TRANSACTIONS_V2_SINCE
 from pykraft.conformance.endpoint.clusters import Clusters
 from pykraft.conformance.endpoint.discovery import ASSIGNMENT_INTERVAL
 from pykraft.conformance.endpoint.findings import Symptom, splits_states
 from pykraft.conformance.endpoint.generator.consumer_groups import ConsumerGroups
 from pykraft.conformance.endpoint.generator.requests import TOPICS
-from pykraft.conformance.endpoint.generator.themes import THEMES, Theme
+from pykraft.conformance.endpoint.generator.themes import Theme
 from pykraft.conformance.endpoint.generator.transactions import Transactions
 from pykraft.conformance.endpoint.investigation import Evidence, Investigation
 from pykraft.conformance.endpoint.playback import Compared, Playback
@@ -55,16 +56,16 @@ class Tally:
 
 
 class Search:
-    """Searches a target for differences in some `groups`. Only the causes that are `wanted` are followed up."""
+    """Searches a target for differences with some `themes`. Only the causes that are `wanted` are followed up."""
 
     def __init__(
-        self, clusters: Clusters, groups: Collection[str], wanted: Callable[[str], bool], patience_s: float,
+        self, clusters: Clusters, themes: Sequence[Theme], wanted: Callable[[str], bool], patience_s: float,
         show: Callable[[str], None],
     ) -> None:  # fmt: skip
         self.tally = Tally()
         self.offered: dict[ApiKey, Sequence[int]] = {}
         """The versions that both the target and the reference serve."""
-        self._clusters, self._groups, self._wanted = clusters, groups, wanted
+        self._clusters, self._themes, self._wanted = clusters, themes, wanted
         self._patience_s, self._show = patience_s, show
         self._known: set[str] = set()
         self._accepted: set[tuple[int, str]] = set()
@@ -84,7 +85,7 @@ class Search:
 
     def run_round(self, pool: Executor, seed: int, number: int) -> None:
         """Run one of the ROUNDS of a seed. Raises UnreachableError."""
-        themes = [each for each in THEMES if each.runs(self.offered, self._groups)]
+        themes = [each for each in self._themes if self.offered.keys() >= set(each.needs)]
         plans = [(each, f"{seed}-{number}-{at}") for at in range(ROUNDS[number]) for each in themes]
         stage, played = f"seed {seed}, round {number + 1} of {len(ROUNDS)}", []
         for done, each in enumerate(pool.map(lambda plan: self._episode(*plan), plans), 1):
@@ -105,7 +106,8 @@ class Search:
                 self.tally.unrepeated.pop(id_, None)
             elif self._wanted(id_):
                 episode, symptom = new[id_][0]
-                self.tally.unrepeated[id_] = symptom.title_for([episode.steps[-1].request.API_KEY])
+                if symptom.level is not Level.KAFKA:
+                    self.tally.unrepeated[id_] = symptom.title_for([episode.steps[-1].request.API_KEY])
                 continue
             self._known.add(id_)
         self._accepted |= {

@@ -18,6 +18,7 @@ from pykraft.conformance.endpoint.clusters import Clusters
 from pykraft.conformance.endpoint.connection import UnreachableError
 from pykraft.conformance.endpoint.discovery import Target, TargetError
 from pykraft.conformance.endpoint.findings import ID
+from pykraft.conformance.endpoint.generator.themes import THEMES, Theme
 from pykraft.conformance.endpoint.results import Results
 from pykraft.conformance.endpoint.search import ROUNDS, WORKERS, Search
 from pykraft.conformance.endpoint.terminal import report_lines
@@ -55,6 +56,12 @@ class Plan:
         return {each for each in GROUPS if any(case.startswith(each) for case in self.cases or [each])} - {
             *self.skipped
         }
+
+    @property
+    def themes(self) -> list[Theme]:
+        """The themes that can find a cause in the groups, without those of a skipped group."""
+        useful = (each for each in THEMES if not self.groups.isdisjoint(each.groups.split()))
+        return [each for each in useful if not each.groups.startswith(tuple(self.skipped))]
 
     def includes(self, id_: str) -> bool:
         """Return whether a case is selected."""
@@ -100,7 +107,7 @@ class _Run:
         self.is_interrupted = False
         self.outage: UnreachableError | None = None
         self._clusters, self._plan, self._arguments, self._status = clusters, plan, arguments, Status(sys.stderr)
-        self._search = Search(clusters, plan.groups, plan.includes, plan.patience_s, self._status.show)
+        self._search = Search(clusters, plan.themes, plan.includes, plan.patience_s, self._status.show)
         self._results = Results(self._search.tally, clusters, is_strict=plan.is_strict)
         self._began_ms, self._begun_s = real_time.time_ms(), real_time.monotonic()
 
@@ -135,7 +142,8 @@ class _Run:
         return [each for each in self._results.cases() if each.group in self._plan.groups]
 
     def _command(self, *words: str) -> str:
-        return shlex.join(["pykraft", "conformance", "endpoint", *self._arguments, *words])
+        skips = (word for each in self._plan.skipped for word in ("--skip", each))
+        return shlex.join(["pykraft", "conformance", "endpoint", *self._arguments, *skips, *words])
 
     def report(self, known: KnownFailures) -> report.Report:
         plan, target, tally = self._plan, self._clusters.target, self._search.tally
@@ -148,8 +156,7 @@ class _Run:
         if self.outage is not None:
             cases.insert(0, self._results.outage(self.outage))
         words = ["--seed", str(plan.seed), *([] if plan.duration_s is None else ["--duration", f"{plan.duration_s:g}"])]
-        for flag, ids in ("--case", plan.cases), ("--skip", plan.skipped):
-            words += (word for each in ids for word in (flag, each))
+        words += (word for each in plan.cases for word in ("--case", each))
         facts = report.Target(
             "endpoint", None, str(target.address), target.cluster_id, None, str(self._clusters.release), None,
             dict(target.listed),

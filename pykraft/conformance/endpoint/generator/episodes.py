@@ -202,6 +202,8 @@ class Recorder:
         make.mistakes += group.group_state == "Dead"  # Whether a rejected request creates its group is only a habit.
         make.mistakes += key is K.OFFSET_COMMIT and group.group_state == "CompletingRebalance"
         if key is K.JOIN_GROUP:
+            if not known:
+                self.before_first_join(group_id)
             self._join(version, group_id, known)
         else:
             member_id, instance_id = self.sender(key, known)
@@ -228,6 +230,9 @@ class Recorder:
                 response = self.side.end_join(group_id)
                 self.steps.append(Step("end_join", request, version, response))
                 self.learn(request, response)
+
+    def before_first_join(self, group_id: str) -> None:
+        """Prepare a group that has no members."""
 
     def joiner(self, known: Sequence[_Member], version: int) -> Any:
         """Return a member that joins again, or a new one. A third one would make two requests wait."""

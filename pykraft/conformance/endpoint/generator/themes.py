@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import ClassVar, Final, NamedTuple
 
 from pykraft.conformance.endpoint.generator.consumer_groups import ConsumerGroups
-from pykraft.conformance.endpoint.generator.episodes import Recorder
+from pykraft.conformance.endpoint.generator.episodes import PARTITIONS, Recorder
 from pykraft.conformance.endpoint.generator.requests import CONFIGS, TOPICS
 from pykraft.conformance.endpoint.generator.transactions import Transactions
 from pykraft.conformance.endpoint.messages import TOPIC_RESOURCE, named
@@ -73,6 +73,12 @@ class ClassicGroups(Recorder):
         K.DESCRIBE_GROUPS: 2, K.OFFSET_DELETE: 3, K.DELETE_GROUPS: 2, K.LIST_GROUPS: 2,
     }  # fmt: skip
 
+    def before_first_join(self, group_id: str) -> None:
+        """Commit an offset that stays: whenever any topic is deleted, Kafka 3 removes all empty groups without one."""
+        if not self.hides_new_groups and K.OFFSET_COMMIT in self.versions:
+            topics = [{"name": f"{self.make.prefix}plain", "partitions": [{"partition_index": PARTITIONS - 1}]}]
+            self.ask(K.OFFSET_COMMIT, group_id=group_id, topics=topics)
+
     def take(self, key: ApiKey) -> None:
         before = len(self.steps)
         super().take(key)
@@ -81,15 +87,11 @@ class ClassicGroups(Recorder):
 
 
 class Theme(NamedTuple):
-    """A kind of episodes, the groups of the report in which it finds causes, and the APIs that it needs."""
+    """A kind of episodes, the groups in which it finds causes, its own first, and the APIs that it needs."""
 
     recorder: type[Recorder]
     groups: str
     needs: Sequence[ApiKey]
-
-    def runs(self, offered: Collection[ApiKey], groups: Collection[str]) -> bool:
-        """Return whether a run with these APIs and groups has the theme."""
-        return all(each in offered for each in self.needs) and any(each in self.groups for each in groups)
 
 
 THEMES: Final = (

@@ -1,0 +1,18 @@
+"""Runs `pykraft conformance endpoint` in the test's process."""
+
+from pykraft.cli.main import main
+from pykraft.conformance.report import load
+
+SHORT = ("--duration", "0")
+"""Only the first round."""
+
+
+def run(directory, address, *arguments):
+    """Return the exit code and the report."""
+    path = directory / "report.json"
+    words = ["--bootstrap-server", address, "--timeout", "60", "--report", path, *arguments]
+    return main(["conformance", "endpoint", *map(str, words)]), load(path)
+
+
+def compared(report):
+    return {each.api for each in report.coverage if each.requests}

@@ -1,0 +1,42 @@
+"""Which differences count, at which level, and under which id."""
+
+import pytest
+
+from pykraft.broker.storage.record_batch import stamped
+from pykraft.conformance.endpoint.comparison import View
+from pykraft.conformance.endpoint.findings import symptom
+from pykraft.conformance.endpoint.generator.batches import batch_of, record
+from pykraft.conformance.endpoint.messages import message
+from pykraft.conformance.endpoint.trees import Difference
+from pykraft.faults.fields import Fields
+from pykraft.protocol.api import ApiKey as K
+from pykraft.protocol.api import response_class
+
+
+@pytest.mark.parametrize(
+    ("key", "field", "expected", "actual", "id_", "level"),
+    [
+        (K.HEARTBEAT, "error_code", "UNKNOWN_MEMBER_ID", "GROUP_ID_NOT_FOUND", "E-GRP-533A4", "MUST"),
+        (K.SYNC_GROUP, "error_code", "UNKNOWN_MEMBER_ID", "GROUP_ID_NOT_FOUND", "E-GRP-533A4", "MUST"),
+        (K.JOIN_GROUP, "", {}, "no response", "E-GRP-4CE92", "MUST"),
+        (K.CREATE_TOPICS, "topics.error_code", "INVALID_CONFIG", "NONE", "E-TOP-DD5C8", "SHOULD"),
+        (K.JOIN_GROUP, "leader", "a", "b", "E-GRP-85EE8", "KAFKA"),
+    ],
+)
+def test_the_ids_that_users_have_stored_stay(key, field, expected, actual, id_, level):
+    assert symptom(key, Difference(field, expected, actual, ""))[:2] == (id_, level)
+
+
+def fetched(*sizes, value=b"v"):
+    bodies = [b"".join(record(at, value) for at in range(size)) for size in sizes]
+    records = b"".join(stamped(batch_of(bodies[at], size, 0), sum(sizes[:at]), 0) for at, size in enumerate(sizes))
+    return Fields(response_class(K.FETCH), {"responses": [{"topic": "t", "partitions": [{"records": records}]}]}).new()
+
+
+@pytest.mark.parametrize(
+    ("actual", "fields"),
+    [(fetched(1, 2), []), (fetched(1), []), (fetched(), ["offset"]), (fetched(3, value=b"w"), ["value"])],
+)
+def test_records_may_be_batched_otherwise_and_be_fewer_but_not_none(actual, fields):
+    view = View(message(K.FETCH, topics=[{"topic": "t", "partitions": [{}]}]), 12, "", 0, {})
+    assert [each.field.rpartition(".")[2] for each in view.differences(fetched(3), actual)] == fields

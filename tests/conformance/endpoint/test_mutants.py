@@ -1,0 +1,22 @@
+"""The default run finds each mutant of the broker, as one cause or two."""
+
+import pytest
+
+from pykraft.conformance.endpoint import suite
+from pykraft.conformance.endpoint.apis import APIS
+from tests.conformance.endpoint.mutants import MUTANTS, mutated
+from tests.conformance.endpoint.runs import run
+
+
+@pytest.mark.integration
+@pytest.mark.nightly
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("name", MUTANTS)
+def test_a_mutant_is_found(tmp_path, monkeypatch, name):
+    group = APIS[MUTANTS[name].api].group  # The episodes of the other themes do not try the mutant's API.
+    monkeypatch.setattr(suite, "THEMES", [each for each in suite.THEMES if group in each.groups])
+    with mutated(MUTANTS[name]) as address:
+        code, report = run(tmp_path, address, "--strict", "--timeout", "15")
+    titles = [each.title for each in report.causes]
+    assert 1 <= len(titles) <= 2, titles
+    assert code == 1
