@@ -35,7 +35,7 @@ _NOT_COMPARED: Final = frozenset({
 })  # fmt: skip
 _NOT_COMPARED_IN: Final[Mapping[int, Collection[str]]] = {
     K.CREATE_TOPICS: ("configs", "topic_config_error_code"),
-    K.CONSUMER_GROUP_DESCRIBE: ("assignment", "member_epoch", "topic_name"),
+    K.CONSUMER_GROUP_DESCRIBE: ("assignment", "assignor_name", "member_epoch", "topic_name"),
     K.DESCRIBE_PRODUCERS: ("producer_epoch",),
     K.DESCRIBE_TRANSACTIONS: ("producer_epoch",),
     K.LEAVE_GROUP: ("member_id", "group_instance_id"),
@@ -140,7 +140,7 @@ class View:
             state = (
                 "Stable or Reconciling" if found["group_state"] in ("Stable", "Reconciling") else found["group_state"]
             )
-            found = {"assigned_partitions": assigned} | found | {"group_state": state}
+            found = {"group_state": state, "assigned_partitions": assigned} | found | {"group_state": state}
         elif key == K.CREATE_TOPICS and self.request.validate_only:
             dropped = {"has_topic_id"}
         elif key == K.FETCH and not self.request.isolation_level:

@@ -34,6 +34,7 @@ _ALIKE: Final = (
 """Errors that clients handle in the same way."""
 _SHARED_CHECKS: Final = ("INVALID_CONFIG", "INVALID_PRODUCER_ID_MAPPING")
 """Like a wrong error code, the lack of these checks usually has one cause for all APIs of a group."""
+_LISTED_AND_DESCRIBED: Final = ("group_state", "protocol_type", "transaction_state")
 _ESSENTIAL: Final = {
     K.METADATA: "topics partitions leader_id",
     K.PRODUCE: "responses partition_responses base_offset",
@@ -85,7 +86,10 @@ def symptom(key: ApiKey, difference: Difference) -> Symptom:
     else:
         facts = name, ""
         level = Level.MUST if name in _ESSENTIAL.get(key, "").split() else Level.SHOULD
-        if _is_a_choice(key, field):
+        scope = "" if name in _LISTED_AND_DESCRIBED else scope
+        if _is_opposite_end(difference):
+            level, facts = Level.MUST, (name, "the opposite")
+        elif _is_a_choice(key, field) or "Assigning" in (expected, actual):
             level, facts = Level.KAFKA, (name, "a choice")
         title = _of_values(field, expected, actual)
     digest = hashlib.sha256(" ".join([scope, *facts]).encode()).hexdigest()
@@ -98,7 +102,7 @@ def splits_states(difference: Difference) -> bool:
     if field.endswith("error_code"):
         return not {_NONE, "MEMBER_ID_REQUIRED"}.isdisjoint([expected, actual])
     if field.endswith("transaction_state"):
-        return "Ongoing" in (expected, actual)
+        return "Ongoing" in (expected, actual) or _is_opposite_end(difference)
     if field.endswith("log_append_time_ms"):
         return bool(expected != -1)
     if field == "assignment":  # A coordinator may repeat an assignment.
@@ -114,6 +118,10 @@ def kind_of(outcome: Any) -> str:
 def camel_case(field: str) -> str:
     """Return a field's name as Kafka writes it in JSON."""
     return re.sub(r"_(\w)", lambda found: found[1].upper(), field)
+
+
+def _is_opposite_end(difference: Difference) -> bool:
+    return all(each in (difference.expected, difference.actual) for each in ("CompleteAbort", "CompleteCommit"))
 
 
 def _is_a_choice(key: ApiKey, field: str) -> bool:
@@ -137,7 +145,8 @@ def _of_outcomes(expected: str, actual: str) -> tuple[Level, str]:
 
 def _of_errors(expected: str, actual: str) -> tuple[Level, str]:
     if expected == _NONE:
-        return Level.MUST, f"{{}} gets {actual} where Kafka succeeds"
+        is_cautious = actual == "GROUP_SUBSCRIBED_TO_TOPIC"  # Kafka learns of a subscription only after the rebalance.
+        return Level.SHOULD if is_cautious else Level.MUST, f"{{}} gets {actual} where Kafka succeeds"
     title = f"{{}} {'succeeds' if actual == _NONE else f'gets {actual}'} where Kafka returns {expected}"
     is_optional = expected == "UNKNOWN_SERVER_ERROR" or (expected, actual) == ("MEMBER_ID_REQUIRED", _NONE)
     if is_optional or any({expected, actual} <= each for each in _ALIKE):

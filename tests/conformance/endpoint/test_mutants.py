@@ -1,4 +1,4 @@
-"""The default run finds each mutant of the broker, as one cause or two."""
+"""The default run finds each mutant of the broker, nearly always as one cause or two."""
 
 import pytest
 
@@ -6,6 +6,9 @@ from pykraft.conformance.endpoint import suite
 from pykraft.conformance.endpoint.apis import APIS
 from tests.conformance.endpoint.mutants import MUTANTS, mutated
 from tests.conformance.endpoint.runs import run
+
+CAUSES_MAX = {"ignores sequence numbers": 4}
+"""This mutant stores duplicates, accepts gaps and old epochs, and describes no producers."""
 
 
 @pytest.mark.integration
@@ -18,5 +21,5 @@ def test_a_mutant_is_found(tmp_path, monkeypatch, name):
     with mutated(MUTANTS[name]) as address:
         code, report = run(tmp_path, address, "--strict", "--timeout", "15")
     titles = [each.title for each in report.causes]
-    assert 1 <= len(titles) <= 2, titles
+    assert 1 <= len(titles) <= CAUSES_MAX.get(name, 2), titles
     assert code == 1

@@ -207,7 +207,7 @@ class Requests:
         if known is None or known[0] < latest:
             return latest, 0
         epoch, last, following = known
-        wrong = (epoch, following + 1), (epoch + 1, 0), (epoch + 1, 3), (max(0, epoch - 1), 0), (epoch, last)
+        wrong = (epoch, following + 1), (epoch + 1, 0), (epoch, following + 9), (max(0, epoch - 1), 0), (epoch, last)
         return self.pick([(epoch, following)], *wrong, rate=0.5)
 
     def batch(self, producer: Sequence[int]) -> bytes:
