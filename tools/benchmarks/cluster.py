@@ -319,14 +319,15 @@ def by_size(args: argparse.Namespace) -> list[Figure]:
 
 
 def from_log(args: argparse.Namespace) -> list[Figure]:
-    """Measure the part `from-log`, once."""
+    """Measure the part `from-log`."""
     title = f"{LARGE.brokers} brokers, {LARGE.partitions} partitions"
     elapsed, used = Figure(f"{title}: first message", "s", value_max=15), Figure(f"{title}: CPU until then", "s")
     with work_folder() as folder:
         write_log(folder, LARGE, CLUSTER_ID)
-        with start_pykraft("--from-log", str(folder)) as (servers, pids, begun_s):
-            elapsed.values["pykraft"].append(produce(servers, 1, topic="topic-0") - begun_s)
-            used.values["pykraft"].append(processor_s(pids))
+        for _ in range(args.runs):
+            with start_pykraft("--from-log", str(folder)) as (servers, pids, begun_s):
+                elapsed.values["pykraft"].append(produce(servers, 1, topic="topic-0") - begun_s)
+                used.values["pykraft"].append(processor_s(pids))
     return [elapsed, used]
 
 

@@ -1,7 +1,4 @@
-"""Measures the `log` commands on the generated week: whole processes, with their output thrown away.
-
-Kafka's tool runs once, whatever `--runs` says, because it takes longer than all commands of pykraft together.
-"""
+"""Measures the `log` commands on the generated week: whole processes, with their output thrown away."""
 
 from __future__ import annotations
 
@@ -121,7 +118,7 @@ def measure_week(args: argparse.Namespace) -> tuple[list[Figure], dict[str, str]
     week = _sample(args.cache, args.weeks)
     [segment] = open_log(week).reader.segments
     progress(f"log of {segment.stat().st_size / 1e6:.0f} MB")
-    kafka = [] if args.only == "pykraft" else [seconds(run_kafka_dump(segment, args.kafka))]
+    kafka = [] if args.only == "pykraft" else [seconds(run_kafka_dump(segment, args.kafka)) for _ in range(args.runs)]
     figures: list[Figure] = []
     ratios: dict[str, tuple[float, float, str]] = {}
     for command, ratio_max in RATIOS_MAX.items():
