@@ -65,6 +65,7 @@ public final class PykraftProcess {
         this.directory = Path.of(directory);
         this.clusterId = clusterId;
         this.release = release;
+        NeedsController.hasController = true;
     }
 
     /** The controller of a cluster whose brokers are pykraft's too. It is waited for: a test may start all nodes at once. */

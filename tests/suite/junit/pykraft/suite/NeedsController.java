@@ -1,0 +1,20 @@
+package pykraft.suite;
+
+import org.junit.jupiter.api.Assumptions;
+import org.junit.jupiter.api.extension.AfterEachCallback;
+import org.junit.jupiter.api.extension.ExtensionContext;
+
+/** Counts a test as left out if it has passed without a controller, because it then says nothing about pykraft. */
+public final class NeedsController implements AfterEachCallback {
+    private static final boolean TESTS_PYKRAFT = NeedsController.class.getResource("PykraftProcess.class") != null;
+
+    /** Whether a controller was created since the previous test ended. */
+    static volatile boolean hasController;
+
+    @Override
+    public void afterEach(ExtensionContext context) {
+        boolean counts = hasController || !TESTS_PYKRAFT || context.getExecutionException().isPresent();
+        hasController = false;
+        Assumptions.assumeTrue(counts, "it starts no cluster");
+    }
+}
