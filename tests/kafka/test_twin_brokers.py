@@ -36,7 +36,8 @@ def clusters(request, tmp_path_factory):
         for m in (real, simulated):
             m.advance("quorum")
             m.broker(1).stop()
-            m.zookeeper.wait(lambda _, m=m: twins.in_zookeeper(m) == (2, [2, 3]), TIMEOUT_S)
+            # Broker 3 leads if its process was the first to start.
+            m.zookeeper.wait(lambda _, m=m: twins.in_zookeeper(m) in ((2, [2, 3]), (3, [2, 3])), TIMEOUT_S)
             m.broker(1).restart("migration")
             m.advance("dual-write")
             m.controller.delete_topic("orders")
