@@ -54,6 +54,7 @@ validation:
 nav:
   - Overview: README.md
   - Install: install.md
+  - Choose a tool: choosing.md
   - Test:
       - A cluster without Java: cluster.md
       - An application on a bad day: chaos.md
@@ -124,6 +125,7 @@ nav:
       - Internal limits: internals/limits.md
       - KIP-866 fixes: internals/kip-866.md
       - Add an API: internals/adding-an-api.md
+      - Add a broker's API or a fault: internals/adding-a-broker-feature.md
       - Add a record: internals/adding-a-record.md
       - Add a conformance case: internals/adding-a-case.md
       - Add a Kafka release: internals/adding-a-release.md
