@@ -9,7 +9,7 @@ from pathlib import Path
 
 from pykraft.chaos.evidence import KINDS
 from pykraft.cli.cluster import cluster_options, prepare
-from pykraft.cli.common import UsageError, alias, json_option
+from pykraft.cli.common import UsageError, alias, json_option, list_ungrouped_last
 
 SHIPPED = Path(__file__).parents[1] / "chaos" / "schedules"
 RUNS_MAX = 1000
@@ -36,7 +36,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "example: pykraft chaos --topic orders:3 --seed 1 -- python app.py\n"
         "example: pykraft chaos --schedule lost-responses -- java -jar app.jar --brokers {bootstrap_servers}\n"
         "example: pykraft chaos --topic orders:3 --input orders --output-topic invoices --restarts 2 -- ./billing\n"
-        "example: pykraft chaos --runs 5 --allow duplicated --junit chaos.xml -- ./app\n\n"
+        "example: pykraft chaos --runs 5 --allow duplicated --junit-xml chaos.xml -- ./app\n\n"
         f"Shipped schedules: {', '.join(sorted(each.stem for each in SHIPPED.glob('*.toml')))}"
     )
     parser.add_argument("command", nargs="+", metavar="COMMAND", help="the application and its arguments, after --")
@@ -64,7 +64,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--restarts", type=int, default=0, metavar="N",
         help="end the application N times while it works, by SIGKILL and SIGTERM in turn, and start it again",
     )  # fmt: skip
-    option("--junit", type=Path, metavar="FILE", help="write the verdict as JUnit XML")
+    option("--junit-xml", dest="junit", type=Path, metavar="FILE", help="write the verdict as JUnit XML")
     option("--html", type=Path, metavar="FILE", help="write the page of the first run with a finding, or of the last")
     option = parser.add_argument_group("a service's input and output").add_argument
     option("--input", metavar="TOPIC", help="write records with unique tokens, from the first Fetch until the healing")
@@ -79,6 +79,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     cluster_options(parser, port=0)
     alias(parser, "--start-timeout", "--st")  # Abbreviations from before --strict and --output-topic.
     alias(parser, "--override", "--o")
+    alias(parser, "--junit-xml", "--junit", "--juni", "--jun", "--ju")
+    list_ungrouped_last(parser, "the cluster, and other options")
     parser.set_defaults(func=run)
 
 

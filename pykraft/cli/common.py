@@ -159,6 +159,12 @@ def alias(parser: argparse.ArgumentParser, flag: str, *old_spellings: str) -> No
     actions.update(dict.fromkeys(old_spellings, actions[flag]))
 
 
+def list_ungrouped_last(parser: argparse.ArgumentParser, title: str) -> None:
+    """Move the options that are in no group to the end of the help, under `title`."""
+    parser._optionals.title = title
+    parser._action_groups.sort(key=lambda group: group is parser._optionals)
+
+
 def add_commands(parser: argparse.ArgumentParser, summaries: Mapping[str, str]) -> dict[str, Parser]:
     """Add a subcommand for each name and summary, and return their parsers. `options.action` is the chosen name."""
     add = parser.add_subparsers(title="commands", dest="action", required=True, metavar="COMMAND", parser_class=Parser)

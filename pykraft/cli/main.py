@@ -33,9 +33,9 @@ TASKS: Final = {
     "test clients, brokers and controllers": {
         "cluster": "run a Kafka cluster for tests: controllers, and in-memory brokers for real clients",
         "chaos": "run an application against a cluster with faults, and report lost or duplicated records and stalls",
-        "conformance": "test any controller or broker implementation against the KRaft protocol",
-        "faults": "inject faults into a running controller and inspect its requests",
-        "simulate": "simulate controller quorums with fault injection on a virtual clock",
+        "conformance": "test any controller, broker or proxy against Kafka's protocols",
+        "faults": "inject faults into a running controller or cluster, and inspect its requests",
+        "simulate": "simulate controllers, brokers and migrations under faults, on a virtual clock",
     },
     "run a controller": {
         "controller": "run a KRaft controller, also for ZooKeeper-mode brokers",
