@@ -24,7 +24,6 @@ jobs:
           python-version: "3.11"
           cache: pip
           cache-dependency-path: pyproject.toml
-      - uses: ./.github/actions/system-packages
       - run: tools/docs build --site-dir _site
       - uses: actions/upload-pages-artifact@v3
 
