@@ -6,6 +6,7 @@ Called by mkdocs, see mkdocs.yml.
 from __future__ import annotations
 
 import argparse
+import json
 import os
 import posixpath
 import re
@@ -16,12 +17,33 @@ from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
 
+import pykraft
 import pykraft.testing
 from pykraft.cli.completion import load_all, subparsers
 from pykraft.cli.main import COMMANDS, make_parser
+from pykraft.protocol import api, fields, layout, message
 
 ROOT: Final = Path(__file__).parents[1]
 BESIDE_THE_CODE: Final = ("README.md", "CONTRIBUTING.md", "CHANGELOG.md")
+PUBLIC_MODULES: Final = {
+    "pykraft.testing": pykraft.testing.__all__,
+    "pykraft.testing.fake_zookeeper": ["Fault", "FaultKind", "On"],
+    "pykraft": [name for name in pykraft.__all__ if name != "__version__"],
+    "pykraft.journal.file": ["read_journal"],
+    "pykraft.lab": [
+        "cluster.Lab", "nodes.Node", "nodes.PykraftNode", "nodes.ZooKeeperNode", "process.Process", "quorum.Quorum",
+        "admin.AdminShell", "clients.Workload", "jars.ensure",
+    ],
+    **{module.__name__: module.__all__ for module in (api, message, fields, layout)},
+}  # fmt: skip
+"""The names that docs/stability.md calls public, by the module or package that has them."""
+_PYTHON_INTRODUCTION: Final = """# Python API
+
+This page describes the public functions and classes by module. The [pytest fixtures](../testing.md#fixtures)
+return the classes of `pykraft.testing`. [Protocol messages](../messages.md) explains the classes of Kafka's requests,
+responses and records. Some classes also show internal members: [stability](../stability.md) says which are public.
+
+The members of a class such as `AsyncCluster` are described at the blocking class, `Cluster`."""
 _LINK: Final = re.compile(r"\[([^\]]*)\]\((?!\w+:|#)([^)#]*)(#[^)]*)?\)")
 _CODE: Final = re.compile(r"<code>[^<]*</code>")
 _OPTION: Final = re.compile(r"(?<![\w-])--[a-z][a-z-]*")
@@ -61,13 +83,31 @@ def on_page_content(html: str, **rest: Any) -> str:
 def reference() -> dict[str, str]:
     """The pages that are made from the code, by their names."""
     os.environ["COLUMNS"] = "82"  # as wide as the site shows it
-    names = "\n\n".join(f"::: pykraft.testing.{name}" for name in pykraft.testing.__all__)
     parser = make_parser(COMMANDS)
     load_all(parser)
     return {
         "commands": "# Commands\n\n" + "\n\n".join(map(_help, dict.fromkeys([parser, *subparsers(parser)]))),
-        "python": f"# Python\n\nThe public API of `pykraft.testing`.\n\n{names}\n",
+        "python": "\n\n".join([_PYTHON_INTRODUCTION, *map(_module, PUBLIC_MODULES)]),
     }
+
+
+def _module(module: str) -> str:
+    """Return a section with the public names of a module: functions before classes, and the asynchronous ones last."""
+    names = sorted(PUBLIC_MODULES[module], key=lambda name: (name.lower().startswith("async"), name[0].isupper()))
+    return "\n\n".join([f"## `{module}`", *(_entry(module, name) for name in names)])
+
+
+def _entry(module: str, name: str) -> str:
+    """Return the instruction for mkdocstrings to describe a name. Only public constructors are shown."""
+    options = {
+        "heading_level": 3,
+        "show_root_full_path": "." in name,
+        "show_if_no_docstring": not name.startswith("Async") and name not in ("ErrorCode", "ApiKey"),  # Too many.
+        "show_attribute_values": False,
+        "filters": ["!^_"],
+        "merge_init_into_class": module == "pykraft.lab" or name in ("SimulatedBroker", "FakeZooKeeper", "Fault"),
+    }
+    return f"::: {module}.{name}\n    options: {json.dumps(options)}"
 
 
 def _help(parser: argparse.ArgumentParser) -> str:

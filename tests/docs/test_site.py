@@ -43,6 +43,8 @@ def test_the_site_is_complete_and_loads_nothing_from_elsewhere(site):
         assert [each for each in loaded if _ELSEWHERE.search(each)] == [], name
     assert "--anonymise" in pages["reference/commands.html"]
     assert "broker_session_timeout_ms=1000" in pages["reference/python.html"]
+    for name in "open_log", "testing.Record.value", "lab.cluster.Lab.zk_broker", "journal.file.read_journal":
+        assert f'id="pykraft.{name}"' in pages["reference/python.html"], name
     assert "broker_refused" in pages["events.html"]
     assert len(re.findall(r'<div class="diagram default"><svg', pages["internals/states.html"])) == len(MACHINES)
     assert "orders" in (site / "search/search_index.json").read_text("utf-8")
