@@ -192,6 +192,16 @@ def test_a_group_has_not_consumed_a_topic_by_leaving_it(c, clients, protocol):
     with pytest.raises(WaitTimeoutError, match="its lag is 1"):
         c.wait_consumed("billing", timeout_s=0.2)
 
+    for broker in c.brokers.values():  # The group is then seen as it was before the next member joined.
+        broker.pause_replication()
+    clients.confluent_consumer({"client.id": "next", "group.protocol": protocol}).subscribe(["orders", "refunds"])
+    api = "JoinGroup" if protocol == "classic" else "ConsumerGroupHeartbeat"
+    c.wait_request(api, client_id="next", timeout_s=WAIT_S)
+    with pytest.raises(WaitTimeoutError, match="its lag is 1"):
+        c.wait_consumed("billing", timeout_s=0.2)
+    for broker in c.brokers.values():
+        broker.resume_replication()
+
 
 def test_an_unknown_name_is_not_taken_for_an_empty_one(c):
     with pytest.raises(FaultError, match="did you mean 'orders'"):

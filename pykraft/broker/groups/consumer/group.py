@@ -249,7 +249,7 @@ class ConsumerGroup:
         if self.stored is None:
             return None
         group = ConsumerGroup(self.id, self._environment)
-        group.state = self.stored
+        group.state, group.last_subscribed = self.stored, self.last_subscribed
         return group
 
     def commit(self) -> list[Respond]:
