@@ -56,7 +56,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--selection", type=Path, metavar="FILE", help="run only the tests in this JSON list")
 
 
+@pytest.hookimpl(tryfirst=True)
 def pytest_configure(config: pytest.Config) -> None:
+    if NIGHTLY and config.option.hypothesis_seed is None:  # Before the plugin of Hypothesis reads it.
+        config.option.hypothesis_seed = FIRST_SEED
     if (path := config.getoption("--record")) and not hasattr(config, "workerinput"):
         config.pluginmanager.register(Recorder(path))
 

@@ -20,6 +20,13 @@ from tests.nightly.passed import note_passed
 from tests.profile import nightly_environment
 from tests.results import Result
 
+PROPERTY_TEST = """
+from hypothesis import given, strategies
+
+@given(strategies.uuids())
+def test_property(value): print("drawn", value)
+"""
+
 
 @pytest.fixture
 def history(tmp_path):
@@ -106,3 +113,16 @@ def test_a_pass_of_an_ordinary_run_neither_hides_a_failure_nor_replaces_a_nightl
     note_passed(found, history, "abc")
     assert names(plan(entries, history)) == [["failing"], ["skipped"], ["ordinary"], ["old"]]
     assert "not run or skipped: 1 test functions, and 1 parameter sets in all" in status(entries, history)
+
+
+@pytest.mark.integration
+def test_the_seed_of_a_run_repeats_the_examples_of_a_property_test(tmp_path):
+    (tmp_path / "conftest.py").write_text("from tests.conftest import pytest_addoption, pytest_configure\n")
+    (tmp_path / "test_property.py").write_text(PROPERTY_TEST)
+
+    def examples(seed):
+        environment = os.environ | nightly_environment(seed) | {"PYTHONPATH": str(HOME)}
+        command = [sys.executable, "-m", "pytest", "-s", "-p", "no:schemathesis"]
+        return re.findall(r"drawn \S+", subprocess.check_output(command, cwd=tmp_path, env=environment, text=True))
+
+    assert examples(7) == examples(7) != examples(8)

@@ -129,7 +129,6 @@ def test_a_fuzzer_finds_nothing(q, same_examples):
         for mode in schemathesis.GenerationMode if can_be_invalid else [schemathesis.GenerationMode.POSITIVE]:
             seeded = settings(
                 max_examples=examples if route.fields else 1,
-                derandomize=True,
                 database=None,
                 phases=[Phase.generate],
                 suppress_health_check=list(HealthCheck),
