@@ -344,7 +344,6 @@ async def log_in(connection: Connection, security: ClientSecurity, host: str, ad
 
 async def _log_in(connection: Connection, security: ClientSecurity, messages: Messages) -> int:
     """Raises HandshakeError when the other side refuses, and what `Connection.ask` raises."""
-    # Only where there is SASL.
     mechanism = security.mechanism
     chosen = await connection.ask(SaslHandshakeRequestData(mechanism), 1, SaslHandshakeResponseData)
     if chosen.error_code:
