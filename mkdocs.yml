@@ -55,6 +55,11 @@ nav:
   - Overview: README.md
   - Install: install.md
   - Choose a tool: choosing.md
+  - Tutorials:
+      - Test a migration: tutorials/migration.md
+      - Test for conformance: tutorials/conformance.md
+      - Replay an incident: tutorials/incident.md
+      - Test an application: tutorials/application.md
   - Test:
       - A cluster without Java: cluster.md
       - An application on a bad day: chaos.md

@@ -6,6 +6,7 @@ Each name is imported when it is first used, so that loading the pytest plugin c
 from typing import TYPE_CHECKING
 
 __all__ = [
+    "EXAMPLE_LOG",
     "AsyncBroker",
     "AsyncCluster",
     "AsyncController",
@@ -99,6 +100,7 @@ if TYPE_CHECKING:
     from pykraft.testing.cluster_handle import Cluster, cluster
     from pykraft.testing.controller_handle import Controller
     from pykraft.testing.errors import ChaosError, ControllerError, RejectedError, WaitTimeoutError
+    from pykraft.testing.example_log import EXAMPLE_LOG
     from pykraft.testing.fault_injector import InjectedFault
     from pykraft.testing.handle import Handle
     from pykraft.testing.history import Mark
@@ -115,6 +117,7 @@ if TYPE_CHECKING:
     from pykraft.zookeeper.fake.small_cluster import small_zookeeper
 else:
     _MODULES = {
+        "EXAMPLE_LOG": "pykraft.testing.example_log",
         "AsyncBroker": "pykraft.testing.async_cluster_handle",
         "AsyncCluster": "pykraft.testing.async_cluster_handle",
         "AsyncController": "pykraft.testing.async_handle",

@@ -61,10 +61,13 @@ FOREIGN_OPTIONS: Final = {
 
 ALL: Final = {
     str(path.relative_to(ROOT)): path.read_text("utf-8")
-    for path in [*sorted(ROOT.glob("*.md")), *sorted(ROOT.glob("docs/*.md")), *sorted(ROOT.glob("docs/internals/*.md"))]
+    for pattern in ("*.md", "docs/*.md", "docs/internals/*.md", "docs/tutorials/*.md")
+    for path in sorted(ROOT.glob(pattern))
 }
-PAGES: Final = {name: text for name, text in ALL.items() if not re.search(r"adding-an?-(api|case|record)", name)}
-"""The pages whose blocks are tested here. test_adding_*.py apply the others to a copy of the checkout."""
+PAGES: Final = {
+    name: text for name, text in ALL.items() if not re.search(r"tutorials/|adding-an?-(api|case|record)", name)
+}
+"""The pages whose blocks are tested here. test_tutorials.py and test_adding_*.py follow the others."""
 
 
 def blocks(text: str, language: str) -> list[str]:
@@ -233,14 +236,6 @@ def test_a_running_controller_takes_the_commands_shown(tmp_path: Path) -> None:
                 if block.startswith(NEEDS_CONTROL):
                     commands = block.replace("curl ", "curl --fail-with-body ")
                     run_with_control(control, tmp_path, ["bash", "-e", "-o", "pipefail", "-c", commands])
-
-
-@pytest.mark.integration
-def test_the_readmes_conformance_command_passes(capsys) -> None:
-    [command] = re.findall(r"^pykraft conformance .*", ALL["README.md"], re.MULTILINE)
-    with pykraft.testing.controller() as c:
-        assert main.main(command.replace("127.0.0.1:9093", c.address).split()[1:]) == 0
-    assert " passed" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize("language", ["go", "java"])

@@ -6,20 +6,14 @@ Each language builds once: the example as printed, beside a copy of its tests wi
 from __future__ import annotations
 
 import json
-import os
 import re
 import shutil
-import subprocess
-import sys
-import sysconfig
-import tomllib
-import venv
 import xml.etree.ElementTree as ET
-from importlib.metadata import distribution
 from pathlib import Path
 
 import pytest
-from packaging.requirements import Requirement
+
+from tests.docs.installed import install, run
 
 pytestmark = [pytest.mark.oracle, pytest.mark.timeout(900)]
 
@@ -30,38 +24,9 @@ DOWNLOAD_FAILED = re.compile(r"Could not (transfer|resolve|find) |could not be r
 DOWNLOAD_ATTEMPTS = 3
 
 
-def run(*command, **options):
-    return subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False, **options)
-
-
 @pytest.fixture(scope="module")
 def environment(tmp_path_factory):
-    """Variables whose PATH begins with a new virtual environment that has the wheel and its dependencies alone.
-
-    Nothing is downloaded: the dependencies are links to those of this environment.
-    """
-    home = tmp_path_factory.mktemp("installed")
-    venv.create(home, symlinks=True)
-    built = run(sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", home, cwd=ROOT)
-    assert built.returncode == 0, built.stdout
-    options = ["--no-index", "--no-deps", "--no-compile", "--disable-pip-version-check"]
-    variables = {name: value for name, value in os.environ.items() if not name.startswith("PYTHON")}
-    pip = [sys.executable, "-m", "pip", "--python", home / "bin/python", "install", *options, *home.glob("*.whl")]
-    installed = run(*pip, env=variables)
-    assert installed.returncode == 0, installed.stdout
-    packages = Path(sysconfig.get_path("purelib", "venv", {"base": str(home)}))
-    needed = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]["dependencies"]
-    while needed:
-        requirement = Requirement(needed.pop())
-        if requirement.marker is None or requirement.marker.evaluate({"extra": ""}):
-            found = distribution(requirement.name)
-            needed += found.requires or []
-            for name in {each.parts[0] for each in found.files} - {"..", "__pycache__"}:
-                if not (packages / name).exists():
-                    (packages / name).symlink_to(found.locate_file(name))
-    origin = run(home / "bin/python", "-c", "import pykraft; print(pykraft.__file__)", cwd=home, env=variables)
-    assert Path(origin.stdout.strip()).is_relative_to(home), origin.stdout
-    return variables | {"PATH": f"{home / 'bin'}{os.pathsep}{variables['PATH']}"}
+    return install(tmp_path_factory.mktemp("installed"))
 
 
 def without_faults(source):
