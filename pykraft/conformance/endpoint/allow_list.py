@@ -7,6 +7,7 @@ from typing import Any, Final
 from pykraft.broker.storage.record_batch import decode_records, with_crc
 from pykraft.conformance.endpoint.apis import APIS
 from pykraft.conformance.endpoint.messages import (
+    BROKER_RESOURCE,
     GROUP,
     GROUP_RESOURCE,
     TOPIC,
@@ -56,10 +57,12 @@ class AllowList:
     def check(self, request: Any, version: int) -> None:
         """Raises RefusedError unless the request may be sent."""
         key = request.API_KEY
-        if key in (K.API_VERSIONS, K.DESCRIBE_CONFIGS):  # Discovery reads the settings of a broker.
+        if key == K.API_VERSIONS or _reads_broker_settings(request):
             return
         if (problem := self._problem(request, version)) is not None:
             raise RefusedError(f"{api_name(key)} v{version} was not sent: {problem}")
+        if key == K.DESCRIBE_CONFIGS:
+            return
         for kind, name in named(request, version):
             self.touched[kind].add(name)
             if kind == GROUP and key in (K.ALTER_CONFIGS, K.INCREMENTAL_ALTER_CONFIGS):
@@ -123,6 +126,14 @@ class AllowList:
             return transactional_id is None
         was_issued = self._was_issued(header.producer_id, header.producer_epoch)
         return was_issued and self.producers[header.producer_id][0] == transactional_id and header.base_sequence >= 0
+
+
+def _reads_broker_settings(request: Any) -> bool:
+    """Return whether a request asks one broker for a few settings, as discovery does."""
+    if request.API_KEY != K.DESCRIBE_CONFIGS or len(request.resources) != 1:
+        return False
+    [resource] = request.resources
+    return resource.resource_type == BROKER_RESOURCE and 0 < len(resource.configuration_keys or ()) <= ENTRIES_MAX
 
 
 def _coverage(request: Any) -> tuple[str, int, int, str]:

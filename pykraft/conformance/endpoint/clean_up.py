@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Any, Final
 
+from pykraft.conformance.endpoint.allow_list import RefusedError
 from pykraft.conformance.endpoint.client import Client
 from pykraft.conformance.endpoint.connection import UnreachableError
 from pykraft.conformance.endpoint.messages import GROUP, GROUP_RESOURCE, TOPIC
@@ -29,7 +30,7 @@ def clean_up(client: Client) -> set[str]:
         try:
             if not remove(client):
                 left.add(kind)
-        except UnreachableError:
+        except (UnreachableError, RefusedError):
             left.add(kind)
     client.close()
     return left

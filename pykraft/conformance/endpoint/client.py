@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field
 from itertools import count
 from threading import Event
@@ -13,7 +14,7 @@ from pykraft.common.address import HostPort
 from pykraft.conformance.endpoint import routing
 from pykraft.conformance.endpoint.allow_list import AllowList, RefusedError
 from pykraft.conformance.endpoint.apis import APIS, Route
-from pykraft.conformance.endpoint.connection import CLOSED, NO_RESPONSE, Connection
+from pykraft.conformance.endpoint.connection import CLOSED, NO_RESPONSE, Connection, UnreachableError
 from pykraft.conformance.endpoint.messages import GROUP, GROUP_RESOURCE, TRANSACTIONAL_ID, message_in, named, values
 from pykraft.conformance.wire import Sent
 from pykraft.errors import PykraftError
@@ -32,6 +33,7 @@ TRANSIENT: Final = frozenset({
 SHORT_WAIT_S: Final = 0.3
 """The longest wait for something that has not happened within the whole timeout before."""
 _POLL_S_MAX: Final = 0.2
+_PROBES_MAX: Final = 3
 
 
 class StoppedError(PykraftError):
@@ -50,8 +52,8 @@ class Endpoint:
     stop: Event = field(default_factory=Event)
     in_vain: set[str] = field(default_factory=set)
     """What a client has waited for until the timeout."""
-    unanswered: list[str] = field(default_factory=list)
-    """The requests whose connections were closed since the last response."""
+    unanswered: dict[HostPort, list[str]] = field(default_factory=dict)
+    """The requests that each broker has left without a response since its last response."""
 
 
 class Client:
@@ -167,8 +169,10 @@ class Client:
         def record(frame: bytes, is_request: bool) -> None:
             self.traffic.append(Sent(real_time.monotonic() - self._begun_s, number, is_request, frame))
 
-        address = endpoint.brokers.get(node, endpoint.brokers[self._first])
-        return Connection(address, self.allowed, endpoint.timeout_s, endpoint.security, record)
+        return Connection(self._address(node), self.allowed, endpoint.timeout_s, endpoint.security, record)
+
+    def _address(self, node: int) -> HostPort:
+        return self.endpoint.brokers.get(node, self.endpoint.brokers[self._first])
 
     def _send(self, node: int, request: Any, version: int) -> Any:
         if self.endpoint.stop.is_set() and not self.is_cleaning_up:
@@ -184,11 +188,22 @@ class Client:
         if key in (K.JOIN_GROUP, K.CONSUMER_GROUP_HEARTBEAT):
             self._note_member(key, request.group_id, response)
         self.trailing_bytes[key, version] = connection.trailing_bytes
-        if response is CLOSED:
-            self.endpoint.unanswered.append(f"{api_name(key)} v{version}")
+        if response is CLOSED or response is NO_RESPONSE:
+            self.endpoint.unanswered.setdefault(self._address(node), []).append(f"{api_name(key)} v{version}")
+            if key != K.API_VERSIONS:
+                self._require_alive(node)
         else:
-            self.endpoint.unanswered.clear()
+            self.endpoint.unanswered.pop(self._address(node), None)
         return response
+
+    def _require_alive(self, node: int) -> None:
+        """Raises UnreachableError for a broker that hangs, or that has ended behind a forwarded port."""
+        endpoint, address = self.endpoint, self._address(node)
+        with closing(Connection(address, self.allowed, endpoint.timeout_s, endpoint.security)) as connection:
+            outcomes = (connection.exchange(message_in(K.API_VERSIONS, 0), 0) for _ in range(_PROBES_MAX))
+            outcome = next((each for each in outcomes if each is not CLOSED), CLOSED)
+        if outcome is CLOSED or outcome is NO_RESPONSE:
+            raise UnreachableError(f"even ApiVersions on a new connection to {address} gets {outcome}")
 
     def _retried(self, request: Any, version: int) -> Any:
         response: Any = None

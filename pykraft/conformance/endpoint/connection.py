@@ -33,7 +33,7 @@ RESPONSE_BYTES_MAX: Final = 100 << 20
 
 
 class UnreachableError(PykraftError):
-    """No connection to a broker can be opened."""
+    """No connection to a broker can be opened, or a new one gets no response."""
 
 
 class Guard(Protocol):

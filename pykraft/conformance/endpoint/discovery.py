@@ -13,7 +13,7 @@ from pykraft.common.address import HostPort
 from pykraft.conformance.endpoint.apis import APIS
 from pykraft.conformance.endpoint.client import Client, Endpoint
 from pykraft.conformance.endpoint.connection import UnreachableError
-from pykraft.conformance.endpoint.messages import message
+from pykraft.conformance.endpoint.messages import BROKER_RESOURCE, message
 from pykraft.controller.configs.release_definitions import broker_definitions
 from pykraft.controller.releases import Release
 from pykraft.errors import PykraftError
@@ -34,7 +34,6 @@ _OF_THE_REFERENCE: Final = {
     "group.initial.rebalance.delay.ms": "0", "offsets.topic.num.partitions": "1", ASSIGNMENT_INTERVAL: "0",
     "transaction.state.log.num.partitions": "1", "broker.session.timeout.ms": "600000",
 }  # fmt: skip
-_BROKER_RESOURCE: Final = 4
 _REFERENCE_TIMEOUT_S: Final = 60.0
 
 
@@ -132,7 +131,7 @@ def _target(client: Client, address: HostPort) -> Target:
 
 def _settings(client: Client) -> dict[str, str]:
     wanted, node = [*MIRRORED, ASSIGNMENT_INTERVAL], next(iter(client.endpoint.brokers))
-    resource = {"resource_type": _BROKER_RESOURCE, "resource_name": str(node), "configuration_keys": wanted}
+    resource = {"resource_type": BROKER_RESOURCE, "resource_name": str(node), "configuration_keys": wanted}
     results = getattr(client.ask(K.DESCRIBE_CONFIGS, node=node, resources=[resource]), "results", ())
     return {
         each.name: each.value for result in results for each in result.configs if each.name in wanted and each.value

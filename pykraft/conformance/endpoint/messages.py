@@ -17,6 +17,7 @@ KEYS: Final = (
 )  # fmt: skip
 """The fields that identify an entry of a list."""
 TOPIC_RESOURCE: Final = 2
+BROKER_RESOURCE: Final = 4
 GROUP_RESOURCE: Final = 32
 UNKNOWN_TOPIC_ID: Final = b"\7" * 16
 TOPIC: Final = "topic"

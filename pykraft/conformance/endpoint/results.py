@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from itertools import chain
 from typing import Any, Final
 
 from pykraft.conformance.case import Level
@@ -58,7 +59,7 @@ class Results:
 
     def outage(self, error: Exception) -> Result:
         """Return the failure of a target that has ended during the run."""
-        last = ", ".join(dict.fromkeys(self._target.endpoint.unanswered))
+        last = ", ".join(dict.fromkeys(chain.from_iterable(self._target.endpoint.unanswered.values())))
         reason = f"{error}; the last requests without a response were {last}" if last else str(error)
         return self._result("E-TOP-DOWN", Level.MUST, UNREACHABLE, Verdict.FAIL, cause=UNREACHABLE, reason=reason)
 
@@ -111,6 +112,8 @@ class Results:
 
     def _api(self, key: ApiKey) -> Result:
         why, title = self._why_not(key), f"{api_name(key)} gets the responses that Kafka gives"
+        if unselected := sorted(each for each in self._tally.unselected if key in self._apis(each)):
+            why = f"it has differences that are not selected: {', '.join(unselected)}"
         missing = [api_name(key)] * (why == NOT_OFFERED)
         verdict = Verdict.SKIP if why else Verdict.PASS
         return self._result(_id_of(key), Level.MUST, title, verdict, reason=why, missing=missing)

@@ -53,6 +53,8 @@ class Tally:
     """The seed that has shown each cause."""
     unrepeated: dict[str, str] = field(default_factory=dict)
     """The titles of the differences that did not repeat."""
+    unselected: set[str] = field(default_factory=set)
+    """The ids of the differences that were not followed up, without those of level KAFKA."""
 
 
 class Search:
@@ -109,6 +111,8 @@ class Search:
                 if symptom.level is not Level.KAFKA:
                     self.tally.unrepeated[id_] = symptom.title_for([episode.steps[-1].request.API_KEY])
                 continue
+            elif new[id_][0][1].level is not Level.KAFKA:
+                self.tally.unselected.add(id_)
             self._known.add(id_)
         self._accepted |= {
             (compared.key, difference.expected)

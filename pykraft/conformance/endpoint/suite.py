@@ -13,7 +13,7 @@ from itertools import count
 from pykraft.common import real_time
 from pykraft.conformance import report
 from pykraft.conformance.causes import causes
-from pykraft.conformance.endpoint.apis import GROUPS
+from pykraft.conformance.endpoint.apis import APIS, GROUPS
 from pykraft.conformance.endpoint.clusters import Clusters
 from pykraft.conformance.endpoint.connection import UnreachableError
 from pykraft.conformance.endpoint.discovery import Target, TargetError
@@ -95,11 +95,12 @@ def run_endpoint(target: Target, plan: Plan, output: Output, arguments: Sequence
         return SUITE_ERROR
     output.write(made)
     if output.rewrite_known and output.known_failures is not None and run.outage is None:
-        known.listed = {id_: note for id_, note in known.listed.items() if not plan.includes(id_)}
+        known.listed = {id_: note for id_, note in known.listed.items() if not run.has_looked_for(id_)}
         known.write(output.known_failures, made.cases)
-    if run.outage is None and not any(each.verdict is not report.Verdict.SKIP for each in run.cases_of_groups):
-        raise TargetError("the target offers none of the selected APIs, so nothing was compared")
-    return exit_code(made)
+    code, missed = exit_code(made), plan.groups - run.compared_groups
+    if not code and missed and (plan.cases or missed == plan.groups):
+        raise TargetError(f'nothing of {", ".join(sorted(missed))} was compared: the lines "Not compared" say why')
+    return code
 
 
 class _Run:
@@ -109,6 +110,7 @@ class _Run:
         self._clusters, self._plan, self._arguments, self._status = clusters, plan, arguments, Status(sys.stderr)
         self._search = Search(clusters, plan.themes, plan.includes, plan.patience_s, self._status.show)
         self._results = Results(self._search.tally, clusters, is_strict=plan.is_strict)
+        self._has_settings = bool(clusters.target.settings)
         self._began_ms, self._begun_s = real_time.time_ms(), real_time.monotonic()
 
     def search(self) -> None:
@@ -138,8 +140,13 @@ class _Run:
                     return
 
     @property
-    def cases_of_groups(self) -> list[report.Result]:
-        return [each for each in self._results.cases() if each.group in self._plan.groups]
+    def compared_groups(self) -> set[str]:
+        return {APIS[key].group for key in self._search.tally.compared}
+
+    def has_looked_for(self, id_: str) -> bool:
+        """Return whether a whole run has compared the group of a selected cause."""
+        is_whole = self.outage is None and not self.is_interrupted
+        return is_whole and self._plan.includes(id_) and id_.rpartition("-")[0] in self.compared_groups
 
     def _command(self, *words: str) -> str:
         skips = (word for each in self._plan.skipped for word in ("--skip", each))
@@ -147,7 +154,7 @@ class _Run:
 
     def report(self, known: KnownFailures) -> report.Report:
         plan, target, tally = self._plan, self._clusters.target, self._search.tally
-        cases = [each for each in self.cases_of_groups if plan.includes(each.id)]
+        cases = [each for each in self._results.cases() if plan.includes(each.id)]
         for each in (each for each in cases if each.id in tally.causes):
             each.rerun = self._command("--seed", str(tally.seeds[each.id]), "--case", each.id)
             known.apply(each)
@@ -176,6 +183,8 @@ class _Run:
         tally, clusters = self._search.tally, self._clusters
         if self.is_interrupted:
             yield "The run was interrupted, so it may have missed differences."
+        if not self._has_settings:
+            yield "DescribeConfigs gave none of the target's broker settings, so the reference has Kafka's defaults."
         if left_out := tally.generated - sum(each.total() for each in tally.compared.values()):
             yield (
                 f"{left_out} of {tally.generated} requests were left out, because they depend on a difference or on a"
@@ -183,7 +192,9 @@ class _Run:
             )
         for title in tally.unrepeated.values():
             yield f"This difference did not repeat, and is not counted: {title}."
-        if gone := sorted(each for each in known.listed if self._plan.includes(each) and each not in tally.causes):
+        if others := ", ".join(sorted(tally.unselected)):
+            yield f"These differences were seen, but --case or --skip leaves them out: {others}."
+        if gone := sorted(each for each in known.listed if self.has_looked_for(each) and each not in tally.causes):
             yield f"These known failures were not seen, and --rewrite-known removes them: {', '.join(gone)}."
         if clusters.left:
             yield f"The target may still have {' and '.join(sorted(clusters.left))} named {clusters.prefix}*."

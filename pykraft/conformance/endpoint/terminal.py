@@ -44,10 +44,11 @@ def report_lines(report: Report, *, verbose: bool) -> Iterator[Line]:
             yield from lines
     compared = [each.requests for each in report.coverage if each.requests]
     counts = [_counted(len(found), _SECTIONS[verdict][2]) for verdict, found in causes.items() if found]
+    nothing = "no cause found, see the notes" if report.notes else "no difference"
     yield []
     yield [
         (f"{_counted(sum(compared), 'request')} of {_counted(len(compared), 'API')} compared: ", ""),
-        (", ".join(counts) or "no difference", "bad" if causes[Verdict.FAIL] else "good"),
+        (", ".join(counts) or nothing, "bad" if causes[Verdict.FAIL] else "good"),
         (f"{' (see -v)' * bool(causes[Verdict.SKIP] and not verbose)}   {report.seconds:.0f} s", ""),
     ]
 

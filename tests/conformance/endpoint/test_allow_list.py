@@ -47,6 +47,7 @@ REFUSED = {
     "another's group": (message(K.DELETE_GROUPS, groups_names=["billing"]), 2),
     "another's transactional id": (message(K.INIT_PRODUCER_ID, transactional_id="billing"), 4),
     "a broker's config": (message(K.ALTER_CONFIGS, resources=[{"resource_type": 4, "resource_name": "own-"}]), 1),
+    "many configs to describe": (message(K.DESCRIBE_CONFIGS, resources=[{"resource_type": 4}] * 33), 4),
     "many partitions": (message(K.CREATE_TOPICS, topics=[{"name": "own-t", "num_partitions": 9}]), 7),
     "a long list": (message(K.DELETE_GROUPS, groups_names=["own-g"] * 33), 2),
     "a follower's fetch": (message(K.FETCH, replica_id=1), 12),

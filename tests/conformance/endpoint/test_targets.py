@@ -1,0 +1,76 @@
+"""Targets that lack an API, deny a request, damage a response or stop responding."""
+
+from contextlib import closing
+
+import pytest
+
+from pykraft.conformance.endpoint.messages import message
+from pykraft.conformance.endpoint.search import Search
+from pykraft.conformance.runner import UNREACHABLE
+from pykraft.protocol.api import ApiKey as K
+from pykraft.protocol.api import response_class
+from pykraft.testing import cluster
+from tests.conformance.endpoint.mutants import MUTANTS, mutated, writes
+from tests.conformance.endpoint.runs import SHORT, compared, run
+from tests.wire.sides import Side
+
+pytestmark = pytest.mark.integration
+QUICK = (*SHORT, "--settle-time", "0.1")
+RECORDS = ("--case", "E-REC", "--skip", "E-TXN")
+
+
+def test_a_target_without_create_topics_passes(tmp_path):
+    def hide(_request, response):
+        response.api_keys = [each for each in response.api_keys if each.api_key != K.CREATE_TOPICS]
+
+    with cluster(1) as target:
+        target.on("ApiVersions", change=hide, times=None)
+        code, report = run(tmp_path, target.bootstrap_servers, *SHORT, "--strict", "--case", "E-TOP", *RECORDS)
+    assert code == 0
+    assert compared(report) & {"CreateTopics", "Produce", "Fetch"} == {"Produce", "Fetch"}
+
+
+def test_a_response_that_cannot_be_decoded_fails(tmp_path, monkeypatch):
+    mark, encode = 123_456, response_class(K.FETCH).encode
+
+    def cut(self, version):
+        return encode(self, version)[: 5 if self.throttle_time_ms == mark else None]
+
+    monkeypatch.setattr(response_class(K.FETCH), "encode", cut)
+    with mutated(writes(K.FETCH, "throttle_time_ms", lambda _: mark)) as address:
+        code, report = run(tmp_path, address, *QUICK, *RECORDS)
+    assert (code, [each.title for each in report.causes]) == (1, ["Fetch gets a response that cannot be decoded"])
+
+
+def test_a_target_that_only_closes_connections_has_ended(tmp_path, monkeypatch):
+    run_round = Search.run_round
+
+    def run_and_end(*arguments):
+        run_round(*arguments)
+        for api in ("ApiVersions", "CreateTopics", "DeleteTopics", "Metadata"):
+            target.on(api, close=True, times=None, optional=True)
+
+    monkeypatch.setattr(Search, "run_round", run_and_end)
+    with cluster(1) as target:
+        code, report = run(tmp_path, target.bootstrap_servers, *RECORDS)
+    assert (code, [each.title for each in report.causes]) == (1, [UNREACHABLE])
+    assert "CreateTopics v7" in report.cases[0].reason
+
+
+def test_a_selected_group_that_is_denied_does_not_pass_and_keeps_its_known_failures(tmp_path, capsys):
+    (known := tmp_path / "known.txt").write_text("E-GRP-12345\nE-TOP-12345\n")
+    acl = {"resource_type": 3, "resource_name": "*", "resource_pattern_type": 3, "principal": "User:*", "host": "*"}
+    with cluster(1, authorizer=True) as target, closing(Side(target.bootstrap_servers, is_kafka=False)) as side:
+        side.exchange(message(K.CREATE_ACLS, creations=[acl | {"operation": 2, "permission_type": 2}]), 3)
+        arguments = "--case", "E-TOP", "--case", "E-GRP", "--known-failures", known, "--rewrite-known"
+        code, _ = run(tmp_path, target.bootstrap_servers, *SHORT, *arguments)
+    assert (code, known.read_text().splitlines()[1:]) == (2, ["E-GRP-12345"])
+    assert "nothing of E-GRP" in capsys.readouterr().err
+
+
+def test_an_api_with_a_skipped_cause_does_not_pass(tmp_path, capsys):
+    with mutated(MUTANTS["has no offset out of range"]) as address:
+        code, report = run(tmp_path, address, *QUICK, *RECORDS, "--skip", "E-REC-3FE1A")
+    assert (code, [each.verdict for each in report.cases if each.id == "E-REC-Fetch"]) == (0, ["skip"])
+    assert "E-REC-3FE1A" in report.notes[-1]
+    assert "no difference" not in capsys.readouterr().out
