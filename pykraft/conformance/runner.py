@@ -58,6 +58,10 @@ class Target(Protocol):
     @property
     def leader_epoch(self) -> int: ...
 
+    def take_exit(self) -> str | None:
+        """Describe, once, an exit of the target's process that no case has caused on purpose or has failed for."""
+        ...
+
     def case(self) -> AbstractAsyncContextManager[Iterable[Sent]]:
         """Set up and clean up a case around the block. Yields the traffic, including that of the clean-up."""
         ...
@@ -144,6 +148,9 @@ class Watcher:
     def ends(self, group: Group[Any], results: Sequence[Result]) -> None:
         """Report the results of all selected cases of a group."""
 
+    def exited(self, note: str) -> None:
+        """Report that the target's process has ended by itself."""
+
 
 async def run(
     groups: Iterable[Group[T]],
@@ -169,18 +176,22 @@ async def run(
                 continue
             found.append(await _run_with_retries(case, target, attempts, strict=selection.strict))
             if found[-1].reason == NO_CONNECTION:
-                found[-1].cause = unreachable = _loss([*results, *found])
+                found[-1].cause = unreachable = f"{UNREACHABLE} since {_last_cases([*results, *found])}"
             known.apply(found[-1])
+            if (ended := target.take_exit()) is not None:
+                watcher.exited(
+                    f"The target ended by itself during or before {_last_cases([*results, *found])}: {ended}"
+                )
         if found:
             watcher.ends(group, found)
         results += found
     return results
 
 
-def _loss(results: Sequence[Result]) -> str:
-    """Describe a target to which the last case could not connect. The case that ran before may have ended it."""
+def _last_cases(results: Sequence[Result]) -> str:
+    """Name the last case and the one that ran before it, which may have ended the target."""
     ran = [each.id for each in results[:-1] if each.verdict is not Verdict.SKIP or each.wire]
-    return f"{UNREACHABLE} since {results[-1].id}" + (f"; the case before was {ran[-1]}" if ran else "")
+    return results[-1].id + (f"; the case before was {ran[-1]}" if ran else "")
 
 
 async def _run_with_retries(case: Case[T], target: T, attempts: int, *, strict: bool) -> Result:

@@ -94,7 +94,7 @@ async def run_suite(
             | {"strict": selection.strict, "like_kafka": selection.like_kafka and str(selection.like_kafka)},
             seconds=round(trio.current_time() - begun_s, 3), summary=summary(results),
             groups={group.id: group.title for group in groups}, cases=results,
-            abilities=abilities(results), causes=causes(results),
+            abilities=abilities(results), causes=causes(results), notes=progress.notes,
         )  # fmt: skip
         with redirect_stdout(sys.stderr if output.json else sys.stdout):
             output.show(report_lines(report, again, verbose=output.verbose))

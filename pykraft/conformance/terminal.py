@@ -66,6 +66,7 @@ class Progress(Watcher):
 
     def __init__(self, out: TextIO, total: int) -> None:
         self.results: list[Result] = []
+        self.notes: list[str] = []
         self._status = Status(out)
         self._total = total
 
@@ -75,6 +76,9 @@ class Progress(Watcher):
     def ends(self, group: Group[Any], results: Sequence[Result]) -> None:
         self.results += results
         self._status.clear()
+
+    def exited(self, note: str) -> None:
+        self.notes.append(note)
 
 
 def print_plain(lines: Iterable[Line]) -> None:
@@ -87,11 +91,16 @@ def report_lines(report: Report, again: Callable[[str], str], *, verbose: bool =
     yield [(_described(report.target), "title")]
     for section in (
         _next(report), ability_lines(report), _groups(report, verbose=verbose),
-        _failures(report, again, verbose=verbose), _summary(report),
+        _failures(report, again, verbose=verbose), _notes(report), _summary(report),
     ):  # fmt: skip
         if lines := list(section):
             yield []
             yield from lines
+
+
+def _notes(report: Report) -> Iterator[Line]:
+    for note in report.notes:
+        yield from ([(line, "warn")] for line in f"Note: {note}".splitlines())
 
 
 def _described(target: Target) -> str:

@@ -32,6 +32,9 @@ class Nothing:
     async def case(self) -> AsyncIterator[Iterable[Sent]]:
         yield [Sent(0.1, 1, True, b"\0\0\0\1x"), Sent(0.2, 1, False, b"")]
 
+    def take_exit(self) -> None:
+        pass
+
     def require_apis(self, case) -> None:
         """Offer every API."""
 

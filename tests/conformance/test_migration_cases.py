@@ -73,11 +73,11 @@ def run_cases(
         yield zookeeper.connect()
 
     async def run_them() -> list[Result]:
+        selection = Selection(run=chosen, like_kafka=release, strict=True, allowed=[Option.ZOOKEEPER])
         settings = Settings(
             [c.address], cluster_id=c.cluster_id, like_kafka=release, seed=1, timeout_s=timeout_s, quiet_s=0.1,
-            zookeeper=connected, restart=partial(trio.to_thread.run_sync, c.restart),
+            zookeeper=connected, restart=partial(trio.to_thread.run_sync, c.restart), is_selected=selection.includes,
         )  # fmt: skip
-        selection = Selection(run=chosen, like_kafka=release, strict=True, allowed=[Option.ZOOKEEPER])
         return await run([GROUP], await Controller.find(settings), selection)
 
     return trio.run(run_them)
@@ -155,6 +155,13 @@ def test_the_mutant_is_found(case: Case[Controller]) -> None:
 def test_a_case_passes_alone_without_its_mutant(case: Case[Controller]) -> None:
     (result,) = with_mutant({}, [case.id], PATIENT[0], QUICK[1])
     assert result.verdict is Verdict.PASS, "\n".join(details(result, ""))
+
+
+def test_no_election_is_forced_for_a_case_that_is_not_selected():
+    zookeeper = FakeZooKeeper()
+    with migrating(zookeeper, RELEASE) as c:
+        (result,) = run_cases(c, zookeeper, RELEASE, ["C-MIG-06"], RESPONSE_TIMEOUT_S)
+        assert (result.verdict, [each for each in c.journal if each.api == "Vote"]) == (Verdict.PASS, [])
 
 
 def test_a_zookeeper_that_holds_a_cluster_is_left_alone():

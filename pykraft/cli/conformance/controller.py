@@ -64,6 +64,7 @@ async def _test_controller(options: argparse.Namespace) -> int:
         and partial(trio.run_process, options.restart_command, shell=True, stdout=sys.stderr),
         security=client_security(options),
         zookeeper=options.zookeeper and partial(open_zookeeper, ZooKeeperConfig(connect=options.zookeeper)),
+        is_selected=selected.includes,
     )
     flags = (
         "--bootstrap-controller",

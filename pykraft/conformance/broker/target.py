@@ -110,6 +110,8 @@ class Broker:
         self.cluster = BrokerCluster(controller, release, nursery, self._exits)
         self._directories = 0
         self._failed_starts = 0
+        self._exit: str | None = None
+        self._is_exit_known = False
         self._versions: NodeApiVersions | None = None
         """The APIs of the client listener, once a case has connected to the serving broker."""
         self._hold: tuple[str, dict[str, Any]] | None = None
@@ -221,7 +223,9 @@ class Broker:
 
     async def start(self, **properties: object) -> None:
         """Kill the broker if it runs, and start a new incarnation with these additional properties. Does not wait."""
+        self._note_exit()
         await self.kill()
+        self._is_exit_known = False
         self.requests.begin_incarnation()
         self._hold_with("BrokerRegistration", times=None, hold=True, close=True)
         overrides: dict[str, Any] = {**PROPERTIES, **properties}
@@ -295,6 +299,17 @@ class Broker:
         finally:
             self._traffic.end()
             self._versions = self.client.versions or self._versions
+
+    def take_exit(self) -> str | None:
+        """Describe, once, an exit that no case has waited for or failed for. The next case starts the broker again."""
+        self._note_exit()
+        ended, self._exit = self._exit, None
+        return ended
+
+    def _note_exit(self) -> None:
+        should_run = self.stage not in (BrokerStage.STOPPED, BrokerStage.STOPPING) and not self._is_exit_known
+        if should_run and (ended := self.settings.process.ended) is not None:
+            self._exit, self._is_exit_known = ended, True
 
     def require_apis(self, case: Case[Any]) -> None:
         """Raises MissingApiError when the client listener is known to lack an API of the case."""
@@ -403,6 +418,7 @@ class Broker:
 
     async def exits(self, within_s: float) -> None:
         """Wait until the broker's process exits by itself. Raises FailedError."""
+        self._is_exit_known = True
         with suppress(FailedError):
             await self.until(lambda: None, "", within_s)
         require(self.settings.process.ended is not None, "broker process", "an exit", f"none within {within_s:g} s")

@@ -104,6 +104,8 @@ class Settings:
     security: ClientSecurity | None = None
     brokers: Sequence[str] = ()
     """Brokers of the cluster, through one of which topics are created."""
+    is_selected: Callable[[Case[Any]], bool] = lambda _: True
+    """Says whether a case is part of the run. A migration takes a step that deposes the controller only then."""
 
 
 class Controller:
@@ -209,6 +211,9 @@ class Controller:
     def serves_log(self) -> bool:
         """Whether the controller lists a Fetch in which the metadata log can be read, and responds to it."""
         return LOG.version(self.versions) is not None and self.offers(LOG.key)
+
+    def take_exit(self) -> None:
+        """The suite does not see a controller's process. The next case fails to connect instead."""
 
     def require_apis(self, case: Case[Any]) -> None:
         """Raises SkippedError when the controller does not list an API of the case, or never responds to it."""

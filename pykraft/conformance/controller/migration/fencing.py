@@ -92,7 +92,7 @@ async def _expect_no_write(migration: MigrationRun, name: str) -> None:
     rule="After a quorum election, the new controller must write its epoch to /controller, increase /controller_epoch, "
     "and send all partitions to the ZooKeeper-mode brokers with that ControllerEpoch.",
     sends=f"CreateTopics, {ELECTION}", source="KRaftMigrationDriver.BecomeZkControllerEvent; KIP-866",
-    mutant=defect("keeps_earlier_claim"),
+    deposes=True, mutant=defect("keeps_earlier_claim"),
 )  # fmt: skip
 async def claims_again(migration: MigrationRun) -> None:
     partition = await migration.partition()
@@ -108,7 +108,7 @@ async def claims_again(migration: MigrationRun) -> None:
     rule="Each write to ZooKeeper must be conditional on the version of /controller_epoch from the controller's own "
     "claim, so that it fails once another controller has taken over.",
     sends=CHANGE, source="KafkaZkClient.retryMigrationRequestsUntilConnected; KIP-866",
-    mutant=defect("ignores_controller_epoch"),
+    deposes=True, mutant=defect("ignores_controller_epoch"),
 )  # fmt: skip
 async def fenced_by_epoch(migration: MigrationRun) -> None:
     name = await _written_topic(migration)
@@ -121,7 +121,7 @@ async def fenced_by_epoch(migration: MigrationRun) -> None:
     rule="After a quorum election, the new controller must write to ZooKeeper the committed changes that its "
     "predecessor had not written, and must not copy the older values into the log.",
     sends=f"{CHANGE}, {ELECTION}", source="KRaftMigrationDriver.SyncKRaftMetadataEvent; KAFKA-15010", since="3.5",
-    mutant=defect("does_not_reconcile"),
+    deposes=True, mutant=defect("does_not_reconcile"),
 )  # fmt: skip
 async def catches_up(migration: MigrationRun) -> None:
     name = await _written_topic(migration)
@@ -139,7 +139,7 @@ async def catches_up(migration: MigrationRun) -> None:
     rule="Each write to ZooKeeper must be conditional on the version of /migration, so that it fails once a controller "
     "of a later epoch has written that znode.",
     sends=f"{CHANGE}, {ELECTION}", source="KafkaZkClient.retryMigrationRequestsUntilConnected; KIP-866",
-    mutant=defect("ignores_migration_version"),
+    deposes=True, mutant=defect("ignores_migration_version"),
 )  # fmt: skip
 async def fenced_by_migration(migration: MigrationRun) -> None:
     name = await _written_topic(migration)
@@ -152,7 +152,7 @@ async def fenced_by_migration(migration: MigrationRun) -> None:
     rule="A newly elected controller must not claim the znode /controller while that has a higher kraftControllerEpoch "
     "than its own.",
     sends=ELECTION, source="KafkaZkClient.tryRegisterKRaftControllerAsActiveController; KIP-866",
-    mutant=defect("claims_from_anyone"),
+    deposes=True, mutant=defect("claims_from_anyone"),
 )  # fmt: skip
 async def yields(migration: MigrationRun) -> None:
     async with _rival_claim(migration):

@@ -1,0 +1,39 @@
+"""A broker that ends by itself is reported, although the next case starts it again."""
+
+import pytest
+import trio
+
+from pykraft.conformance.broker.target import Broker, Settings
+from pykraft.conformance.case import Group, Level, defect
+from pykraft.conformance.report import load
+from pykraft.conformance.runner import Selection
+from pykraft.conformance.suite import Output, run_suite
+from tests.conformance.broker_runs import RELEASE
+from tests.conformance.simulated import SimulatedProcess
+
+pytestmark = pytest.mark.integration
+
+
+async def exits_as_expected(broker):
+    await broker.registering()
+    await broker.settings.process.kill()
+    await broker.exits(60)
+
+
+async def finds_it_dead(broker):
+    await broker.settings.process.kill()
+    await broker.registering()
+
+
+async def test_an_exit_is_reported_with_the_case_before(tmp_path, capsys):
+    group, path = Group[Broker]("B-END", "exits"), tmp_path / "report.json"
+    for number, check in enumerate([exits_as_expected, Broker.registering, finds_it_dead, Broker.registering], 1):
+        group.case(f"B-END-0{number}", Level.MUST, "", rule="", source="", apis="", mutant=defect(""))(check)
+    async with trio.open_nursery() as nursery:
+        process = SimulatedProcess(nursery, str(RELEASE), quiet_s=3)
+        async with Broker.started(Settings(process, tmp_path, RELEASE, timeout_s=60)) as broker:
+            await run_suite([group], broker, Selection(), Output(report=path), [])
+        nursery.cancel_scope.cancel()
+    [note] = load(path).notes
+    assert "B-END-03; the case before was B-END-02" in note
+    assert note in capsys.readouterr().out
