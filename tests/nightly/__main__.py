@@ -33,8 +33,8 @@ def main():
     deadline_s = time.monotonic() + 60 * options.minutes
     _print("nightly: collecting the tests")
     entries = selected(catalog.entries(), options.words)
-    if not entries:
-        parser.error(f"no test matches {' '.join(options.words)}")
+    if unmatched := [word for word in options.words if not selected(entries, [word])]:
+        parser.error(f"no test matches {' '.join(unmatched)}")
     history, found = History(PATH), []
     if not options.status:
         found = run(plan(entries, history), history, random.choice(SEEDS), deadline_s)
