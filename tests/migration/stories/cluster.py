@@ -200,10 +200,16 @@ class Cluster:
             await trio.sleep(0.1)
 
     def _facts(self, records):
-        """Return the fenced brokers, and the partitions whose leader or ISR these records change."""
+        """Return the fenced brokers, all replicas, and the partitions whose leader or ISR these records change."""
         changes = [fields for kind, fields in records if kind == "PartitionChangeRecord"]
         return {
             "fenced": [each.id for each in self.image.brokers.values() if each.fenced],
+            "replicas": [
+                [str(broker), name, number, topic.id.hex()]
+                for name, topic in self.image.topics_by_name.items()
+                for number, state in topic.partitions.items()
+                for broker in state.replicas
+            ],
             "changed": [
                 [each["topic_id"], each["partition_id"]] for each in changes if each["isr"] or each["leader"] != -2
             ],

@@ -20,12 +20,15 @@ class Explanations:
     def __init__(self):
         self._trees = {}, {}
         self._returned = self._facts = None
+        self._replicas, self._removed = set(), set()
 
     def remove_listed(self, kafka, pykraft, facts):
         """Change both outcomes, and return the differences that this took."""
         kind, *arguments = kafka["operation"]
         self._returned = str(arguments[0]) if kind == "unfence" else None
         self._facts, used = facts, []
+        earlier, self._replicas = self._replicas, set(map(tuple, facts["replicas"]))
+        self._removed |= {each[:3] for each in earlier - self._replicas}
         for difference in (
             Difference.RECREATED_TOPIC, Difference.FULL_REQUESTS, Difference.STRAY_REPLICA,
             Difference.DELETION_REQUESTS, Difference.FENCED_BROKER_LISTED, Difference.ESCAPED_ADDRESS,
@@ -38,8 +41,11 @@ class Explanations:
         return used
 
     def _recreated_topic(self, _kafka, pykraft):
+        """A broker that returns may first be told to delete the replicas that it has lost since its last return."""
         requests = pykraft["requests"].get(self._returned, [])
-        while requests and _is_deletion(requests[0]):
+        lost = {each for each in self._removed if each[0] == self._returned}
+        self._removed -= lost
+        while requests and _is_deletion(requests[0]) and _stopped(requests[0], self._returned) <= lost:
             del requests[0]
 
     def _full_requests(self, kafka, pykraft):
@@ -124,6 +130,13 @@ def _states(request):
 def _is_deletion(request):
     states = _states(request)
     return bool(states) and all(DELETED in (each.get("leader"), each["leader_epoch"]) for each in states)
+
+
+def _stopped(request, broker):
+    topics = request["topic_states"] if request["api"] == "StopReplica" else ()
+    return {
+        (broker, topic["topic_name"], each["partition_index"]) for topic in topics for each in topic["partition_states"]
+    }
 
 
 def _as_full(kafkas, pykrafts):
