@@ -58,3 +58,10 @@ def test_a_truncated_batch_is_no_duplicate():
     log = log_of(*map(data, range(8)))
     log.truncate(4)
     assert [check(log, data(each)) for each in (0, 3, 4, 5)] == [0, 3, None, OUT_OF_ORDER]
+
+
+def test_a_verification_keeps_the_lowest_sequence_of_the_newest_epoch():
+    producers = log_of().producers
+    for epoch, sequence, kept in (1, 5, (1, 5)), (1, 7, (1, 5)), (1, 3, (1, 3)), (0, 0, (1, 3)), (2, 9, (2, 9)):
+        waiting = producers.begin_verification(0, epoch, sequence, bumps_epoch=False)
+        assert (waiting.epoch, waiting.sequence) == kept

@@ -4,13 +4,14 @@ from random import Random
 
 import pytest
 
+from pykraft.broker.storage.committed import count_committed
 from pykraft.broker.storage.compaction import due_offset
 from pykraft.broker.storage.log_validator import LogConfig
 from pykraft.broker.storage.record_batch import decode_records
 from pykraft.broker.storage.replica_log import SimulatedLog, Storage
 from pykraft.broker.storage.retention import retained_offset, retained_offset_by_batch
 from pykraft.log.batch import read_header
-from tests.broker.replicas import batch
+from tests.broker.replicas import Host, batch, replica
 from tests.profile import seeds
 
 SIZE = len(batch())
@@ -132,3 +133,10 @@ def test_a_compaction_is_due_for_closed_committed_segments_that_are_dirty_enough
     log = log_of(10, 20, 30, 40, 50)
     log.segments.cleaned_offset, log.high_watermark = cleaned, committed
     assert due_offset(log, LogConfig(**configs), 100) == due
+
+
+def test_records_are_counted_from_inside_a_batch():
+    leader = replica(Host(), isr=(1,))
+    for _ in range(2):
+        leader.append(batch(count=3), needs_min_isr=True)
+    assert [count_committed(leader.log, offset) for offset in range(8)] == [6, 5, 4, 3, 2, 1, 0, 0]
