@@ -12,7 +12,7 @@ from tests.docs.checkout import ROOT
 from tools.diagrams import MACHINES
 from tools.screenshots import browser_path, launched
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
 
 _LOADED = re.compile(
     r"""<(?:script|img|iframe|source)[^>]*\ssrc="([^"]+)|<link[^>]*rel="?(?:stylesheet|preconnect|icon)"?[^>]*>"""

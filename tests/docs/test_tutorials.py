@@ -22,7 +22,7 @@ from pykraft.lab.ports import free_port
 from pykraft.testing import EXAMPLE_LOG
 from tests.docs.installed import ROOT, install, run
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
 
 BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 SECOND_TERMINAL = "# in a second terminal"
