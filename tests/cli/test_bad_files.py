@@ -54,6 +54,7 @@ def named_in(kind: str, line: str, settings: str) -> Reader:
 QUORUM, ZOOKEEPER = f"--bootstrap-controller {ADDRESS}", f"--zookeeper {ADDRESS}"
 STATUS, RECORD = f"migration status {QUORUM}", f"record --listen {ADDRESS} --to {ADDRESS}"
 WAIT, FINALIZE = f"migration wait --until dual-write {QUORUM}", f"migration finalize {QUORUM}"
+ENDPOINT = f"conformance endpoint --bootstrap-server {ADDRESS}"
 CONFORMANCE, DIFF = f"conformance controller {QUORUM}", f"zk diff {ZOOKEEPER} {QUORUM}"
 FAULTS = ("add on Fetch", "list", "remove 1", "release 1", "clear", "requests", "events", "brokers", "topics")
 FAULTS += ("fence 1", "unfence 1", "migration go", "restart", "wait 1", "check", "mark", "reset")
@@ -69,7 +70,7 @@ READERS = [
     *each("preflight", "--properties BAD", "migration preflight", DIFF),
     Reader("preflight", f"migration plan new.toml --voters 9@c {ZOOKEEPER} --properties BAD"),
     *each(
-        "client", "--command-config BAD", STATUS, WAIT, FINALIZE, CONFORMANCE, RECORD, DIFF,
+        "client", "--command-config BAD", ENDPOINT, STATUS, WAIT, FINALIZE, CONFORMANCE, RECORD, DIFF,
         *(f"log {line} {QUORUM}" for line in LIVE), f"{CLUSTER} {QUORUM}",
         f"outgrow {QUORUM} --leaving 1", f"journal replay journal --to {ADDRESS}",
         f"conformance replay {RELEASED}/report.json --case C-MUP-01 --to {ADDRESS}",
@@ -94,7 +95,7 @@ READERS = [
     ),
     Reader("dump", "migration rehearse plan.toml --dump BAD"),
     *each("report", "BAD", "conformance matrix", "conformance replay --case C-MUP-01"),
-    *each("known failures", "--known-failures BAD", CONFORMANCE, "conformance broker {properties}"),
+    *each("known failures", "--known-failures BAD", CONFORMANCE, ENDPOINT, "conformance broker {properties}"),
     *each(
         "journal", "BAD", "journal show", "journal follow", "journal stats", "journal view --export page.html",
         f"journal replay --to {ADDRESS}", "journal diff journal",

@@ -72,6 +72,9 @@ class FakeChannels:
     sent: list[str] = field(default_factory=list)
     on_send: Callable[[], None] = lambda: None
 
+    def undeleted_replicas(self, _image, _broker_id):
+        return ()
+
     def publish_full(self, image: MetadataImage, zk_controller_epoch: int) -> None:
         self.sent.append(f"full {zk_controller_epoch}")
         self.on_send()
