@@ -61,7 +61,7 @@ def _fields_in_state(cls: type[T]) -> type[T]:
     """Make each public field of a dataclass read and write the field of that name in the object's `_state`."""
 
     def store(broker: SimulatedBroker, value: object, name: str) -> None:
-        setattr(broker._state, name, value)  # noqa: SLF001
+        setattr(broker._state, name, value)  # noqa: SLF001 - hidden from users, not from this module
 
     for name in cls.__annotations__:
         if not name.startswith("_"):
@@ -363,7 +363,7 @@ class SimulatedBroker:
 
 def server_of(broker: SimulatedBroker) -> BrokerServer:
     """Return the components behind a broker's handle, for pykraft's own code."""
-    return broker._server  # noqa: SLF001
+    return broker._server  # noqa: SLF001 - hidden from users, not from this module
 
 
 def clients_of(broker: SimulatedBroker) -> ClientService:
@@ -391,7 +391,7 @@ def running(brokers: Iterable[SimulatedBroker], stalls: Stalls | None = None) ->
         stack.callback(loop.close)
         for broker in brokers:
             server = server_of(broker)
-            server.loop, server.lifecycle.peers, broker._peers = loop, lifecycles, brokers  # noqa: SLF001
+            server.loop, server.lifecycle.peers, broker._peers = loop, lifecycles, brokers  # noqa: SLF001 - hidden from users, not from this module
         start_servers(loop, [server_of(each) for each in brokers])
         yield
     for broker in brokers:
@@ -401,8 +401,8 @@ def running(brokers: Iterable[SimulatedBroker], stalls: Stalls | None = None) ->
 def join(broker: SimulatedBroker, peer: SimulatedBroker) -> None:
     """Start a broker in the thread of a `peer`, until the end of that one's block. Raises SimulatedBrokerError."""
     server, other = server_of(broker), server_of(peer)
-    server.loop, server.lifecycle.peers, broker._peers = other.in_thread(), other.lifecycle.peers, peer._peers  # noqa: SLF001
-    broker._peers.append(broker)  # noqa: SLF001
+    server.loop, server.lifecycle.peers, broker._peers = other.in_thread(), other.lifecycle.peers, peer._peers  # noqa: SLF001 - hidden from users, not from this module
+    broker._peers.append(broker)  # noqa: SLF001 - hidden from users, not from this module
     server.lifecycle.peers.append(server.lifecycle)
     start_servers(server.loop, [server])
 

@@ -27,7 +27,7 @@ time_ns: Callable[[], int] = _time.time_ns
 # time-machine replaces the C functions behind every instance: the wall clock, and in some versions `monotonic`.
 if sys.platform in ("linux", "darwin") and sys.maxsize > 2**32:
     _Timespec: Final = ctypes.c_long * 2
-    _clock_gettime: Final = ctypes.PyDLL(None).clock_gettime  # type: ignore[arg-type,unused-ignore]
+    _clock_gettime: Final = ctypes.PyDLL(None).clock_gettime  # type: ignore[arg-type,unused-ignore]  # None loads this process
 
     def _time_ns_of_libc() -> int:
         now = _Timespec()

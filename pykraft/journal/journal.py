@@ -100,7 +100,7 @@ class Journal:
     def of_node(self, node_id: int, is_standby: Callable[[], bool] = lambda: False) -> Journal:
         """Return one node's part of this journal, for that node's gate. The parts share numbers and limits."""
         part = copy.copy(self)
-        part._node_id, part._is_standby = node_id, is_standby  # noqa: SLF001
+        part._node_id, part._is_standby = node_id, is_standby  # noqa: SLF001 - same class
         return part
 
     @property
@@ -165,4 +165,4 @@ class Journal:
 
 def has_readers(journal: Journal) -> bool:
     """Return whether a journal keeps or writes its requests. Otherwise a gate can do without it."""
-    return journal._has_readers  # noqa: SLF001
+    return journal._has_readers  # noqa: SLF001 - hidden from users, not from this module

@@ -346,7 +346,7 @@ def asynchronous(
             front = wrap(value)
             yield front
             if isinstance(front, Front):
-                front._calls.check()  # noqa: SLF001
+                front._calls.check()  # noqa: SLF001 - hidden from users, not from this module
         except BaseException as error:
             await _uninterrupted(partial(manager.__exit__, type(error), error, error.__traceback__))
             raise

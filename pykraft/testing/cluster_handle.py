@@ -566,12 +566,12 @@ class Cluster(Quorum):
 
 def faults_of(handle: Cluster) -> ClusterFaults:
     """Return the faults and chaos runs behind a cluster's handle, for pykraft's own code."""
-    return handle._faults  # noqa: SLF001
+    return handle._faults  # noqa: SLF001 - hidden from users, not from this module
 
 
 def described_groups(handle: Cluster) -> list[str]:
     """Return a sentence on each group for a failed test's report; once the cluster has stopped, the last ones."""
-    brokers = handle._brokers  # noqa: SLF001
+    brokers = handle._brokers  # noqa: SLF001 - hidden from users, not from this module
     with suppress(PykraftError):
         brokers.last_groups = brokers.wait("the groups", partial(cluster_groups.describe_groups, brokers), 0)
     return brokers.last_groups

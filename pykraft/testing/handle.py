@@ -614,4 +614,4 @@ class Handle(SetUpCalls):
 
 def group_of(handle: Handle) -> ControllerGroup:
     """Return the controllers' threads and the state behind a handle, for pykraft's own code."""
-    return handle._group  # noqa: SLF001
+    return handle._group  # noqa: SLF001 - hidden from users, not from this module

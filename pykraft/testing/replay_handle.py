@@ -242,5 +242,5 @@ def replay(
             recorded, Path(directory, "served"), ReplaySettings(first, last, None, hosts or {}, isolate),
             node_id=node_id, cluster_id=cluster_id, address=HostPort(host, port),
         )  # fmt: skip
-        with closing(handle._server.addresses), running(handle):  # noqa: SLF001
+        with closing(handle._server.addresses), running(handle):  # noqa: SLF001 - hidden from users, not from this module
             yield handle

@@ -171,5 +171,5 @@ class BrokerLifecycle:
             if self._is_shutting_down:
                 # The shutdown ends once all other brokers have reported that they have fetched its records.
                 for peer in self.peers:
-                    peer._heartbeat_due.set()  # noqa: SLF001
+                    peer._heartbeat_due.set()  # noqa: SLF001 - same class
         return response

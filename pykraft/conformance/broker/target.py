@@ -140,7 +140,7 @@ class Broker:
             # Every release supports the lowest metadata.version.
             latest = next(each for each in reversed(RELEASES) if cls.MODE == "kraft" or each.has_zookeeper)
             async with cls._with_controller(settings, latest, RELEASES[0]) as broker:
-                release = min(latest, await broker._find_release())  # noqa: SLF001
+                release = min(latest, await broker._find_release())  # noqa: SLF001 - same class
         async with cls._with_controller(settings, release, release) as broker:
             yield broker
 

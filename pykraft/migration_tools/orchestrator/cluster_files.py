@@ -103,7 +103,7 @@ class ClusterFiles:
 
         `client` is the plan's command_config, if it has one.
         """
-        return ClusterFiles(self._nodes, self._plan, self._runs, facts.live)._findings(facts, client)  # noqa: SLF001
+        return ClusterFiles(self._nodes, self._plan, self._runs, facts.live)._findings(facts, client)  # noqa: SLF001 - same class
 
     def _findings(self, facts: SurveyedCluster, client: KafkaConfig | None) -> list[Finding]:
         found, texts = [], {}

@@ -279,9 +279,9 @@ class KafkaMigration:
 
 def stages_of(migration: KafkaMigration) -> Stages:
     """Return the stages and nodes behind a migration's handle, for pykraft's own code."""
-    return migration._stages  # noqa: SLF001
+    return migration._stages  # noqa: SLF001 - hidden from users, not from this module
 
 
 def stop_with(migration: KafkaMigration, stop: Callable[[], object]) -> None:
     """Give a handle the function that its `stop` calls."""
-    migration._stop = stop  # noqa: SLF001
+    migration._stop = stop  # noqa: SLF001 - hidden from users, not from this module
