@@ -9,7 +9,8 @@ import argparse
 import logging
 import os
 import sys
-from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from importlib import import_module
 from itertools import takewhile, zip_longest
 from pathlib import Path
@@ -40,7 +41,7 @@ class UsageError(PykraftError):
 def run(name: str, command: Callable[[], int]) -> int:
     """Run a command and return its exit code. An expected error is printed as one line; a closed pipe is no error."""
     _open_closed_streams()
-    with guarded_output():
+    with guarded_output(), _log_levels_restored():
         if name != "log":
             return _run(name, command)
         with terminated_as_interrupted():  # Its private copies of logs hold secrets.
@@ -65,6 +66,25 @@ def _run(name: str, command: Callable[[], int]) -> int:
             say(f"pykraft {name}: {' '.join(str(cause).splitlines())}")
         return CANNOT_RUN
     return code
+
+
+@contextmanager
+def _log_levels_restored() -> Iterator[None]:
+    """Undo a command's changes of pykraft's log levels, which would silence the program that has called `main`."""
+
+    def loggers() -> list[logging.Logger]:
+        known = logging.root.manager.loggerDict.copy().items()
+        return [
+            each for name, each in known if name.partition(".")[0] == "pykraft" and isinstance(each, logging.Logger)
+        ]
+
+    levels = {each: each.level for each in loggers()}
+    try:
+        yield
+    finally:
+        for each in loggers():
+            if each.level != (level := levels.get(each, logging.NOTSET)):
+                each.setLevel(level)
 
 
 def _open_closed_streams() -> None:

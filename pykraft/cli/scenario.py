@@ -83,9 +83,7 @@ def run(options: argparse.Namespace) -> int:
         else:
             print(f"{step.time_s:6.1f} s  {step.who}: {step.what}", flush=True)
 
-    logger = logging.getLogger("pykraft")
-    level = logger.level
-    logger.setLevel(logging.CRITICAL)  # The steps show what matters of what the controller logs.
+    logging.getLogger("pykraft").setLevel(logging.CRITICAL)  # The steps show what matters of the controller's log.
     if not options.json:
         print(f"{scenario.title}\n\nApache Kafka: {scenario.kafka}\n")
     try:
@@ -94,8 +92,6 @@ def run(options: argparse.Namespace) -> int:
     except ScenarioError as error:
         print(error, file=sys.stderr if options.json else sys.stdout)
         return CHECK_FAILED
-    finally:
-        logger.setLevel(level)
     if not options.json:
         print(f"\nFix: {scenario.ends}")
     return DONE

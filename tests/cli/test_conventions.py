@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import logging
 import re
 from collections import defaultdict
 from pathlib import Path
@@ -10,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from pykraft.cli import main
-from pykraft.cli.common import Parser, alias, table
+from pykraft.cli.common import Parser, alias, run, table
 from pykraft.cli.completion import load_all, subparsers
 
 PARSER = main.make_parser(main.COMMANDS)
@@ -151,3 +152,13 @@ def test_the_help_groups_the_commands_by_task() -> None:
 
 def test_table_pads_columns() -> None:
     assert table([("a", 1, "x"), ("bbb", 22), ("", "", "")], right={1}) == "a     1  x\nbbb  22\n"
+
+
+@pytest.mark.parametrize("name", ["pykraft", "pykraft.broker", "pykraft.not_yet_imported"])
+def test_a_command_leaves_the_log_levels_of_its_caller_as_they_were(name):
+    def command():
+        logging.getLogger(name).setLevel(logging.CRITICAL)
+        return 0
+
+    before = logging.getLogger("pykraft").getEffectiveLevel()
+    assert (run("example", command), logging.getLogger(name).getEffectiveLevel()) == (0, before)
