@@ -132,6 +132,30 @@ def test_a_replica_with_a_gap_is_replaced_or_left_to_the_operator(log, tmp_path,
     assert (state.isr, found["damaged_replicas"], str(gapped) in found["steps"][2]) == ((2,), [str(gapped)], True)
 
 
+def future_replica(tmp_path, end):
+    """Write the copy that broker 1 fills in its second log directory."""
+    data = node(tmp_path / "b1-second", 1)
+    return write_replica(data, f"a-0.{'0f' * 16}-future", topic_id("a"), messages(end, 0), [(0, 0)])
+
+
+@pytest.mark.parametrize(("future_end", "isr"), [(3, (1, 2)), (5, (1, 2)), (6, (1,))])
+def test_of_a_replica_that_was_being_moved_only_the_better_copy_stays(future_end, isr, log, tmp_path, capsys):
+    current, future = str(replica(tmp_path, 1, 0, 5)), str(future_replica(tmp_path, future_end))
+    replica(tmp_path, 2, 0, 5)
+    found, _, state = recovered(capsys, "c", "b1", "b1-second", "b2")
+    surplus, renamed = ([current], [future]) if future_end > 5 else ([future], [])
+    assert (state.isr, found["surplus_replicas"], found["future_replicas"]) == (isr, surplus, renamed)
+    assert all(step.endswith(each) for step, each in zip(found["steps"][2:], surplus + renamed, strict=False))
+
+
+def test_a_future_copy_replaces_a_replica_only_when_that_is_known_to_be_lost(log, tmp_path, capsys):
+    future = future_replica(tmp_path, 6)
+    replica(tmp_path, 2, 0, 5)
+    assert "broker 1" in refusal(capsys, "c", "b1-second", "b2")
+    found, _, state = recovered(capsys, "c", "b1-second", "b2", "--lost-broker=1")
+    assert (state.isr, found["future_replicas"]) == ((1,), [str(future)])
+
+
 def test_reading_shows_progress_and_takes_constant_memory(tmp_path):
     directory, shown = replica(tmp_path, 1, 0, 0), []
     batches = [encode_batch([bytes(7 << 20)], base_offset=each, leader_epoch=0, timestamp_ms=0) for each in range(3)]

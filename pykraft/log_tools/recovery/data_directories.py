@@ -23,8 +23,8 @@ from pykraft.log_tools.recovery.replicas import Disks, RecoveryError, Replica
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.uuids import Uuid, uuid_from_text
 
-_PARTITION_DIRECTORY: Final = re.compile(r"([a-zA-Z0-9._-]+)-([0-9]{1,10})")
-"""Does not match the directories that Kafka has set aside, which end with -delete, -stray or -future."""
+_PARTITION_DIRECTORY: Final = re.compile(r"([a-zA-Z0-9._-]+)-([0-9]{1,10})(?:\.[0-9a-f]+-future)?")
+"""Does not match the directories that Kafka has set aside, which end with -delete or -stray."""
 _TOPIC_ID: Final = re.compile(r"^topic_id: (\S+)", re.MULTILINE)
 _OFFSET_LINE: Final = re.compile(r"(\S+)\s+([0-9]{1,10})\s+(-?[0-9]{1,19})")
 _RECOVERY_POINTS: Final = "recovery-point-offset-checkpoint"
@@ -74,11 +74,11 @@ class _LogDirectory:
 
     def __init__(self, path: Path, broker: int, directory_id: Uuid) -> None:
         self.broker, self.id, self.checkpoint = broker, directory_id, path / _RECOVERY_POINTS
-        self._partitions = [
-            each
+        self._partitions = {
+            each: (name[1], int(name[2]))
             for each in sorted(path.iterdir())
-            if _PARTITION_DIRECTORY.fullmatch(each.name) and each.name != METADATA_DIRECTORY and each.is_dir()
-        ]
+            if (name := _PARTITION_DIRECTORY.fullmatch(each.name)) and each.name != METADATA_DIRECTORY and each.is_dir()
+        }
         self._epochs = {each: _checkpointed_epochs(each) for each in self._partitions}
         self._is_clean = (path / ".kafka_cleanshutdown").exists()
         self._recovery_points = _offsets(self.checkpoint)
@@ -94,7 +94,7 @@ class _LogDirectory:
         return sum(each.stat().st_size for segments in read for each in segments)
 
     def replicas(self, on_bytes: Callable[[int], None]) -> Iterator[Replica]:
-        for directory in self._partitions:
+        for directory, partition in self._partitions.items():
             if not (segments := segments_in(directory)):
                 continue
             read = segments_to_read(segments, self._recovery_point(directory))
@@ -102,18 +102,17 @@ class _LogDirectory:
             epochs = self._epochs[directory] or epochs_in(segments, end.offset, on_bytes)
             if end.epoch > max((epoch for epoch, _ in epochs), default=-1):
                 epochs.append((end.epoch, end.offset - 1 if epochs else 0))
-            topic, _, number = directory.name.rpartition("-")
-            deleted_before = self._starts.get(directory.name, 0)
+            deleted_before = self._starts.get(partition, 0)
             yield Replica(
-                directory, self.broker, self.id, topic, int(number), _topic_id(directory), tuple(epochs),
+                directory, self.broker, self.id, *partition, _topic_id(directory), tuple(epochs),
                 deleted_before=deleted_before,
                 start_offset=max(deleted_before, int(segments[0].stem)),
                 end_offset=max(deleted_before, end.offset),
-                gap=end.gap if end.gap and end.gap.start >= self._cleaned.get(directory.name, 0) else None,
+                gap=end.gap if end.gap and end.gap.start >= self._cleaned.get(partition, 0) else None,
             )  # fmt: skip
 
     def _recovery_point(self, directory: Path) -> int | None:
-        return None if self._is_clean else self._recovery_points.get(directory.name, 0)
+        return None if self._is_clean else self._recovery_points.get(self._partitions[directory], 0)
 
 
 def _checkpointed_epochs(directory: Path) -> list[tuple[int, int]]:
@@ -121,12 +120,12 @@ def _checkpointed_epochs(directory: Path) -> list[tuple[int, int]]:
     return read_epochs(directory) if read_state_file(directory / EPOCHS) else []
 
 
-def _offsets(path: Path) -> dict[str, int]:
-    """Return the offsets of a checkpoint file by partition. As in Kafka, a malformed file counts as empty."""
+def _offsets(path: Path) -> dict[tuple[str, int], int]:
+    """Return the offsets of a checkpoint file by topic and partition. As in Kafka, a malformed file counts as empty."""
     lines = (read_state_file(path) or "").splitlines()
     rows = [found for line in lines[2:] if (found := _OFFSET_LINE.fullmatch(line))]
     is_whole = lines[:2] == ["0", str(len(rows))] and len(rows) == len(lines) - 2
-    return {f"{row[1]}-{row[2]}": int(row[3]) for row in rows} if is_whole else {}
+    return {(row[1], int(row[2])): int(row[3]) for row in rows} if is_whole else {}
 
 
 def _topic_id(directory: Path) -> Uuid | None:

@@ -84,6 +84,16 @@ def steps(found: Recovery) -> Iterator[str]:
             "Move these directories out of the log.dirs. A crash has left gaps in them, and their brokers will fetch"
             f" whole replicas: {shlex.join(found.disks.damaged_replicas)}"
         )
+    if found.disks.surplus_replicas:
+        yield (
+            "Move these directories out of the log.dirs. Their brokers were moving a replica between two log.dirs, and"
+            f" the other copy has all their messages: {shlex.join(found.disks.surplus_replicas)}"
+        )
+    if found.disks.future_replicas:
+        yield (
+            "Rename these directories to the part of their name before the last dot. Each is its broker's most advanced"
+            f" copy of a replica that was being moved: {shlex.join(found.disks.future_replicas)}"
+        )
     whose = "each KRaft-mode broker's" if found.is_migrating else "each broker's"
     yield (
         f"Move {whose} __cluster_metadata-0 out of its data directory, and copy that of {found.directory} there"

@@ -9,7 +9,7 @@ offsets, so neither needs a large step.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from typing import Final
 
 import msgspec
@@ -30,7 +30,7 @@ from pykraft.image.records import partition_record
 from pykraft.log.epochs import LEADER_EPOCH_MAX
 from pykraft.log_tools.formatting import brokers_text, some
 from pykraft.log_tools.recovery.later_topics import restoring_records
-from pykraft.log_tools.recovery.replicas import Disks, RecoveryError, Replica, best_replica, deleted_before
+from pykraft.log_tools.recovery.replicas import Disks, RecoveryError, Replica, best_replica, deleted_before, end_moves
 from pykraft.protocol.message import Message
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.config_record import ConfigRecord
@@ -107,6 +107,8 @@ class Report(msgspec.Struct):
     replaced_topics: list[str] = []
     stray_replicas: list[StrayReplica] = []
     damaged_replicas: list[str] = []
+    surplus_replicas: list[str] = []
+    future_replicas: list[str] = []
     deletions: list[Deletion] = []
     suspended_configs: list[SuspendedConfig] = []
 
@@ -126,9 +128,10 @@ def repairs(
         return [encode_record(NoOpRecord(), 0)], Report()
     plan = _Plan(image, disks, lost)
     plan.skip_producer_ids()
-    plan.restore(each for each in disks.replicas if each.topic_id not in deleted)
+    plan.restore(deleted)
     plan.repair_partitions()
     plan.suspend_unclean_elections()
+    plan.list_future_replicas()
     return plan.values, plan.report
 
 
@@ -145,6 +148,9 @@ class _Plan:
         self._unnamed = {each for each in brokers - self._lost if not self._is_named(each)}
         self.values: list[bytes] = []
         self.report = Report(len(disks.replicas), sorted(self._lost), sorted(self._unnamed))
+        named = {each for each in brokers - self._unnamed if self._registered_directories(each)}
+        self._replicas, surplus = end_moves(disks.replicas, named | self._lost)
+        self.report.surplus_replicas = [str(each.directory) for each in surplus]
         self._restored: set[Partition] = set()
         self._undecided: dict[Partition, set[int]] = {}
         """The partitions without a safe leader, each with the brokers whose replicas would decide."""
@@ -175,9 +181,10 @@ class _Plan:
             raise RecoveryError("no producer id is left above those of the log: leave out the copy that has them")
         self._add(ProducerIdsRecord(broker_id=-1, broker_epoch=-1, next_producer_id=next_id))
 
-    def restore(self, replicas: Iterable[Replica]) -> None:
+    def restore(self, deleted: Collection[Uuid]) -> None:
         image, report = self._image, self.report
-        for record, version in restoring_records(image, [*replicas]):
+        replicas = [each for each in self._replicas if each.topic_id not in deleted]
+        for record, version in restoring_records(image, replicas):
             if isinstance(record, PartitionRecord):  # It is written once it has been repaired.
                 report.restored_partitions.append(
                     Partition(image.topics_by_id[record.topic_id].name, record.partition_id)
@@ -220,7 +227,7 @@ class _Plan:
 
     def _by_partition(self) -> dict[tuple[Uuid, int], dict[int, Replica]]:
         found = defaultdict[tuple[Uuid, int], dict[int, Replica]](dict)
-        for replica in self._disks.replicas:
+        for replica in self._replicas:
             if replica.topic_id is not None and replica.topic_id in self._image.topics_by_id:
                 other = found[replica.topic_id, replica.partition].setdefault(replica.broker, replica)
                 if other.end != replica.end:
@@ -329,6 +336,10 @@ class _Plan:
                 self._add(ConfigRecord(int(resource.type), resource.name, UNCLEAN_ELECTION_CONFIG, "false"))
                 kind = "brokers" if resource in nodes else "topics"
                 self.report.suspended_configs.append(SuspendedConfig(kind, resource.name, value and "true"))
+
+    def list_future_replicas(self) -> None:
+        futures = (str(each.directory) for each in self._replicas if each.is_future)
+        self.report.future_replicas = [each for each in futures if each not in self.report.damaged_replicas]
 
 
 def _is_true(value: str | None) -> bool:

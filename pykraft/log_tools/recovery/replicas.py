@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Container, Iterable
 from pathlib import Path
 from typing import NamedTuple
 
@@ -43,6 +43,11 @@ class Replica(NamedTuple):
         return self.epochs[-1][0] if self.epochs else -1
 
     @property
+    def is_future(self) -> bool:
+        """Whether this is the copy that a broker fills while it moves a replica between its log.dirs (KIP-113)."""
+        return self.directory.name.endswith("-future")
+
+    @property
     def has_messages(self) -> bool:
         return self.end_offset > self.start_offset
 
@@ -74,6 +79,30 @@ class Disks(msgspec.Struct):
     replicas: list[Replica] = []
     directory_ids: dict[int, set[Uuid]] = {}
     emptied: dict[Path, int] = {}
+
+
+def end_moves(replicas: Collection[Replica], brokers: Container[int]) -> tuple[list[Replica], list[Replica]]:
+    """Return the replicas that the brokers are to load, and the other copies of replicas that were being moved.
+
+    Kafka replaces a replica by its future copy if the metadata names the copy's directory, even if the copy is behind.
+    So only the more advanced of the two may stay. A future copy counts by itself only on `brokers`, which have no
+    further directory.
+    """
+    kept = [each for each in replicas if not each.is_future]
+    places = {(each.broker, each.topic, each.partition): at for at, each in enumerate(kept)}
+    surplus = []
+    for future in (each for each in replicas if each.is_future):
+        key = future.broker, future.topic, future.partition
+        if key not in places:
+            if future.broker in brokers:
+                places[key] = len(kept)
+                kept.append(future)
+        elif future.topic_id == (other := kept[places[key]]).topic_id and future.continues(other):
+            kept[places[key]] = future
+            surplus.append(other)
+        else:
+            surplus.append(future)
+    return kept, surplus
 
 
 def best_replica(state: PartitionRegistration, replicas: Collection[Replica]) -> Replica:
