@@ -41,7 +41,13 @@ REAL_POLL_INTERVAL_S: Final = 0.2
 SIMULATED_POLL_INTERVAL_S: Final = 0.005
 SIMULATED_HEARTBEAT_INTERVAL_S: Final = 0.05
 OFFSETS_REPLICAS_MAX: Final = 3
-DEFAULT_BROKERS: Final = 2
+
+
+class _Default(int):
+    """A default value whose identity tells it from the same number given by the caller."""
+
+
+DEFAULT_BROKERS: Final = _Default(2)
 
 
 @contextmanager
@@ -100,7 +106,7 @@ def kafka_migration(
     settings = kafka_settings(overrides, is_checked=simulated, options=[*inspect.signature(kafka_migration).parameters])
     if from_dump is None:
         origin = small_cluster(brokers, topics or {}, has_configs=not like_kafka)
-    elif brokers == DEFAULT_BROKERS and topics is None:
+    elif brokers is DEFAULT_BROKERS and topics is None:
         origin = read_dump(Path(from_dump), has_secret=bool(settings.get(SECRET)))
     else:
         raise FaultError("from_dump decides the brokers and the topics: leave out brokers= and topics=")

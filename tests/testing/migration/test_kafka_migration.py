@@ -154,7 +154,7 @@ def test_a_rule_that_never_fired_fails_the_block():
     ({"security": "ssl"}, "without Java"),
     ({"security": "sasl_sl"}, "sasl_ssl"),
     ({"like_kafka": "no"}, "like_kafka"),
-    ({"from_dump": "dump.json", "brokers": 3}, "leave out"),
+    ({"from_dump": "dump.json", "brokers": 2}, "leave out"),
     ({"from_dump": "missing.json"}, "missing.json"),
     ({"simulate": True}, "did you mean simulated"),
     ({"topics": {"orders": 0}}, "orders"),
