@@ -90,6 +90,12 @@ def test_a_job_that_outlasts_the_budget_has_not_run_and_lets_the_others_go_first
     assert names(plan(entries, history)) == [["short"], ["endless"]]
 
 
+def test_a_command_that_hangs_fails_before_the_budget_is_used_up(history, monkeypatch):
+    monkeypatch.setattr("tests.nightly.runner.COMMAND_S_MAX", 0.05)
+    run(plan([program("hangs", "import time; time.sleep(600)")], history), history, 1, time.monotonic() + 30)
+    assert history["hangs"].outcome == "failed"
+
+
 @pytest.mark.integration
 def test_pytest_runs_only_the_tests_of_the_job_and_a_missing_result_is_a_failure(history):
     tests = ("test_every_dependency_has_a_lowest_version", "test_that_is_gone")

@@ -19,6 +19,8 @@ from tests.results import FAILED, PASSED, Result
 
 CLEAN_UP_S = 60
 """How long an interrupted job may take to end the processes that it has started."""
+COMMAND_S_MAX = 3600
+"""A command that runs longer is taken to hang, and fails. pytest's tests have timeouts of their own."""
 
 
 def run_job(job, history, seed, commit_id, timeout_s):
@@ -31,7 +33,10 @@ def run_job(job, history, seed, commit_id, timeout_s):
         selection.write_text(json.dumps([each.name for each in job.entries]))
         options = () if job.entries[0].command else (f"--record={record}", f"--selection={selection}")
         try:
-            code = _run([sys.executable, *command, *options], variables, timeout_s)
+            if job.entries[0].command and timeout_s > COMMAND_S_MAX:
+                code = _run([sys.executable, *command], variables, COMMAND_S_MAX, late_code=1)
+            else:
+                code = _run([sys.executable, *command, *options], variables, timeout_s)
         finally:
             found = {each.name: each for each in results.read(record)}
             if code is not None:
@@ -41,14 +46,14 @@ def run_job(job, history, seed, commit_id, timeout_s):
     return list(found.values())
 
 
-def _run(command, variables, timeout_s):
-    """Return the exit code, or None if the time was over first."""
+def _run(command, variables, timeout_s, late_code=None):
+    """Return the exit code, or `late_code` if the time was over first."""
     environment = os.environ | variables
     with subprocess.Popen(command, cwd=HOME, env=environment, stdin=subprocess.DEVNULL, process_group=0) as process:
         try:
             return process.wait(timeout_s)
         except subprocess.TimeoutExpired:
-            return None
+            return late_code
         finally:
             for number in (signal.SIGINT, signal.SIGKILL):
                 if process.poll() is None:
