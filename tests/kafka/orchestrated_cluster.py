@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -90,16 +91,18 @@ class Cluster:
     @contextmanager
     def watched(self) -> Iterator[None]:
         """Fails at the end when a partition had fewer replicas in sync than producers with acks=all need."""
-        worst, is_over = dict[str, int](), threading.Event()
+        seen, below, is_over = set[str](), dict[str, str](), threading.Event()
 
         def watch() -> None:
             while not is_over.wait(LOOK_PAUSE_S):
                 try:
-                    topics = self.admin.list_topics(timeout=5).topics
+                    metadata = self.admin.list_topics(timeout=5)
                 except KafkaException:
                     continue
-                for name, partition in in_sync(topics).items():
-                    worst[name] = min(partition, worst.get(name, partition))
+                for name, isr in isrs(metadata.topics).items():
+                    seen.add(name)
+                    if len(isr) < self._replication - 1:
+                        below.setdefault(name, f"{isr} at {time.strftime('%X')}, says broker {metadata.orig_broker_id}")
 
         thread = threading.Thread(target=watch)
         thread.start()
@@ -108,17 +111,16 @@ class Cluster:
         finally:
             is_over.set()
             thread.join()
-        assert worst, "no broker has answered"
-        below = {name: count for name, count in worst.items() if count < self._replication - 1}
+        assert seen, "no broker has answered"
         assert not below, f"fewer replicas in sync than needed: {below}"
         logs = [node.process.log for node in self.brokers if TOO_FEW_IN_SYNC in node.process.log.read_text()]
         assert not logs, f"producers were refused: {logs}"
 
 
-def in_sync(topics: dict[str, Any]) -> dict[str, int]:
-    """How many replicas of each partition are in sync, as a broker's answer to Metadata says."""
+def isrs(topics: dict[str, Any]) -> dict[str, list[int]]:
+    """Return the ISR of each partition in a broker's Metadata response."""
     return {
-        f"{name}-{number}": len(partition.isrs)
+        f"{name}-{number}": partition.isrs
         for name, topic in topics.items()
         for number, partition in topic.partitions.items()
     }
