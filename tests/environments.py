@@ -35,11 +35,11 @@ def requirements(kind: str) -> list[str]:
 
 
 def newest_python() -> str:
-    """Return the newest python3.N on the PATH, or this interpreter if none is newer."""
-    later = (
-        shutil.which(f"python3.{minor}") for minor in range(sys.version_info.minor + 20, sys.version_info.minor, -1)
-    )
-    return next(filter(None, later), sys.executable)
+    """Return the newest python3.N on the PATH that runs, or this interpreter. pyenv's shims may be inactive."""
+    for minor in range(sys.version_info.minor + 20, sys.version_info.minor, -1):
+        if (path := shutil.which(f"python3.{minor}")) and not subprocess.call([path, "-V"], stderr=subprocess.DEVNULL):
+            return path
+    return sys.executable
 
 
 def main() -> int:
