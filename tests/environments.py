@@ -20,7 +20,9 @@ HOME: Final = Path(__file__).parents[1]
 KINDS: Final = ("lowest", "newest")
 PARALLEL: Final = ("--numprocesses", "auto", "--maxprocesses", "4", "--dist", "worksteal")
 LINTERS: Final = ("import-linter", "ruff")
-"""No test runs them, and import-linter needs a later rich than pykraft does."""
+"""No test runs them."""
+INSTALLED_LAST: Final = ("rich==",)
+"""schemathesis declares a later rich than pykraft does, but needs it only for its own command line."""
 
 
 def requirements(kind: str) -> list[str]:
@@ -47,10 +49,13 @@ def main() -> int:
     parser.add_argument("kind", choices=KINDS)
     options, given = parser.parse_known_args()
     with tempfile.TemporaryDirectory(prefix=f"pykraft-{options.kind}-") as directory:
-        python = f"{directory}/bin/python"
+        python, wanted = f"{directory}/bin/python", requirements(options.kind)
+        install = [python, "-m", "pip", "install", "--quiet", "--no-compile", "--no-warn-conflicts"]
+        last = [each for each in wanted if each.startswith(INSTALLED_LAST)]
         for command in (
             [newest_python() if options.kind == "newest" else sys.executable, "-m", "venv", directory],
-            [python, "-m", "pip", "install", "--quiet", "--no-compile", "--editable", ".", *requirements(options.kind)],
+            [*install, "--editable", ".", *(each for each in wanted if each not in last)],
+            *([*install, each] for each in last),
             [python, "--version"],
             [python, "-m", "pip", "freeze", "--exclude-editable"],
         ):
