@@ -25,6 +25,8 @@ from pykraft.protocol import api, fields, layout, message
 
 ROOT: Final = Path(__file__).parents[1]
 BESIDE_THE_CODE: Final = ("README.md", "CONTRIBUTING.md", "CHANGELOG.md")
+_RETURNED_BY_LAB: Final = ("admin.ToolResult", "clients.Accounts", "process.EventProcess")
+"""The classes of results whose members are public, although their names and constructors are not."""
 PUBLIC_MODULES: Final = {
     "pykraft.testing": pykraft.testing.__all__,
     "pykraft.testing.fake_zookeeper": ["Fault", "FaultKind", "On"],
@@ -32,7 +34,7 @@ PUBLIC_MODULES: Final = {
     "pykraft.journal.file": ["read_journal"],
     "pykraft.lab": [
         "cluster.Lab", "nodes.Node", "nodes.PykraftNode", "nodes.ZooKeeperNode", "process.Process", "quorum.Quorum",
-        "admin.AdminShell", "clients.Workload", "jars.ensure",
+        "admin.AdminShell", "clients.Workload", "jars.ensure", *_RETURNED_BY_LAB,
     ],
     **{module.__name__: module.__all__ for module in (api, message, fields, layout)},
 }  # fmt: skip
@@ -43,7 +45,11 @@ This page describes the public functions and classes by module. The [pytest fixt
 return the classes of `pykraft.testing`. [Protocol messages](../messages.md) explains the classes of Kafka's requests,
 responses and records. Some classes also show internal members: [stability](../stability.md) says which are public.
 
-The members of a class such as `AsyncCluster` are described at the blocking class, `Cluster`."""
+The members of a class such as `AsyncCluster` are described at the blocking class, `Cluster`. The lab's methods return
+`ToolResult`, `Accounts` and `EventProcess`: their members are public, but their names may change."""
+_COMMANDS_INTRODUCTION: Final = """# Commands
+
+This page has the `--help` of every command. [Choose a tool](../choosing.md) says which command fits which task."""
 _LINK: Final = re.compile(r"\[([^\]]*)\]\((?!\w+:|#)([^)#]*)(#[^)]*)?\)")
 _CODE: Final = re.compile(r"<code>[^<]*</code>")
 _OPTION: Final = re.compile(r"(?<![\w-])--[a-z][a-z-]*")
@@ -86,7 +92,7 @@ def reference() -> dict[str, str]:
     parser = make_parser(COMMANDS)
     load_all(parser)
     return {
-        "commands": "# Commands\n\n" + "\n\n".join(map(_help, dict.fromkeys([parser, *subparsers(parser)]))),
+        "commands": "\n\n".join([_COMMANDS_INTRODUCTION, *map(_help, dict.fromkeys([parser, *subparsers(parser)]))]),
         "python": "\n\n".join([_PYTHON_INTRODUCTION, *map(_module, PUBLIC_MODULES)]),
     }
 
@@ -99,13 +105,15 @@ def _module(module: str) -> str:
 
 def _entry(module: str, name: str) -> str:
     """Return the instruction for mkdocstrings to describe a name. Only public constructors are shown."""
+    is_of_lab = module == "pykraft.lab" and name not in _RETURNED_BY_LAB
+    is_constructed = is_of_lab or name in ("SimulatedBroker", "FakeZooKeeper", "Fault")
     options = {
         "heading_level": 3,
         "show_root_full_path": "." in name,
         "show_if_no_docstring": not name.startswith("Async") and name not in ("ErrorCode", "ApiKey"),  # Too many.
         "show_attribute_values": False,
         "filters": ["!^_"],
-        "merge_init_into_class": module == "pykraft.lab" or name in ("SimulatedBroker", "FakeZooKeeper", "Fault"),
+        "merge_init_into_class": is_constructed,
     }
     return f"::: {module}.{name}\n    options: {json.dumps(options)}"
 
