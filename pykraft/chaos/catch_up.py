@@ -117,6 +117,7 @@ class CatchUp:
         for each in sorted("a reader without a group" if name is None else f"group {name!r}" for name in self._slow):
             yield Doubt(("stalled",), f"{each} advanced, but had not caught up when the run ended")
         for client in self._silent:
-            yield Doubt(("stalled",), f"producer {client!r} sent nothing after the healing: it was done, or is stuck")
+            reason = f"producer {client!r} sent nothing after the healing: it was done, or is stuck"
+            yield Doubt(("stalled", "abandoned"), reason)
         for each in uncommitting:
             yield Doubt(("stalled",), f"{each} commits no offsets, and its fetches do not show that it works")

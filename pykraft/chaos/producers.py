@@ -48,12 +48,18 @@ class _Progress:
 
 @dataclass(slots=True)
 class _Producer:
-    """`failed_steps` are the first and the latest failure since the producer last got on."""
+    """`failed_steps` are the first and the latest failure since the producer last got on.
+
+    `has_reconnected`: without idempotence, it has written to a partition on a new connection. `has_failed`: one of
+    its Produce requests is known to have failed, which shows whether it retries.
+    """
 
     client: str
     first_s: float
     success_s: float = -math.inf
     longest_wait_s: float = 0.0
+    has_reconnected: bool = False
+    has_failed: bool = False
     partitions: dict[tuple[str, int], _Progress] = field(default_factory=dict)
     failed_steps: list[Step] = field(default_factory=list)
 
@@ -91,6 +97,9 @@ class Producers:
         self.clients.add(attempt.client)
         producer = self._producer(attempt, attempt.sequence.producer_id)
         progress = producer.partitions.setdefault((topic, partition), _Progress([]))
+        producer.has_failed |= attempt.error is not None
+        if progress.success is not None and progress.success.peer != attempt.peer and not attempt.is_idempotent:
+            producer.has_reconnected = True
         if attempt.error is None:
             pause_s = attempt.ended_s - self._success_s.get((attempt.client, topic, partition), attempt.ended_s)
             producer.success_s = self._success_s[attempt.client, topic, partition] = attempt.ended_s
@@ -131,9 +140,16 @@ class Producers:
         quiet = (each for each in self._producers.values() if each.partitions and each.success_s < healed_s)
         return sorted({each.client for each in quiet if not self._was_replaced(each, each.success_s)})
 
-    def unexplained_pauses(self) -> Iterator[Doubt]:
-        """Yield a doubt for each steady writer that paused for longer than any of its records waited."""
+    def possible_drops(self) -> Iterator[Doubt]:
+        """Yield a doubt for each producer that may have dropped records which no broker has read.
+
+        A steady writer may have paused for longer than any of its records waited. Or a request may have gone into a
+        connection that the broker had closed.
+        """
         for producer in self._producers.values():
+            if producer.has_reconnected and not producer.has_failed:
+                reason = "changed its connection without idempotence, and may have dropped an unread request"
+                yield Doubt(("abandoned",), f"producer {producer.client!r} {reason}")
             for (topic, partition), each in producer.partitions.items():
                 usual_s = (producer.success_s - producer.first_s - each.longest_pause_s) / max(1, each.successes)
                 if each.longest_pause_s > max(_UNUSUAL_PAUSES * usual_s, producer.longest_wait_s + _UNEXPLAINED_S):

@@ -365,7 +365,7 @@ class ChaosDriver:
                 has_caught_up=clients is not None and clients.has_caught_up and not self._is_output_growing
             )
         if not (is_complete := output is not None and output.is_complete):
-            yield from self.ledger.producers.unexplained_pauses()
+            yield from self.ledger.producers.possible_drops()
         if clients is not None:
             yield from clients.evidence(is_output_complete=is_complete)
 

@@ -58,7 +58,7 @@ class Leader(list):
 
 class Wire:
     def __init__(self, monkeypatch):
-        self.now_s, self.leaders = 1000.0, [Leader(), Leader()]
+        self.now_s, self.leaders, self.port = 1000.0, [Leader(), Leader()], 1
         clock = SimpleNamespace(time=lambda: self.now_s, monotonic=lambda: self.now_s)
         monkeypatch.setattr("pykraft.chaos.ledger.real_time", clock)
         self.ledger = Ledger(lambda key: self.leaders[key.partition])
@@ -68,7 +68,7 @@ class Wire:
         frames = encode_request(RequestHeaderData(request.API_KEY, version, 1, client), request), None
         if response is not None:
             frames = frames[0], encode_response(request.API_KEY, version, 1, response)
-        self.ledger(Exchange(BROKER, client, self.now_s - 0.005, *frames, False))
+        self.ledger(Exchange(BROKER, f"{client}:{self.port}", self.now_s - 0.005, *frames, False))
 
     def send(
         self, value, error=None, *, stores=None, at=None, to=0, sequence=None, epoch=0, age_s=0, acks=-1, client="p"
@@ -212,9 +212,21 @@ def test_a_pause_in_which_no_record_waited_may_hide_dropped_records(w):
     w.fill(20)
     w.now_s += 5
     w.send("late")
-    assert kinds(w.ledger.producers.unexplained_pauses()) == ["abandoned?"]
+    assert kinds(w.ledger.producers.possible_drops()) == ["abandoned?"]
     w.send("queued", age_s=5)
-    assert kinds(w.ledger.producers.unexplained_pauses()) == []
+    assert kinds(w.ledger.producers.possible_drops()) == []
+
+
+@pytest.mark.parametrize(
+    ("is_idempotent", "has_retried", "found"), [(False, False, ["abandoned?"]), (False, True, []), (True, False, [])]
+)
+def test_a_closed_connection_may_hide_a_request_that_was_not_retried(w, is_idempotent, has_retried, found):
+    if has_retried:
+        w.send("a", "NOT_LEADER_OR_FOLLOWER")
+    for number, value in enumerate("ab"):
+        w.port += number
+        w.send(value, sequence=(7, number) if is_idempotent else None)
+    assert kinds(w.ledger.producers.possible_drops()) == found
 
 
 def test_what_a_restart_interrupts_or_repeats_is_no_finding(w):
@@ -274,7 +286,8 @@ def test_only_a_successor_clears_a_failed_producer(w):
 
 def test_a_silent_producer_is_not_checked(w):
     w.fill(1)
-    assert [kinds(w.stalls(lambda n=n: w.fill(n), input_topic=None)) for n in (0, 1)] == [["stalled?"], []]
+    assert [each.kinds for each in w.stalls(input_topic=None)] == [("stalled", "abandoned")]
+    assert w.stalls(lambda: w.fill(1), input_topic=None) == []
 
 
 @pytest.mark.parametrize(
