@@ -18,6 +18,7 @@ from pykraft.lab.cluster import Lab
 from tests import operating
 from tests.migration_tools.blueprints import BROKERS, CONTROLLER, OLD_CONTROLLERS, VERSIONS, generate
 from tests.profile import seeds
+from tests.waiting import until
 
 from .built_cluster import BuiltCluster
 
@@ -81,10 +82,17 @@ def begin(cluster, operator):
 
 
 def roll_back(cluster, operator):
-    """Roll back, unless a replaced KRaft broker makes pykraft refuse while the controllers still run."""
-    blueprint = cluster.blueprint
+    """Roll back, unless a replaced KRaft broker makes pykraft refuse while the controllers still run.
+
+    Kafka's controller does not write the removal of a last quota to ZooKeeper. The printed remedy is its restart.
+    """
+    blueprint, dry_run = cluster.blueprint, ("rollback", "PLAN.toml", "--dry-run")
     files = [blueprint.file(id_, cluster.places) for id_ in BROKERS]
-    if operator("rollback", "PLAN.toml", "--dry-run")[0]:
+    if blueprint.event == "removed-quota" and operator(*dry_run)[0]:
+        assert "zookeeper-lacks:clients/" in operator.output, operator.output
+        cluster.operate("restart", CONTROLLER)
+        until(lambda: not operator(*dry_run)[0], "a rollback is possible", lambda: operator.output, deadline_s=150)
+    elif operator(*dry_run)[0]:
         assert (blueprint.event, blueprint.turn) == ("replaced-broker", "kraft-brokers"), operator.output
         return
     assert operator("rollback", "PLAN.toml", "--approve", "never", "--timeout", "150")[0] == 0, operator.output
