@@ -126,22 +126,27 @@ def blind_spots(report: ChaosReport) -> list[str]:
     return [_UNSEEN] if report.checks and report.was_used and report.figures.inputs_found is None else []
 
 
+def _records(count: int) -> str:
+    return "1 record" if count == 1 else f"{count:,} records"
+
+
 def figure_lines(figures: Figures) -> list[str]:
     """Return a sentence each about the producers, the consumers and the input."""
+    batches = "1 batch" if figures.failed_batches == 1 else f"{figures.failed_batches:,} batches"
     produced = (
-        f"Producers: {figures.records_acknowledged:,} records acknowledged, {figures.failed_batches:,} batches failed;"
+        f"Producers: {_records(figures.records_acknowledged)} acknowledged, {batches} failed;"
         f" longest pause {figures.longest_pause_s:.1f} s."
     )
     consumed = (
-        f"Consumers: {figures.records_delivered:,} records sent, {figures.records_redelivered:,} of them again;"
+        f"Consumers: {_records(figures.records_delivered)} sent, {figures.records_redelivered:,} of them again;"
         f" longest stall {figures.longest_stall_s:.1f} s."
     )
     lines = [produced if figures.producers else "No producer.", consumed if figures.consumers else "No consumer."]
     if figures.inputs_found is not None:
         found = f"{figures.inputs_found:,} of them in the output, {figures.inputs_repeated:,} more than once"
-        lines.append(f"Input: {figures.inputs:,} records, {found}.")
+        lines.append(f"Input: {_records(figures.inputs or 0)}, {found}.")
     elif figures.inputs is not None:
-        lines.append(f"Input: {figures.inputs:,} records.")
+        lines.append(f"Input: {_records(figures.inputs)}.")
     return lines
 
 

@@ -1,0 +1,17 @@
+"""The sentences with the figures of a chaos run."""
+
+import pytest
+
+from pykraft.chaos.report import Figures, figure_lines
+
+
+@pytest.mark.parametrize(
+    ("count", "records", "batches"), [(1, "1 record", "1 batch"), (1200, "1,200 records", "1,200 batches")]
+)
+def test_the_nouns_agree_with_their_numbers(count: int, records: str, batches: str) -> None:
+    figures = Figures(["shop"], ["billing"], count, count, count, 0, 0.2, 0.0, inputs=count)
+    assert figure_lines(figures) == [
+        f"Producers: {records} acknowledged, {batches} failed; longest pause 0.2 s.",
+        f"Consumers: {records} sent, 0 of them again; longest stall 0.0 s.",
+        f"Input: {records}.",
+    ]
