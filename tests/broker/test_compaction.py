@@ -3,6 +3,7 @@
 import pytest
 
 from pykraft.broker.storage.compaction import compact, compact_now
+from pykraft.broker.storage.compression import Compression, compress
 from pykraft.broker.storage.log_validator import LogConfig
 from pykraft.broker.storage.record_batch import Marker, encode_batch, encode_marker, stamped
 from pykraft.broker.storage.replica_log import SimulatedLog, Storage
@@ -131,3 +132,56 @@ def test_compacted_segments_are_merged_up_to_segment_bytes():
     compacted(log, 100, *(keyed(b"%d" % (each % 4), timestamp_ms=each) for each in range(5)))
     merged = [(each.base_offset, each.size_bytes) for each in log.segments.all]
     assert merged == [(0, size), (2, 2 * size), (4, size), (5, 0)]
+
+
+@pytest.mark.parametrize("codec", Compression)
+def test_a_cleaned_batch_keeps_its_codec_and_an_empty_one_has_none(codec):
+    log, body = log_of(""), compress(codec, record(0, b"v", b"a") + record(1, None, b"a", 5))
+    compacted(log, 100, batch_of(body, 2, 50, attributes=codec))
+    [header] = log.headers(0, 2)
+    assert (header.attributes, header.base_timestamp_ms, list(log.records())) == (
+        codec | 0x40,
+        110,
+        [(1, 55, b"a", None)],
+    )
+    compacted(log, 110)
+    [header] = log.headers(0, 2)
+    assert (header.attributes, header.base_timestamp_ms, header.size, header.next_offset) == (0, -1, 61, 2)
+
+
+@pytest.mark.parametrize(("now_ms", "attributes"), [(2**63 - 11, 0x40), (2**63 - 10, 0)])
+def test_a_delete_horizon_that_does_not_fit_its_field_is_left_out(now_ms, attributes):
+    compacted(log := log_of(""), now_ms, keyed(b"a", None))
+    assert [each.attributes for each in log.headers(0, 1)] == [attributes]
+
+
+def test_a_cleaned_batch_is_encoded_as_a_producer_would_encode_its_records():
+    deltas_ms = [0, -1, 63, 64, -64, -65, 8191, 8192, -8193, 2**40, -(2**40), 2**62, -(2**62)]
+    kept = b"".join(record(at, bytes(at * 9), b"%d" % at, each) for at, each in enumerate(deltas_ms, 1))
+    compacted(log := log_of(""), 0, batch_of(record(0, b"v", b"1") + kept, len(deltas_ms) + 1, 7))
+    assert next(log.batches(0, log.end_offset))[61:] == kept
+
+
+@pytest.mark.parametrize(("count", "steps"), [(1, 2), (4, 2), (5, 4), (8, 4), (9, 6)])
+def test_a_compaction_pauses_after_each_16_kib_of_both_passes(count, steps):
+    log, overhead = log_of(""), len(keyed(b"a", bytes(4000))) - 4000
+    for offset in range(count):
+        log.append(stamped(keyed(b"a", bytes(4096 - overhead)), offset, 0))
+    log.high_watermark = count
+    assert (len(list(compact_now(log, CONFIG, 0))), offsets(log)) == (steps, [count - 1])
+
+
+def test_replicas_share_the_batches_that_compaction_has_rebuilt():
+    logs = [log_of(""), log_of("")]
+    for log in logs:
+        log.append(stamped(encode_batch([(b"a", b"1"), (b"a", b"2")], 1), 0, 0))
+        log.high_watermark = 2
+        list(compact_now(log, CONFIG, 0, logs))
+    assert next(logs[0].batches(0, 2)) is next(logs[1].batches(0, 2))
+
+
+def test_of_a_producers_transactions_only_the_aborted_ones_go():
+    batches = []
+    for key, commits in (b"a", True), (b"b", False), (b"c", True), (b"d", False), (b"e", True):
+        batches += keyed(key, producer=(4, 0)), encode_marker(Marker(4, 0, commits, 0), 1)
+    assert [offset for offset, _ in compacted(log_of(""), 100, *batches)] == [0, 1, 3, 4, 5, 7, 8, 9]

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from pykraft.broker.replication.fetch_session import fetch_response
+from pykraft.broker.replication.fetch_session import FetchSession, fetch_response
 from pykraft.broker.replication.partition_read import Fetcher
 from pykraft.broker.replication.session_cache import FetchSessionCache, next_epoch
 from pykraft.broker.storage.record_batch import Marker, encode_batch
@@ -12,6 +12,9 @@ from pykraft.image.model import ResourceType, TopicPartition
 from pykraft.protocol.errors import error_name
 from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic, ForgottenTopic
 from pykraft.protocol.records.config_record import ConfigRecord
+from pykraft.protocol.records.partition_record import PartitionRecord
+from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
+from pykraft.protocol.records.topic_record import TopicRecord
 from tests.broker.replicas import TOPIC_ID, Broker, batch, error_of, write
 
 CONSUMER, FOLLOWER = Fetcher(12), Fetcher(12, follower_id=0)
@@ -231,3 +234,91 @@ def test_idle_partitions_are_not_read_again_unless_their_follower_is_outside_the
         client = Client(broker, fetcher)
         client.fetch({0: 0, 1: 0})
         assert len(client.begin({}).finish(1000)) == reads
+
+
+def session_of(broker, fetcher, *topics):
+    """Return a session with partition 0 of each topic, which is a name or an id."""
+    session, wanted = FetchSession(broker.replicas, fetcher), [FetchPartition(0, partition_max_bytes=99)]
+    for each in topics:
+        topic = FetchTopic(each, partitions=wanted) if isinstance(each, str) else FetchTopic("", each, wanted)
+        session.update(FetchRequestData(topics=[topic]))
+    return session
+
+
+def errors_of(session, **options):
+    session.begin(session.fetcher, 1, lambda topic, index: None, **options)
+    return [error_name(result.error_code) for _, result in session.note_sent(session.finish(999))]
+
+
+@pytest.mark.parametrize("version", [13, 14])
+def test_a_session_goes_by_the_name_that_it_knew_when_a_topic_id_is_gone(alone, version):
+    session, other_id = session_of(alone, Fetcher(version), TOPIC_ID), bytes(15) + b"u"
+    assert errors_of(session) == ["NONE"]
+    alone.apply(RemoveTopicRecord(topic_id=TOPIC_ID))
+    assert errors_of(session) == ["UNKNOWN_TOPIC_OR_PARTITION"]
+    alone.apply(
+        TopicRecord("t", other_id),
+        PartitionRecord(topic_id=other_id, replicas=[1], isr=[1], leader=1, leader_epoch=0, partition_id=0),
+    )
+    assert errors_of(session) == ["INCONSISTENT_TOPIC_ID"]
+    assert errors_of(session_of(alone, Fetcher(version), TOPIC_ID, other_id)) == ["NONE", "UNKNOWN_TOPIC_ID"]
+
+
+@pytest.mark.parametrize(("version", "topics"), [(12, ["b", "c", "a"]), (13, [b"b" * 16, b"c" * 16, b"a" * 16])])
+def test_each_topic_has_its_own_part_of_the_response(alone, version, topics):
+    session = session_of(alone, Fetcher(version), *topics)
+    session.begin(session.fetcher, 1, lambda topic, index: None)
+    assert [each.topic or each.topic_id for each in fetch_response(0, session.finish(0)).responses] == topics
+
+
+def test_a_complete_request_returns_partitions_without_news_and_new_permissions_are_checked(alone):
+    session, checked = session_of(alone, CONSUMER, "t"), []
+    assert [errors_of(session), errors_of(session), errors_of(session, is_complete=True)] == [["NONE"], [], ["NONE"]]
+    for access in (None, "changed", "changed"):
+        session.begin(Fetcher(12, access=access), 1, lambda *partition: checked.append(partition))
+        assert session.note_sent(session.finish(999)) == []
+    assert checked == [("t", 0)]
+
+
+@pytest.mark.parametrize(("fetcher", "counts"), [(FOLLOWER, [1, 0, 1, 1]), (CONSUMER, [1, 0, 0, 0])])
+def test_a_follower_gets_the_high_watermark_again_in_another_leader_epoch(fetcher, counts):
+    client = Client(Broker(), fetcher)
+    assert [len(client.fetch({0: 0}, current_leader_epoch=each)) for each in (5, 5, -1, 5)] == counts
+
+
+@pytest.mark.parametrize(("fetcher", "counted"), [(FOLLOWER, 16), (CONSUMER, 0)])
+def test_an_empty_response_to_a_follower_counts_16_bytes_against_the_throttle(alone, fetcher, counted):
+    Client(alone, fetcher).fetch({0: 0})
+    assert alone.replicas.leader_throttle._rate.measure(alone.time_s)[0] == counted
+
+
+def test_a_waiting_fetch_ends_with_the_leadership_and_an_idle_session_stops_watching(alone):
+    follower, woken = Client(alone, FOLLOWER), []
+    follower.begin({0: 0, 1: 0}).wait(lambda: woken.append(True))
+    alone.change(0, leader=2)
+    assert (woken, [error_name(each.error_code) for _, each in follower.session.finish(9)]) == (
+        [True],
+        ["NOT_LEADER_OR_FOLLOWER", "NONE"],
+    )
+    write(alone[1])
+    assert alone[1].watchers == {}
+
+
+def test_a_result_has_a_list_of_aborted_transactions_where_kafkas_has(alone):
+    write(alone[0]), write(alone[1])
+
+    def listed(offsets, *arguments, **fields):
+        results = Client(alone, Fetcher(12, is_read_committed=True)).fetch(offsets, *arguments, **fields)
+        return [(error_name(each.error_code), each.aborted_transactions) for each in results]
+
+    assert [listed({0: 0, 1: 0}, SIZE + more)[1][1] for more in (0, 1, SIZE)] == [[], None, []]
+    assert listed({0: 5, 9: 0}) == [("OFFSET_OUT_OF_RANGE", None), ("UNKNOWN_TOPIC_OR_PARTITION", [])]
+    assert listed({0: 0, 1: 1}, partition_max_bytes=-1) == [("UNKNOWN_SERVER_ERROR", None), ("NONE", [])]
+
+
+def test_a_restarted_follower_replaces_only_its_own_session(alone):
+    cache = FetchSessionCache(alone.replicas, 9, Random(0))
+    clients = [Client(alone, each, cache) for each in (FOLLOWER, Fetcher(12, 2), CONSUMER, CONSUMER, FOLLOWER)]
+    for each in clients:
+        each.fetch({0: 0})
+    assert list(cache.sessions) == [each.id for each in clients[1:]]

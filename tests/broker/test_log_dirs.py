@@ -1,11 +1,17 @@
-"""A new replica goes to the usable log directory that has the fewest."""
+"""Which log directory gets a replica, what the failure of one does, and what the controller is told."""
 
 from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
+import trio
 
 from pykraft.broker.replication.log_dirs import LogDirs
-from tests.broker.replicas import Broker
+from pykraft.image.model import TopicPartition
+from pykraft.protocol.errors import ErrorCode
+from tests.broker.replicas import TOPIC_ID, Broker, error_of, write
+
+A, B, C = (bytes([each]) * 16 for each in (1, 2, 3))
 
 
 @pytest.mark.parametrize(
@@ -18,3 +24,63 @@ def test_a_failed_or_watched_directory_gets_a_replica_only_if_there_is_no_other(
     assert "".join(directories.placement().values()) == expected
     lifecycle.failed_directories = {"b"}
     assert "".join(directories.placement().values()) == expected, "a replica stays where it is"
+
+
+def directories_of(broker, channel=None, more=(B, C)):
+    lifecycle = Mock(directory=A, more_directories=dict.fromkeys(more), failed_directories=set())
+    lifecycle.wait_unfenced, lifecycle.fail_directory = AsyncMock(), lifecycle.failed_directories.add
+    return LogDirs(broker.state, channel, lifecycle, broker.replicas)
+
+
+@pytest.mark.parametrize("failed", [A, B, C])
+def test_a_replica_is_where_the_metadata_has_it_and_fails_only_with_that_directory(failed):
+    broker = Broker()
+    broker.change(0, directories=[B, A, A])
+    directories = directories_of(broker)
+    assert list(directories.placement().values()) == [B, A]
+    directories.fail(failed)
+    errors = [error_of(broker.replicas.find, "t", each) for each in range(2)]
+    assert (errors, directories.offline) == (
+        ["KAFKA_STORAGE_ERROR" if each == failed else None for each in (B, A)],
+        {failed},
+    )
+
+
+def test_a_replaced_disk_is_empty_and_needs_assignments_as_several_directories_do():
+    broker = Broker()
+    directories = directories_of(broker, more=())
+    write(broker[0])
+    assert (directories.needs_assignments, directories_of(broker).needs_assignments) == (False, True)
+    directories.replace()
+    assert (directories.needs_assignments, directories.placement(), broker.replicas.storage.used_bytes) == (True, {}, 0)
+
+
+async def test_a_moved_replica_is_reported_until_the_metadata_has_it(autojump_clock, nursery):
+    broker, channel = Broker(), AsyncMock()
+    broker.state.epoch = 0
+    for index in range(2):
+        broker.change(index, directories=[B, A, A])
+    directories = directories_of(broker, channel)
+    nursery.start_soon(directories.assign, None)
+    for count, target in enumerate((A, C)):
+        await trio.sleep(1)
+        assert channel.send.await_count == 2 * count
+        directories.move({TopicPartition(TOPIC_ID, 1): target})
+        await trio.sleep(0.07)
+        request = channel.send.await_args.args[1]
+        [(reported, [topic])] = [(each.id, each.topics) for each in request.directories]
+        assert (request.broker_id, request.broker_epoch, reported) == (1, 0, target)
+        assert (topic.topic_id, [each.partition_index for each in topic.partitions]) == (TOPIC_ID, [1])
+        broker.change(1, directories=[target, A, A])
+
+
+@pytest.mark.parametrize(("epoch", "failed", "is_sent"), [(7, C, True), (-1, C, False), (7, B, False)])
+async def test_only_a_registered_broker_reports_an_online_directory(autojump_clock, epoch, failed, is_sent):
+    broker, channel = Broker(), AsyncMock()
+    broker.state.epoch, channel.send.return_value.error_code = epoch, ErrorCode.NOT_CONTROLLER
+    broker.change(0, directories=[A, A, A])
+    directories = directories_of(broker, channel)
+    directories.move({TopicPartition(TOPIC_ID, 0): B})
+    directories.offline.add(failed)
+    with pytest.raises(ConnectionError if is_sent else trio.TooSlowError), trio.fail_after(1):
+        await directories.assign(None)

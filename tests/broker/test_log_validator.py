@@ -9,6 +9,7 @@ import cramjam
 import lz4.frame
 import pytest
 
+from pykraft.broker.storage import compression, record_batch
 from pykraft.broker.storage.compression import Compression
 from pykraft.broker.storage.log_validator import LogConfig, is_transactional, only_batch, validate
 from pykraft.broker.storage.record_batch import decode_records, read_records, split_batches, summarize
@@ -174,3 +175,114 @@ def test_the_configs_of_a_topic_combine_as_in_kafka():
         is_compacted=True, allows_deletion=False, retention_ms=-1, segment_ms=5, max_compaction_lag_ms=5,
         timestamp_before_max_ms=6, timestamp_after_max_ms=7,
     )  # fmt: skip
+
+
+@pytest.mark.parametrize("codec", list(Compression)[1:])
+def test_decompressed_records_may_reach_the_limit_but_not_exceed_it(monkeypatch, codec):
+    monkeypatch.setattr(compression, "DECOMPRESSED_BYTES_MAX", 70_001)
+    packed = [compression.compress(codec, bytes(size)) for size in (70_001, 70_002, 70_003, 200_000)]
+    assert compression.decompress(codec, packed[0]) == bytes(70_001)
+    assert [error_of(compression.decompress, codec, each) for each in packed[1:]] == ["MESSAGE_TOO_LARGE"] * 3
+
+
+def test_the_members_of_gzip_count_together_and_are_limited_in_number(monkeypatch):
+    monkeypatch.setattr(compression, "DECOMPRESSED_BYTES_MAX", 3000)
+    cases = [(1000, 3), (1001, 1), (2, 1501), (3, 1000)]
+    errors = [error_of(compression.decompress, Compression.GZIP, gzip.compress(bytes(size)) * n) for n, size in cases]
+    assert errors == [None, "MESSAGE_TOO_LARGE", "MESSAGE_TOO_LARGE", None]
+
+
+def test_snappy_is_framed_in_blocks_of_32_kib_as_javas():
+    data, sizes = compression.compress(Compression.SNAPPY, bytes(70_000)), []
+    header, rest = data[:16], data[16:]
+    while rest:
+        end = 4 + int.from_bytes(rest[:4])
+        sizes.append(len(cramjam.snappy.decompress_raw(rest[4:end])))
+        rest = rest[end:]
+    assert (header, sizes) == (b"\x82SNAPPY\0\0\0\0\1\0\0\0\1", [32768, 32768, 4464])
+
+
+def test_lz4_is_read_with_several_blocks_and_with_blocks_that_are_not_compressed():
+    data = Random(0).randbytes(70_000) + bytes(70_000)
+    frame = lz4.frame.compress(data, block_linked=False, block_checksum=True)
+    assert compression.decompress(Compression.LZ4, frame + frame) == data
+    assert {error_of(compression.decompress, Compression.LZ4, frame[:cut]) for cut in range(20)} == {
+        "UNKNOWN_SERVER_ERROR"
+    }
+
+
+@pytest.mark.parametrize("size", [0, 1, 55, 63, 64, 200, 8191, 8192, 20_000])
+def test_the_brokers_own_batches_equal_those_of_an_independent_encoder(size):
+    value, headers = bytes(size), [(b"h", None), (b"", b"v"), (b"i", b"")]
+    pairs = record(0, value, b"k") + record(1, None) + record(2, b"") + record(3, b"")
+    values = [(b"k", value), (None, None), (None, b""), (None, b"")]
+    assert record_batch.encode_batch(values, NOW_MS) == batch(pairs, 4)
+    assert record_batch.encode_batch(values, NOW_MS, (4, 2)) == batch(pairs, 4, 0x10, producer=(4, 2, 0))
+    data = record_batch.encode_with_headers(None, value, headers, NOW_MS)
+    assert data == batch(record(0, value, headers=headers), 1)
+    decoded = [((0, NOW_MS, None, value), [(name.decode(), each) for name, each in headers])]
+    assert list(record_batch.decode_with_headers(data)) == decoded
+
+
+@pytest.mark.parametrize(("options", "attributes"), [({}, 0x30), ({"is_append_time": True}, 0x38)])
+def test_a_marker_is_a_transactional_control_batch_without_a_sequence(options, attributes):
+    data = record_batch.encode_marker(marker := record_batch.Marker(4, 2, False, 9), NOW_MS, **options)
+    assert data == batch(record(0, b"\0\0\0\0\0\x09", bytes(4)), 1, attributes, producer=(4, 2, -1))
+    assert record_batch.read_marker(data) == marker
+
+
+@pytest.mark.parametrize("keeps_times", [False, True])
+def test_records_are_renumbered_whatever_the_length_of_their_numbers(keeps_times):
+    fields = [(0, -1), (70, 2**62), (9000, 64), (1, 0), (2**30, -(2**40))]
+    given = b"".join(record(offset, bytes(70), b"k", delta_ms) for offset, delta_ms in fields)
+    expected = b"".join(record(at, bytes(70), b"k", each[1] * keeps_times) for at, each in enumerate(fields))
+    assert record_batch.renumbered(given, keeps_times=keeps_times) == expected
+
+
+@pytest.mark.parametrize(
+    ("base_ms", "deltas_ms", "largest_ms"),
+    [
+        (-1, [0], -1),
+        (-5, [0, 1], -1),
+        (2**63 - 1, [0], 2**63 - 1),
+        (2**63 - 2, [0, 2**63 - 1, 1], 2**63 - 1),
+        (-(2**63) + 1, [-9], 2**63 - 8),
+    ],
+)
+def test_timestamps_are_added_as_in_java_and_the_largest_is_at_least_minus_1(base_ms, deltas_ms, largest_ms):
+    records = b"".join(record(at, b"v", delta_ms=each) for at, each in enumerate(deltas_ms))
+    stored = validate(batch_of(records, len(deltas_ms), base_ms), LogConfig(), "t-0", NOW_MS)
+    assert read_header(stored).max_timestamp_ms == largest_ms
+
+
+def test_each_invalid_record_is_named_by_its_index_and_a_timestamp_decides_the_error():
+    config = LogConfig(is_compacted=True, timestamp_after_max_ms=5)
+    for delta_ms, code, indexes in (5, E.INVALID_RECORD, [1]), (6, E.INVALID_TIMESTAMP, [1, 2]):
+        with pytest.raises(ApiError) as raised:
+            validate(
+                batch(record(0, b"", b"k") + record(1, b"") + record(2, b"", b"k", delta_ms), 3), config, "t", NOW_MS
+            )
+        assert (raised.value.code, [index for index, _ in raised.value.records]) == (code, indexes)
+
+
+def test_a_length_below_that_of_the_smallest_message_is_corrupt():
+    errors = [error_of(only_batch, batch(TWO, 2, length=each, magic=0), 7) for each in (-1, 13, 14)]
+    assert errors == ["CORRUPT_MESSAGE", "CORRUPT_MESSAGE", "INVALID_RECORD"]
+    assert [error_of(only_batch, batch(TWO, 2, magic=3)[:cut], 7) for cut in (16, 17)] == [
+        "INVALID_RECORD",
+        "CORRUPT_MESSAGE",
+    ]
+    assert [only_batch(empty := batch(b"", 0, 0x10), 7)] == list(split_batches(empty)) == [empty]
+    assert (is_transactional(empty), list(split_batches(batch(TWO, 2, length=48)))) == (True, [])
+
+
+def test_a_batch_has_at_most_a_million_records():
+    errors = [error_of(decode_records, batch(TWO, each)) for each in (10**6, 10**6 + 1)]
+    assert errors == ["INVALID_RECORD", "MESSAGE_TOO_LARGE"]
+
+
+def test_the_fast_check_rejects_a_negative_length_in_any_field():
+    good = record(0, b"val", b"key", headers=[(b"hk", b"hv"), (b"", None)])
+    assert summarize(good, 1) == (0, 0, False)
+    for at in (0, 4, 12, 13):  # The lengths of the record and its key, the number of headers, a header's key.
+        assert summarize(good[:at] + bytes([good[at] + 1]) + good[at + 1 :], 1) is None

@@ -5,8 +5,9 @@ import math
 import pytest
 from msgspec.structs import replace
 
+from pykraft.broker.replication.partition import Presence
 from pykraft.broker.storage.log_validator import LogConfig
-from pykraft.broker.storage.record_batch import Marker
+from pykraft.broker.storage.record_batch import Marker, encode_batch
 from pykraft.log.errors import CorruptBatchError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import alter_partition_response
@@ -231,3 +232,104 @@ def test_a_marker_has_kafkas_format_and_needs_the_minimum_isr(host):
     assert [(each.key.hex(), each.value.hex()) for each in leader.log.records()] == [("00000001", "000000000009")]
     change(leader, isr=(1, 2))
     assert error_of(leader.append_marker, marker) == "NOT_ENOUGH_REPLICAS"
+
+
+@pytest.mark.parametrize(("topic", "limit"), [("t", 2**30), ("__consumer_offsets", 256 * 1024)])
+def test_the_segments_of_internal_topics_are_small_enough_to_be_compacted(host, topic, limit):
+    leader = replica(host)
+    leader.topic = topic
+    leader.configure(LogConfig(segment_ms=5))
+    assert (leader.log.segments.bytes_max, leader.log.segments.span_ms) == (limit, 5)
+
+
+def test_a_new_leader_gives_only_the_members_of_the_isr_time_to_catch_up(host):
+    leader = replica(host, isr=(1, 2))
+    presence = fetch(host, leader, 2, 0, waits=True)
+    host.time_s += 7
+    change(leader, isr=(1, 2))
+    assert (leader.followers[2].presence, leader.followers[2].caught_up_s) == (presence, 100)
+    change(leader, leader_epoch=6)
+    assert [(each.presence, each.caught_up_s) for each in leader.followers.values()] == [(None, 107), (None, -math.inf)]
+    change(leader, leader=2, leader_epoch=7)
+    change(leader, leader=1, leader_epoch=8)
+    assert [(each.end_offset, each.start_offset, each.broker_epoch) for each in leader.followers.values()] == [
+        (-1,) * 3
+    ] * 2
+
+
+def test_a_follower_that_is_behind_is_checked_after_half_the_lag_time(host):
+    leader = replica(host, isr=(1, 2))
+    write(leader, 2)
+    host.time_s, host.checks = 107, []
+    for offset in (1, 2):
+        fetch(host, leader, 2, offset)
+    assert host.checks == [107 + LAG_S / 2]
+
+
+def test_a_follower_that_never_reaches_the_leaders_earlier_end_falls_out_of_sync(host):
+    leader = replica(host, isr=(1, 2))
+    for offset in range(4):
+        write(leader, 3)
+        fetch(host, leader, 2, offset)
+        host.time_s += LAG_S // 3
+    leader.check_isr()
+    assert leader.proposed == {1: -1}
+
+
+def test_watchers_learn_of_a_commit_and_of_a_followers_deletion_but_not_of_an_idle_fetch(host):
+    leader, seen = replica(host, isr=(1, 2)), []
+    write(leader)
+    leader.watchers[lambda: seen.append(step)] = None
+    for step, (offset, start) in enumerate([(0, -1), (1, -1), (1, -1), (1, 1), (1, 1), (1, 0)]):  # noqa: B007 - the watcher reads it
+        leader.on_follower_fetch(2, 7, FetchPartition(0, fetch_offset=offset, log_start_offset=start), Presence(100))
+    assert seen == [1, 3]
+
+
+def test_a_repeated_batch_gets_its_first_offsets_and_a_coordinators_batch_has_no_sequence(host):
+    leader, data = replica(host, epochs=[0]), encode_batch([(None, b"v")] * 2, 9, (4, 1))
+    assert [leader.append(data, needs_min_isr=True) for _ in range(2)] == [(1, 3, -1), (1, 3, 9)]
+    assert leader.append(data, needs_min_isr=True, is_from_client=False)[:2] == (3, 5)
+    fenced = encode_batch([(None, b"v")], 9, (4, 0))
+    assert error_of(leader.append, fenced, needs_min_isr=True, is_from_client=False) == "INVALID_PRODUCER_EPOCH"
+    assert leader.append_marker(Marker(4, 1, True, 0)) == 6
+
+
+def test_the_records_of_a_topic_that_is_only_compacted_cannot_be_deleted(host):
+    leader = replica(host)
+    leader.configure(LogConfig(allows_deletion=False))
+    assert error_of(leader.delete_records, 0) == "POLICY_VIOLATION"
+
+
+def test_a_follower_takes_over_the_start_offset_and_shares_the_leaders_memory(host):
+    leader, follower = replica(host, epochs=[0, 0]), replica(host, leader=2)
+    stored = list(leader.log.batches(0, 2))
+    follower.append_fetched(PartitionData(high_watermark=2, records=b"".join(stored)), leader.log)
+    assert list(map(id, follower.log.batches(0, 2))) == list(map(id, stored))
+    assert follower.append_fetched(PartitionData(high_watermark=2, log_start_offset=1))
+    assert follower.next_fetch(99) == FetchPartition(0, 5, 2, 0, 1, 99)
+
+
+@pytest.mark.parametrize("start_offset", [3, 5, 7])
+def test_an_empty_follower_moves_to_the_leaders_start_in_either_direction(host, start_offset):
+    follower = replica(host, leader=2)
+    follower.restart_at(5), follower.restart_at(start_offset)
+    assert (follower.log.start_offset, follower.log.end_offset) == (start_offset, start_offset)
+
+
+def test_a_follower_counts_as_lagging_until_the_first_response_of_each_leader_epoch(host):
+    follower = replica(host, leader=2)
+    follower.is_follower_throttled = True
+    host.follower_throttle.configure({"follower.replication.throttled.rate": "1"})
+    follower.append_fetched(PartitionData(high_watermark=1, records=batch()))
+    for leader_epoch, is_held in (5, False), (6, True):
+        change(follower, leader_epoch=leader_epoch)
+        assert follower.holds_back(host.time_s) is is_held
+
+
+@pytest.mark.parametrize(
+    ("size", "elapsed_s", "is_exceeded"), [(10, 0, False), (11, 0, True), (40, 4, False), (41, 4, True)]
+)
+def test_a_throttle_allows_its_rate_over_at_least_one_window(host, size, elapsed_s, is_exceeded):
+    host.leader_throttle.configure({"leader.replication.throttled.rate": " +10"})
+    host.leader_throttle.record(size, 0)
+    assert host.leader_throttle.is_exceeded(elapsed_s) is is_exceeded

@@ -2,8 +2,10 @@
 
 import pytest
 
+from pykraft.broker.storage import producer_state
 from pykraft.broker.storage.record_batch import Marker, encode_batch, encode_marker, stamped
 from pykraft.broker.storage.replica_log import SimulatedLog, Storage
+from pykraft.conformance.endpoint.generator.batches import batch_of, record
 from pykraft.log.batch import read_header
 from tests.broker.replicas import error_of
 
@@ -65,3 +67,46 @@ def test_a_verification_keeps_the_lowest_sequence_of_the_newest_epoch():
     for epoch, sequence, kept in (1, 5, (1, 5)), (1, 7, (1, 5)), (1, 3, (1, 3)), (0, 0, (1, 3)), (2, 9, (2, 9)):
         waiting = producers.begin_verification(0, epoch, sequence, bumps_epoch=False)
         assert (waiting.epoch, waiting.sequence) == kept
+
+
+@pytest.mark.parametrize(
+    ("stored", "begins_at_0", "accepted"),
+    [((), False, [0, 1, 2, 3]), ((), True, [0]), ((1,), True, [2]), ((3,), True, [])],
+)
+def test_no_batch_overtakes_one_that_waits_for_its_verification(stored, begins_at_0, accepted):
+    log = log_of(*map(data, stored))
+    log.producers.begin_verification(0, 1, 3, bumps_epoch=True, begins_at_0=begins_at_0)
+    assert [each for each in range(6) if accepts(log, data(each))] == accepted
+
+
+def accepts(log, batch):
+    header = read_header(batch)
+    return error_of(log.producers.check, header, "t") is None and log.producers.check(header, "t") is None
+
+
+def idempotent(sequence, epoch=1):
+    return batch_of(record(0, b"v"), 1, 0, producer=(0, epoch, sequence))
+
+
+def test_an_open_transaction_admits_only_transactional_batches():
+    assert [check(log_of(first(0)), idempotent(1)) for first in (idempotent, data)] == [None, "INVALID_TXN_STATE"]
+    producers = log_of(data(0)).producers
+    assert [producers.is_in_transaction(0, each) for each in (None, 0, 1, 2)] == [True, False, True, False]
+
+
+def test_after_a_batch_without_an_epoch_any_sequence_is_accepted():
+    assert [check(log_of(idempotent(0, epoch)), idempotent(7, epoch)) for epoch in (-1, 0)] == [None, OUT_OF_ORDER]
+
+
+@pytest.mark.parametrize(("epoch", "error"), [(32766, "INVALID_PRODUCER_EPOCH"), (32767, None)])
+def test_only_the_last_epoch_ends_a_transaction_without_a_bump(epoch, error):
+    producers = log_of(data(0, epoch=epoch)).producers
+    assert error_of(producers.check_marker, Marker(0, epoch, True, 0), "t", bumps_epoch=True) == error
+
+
+def test_the_producer_that_was_idle_longest_and_the_oldest_verification_are_forgotten_first(monkeypatch):
+    monkeypatch.setattr(producer_state, "PRODUCERS_KEPT_MAX", 2)
+    producers = log_of(*(data(0, producer_id=each) for each in (0, 1, 0, 2))).producers
+    waiting = [producers.begin_verification(each, 1, 0, bumps_epoch=False) for each in range(3)]
+    assert list(producers.by_id) == [0, 2]
+    assert [producers.is_current(*each) for each in enumerate(waiting)] == [False, True, True]

@@ -7,7 +7,7 @@ import pytest
 from pykraft.broker.storage.committed import count_committed
 from pykraft.broker.storage.compaction import due_offset
 from pykraft.broker.storage.log_validator import LogConfig
-from pykraft.broker.storage.record_batch import decode_records
+from pykraft.broker.storage.record_batch import Marker, decode_records, encode_batch, encode_marker, stamped
 from pykraft.broker.storage.replica_log import SimulatedLog, Storage
 from pykraft.broker.storage.retention import retained_offset, retained_offset_by_batch
 from pykraft.log.batch import read_header
@@ -140,3 +140,82 @@ def test_records_are_counted_from_inside_a_batch():
     for _ in range(2):
         leader.append(batch(count=3), needs_min_isr=True)
     assert [count_committed(leader.log, offset) for offset in range(8)] == [6, 5, 4, 3, 2, 1, 0, 0]
+
+
+def appended(log, *batches):
+    for each in batches:
+        log.append(stamped(each, log.end_offset, 0))
+    log.high_watermark = log.end_offset
+    return log
+
+
+def transactional(producer_id, count=1, value=b"v"):
+    return encode_batch([(None, value)] * count, 1, (producer_id, 0))
+
+
+def marker(producer_id, *, commits=False):
+    return encode_marker(Marker(producer_id, 0, commits, 0), 1)
+
+
+def test_only_the_records_of_committed_transactions_and_of_none_are_counted():
+    log = appended(
+        log_of(), transactional(4), transactional(5, 2), marker(4), transactional(4, 2), batch(),
+        marker(4, commits=True),
+        transactional(4), marker(4), marker(5, commits=True), transactional(4), marker(4), transactional(6), batch(),
+    )  # fmt: skip
+    visible = [1, 2, 4, 5, 6]
+    assert [count_committed(log, each) for each in range(16)] == [
+        sum(at >= each for at in visible) for each in range(16)
+    ]
+    assert count_committed(log) == 5
+    log.delete_before(2)
+    assert count_committed(log) == 4
+
+
+@pytest.mark.parametrize(("size", "producers"), [(0, [4]), (1, [4, 5]), (9999, [4, 5])])
+def test_aborted_transactions_are_listed_up_to_one_index_interval_behind_a_read(size, producers):
+    overhead = len(transactional(4, value=bytes(4000))) - 4000
+    first = transactional(4, value=bytes(4096 - overhead))
+    log = appended(log_of(1), first, transactional(5), marker(4), marker(5))
+    assert [each.producer_id for each in log.aborted_transactions(1, size)] == producers
+
+
+def test_a_segment_without_timestamps_ends_by_the_clock_and_each_new_one_is_announced():
+    times_ms, rolled = [500], []
+    log = SimulatedLog(Storage(wall_time_ms=lambda: times_ms[-1]))
+    log.segments.span_ms, log.segments.on_roll = 10, lambda: rolled.append(log.end_offset)
+    for time_ms in (500, 510, 511, 521, 522):
+        times_ms.append(time_ms)
+        appended(log, batch(timestamp_ms=-1))
+    assert (segments(log), rolled) == ([(0, 2, -1, 510), (2, 2, -1, 521), (4, 1, -1, 522)], [2, 4])
+
+
+def test_a_split_keeps_the_batches_of_the_other_segments_where_they_are():
+    log = log_of(*range(1, 10), segment_bytes=3 * SIZE)
+    for offset in (4, 8, 9):
+        log.split_segment(offset)
+    appended(log, batch(timestamp_ms=10))
+    assert segments(log) == [(0, 3, 1, 3), (3, 1, 4, 4), (4, 2, 5, 6), (6, 2, 7, 8), (8, 1, 9, 9), (9, 1, 10, 10)]
+
+
+@pytest.mark.parametrize(("ratio", "due"), [(0.33, 3), (0.34, None)])
+def test_the_dirty_ratio_is_the_dirty_part_of_the_closed_segments(ratio, due):
+    log = log_of(1, 1, 1, 1, segment_bytes=SIZE)
+    log.segments.cleaned_offset = 2
+    assert due_offset(log, LogConfig(min_dirty_ratio=ratio), 100) == due
+
+
+@pytest.mark.parametrize(
+    ("times_ms", "due"), [([1], None), ([1, 99], 1), ([0, 1], None), ([-1, 1], None), ([99, 1, 99], 2)]
+)
+def test_only_a_closed_segment_with_a_timestamp_is_overdue(times_ms, due):
+    config = LogConfig(min_dirty_ratio=1, max_compaction_lag_ms=50)
+    assert due_offset(log_of(*times_ms, segment_bytes=SIZE), config, 100) == due
+
+
+def test_a_deletion_keeps_the_epochs_from_the_new_start_on():
+    log = log_of(1, 1, 1, 1, 1, epochs=[1, 2, 2, 3, 4])
+    log.high_watermark = 2
+    log.delete_before(4)
+    assert (log.start_offset, [log.epoch_at(each) for each in range(5)]) == (2, [-1, -1, 2, 3, 4])
+    assert [log.end_of_epoch(each) for each in range(4)] == [(0, 2), (1, 2), (2, 3), (3, 4)]

@@ -5,14 +5,19 @@ import math
 import pytest
 import trio
 
+from pykraft.broker.replication.follower_session import FetchSettings
 from pykraft.broker.replication.replica_manager import wait_for, wait_for_commits
 from pykraft.broker.replication.replica_reports import IsrChanges
+from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.controller.errors import ApiError
 from pykraft.image.model import ResourceType, TopicPartition
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import alter_partition_response as altered
+from pykraft.protocol.messages.fetch_request import FetchPartition
 from pykraft.protocol.messages.fetch_response import FetchableTopicResponse, FetchResponseData, PartitionData
 from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord
 from pykraft.protocol.records.config_record import ConfigRecord
+from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from tests.broker.replicas import LAG_S, TOPIC_ID, Broker, batch, error_of, fetch, write
 
@@ -191,3 +196,103 @@ async def test_a_write_waits_for_each_of_its_partitions_until_the_timeout(nurser
     assert trio.current_time() == min(timeout_s, 2)
     await wait_for([broker[0], broker[1]], lambda: broker[1].log.high_watermark == 1, 9)
     assert (trio.current_time(), broker[0].watchers, broker[1].watchers) == (2, {}, {})
+
+
+def test_the_settings_of_a_follower_are_kafkas_and_a_given_wait_also_holds_while_idle():
+    assert FetchSettings.of(ControllerConfig.from_properties({})) == (500, 10_000, 1, 2**20, 10 * 2**20)
+    given = {"replica.fetch.wait.max.ms": "70", "replica.fetch.backoff.ms": "250"}
+    assert FetchSettings.of(ControllerConfig.from_properties(given))[:3] == (70, 70, 0.25)
+
+
+def test_the_session_epoch_of_a_follower_wraps_around_to_1(session):
+    session._epoch = 2**31 - 2
+    assert [respond(session) or listed(session)[0] for _ in range(3)] == [2**31 - 1, 1, 2]
+
+
+def test_a_success_resets_the_backoff_and_each_partition_has_its_own(follower, session):
+    for index, error, delay_s in (0, 6, 0.01), (0, 6, 0.02), (1, 6, 0.01), (0, 0, math.inf), (0, 6, 0.01):
+        topic = FetchableTopicResponse("t", partitions=[PartitionData(index, error)])
+        session.on_response(FetchResponseData(session_id=4, responses=[topic]))
+        assert session.retry_s - follower.time_s == pytest.approx(delay_s)
+        follower.time_s += 1
+        session.next_request()
+
+
+def test_a_throttled_follower_leaves_its_partition_out_for_a_tenth_of_a_second(follower, session):
+    follower.apply(
+        ConfigRecord(ResourceType.BROKER, "0", "follower.replication.throttled.rate", "1"),
+        ConfigRecord(ResourceType.TOPIC, "t", "follower.replication.throttled.replicas", "0:0"),
+    )
+    respond(session, records=batch(), high_watermark=2)
+    assert (listed(session), session.retry_s) == ((1, [], [0]), pytest.approx(100.1))
+    follower.time_s += 60
+    assert listed(session) == (1, [(0, 1)], [])
+
+
+def test_a_failed_replica_neither_leads_nor_fetches_until_the_next_start():
+    broker = Broker()
+    write(broker[0])
+    broker.replicas.fail(FIRST)
+    broker.change(0, leader=0)
+    assert (error_of(broker.replicas.leader, "t", 0), broker.replicas.sessions) == ("KAFKA_STORAGE_ERROR", {})
+    broker.replicas.stop()
+    assert error_of(broker.replicas.leader, "t", 1) == "NOT_LEADER_OR_FOLLOWER"
+    broker.replicas.on_metadata(broker.state.metadata_log.image, None)
+    assert (listed(broker.replicas.sessions[0])[1], broker.replicas.leader("t", 1)) == ([(0, 1)], broker[1])
+
+
+def test_a_snapshot_removes_the_replicas_of_the_topics_that_it_lacks():
+    broker = Broker()
+    image = broker.state.metadata_log.image
+    assert broker.replicas.topic_name(TOPIC_ID) == "t"
+    image.apply(RemoveTopicRecord(topic_id=TOPIC_ID), image.offset + 1, 1)
+    broker.replicas.on_metadata(image, None)
+    assert (broker.replicas.partitions, broker.replicas.topic_ids) == ({}, {})
+    assert error_of(broker.replicas.topic_name, TOPIC_ID) == "UNKNOWN_TOPIC_ID"
+
+
+def test_a_broker_in_zookeeper_mode_knows_only_the_topics_that_it_was_sent():
+    broker, ids = Broker(), {"a": b"a" * 16, "b": b"b" * 16, "c": b"c" * 16}
+    broker.state.kind, broker.replicas.topic_ids = "zookeeper", ids
+    assert [broker.replicas.topic_name(bytes(bytearray(each))) for each in ids.values()] == list(ids)
+    assert (error_of(broker.replicas.topic_name, TOPIC_ID), broker.replicas.state_of("t", 0)) == (
+        "UNKNOWN_TOPIC_ID",
+        None,
+    )
+
+
+def test_a_lower_minimum_isr_commits_what_was_waiting():
+    broker = Broker(isr=[1])
+    broker.apply(ConfigRecord(ResourceType.TOPIC, "t", "min.insync.replicas", "2"))
+    assert error_of(broker.replicas.append_records, broker[0], [(b"k", b"v")]) == "NOT_ENOUGH_REPLICAS"
+    assert [broker.replicas.append_records(broker[0], [(b"k", b"v")], (4, 0), needs_min_isr=False) for _ in "ab"] == [
+        1,
+        2,
+    ]
+    broker.replicas.isr_proposals()
+    broker.apply(ConfigRecord(ResourceType.TOPIC, "t", "min.insync.replicas", "1"))
+    assert (broker[0].log.high_watermark, broker.replicas.isr_check_s) == (0, -math.inf)
+    broker.replicas.isr_proposals()
+    assert broker[0].log.high_watermark == 2
+
+
+async def test_the_brokers_own_write_fails_unless_it_is_committed_in_time(autojump_clock):
+    broker = Broker()
+    with pytest.raises(ApiError) as raised:
+        await broker.replicas.wait_committed(broker[0], write(broker[0]), 0.5)
+    await wait_for([broker[0]], lambda: False, 0.25)
+    fetch(broker, broker[0], 0, 1)
+    await broker.replicas.wait_committed(broker[0], 1, 9)
+    assert (raised.value.code, trio.current_time()) == (LATE, 0.75)
+
+
+def test_a_consumer_reads_from_the_unfenced_follower_of_its_rack_that_is_furthest():
+    broker, wanted = Broker(isr=[1, 0, 2]), FetchPartition(0, fetch_offset=1)
+    broker.apply(*(RegisterBrokerRecord(broker_id=each, broker_epoch=7, rack="b", fenced=False) for each in (0, 2)))
+    write(broker[0], 3)
+    fetch(broker, broker[0], 0, 3), fetch(broker, broker[0], 2, 2)
+    assert [broker.replicas.preferred_read_replica(broker[0], rack, wanted) for rack in ("", *"abc")] == [-1, -1, 0, -1]
+    broker.apply(BrokerRegistrationChangeRecord(broker_id=0, broker_epoch=7, fenced=1))
+    for start_offset, own_rack, expected in (1, "c", 2), (2, "c", -1), (0, "a", 2), (0, "b", -1):
+        broker[0].followers[2].start_offset, broker.state.rack = start_offset, own_rack
+        assert broker.replicas.preferred_read_replica(broker[0], "b", wanted) == expected

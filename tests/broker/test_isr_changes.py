@@ -1,0 +1,74 @@
+"""When a leader sends AlterPartition, and what is in it; with a scripted controller and a virtual clock."""
+
+import pytest
+import trio
+
+from pykraft.broker.replication.isr import expand_isrs
+from pykraft.broker.replication.partition import Presence
+from pykraft.broker.replication.replica_reports import alter_isrs
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages import alter_partition_response as altered
+from pykraft.protocol.messages.fetch_request import FetchPartition
+from tests.broker.replicas import LAG_S, TOPIC_ID, Broker, write
+
+
+class Controller:
+    """Responds with each of `errors` for the whole request, and then accepts. `seen` has each time and ISR."""
+
+    def __init__(self, *errors):
+        self.errors, self.seen = list(errors), []
+
+    def version(self, key):
+        return 2
+
+    async def send(self, connection, request, version):
+        await trio.lowlevel.checkpoint()
+        [wanted] = request.topics[0].partitions
+        self.seen.append((round(trio.current_time(), 3), wanted.new_isr))
+        if self.errors:
+            return altered.AlterPartitionResponseData(error_code=self.errors.pop(0))
+        result = altered.PartitionData(0, 0, 1, wanted.leader_epoch, wanted.new_isr, 0, wanted.partition_epoch + 1)
+        return altered.AlterPartitionResponseData(topics=[altered.TopicData(topic_id=TOPIC_ID, partitions=[result])])
+
+
+@pytest.fixture
+async def leader():
+    await trio.sleep_until(100)
+    broker = Broker()
+    broker.replicas.now_s = trio.current_time
+    return broker
+
+
+async def test_an_isr_grows_at_once_shrinks_after_the_lag_time_and_a_failure_is_retried(
+    autojump_clock, nursery, leader
+):
+    controller = Controller(ErrorCode.REQUEST_TIMED_OUT)
+    leader.change(1, isr=[1])
+    nursery.start_soon(alter_isrs, leader.state, controller, leader.replicas, None)
+    await trio.sleep(1)
+    leader[0].on_follower_fetch(2, 7, FetchPartition(0), Presence(101))
+    write(leader[0])
+    await trio.sleep(3 * LAG_S)
+    assert controller.seen == [(101, [1, 0, 2]), (101.05, [1, 0, 2]), (100 + LAG_S, [1, 2]), (101 + LAG_S, [1])]
+
+
+async def test_a_controller_that_is_not_active_is_left(autojump_clock, leader):
+    leader[0].on_follower_fetch(2, 7, FetchPartition(0), Presence(100))
+    with pytest.raises(ConnectionError), trio.fail_after(1):
+        await alter_isrs(leader.state, Controller(ErrorCode.NOT_CONTROLLER), leader.replicas, None)
+
+
+@pytest.mark.parametrize("version", [2, 3, 4])
+def test_a_broker_is_added_only_where_it_is_a_replica_of_this_leader_and_from_version_3_with_epochs(version):
+    broker = Broker()
+    broker.change(1, leader=0)
+    image = broker.state.metadata_log.image
+    assert [expand_isrs(image, *each, version) for each in ((1, 0), (1, 9), (2, 2))] == [None] * 3
+    assert [each.partition_index for each in expand_isrs(image, 0, 2, version).topics[0].partitions] == [1]
+    request = expand_isrs(image, 1, 2, version)
+    [topic], expected = request.topics, [(1, 7), (0, 7), (2, 7)]
+    [wanted] = topic.partitions
+    assert (request.broker_id, request.broker_epoch, topic.topic_name, topic.topic_id) == (1, 7, "t", TOPIC_ID)
+    assert (wanted.partition_index, wanted.leader_epoch, wanted.partition_epoch) == (0, 5, 9)
+    members = [(each.broker_id, each.broker_epoch) for each in wanted.new_isr_with_epochs]
+    assert (wanted.new_isr, members) == (([1, 0, 2], []) if version == 2 else ([], expected))

@@ -1,0 +1,67 @@
+"""Where a broker reaches another one, in which version, and when it authenticates again; without sockets."""
+
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, MagicMock
+
+import pytest
+import trio
+
+from pykraft.broker.controller_client.channel import NoCommonVersionError
+from pykraft.broker.replication import peers
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.messages.fetch_request import FetchRequestData
+from pykraft.protocol.records.register_broker_record import BrokerEndpoint, RegisterBrokerRecord
+from tests.broker.replicas import Broker
+
+
+async def test_a_broker_is_reached_on_the_same_listener_or_its_first_and_a_neighbour_at_its_bound_port():
+    broker, neighbour = Broker(0), Broker(1)
+    ends = [
+        BrokerEndpoint(name=name, host=name.lower(), port=port) for port, name in enumerate(["A", "PLAINTEXT", "Z"])
+    ]
+    broker.apply(RegisterBrokerRecord(broker_id=1, end_points=ends))
+    assert [peers.peer_address(broker.state, each) for each in (1, 2, 9)] == [("plaintext", 1), None, None]
+    peers.neighbours()["cluster", 1] = peers.Neighbour(neighbour.state, neighbour.replicas)
+    neighbour.state.port = 77
+    assert peers.peer_address(broker.state, 1) == ("plaintext", 1)
+    neighbour.state.advertised_port, broker.state.peer_host = 1, "inside"
+    assert peers.peer_address(broker.state, 1) == ("inside", 77)
+    for name, port in ("Z", 2), ("UNKNOWN", 0):
+        broker.state.listener_name = name
+        assert peers.peer_address(broker.state, 1) == ("inside", port)
+
+
+def connection_of(*, has_sasl):
+    security = SimpleNamespace(protocol=SimpleNamespace(has_sasl=has_sasl))
+    broker = SimpleNamespace(release="3.9.1", listener_setup=SimpleNamespace(peer_security=security))
+    stream, inner = MagicMock(), AsyncMock()
+    stream.socket.getpeername.return_value = "address", 9092
+    return peers.PeerConnection(broker, inner, stream, "host"), inner
+
+
+@pytest.mark.parametrize(
+    ("has_sasl", "session_ms", "times_s"), [(False, 0, []), (True, 0, [10]), (True, 100_000, [10, 95, 180])]
+)
+async def test_a_broker_authenticates_again_after_85_percent_of_its_session(
+    autojump_clock, monkeypatch, has_sasl, session_ms, times_s
+):
+    async def log_in(connection, security, host, address):
+        seen.append((trio.current_time(), host, address))
+        return session_ms
+
+    monkeypatch.setattr(peers, "log_in", log_in)
+    (peer, _), seen = connection_of(has_sasl=has_sasl), []
+    for time_s in (10, 94.95, 95, 179.95, 180):
+        await trio.sleep_until(time_s)
+        await peer.send(FetchRequestData(), 12)
+    assert seen == [(each, "host", "address") for each in times_s]
+
+
+async def test_a_request_has_the_highest_version_that_both_brokers_support():
+    peer, inner = connection_of(has_sasl=False)
+    for highest, given in (12, None), (99, None), (99, 5):
+        peer.versions[ApiKey.FETCH] = 0, highest
+        await peer.send(FetchRequestData(), given)
+    assert [each.args[1] for each in inner.ask.await_args_list] == [12, 17, 5]
+    with pytest.raises(NoCommonVersionError):
+        peer.version(ApiKey.LIST_OFFSETS)
