@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import struct
 from pathlib import Path
 
@@ -18,12 +19,15 @@ from pykraft.log.batch import (
     BATCH_RECORDS_MAX,
     Batch,
     ControlRecordType,
+    check_header,
     decode_batch,
     encode_batch,
     encode_batches,
     encode_control_batch,
+    first_bad_batch,
     iter_batches,
     iter_headers,
+    read_header,
     whole_batches,
 )
 from pykraft.log.errors import BatchTooLargeError, CorruptBatchError
@@ -345,3 +349,67 @@ def test_atomic_records_are_one_batch_or_none() -> None:
         encode_many([b"x"] * (BATCH_RECORDS_MAX + 1), atomic=True)
     with pytest.raises(BatchTooLargeError, match="more than the 8388608"):
         encode_many([b"x" * 3_000_000] * 3, atomic=True)
+
+
+def test_the_first_bad_batch_is_found_by_its_position():
+    good = batch(0, [b"abc"]) + batch(1, [b"defg"])
+    last = batch(2, [b"h"])
+    short = last[:8] + struct.pack(">i", 9) + last[12:17] + bytes(4)  # The CRC of no bytes is 0.
+    damaged = last[:-1], last[:17] + bytes(4) + last[21:], last[:17] + b"\xff" * 4 + last[21:], short
+    assert [first_bad_batch(good + each) for each in (b"", last, *damaged)] == [None, None] + [len(good)] * 4
+
+
+@pytest.mark.parametrize(
+    ("size", "is_valid"), [(66, False), (67, True), (BATCH_BYTES_MAX, True), (BATCH_BYTES_MAX + 1, False)]
+)
+def test_the_size_in_a_header_is_between_that_of_an_empty_record_and_the_limit(size, is_valid):
+    header = read_header(batch(0, epoch=0))._replace(batch_length=size - 12)
+    with contextlib.nullcontext() if is_valid else pytest.raises(CorruptBatchError):
+        check_header(header)
+
+
+@pytest.mark.parametrize("fields", [{"magic": 3}, {"record_count": 0, "last_offset_delta": -1}, {"record_count": 2}])
+def test_a_header_of_a_later_format_or_without_a_record_for_each_offset_is_refused(fields):
+    with pytest.raises(CorruptBatchError):
+        check_header(read_header(batch(0))._replace(**fields))
+
+
+@pytest.mark.parametrize(
+    ("sizes", "counts"),
+    [
+        ([81] * 5, [2, 2, 1]),
+        ([81, 81], [2]),
+        ([81, 82], [1, 1]),
+        ([82, 81, 81, 82], [1, 2, 1]),
+        ([1, 190, 1], [1, 1, 1]),
+        ([190], [1]),
+    ],
+)
+def test_a_batch_is_filled_as_if_each_record_had_the_largest_frame(monkeypatch, sizes, counts):
+    monkeypatch.setattr(log_batch, "BATCH_BYTES_MAX", 61 + 2 * (81 + 19))
+    batches = [decode_batch(each) for each in encode_many([bytes(size) for size in sizes])]
+    assert [each.header.record_count for each in batches] == counts
+
+
+def test_a_batch_that_is_cut_off_is_refused_wherever_it_begins():
+    first, second = batch(0, [b"abc"]), batch(1, [b"defg"])
+    for cut in (0, 60, 61, len(second) - 1):
+        with pytest.raises(CorruptBatchError) as caught:
+            decode_batch(first + second[:cut], len(first))
+        assert (caught.value.position, caught.value.offset) == (len(first), 1 if cut >= 61 else None)
+
+
+@pytest.mark.parametrize("is_control", [False, True])
+def test_a_change_of_any_byte_around_the_values_is_refused(is_control):
+    values = [b"a" * 3, b"b" * 70, b"c"]
+    data = (
+        encode_control_batch([(0x6161, each) for each in values], base_offset=0, leader_epoch=0, timestamp_ms=0)
+        if is_control
+        else batch(0, values)
+    )
+    for at in (at for at in range(61, len(data)) if data[at] not in b"abc"):
+        for change in (1, 2, 4, 0x80):
+            changed = bytearray(data)
+            changed[at] ^= change
+            with pytest.raises(CorruptBatchError):
+                decode_batch(with_crc(changed))

@@ -1,6 +1,7 @@
 """Data reaches the disk before the name or the offset that promises it."""
 
 import os
+from contextlib import suppress
 
 import pytest
 
@@ -46,3 +47,23 @@ def test_a_torn_tail_is_cut_but_never_an_intact_batch_behind_damage(tmp_path, mo
         monkeypatch.setattr(recovery, "_PAGE_BYTES", page_bytes)
         with pytest.raises(CorruptLogError):
             MetadataLog.open(tmp_path)
+
+
+@pytest.mark.parametrize("exists", [False, True])
+def test_a_new_log_that_fails_leaves_only_what_was_there(tmp_path, exists):
+    target = tmp_path / "above/new"
+    if exists:
+        target.mkdir(mode=0o700, parents=True)
+    with suppress(KeyboardInterrupt), new_log_directory(target) as part:
+        (part / "file").touch()
+        assert target.stat().st_mode & 0o777 == 0o700
+        raise KeyboardInterrupt
+    assert list(target.parent.rglob("*")) == [target] * exists
+
+
+def test_a_write_goes_on_where_a_short_one_has_ended(tmp_path, monkeypatch):
+    pwrite = os.pwrite
+    monkeypatch.setattr(os, "pwrite", lambda fd, data, position: pwrite(fd, data[:3], position))
+    (tmp_path / "state.tmp").write_text("the longer rest of an earlier attempt")
+    replace_file(tmp_path / "state", "0123456789")
+    assert (tmp_path / "state").read_text() == "0123456789"

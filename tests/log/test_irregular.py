@@ -2,9 +2,9 @@
 
 import pytest
 
-from pykraft.conformance.endpoint.generator.batches import batch_of, record
+from pykraft.conformance.endpoint.generator.batches import batch_of, record, sized, varint
 from pykraft.log.batch import read_header
-from pykraft.log.irregular import decode_irregular
+from pykraft.log.irregular import Irregularity, decode_irregular
 
 CONTROL, VALUE = 0x20, bytes(200)
 
@@ -27,3 +27,34 @@ def test_the_record_is_read_with_its_irregularities(attributes, body, noted):
     found, header = [], read_header(batch_of(body, 1, 0, attributes=attributes))
     batch = decode_irregular(header, body, lambda kind, where: found.append(kind.name))
     assert (batch.values, batch.control_types, found) == ([VALUE], [2] * (attributes == CONTROL), noted)
+
+
+def decoded(body, count=1):
+    found, header = [], read_header(batch_of(body, count, 0, base_offset=5))
+    values = decode_irregular(
+        header, body, lambda kind, where: found.append((kind.name, where.split()[0], where.split()[-1]))
+    ).values
+    return values, found
+
+
+def test_an_irregularity_has_its_value_and_the_offset_of_its_record():
+    padded = sized(b"\3\0\6\1\2c\0??")
+    body = record(0, b"a", delta_ms=-(2**63)) + record(1, b"b", delta_ms=300) + record(0, b"z") + padded
+    assert decoded(body, 4) == (
+        [b"a", b"b", b"z", b"c"],
+        [("TIMESTAMP_DELTA", str(-(2**63)), "5"), ("TIMESTAMP_DELTA", "300", "6"), ("OFFSET_DELTA", "0", "7"),
+         ("RECORD_ATTRIBUTES", "3", "8"), ("PADDING", "2", "8")],
+    )  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    "body",
+    [record(0, b"a")[:-1], record(0, b""), record(0, None), varint(-1), sized(b"\0" + b"\x80" * 10 + b"\0\0\1\2a\0")],
+)
+def test_a_record_whose_value_cannot_be_found_is_an_error(body):
+    with pytest.raises(ValueError):
+        decoded(body)
+
+
+def test_kafka_rejects_only_timestamps_keys_and_headers():
+    assert {each.name for each in Irregularity if each.is_rejected} == {"TIMESTAMP_DELTA", "KEY", "HEADERS"}

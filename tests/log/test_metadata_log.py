@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 
 from pykraft.log import files, metadata_log, segment
-from pykraft.log.batch import BATCH_BYTES_MAX, iter_headers
+from pykraft.log.batch import BATCH_BYTES_MAX, encode_control_batch, iter_headers
+from pykraft.log.epochs import read_epochs
 from pykraft.log.errors import (
     CorruptBatchError,
     CorruptLogError,
@@ -353,3 +354,56 @@ def test_progress_is_reported_while_opening_and_replaying(tmp_path: Path) -> Non
         heard.clear()
         list(log.iter_batches(1, progress=lambda done, total: heard.append((done, total))))
         assert heard == [(size // 3, size * 2 // 3), (size * 2 // 3, size * 2 // 3)]
+
+
+def test_a_segment_is_filled_to_its_last_byte_and_by_default_for_a_week(log):
+    half = bytes(BATCH_BYTES_MAX // 2 - (len(batch(0, [MIB * 2])) - 2 * len(MIB)))
+    log.append([batch(0, [half]), batch(1, [half]), batch(2)])
+    assert [(each.base_offset, each.size) for each in log._segments] == [(0, BATCH_BYTES_MAX), (2, len(batch(2)))]
+    assert (log.appended_bytes, LogConfig()) == (log.size, LogConfig(2**30, 604_800_000))
+
+
+def test_a_replay_that_skips_no_ops_counts_their_bytes_and_control_batches_are_found(tmp_path):
+    control = encode_control_batch([(2, b"x")], base_offset=40, leader_epoch=1, timestamp_ms=TIMESTAMP_MS)
+    with MetadataLog.open(tmp_path) as log:
+        log.append([*map(batch, range(40)), control])
+    with MetadataLog.open(tmp_path) as log:
+        heard = []
+        found = log.iter_batches(progress=lambda done, total: heard.append(done), skip_no_ops=True)
+        assert ([each.header.base_offset for each in found], heard) == ([0, 39, 40], [72, 40 * 72, log.size])
+        assert (log.control_offsets, log.recovery.batches, len(list(log.iter_batches()))) == ([40], 41, 41)
+
+
+def test_the_progress_of_opening_counts_the_segments_before(tmp_path):
+    with MetadataLog.open(tmp_path, LogConfig(segment_ms=1)) as log:
+        log.append([batch(each, at_ms=2 * each) for each in range(3)])
+    heard = []
+    with MetadataLog.open(tmp_path, progress=lambda done, total: heard.append(done)) as log:
+        assert (heard, log.recovery.segments) == ([72, 144, 216], 3)
+
+
+def test_the_file_has_a_new_epoch_before_its_batch_is_written(log):
+    def disk(operation, step):
+        seen.append((operation.step.value, read_epochs(log.directory)))
+        step()
+
+    log.append([batch(0, epoch=0)])
+    log.disk, seen = disk, []
+    log.append([batch(1, epoch=0), batch(2, epoch=2), batch(3, epoch=2)])
+    assert seen == [("replace", [(0, 0)]), ("append", [(0, 0), (2, 2)]), ("fsync", [(0, 0), (2, 2)])]
+
+
+@pytest.mark.parametrize("text", ["1\n0\n", "-1\n0\n", "0\n2\n1 0", "0\n-1\n", "0"])
+def test_an_epoch_file_of_another_version_or_length_is_refused(tmp_path, text):
+    (tmp_path / "leader-epoch-checkpoint").write_text(text)
+    with pytest.raises(LogStateError):
+        read_epochs(tmp_path)
+
+
+def test_a_failed_truncation_makes_the_log_unusable(log, monkeypatch):
+    fill(log, 2)
+    monkeypatch.setattr(os, "ftruncate", raises(errno.EIO))
+    for call in (lambda: log.truncate(1), lambda: fill(log, 1)):
+        with pytest.raises(LogWriteError) as caught:
+            call()
+        assert not caught.value.usable

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from pykraft.log import recovery
 from pykraft.log.batch import BATCH_BYTES_MAX
 from pykraft.log.errors import CorruptLogError
 from pykraft.log.metadata_log import LogConfig, MetadataLog
@@ -234,3 +235,51 @@ def test_an_epoch_without_successor_ends_the_log(tmp_path: Path) -> None:
     with MetadataLog.open(tmp_path, truncate_damaged=True) as log:
         assert (log.end_offset, log.last_epoch, log.snapshots) == (3, 1, [])
     assert not checkpoint.exists()
+
+
+@pytest.mark.parametrize(("zeros", "is_torn"), [(63, False), (64, True)])
+@pytest.mark.parametrize("own_zeros", [0, 1, 100])
+def test_a_whole_batch_is_torn_only_with_64_zeros_from_the_start_of_a_sector(tmp_path, zeros, is_torn, own_zeros):
+    overhead = len(KEPT + batch(3, [b"x" * 999])) - 999
+    whole = KEPT + batch(3, [b"x" * (1536 + zeros - overhead)])
+    content = whole[: 1536 - own_zeros].ljust(len(whole), b"\0")
+    assert_torn(tmp_path, content) if is_torn else assert_corrupt(tmp_path, content, len(KEPT), 3)
+
+
+@pytest.mark.parametrize(
+    ("tail", "is_torn"),
+    [
+        (b"\1" * 7, True),
+        (b"\1" * 8, False),
+        (bytes(7) + b"\2", False),
+        *(
+            (LAST[:8] + (size - 12).to_bytes(4), 61 < size <= BATCH_BYTES_MAX)
+            for size in (61, 62, BATCH_BYTES_MAX, BATCH_BYTES_MAX + 1)
+        ),
+        (LAST[:8] + b"\xff" * 3, True),
+        (LAST[:16] + b"\1", False),
+    ],
+)
+def test_each_field_of_a_partial_header_counts_once_it_is_whole(tmp_path, monkeypatch, tail, is_torn):
+    monkeypatch.setattr(recovery, "_PAGE_BYTES", 5)
+    content = KEPT + tail + bytes(99)
+    assert_torn(tmp_path, content) if is_torn else assert_corrupt(tmp_path, content, len(KEPT), 3)
+
+
+def test_a_torn_batch_may_contain_what_only_looks_like_a_batch(tmp_path):
+    wrong_crcs = [LAST[:17] + each * 4 + LAST[21:] for each in (b"\0", b"\xff")]
+    assert_torn(tmp_path, KEPT + batch(3, [b"".join([*wrong_crcs, b"\xff" * 99, LAST])])[:-9])
+
+
+def test_damage_at_the_start_of_the_only_segment_leaves_an_empty_log_if_asked(tmp_path):
+    path = write(tmp_path, content := KEPT[:16] + b"\7" + KEPT[17:])
+    with MetadataLog.open(tmp_path, truncate_damaged=True) as log:
+        assert (log.end_offset, path.read_bytes(), path.with_suffix(".log.damaged").read_bytes()) == (0, b"", content)
+
+
+def test_only_a_file_with_twenty_digits_is_a_segment(tmp_path):
+    path = write(tmp_path, KEPT)
+    for name in ("3" * 19 + ".log", "3" * 21 + ".log", "x" * 20 + ".log", "3" * 20 + ".timeindex"):
+        path.with_name(name).write_bytes(b"other")
+    with MetadataLog.open(tmp_path) as log:
+        assert (log.end_offset, log.recovery.segments) == (3, 1)

@@ -1,0 +1,96 @@
+"""The fast checks of NoOp runs and of series of changes end exactly where the first batch differs."""
+
+import pytest
+
+from pykraft.log import joined, segment
+from pykraft.log.batch import decode_batch
+from pykraft.log.no_ops import run_length, run_rows
+from tests.log.samples import NO_OP, batch
+
+HOUR_MS = 3_600_000
+
+
+def change(size=5):
+    return b"\x01\x05".ljust(size, b"v")
+
+
+def series(values, times_ms=None, first=7):
+    return [batch(first + at, [each], at_ms=times_ms[at] if times_ms else 10 + at) for at, each in enumerate(values)]
+
+
+def test_a_series_is_presented_as_one_batch_with_the_place_of_each_part():
+    values, before = [change(4), NO_OP, change(127), change(60)], batch(6)
+    batches = series(values)
+    data = before + b"".join(batches) + batch(11, [change(128)])
+    found, starts = joined.join(data, len(before)), [sum(map(len, batches[:at])) for at in range(4)]
+    first = decode_batch(batches[0]).header
+    whole = first._replace(
+        batch_length=sum(map(len, batches)) - 12, last_offset_delta=3, max_timestamp_ms=13, record_count=4
+    )
+    assert (found, found.times, joined.batch_of(data, 0, found, 0).values) == (whole, [10, 11, 12, 13], values)
+    assert [found.distance(7 + at) for at in range(4)] == starts
+    assert list(found.parts(1000)) == [
+        (1000 + at, decode_batch(each)) for at, each in zip(starts, batches, strict=True)
+    ]
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        batch(9, [change()]), batch(11, [change()]), batch(10, [change()], epoch=0), batch(10, [change()], epoch=2),
+        batch(10, [change()], at_ms=11), batch(10, [b"\x01\x04vvv"]), batch(10, [b"\x01\x06vvv"]),
+        batch(10, [b"\x01\x15\0\0"]), batch(10, [change()] * 2), batch(10, [change()])[:-1], b"",
+    ],
+    ids=lambda _: "",
+)  # fmt: skip
+def test_a_series_ends_before_any_other_batch_and_has_at_least_three(other):
+    batches = series([change()] * 3)
+    assert joined.join(b"".join(batches) + other, 0).record_count == 3
+    assert joined.join(b"".join(batches) + other, len(batches[0])) is None
+
+
+@pytest.mark.parametrize(("no_ops", "count"), [(23, 26), (24, 3)])
+def test_a_series_leaves_24_no_ops_to_the_check_of_runs(no_ops, count):
+    batches = series([change()] * 3 + [NO_OP] * no_ops, [5] * 27)
+    assert joined.join(b"".join(batches), 0).record_count == count
+    assert (joined.join(b"".join(batches[3:]), 0) is None) == (no_ops == 24)
+
+
+@pytest.mark.parametrize(
+    ("times_ms", "count"),
+    [
+        ([1, 2], 0),
+        ([1, 1, 1], 3),
+        ([1, 2, 1, 3], 0),
+        ([2, 1, 3, 4], 0),
+        ([1, 2, 2, 1, 3], 3),
+        ([5 * HOUR_MS, 5 * HOUR_MS + 1, 6 * HOUR_MS - 1, 6 * HOUR_MS], 3),
+        ([HOUR_MS - 2, HOUR_MS - 1, HOUR_MS], 0),
+        (range(600), 512),
+    ],
+)
+def test_a_run_has_3_to_512_batches_with_ascending_times_in_one_hour(times_ms, count):
+    before, run = batch(6, [b"other"]), b"".join(series([NO_OP] * len(times_ms), times_ms))
+    assert run_length(before + run, len(before)) == count
+    assert [(offset, time_ms) for offset, _, time_ms in run_rows(run)] == list(enumerate(times_ms, 7))
+
+
+def test_a_run_ends_before_a_batch_with_any_other_byte_or_that_is_cut_off():
+    run = b"".join(series([NO_OP] * 7))
+    for at in range(4 * 72, 5 * 72):
+        assert run_length(run[:at] + bytes([run[at] ^ 1]) + run[at + 1 :], 0) == run_length(run[:at], 0) == 4
+
+
+@pytest.mark.parametrize("chunk_bytes", [61, 73, 200, 400, 10_000])
+def test_a_file_gives_each_offset_once_wherever_its_chunks_end(tmp_path, monkeypatch, chunk_bytes):
+    monkeypatch.setattr(segment, "READ_CHUNK_BYTES", chunk_bytes)
+    batches = series([change()] * 4 + [NO_OP] * 30 + [change(200), change(), change(), change()], first=0)
+    (tmp_path / "log").write_bytes(data := b"".join(batches))
+    with (tmp_path / "log").open("rb") as file:
+        found = list(segment.read_chunks(file.fileno(), 0, len(data), skip_no_ops=True, joined=True))
+    offsets = [
+        at for _, _, header, _, skipped in found for at in range(header.base_offset - skipped, header.next_offset)
+    ]
+    assert offsets == list(range(38))
+    assert all(position == sum(map(len, batches[: header.base_offset])) for _, _, header, position, _ in found)
+    assert len(found) == 5 or chunk_bytes < len(data)
