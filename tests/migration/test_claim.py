@@ -28,7 +28,18 @@ from pykraft.server.migration.fenced_writes import FencedError, MigrationChanged
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.errors import ConnectionLossError, RequestFailedError, RequestTooLargeError, ZkCode
 from pykraft.zookeeper.fake.server import FakeZooKeeper, Fault, FaultKind, On
-from pykraft.zookeeper.port import ANY_VERSION, Check, Create, DataResult, Delete, Op, OpResult, SetData, Stat
+from pykraft.zookeeper.port import (
+    ANY_VERSION,
+    Check,
+    Create,
+    DataResult,
+    Delete,
+    Op,
+    OpResult,
+    SetData,
+    Stat,
+    request_bytes,
+)
 from pykraft.zookeeper.znodes import ZnodeError
 
 from .migrating_controller import make, text
@@ -486,3 +497,71 @@ def test_descendants_go_before_their_parents_and_only_once() -> None:
     ops: list[Op] = [Delete("/t/p/0/state", -1), Delete("/t", -1)]
     repaired = delete_descendants(ops, 1, ["/t/p", "/t/p/0", "/t/p/0/state", "/t/p/1"])
     assert [op.path for op in repaired] == ["/t/p/0/state", "/t/p/0", "/t/p/1", "/t/p", "/t"]
+
+
+def test_a_transaction_is_filled_up_to_the_limit_with_1024_bytes_for_its_fence():
+    ops = [Create("/a", bytes(100))] * 7
+    limit = 1024 + 3 * request_bytes(ops[:1])
+    assert [[len(part) for part in split(ops, each)] for each in (limit, limit - 1, 0)] == [
+        [3, 3, 1],
+        [2, 2, 2, 1],
+        [1] * 7,
+    ]
+
+
+@pytest.mark.parametrize("broker", [KRAFT_ID - 1, KRAFT_ID, KRAFT_ID + 1])
+@pytest.mark.parametrize("epoch", [KRAFT_EPOCH - 1, KRAFT_EPOCH, KRAFT_EPOCH + 1])
+def test_only_the_same_controller_in_the_same_epoch_has_claimed_already(broker, epoch):
+    plan = plan_claim(found("5", 900), found(controller(broker, epoch), 0), found("5", int("900")), LEADER, 1)
+    is_own = (broker, epoch) == (KRAFT_ID, KRAFT_EPOCH)
+    assert isinstance(plan, AlreadyClaimed if is_own else ClaimAttempt if epoch < KRAFT_EPOCH else ClaimRefusal)
+
+
+class Refusing:
+    """A port that gives each transaction the result `codes`, and counts them."""
+
+    def __init__(self, port, codes):
+        self._port, self._results, self.count = port, [OpResult(each) for each in codes], 0
+
+    def __getattr__(self, name):
+        return getattr(self._port, name)
+
+    async def multi(self, ops):
+        self.count += 1
+        return self._results
+
+
+@pytest.mark.parametrize(
+    ("codes", "knows_version", "count", "path"),
+    [
+        ([ZkCode.OK, ZkCode.OK, ZkCode.NODE_EXISTS], True, 11, "/x"),
+        ([ZkCode.OK, ZkCode.OK, ZkCode.BAD_VERSION], True, 1, "/x"),
+        ([ZkCode.OK, ZkCode.NO_AUTH], True, 1, paths.CONTROLLER_EPOCH),
+        ([ZkCode.NO_AUTH], True, 1, paths.CONTROLLER_EPOCH),
+        ([ZkCode.OK, ZkCode.NO_AUTH], False, 1, paths.MIGRATION),
+        ([ZkCode.OK, ZkCode.BAD_VERSION], False, 10, None),
+    ],
+)
+async def test_only_what_a_repair_can_help_is_repeated_and_only_ten_times(server, codes, knows_version, count, path):
+    port, state = Refusing(server.connect(), codes), LEADER.with_migration_version(0) if knows_version else LEADER
+    with pytest.raises(RequestFailedError if path else MigrationChangedError) as raised:
+        await MigrationZooKeeper(port, lambda: 1).write(operation(Create("/x")), state, store=True)
+    assert (port.count, getattr(raised.value, "path", None)) == (count, path)
+
+
+@pytest.mark.parametrize(
+    ("holder", "named"),
+    [
+        (controller(1), "ZooKeeper broker 1"),
+        (controller(1, None), "ZooKeeper broker 1"),
+        (controller(1, 1), "KRaft controller 1"),
+        ("{", "cannot be read"),
+    ],
+)
+async def test_a_fenced_write_names_the_kind_of_the_new_controller(server, zookeeper, holder, named):
+    state = await claimed(zookeeper)
+    server.tree.multi(
+        [SetData(paths.CONTROLLER_EPOCH, b"60", -1), SetData(paths.CONTROLLER, holder.encode(), -1)], 0, ()
+    )
+    with pytest.raises(FencedError, match=named):
+        await zookeeper.write([], state, store=True)

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import base64
+import hashlib
 from random import Random
 
 import pytest
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from pykraft.image.model import ScramCredential
 from pykraft.migration.client_entities import (
     path_entity,
     quota_text,
+    quota_value,
     same_properties,
     scram_credential,
     scram_text,
@@ -105,3 +109,48 @@ def test_what_is_no_secret_of_ours_is_refused(encoded: str) -> None:
 
 def test_without_a_secret_there_is_no_encoder() -> None:
     assert password_encoder("") is None
+
+
+def parts_of(encoded):
+    return dict(each.split(":") for each in encoded.split(","))
+
+
+def test_a_new_secret_has_the_parameters_of_kafkas():
+    ours, kafkas = parts_of(encoder().encode("päss word=1,2")), parts_of(FROM_JAVA)
+    for name in ("salt", "initializationVector", "encryptedPassword"):
+        assert len(base64.b64decode(ours.pop(name))) == len(base64.b64decode(kafkas.pop(name)))
+    assert ours == kafkas
+    assert parts_of(encoder().encode("\U0001f511"))["passwordLength"] == "2"
+
+
+@pytest.mark.parametrize("length", [12, 14])
+def test_a_secret_of_another_length_than_it_states_is_refused(length):
+    with pytest.raises(ValueError):
+        encoder().decode(FROM_JAVA.replace("passwordLength:13", f"passwordLength:{length}"))
+
+
+def test_a_secret_in_gcm_is_read():
+    key = hashlib.pbkdf2_hmac("sha256", b"the-secret", bytes(3), 2, 24)
+    encrypted = base64.b64encode(AESGCM(key).encrypt(bytes(12), b"x" * 300, None)).decode()
+    encoded = (
+        "keyFactoryAlgorithm:PBKDF2WithHmacSHA256,cipherAlgorithm:AES/GCM/NoPadding,keyLength:192,salt:AAAA,"
+        f"iterations:2,passwordLength:300,initializationVector:{'A' * 16},encryptedPassword:{encrypted}"
+    )
+    assert encoder().decode(encoded) == "x" * 300
+
+
+def test_a_quota_is_a_finite_number_as_java_reads_it_and_a_rate_is_cut_off():
+    assert [quota_value("/p", "k", each) for each in (" 5d ", "-.5e1F", "+7.")] == [5, -5, 7]
+    assert quota_text("producer_byte_rate", 5.9) == "5"
+    for each in ("1e999", "NaN", "1_0", ""):
+        with pytest.raises(ZnodeError):
+            quota_value("/p", "k", each)
+
+
+def test_a_greater_quota_or_another_credential_differs_and_the_order_of_its_parts_does_not():
+    low, high = (scram_text(ScramCredential(b"s", b"k", b"v", each)) for each in (4096, 8192))
+    turned = ",".join(reversed(low.split(",")))
+    pairs = (low, turned), (low, high), (high, low), (low, f"{low},more=1"), (low.replace("salt=", "salt=!"), low)
+    assert [same_properties("/p", {"SCRAM-SHA-256": a}, {"SCRAM-SHA-256": b}) for a, b in pairs] == [True] + [False] * 4
+    assert not same_properties("/p", {"k": "6"}, {"k": "5"})
+    assert not same_properties("/p", {}, {"k": "5"})

@@ -5,6 +5,8 @@ import pytest
 from pykraft.config.listeners import SecurityProtocol
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration import preconditions
+from pykraft.migration.states import EMPTY
+from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.register_broker_record import BrokerEndpoint, RegisterBrokerRecord
 
 MIGRATING, IN_KRAFT_MODE, UNKNOWN = 1, 2, 3
@@ -35,3 +37,21 @@ def test_a_migrating_broker_needs_the_inter_broker_listener_with_the_controllers
         if preconditions.brokers_out_of_reach(image, listener, protocol) is None
     ]
     assert reachable == [("INTERNAL", SecurityProtocol.SSL)]
+
+
+def test_a_log_is_behind_zookeeper_by_its_epoch_first_and_then_by_its_offset(image):
+    points = [(9, 0), (0, 1), (1, 1), (2, 1), (0, 2)]
+    behind = [preconditions.log_behind_zookeeper(image, EMPTY.with_offset(*each)) is not None for each in points]
+    assert behind == [False, False, False, True, True]
+
+
+def test_one_feature_at_offset_0_is_metadata_and_offset_1_is_a_copy(image):
+    first = MetadataImage()
+    first.apply(FeatureLevelRecord(name="metadata.version", feature_level=21), 0, 1)
+    assert [preconditions.has_metadata(each) for each in (MetadataImage(), image, first)] == [False, False, True]
+    assert [EMPTY.with_offset(each, 1).initial_migration_complete for each in (-1, 0, 1)] == [False, False, True]
+
+
+@pytest.mark.parametrize(("count", "rest"), [(10, ""), (11, " and 1 more"), (24, " and 14 more")])
+def test_a_message_has_ten_names_and_counts_the_rest(count, rest):
+    assert preconditions.some(["n"] * count) == ", ".join("n" * 10) + rest

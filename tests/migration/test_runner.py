@@ -1,0 +1,140 @@
+"""What the runner makes of errors, of a backlog and of an outage, and what it reports."""
+
+import pytest
+import trio
+
+from pykraft.controller.errors import ApiError
+from pykraft.migration.differences import Difference, ReproducedError
+from pykraft.migration.operations import UnrepairableError
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord
+from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
+from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
+from pykraft.server.migration import runner
+from pykraft.server.migration.fenced_writes import FencedError
+from pykraft.zookeeper import errors, paths
+from pykraft.zookeeper.errors import RequestFailedError, ZkCode
+from pykraft.zookeeper.fake.server import Fault, FaultKind, On
+from pykraft.zookeeper.znodes import ZnodeError
+from tests.migration.migrating_controller import make, migrating_controller
+from tests.migration.small_tree import GROWN, OLD, zookeeper
+from tests.migration.zk_sides import BROKER, config
+
+SHRINK = PartitionChangeRecord(topic_id=OLD, partition_id=0, isr=[0])
+SET = config(BROKER, "0", "k", "v")
+
+
+@pytest.fixture
+def server():
+    return zookeeper()
+
+
+@pytest.fixture
+async def c(server):
+    """A controller in dual write."""
+    async with migrating_controller(server.connect()) as made:
+        await made.register_brokers(0, 1)
+        await made.until_written()
+        yield made
+
+
+def emitted(c, name, field):
+    return [each[field] for each in c.events if each["event"] == name]
+
+
+@pytest.mark.parametrize(
+    ("error", "failure", "is_lost_by_kafka"),
+    [
+        (ReproducedError(Difference.LOST_WRITE, "t"), "REPRODUCED", True),
+        (FencedError("x"), "FENCED", False),
+        (errors.AuthError("x"), "AUTH", True),
+        (RequestFailedError(ZkCode.NO_AUTH, "x"), "AUTH", True),
+        (RequestFailedError(ZkCode.BAD_VERSION, "x"), "REFUSED", True),
+        (UnrepairableError("x"), "REFUSED", True),
+        (errors.SessionExpiredError("x"), "CONNECTION", False),
+        (ZnodeError("/x", "is broken", "repair it"), "ZNODE", False),
+        (ApiError(ErrorCode.POLICY_VIOLATION, "x"), "METADATA", False),
+        (KeyError("x"), "DEFECT", False),
+    ],
+)
+async def test_each_error_of_a_write_has_its_kind_and_is_named(
+    autojump_clock, c, monkeypatch, error, failure, is_lost_by_kafka
+):
+    async def fail(*_, **__):
+        raise error
+
+    step, seen = c.runner.driver.step, []
+    monkeypatch.setattr(c.runner.driver, "step", lambda event, *rest: seen.append(event) or step(event, *rest))
+    monkeypatch.setattr(runner.MigrationZooKeeper, "write", fail)
+    await c.write(SET)
+    await trio.sleep(0.15)
+    assert ({each.failure.name for each in seen if hasattr(each, "failure")}, str(error) in c.waiting()) == (
+        {failure},
+        True,
+    )
+    assert emitted(c, "kafka_problem_avoided", "problem") == ["lost-write"] * is_lost_by_kafka
+
+
+async def test_the_first_change_of_a_partition_in_each_outage_is_reported(autojump_clock, c, server):
+    for outages in (1, 2):
+        await c.write(SHRINK)
+        await c.until_written()
+        server.stop()
+        await c.write(SET)
+        assert len(emitted(c, "kafka_problem_avoided", "problem")) == outages - 1
+        await c.write(SHRINK), await c.write(SHRINK)
+        server.start()
+        await c.until_written()
+        assert emitted(c, "kafka_problem_avoided", "subject") == ["topic old"] * outages
+
+
+async def test_a_problem_of_a_committed_change_is_reported(autojump_clock, c):
+    await c.write(BrokerRegistrationChangeRecord(broker_id=1, broker_epoch=c.image.brokers[1].epoch, fenced=1))
+    assert emitted(c, "kafka_problem_avoided", "problem") == ["fenced-broker-listed"]
+
+
+@pytest.mark.parametrize(("count", "sent"), [(2, ["delta 5"] * 2), (3, ["full 5"])])
+async def test_a_backlog_beyond_its_limit_becomes_full_requests(autojump_clock, c, monkeypatch, count, sent):
+    monkeypatch.setattr(runner, "CHANGES_MAX", 2)
+    deltas = []
+    c.writer.subscribe(lambda image, delta: deltas.append(delta))
+    await c.write(SHRINK)
+    await c.until_written()
+    c.channels.sent.clear()
+    for _ in range(count):
+        c.runner.publish(c.image, deltas[0])
+    assert c.runner.is_writing
+    await c.until_written()
+    assert c.channels.sent == sent
+
+
+async def test_the_duration_of_a_write_and_of_a_reconcile_have_their_own_gauges(autojump_clock, c, server):
+    server.inject(Fault(FaultKind.SLOW, On.WRITE, "/config/brokers", delay_s=2))
+    offset, snapshot_ms = await c.write(SET), c.runner.metrics.zk_write_snapshot_time_ms
+    await c.until_written()
+    assert c.runner.metrics == runner.MigrationMetrics(0, snapshot_ms, pytest.approx(2000, abs=1))
+    assert (emitted(c, "zk_writes", "snapshot"), emitted(c, "zk_writes", "offset")[-1]) == ([True, False], offset)
+
+
+async def test_the_copy_reports_how_long_it_took_and_read(server, autojump_clock):
+    await trio.sleep(7)
+    async with migrating_controller(server.connect()) as c:
+        c.log.commit_s = 1
+        server.inject(Fault(FaultKind.SLOW, On.READ, "/config/users/u", times=99, delay_s=0.25))
+        await c.register_brokers(0, 1)
+        await c.until_written()
+    [read_ms], [duration_ms] = (emitted(c, "migration_copied", each) for each in ("read_ms", "duration_ms"))
+    assert (read_ms > 0, read_ms % 250, duration_ms - read_ms) == (True, 0, 3000)
+
+
+async def test_a_copied_topic_that_zookeeper_has_marked_is_deleted(autojump_clock, c, server):
+    await c.write(RemoveTopicRecord(topic_id=GROWN))
+    await c.until_written()
+    server.stop()
+    make(server, dict.fromkeys(map(paths.delete_topic, ["grown", "old"])))
+    await c.write(SET)
+    await trio.sleep(1)
+    server.start()
+    await c.until_written()
+    assert (c.image.topics_by_name, server.get_children(paths.BROKER_TOPICS)) == ({}, [])
+    assert emitted(c, "kafka_problem_avoided", "subject") == [], "Kafka does not reconcile in dual write"

@@ -1,0 +1,159 @@
+"""What waits for a ZooKeeper-mode broker, and for how long; with a scripted broker and a virtual clock."""
+
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+from trio.testing import wait_all_tasks_blocked
+
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.migration.differences import Differences
+from pykraft.migration.propagator import Propagator
+from pykraft.protocol.messages import leader_and_isr_response as led
+from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
+from pykraft.protocol.records.register_broker_record import BrokerEndpoint, RegisterBrokerRecord
+from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
+from pykraft.server.migration import broker_channels
+from pykraft.server.replay.server import RecordedMetadata
+from tests.migration.zk_sides import partition, topic, topic_id
+
+SHRINK = PartitionChangeRecord(topic_id=topic_id(1), partition_id=0, isr=[1])
+
+
+def register(epoch=5, port=5):
+    ends = [BrokerEndpoint(name="PLAINTEXT", host="broker", port=port)]
+    return RegisterBrokerRecord(
+        broker_id=1, broker_epoch=epoch, is_migrating_zk_broker=True, fenced=False, end_points=ends
+    )
+
+
+class Cluster:
+    """Broker 1, which has topics t and u, and responds while `is_responding` is set."""
+
+    def __init__(self, like_kafka):
+        self.image, self.received, self.connections, self.is_responding = MetadataImage(), [], [], trio.Event()
+        self.is_responding.set()
+        self.leader_and_isr = led.LeaderAndIsrResponseData()
+        propagator = Propagator(3000, "PLAINTEXT", Differences(like_kafka))
+        self.channels = broker_channels.BrokerChannels(propagator, RecordedMetadata(self.image), connect=self.connect)
+        self.commit(register(), *topic(1, "t"), *topic(2, "u"), partition(2, 1, replicas=[0], isr=[0]))
+
+    @asynccontextmanager
+    async def connect(self, host, port, *_):
+        self.connections.append((round(trio.current_time(), 3), port))
+        yield self
+
+    async def ask(self, request, version, response):
+        await self.is_responding.wait()
+        self.received.append(request)
+        return self.leader_and_isr if response is led.LeaderAndIsrResponseData else response()
+
+    def commit(self, *records):
+        for record in records:
+            self.image.apply(record, self.image.offset + 1, 1)
+        return self.image, self.image.take_delta(), 6
+
+    async def sent(self):
+        """Return the first letter and the type of each request since the last call."""
+        await wait_all_tasks_blocked()
+        requests, self.received = self.received, []
+        return " ".join(
+            f"{type(each).__name__[0]}{int(each.type) if hasattr(each, 'type') else ''}" for each in requests
+        )
+
+
+async def started(nursery, *, like_kafka=False):
+    cluster = Cluster(like_kafka)
+    await nursery.start(cluster.channels.run)
+    cluster.channels.publish_full(cluster.image, 6)
+    assert cluster.channels.is_sending
+    assert (await cluster.sent(), cluster.channels.is_sending) == ("U0 L2 U2" if like_kafka else "U2 L2", False)
+    return cluster
+
+
+async def test_held_requests_are_sent_or_dropped_in_order(nursery):
+    cluster = await started(nursery, like_kafka=True)
+    for each in (SHRINK, RemoveTopicRecord(topic_id=topic_id(2)), SHRINK):
+        cluster.channels.hold_delta(*cluster.commit(each))
+    for is_lost, expected in (True, ""), (False, "U1 S"), (False, "L1 U1"):
+        assert (await cluster.sent(), cluster.channels.is_sending) == ("", True)
+        cluster.channels.release_held(is_lost=is_lost)
+        assert await cluster.sent() == expected
+    assert not cluster.channels.is_sending
+
+
+async def test_kafkas_full_requests_have_the_metadata_of_their_moment_and_a_new_channel_gets_none(nursery):
+    cluster = await started(nursery, like_kafka=True)
+    cluster.channels.publish_full(cluster.image, 6)
+    cluster.channels.hold_delta(*cluster.commit(SHRINK))
+    await wait_all_tasks_blocked()
+    assert cluster.received[0].topic_states[0].partition_states[0].isr == [0, 1]
+    await cluster.sent()
+    cluster.channels.stop_all()
+    cluster.channels.publish_delta(*cluster.commit(register(6)))
+    assert await cluster.sent() == "U0 L1 U1"
+
+
+async def test_a_request_is_sent_again_100_ms_after_its_timeout(nursery, autojump_clock):
+    cluster = await started(nursery)
+    cluster.is_responding = trio.Event()
+    cluster.channels.publish_delta(*cluster.commit(SHRINK))
+    await trio.sleep(70)
+    cluster.is_responding.set()
+    assert (await cluster.sent(), cluster.connections) == ("L1 U1", [(0, 5), (30.1, 5), (60.2, 5)])
+
+
+@pytest.mark.parametrize(
+    ("epoch", "port", "expected"), [(5, 5, "U0"), (4, 5, "U2 L2"), (6, 5, "U2 L2"), (5, 4, "U2 L2")]
+)
+async def test_another_epoch_or_address_gets_a_new_channel(nursery, autojump_clock, epoch, port, expected):
+    cluster = await started(nursery)
+    cluster.channels.publish_delta(*cluster.commit(register(epoch, port)))
+    sent = (await cluster.sent()).removesuffix(" U0")  # The change may also follow the full requests.
+    assert (sent, cluster.connections[-1]) == (expected, (0, port))
+
+
+@pytest.mark.parametrize("epoch", [4, 6])
+async def test_a_channel_sends_nothing_to_another_incarnation_than_its_own(nursery, autojump_clock, epoch):
+    cluster = await started(nursery)
+    cluster.channels.publish_full(cluster.image, 6)
+    cluster.commit(register(epoch))
+    await trio.sleep(0.25)
+    assert await cluster.sent() == ""
+    cluster.commit(register())
+    await trio.sleep(0.06)
+    assert await cluster.sent() == "U2 L2"
+
+
+@pytest.mark.parametrize(("limit", "value"), [("QUEUED_REQUESTS_MAX", 6), ("UNSENT_PARTS_MAX", 3)])
+async def test_changes_up_to_a_limit_are_sent_and_more_are_replaced_by_all_metadata(nursery, monkeypatch, limit, value):
+    monkeypatch.setattr(broker_channels, limit, value)
+    cluster = await started(nursery)
+    for count, expected in (3, "L1 U1 L1 U1 L1 U1"), (4, "U2 L2"):
+        for _ in range(count):
+            cluster.channels.publish_delta(*cluster.commit(SHRINK))
+        assert await cluster.sent() == expected
+
+
+async def test_deleted_and_moved_replicas_count_as_undeleted_until_the_broker_responds(nursery):
+    cluster = await started(nursery)
+    cluster.is_responding = trio.Event()
+    moved = PartitionChangeRecord(topic_id=topic_id(1), partition_id=0, replicas=[0], isr=[0])
+    for each in (moved, RemoveTopicRecord(topic_id=topic_id(2))):
+        cluster.channels.publish_delta(*cluster.commit(each))
+    await wait_all_tasks_blocked()
+    undeleted = [list(cluster.channels.undeleted_replicas(cluster.image, each)) for each in (1, 2)]
+    assert undeleted == [[("u", 0, topic_id(2)), ("t", 0, topic_id(1))], []]
+    cluster.is_responding.set()
+    assert (await cluster.sent(), list(cluster.channels.undeleted_replicas(cluster.image, 1))) == ("U1 S S U1", [])
+
+
+@pytest.mark.parametrize(("error", "partition_errors", "warnings"), [(0, [0], 0), (11, [], 1), (0, [0, 56, 56], 2)])
+async def test_each_error_in_a_response_is_logged_and_not_retried(nursery, caplog, error, partition_errors, warnings):
+    cluster = await started(nursery)
+    results = [led.LeaderAndIsrPartitionError(error_code=each) for each in partition_errors]
+    cluster.leader_and_isr = led.LeaderAndIsrResponseData(
+        error, topics=[led.LeaderAndIsrTopicError(topic_id(1), results)]
+    )
+    cluster.channels.publish_delta(*cluster.commit(SHRINK))
+    assert (await cluster.sent(), [each.levelname for each in caplog.records]) == ("L1 U1", ["WARNING"] * warnings)
