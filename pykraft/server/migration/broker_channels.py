@@ -309,7 +309,7 @@ class BrokerChannels:
                 version, response_class = _FORMS[type(request)]
                 with trio.fail_after(self._request_timeout_ms / 1000):
                     response = await connection.ask(request, version, response_class)
-                _log_errors(channel.broker_id, response)
+                _log_errors(channel.broker_id, request, response)
                 self._forget_deletions(channel.broker_id, request)
                 if channel.queue and channel.queue[0] is request:
                     channel.queue.popleft()
@@ -344,12 +344,14 @@ _FORMS: Final[dict[type[ControlRequest], tuple[int, type[ControlResponse]]]] = {
 """The version in which each request is sent, and its response."""
 
 
-def _log_errors(broker_id: int, body: ControlResponse) -> None:
+def _log_errors(broker_id: int, request: ControlRequest, body: ControlResponse) -> None:
     api = type(body).__name__.removesuffix("ResponseData")
     if body.error_code:
         log.warning("Broker %d rejected %s: %s", broker_id, api, error_name(body.error_code))
-    for topic in body.topics if isinstance(body, LeaderAndIsrResponseData) else ():
-        for partition in topic.partition_errors:
-            if partition.error_code:
-                error = error_name(partition.error_code)
-                log.warning("Broker %d: %s of partition %d: %s", broker_id, api, partition.partition_index, error)
+    if isinstance(request, LeaderAndIsrRequestData) and isinstance(body, LeaderAndIsrResponseData):
+        names = {each.topic_id: each.topic_name for each in request.topic_states}
+        for topic in body.topics:
+            for each in topic.partition_errors:
+                if each.error_code:
+                    name = f"{names.get(topic.topic_id, 'an unknown topic')}-{each.partition_index}"
+                    log.warning("Broker %d: %s of partition %s: %s", broker_id, api, name, error_name(each.error_code))
