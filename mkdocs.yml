@@ -62,7 +62,7 @@ nav:
       - Test an application: tutorials/application.md
   - Test:
       - A cluster without Java: cluster.md
-      - An application on a bad day: chaos.md
+      - Chaos runs of an application: chaos.md
       - Test with a controller: testing.md
       - Sharing a process with your tests: test-process.md
       - Migration tests: migration-testing.md
