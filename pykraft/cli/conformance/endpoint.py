@@ -28,7 +28,7 @@ def add_endpoint(parser: argparse.ArgumentParser) -> None:
     )
     parser.epilog = (
         "example: pykraft conformance endpoint --bootstrap-server 127.0.0.1:9092\n"
-        "Exit code: 0 without a failure, 1 with one, 2 when the run was interrupted or compared nothing."
+        "Exit code: 0 without a failure, 1 with one, 2 when the run was interrupted or could not compare a group."
     )
     option = parser.add_argument
     option("--bootstrap-server", required=True, metavar="HOST:PORT,…", help="a broker of the target",

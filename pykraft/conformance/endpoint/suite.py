@@ -98,8 +98,13 @@ def run_endpoint(target: Target, plan: Plan, output: Output, arguments: Sequence
         known.listed = {id_: note for id_, note in known.listed.items() if not run.has_looked_for(id_)}
         known.write(output.known_failures, made.cases)
     code, missed = exit_code(made), plan.groups - run.compared_groups
-    if not code and missed and (plan.cases or missed == plan.groups):
-        raise TargetError(f'nothing of {", ".join(sorted(missed))} was compared: the lines "Not compared" say why')
+    if not plan.cases and missed != plan.groups:
+        missed &= run.offered_groups
+    if not code and missed:
+        raise TargetError(
+            f'nothing of {", ".join(sorted(missed))} could be compared: the lines "Not compared" say why.'
+            " To test the rest, leave out each of these groups with --skip"
+        )
     return code
 
 
@@ -141,7 +146,21 @@ class _Run:
 
     @property
     def compared_groups(self) -> set[str]:
-        return {APIS[key].group for key in self._search.tally.compared}
+        """The groups with a compared request. One that the target denies does not count, even if a part got through."""
+        return {APIS[key].group for key in self._search.tally.compared} - self._denied_groups
+
+    @property
+    def offered_groups(self) -> set[str]:
+        """The groups for whose episodes the target has the APIs, whether or not it lets the run use them."""
+        usable = (each for each in self._plan.themes if self._search.offered.keys() >= set(each.needs))
+        own = {api.group for key, api in APIS.items() if key in self._search.offered}
+        return {each.groups.split()[0] for each in usable} & own | self._denied_groups
+
+    @property
+    def _denied_groups(self) -> set[str]:
+        # Kafka 3 lists the APIs of KIP-848 but responds with UNSUPPORTED_VERSION, which is no denial.
+        reasons = self._clusters.target.switched_off
+        return {api.group for key, api in APIS.items() if reasons.get(key, "").endswith("AUTHORIZATION_FAILED")}
 
     def has_looked_for(self, id_: str) -> bool:
         """Return whether a whole run has compared the group of a selected cause."""

@@ -74,3 +74,13 @@ def test_an_api_with_a_skipped_cause_does_not_pass(tmp_path, capsys):
     assert (code, [each.verdict for each in report.cases if each.id == "E-REC-Fetch"]) == (0, ["skip"])
     assert "E-REC-3FE1A" in report.notes[-1]
     assert "no difference" not in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(("skipped", "expected"), [((), 2), (("E-OFF", "E-GRP", "E-CON", "E-TXN"), 0)])
+def test_a_run_without_case_passes_only_if_what_is_denied_is_skipped(tmp_path, skipped, expected):
+    acl = {"resource_type": 3, "resource_name": "*", "resource_pattern_type": 3, "principal": "User:*", "host": "*"}
+    skips = [word for each in ("E-REC", *skipped) for word in ("--skip", each)]
+    with cluster(1, authorizer=True) as target, closing(Side(target.bootstrap_servers, is_kafka=False)) as side:
+        side.exchange(message(K.CREATE_ACLS, creations=[acl | {"operation": 2, "permission_type": 2}]), 3)
+        code, _ = run(tmp_path, target.bootstrap_servers, *SHORT, *skips)
+    assert code == expected
