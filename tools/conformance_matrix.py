@@ -116,7 +116,7 @@ def migrating_controller(lab: Lab, column: Column) -> list[str]:
             await Znodes(port).write({paths.CLUSTER_ID: {"version": "1", "id": cluster_id}})
 
     trio.run(write_cluster_id)
-    options = ["--zookeeper", zookeeper, "--cluster-id", cluster_id]
+    options = ["--zookeeper", zookeeper, "--cluster-id", cluster_id, "--disruptive"]
     if column.is_kafka:
         node = lab.kraft_controller(NODE_ID, cluster_id, zookeeper=zookeeper, extra=MIGRATION_SETTINGS)
     else:

@@ -20,7 +20,7 @@ from pykraft.controller.releases import RELEASES
 DIRECTORY: Final = Path(__file__).parents[1] / "docs" / "conformance" / "rules"
 TOPICS: Final = Path(__file__).with_name("conformance_topics.toml")
 GENERATED: Final = "<!-- `python -m tools.conformance_rules` generates this page: do not edit it. -->"
-_LITERAL: Final = re.compile(r"(\b[A-Z]+(?:_[A-Z]+)+\b|\b__\w+|(?<![\w.])[a-z]{2,}(?:\.[a-z]+)+\b|(?<!\S)/[a-z_]+)")
+_LITERAL: Final = re.compile(r"(\b[A-Z]+(?:_[A-Z]+)+\b|\b__\w+|(?<![\w.])[a-z]{2,}(?:\.[a-z]+)+\b|(?<!\S)/[a-z_/-]+)")
 """Errors, internal topics, settings and znodes."""
 _KAFKA_NAME: Final = re.compile(r"(?!KIP-|KAFKA-)[\w.$]+")
 

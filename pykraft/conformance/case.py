@@ -166,6 +166,13 @@ class Case(Generic[T]):
     """Whether the target itself must list `apis`, so that no broker can take the admin requests."""
     symptom: str = ""
     """Words of the row in which a broker case differs with its mutant."""
+    deposes: bool = False
+    """Whether the case needs --disruptive besides the flag in `needs`."""
+
+    @property
+    def options(self) -> list[Option]:
+        """All flags that the case needs."""
+        return [each for each in (self.needs, Option.DISRUPTIVE if self.deposes else None) if each is not None]
 
     def applies_to(self, release: Release) -> bool:
         """Return whether the case applies to a controller or broker of this release."""
@@ -198,6 +205,7 @@ class Group(Generic[T]):
         rule: str = "",
         apis: str = "",
         symptom: str = "",
+        deposes: bool = False,
     ) -> Callable[[Check[T]], Check[T]]:
         """Add the decorated function as a case. Raises ValueError for an id that is taken or of another group."""
         if not id.startswith(f"{self.id}-") or any(each.id == id for each in self.cases):
@@ -207,7 +215,7 @@ class Group(Generic[T]):
         def add(check: Check[T]) -> Check[T]:
             case = Case(
                 id, level, title, check, source, mutant, first, last, needs, rule, parse_needs(apis),
-                self.tests_listener, symptom,
+                self.tests_listener, symptom, deposes,
             )  # fmt: skip
             self.cases.append(case)
             return check

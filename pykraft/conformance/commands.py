@@ -25,6 +25,5 @@ def command(case: Case[Any]) -> str:
     if case.level is Level.KAFKA:
         release = _USUAL_RELEASE if case.applies_to(_USUAL_RELEASE) else case.until or case.since
         words += "--release", str(release)
-    if case.needs is not None:
-        words.append(f"{case.needs} {_VALUES.get(case.needs, '')}".rstrip())
+    words += (f"{each} {_VALUES.get(each, '')}".rstrip() for each in case.options)
     return " ".join([*words, target])

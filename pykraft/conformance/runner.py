@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import Any, Final, Protocol, TypeVar
 
+import msgspec
 import trio
 
 from pykraft.common.spelling import nearest
@@ -59,7 +60,7 @@ class Target(Protocol):
     def leader_epoch(self) -> int: ...
 
     def take_exit(self) -> str | None:
-        """Describe, once, an exit of the target's process that no case has caused on purpose or has failed for."""
+        """Describe, once, an exit of the target's process that no case has caused on purpose."""
         ...
 
     def case(self) -> AbstractAsyncContextManager[Iterable[Sent]]:
@@ -107,9 +108,11 @@ class Selection:
             return applicable(case.since, case.until)
         if case.level is Level.KAFKA and self.like_kafka is None:
             return "--like-kafka"
-        if case.needs is not None and case.needs not in self.allowed:
-            return str(case.needs)
-        return None
+        return next((str(each) for each in case.options if each not in self.allowed), None)
+
+    def allows(self, case: Case[Any]) -> bool:
+        """Return whether the case is selected, and all flags that it needs were given."""
+        return self.includes(case) and all(each in self.allowed for each in case.options)
 
     def require(self, groups: Iterable[Group[Any]], listed: Iterable[str] = ()) -> None:
         """Raises SelectionError for an unknown id, also among `listed`, and when no case is selected."""
@@ -177,15 +180,23 @@ async def run(
             found.append(await _run_with_retries(case, target, attempts, strict=selection.strict))
             if found[-1].reason == NO_CONNECTION:
                 found[-1].cause = unreachable = f"{UNREACHABLE} since {_last_cases([*results, *found])}"
-            known.apply(found[-1])
+            else:  # No list excuses the loss of the target, which keeps all later cases from running.
+                known.apply(found[-1])
             if (ended := target.take_exit()) is not None:
-                watcher.exited(
-                    f"The target ended by itself during or before {_last_cases([*results, *found])}: {ended}"
-                )
+                loss = f"target ended by itself during or before {_last_cases([*results, *found])}"
+                watcher.exited(f"The {loss}: {ended}")
+                found[-1] = _failed_by_exit(found[-1], ended, f"the {loss}")
         if found:
             watcher.ends(group, found)
         results += found
     return results
+
+
+def _failed_by_exit(found: Result, ended: str, cause: str) -> Result:
+    """Return the result as a failure, whatever the case's level, its own verdict and the known failures say."""
+    verdict, fields = _judged(FailedError("a running process", ended, "target", cause=cause))
+    fields["rows"] = [*fields["rows"], *found.rows]
+    return msgspec.structs.replace(found, verdict=verdict, reason=None, **fields)
 
 
 def _last_cases(results: Sequence[Result]) -> str:
@@ -204,7 +215,7 @@ async def _run_with_retries(case: Case[T], target: T, attempts: int, *, strict: 
         epoch = target.leader_epoch
         async with _stalls() as stalls:
             found = await _run(case, target)
-        is_deposed = target.leader_epoch != epoch and case.needs is not Option.DISRUPTIVE
+        is_deposed = target.leader_epoch != epoch and Option.DISRUPTIVE not in case.options
         is_disturbed = stalls or is_deposed or found.seconds > target.session_s
         if found.verdict in (Verdict.PASS, Verdict.SKIP) or not is_disturbed:
             break

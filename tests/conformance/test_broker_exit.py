@@ -32,8 +32,9 @@ async def test_an_exit_is_reported_with_the_case_before(tmp_path, capsys):
     async with trio.open_nursery() as nursery:
         process = SimulatedProcess(nursery, str(RELEASE), quiet_s=3)
         async with Broker.started(Settings(process, tmp_path, RELEASE, timeout_s=60)) as broker:
-            await run_suite([group], broker, Selection(), Output(report=path), [])
+            code = await run_suite([group], broker, Selection(), Output(report=path), [])
         nursery.cancel_scope.cancel()
+    assert (code, [each.verdict for each in load(path).cases]) == (1, ["pass", "pass", "fail", "pass"])
     [note] = load(path).notes
     assert "B-END-03; the case before was B-END-02" in note
     assert note in capsys.readouterr().out

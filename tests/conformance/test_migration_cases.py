@@ -65,6 +65,7 @@ def run_cases(
     release: Release,
     chosen: Sequence[str],
     timeout_s: float,
+    allowed: Sequence[Option] = (Option.ZOOKEEPER, Option.DISRUPTIVE),
 ) -> list[Result]:
     """The results of some cases."""
 
@@ -73,10 +74,10 @@ def run_cases(
         yield zookeeper.connect()
 
     async def run_them() -> list[Result]:
-        selection = Selection(run=chosen, like_kafka=release, strict=True, allowed=[Option.ZOOKEEPER])
+        selection = Selection(run=chosen, like_kafka=release, strict=True, allowed=allowed)
         settings = Settings(
             [c.address], cluster_id=c.cluster_id, like_kafka=release, seed=1, timeout_s=timeout_s, quiet_s=0.1,
-            zookeeper=connected, restart=partial(trio.to_thread.run_sync, c.restart), is_selected=selection.includes,
+            zookeeper=connected, restart=partial(trio.to_thread.run_sync, c.restart), is_selected=selection.allows,
         )  # fmt: skip
         return await run([GROUP], await Controller.find(settings), selection)
 
@@ -162,6 +163,16 @@ def test_no_election_is_forced_for_a_case_that_is_not_selected():
     with migrating(zookeeper, RELEASE) as c:
         (result,) = run_cases(c, zookeeper, RELEASE, ["C-MIG-06"], RESPONSE_TIMEOUT_S)
         assert (result.verdict, [each for each in c.journal if each.api == "Vote"]) == (Verdict.PASS, [])
+
+
+def test_without_disruptive_no_election_is_forced_and_the_ability_is_not_claimed():
+    zookeeper = FakeZooKeeper()
+    with migrating(zookeeper, RELEASE) as c:
+        results = run_cases(c, zookeeper, RELEASE, ["C-MIG"], RESPONSE_TIMEOUT_S, [Option.ZOOKEEPER])
+        assert not any(each.api == "Vote" for each in c.journal)
+    others = {each.id: (each.verdict, each.reason) for each in results if each.verdict is not Verdict.PASS}
+    assert others == {f"C-MIG-{number}": (Verdict.SKIP, "--disruptive") for number in range(52, 57)}
+    assert {each.name: each.works for each in abilities(results)}["migrate from ZooKeeper"] is None
 
 
 def test_a_zookeeper_that_holds_a_cluster_is_left_alone():

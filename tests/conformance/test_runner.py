@@ -169,3 +169,13 @@ async def test_a_failure_is_not_blamed_on_a_mutant_that_has_changed_nothing() ->
     changes = Changes(lambda: len(target.tested))
     results = await run([GROUP], target, Selection(strict=True), watcher=changes)
     assert changes.wrongly_blamed(results) == []
+
+
+async def test_no_known_failure_excuses_a_target_that_is_gone() -> None:
+    async def refused(_):
+        raise ConnectionRefusedError("refused")
+
+    group = Group("C-END", "losses")
+    group.case("C-END-01", Level.MUST, "", source="", mutant=MUTANT)(refused)
+    (result,) = await run([group], Nothing(), Selection(), KnownFailures({"C-END-01": "a wrong error code"}))
+    assert result.verdict is Verdict.FAIL

@@ -45,7 +45,7 @@ def add_controller(parser: argparse.ArgumentParser) -> None:
            help="shell command that kills and restarts the leader; adds the durability case")  # fmt: skip
     option("--zookeeper", metavar="HOST:PORT",
            help="the empty ZooKeeper that the controller (3.4 to 3.9) is configured to migrate from; adds the"
-           " migration cases, which write to it and force elections (use with --case C-MIG)")  # fmt: skip
+           " migration cases, which write to it (use with --case C-MIG and --disruptive)")  # fmt: skip
     add_run_options(parser, "C-REG", RESPONSE_TIMEOUT_S, QUIET_PERIOD_S)
     parser.set_defaults(func=in_trio(_test_controller))
 
@@ -64,7 +64,7 @@ async def _test_controller(options: argparse.Namespace) -> int:
         and partial(trio.run_process, options.restart_command, shell=True, stdout=sys.stderr),
         security=client_security(options),
         zookeeper=options.zookeeper and partial(open_zookeeper, ZooKeeperConfig(connect=options.zookeeper)),
-        is_selected=selected.includes,
+        is_selected=selected.allows,
     )
     flags = (
         "--bootstrap-controller",

@@ -301,7 +301,7 @@ class Broker:
             self._versions = self.client.versions or self._versions
 
     def take_exit(self) -> str | None:
-        """Describe, once, an exit that no case has waited for or failed for. The next case starts the broker again."""
+        """Describe, once, an exit that no case has waited for. The next case starts the broker again."""
         self._note_exit()
         ended, self._exit = self._exit, None
         return ended

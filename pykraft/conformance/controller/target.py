@@ -105,7 +105,7 @@ class Settings:
     brokers: Sequence[str] = ()
     """Brokers of the cluster, through one of which topics are created."""
     is_selected: Callable[[Case[Any]], bool] = lambda _: True
-    """Says whether a case is part of the run. A migration takes a step that deposes the controller only then."""
+    """Says whether a case is selected and has its flags. A migration deposes the controller only for such a case."""
 
 
 class Controller:

@@ -24,8 +24,6 @@ class Step(NamedTuple):
     case: Case[Controller]
     check: Check
     seed: Seed | None
-    deposes: bool
-    """Whether the step forces an election or takes the claim on ZooKeeper. It then runs only if it is selected."""
 
 
 STEPS: Final[list[Step]] = []
@@ -37,7 +35,7 @@ async def migrate(controller: Controller) -> Failures:
     if controller.release.advertises_migration_readiness and not controller.is_migrating:
         raise SkippedError("this controller runs without zookeeper.metadata.migration.enable")
     steps = [each for each in STEPS if each.case.applies_to(controller.release)]
-    steps = [each for each in steps if not each.deposes or controller.settings.is_selected(each.case)]
+    steps = [each for each in steps if not each.case.deposes or controller.settings.is_selected(each.case)]
     failures: dict[str, FailedError | SkippedError | None] = {}
     end: FailedError | SkippedError | None = None
     async with controller.settings.zookeeper() as zookeeper, trio.open_nursery() as nursery:
@@ -65,9 +63,8 @@ MIGRATION: Final = Observation(migrate, only_once=True)
 
 
 def step(
-    case_id: str, level: Level, title: str, *, sends: str = "", seed: Seed | None = None, deposes: bool = False,
-    **options: Any,
-) -> Callable[[Check], Check]:  # fmt: skip
+    case_id: str, level: Level, title: str, *, sends: str = "", seed: Seed | None = None, **options: Any
+) -> Callable[[Check], Check]:
     """Add the decorated function as a case, and as the next step. It `sends` APIs besides those of the takeover."""
     options.setdefault("apis", f"{TAKEOVER_APIS}, {sends}")
 
@@ -76,7 +73,7 @@ def step(
             await MIGRATION.check(controller, case_id)
 
         GROUP.case(case_id, level, title, until="3.9", needs=Option.ZOOKEEPER, **options)(check)
-        STEPS.append(Step(GROUP.cases[-1], run_step, seed, deposes))
+        STEPS.append(Step(GROUP.cases[-1], run_step, seed))
         return run_step
 
     return add
