@@ -322,3 +322,8 @@ def test_a_restarted_follower_replaces_only_its_own_session(alone):
     for each in clients:
         each.fetch({0: 0})
     assert list(cache.sessions) == [each.id for each in clients[1:]]
+
+
+def test_a_topic_with_the_producers_compression_is_served_to_old_consumers(alone):
+    write(alone[0])
+    assert sizes(Client(alone, Fetcher(9)).fetch({0: 0})) == [(0, SIZE)]

@@ -61,6 +61,7 @@ INVALID = {
     "compressed offsets with a gap": (batch(gzip.compress(WITH_GAP), 2, 1), {}, E.UNKNOWN_SERVER_ERROR),
     "gzip that is cut off": (batch(gzip.compress(TWO)[:-1], 2, 1), {}, E.UNKNOWN_SERVER_ERROR),
     "a transaction without a producer": (batch(TWO, 2, 0x10), TO_GZIP, E.UNKNOWN_SERVER_ERROR),
+    "a negative producer without an epoch": (batch(TWO, 2, producer=(-2, -1, 0)), TO_GZIP, E.UNKNOWN_SERVER_ERROR),
     "a producer without an epoch": (batch(TWO, 2, producer=(0, -1, 0)), TO_GZIP, E.UNKNOWN_SERVER_ERROR),
 }  # fmt: skip
 
@@ -286,3 +287,10 @@ def test_the_fast_check_rejects_a_negative_length_in_any_field():
     assert summarize(good, 1) == (0, 0, False)
     for at in (0, 4, 12, 13):  # The lengths of the record and its key, the number of headers, a header's key.
         assert summarize(good[:at] + bytes([good[at] + 1]) + good[at + 1 :], 1) is None
+
+
+@pytest.mark.parametrize("codec", Compression)
+@pytest.mark.parametrize("target", Compression)
+def test_the_topics_codec_replaces_the_producers_and_its_claim_of_a_log_append_time(codec, target):
+    data = batch(compression.compress(codec, TWO), 2, codec | 0x18, producer=(0, 0, 0))
+    assert read_header(validate(data, LogConfig(compression=target), "t-0", NOW_MS)).attributes == target | 0x10

@@ -110,3 +110,9 @@ def test_the_producer_that_was_idle_longest_and_the_oldest_verification_are_forg
     waiting = [producers.begin_verification(each, 1, 0, bumps_epoch=False) for each in range(3)]
     assert list(producers.by_id) == [0, 2]
     assert [producers.is_current(*each) for each in enumerate(waiting)] == [False, True, True]
+
+
+@pytest.mark.parametrize("attributes", [0x01, 0x08, 0x40])
+def test_other_attributes_make_a_batch_neither_transactional_nor_a_marker(attributes):
+    other = batch_of(record(0, b"v"), 1, 0, attributes=attributes, producer=(0, 1, 1))
+    assert (check(log_of(data(0)), other), check(log_of(other), idempotent(2))) == ("INVALID_TXN_STATE", None)

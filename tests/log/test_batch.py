@@ -413,3 +413,19 @@ def test_a_change_of_any_byte_around_the_values_is_refused(is_control):
             changed[at] ^= change
             with pytest.raises(CorruptBatchError):
                 decode_batch(with_crc(changed))
+
+
+def test_the_bytes_behind_the_last_control_record_are_counted():
+    data = bytearray(LEADER_CHANGE + bytes(3))
+    struct.pack_into(">i", data, 8, len(data) - 12)
+    with pytest.raises(CorruptBatchError) as caught:
+        decode_batch(with_crc(data))
+    assert caught.value.reason.split()[0] == "3"
+
+
+@pytest.mark.parametrize("size", [9, 200])
+def test_most_records_of_one_size_are_read_in_runs(monkeypatch, size):
+    count_alike, counted = log_batch._count_alike, []
+    monkeypatch.setattr(log_batch, "_count_alike", lambda *each: counted.append(count_alike(*each)) or counted[-1])
+    assert decode_batch(batch(0, values := [bytes(size)] * 192)).values == values
+    assert counted == [63, 63, 63]

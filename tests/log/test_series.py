@@ -70,7 +70,7 @@ def test_a_series_leaves_24_no_ops_to_the_check_of_runs(no_ops, count):
     ],
 )
 def test_a_run_has_3_to_512_batches_with_ascending_times_in_one_hour(times_ms, count):
-    before, run = batch(6, [b"other"]), b"".join(series([NO_OP] * len(times_ms), times_ms))
+    before, run = batch(6, [bytes(5000)]), b"".join(series([NO_OP] * len(times_ms), times_ms))
     assert run_length(before + run, len(before)) == count
     assert [(offset, time_ms) for offset, _, time_ms in run_rows(run)] == list(enumerate(times_ms, 7))
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from contextlib import nullcontext
 
 import pytest
 
@@ -24,6 +25,7 @@ from pykraft.migration.operations import (
     transaction_result,
 )
 from pykraft.migration.states import EMPTY, ZkMigrationLeadershipState
+from pykraft.server.migration import fenced_writes
 from pykraft.server.migration.fenced_writes import FencedError, MigrationChangedError, MigrationZooKeeper
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.errors import ConnectionLossError, RequestFailedError, RequestTooLargeError, ZkCode
@@ -565,3 +567,14 @@ async def test_a_fenced_write_names_the_kind_of_the_new_controller(server, zooke
     )
     with pytest.raises(FencedError, match=named):
         await zookeeper.write([], state, store=True)
+
+
+@pytest.mark.parametrize("code", [ZkCode.NODE_EXISTS, ZkCode.NO_AUTH, ZkCode.INVALID_ACL])
+async def test_only_a_lost_race_to_create_migration_is_tried_again(server, zookeeper, monkeypatch, code):
+    async def lose_race(port, path, data):
+        make(server, {path: LEADER.encode()})
+        raise RequestFailedError(code, "creating", path)
+
+    monkeypatch.setattr(fenced_writes, "make_path", lose_race)
+    with nullcontext() if code is ZkCode.NODE_EXISTS else pytest.raises(RequestFailedError):
+        assert (await zookeeper.read_migration_state()).kraft_controller_id == KRAFT_ID

@@ -138,3 +138,13 @@ async def test_a_copied_topic_that_zookeeper_has_marked_is_deleted(autojump_cloc
     await c.until_written()
     assert (c.image.topics_by_name, server.get_children(paths.BROKER_TOPICS)) == ({}, [])
     assert emitted(c, "kafka_problem_avoided", "subject") == [], "Kafka does not reconcile in dual write"
+
+
+async def test_a_write_is_tried_100_ms_after_zookeeper_is_back_however_long_the_backoff_is(autojump_clock, c, server):
+    server.stop()
+    await c.write(SET)
+    await trio.sleep(30)
+    server.start()
+    for time_s, is_writing in (0.0995, True), (0.001, False):
+        await trio.sleep(time_s)
+        assert c.runner.is_writing is is_writing
