@@ -15,6 +15,7 @@ from pykraft.protocol.records.begin_transaction_record import BeginTransactionRe
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.producer_ids_record import ProducerIdsRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
+from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 from tests.log_tools.disks import messages, write_offsets, write_replica, write_segment
 from tests.log_tools.logs import Log, change, config, objects, topic, topic_id
@@ -154,6 +155,65 @@ def test_a_future_copy_replaces_a_replica_only_when_that_is_known_to_be_lost(log
     assert "broker 1" in refusal(capsys, "c", "b1-second", "b2")
     found, _, state = recovered(capsys, "c", "b1-second", "b2", "--lost-broker=1")
     assert (state.isr, found["future_replicas"]) == ((1,), [str(future)])
+
+
+@pytest.mark.parametrize(("gapped", "whole_end"), [("future", 8), ("current", 8), ("current", 9)])
+def test_a_move_does_not_end_with_a_gap_that_the_other_copy_fills(gapped, whole_end, log, tmp_path, capsys):
+    copies = {"current": replica(tmp_path, 1, 0, whole_end), "future": future_replica(tmp_path, whole_end)}
+    write_segment(copies[gapped], 0, messages(4, 0)), write_segment(copies[gapped], 6, messages(9, 0)[6:])
+    other, inputs = replica(tmp_path, 2, 0, 2), ("c", "b1", "b1-second", "b2")
+    if whole_end < 9:
+        assert "lacks the offsets 4 to 5" in refusal(capsys, *inputs)
+        write_segment(other, 0, messages(9, 0))
+    found, _, state = recovered(capsys, *inputs)
+    assert str(copies[gapped]) in found["surplus_replicas"] + found["damaged_replicas"]
+    assert (state.isr, len(found["future_replicas"])) == (((2,), 0) if whole_end < 9 else ((1,), 1))
+
+
+def test_of_two_replicas_with_gaps_none_is_given_up_that_has_what_the_other_lacks(log, tmp_path, capsys):
+    one, two = replica(tmp_path, 1, 0, 2), replica(tmp_path, 2, 0, 6)
+    write_segment(one, 4, messages(9, 0)[4:]), write_segment(two, 8, messages(9, 0)[8:])
+    assert "lacks the offsets 6 to 7" in refusal(capsys, "c", "b1", "b2")
+    write_segment(two, 0, messages(1, 0)), write_segment(two, 5, messages(8, 0)[5:])
+    assert recovered(capsys, "c", "b1", "b2")[0]["damaged_replicas"] == [str(two)]
+
+
+def test_a_future_copy_with_messages_is_not_left_unchecked(log, tmp_path, capsys):
+    future_replica(tmp_path, 6)
+    assert "Name all log.dirs of broker 1" in refusal(capsys, "c", "b1-second", "--lost-broker=2")
+
+
+@pytest.mark.parametrize("current", ["of a deleted topic", "without a topic id", "without a segment"])
+def test_a_future_copy_replaces_a_directory_that_is_no_replica(current, tmp_path, capsys):
+    log = new_log(tmp_path / "c")
+    log.add(TopicRecord("a", topic_id("old")), RemoveTopicRecord(topic_id("old")), *topic("a", [1]))
+    data, future = node(tmp_path / "b1", 1), future_replica(tmp_path, 6)
+    old = write_replica(data, "a-0", topic_id("old" if "deleted" in current else "a"), messages(2, 0), [(0, 0)])
+    if "without" in current:
+        (old / ("partition.metadata" if "id" in current else f"{0:020}.log")).unlink()
+    found, _, _ = recovered(capsys, "c", "b1", "b1-second", "--lost-broker=1")
+    assert (found["surplus_replicas"], found["future_replicas"]) == ([str(old)], [str(future)])
+
+
+def test_a_future_copy_of_a_topic_that_was_created_again_is_left_to_the_operator(log, tmp_path, capsys):
+    write_replica(node(tmp_path / "b1", 1), "a-0", topic_id("again"), messages(3, 0), [(0, 0)])
+    future_replica(tmp_path, 6)
+    assert "Move the directories of the deleted topic" in refusal(capsys, "c", "b1", "b1-second", "--lost-broker=2")
+
+
+def test_a_future_copy_does_not_bring_deleted_messages_back(log, tmp_path, capsys):
+    write_offsets(replica(tmp_path, 1, 0, 5).parent / "log-start-offset-checkpoint", {("a", 0): 3})
+    future_replica(tmp_path, 6)
+    found, _, _ = recovered(capsys, "c", "b1", "b1-second", "--lost-broker=2")
+    assert found["deletions"] == [{"topic": "a", "partition": 0, "offset": 3}]
+
+
+def test_the_log_names_the_directory_of_the_checked_copy(log, tmp_path, capsys):
+    """Kafka would load a future copy in the directory that the log names, which is not among the inputs."""
+    write_meta_properties(replica(tmp_path, 1, 0, 5).parent, MetaProperties(CLUSTER_ID, 1, b"3" * 16))
+    replica(tmp_path, 2, 0, 5)
+    state = recovered(capsys, "c", "b1", "b2")[2]
+    assert (state.isr, state.directories) == ((1, 2), (b"3" * 16, DIRECTORIES[1]))
 
 
 def test_reading_shows_progress_and_takes_constant_memory(tmp_path):

@@ -61,6 +61,7 @@ def read_disks(metas: Mapping[Path, MetaProperties], progress: Progress | None) 
             elif each.checkpoint.exists():
                 found.emptied[each.checkpoint] = each.broker
             found.replicas += each.replicas(on_bytes)
+            found.without_segments |= each.without_segments()
     except (OSError, LogStateError) as error:
         raise RecoveryError(
             f"a replica cannot be read: {error}. Repair that, or give the replica up: move its directory out of the"
@@ -110,6 +111,11 @@ class _LogDirectory:
                 end_offset=max(deleted_before, end.offset),
                 gap=end.gap if end.gap and end.gap.start >= self._cleaned.get(partition, 0) else None,
             )  # fmt: skip
+
+    def without_segments(self) -> dict[tuple[int, str, int], Path]:
+        return {
+            (self.broker, *partition): each for each, partition in self._partitions.items() if not segments_in(each)
+        }
 
     def _recovery_point(self, directory: Path) -> int | None:
         return None if self._is_clean else self._recovery_points.get(self._partitions[directory], 0)

@@ -87,7 +87,7 @@ def steps(found: Recovery) -> Iterator[str]:
     if found.disks.surplus_replicas:
         yield (
             "Move these directories out of the log.dirs. Their brokers were moving a replica between two log.dirs, and"
-            f" the other copy has all their messages: {shlex.join(found.disks.surplus_replicas)}"
+            f" these copies are not needed: {shlex.join(found.disks.surplus_replicas)}"
         )
     if found.disks.future_replicas:
         yield (

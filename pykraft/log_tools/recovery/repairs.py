@@ -126,7 +126,7 @@ def repairs(
             raise RecoveryError("the partitions are still in ZooKeeper, where no ISR is repaired: omit --lost-broker")
         # The metadata is still to come, and Kafka does not replay a producer id below an earlier one.
         return [encode_record(NoOpRecord(), 0)], Report()
-    plan = _Plan(image, disks, lost)
+    plan = _Plan(image, disks, lost, deleted)
     plan.skip_producer_ids()
     plan.restore(deleted)
     plan.repair_partitions()
@@ -138,7 +138,7 @@ def repairs(
 class _Plan:
     """Collects the records and the report of one recovery."""
 
-    def __init__(self, image: MetadataImage, disks: Disks, lost: Collection[int]) -> None:
+    def __init__(self, image: MetadataImage, disks: Disks, lost: Collection[int], deleted: Collection[Uuid]) -> None:
         self._image, self._disks, self._lost = image, disks, {*lost}
         states = (state for topic in image.topics_by_id.values() for state in topic.partitions.values())
         brokers = {*image.brokers, *disks.directory_ids, *(each for state in states for each in state.replicas)}
@@ -149,11 +149,16 @@ class _Plan:
         self.values: list[bytes] = []
         self.report = Report(len(disks.replicas), sorted(self._lost), sorted(self._unnamed))
         named = {each for each in brokers - self._unnamed if self._registered_directories(each)}
-        self._replicas, surplus = end_moves(disks.replicas, named | self._lost)
+        self._replicas, surplus, unmatched = end_moves(disks.replicas, named | self._lost, deleted)
+        self._surplus = defaultdict[tuple[Uuid | None, int], list[Replica]](list)
+        for each in surplus:
+            self._surplus[each.topic_id, each.partition].append(each)
         self.report.surplus_replicas = [str(each.directory) for each in surplus]
         self._restored: set[Partition] = set()
         self._undecided: dict[Partition, set[int]] = {}
         """The partitions without a safe leader, each with the brokers whose replicas would decide."""
+        for each in unmatched:
+            self._undecided.setdefault(Partition(each.topic, each.partition), set()).add(each.broker)
         self._endangered: set[str] = set()
         """The topics in which an unclean election could choose a replica that lacks messages."""
 
@@ -273,17 +278,15 @@ class _Plan:
             return [*replicas]
         found = [*replicas]
         for each in replicas:
-            if (gap := each.gap) and (
-                others := [one for one in found if one.gap != gap and one.end_offset > gap.start]
-            ):
+            if (gap := each.gap) and (others := [one for one in found if one.fills(gap)]):
                 if best_replica(state, [each, *others]).end != (other := best_replica(state, others)).end:
-                    raise RecoveryError(
-                        f"no replica of {key} has all messages: {each.directory} lacks the offsets {gap.start} to"
-                        f" {gap.stop - 1}, and {other.directory} ends before {other.end_offset}. Save the messages of"
-                        " one, and move its directory out of the log.dirs"
-                    )
+                    raise _none_is_whole(each, gap, f"{other.directory} ends before {other.end_offset}")
                 found.remove(each)
                 self.report.damaged_replicas.append(str(each.directory))
+        for each in found:  # No step may remove the only copy of what a remaining replica lacks.
+            for other in (*replicas, *self._surplus[each.topic_id, each.partition]):
+                if each.gap and other.fills(each.gap):
+                    raise _none_is_whole(each, each.gap, f"{other.directory} lacks others")
         return found
 
     def _checked(
@@ -300,9 +303,17 @@ class _Plan:
         is_behind = any(each.start_offset < start for each in complete.values())
         if is_behind and "delete" in configs.get("cleanup.policy", "delete"):
             self.report.deletions.append(Deletion(key.topic, key.partition, start))
-        if (electable := _electable(state)) and electable <= complete.keys():
-            return state
         directories = dict(zip(state.replicas, state.all_directories(), strict=True))
+        # Kafka would replace a checked replica by a future copy in the directory that the log names.
+        moved = {
+            each.broker: each.directory_id
+            for each in replicas
+            if each.directory_id not in _NO_DIRECTORY
+            and directories.get(each.broker, DIRECTORY_UNASSIGNED) not in (each.directory_id, *_NO_DIRECTORY)
+        }
+        directories |= moved
+        if (electable := _electable(state)) and electable <= complete.keys():
+            return replace(state, directories=tuple(directories.values())) if moved else state
         if best.broker not in directories or best.directory_id not in _NO_DIRECTORY:
             directories[best.broker] = best.directory_id
         self.report.repaired_partitions.append(RepairedPartition(key.topic, key.partition, best.broker, state.isr))
@@ -338,8 +349,19 @@ class _Plan:
                 self.report.suspended_configs.append(SuspendedConfig(kind, resource.name, value and "true"))
 
     def list_future_replicas(self) -> None:
-        futures = (str(each.directory) for each in self._replicas if each.is_future)
-        self.report.future_replicas = [each for each in futures if each not in self.report.damaged_replicas]
+        for each in self._replicas:
+            if each.is_future and str(each.directory) not in self.report.damaged_replicas:
+                self.report.future_replicas.append(str(each.directory))
+                if namesake := self._disks.without_segments.get(each.place):
+                    self.report.surplus_replicas.append(str(namesake))
+
+
+def _none_is_whole(replica: Replica, gap: range, other: str) -> RecoveryError:
+    return RecoveryError(
+        f"no replica of {replica.topic}-{replica.partition} has all messages: {replica.directory} lacks the offsets"
+        f" {gap.start} to {gap.stop - 1}, and {other}. Save the messages of one, and move its directory out of the"
+        " log.dirs"
+    )
 
 
 def _is_true(value: str | None) -> bool:

@@ -48,6 +48,11 @@ class Replica(NamedTuple):
         return self.directory.name.endswith("-future")
 
     @property
+    def place(self) -> tuple[int, str, int]:
+        """The broker, topic and partition. Kafka does not start with two current directories of one place."""
+        return self.broker, self.topic, self.partition
+
+    @property
     def has_messages(self) -> bool:
         return self.end_offset > self.start_offset
 
@@ -69,40 +74,71 @@ class Replica(NamedTuple):
             return self.epoch_at(self.start_offset) >= epoch
         return self.epoch_at(end - 1) == epoch
 
+    def fills(self, gap: range) -> bool:
+        """Return whether this replica reaches into the gap of another, and has not lost all of those offsets too."""
+        end = min(gap.stop, self.end_offset)
+        return end > gap.start and not (self.gap and self.gap.start <= gap.start and end <= self.gap.stop)
+
 
 class Disks(msgspec.Struct):
     """The replicas in the named log directories, and the ids of those directories by broker.
 
     `emptied` has the broker of each checkpoint file whose directory has none of the partitions that the file lists.
+    `without_segments` has the partitions' directories that hold no replica, by broker, topic and partition.
     """
 
     replicas: list[Replica] = []
     directory_ids: dict[int, set[Uuid]] = {}
     emptied: dict[Path, int] = {}
+    without_segments: dict[tuple[int, str, int], Path] = {}
 
 
-def end_moves(replicas: Collection[Replica], brokers: Container[int]) -> tuple[list[Replica], list[Replica]]:
-    """Return the replicas that the brokers are to load, and the other copies of replicas that were being moved.
+class Moves(NamedTuple):
+    """The replicas that the brokers are to load, and the `surplus` copies of those that were being moved.
+
+    An `unmatched` future copy belongs to a replica that may be in a directory which is not named.
+    """
+
+    kept: list[Replica]
+    surplus: list[Replica]
+    unmatched: list[Replica]
+
+
+def end_moves(replicas: Collection[Replica], brokers: Container[int], deleted: Container[Uuid]) -> Moves:
+    """Choose one copy of each replica that was being moved. `deleted` has the ids of deleted topics.
 
     Kafka replaces a replica by its future copy if the metadata names the copy's directory, even if the copy is behind.
     So only the more advanced of the two may stay. A future copy counts by itself only on `brokers`, which have no
-    further directory.
+    further directory. Copies of two topics that may both exist are both kept, for the operator to decide.
     """
-    kept = [each for each in replicas if not each.is_future]
-    places = {(each.broker, each.topic, each.partition): at for at, each in enumerate(kept)}
-    surplus = []
+
+    def is_live(each: Replica) -> bool:
+        return each.topic_id is not None and each.topic_id not in deleted
+
+    kept, surplus, unmatched = moves = Moves([each for each in replicas if not each.is_future], [], [])
+    places = {each.place: at for at, each in enumerate(kept)}
     for future in (each for each in replicas if each.is_future):
-        key = future.broker, future.topic, future.partition
-        if key not in places:
+        if (at := places.get(future.place)) is None:
             if future.broker in brokers:
-                places[key] = len(kept)
+                places[future.place] = len(kept)
                 kept.append(future)
-        elif future.topic_id == (other := kept[places[key]]).topic_id and future.continues(other):
-            kept[places[key]] = future
+            elif is_live(future) and future.has_messages:
+                unmatched.append(future)
+        elif (other := kept[at]).topic_id == future.topic_id:
+            is_better = future.continues(other) or (future.end == other.end and other.gap and not future.gap)
+            better, worse = (future, other) if is_better else (other, future)
+            kept[at] = better._replace(deleted_before=max(better.deleted_before, worse.deleted_before))
+            surplus.append(worse)
+        elif not is_live(future):
+            surplus.append(future)
+        elif is_live(other):
+            kept.append(future)
+        elif future.broker in brokers:
+            kept[at] = future
             surplus.append(other)
         else:
-            surplus.append(future)
-    return kept, surplus
+            unmatched.append(future)
+    return moves
 
 
 def best_replica(state: PartitionRegistration, replicas: Collection[Replica]) -> Replica:
@@ -131,7 +167,7 @@ def deleted_before(state: PartitionRegistration, best: Replica, replicas: Iterab
     """Return the offset before which a leader is known to have deleted the messages. Its first segment shows that
     only if the topic `is_local`, without tiered storage."""
     starts = (
-        each.start_offset
+        max(each.start_offset, each.deleted_before)
         if is_local and (each.broker, each.leader_epoch) == (state.leader, state.leader_epoch)
         else each.deleted_before
         for each in replicas
