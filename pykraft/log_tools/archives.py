@@ -1,7 +1,7 @@
 """Unpacks the files of metadata logs from a tar or zip archive, or one compressed file, into a private directory.
 
-Only regular files are created, with mode 600, and only below that directory: no link, device, owner or mode of an
-archive is used. The directory is removed when the process ends.
+Only directories and regular files with mode 600 are created, and only below that directory: no link, device, owner or
+mode of an archive is used. The directory is removed when the process ends.
 """
 
 from __future__ import annotations
@@ -18,11 +18,12 @@ from collections.abc import Callable, Iterator
 from functools import cache
 from importlib import import_module
 from pathlib import Path, PurePosixPath
-from typing import IO, Any, Final
+from typing import IO, Any, Final, NamedTuple
 
 from pykraft.common.user_files import MIB, size_text
 from pykraft.log.files import open_private
 from pykraft.log_tools.errors import NotALogError
+from pykraft.log_tools.origins import set_origin
 
 UNPACKED_BYTES_MAX: Final = 8 * 1024 * MIB
 MEMBERS_MAX: Final = 100_000
@@ -38,8 +39,15 @@ _OTHERS: Final = {
     b"\x04\x22M\x18": "LZ4",
 }
 
-Wanted = Callable[[PurePosixPath, bytes], bool]
-"""Decides by the name and first bytes of a member whether it is unpacked."""
+
+class Wanted(NamedTuple):
+    """Decides which members are unpacked: a `file` by its name and first bytes, and a `directory` by its name.
+
+    A wanted directory is created even if it has no wanted file.
+    """
+
+    file: Callable[[PurePosixPath, bytes], bool]
+    directory: Callable[[PurePosixPath], bool] = lambda _: False
 
 
 def is_archive(head: bytes) -> bool:
@@ -49,7 +57,7 @@ def is_archive(head: bytes) -> bool:
 
 def private_directory() -> Path:
     """Create a directory with mode 700 that is removed when the process ends. Raises OSError."""
-    directory = Path(tempfile.mkdtemp(prefix="pykraft-"))
+    directory = Path(tempfile.mkdtemp(prefix="pykraft-")).resolve()
     atexit.register(shutil.rmtree, directory, ignore_errors=True)
     return directory
 
@@ -69,12 +77,14 @@ def _unpacked(archive: Path, wanted: Wanted, _identity: tuple[int, ...]) -> Path
     with archive.open("rb") as file:
         directory = private_directory()
         try:
-            return _Unpacker(archive, directory / archive.name, wanted).unpack(file)
+            found = _Unpacker(archive, directory / archive.name, wanted).unpack(file)
         except BaseException as error:
             shutil.rmtree(directory, ignore_errors=True)
             if isinstance(error, (*damage, OSError, OverflowError)) and not isinstance(error, NotALogError):
                 raise _refusal(archive, str(error)) from error
             raise
+    set_origin(found, archive)
+    return found
 
 
 def _is_tar(head: bytes) -> bool:
@@ -161,12 +171,19 @@ class _Unpacker:
     def _members(self, members: Iterator[tuple[str, IO[bytes] | None]]) -> Path:
         """Write the wanted members. The content is None for a member that is not a regular file."""
         self._target.mkdir()
+        links = []
         for count, (text, content) in enumerate(members, 1):
             if count > MEMBERS_MAX:
                 raise _refusal(self._archive, f"it has more than {MEMBERS_MAX:,} members")
             name = PurePosixPath(text.lstrip("/"))
             head = b"" if content is None else content.read(HEAD_BYTES)
-            if text.endswith("/") or not self._wanted(name, head):
+            is_directory = text.endswith("/")
+            directory = name if is_directory else name.parent
+            if self._wanted.directory(directory) and ".." not in directory.parts:
+                (self._target / directory).mkdir(parents=True, exist_ok=True)
+            if content is None and not is_directory and self._wanted.directory(name) and ".." not in name.parts:
+                links.append(name)
+            if is_directory or not self._wanted.file(name, head):
                 continue
             if ".." in name.parts:
                 raise _refusal(self._archive, f"{text!r} leads out of the archive")
@@ -175,6 +192,9 @@ class _Unpacker:
             if (self._target / name).exists():
                 raise _refusal(self._archive, f"it has {text!r} twice")
             self._write(self._target / name, head, content)
+        for name in links:  # Beside no wanted file, only the name is that of a wanted directory.
+            if any(each.is_file() for each in (self._target / name.parent).glob("*")):
+                raise _refusal(self._archive, f"{str(name)!r} is a link, so the files of that directory are missing")
         return self._target
 
     def _write(self, path: Path, head: bytes, content: IO[bytes]) -> None:

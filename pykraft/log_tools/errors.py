@@ -7,6 +7,7 @@ from functools import lru_cache
 from pathlib import Path
 
 from pykraft.log.errors import CorruptLogError, LogError
+from pykraft.log_tools.origins import shown_text
 
 log = logging.getLogger(__name__)
 
@@ -46,4 +47,4 @@ class RecordError(LogError):
 @lru_cache(1024)
 def warn_once(text: str) -> None:
     """Log a warning, unless it was logged before: a command may read a log several times."""
-    log.warning("%s", text)
+    log.warning("%s", shown_text(text))

@@ -11,19 +11,28 @@ from pykraft.log.batch import HEADER_SIZE, check_header, read_header
 from pykraft.log.checkpoint import BOOTSTRAP_NAME, DAMAGED_SUFFIX
 from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.errors import CorruptBatchError
-from pykraft.log_tools.archives import HEAD_BYTES, is_archive, unpacked
+from pykraft.log.files import read_state_file
+from pykraft.log.meta_properties import FILE_NAME as META_PROPERTIES
+from pykraft.log.partition_metadata import FILE_NAME as PARTITION_METADATA
+from pykraft.log_tools.archives import HEAD_BYTES, Wanted, is_archive, unpacked
 from pykraft.log_tools.errors import NotALogError, warn_once
+from pykraft.log_tools.origins import is_copy, shown_path
 from pykraft.log_tools.text.source import converted, is_text
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
+from pykraft.protocol.uuids import METADATA_TOPIC_ID, uuid_to_text
 
 SEGMENT_NAME: Final = re.compile(r"(\d{20})\.log")
 CHECKPOINT_NAME: Final = re.compile(r"(\d{20})-(\d{10})\.checkpoint")
+PARTITION_DIRECTORY: Final = re.compile(r"([a-zA-Z0-9._-]+)-([0-9]{1,10})(?:\.[0-9a-f]+-future)?")
+"""Does not match the directories that Kafka has set aside, which end with -delete or -stray."""
+TOPIC_ID_LINE: Final = re.compile(r"^topic_id: (\S+)", re.MULTILINE)
 SEARCHED_DIRECTORIES_MAX: Final = 20_000
 LOGS_SHOWN_MAX: Final = 10
 
 _SNAPSHOT_ID: Final = re.compile(r"(\d{20})-(\d{10})")
+_INDEX_NAME: Final = re.compile(r"\d{20}\.index")
 _STATE_FILES: Final = frozenset(
-    {"meta.properties", "partition.metadata", "quorum-state", "leader-epoch-checkpoint", BOOTSTRAP_NAME}
+    {META_PROPERTIES, PARTITION_METADATA, "quorum-state", "leader-epoch-checkpoint", BOOTSTRAP_NAME}
     # A recovery needs these to tell where a broker's replicas begin and end.
     | {".kafka_cleanshutdown", *(f"{each}-offset-checkpoint" for each in ("recovery-point", "log-start", "cleaner"))}
 )
@@ -73,22 +82,40 @@ def log_root(path: Path) -> Path:
     An archive is unpacked, and `ARCHIVE/DIRECTORY` selects a part of one. The text of a dump is converted to a
     directory. Raises NotALogError, OSError.
     """
-    archive = next((each for each in (path, *path.parents) if each.is_file()), None)
-    if archive is not None and not SEGMENT_NAME.fullmatch(archive.name) and is_archive(_head(archive)):
-        inner = path.relative_to(archive)
-        found = unpacked(archive, _is_wanted) / inner
-        if ".." in inner.parts or not found.exists():
-            raise NotALogError(f"{archive} has no metadata log in {inner}")
-    elif not path.exists():
-        raise NotALogError(f"{path} does not exist")
-    else:
-        found = path
+    found, path = _on_disk(path, Wanted(_is_wanted)), shown_path(path)
     if found.is_dir():
-        return _search(found, path, is_unpacked=found != path)
+        return _search(found, path, is_unpacked=is_copy(found))
     head = _head(found)
     if head.startswith(_MACOS_MAGIC):
         raise NotALogError(f"{path} holds macOS's attributes of another file: name the file without {_MACOS_PREFIX}")
     return converted(found, path) if not _is_batch(head) and _may_be_text(head) and is_text(found) else found
+
+
+def with_replicas(path: Path) -> Path:
+    """Return `path`, or for an archive a private copy that also has all that a recovery reads of a broker's replicas.
+
+    Raises NotALogError, OSError.
+    """
+    if archive := _archive_of(path):  # As a directory, an archive counts once under any name.
+        path = archive.resolve() / path.relative_to(archive)
+    return _on_disk(path, Wanted(_is_of_a_replica, _is_partition_name))
+
+
+def _archive_of(path: Path) -> Path | None:
+    file = next((each for each in (path, *path.parents) if each.is_file()), None)
+    return file if file and not SEGMENT_NAME.fullmatch(file.name) and is_archive(_head(file)) else None
+
+
+def _on_disk(path: Path, wanted: Wanted) -> Path:
+    if (archive := _archive_of(path)) is None:
+        if not path.exists():
+            raise NotALogError(f"{path} does not exist")
+        return path
+    inner = path.relative_to(archive)
+    found = unpacked(archive, wanted) / inner
+    if ".." in inner.parts or not found.exists():
+        raise NotALogError(f"{archive} has no metadata log in {inner}")
+    return found
 
 
 def checkpoint_of(path: Path) -> Checkpoint | None:
@@ -161,11 +188,27 @@ def _is_wanted(name: PurePosixPath, head: bytes) -> bool:
     return name.name in _STATE_FILES or _is_log_name(name.name) or (_is_batch(head) and not _is_left_out(name.name))
 
 
+def _is_of_a_replica(name: PurePosixPath, head: bytes) -> bool:
+    return _is_wanted(name, head) or bool(_INDEX_NAME.fullmatch(name.name))
+
+
+def _is_partition_name(name: PurePosixPath) -> bool:
+    return bool(PARTITION_DIRECTORY.fullmatch(name.name))
+
+
+def _is_of_a_topic(directory: Path) -> bool:
+    """Return whether a directory with segments is a topic's partition, and not a renamed metadata log."""
+    if found := TOPIC_ID_LINE.search(read_state_file(directory / PARTITION_METADATA) or ""):
+        return found[1] != uuid_to_text(METADATA_TOPIC_ID)
+    has_its_name = PARTITION_DIRECTORY.fullmatch(directory.name) or directory.name.endswith(("-delete", "-stray"))
+    return bool(has_its_name) and (directory.parent / META_PROPERTIES).exists()
+
+
 def _search(top: Path, shown: Path, *, is_unpacked: bool) -> Path:
     """Return the only log in or below a directory, which the user knows as `shown`.
 
     A broker's partitions have segments too, so a directory below needs Kafka's name. Only in an archive without one
-    does any directory with segments count, or else its only file.
+    does a directory with segments count that is not known to be a topic's, or else the archive's only file.
     """
     if (top / METADATA_DIRECTORY).is_dir():
         return top / METADATA_DIRECTORY
@@ -182,9 +225,11 @@ def _search(top: Path, shown: Path, *, is_unpacked: bool) -> Path:
             if any(map(_is_log_name, os.listdir(Path(directory, METADATA_DIRECTORY)))):
                 named.append(Path(directory, METADATA_DIRECTORY))
         elif is_unpacked and any(map(_is_log_name, names)):
-            others.append(Path(directory))
+            others += [] if _is_of_a_topic(Path(directory)) else [Path(directory)]
         elif is_unpacked:
-            files += [Path(directory, name) for name in names if name not in _STATE_FILES]
+            files += [
+                Path(directory, name) for name in names if name not in _STATE_FILES and not _INDEX_NAME.fullmatch(name)
+            ]
     found = sorted(named or others or files)
     if not found:
         raise _no_log(shown)

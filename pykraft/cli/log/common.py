@@ -12,6 +12,7 @@ from pathlib import Path
 from pykraft.cli.common import UsageError, command_config_option
 from pykraft.cli.log.points import points_in
 from pykraft.log_tools.archives import private_directory
+from pykraft.log_tools.origins import set_origin
 from pykraft.log_tools.reader import StoredLog
 
 LOG_HELP = (
@@ -29,6 +30,7 @@ def log_path(text: str) -> Path:
     copy = private_directory() / path.name
     with sys.stdin.buffer if text == "-" else path.open("rb") as source, copy.open("xb") as target:
         shutil.copyfileobj(source, target)
+    set_origin(copy, path)
     return copy
 
 

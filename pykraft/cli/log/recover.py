@@ -14,8 +14,11 @@ from pykraft.cli.log.common import log_path, opened, skip_unknown_option
 from pykraft.cli.log.compare import print_copies
 from pykraft.cli.log.edit import NODE_ID_MAX
 from pykraft.cli.progress import Bar
+from pykraft.errors import PykraftError
+from pykraft.log_tools.origins import shown_text
 from pykraft.log_tools.recovery import instructions
-from pykraft.log_tools.recovery.new_log import ConflictError, Identity, Inputs, recover
+from pykraft.log_tools.recovery.new_log import ConflictError, Identity, Inputs, Recovery, recover
+from pykraft.log_tools.recovery.replicas import RecoveryError
 from pykraft.protocol.uuids import uuid_from_text
 
 
@@ -53,14 +56,7 @@ def run_recover(options: argparse.Namespace) -> int:
             uuid_from_text(options.cluster_id)
         except ValueError as error:
             raise UsageError(f"--cluster-id: {error}; copy it from a broker's meta.properties") from None
-    inputs = Inputs.at(options.logs, partial(opened, options), options.lost_broker)
-    try:
-        with Bar("read") as bar:
-            found = recover(inputs, options.to, Identity(options.node_id, options.cluster_id, options.endpoint), bar)
-    except ConflictError as conflict:
-        if not options.json:
-            print_copies(conflict.copies)
-        raise
+    found = _recovered(options)
     losses, steps = [*instructions.losses(found)], [*instructions.steps(found)]
     if options.json:
         fields = msgspec.to_builtins(found)
@@ -81,3 +77,16 @@ def run_recover(options: argparse.Namespace) -> int:
         for number, line in enumerate(lines, 1):
             paint.line((f"  {'-' if tone else f'{number}.'} {line}", tone))
     return DONE
+
+
+def _recovered(options: argparse.Namespace) -> Recovery:
+    try:
+        inputs = Inputs.at(options.logs, partial(opened, options), options.lost_broker)
+        with Bar("read") as bar:
+            return recover(inputs, options.to, Identity(options.node_id, options.cluster_id, options.endpoint), bar)
+    except ConflictError as conflict:
+        if not options.json:
+            print_copies(conflict.copies)
+        raise
+    except (PykraftError, OSError) as error:
+        raise RecoveryError(shown_text(str(error))) from error

@@ -16,16 +16,14 @@ from pykraft.log.files import read_state_file
 from pykraft.log.meta_properties import FILE_NAME as META_PROPERTIES
 from pykraft.log.meta_properties import MetaProperties
 from pykraft.log.partition_metadata import FILE_NAME as PARTITION_METADATA
-from pykraft.log_tools.locate import SEARCHED_DIRECTORIES_MAX
+from pykraft.log_tools.locate import PARTITION_DIRECTORY, SEARCHED_DIRECTORIES_MAX, TOPIC_ID_LINE
+from pykraft.log_tools.origins import shown_path
 from pykraft.log_tools.reader import Progress
 from pykraft.log_tools.recovery.replica_log import epochs_in, log_end, segments_in, segments_to_read
 from pykraft.log_tools.recovery.replicas import Disks, RecoveryError, Replica
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.uuids import Uuid, uuid_from_text
 
-_PARTITION_DIRECTORY: Final = re.compile(r"([a-zA-Z0-9._-]+)-([0-9]{1,10})(?:\.[0-9a-f]+-future)?")
-"""Does not match the directories that Kafka has set aside, which end with -delete or -stray."""
-_TOPIC_ID: Final = re.compile(r"^topic_id: (\S+)", re.MULTILINE)
 _OFFSET_LINE: Final = re.compile(r"(\S+)\s+([0-9]{1,10})\s+(-?[0-9]{1,19})")
 _RECOVERY_POINTS: Final = "recovery-point-offset-checkpoint"
 
@@ -33,6 +31,7 @@ _RECOVERY_POINTS: Final = "recovery-point-offset-checkpoint"
 def data_directories(top: Path) -> Iterator[Path]:
     """Yield the directories with a meta.properties in or below `top`."""
     for _, (directory, below, names) in zip(range(SEARCHED_DIRECTORIES_MAX), os.walk(top), strict=False):
+        below.sort()
         if META_PROPERTIES in names:
             below.clear()
             yield Path(directory)
@@ -59,7 +58,7 @@ def read_disks(metas: Mapping[Path, MetaProperties], progress: Progress | None) 
             if each.is_log_directory:
                 found.directory_ids.setdefault(each.broker, set()).add(each.id)
             elif each.checkpoint.exists():
-                found.emptied[each.checkpoint] = each.broker
+                found.emptied[shown_path(each.checkpoint)] = each.broker
             found.replicas += each.replicas(on_bytes)
             found.without_segments |= each.without_segments()
     except (OSError, LogStateError) as error:
@@ -78,7 +77,7 @@ class _LogDirectory:
         self._partitions = {
             each: (name[1], int(name[2]))
             for each in sorted(path.iterdir())
-            if (name := _PARTITION_DIRECTORY.fullmatch(each.name)) and each.name != METADATA_DIRECTORY and each.is_dir()
+            if (name := PARTITION_DIRECTORY.fullmatch(each.name)) and each.name != METADATA_DIRECTORY and each.is_dir()
         }
         self._epochs = {each: _checkpointed_epochs(each) for each in self._partitions}
         self._is_clean = (path / ".kafka_cleanshutdown").exists()
@@ -105,7 +104,7 @@ class _LogDirectory:
                 epochs.append((end.epoch, end.offset - 1 if epochs else 0))
             deleted_before = self._starts.get(partition, 0)
             yield Replica(
-                directory, self.broker, self.id, *partition, _topic_id(directory), tuple(epochs),
+                shown_path(directory), self.broker, self.id, *partition, _topic_id(directory), tuple(epochs),
                 deleted_before=deleted_before,
                 start_offset=max(deleted_before, int(segments[0].stem)),
                 end_offset=max(deleted_before, end.offset),
@@ -114,7 +113,9 @@ class _LogDirectory:
 
     def without_segments(self) -> dict[tuple[int, str, int], Path]:
         return {
-            (self.broker, *partition): each for each, partition in self._partitions.items() if not segments_in(each)
+            (self.broker, *partition): shown_path(each)
+            for each, partition in self._partitions.items()
+            if not segments_in(each)
         }
 
     def _recovery_point(self, directory: Path) -> int | None:
@@ -136,7 +137,7 @@ def _offsets(path: Path) -> dict[tuple[str, int], int]:
 
 def _topic_id(directory: Path) -> Uuid | None:
     path = directory / PARTITION_METADATA
-    found = _TOPIC_ID.search(read_state_file(path) or "")
+    found = TOPIC_ID_LINE.search(read_state_file(path) or "")
     try:
         return None if found is None else uuid_from_text(found[1])
     except ValueError:

@@ -11,6 +11,7 @@ import fcntl
 import random
 import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -31,7 +32,8 @@ from pykraft.log.quorum_state import read_quorum_state, write_quorum_state
 from pykraft.log.segment import segment_name
 from pykraft.log_tools.copies import OTHER_CLUSTER, Copy, compare_with_images, log_directory
 from pykraft.log_tools.errors import DamagedLogError, NotALogError, RecordError, warn_once
-from pykraft.log_tools.locate import Checkpoint, base_offset
+from pykraft.log_tools.locate import Checkpoint, base_offset, with_replicas
+from pykraft.log_tools.origins import is_copy, shown_path
 from pykraft.log_tools.playback import election_of, voters_of
 from pykraft.log_tools.reader import Place, Progress, StoredLog
 from pykraft.log_tools.recovery.data_directories import data_directories, read_disks
@@ -79,19 +81,26 @@ class Inputs(msgspec.Struct):
     def at(cls, paths: Sequence[Path], opened: Callable[[Path], StoredLog], lost_brokers: Sequence[int]) -> Inputs:
         """Find the inputs. A path may be a data directory without a metadata log. Raises LogError, OSError."""
         found = cls(lost_brokers=lost_brokers)
-        for path in paths:
+        named = [(with_replicas(each), str(shown_path(each))) for each in paths]
+        for path, name in named:
             directories = [*data_directories(path)]
             if not directories or any(_has_log(each) for each in directories):
-                log = opened(path)
-                require_binary(log.root, "a recovery")
-                found.logs.append(log)
-                found.names.append(str(path))
-                data = log_directory(log).parent
-                directories += [data] if (data / "meta.properties").exists() else []
-            found.directories.update((each.resolve(), str(path)) for each in directories)
+                found._add_log(opened(path), name)
+            found.directories.update((each.resolve(), name) for each in directories)
+        for path, name in () if found.logs else named:
+            if is_copy(path):  # In an archive, a log may have been renamed or put beside its data directory.
+                with suppress(NotALogError):
+                    found._add_log(opened(path), name)
         if not found.logs:
             raise NotALogError(f"no input has a {METADATA_DIRECTORY}: also name a node's metadata.log.dir")
         return found
+
+    def _add_log(self, log: StoredLog, name: str) -> None:
+        require_binary(log.root, "a recovery")
+        self.logs.append(log)
+        self.names.append(name)
+        if ((data := log_directory(log).parent) / "meta.properties").exists():
+            self.directories[data.resolve()] = name
 
 
 def _has_log(directory: Path) -> bool:
