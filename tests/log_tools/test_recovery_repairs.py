@@ -208,6 +208,45 @@ def test_a_future_copy_does_not_bring_deleted_messages_back(log, tmp_path, capsy
     assert found["deletions"] == [{"topic": "a", "partition": 0, "offset": 3}]
 
 
+def test_a_replica_that_is_given_up_still_shows_a_deletion(log, tmp_path, capsys):
+    gapped, _ = replica(tmp_path, 1, 0, 4), replica(tmp_path, 2, 0, 9)
+    write_segment(gapped, 6, messages(9, 0)[6:])
+    write_offsets(gapped.parent / "log-start-offset-checkpoint", {("a", 0): 3})
+    assert recovered(capsys, "c", "b1", "b2")[0]["deletions"] == [{"topic": "a", "partition": 0, "offset": 3}]
+
+
+def test_a_future_copy_keeps_the_rank_of_the_torn_replica_that_it_replaces(log, tmp_path, capsys):
+    """Broker 1 has led in epoch 2, so the messages of epoch 1 on broker 2 were to be truncated."""
+    write_replica(node(tmp_path / "b1", 1), "a-0", topic_id("a"), messages(3, 0), [(0, 0), (2, 5)])
+    future_replica(tmp_path, 5)
+    stale = messages(2, 0) + messages(6, 1)[2:]
+    write_replica(node(tmp_path / "b2", 2), "a-0", topic_id("a"), stale, [(0, 0), (1, 2)])
+    assert recovered(capsys, "c", "b1", "b1-second", "b2")[2].isr == (1,)
+
+
+def test_a_future_copy_that_has_missed_a_truncation_does_not_lead(log, tmp_path, capsys):
+    epochs, batches = [(0, 0), (2, 4)], messages(4, 0) + messages(5, 2)[4:]
+    write_replica(node(tmp_path / "b1", 1), "a-0", topic_id("a"), batches[:3], epochs)
+    future_replica(tmp_path, 6)
+    write_replica(node(tmp_path / "b2", 2), "a-0", topic_id("a"), batches, epochs)
+    assert recovered(capsys, "c", "b1", "b1-second", "b2")[2].isr == (2,)
+
+
+def test_an_empty_future_copy_cannot_replace_a_replica_that_is_not_named(log, tmp_path, capsys):
+    """Kafka would load the copy, since the log names its directory."""
+    future = future_replica(tmp_path, 0)
+    write_meta_properties(future.parent, MetaProperties(CLUSTER_ID, 1, DIRECTORIES[0]))
+    found, _, _ = recovered(capsys, "c", "b1-second")
+    assert (found["surplus_replicas"], len(found["unchecked_partitions"])) == ([str(future)], 1)
+
+
+def test_a_future_copy_of_a_deleted_topic_is_not_renamed(log, tmp_path, capsys):
+    log.add(RemoveTopicRecord(topic_id("a")))
+    future = future_replica(tmp_path, 6)
+    found, _, _ = recovered(capsys, "c", "b1-second", "--lost-broker=1")
+    assert (found["surplus_replicas"], found["future_replicas"]) == ([str(future)], [])
+
+
 def test_the_log_names_the_directory_of_the_checked_copy(log, tmp_path, capsys):
     """Kafka would load a future copy in the directory that the log names, which is not among the inputs."""
     write_meta_properties(replica(tmp_path, 1, 0, 5).parent, MetaProperties(CLUSTER_ID, 1, b"3" * 16))

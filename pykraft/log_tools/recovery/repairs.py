@@ -265,7 +265,7 @@ class _Plan:
             replicas = self._without_gaps(key, state, on_disk.values())
             best = best_replica(state, replicas)
             if best.broker in state.replicas or not self._unnamed:
-                return self._checked(key, state, best, replicas)
+                return self._checked(key, state, best, replicas, on_disk.values())
         # After a reassignment that the log lacks, any broker may have a replica.
         self._undecided[key] = (unseen or self._unnamed) - on_disk.keys() or self._unnamed
         return state
@@ -290,16 +290,21 @@ class _Plan:
         return found
 
     def _checked(
-        self, key: Partition, state: PartitionRegistration, best: Replica, replicas: Collection[Replica]
+        self,
+        key: Partition,
+        state: PartitionRegistration,
+        best: Replica,
+        replicas: Collection[Replica],
+        on_disk: Collection[Replica],
     ) -> PartitionRegistration:
-        """Let only replicas lead that are as good as the best."""
+        """Let only replicas lead that are as good as the best. `on_disk` also has those that are given up."""
         complete = {each.broker: each for each in replicas if each.end == best.end}
         if not complete.keys() >= {*state.replicas}:
             self._endangered.add(key.topic)
         configs = self._image.topic_configs(key.topic)
         # With tiered storage, which a restored topic may have had, the messages before the first segment still exist.
         is_local = key not in self._restored and not _is_true(configs.get("remote.storage.enable"))
-        start = deleted_before(state, best, replicas, is_local=is_local)
+        start = deleted_before(state, best, on_disk, is_local=is_local)
         is_behind = any(each.start_offset < start for each in complete.values())
         if is_behind and "delete" in configs.get("cleanup.policy", "delete"):
             self.report.deletions.append(Deletion(key.topic, key.partition, start))

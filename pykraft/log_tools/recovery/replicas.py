@@ -20,6 +20,7 @@ class RecoveryError(PykraftError):
 class Replica(NamedTuple):
     """A partition's directory as Kafka will load it. `topic_id` is None without a partition.metadata.
 
+    `directory` is the path that the user knows, which may lead into an archive.
     `epochs` has pairs of leader epoch and start offset, also those whose messages a crash has lost. `deleted_before` is
     the checkpointed log start offset, which comes from a leader; `start_offset` can be higher by the broker's own
     retention. `gap` has offsets in the middle of the log that a crash has lost.
@@ -74,6 +75,13 @@ class Replica(NamedTuple):
             return self.epoch_at(self.start_offset) >= epoch
         return self.epoch_at(end - 1) == epoch
 
+    def in_place_of(self, other: Replica) -> Replica:
+        """Return this copy with what the broker's other copy shows: a deletion, and a later epoch of one history."""
+        epochs = self.epochs
+        if other.leader_epoch > self.leader_epoch and other.epoch_at(self.end_offset - 1) == self.end[0]:
+            epochs += ((other.leader_epoch, self.end_offset),)
+        return self._replace(epochs=epochs, deleted_before=max(self.deleted_before, other.deleted_before))
+
     def fills(self, gap: range) -> bool:
         """Return whether this replica reaches into the gap of another, and has not lost all of those offsets too."""
         end = min(gap.stop, self.end_offset)
@@ -119,15 +127,17 @@ def end_moves(replicas: Collection[Replica], brokers: Container[int], deleted: C
     places = {each.place: at for at, each in enumerate(kept)}
     for future in (each for each in replicas if each.is_future):
         if (at := places.get(future.place)) is None:
-            if future.broker in brokers:
+            if future.broker in brokers and future.topic_id not in deleted:
                 places[future.place] = len(kept)
                 kept.append(future)
             elif is_live(future) and future.has_messages:
                 unmatched.append(future)
+            elif future.topic_id is not None:
+                surplus.append(future)
         elif (other := kept[at]).topic_id == future.topic_id:
             is_better = future.continues(other) or (future.end == other.end and other.gap and not future.gap)
             better, worse = (future, other) if is_better else (other, future)
-            kept[at] = better._replace(deleted_before=max(better.deleted_before, worse.deleted_before))
+            kept[at] = better.in_place_of(worse)
             surplus.append(worse)
         elif not is_live(future):
             surplus.append(future)
