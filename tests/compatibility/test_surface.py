@@ -39,7 +39,7 @@ NO_BREAKS = {
 
 NOW_NONE = dict.fromkeys(
     ["pykraft.testing.cluster", "pykraft.testing.async_cluster"], ("brokers=3", "release='3.9-IV0'")
-)
+) | {"pykraft.testing.kafka_migration": ("brokers=2",)}
 """Defaults that None now stands for, so that the function can tell them from arguments."""
 
 

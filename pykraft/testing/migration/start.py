@@ -41,20 +41,14 @@ REAL_POLL_INTERVAL_S: Final = 0.2
 SIMULATED_POLL_INTERVAL_S: Final = 0.005
 SIMULATED_HEARTBEAT_INTERVAL_S: Final = 0.05
 OFFSETS_REPLICAS_MAX: Final = 3
-
-
-class _Default(int):
-    """A default value whose identity tells it from the same number given by the caller."""
-
-
-DEFAULT_BROKERS: Final = _Default(2)
+DEFAULT_BROKERS: Final = 2
 
 
 @contextmanager
 def kafka_migration(
     folder: Path | str | None = None,
     *,
-    brokers: int = DEFAULT_BROKERS,
+    brokers: int | None = None,
     release: str | Sequence[str] = jars.DEFAULT_VERSION,
     controllers: int = 1,
     controller: Literal["pykraft", "kafka"] = "pykraft",
@@ -68,7 +62,7 @@ def kafka_migration(
     from_dump: Path | str | None = None,
     **overrides: object,
 ) -> Iterator[KafkaMigration]:
-    """Run ZooKeeper and ZooKeeper-mode `brokers`, with ids from 1, for a test to migrate in the block.
+    """Run ZooKeeper and ZooKeeper-mode `brokers`, two by default, with ids from 1, for a test to migrate in the block.
 
     `release` is a Kafka release from 3.4 to 3.9, or several that are assigned to the brokers round-robin. The
     `controllers`, with ids from 3000, are pykraft's or, with `controller="kafka"`, those of the newest release.
@@ -105,8 +99,10 @@ def kafka_migration(
         raise FaultError("release is not one of the controller_settings: give controller_release= instead")
     settings = kafka_settings(overrides, is_checked=simulated, options=[*inspect.signature(kafka_migration).parameters])
     if from_dump is None:
-        origin = small_cluster(brokers, topics or {}, has_configs=not like_kafka)
-    elif brokers is DEFAULT_BROKERS and topics is None:
+        origin = small_cluster(
+            DEFAULT_BROKERS if brokers is None else brokers, topics or {}, has_configs=not like_kafka
+        )
+    elif brokers is None and topics is None:
         origin = read_dump(Path(from_dump), has_secret=bool(settings.get(SECRET)))
     else:
         raise FaultError("from_dump decides the brokers and the topics: leave out brokers= and topics=")
