@@ -20,7 +20,7 @@ _DELETE: Final = 1
 
 def clean_up(client: Client) -> set[str]:
     """Remove what a client has made and close it. Return the kinds of things that may be left, such as `topics`."""
-    client.is_cleaning_up = True
+    client.is_stoppable = False
     left = set()
     for kind, remove in (
         ("open transactions", _end_transactions),

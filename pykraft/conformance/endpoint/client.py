@@ -69,7 +69,8 @@ class Client:
         self.traffic: list[Sent] = []
         self.trailing_bytes: dict[tuple[int, int], int] = {}
         """The bytes after the end of the last response of each API and version."""
-        self.is_cleaning_up = False
+        self.is_stoppable = True
+        """Whether a request raises StoppedError once the run is ending."""
         self.group_wait_s = endpoint.timeout_s
         """The response timeout of JoinGroup and SyncGroup."""
         self._first = next(iter(endpoint.brokers))
@@ -137,7 +138,9 @@ class Client:
         before = state()
         connection = self._joins[group_id] = self._connect(self._coordinator(GROUP, group_id))
         connection.send(request, version)
+        self.is_stoppable = False  # The clean-up finds the new member only after the group has taken the join.
         self.wait("a join", is_taken)
+        self.is_stoppable = True
         if response is not None:
             self._joins.pop(group_id).close()
             self._note_member(K.JOIN_GROUP, group_id, response)
@@ -175,7 +178,7 @@ class Client:
         return self.endpoint.brokers.get(node, self.endpoint.brokers[self._first])
 
     def _send(self, node: int, request: Any, version: int) -> Any:
-        if self.endpoint.stop.is_set() and not self.is_cleaning_up:
+        if self.endpoint.stop.is_set() and self.is_stoppable:
             raise StoppedError
         if node not in self._connections:
             self._connections[node] = self._connect(node)

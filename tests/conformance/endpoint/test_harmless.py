@@ -3,12 +3,17 @@
 import signal
 import subprocess
 import sys
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from itertools import count
 
 import pytest
 from confluent_kafka import Consumer, Producer
 
+from pykraft.common.address import HostPort
+from pykraft.conformance.endpoint.clean_up import clean_up
+from pykraft.conformance.endpoint.client import Client, StoppedError
+from pykraft.conformance.endpoint.connection import Connection
+from pykraft.conformance.endpoint.discovery import discover, new_prefix
 from pykraft.conformance.endpoint.messages import message
 from pykraft.protocol.api import ApiKey as K
 from pykraft.testing import cluster
@@ -104,3 +109,25 @@ def test_a_whole_and_an_interrupted_run_change_nothing_of_others():
                 assert process.wait(DEADLINE_S) == 2
             work()
             assert state(target) == before
+
+
+def test_an_interruption_during_a_join_leaves_no_group(monkeypatch):
+    """A join that the broker takes after the clean-up has listed the members would keep its group alive."""
+    with cluster(1) as target:
+        client = Client(discover([HostPort.parse(target.bootstrap_servers)], DEADLINE_S).endpoint, new_prefix())
+        fields = {"session_timeout_ms": 60_000, "rebalance_timeout_ms": 60_000, "protocol_type": "other"}
+        join = message(K.JOIN_GROUP, group_id=f"{client.allowed.prefix}group", protocols=[{"name": "any"}], **fields)
+        assert client.exchange(join, 3).error_code == 0
+        send = Connection.send
+
+        def interrupted(connection, request, version):
+            send(connection, request, version)
+            client.endpoint.stop.set()
+
+        target.on("JoinGroup", delay_s=0.3)
+        target.on("DeleteGroups", delay_s=0.6)
+        monkeypatch.setattr(Connection, "send", lambda *each: (interrupted if each[1] is join else send)(*each))
+        with suppress(StoppedError):
+            client.begin_join(join, 3)
+        assert clean_up(client) == set()
+        assert ask(target, K.LIST_GROUPS, 4)[0].groups == []
