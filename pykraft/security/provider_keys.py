@@ -16,6 +16,7 @@ from urllib.request import HTTPRedirectHandler, HTTPSHandler, Request, build_ope
 import jwt
 import msgspec
 import trio
+from jwt.utils import base64url_decode, base64url_encode
 
 from pykraft.common import real_time
 from pykraft.common.documents import decode_json
@@ -42,6 +43,7 @@ KEY_TYPES: Final = {
 }
 """The type of key that each signature algorithm needs. A public key can therefore never serve as an HMAC secret."""
 _CURVES: Final = {"ES256": "P-256", "ES384": "P-384", "ES512": "P-521"}
+_COORDINATE_BYTES: Final = {"ES256": 32, "ES384": 48, "ES512": 66}
 _ANY_ALGORITHM: Final = {"RSA": "RS256", "EC": "ES256", "oct": "HS256", "OKP": "EdDSA"}
 _PUBLIC_MEMBERS: Final = ("kty", "n", "e", "crv", "x", "y", "k")
 
@@ -172,6 +174,9 @@ def _verification_key(members: dict[str, Any]) -> _Key | None:
             return None
         public: dict[str, Any] = {name: members[name] for name in _PUBLIC_MEMBERS if name in members}
         algorithm = next((name for name, curve in _CURVES.items() if curve == members.get("crv")), None)
+        if algorithm is not None:  # Kafka accepts coordinates without their leading zeros, and PyJWT does not.
+            size = _COORDINATE_BYTES[algorithm]
+            public |= {name: base64url_encode(base64url_decode(public[name]).rjust(size, b"\0")) for name in "xy"}
         return _Key(members, jwt.PyJWK(public, algorithm or _ANY_ALGORITHM[members["kty"]]).key)
     except (jwt.PyJWTError, KeyError, TypeError, ValueError):
         return None

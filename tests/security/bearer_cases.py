@@ -19,6 +19,7 @@ OWN = f"{LISTENER}oauthbearer."
 AUDIENCE, ISSUER = "sasl.oauthbearer.expected.audience", "sasl.oauthbearer.expected.issuer"
 URL = "sasl.oauthbearer.jwks.endpoint.url"
 FAMILIES = {"rsa": "RS256", "short": "RS256", "ec": "ES256", "ec2": "ES256", "ec384": "ES384", "ed": "EdDSA"}
+FAMILIES |= {"small x": "ES256"}
 
 
 @cache
@@ -27,6 +28,8 @@ def private_key(name):
         return rsa.generate_private_key(65537, 2048 if name == "rsa" else 1024)
     if name == "ed":
         return ed25519.Ed25519PrivateKey.generate()
+    if name == "small x":
+        return ec.derive_private_key(379, ec.SECP256R1())  # The first byte of its x is zero.
     if name == "secret":
         return bytes(range(32))
     return ec.generate_private_key(ec.SECP384R1() if name == "ec384" else ec.SECP256R1())
@@ -91,7 +94,9 @@ def cases():
     for claims in (*accepted, *rejected):
         yield str(claims), {}, one, message(token(**claims)), "ann" if claims in accepted else None
     many = [public_key(name) for name in ("ec384", "rsa", "ec", "ec2", "ed", "secret", "short")]
+    small_x = _encoded(private_key("small x").public_key().public_numbers().x.to_bytes(31)).decode()
     for name, keys, text, principal in (
+        ("coordinate without its leading zero", [public_key("small x", x=small_x)], token("small x"), "ann"),
         *((name, many, token(name), "ann") for name in ("rsa", "ec2", "ec384", "ed", "secret")),
         ("short RSA key", many, token("short"), None),
         ("short secret", many, token("secret", {"alg": "HS512"}), None),
