@@ -19,8 +19,8 @@ from typing import Final
 HOME: Final = Path(__file__).parents[1]
 KINDS: Final = ("lowest", "newest")
 PARALLEL: Final = ("--numprocesses", "auto", "--maxprocesses", "4", "--dist", "worksteal")
-LINTERS: Final = ("import-linter", "ruff")
-"""No test runs them."""
+LINTERS: Final = ("import-linter",)
+"""No test runs it."""
 INSTALLED_LAST: Final = ("rich==",)
 """schemathesis declares a later rich than pykraft does, but needs it only for its own command line."""
 

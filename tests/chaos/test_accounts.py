@@ -13,7 +13,8 @@ from tests.profile import seeds
 
 pytestmark = [pytest.mark.integration, pytest.mark.expiry]
 PATIENT = {"broker_session_timeout_ms": 600_000, "replica_lag_time_max_ms": 600_000}
-QUERY = f"""{sys.executable} -c 'import sqlite3; print(*sqlite3.connect("orders.db", 60).iterdump(), sep="\\n")'"""
+DUMP = 'import sqlite3; print(*sqlite3.connect("orders.db", timeout=60).iterdump(), sep="\\n")'
+QUERY = f"{sys.executable} -c '{DUMP}'"
 
 
 @pytest.mark.parametrize(

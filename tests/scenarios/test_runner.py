@@ -86,7 +86,7 @@ def test_a_trace_that_differs_fails_until_it_is_rewritten(tmp_path: Path) -> Non
 def test_an_error_names_the_line(tmp_path: Path, command: str, error: str) -> None:
     path = tmp_path / "story.txt"
     path.write_text(f"# Why.\n\n{command}\n")
-    with pytest.raises((TypeError, ValueError), match=error) as caught:
+    with pytest.raises((TypeError, ValueError, msgspec.ValidationError), match=error) as caught:
         check(path, Painter(), rewrite=True)
     assert caught.value.__notes__ == [f"{path}:3: {command}"]
 

@@ -58,7 +58,8 @@ def produce():
 
 
 def serve():
-    database, numbers, done, uncommitted = sqlite3.connect("orders.db", 60, isolation_level=None), count(), {}, 0
+    database = sqlite3.connect("orders.db", timeout=60, isolation_level=None)
+    numbers, done, uncommitted = count(), {}, 0
     database.execute("pragma synchronous = off")
     database.execute(f"create table if not exists orders (id text {'' if FLAW == 'repeats' else 'primary key'})")
     while not stopping.is_set():

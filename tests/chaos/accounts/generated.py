@@ -100,7 +100,7 @@ def library_words(library, directory):
 
 
 def rows(directory):
-    with closing(sqlite3.connect(directory / "orders.db", 60)) as database:
+    with closing(sqlite3.connect(directory / "orders.db", timeout=60)) as database:
         return [each for (each,) in database.execute("select id from orders")]
 
 
