@@ -65,7 +65,11 @@ def test_a_snapshot_hides_no_formatted_directory_while_the_log_has_it(has_beginn
             later.update(each for each in ends if each > registered + 1)
             return later and (has_beginning or min(later) not in ends)
 
+        def is_snapshot_served():  # Its file exists before the controller serves it.
+            return trio.run(status_facts, LeadersLog([c.address]), None).maybe_formatted
+
         until(has_later_snapshot, "a snapshot")
+        until(is_snapshot_served, "a fetch that begins with the snapshot")
         log = LeadersLog([c.address])
         before, after = (trio.run(partial(status_facts, log, None, with_history=each)) for each in (False, True))
     assert before.maybe_formatted == [2]
