@@ -54,8 +54,11 @@ class KnownFailures:
             result.reason = "the case passes, but is a known failure: remove it from the list, or use --rewrite-known"
 
     def write(self, path: Path, results: Collection[Result]) -> None:
-        """Write the failures of this run, and keep the entries of cases that did not run. Raises OSError."""
-        tested = {each.id for each in results if each.verdict not in (Verdict.SKIP, Verdict.ERROR)}
+        """Write the failures of this run, and keep the entries of cases that did not run. Raises OSError.
+
+        A case that has lost the target fails in spite of the list, and keeps its entry too.
+        """
+        tested = {each.id for each in results if each.verdict not in (Verdict.SKIP, Verdict.ERROR, Verdict.FAIL)}
         notes = {id_: note for id_, note in self.listed.items() if id_ not in tested}
         for each in results:
             if each.verdict is Verdict.KNOWN:

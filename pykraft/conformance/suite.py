@@ -19,9 +19,9 @@ from pykraft.conformance.case import Group, Option
 from pykraft.conformance.causes import causes
 from pykraft.conformance.junit import junit_xml
 from pykraft.conformance.known import KnownFailures
-from pykraft.conformance.report import SUITE, Report, Verdict, summary
-from pykraft.conformance.runner import Selection, T, run
-from pykraft.conformance.terminal import Line, Progress, print_plain, report_lines
+from pykraft.conformance.report import SUITE, Report, Verdict, reason, summary
+from pykraft.conformance.runner import Selection, SelectionError, T, run
+from pykraft.conformance.terminal import REASONS_MAX, Line, Progress, print_plain, report_lines
 from pykraft.journal.text import utc
 from pykraft.log.files import open_private
 
@@ -66,8 +66,8 @@ async def run_suite(
 ) -> int:
     """Run the selected cases, print the results, and return the exit code.
 
-    `target_arguments` name the target on the command line. Raises SelectionError, UserFileError,
-    FormatVersionError, and OSError for a file that cannot be written.
+    `target_arguments` name the target on the command line. Raises SelectionError, also after a run that skipped
+    every case, UserFileError, FormatVersionError, and OSError for a file that cannot be written.
     """
     output.check_files()
     facts = await target.facts()
@@ -101,6 +101,9 @@ async def run_suite(
     output.write(report)
     if output.rewrite_known and output.known_failures is not None:
         known.write(output.known_failures, results)
+    if all(each.verdict is Verdict.SKIP for each in results):
+        reasons = "; ".join(list(dict.fromkeys(map(reason, results)))[:REASONS_MAX])
+        raise SelectionError(f"nothing was tested, because every selected case was skipped ({reasons})")
     return exit_code(report)
 
 

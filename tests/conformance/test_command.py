@@ -8,9 +8,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import trio
 
 import pykraft.testing
 from pykraft.cli import main
+from pykraft.conformance.case import FailedError
+from pykraft.conformance.controller.target import Controller
+from pykraft.conformance.runner import UNREACHABLE
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.broker_registration_response import BrokerRegistrationResponseData
 
@@ -56,7 +61,7 @@ def test_a_client_listener_is_refused_before_any_case(controller, capsys):
 @pytest.mark.integration
 def test_a_failover_is_not_claimed_without_an_election(controller, capsys):
     words = "--bootstrap-controller", controller.address, "--disruptive", "--case", "C-TIM-05", "--json"
-    assert conformance("controller", *words) == 0
+    assert conformance("controller", *words) == 2
     [ability] = json.loads(capsys.readouterr().out)["abilities"]
     assert ability["works"] is None
     assert "--restart-command" in ability["reason"]
@@ -153,3 +158,42 @@ def test_a_timeout_must_be_a_duration(value, capsys):
     with pytest.raises(SystemExit, match="2"):
         main.parse(["conformance", "broker", f"--timeout={value}"])
     assert "argument --timeout" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("cases", "code"), [(["C-MIG"], 2), (["C-TIM-05", "C-MIG-53"], 2), (["C-TIM-05", "C-REG-01"], 0)]
+)
+def test_a_run_that_skips_every_case_does_not_pass(controller, capsys, cases, code):
+    chosen = [word for each in cases for word in ("--case", each)]
+    assert conformance("controller", "--bootstrap-controller", controller.address, "--json", *chosen) == code
+    assert json.loads(capsys.readouterr().out)["summary"]["skip"]
+
+
+@pytest.mark.integration
+def test_no_known_failure_excuses_a_controller_that_ends_in_the_last_case(tmp_path, monkeypatch, capsys):
+    (known := tmp_path / "known.txt").write_text("C-REG-01  # a wrong epoch\n")
+    send = Controller.send
+
+    async def end_and_send(self, request, *arguments, **options):
+        if request.API_KEY == ApiKey.BROKER_REGISTRATION:
+            await self.connect()
+            await trio.to_thread.run_sync(target.stop)
+            raise FailedError("a response", "a closed connection", "connection")
+        return await send(self, request, *arguments, **options)
+
+    monkeypatch.setattr(Controller, "send", end_and_send)
+    with pykraft.testing.controller() as target:
+        words = "--bootstrap-controller", target.address, "--case", "C-REG-01", "--timeout", "1", "--json"
+        assert conformance("controller", *words, "--known-failures", str(known), "--rewrite-known") == 1
+    assert json.loads(capsys.readouterr().out)["causes"][0]["title"].startswith(UNREACHABLE)
+    assert "C-REG-01  # a wrong epoch" in known.read_text()
+
+
+def test_the_list_has_all_flags_that_a_case_needs(capsys):
+    assert conformance("list", "--json") == 0
+    cases = {each["id"]: each for each in map(json.loads, capsys.readouterr().out.splitlines())}
+    assert (cases["C-MIG-53"]["option"], cases["C-MIG-53"]["options"]) == (
+        "--zookeeper",
+        ["--zookeeper", "--disruptive"],
+    )
+    assert cases["C-REG-01"]["options"] == []

@@ -17,7 +17,9 @@ def add_list(parser: argparse.ArgumentParser) -> None:
         " data), SHOULD (a warning unless --strict), KAFKA (the exact behaviour of one release; needs --release)."
     )
     parser.epilog = "example: pykraft conformance list"
-    json_option(parser, "print one JSON object for each case, with its rule, source, releases and needed APIs")
+    json_option(
+        parser, "print one JSON object for each case, with its rule, source, releases, and needed APIs and flags"
+    )
     parser.set_defaults(func=_print_cases)
 
 
@@ -26,7 +28,7 @@ def _print_cases(options: argparse.Namespace) -> int:
         facts = {"id": case.id, "level": case.level, "title": case.title, "source": case.source}
         more = {
             "rule": case.rule, "since": str(case.since), "until": case.until and str(case.until),
-            "apis": [str(each) for each in case.apis], "option": case.needs,
+            "apis": [str(each) for each in case.apis], "option": case.needs, "options": case.options,
         }  # fmt: skip
         print(
             msgspec.json.encode(facts | more).decode() if options.json else f"{case.id:<9} {case.level:<6} {case.title}"

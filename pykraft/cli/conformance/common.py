@@ -17,7 +17,7 @@ from pykraft.conformance.suite import Output
 from pykraft.conformance.terminal import Line
 from pykraft.controller.releases import Release
 
-EXIT_CODES: Final = "Exit code: 0 when no case failed, 1 when a case failed, 2 when the tests could not run."
+EXIT_CODES: Final = "Exit code: 0 without a failure, 1 with one, 2 when the tests could not run or all were skipped."
 
 
 def add_run_options(parser: argparse.ArgumentParser, group: str, timeout_s: float, quiet_s: float) -> None:

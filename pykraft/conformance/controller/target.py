@@ -188,8 +188,7 @@ class Controller:
             except FailedError as failure:
                 self._silence.causes.add(failure.cause)
                 if not await self._has_same_leader():  # The case may have failed because the leader changed.
-                    with suppress(FailedError):
-                        await self.follow_leader()
+                    await self._follow_leader_or_connect()
                 elif failure.cause is None and not failure.missing:
                     failure.cause = await self._missing_effect()
                 raise
@@ -309,6 +308,14 @@ class Controller:
             address, quorum = await self._discovery.leader()
             return (address, quorum.leader_epoch) == (self.address, self.quorum.leader_epoch)
         return False
+
+    async def _follow_leader_or_connect(self) -> None:
+        """Raises OSError if the controller is gone, which no later case would notice after the last one."""
+        try:
+            await self.follow_leader()
+        except FailedError:
+            with suppress(FailedError):
+                await self.connect()
 
     async def follow_leader(self) -> None:
         """Wait for an active controller, and test that one from now on. Raises FailedError."""
