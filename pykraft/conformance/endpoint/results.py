@@ -112,6 +112,8 @@ class Results:
 
     def _api(self, key: ApiKey) -> Result:
         why, title = self._why_not(key), f"{api_name(key)} gets the responses that Kafka gives"
+        if any(key in self._apis(each) for each in self._tally.unrepeated):
+            why = "it had a difference that did not repeat"
         if unselected := sorted(each for each in self._tally.unselected if key in self._apis(each)):
             why = f"it has differences that are not selected: {', '.join(unselected)}"
         missing = [api_name(key)] * (why == NOT_OFFERED)

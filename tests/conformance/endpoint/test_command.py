@@ -56,6 +56,7 @@ def test_a_difference_that_does_not_repeat_is_only_a_note(tmp_path):
         code, report = run(tmp_path, address, *QUICK, "--case", "E-REC", "--skip", "E-TXN")
     assert (code, report.causes) == (0, [])
     assert any("did not repeat" in each for each in report.notes)
+    assert [each.verdict for each in report.cases if each.id == "E-REC-Produce"] == ["skip"]
 
 
 def test_a_target_that_ends_during_the_run_fails(tmp_path, monkeypatch):
