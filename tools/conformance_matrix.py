@@ -146,8 +146,9 @@ def _broker(column: Column, directory: Path, *, has_zookeeper: bool = False) -> 
 TABLES: Final[Mapping[str, Table]] = {
     "controllers": Table(
         "Controllers",
-        "C-FOL needs several controllers, which these runs do not have. C-MIG has its own run, with `--zookeeper`."
-        " There is no `--restart-command`, so the cases that need an election run only where a Vote forces one.",
+        "C-FOL needs several controllers, which these runs do not have. C-MIG has its own run, with `--zookeeper`"
+        " and `--disruptive`. There is no `--restart-command`, so the cases that need an election run only where a Vote"
+        " forces one.",
         "controller",
         [(), MIGRATION],
         [
