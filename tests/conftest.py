@@ -24,7 +24,8 @@ if TYPE_CHECKING:
     from pykraft.server.node import Node
 
 TIERS = ("fast", "integration", "oracle", "kafka")
-KAFKA_TIMEOUT_S = 900
+LONG_TIMEOUT_S = 900
+"""For tests with real Kafka, and for all tests at night, when they try many more examples."""
 
 # A slow machine fails no property test, and only the nightly run draws other examples each time.
 settings.register_profile(
@@ -71,8 +72,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         for tier in ("oracle", "kafka"):
             if tier in item.path.relative_to(Path(__file__).parent).parts[:-1]:
                 item.add_marker(tier)
-        if tier_of(item) == "kafka" and item.get_closest_marker("timeout") is None:
-            item.add_marker(pytest.mark.timeout(KAFKA_TIMEOUT_S))
+        if (NIGHTLY or tier_of(item) == "kafka") and item.get_closest_marker("timeout") is None:
+            item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S))
         if item.get_closest_marker("nightly") and not NIGHTLY:
             item.add_marker(pytest.mark.skip(reason=NIGHTLY_REASON))
         item.user_properties.append(("tier", tier_of(item)))
