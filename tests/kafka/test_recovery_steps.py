@@ -5,6 +5,7 @@ import re
 import shlex
 import shutil
 from functools import partial
+from pathlib import Path
 
 import pytest
 from kazoo.client import KazooClient
@@ -14,6 +15,7 @@ from pykraft.cli.main import main
 from pykraft.lab import jars, tools
 from pykraft.lab.cluster import HOST, Lab, free_port, new_cluster_id
 from pykraft.lab.facts import read_tree
+from pykraft.log.meta_properties import read_meta_properties
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from tests.log_tools.plain_client import PlainClient, eventually
 from tests.profile import chosen
@@ -93,7 +95,8 @@ def test_a_rollback_after_a_recovery_from_a_copy_that_is_behind_zookeeper(
 ):
     request.addfinalizer((m := kafka_migration_factory(controller="kafka")).stop)
     client = PlainClient({each: m.lab.nodes[f"broker-{each}"].port for each in (1, 2)})
-    client.create(1, "before", [1, 2])
+    # In ZooKeeper mode only the controller creates topics, and either broker can win that election.
+    client.create(read_tree(m.lab.nodes["zookeeper"].address)["/controller"].json()["brokerid"], "before", [1, 2])
     m.advance("dual-write")
     controller = m.lab.nodes["controller-3000"]
     shutil.copytree(data := controller.folder / "data", tmp_path / "older")
@@ -181,6 +184,58 @@ def test_a_copy_that_is_behind_the_brokers_disks(version, is_dynamic, tmp_path, 
         require_messages(client, 1, "ids", b"first")
         require_messages(client, 1, "epochs", b"first")
         require_messages(client, 1, "isr", b"first", b"only on 1")
+
+
+@pytest.mark.nightly
+def test_an_archive_of_two_log_dirs_with_replicas_that_were_being_moved(tmp_path, kafka_class_path, capsys):
+    """Of each topic one copy is torn: the one in the directory that the log names, which Kafka would load."""
+    with Lab(tmp_path, "3.9.1") as lab:
+        cluster_id, disks = new_cluster_id(), tmp_path / "disks"
+        controller = lab.kraft_controller(3000, cluster_id, extra=QUICK, wait=False)
+        one, two = disks / "one", disks / "two"
+        broker = lab.kraft_broker(
+            1, cluster_id, f"3000@{controller.address}", extra=QUICK | {"log.dirs": f"{one},{two}"}, wait=False
+        )
+        client, values = PlainClient({1: broker.port}), [b"%d" % each for each in range(5)]
+        client.wait_brokers(1, 1)
+        data, suffix = controller.folder / "data", f".{'0f' * 16}-future"
+        topics = {"torn-current": ("", suffix), "torn-future": (suffix, "")}
+        for topic in topics:
+            client.create(1, topic, [1])
+            for value in values:
+                client.write(1, topic, value)
+
+        def directories(log):
+            image = pykraft.open_log(log).image()
+            return [image.topics_by_name[each].partitions[0].directory(1) for each in topics]
+
+        ids = {each: read_meta_properties(each).directory_id for each in (one, two)}
+        eventually(lambda: {*directories(data)} <= {*ids.values()}, "the log names the directories")
+        broker.kill()
+        controller.kill()
+        whole = []
+        for topic, (torn_suffix, whole_suffix) in topics.items():
+            [torn] = disks.glob(f"*/{topic}-0")
+            whole.append(other := two if torn.parent == one else one)
+            shutil.copytree(torn, other / f"{topic}-0{whole_suffix}")
+            with (torn / f"{0:020}.log").open("r+b") as file:
+                file.truncate(100)
+            torn.rename(f"{torn}{torn_suffix}")
+
+        archive = shutil.make_archive(tmp_path / "broker", "gztar", disks)
+        found = recover(capsys, data, archive, "--to", tmp_path / "recovered")
+        assert directories(tmp_path / "recovered") == [ids[each] for each in whole]
+        for each in found["surplus_replicas"]:
+            shutil.rmtree(disks / Path(each).relative_to(archive))
+        for each in found["future_replicas"]:
+            future = disks / Path(each).relative_to(archive)
+            future.rename(future.with_suffix(""))
+        replace_directory(tmp_path / "recovered" / METADATA_DIRECTORY, one / METADATA_DIRECTORY)
+        replace_directory(tmp_path / "recovered", data)
+        controller.process.start()
+        broker.process.start()
+        for topic in topics:
+            require_messages(client, 1, topic, *values)
 
 
 @pytest.mark.nightly
