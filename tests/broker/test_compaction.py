@@ -185,3 +185,28 @@ def test_of_a_producers_transactions_only_the_aborted_ones_go():
     for key, commits in (b"a", True), (b"b", False), (b"c", True), (b"d", False), (b"e", True):
         batches += keyed(key, producer=(4, 0)), encode_marker(Marker(4, 0, commits, 0), 1)
     assert [offset for offset, _ in compacted(log_of(""), 100, *batches)] == [0, 1, 3, 4, 5, 7, 8, 9]
+
+
+def test_a_compaction_that_has_given_up_says_so_and_compact_now_begins_again():
+    log = log_of("a a a a")
+    steps = compact_now(log, CONFIG, 0)
+    next(steps)
+    log.delete_before(1)
+    list(steps)
+    assert offsets(log) == [3]
+
+
+def test_an_empty_log_is_not_compacted():
+    log = log_of("a")
+    log.delete_before(1)
+    version = log.segments.version
+    assert (list(compact_now(log, CONFIG, 0)), log.segments.version) == ([], version)
+
+
+def test_sizes_stay_right_through_several_compactions_and_a_truncation():
+    log = log_of("a b c d e a b c d e a", storage := Storage())
+    for key in (b"b", b"a long key", b"c"):
+        compacted(log, 0, keyed(key))
+        assert log.size_bytes == storage.used_bytes == sum(map(len, log.batches(0, log.end_offset)))
+    log.truncate(11)
+    assert log.size_bytes == log.readable_bytes(0, 11, 9999) == sum(map(len, log.batches(0, 11)))

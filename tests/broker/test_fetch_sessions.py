@@ -136,6 +136,7 @@ def test_a_follower_whose_log_diverges_commits_nothing():
         (2, Fetcher(10), 5, "NOT_LEADER_OR_FOLLOWER"),
         (2, FOLLOWER, 5, "NOT_LEADER_OR_FOLLOWER"),
         (1, Fetcher(12, 8), 5, "UNKNOWN_LEADER_EPOCH"),
+        (2, Fetcher(12), 5, "NONE"),
         (1, Fetcher(12, 8), -1, "NOT_LEADER_OR_FOLLOWER"),
         (1, Fetcher(12, 0, 6), 5, "NOT_LEADER_OR_FOLLOWER"),
     ],
@@ -327,3 +328,106 @@ def test_a_restarted_follower_replaces_only_its_own_session(alone):
 def test_a_topic_with_the_producers_compression_is_served_to_old_consumers(alone):
     write(alone[0])
     assert sizes(Client(alone, Fetcher(9)).fetch({0: 0})) == [(0, SIZE)]
+
+
+@pytest.mark.parametrize(
+    ("broker_id", "fetcher", "error"), [(2, CONSUMER, "NONE"), (1, Fetcher(12, 8), "UNKNOWN_LEADER_EPOCH")]
+)
+def test_leader_epoch_0_is_an_epoch_like_any_other(broker_id, fetcher, error):
+    broker = Broker(broker_id)
+    broker.apply(PartitionRecord(topic_id=TOPIC_ID, replicas=[1, 2], isr=[1], leader=1, leader_epoch=0, partition_id=2))
+    [result] = Client(broker, fetcher).fetch({2: 0}, current_leader_epoch=0)
+    assert error_name(result.error_code) == error
+
+
+@pytest.mark.parametrize("follower_id", [-1, 0, 2])
+@pytest.mark.parametrize("known", [1, 2, 3])
+def test_each_follower_and_no_consumer_is_told_at_once_of_a_later_start(alone, follower_id, known):
+    alone[0].delete_records(write(alone[0], 3) - 1)
+    session = Client(alone, Fetcher(12, follower_id)).begin({0: 3}, log_start_offset=known)
+    assert session.is_ready is (follower_id >= 0 and known == 1)
+
+
+@pytest.mark.parametrize("follower_id", [-1, 0, 2])
+def test_the_throttle_counts_the_response_and_the_records_of_each_follower(alone, follower_id):
+    write(alone[0]), write(alone[1])
+    alone[0].is_leader_throttled = True
+    Client(alone, Fetcher(12, follower_id)).fetch({0: 0, 1: 0})
+    assert alone.replicas.leader_throttle._rate.measure(alone.time_s)[0] == (16 + SIZE) * (follower_id >= 0)
+
+
+@pytest.mark.parametrize("follower_id", [-1, 0, 2])
+@pytest.mark.parametrize("end_offset", [0, 1])
+def test_a_divergence_is_repeated_until_the_fetcher_has_truncated(follower_id, end_offset):
+    broker = Broker(isr=[1, 0, 2])
+    for _ in range(end_offset):
+        write(broker[0])
+    broker.change(0, leader=1)
+    client = Client(broker, Fetcher(12, follower_id))
+    results = client.fetch({0: 9}, last_fetched_epoch=5) + client.fetch({})
+    assert [each.diverging_epoch.end_offset for each in results] == [end_offset] * 2
+    assert len(client.fetch({0: end_offset}, last_fetched_epoch=5)) == (follower_id >= 0)
+
+
+def test_an_error_that_arises_during_the_wait_is_repeated(alone):
+    consumer = Client(alone)
+    session = consumer.begin({0: 0}, current_leader_epoch=5)
+    alone.change(0, leader=1)
+    session.note_sent(session.finish(99))
+    assert [error_name(each.error_code) for each in consumer.fetch({})] == ["FENCED_LEADER_EPOCH"]
+
+
+@pytest.mark.parametrize(("first", "second"), [(0, 2), (2, 0), (0, -1), (0, 0)])
+def test_a_follower_stops_counting_as_present_only_when_another_fetcher_uses_its_session(first, second):
+    broker = Broker()
+    client = Client(broker, Fetcher(12, first))
+    client.fetch({0: 0})
+    client.fetcher = Fetcher(12, second, access="changed")
+    client.fetch({})
+    present = [each for each, follower in broker[0].followers.items() if follower.presence]
+    assert present == [second] * (second >= 0)
+
+
+def test_a_session_goes_on_with_a_topic_that_was_created_again(alone):
+    consumer, old, other_id = Client(alone), alone[0], bytes(15) + b"u"
+    consumer.fetch({0: 0})
+    created = PartitionRecord(topic_id=other_id, replicas=[1], isr=[1], leader=1, leader_epoch=0, partition_id=0)
+    alone.apply(RemoveTopicRecord(topic_id=TOPIC_ID), TopicRecord("t", other_id), created)
+    consumer.fetch({0: 0})
+    assert (old.watchers, len(alone[0].watchers)) == ({}, 1)
+
+
+@pytest.mark.parametrize("missing", [0, 1])
+def test_a_partition_that_was_idle_counts_with_all_its_new_bytes(alone, missing):
+    consumer = Client(alone)
+    consumer.fetch({0: 0})
+    session = consumer.begin({}, min_bytes=SIZE + missing)
+    session.wait(lambda: None)
+    write(alone[0])
+    assert session.is_ready is (missing == 0)
+
+
+def test_a_consumer_beyond_the_high_watermark_waits_and_gets_nothing():
+    broker = Broker()
+    write(broker[0], 2)
+    consumer = Client(broker)
+    assert (sizes(consumer.fetch({0: 1})), consumer.session.is_ready) == ([(0, 0)], False)
+
+
+def test_an_old_fetch_gets_other_errors_as_they_are(alone):
+    assert error_name(Client(alone, Fetcher(5)).fetch({0: 9})[0].error_code) == "OFFSET_OUT_OF_RANGE"
+
+
+@pytest.mark.parametrize("partitions", [1, 2, 3, 27])
+def test_the_requests_of_a_session_are_merged_after_100_listings_and_two_for_each_partition(alone, partitions):
+    consumer, everything = Client(alone), dict.fromkeys(range(partitions), 0)
+    consumer.begin(everything)
+    lengths = [consumer.begin({0: 0}).content.length for _ in range(200)]
+    kept = (100 + partitions + 1) // 2  # A request counts as one listing more than it has.
+    assert (lengths.index(1), lengths.index(1, kept + 1)) == (kept, 2 * kept + 1)
+
+
+def test_a_session_outlasts_epoch_256_and_hundreds_of_unknown_partitions_end_the_wait(alone):
+    consumer = Client(alone)
+    assert len({consumer.begin({0: 0}).id for _ in range(300)}) == 1
+    assert Client(alone).begin(dict.fromkeys(range(2, 302), 0)).is_ready

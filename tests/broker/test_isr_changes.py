@@ -72,3 +72,10 @@ def test_a_broker_is_added_only_where_it_is_a_replica_of_this_leader_and_from_ve
     assert (wanted.partition_index, wanted.leader_epoch, wanted.partition_epoch) == (0, 5, 9)
     members = [(each.broker_id, each.broker_epoch) for each in wanted.new_isr_with_epochs]
     assert (wanted.new_isr, members) == (([1, 0, 2], []) if version == 2 else ([], expected))
+
+
+def test_a_member_that_is_not_registered_has_no_broker_epoch():
+    broker = Broker()
+    broker.change(0, replicas=[1, 9, 2], isr=[1, 9])
+    wanted = expand_isrs(broker.state.metadata_log.image, 1, 2, 3).topics[0].partitions[0]
+    assert [each.broker_epoch for each in wanted.new_isr_with_epochs] == [7, -1, 7]

@@ -84,3 +84,18 @@ async def test_only_a_registered_broker_reports_an_online_directory(autojump_clo
     directories.offline.add(failed)
     with pytest.raises(ConnectionError if is_sent else trio.TooSlowError), trio.fail_after(1):
         await directories.assign(None)
+
+
+@pytest.mark.parametrize("case", ["same directory", "no directories", "stopped"])
+async def test_a_replica_is_reported_only_if_the_metadata_has_another_directory(autojump_clock, case):
+    broker, channel = Broker(), AsyncMock()
+    broker.state.epoch = 7
+    for index in range(2) if case != "no directories" else ():
+        broker.change(index, directories=[B, A, A])
+    directories = directories_of(broker, channel)
+    directories.move(dict.fromkeys(broker.replicas.partitions, bytes(bytearray(B)) if case == "same directory" else C))
+    if case == "stopped":
+        broker.replicas.stop()
+    with trio.move_on_after(1):
+        await directories.assign(None)
+    assert channel.send.await_count == 0

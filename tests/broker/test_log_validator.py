@@ -13,7 +13,7 @@ from pykraft.broker.storage import compression, record_batch
 from pykraft.broker.storage.compression import Compression
 from pykraft.broker.storage.log_validator import LogConfig, is_transactional, only_batch, validate
 from pykraft.broker.storage.record_batch import decode_records, read_records, split_batches, summarize
-from pykraft.conformance.endpoint.generator.batches import batch_of, record
+from pykraft.conformance.endpoint.generator.batches import batch_of, record, sized, varint
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.configs.effective import BrokerConfigs, broker_configs, topic_defaults
 from pykraft.controller.errors import ApiError
@@ -21,6 +21,7 @@ from pykraft.controller.releases import RELEASES, Release
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log.batch import check_crc, read_header
 from pykraft.protocol.errors import ErrorCode as E
+from pykraft.protocol.varint import varint as unsigned_varint
 from tests.broker.replicas import error_of
 
 NOW_MS = 1_000_000
@@ -294,3 +295,41 @@ def test_the_fast_check_rejects_a_negative_length_in_any_field():
 def test_the_topics_codec_replaces_the_producers_and_its_claim_of_a_log_append_time(codec, target):
     data = batch(compression.compress(codec, TWO), 2, codec | 0x18, producer=(0, 0, 0))
     assert read_header(validate(data, LogConfig(compression=target), "t-0", NOW_MS)).attributes == target | 0x10
+
+
+@pytest.mark.parametrize(("attributes", "producer"), [(0x10, (-2, 0, 0)), (0, (0, -2, 0)), (0, (-1, -1, -1))])
+def test_only_minus_1_stands_for_no_producer_and_no_epoch(attributes, producer):
+    assert error_of(validate, batch(TWO, 2, attributes, producer=producer), LogConfig(**TO_GZIP), "t-0", NOW_MS) is None
+
+
+@pytest.mark.parametrize("attributes", [0x01, 0x10, 0x40])
+@pytest.mark.parametrize("delta_ms", [0, 64, 999_999])
+def test_the_other_attributes_claim_no_log_append_time(attributes, delta_ms):
+    body = compression.compress(Compression(attributes & 7), record(0, b"v", delta_ms=delta_ms))
+    data = batch(body, 1, attributes, producer=(0, 0, 0))
+    stored = [validate(data, LogConfig(has_log_append_time=each), "t-0", 7) for each in (False, True)]
+    assert [read_header(each).max_timestamp_ms for each in stored] == [NOW_MS + delta_ms, 7]
+
+
+@pytest.mark.parametrize("delta_ms", [-(2**31) + 1, -300, 300, 2**31 - 1])
+def test_the_fast_check_reports_only_timestamps_that_a_record_has(delta_ms):
+    assert summarize(record(0, b"v", delta_ms=delta_ms), 1) in (None, (delta_ms, delta_ms, True))
+
+
+@pytest.mark.parametrize("size", [-1, -2, -64, -65, -9000])
+def test_the_fast_check_takes_each_negative_length_of_a_value_for_none(size):
+    assert summarize(sized(b"\0\0\0\1" + varint(size) + b"\0"), 1) == (0, 0, True)
+
+
+@pytest.mark.parametrize("codec", [Compression.SNAPPY, Compression.LZ4])
+def test_blocks_that_do_not_shrink_count_together_against_the_limit(monkeypatch, codec):
+    monkeypatch.setattr(compression, "DECOMPRESSED_BYTES_MAX", 100_000)
+    packed = [compression.compress(codec, Random(0).randbytes(size)) for size in (100_000, 100_002, 140_000)]
+    assert [error_of(compression.decompress, codec, each) for each in packed] == [None, *["MESSAGE_TOO_LARGE"] * 2]
+
+
+def test_the_records_of_a_batch_may_have_256_mib():
+    def claiming(size):
+        return error_of(compression.decompress, Compression.SNAPPY, unsigned_varint(size))
+
+    assert [claiming(2**28), claiming(2**28 + 1)] == ["UNKNOWN_SERVER_ERROR", "MESSAGE_TOO_LARGE"]

@@ -333,3 +333,20 @@ def test_a_throttle_allows_its_rate_over_at_least_one_window(host, size, elapsed
     host.leader_throttle.configure({"leader.replication.throttled.rate": " +10"})
     host.leader_throttle.record(size, 0)
     assert host.leader_throttle.is_exceeded(elapsed_s) is is_exceeded
+
+
+def test_a_write_stays_committed_when_later_ones_are(host):
+    leader = replica(host, isr=(1, 2))
+    fetch(host, leader, 2, write(leader, 3) - 1)
+    assert [leader.commit_result(each) for each in (1, 2, 3)] == [ErrorCode.NONE, ErrorCode.NONE, None]
+
+
+def test_a_leader_checks_its_isr_at_once_after_each_change(host):
+    change(replica(host), isr=(1, 2))
+    assert host.checks == [-math.inf] * 2
+
+
+@pytest.mark.parametrize("end_offset", [0, 1])
+def test_a_follower_fetches_anew_after_a_divergence_that_removes_only_an_epoch(host, end_offset):
+    follower = replica(host, leader=2, epochs=[1] * end_offset)
+    assert follower.append_fetched(PartitionData(diverging_epoch=EpochEndOffset(1, end_offset)))

@@ -9,6 +9,7 @@ import trio
 from pykraft.broker.controller_client.channel import NoCommonVersionError
 from pykraft.broker.replication import peers
 from pykraft.protocol.api import ApiKey
+from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseData
 from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.protocol.records.register_broker_record import BrokerEndpoint, RegisterBrokerRecord
 from tests.broker.replicas import Broker
@@ -65,3 +66,35 @@ async def test_a_request_has_the_highest_version_that_both_brokers_support():
     assert [each.args[1] for each in inner.ask.await_args_list] == [12, 17, 5]
     with pytest.raises(NoCommonVersionError):
         peer.version(ApiKey.LIST_OFFSETS)
+
+
+@pytest.mark.parametrize("security", [None, "plain", "tls"])
+@pytest.mark.parametrize("versions", [None, {"known": True}])
+async def test_a_connection_has_tls_for_the_advertised_host_and_requests_unknown_versions(
+    monkeypatch, security, versions
+):
+    broker, stream = Broker(0), MagicMock(trio.SocketStream, socket=MagicMock())
+    ends = [BrokerEndpoint(name="PLAINTEXT", host="advertised", port=1)]
+    broker.apply(RegisterBrokerRecord(broker_id=1, end_points=ends))
+    settings = security and SimpleNamespace(context="context" if security == "tls" else None, protocol=MagicMock())
+    broker.state.listener_setup = SimpleNamespace(peer_security=settings, inter_broker_name=None)
+    broker.state.peer_host = "inside"
+    stream.__aenter__.return_value, stream.socket.getsockname.return_value = stream, ("own", 5)
+    mocks = {name: AsyncMock(return_value=stream) for name in ("open_stream", "connect_tls")}
+    mocks["request_api_versions"] = AsyncMock(return_value=ApiVersionsResponseData())
+    for name, each in (mocks | {"LeanSocketStream": MagicMock()}).items():
+        monkeypatch.setattr(peers, name, each)
+    async with peers.connect_to_broker(broker.state, 1, "test", versions):
+        assert "own:5" in peers.OWN_CONNECTIONS
+    assert "own:5" not in peers.OWN_CONNECTIONS
+    assert {name: [call.args[-1] for call in each.await_args_list] for name, each in mocks.items()} == {
+        "open_stream": [1],
+        "connect_tls": ["advertised"] * (security == "tls"),
+        "request_api_versions": [] if versions else [0],
+    }
+
+
+async def test_a_broker_that_is_not_registered_cannot_be_reached():
+    with pytest.raises(ConnectionError):
+        async with peers.connect_to_broker(Broker(0).state, 9, "test"):
+            pass

@@ -6,10 +6,12 @@ import pytest
 
 from pykraft.broker.storage.committed import count_committed
 from pykraft.broker.storage.compaction import due_offset
+from pykraft.broker.storage.compression import Compression, compress
 from pykraft.broker.storage.log_validator import LogConfig
 from pykraft.broker.storage.record_batch import Marker, decode_records, encode_batch, encode_marker, stamped
 from pykraft.broker.storage.replica_log import SimulatedLog, Storage
 from pykraft.broker.storage.retention import retained_offset, retained_offset_by_batch
+from pykraft.conformance.endpoint.generator.batches import batch_of, record
 from pykraft.log.batch import read_header
 from tests.broker.replicas import Host, batch, replica
 from tests.profile import seeds
@@ -219,3 +221,33 @@ def test_a_deletion_keeps_the_epochs_from_the_new_start_on():
     log.delete_before(4)
     assert (log.start_offset, [log.epoch_at(each) for each in range(5)]) == (2, [-1, -1, 2, 3, 4])
     assert [log.end_of_epoch(each) for each in range(4)] == [(0, 2), (1, 2), (2, 3), (3, 4)]
+
+
+@pytest.mark.parametrize("attributes", [0, 0x01, 0x40])
+def test_a_producers_batch_outside_its_transactions_counts_and_so_does_a_commit_just_before_an_abort(attributes):
+    body = compress(Compression(attributes & 7), record(0, b"v"))
+    plain = batch_of(body, 1, 1, attributes=attributes, producer=(4, 0, 0))
+    assert count_committed(appended(log_of(), plain, transactional(4), plain, marker(4))) == 2
+    assert (
+        count_committed(appended(log_of(), transactional(4), marker(4, commits=True), transactional(4), marker(4))) == 1
+    )
+
+
+def test_only_an_equal_batch_is_a_copy():
+    log = log_of(5)
+    assert [log.find_copy(batch(timestamp_ms=each), 1) is not None for each in range(3, 8)] == [0, 0, 1, 0, 0]
+    assert (log.find_copy(batch(timestamp_ms=5), 0), log_of().find_copy(batch(), 1)) == (None, None)
+
+
+def test_a_range_that_ends_before_it_begins_is_empty():
+    log = log_of(1, 1, 1)
+    assert (log.read(2, 1, 1, has_one_batch=True), log.readable_bytes(2, 1, 999)) == (b"", 0)
+
+
+@pytest.mark.parametrize(
+    ("epoch", "offset", "epochs"), [(9, 1, [1, 9, 9, 9]), (2, 3, [1, 1, 1, 2]), (3, 3, [1, 1, 3, 3])]
+)
+def test_a_new_epoch_replaces_those_that_are_not_earlier_in_both_number_and_offset(epoch, offset, epochs):
+    log = log_of(1, 1, 1, epochs=[1, 1, 3])
+    log.begin_epoch(epoch, offset)
+    assert [log.epoch_at(each) for each in range(4)] == epochs

@@ -296,3 +296,26 @@ def test_a_consumer_reads_from_the_unfenced_follower_of_its_rack_that_is_furthes
     for start_offset, own_rack, expected in (1, "c", 2), (2, "c", -1), (0, "a", 2), (0, "b", -1):
         broker[0].followers[2].start_offset, broker.state.rack = start_offset, own_rack
         assert broker.replicas.preferred_read_replica(broker[0], "b", wanted) == expected
+
+
+def test_a_state_without_configs_keeps_those_of_the_replica():
+    broker = Broker()
+    before = broker[0].config
+    assert broker.replicas.update(FIRST, "t", broker[0].state).config == before
+
+
+def test_an_idle_leader_is_checked_once():
+    broker = Broker(isr=[1])
+    for index in range(2):
+        for follower_id in (0, 2):
+            fetch(broker, broker[index], follower_id, 0)
+        broker.change(index, isr=[1, 0, 2])
+    assert (broker.replicas.isr_proposals(), broker.replicas.isr_check_s) == ({}, math.inf)
+
+
+@pytest.mark.parametrize("timeout_s", [-1, 0, 0.5])
+async def test_a_wait_without_time_left_ends_at_once(autojump_clock, timeout_s):
+    leader = Broker()[0]
+    await wait_for([leader], lambda: False, timeout_s)
+    assert await wait_for_commits([(leader, write(leader))], timeout_s) == [LATE]
+    assert trio.current_time() == 2 * max(0, timeout_s)
