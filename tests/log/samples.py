@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 from collections.abc import Sequence
 from pathlib import Path
@@ -40,3 +41,8 @@ def write_checkpoint(
     writer.append(values)
     writer.finish()
     return directory / checkpoint_name(snapshot)
+
+
+def numbers_in(reason: str) -> list[float]:
+    """The decimal numbers that the reason of an error names."""
+    return [float(each) for each in re.findall(r"(?<![\w.])-?\d+(?:\.\d+)?(?!\w)", reason)]

@@ -407,3 +407,16 @@ def test_a_failed_truncation_makes_the_log_unusable(log, monkeypatch):
         with pytest.raises(LogWriteError) as caught:
             call()
         assert not caught.value.usable
+
+
+def test_the_file_of_epochs_is_written_once_for_each_new_epoch(log):
+    perform, steps = log.disk, []
+    log.disk = lambda operation, action: steps.append(operation.step.name) or perform(operation, action)
+    log.append([batch(0), batch(1), batch(2, epoch=3), batch(3, epoch=3)])
+    log.append([batch(4, epoch=3)])
+    assert steps == ["REPLACE", "REPLACE", "APPEND", "FSYNC", "APPEND", "FSYNC"]
+
+
+def test_the_end_of_a_long_log_is_an_empty_range(log):
+    log.append([batch(0, [b"v"] * 300)])
+    assert (log.read(int("300"), 99), list(log.iter_batches(int("300"))), log.truncate(int("300"))) == (b"", [], 300)

@@ -283,3 +283,46 @@ def test_only_a_file_with_twenty_digits_is_a_segment(tmp_path):
         path.with_name(name).write_bytes(b"other")
     with MetadataLog.open(tmp_path) as log:
         assert (log.end_offset, log.recovery.segments) == (3, 1)
+
+
+@pytest.mark.parametrize("damaged", range(3))
+@pytest.mark.parametrize("good_batches", [0, 1])
+def test_the_damage_in_any_segment_and_all_that_follows_is_set_aside(tmp_path, damaged, good_batches):
+    size, end = len(batch(0)), 2 * damaged + good_batches
+    whole = bytearray(b"".join(map(batch, range(6))))
+    whole[end * size + 16] = 7
+    for base in (0, 2, 4):
+        directory = write(tmp_path, whole[base * size : (base + 2) * size], base).parent
+    with MetadataLog.open(tmp_path, truncate_damaged=True) as log:
+        assert (log.end_offset, log.recovery[:3]) == (end, (max(1, (end + 1) // 2), end, end * size))
+    kept, aside = ([each.read_bytes() for each in sorted(directory.glob(name))] for name in ("*.log", "*.damaged"))
+    assert (b"".join(kept), b"".join(aside)) == (whole[: end * size], whole[end * size :])
+    assert len(aside) == 3 - damaged
+
+
+def test_the_report_counts_segments_batches_and_the_bytes_that_are_left(tmp_path):
+    with MetadataLog.open(tmp_path) as log:
+        assert (log.recovery[:4], log.appended_bytes, log.timestamp_ms_before(0)) == ((1, 0, 0, None), 0, 0)
+    no_ops = b"".join(map(batch, range(3, 303)))
+    write(tmp_path, KEPT), write(tmp_path, no_ops, 3), write(tmp_path, batch(303) + batch(304, [b"v" * 999])[:-9], 303)
+    with MetadataLog.open(tmp_path) as log:
+        assert (log.recovery[:3], log.appended_bytes) == ((3, 303, len(KEPT + no_ops) + 72), 0)
+        log.append([batch(304), batch(305)]), log.append([batch(306)])
+        assert log.appended_bytes == 3 * 72
+
+
+def test_a_log_may_begin_in_epoch_0_and_end_in_the_last_but_one(tmp_path):
+    with MetadataLog.open(tmp_path) as log:
+        log.append([batch(0, epoch=0), batch(1, epoch=2**31 - 2)])
+    write_checkpoint(log.directory, 2, 2**31 - 2)
+    with MetadataLog.open(tmp_path) as log:
+        assert (log.epochs, log.snapshots) == ([(0, 0), (2**31 - 2, 1)], [(2, 2**31 - 2)])
+
+
+@pytest.mark.parametrize("epoch", [2**31 - 1, 2**31])
+def test_a_checkpoint_of_an_epoch_without_successor_is_damaged(tmp_path, epoch):
+    path = write_checkpoint(write(tmp_path, KEPT).parent, 4, 1)
+    path.rename(path.with_name(f"{4:020d}-{epoch}.checkpoint"))
+    with pytest.raises(CorruptLogError) as caught:
+        MetadataLog.open(tmp_path)
+    assert (caught.value.offset, caught.value.position) == (4, 0)

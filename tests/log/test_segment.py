@@ -60,3 +60,27 @@ def test_only_the_ends_of_an_intact_run_of_no_ops_are_read(tmp_path):
             os.pwrite(opened.fd, b"CRC!", damaged * len(batches[0]) + 17)
             with pytest.raises(CorruptBatchError, match=f"offset {damaged}"):
                 list(opened.scan(size))
+
+
+@pytest.mark.parametrize(("count", "step"), [(9, 4), (16, 4), (17, 8), (32, 8), (33, 16)])
+def test_a_lookup_begins_at_the_entry_of_its_4_kib_which_double_when_the_index_is_full(
+    tmp_path, monkeypatch, count, step
+):
+    monkeypatch.setattr(segment, "INDEX_ENTRIES_MAX", 5)
+    pread, positions = os.pread, []
+    with closing(segment.Segment.open(tmp_path, 0, create=True)) as opened:
+        assert {len(each) for each in append(opened, range(count), 954)} == {1024}
+        monkeypatch.setattr(os, "pread", lambda fd, size, at: positions.append(at) or pread(fd, size, at))
+        assert list(map(opened.position_of, range(count))) == [1024 * each for each in range(count)]
+        assert positions == [1024 * (each - each % step) for each in range(count)]
+        positions.clear()
+        assert len(opened.read(0, 1024 * count - 1)[1]) == 1024 * (count - 1)
+        assert positions == [0, 1024 * max(1, count - 1 - (count - 1) % step), 0]
+
+
+def test_a_segment_is_created_only_once_and_opened_only_if_it_exists(tmp_path):
+    with pytest.raises(FileNotFoundError):
+        segment.Segment.open(tmp_path, 0, create=False)
+    segment.Segment.open(tmp_path, 0, create=True).close()
+    with pytest.raises(FileExistsError):
+        segment.Segment.open(tmp_path, 0, create=True)

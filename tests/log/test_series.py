@@ -1,6 +1,7 @@
 """The fast checks of NoOp runs and of series of changes end exactly where the first batch differs."""
 
 import pytest
+from crc32c import crc32c
 
 from pykraft.log import joined, segment
 from pykraft.log.batch import decode_batch
@@ -94,3 +95,30 @@ def test_a_file_gives_each_offset_once_wherever_its_chunks_end(tmp_path, monkeyp
     assert offsets == list(range(38))
     assert all(position == sum(map(len, batches[: header.base_offset])) for _, _, header, position, _ in found)
     assert len(found) == 5 or chunk_bytes < len(data)
+
+
+def test_a_run_whose_crcs_are_all_wrong_in_the_same_bit_is_none():
+    for bit in (1 << each for each in range(8)):
+        run = b"".join(each[:20] + bytes([each[20] ^ bit]) + each[21:] for each in series([NO_OP] * 4))
+        assert run_length(run, 0) == 0
+
+
+@pytest.mark.parametrize(("left", "count"), [(5, 5), (4, 4), (3, 3)])
+def test_a_run_ends_where_no_offset_follows(left, count):
+    assert run_length(b"".join(series([NO_OP] * min(5, left + 1), first=2**63 - 1 - left)), 0) == count
+
+
+def test_a_series_has_at_most_1024_batches_at_any_offset_and_time():
+    data = b"".join(series([change()] * 1030, range(10**12, 10**12 + 1030), first=10**10 + 999))
+    assert joined.join(data, 0).record_count == 1024
+
+
+def test_a_series_ends_before_a_batch_with_any_other_byte():
+    batches = series([change()] * 4, [10**12] * 4)
+    for at in set(range(len(batches[3]))) - {69, 70, 71}:  # The fields of the change may have any value.
+        for value in {(batches[3][at] + each) % 256 for each in (-1, 1)}:
+            other = bytearray(batches[3])
+            other[at] = value
+            if at >= 21:
+                other[17:21] = crc32c(bytes(other[21:])).to_bytes(4)
+            assert joined.join(b"".join(batches[:3]) + other, 0).record_count == 3, at

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from pykraft.log.batch import encode_control_batch
 from pykraft.log.checkpoint import (
     CheckpointWriter,
     checkpoint_name,
@@ -271,3 +272,33 @@ def test_a_retention_of_0_keeps_only_the_latest_snapshot(tmp_path, limits):
         log.append([batch(0), batch(1)])
         snapshot(log, 1, 1), snapshot(log, 2, 1)
         assert (log.clean(**limits, now_ms=TIMESTAMP_MS + 1), log.snapshots) == ([(1, 1)], [(2, 1)])
+
+
+@pytest.mark.parametrize("own", [(1, 1), (3, 9)])
+def test_the_leaders_snapshot_replaces_an_own_one_that_is_earlier_or_later(tmp_path, own):
+    data = write_checkpoint(tmp_path, 2, 1).read_bytes()
+    with MetadataLog.open(tmp_path / "data") as log:
+        log.append([batch(0), batch(1), batch(2, epoch=9)])
+        snapshot(log, *own)
+        for _ in range(2):
+            assert log.receive_snapshot(OffsetAndEpoch(2, 1), 0, data, is_last=True) == 2
+            assert [each.name for each in log.directory.glob("*.checkpoint")] == [f"{2:020d}-{1:010d}.checkpoint"]
+
+
+def test_control_batches_are_found_only_in_the_part_of_the_log_that_is_kept(tmp_path):
+    with MetadataLog.open(tmp_path) as log:
+        log.append([encode_control_batch([(2, b"v")], base_offset=at, leader_epoch=1, timestamp_ms=0) for at in (0, 1)])
+    with MetadataLog.open(tmp_path) as log:
+        assert log.control_offsets == [0, 1]
+    write_checkpoint(log.directory, 5, 1)
+    with MetadataLog.open(tmp_path) as log:
+        assert (log.control_offsets, log.recovery.started_over_at) == ([], (5, 1))
+
+
+def test_a_writer_may_be_abandoned_twice_and_after_it_has_finished(tmp_path):
+    with MetadataLog.open(tmp_path) as log:
+        log.append([batch(0, [NO_OP] * 300, epoch=500)])
+        dropped = log.begin_snapshot(OffsetAndEpoch(299, int("500")), 0)
+        dropped.abandon(), dropped.abandon()
+        snapshot(log, 300, 500).abandon()
+        assert [each.name for each in log.directory.glob("0*-*")] == [checkpoint_name(OffsetAndEpoch(300, 500))]

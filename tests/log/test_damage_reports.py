@@ -1,0 +1,231 @@
+"""An error names the place of the damage and the numbers that an operator compares with the file."""
+
+import os
+import struct
+
+import pytest
+from crc32c import crc32c
+
+from pykraft.conformance.endpoint.generator.batches import batch_of, record, sized, varint
+from pykraft.log import recovery, segment
+from pykraft.log.batch import (
+    ControlRecordType,
+    decode_batch,
+    encode_control_batch,
+    first_bad_batch,
+    iter_batches,
+    iter_headers,
+    read_header,
+    whole_batches,
+)
+from pykraft.log.checkpoint import last_contained_timestamp_ms, read_checkpoint, verify_checkpoint
+from pykraft.log.errors import CorruptBatchError, CorruptLogError
+from pykraft.log.metadata_log import MetadataLog
+from tests.log.samples import batch, numbers_in
+
+pytestmark = pytest.mark.usefixtures("no_waiting_for_the_disk")
+
+CONTROL, KEY = 0x20, b"\0\0\0\2"
+LARGE = batch(8, [b"v" * 700])
+before_it = pytest.mark.parametrize("before", [b"", batch(7, [b"abc"]), batch(7, [bytes(999)])], ids=len)
+
+
+def failure(read, *arguments, kind=CorruptBatchError):
+    with pytest.raises(kind) as caught:
+        list(read(*arguments) or ())
+    return caught.value.position, caught.value.offset, numbers_in(caught.value.reason)
+
+
+def framed(body, count=1, attributes=0):
+    """Return a batch at offset 8 with a correct header around any bytes."""
+    data = bytearray(batch_of(body, count, 0, attributes=attributes, base_offset=8))
+    struct.pack_into(">i", data, 12, 1)
+    return bytes(data)
+
+
+@before_it
+@pytest.mark.parametrize("left", [1, 45, 60, 61, 333, len(LARGE) - 1])
+def test_a_batch_that_is_cut_off(tmp_path, before, left):
+    data, place = before + LARGE[:left], (len(before), 8 if left >= 61 else None)
+    for read in (iter_batches, iter_headers):
+        assert failure(read, data) == (*place, [len(LARGE), left] if left >= 61 else [left])
+    (tmp_path / "log").write_bytes(data)
+    assert failure(segment.iter_file, tmp_path / "log") == (*place, [len(LARGE) if left >= 61 else 61, left])
+
+
+@before_it
+@pytest.mark.parametrize("chunk_bytes", [140, 10_000])
+def test_an_impossible_header_in_any_chunk_of_a_file(tmp_path, monkeypatch, before, chunk_bytes):
+    monkeypatch.setattr(segment, "READ_CHUNK_BYTES", chunk_bytes)
+    good = before + batch(0) * 3
+    (tmp_path / "log").write_bytes(good + LARGE[:16] + b"\7" + LARGE[17:])
+    assert failure(segment.iter_file, tmp_path / "log") == (len(good), 8, [7, 2])
+
+
+def test_a_file_that_has_become_shorter(tmp_path):
+    (tmp_path / "log").write_bytes(LARGE)
+    with (tmp_path / "log").open("rb") as file:
+        assert failure(segment.read_chunks, file.fileno(), 0, len(LARGE) + 1) == (0, None, [])
+
+
+@before_it
+@pytest.mark.parametrize("is_control", [False, True])
+@pytest.mark.parametrize("extra", [1, 7, 333])
+def test_bytes_behind_the_last_record(before, is_control, extra):
+    data = framed(record(0, b"value", KEY if is_control else None) + bytes(extra), 1, CONTROL * is_control)
+    assert failure(iter_batches, before + data) == (len(before), 8, [extra])
+
+
+@before_it
+@pytest.mark.parametrize("is_control", [False, True])
+@pytest.mark.parametrize(("claimed", "left"), [(-3, 21), (0, 21), (22, 21), (334, 333), (9000, 333)])
+def test_a_record_with_an_impossible_length(before, is_control, claimed, left):
+    first = record(0, b"value", KEY if is_control else None)
+    data = framed(first + varint(claimed) + b"\5" * left, 2, CONTROL * is_control)
+    assert failure(iter_batches, before + data + LARGE) == (len(before), 8, [1, claimed, left])
+
+
+@before_it
+@pytest.mark.parametrize(
+    ("body", "numbers"),
+    [
+        (sized(b"\3\0\2\1\2v\0"), [1, 3, 0]),
+        (record(1, b"v", delta_ms=-70_000), [1, -70_000, 0]),
+        (record(1, b"v", delta_ms=2**31 - 1), [1, 2**31 - 1, 0]),
+        (record(0, b"v"), [1, 0]),
+        (record(300, b"v"), [1, 300]),
+        (record(1, b"v", b"k"), [1, 1]),
+        (record(1, b"v", bytes(300)), [1, 300]),
+        (sized(b"\0\0\2" + varint(-2) + b"\2v\0"), [1, -2]),
+        (sized(b"\0\0\2\x81\0\2v\0"), [1]),
+        (sized(b"\0" + b"\x80" * 5 + b"\0\2\1\2v\0"), [5]),
+        (sized(b"\0\0\2\1" + varint(300) + b"v\0"), [1, 300]),
+        (sized(b"\0\0\2\1" + varint(-9000) + b"v\0"), [1, -9000]),
+    ],
+    ids=lambda value: str(value) if isinstance(value, list) else "",
+)
+def test_the_wrong_field_of_a_record(before, body, numbers):
+    for first in (b"a", b"ab"):
+        assert failure(iter_batches, before + framed(record(0, first) + body, 2)) == (len(before), 8, numbers)
+
+
+def test_the_wrong_field_of_a_record_after_many():
+    good = b"".join(record(each, b"v") for each in range(300))
+    assert failure(iter_batches, framed(good + record(300, b"v", b"key"), 301)) == (0, 8, [300, 3])
+
+
+@pytest.mark.parametrize(("value", "size"), [(b"", 0), (None, -1)])
+def test_a_control_record_without_a_value(value, size):
+    assert failure(iter_batches, framed(record(0, value, KEY), 1, CONTROL)) == (0, 8, [0, size])
+
+
+@pytest.mark.parametrize("size", [1, 2, 300])
+def test_a_control_record_may_have_a_value_of_any_size(size):
+    assert decode_batch(framed(record(0, bytes(size), KEY), 1, CONTROL)).values == [bytes(size)]
+
+
+@pytest.mark.parametrize("length", [5, 30, 48, 49])
+def test_a_length_below_that_of_a_header_is_damage_and_not_the_end_of_a_response(length):
+    short = bytearray(LARGE[: length + 12].ljust(21, b"\0"))
+    struct.pack_into(">i", short, 8, length)
+    struct.pack_into(">I", short, 17, crc32c(bytes(short[21:])))
+    data = LARGE + bytes(short) + LARGE[:70]
+    assert first_bad_batch(data) == len(LARGE) + (61 if length == 49 else 0)
+    assert whole_batches(data) == (data[:-70] if length == 49 else data)
+
+
+@pytest.mark.parametrize("attributes", [0, 0x10, 0x20, 0x30, 0x40, 0x60])
+def test_only_the_control_flag_makes_a_control_batch(attributes):
+    assert read_header(framed(bytes(9), 1, attributes)).is_control is (attributes in (0x20, 0x30, 0x60))
+
+
+@pytest.mark.parametrize("change", [-1, 1])
+def test_an_append_of_another_size_or_offset_than_announced(tmp_path, change):
+    with MetadataLog.open(tmp_path) as log:
+        log.append([batch(0, [b"v"] * 300, epoch=500)])
+        good = batch(300, [bytes(300)], epoch=500)
+        wrong = good[:-1] if change < 0 else good + b"!"
+        assert failure(log.append, [wrong]) == (0, 300, [len(wrong), len(good)])
+        assert failure(log.append, [batch(300 + change, epoch=500)]) == (0, 300 + change, [300])
+        assert failure(log.append, [batch(300, epoch=499)]) == (0, 300, [499, 500])
+        assert log.append([good]) == 301
+
+
+def control(kind, offset, epoch=500):
+    return encode_control_batch([(kind, b"\xff")], base_offset=offset, leader_epoch=epoch, timestamp_ms=0)
+
+
+HEADER, FOOTER = ControlRecordType.SNAPSHOT_HEADER, ControlRecordType.SNAPSHOT_FOOTER
+BEGUN = control(HEADER, 0) + batch(1, [b"v"] * 299, epoch=500)
+
+
+@pytest.mark.parametrize("read", [read_checkpoint, verify_checkpoint])
+@pytest.mark.parametrize(
+    ("good", "bad", "offset", "numbers"),
+    [
+        (BEGUN, control(FOOTER, 299), 300, [299, 300]),
+        (BEGUN, control(FOOTER, 301), 300, [301, 300]),
+        (BEGUN, control(FOOTER, 300, 499), 300, [499, 500]),
+        (BEGUN, control(FOOTER, 300, 501), 300, [501, 500]),
+        (BEGUN + control(FOOTER, 300), control(FOOTER, 301), 301, []),
+        *((BEGUN + control(each, 300), b"", 301, []) for each in (HEADER, FOOTER + 1)),
+        *((b"", control(each, 0) + control(FOOTER, 1), 0, []) for each in (HEADER - 1, FOOTER)),
+        (b"", b"", 0, []),
+    ],
+    ids=lambda _: "",
+)
+def test_a_checkpoint_whose_batches_do_not_follow_each_other(tmp_path, read, good, bad, offset, numbers):
+    (path := tmp_path / "checkpoint").write_bytes(good + bad)
+    assert failure(read, path, kind=CorruptLogError) == (len(good), offset, numbers)
+
+
+def test_a_whole_checkpoint_with_a_header_that_cannot_be_read(tmp_path):
+    (path := tmp_path / "checkpoint").write_bytes(BEGUN + control(FOOTER, 300))
+    verify_checkpoint(path)
+    assert failure(last_contained_timestamp_ms, path, kind=CorruptLogError)[:2] == (0, 0)
+
+
+def why_not_torn(tmp_path, before, tail):
+    (tmp_path / "log").write_bytes(before + tail)
+    with (tmp_path / "log").open("rb") as file:
+        reason = recovery.not_torn_because(file.fileno(), len(before), os.fstat(file.fileno()).st_size, 8)
+    return reason and numbers_in(reason)
+
+
+DAMAGED = LARGE[:99] + b"!" + LARGE[100:]
+
+
+@before_it
+@pytest.mark.parametrize(
+    ("tail", "numbers"),
+    [
+        (DAMAGED + b"!" * 7, [7]),
+        (DAMAGED + b"!" * 2222 + bytes(9), [2222]),
+        (LARGE[:9] + b"\1" + LARGE[10:], [len(LARGE)]),
+        (b"\xff" * 8, [-1]),
+        (bytes(6) + b"\1\1\1", [257]),
+        (LARGE[:8] + b"\0\0\0\x25", [49]),
+        (LARGE[:8] + b"\xff" * 3 + b"\xec", [-8]),
+        (LARGE[:16] + b"\3", [3, 2]),
+        (LARGE[:60], None),
+        (LARGE[:-1], None),
+        (b"", None),
+    ],
+    ids=lambda value: "" if isinstance(value, bytes) else str(value),
+)
+def test_why_a_tail_is_not_torn(tmp_path, before, tail, numbers):
+    assert why_not_torn(tmp_path, before, tail) == numbers
+
+
+@before_it
+def test_a_whole_batch_behind_the_damage_is_found_wherever_a_page_ends(tmp_path, monkeypatch, before):
+    monkeypatch.setattr(recovery, "_PAGE_BYTES", 37)
+    for gap in range(1, 80):
+        tail = b"\xff" * gap + batch(9) + b"!" * 70 * (gap % 2)
+        assert why_not_torn(tmp_path, before, tail) == [len(before) + gap]
+
+
+@before_it
+def test_a_batch_that_is_cut_off_inside_a_torn_batch_is_no_whole_batch(tmp_path, before):
+    for left in range(55, 72):
+        assert why_not_torn(tmp_path, before, LARGE[:99] + batch(9)[:left]) is None
