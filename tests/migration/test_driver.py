@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import FrozenInstanceError, fields
+from typing import get_args
+
 import pytest
 
 from pykraft.image.delta import MetadataDelta
@@ -144,3 +147,56 @@ def test_a_change_that_cannot_be_made_into_operations_is_not_lost(monkeypatch: p
     assert "ValueError: no such thing" in only(effects.ReportWaiting, found).reason
     assert harness.driver.is_writing
     only(effects.Reconcile, harness.wait())
+
+
+@pytest.mark.parametrize("module", [events, effects])
+def test_events_and_effects_are_values_that_nobody_changes_on_their_way(module):
+    for kind in get_args(events.Event if module is events else effects.Effect):
+        made = kind(*(None for _ in fields(kind)))
+        for each in fields(kind):
+            with pytest.raises(FrozenInstanceError):
+                setattr(made, each.name, 1)
+        assert not hasattr(made, "__dict__")
+        assert hash(made) == hash(kind(*(None for _ in fields(kind))))
+
+
+@pytest.mark.parametrize(("leader_id", "stored"), [(None, -1), (3001, 3001), (int("3000"), NODE)])
+def test_the_leadership_names_the_leader_or_minus_1(leader_id, stored):
+    harness = DriverHarness()
+    harness.leader(leader_id)
+    ids = [harness.driver.leadership.kraft_controller_id]
+    harness.done()
+    assert [*ids, harness.driver.leadership.kraft_controller_id] == [stored] * 2
+    assert (harness.driver.state is S.INACTIVE) == (stored != NODE)
+
+
+@pytest.mark.parametrize(("topics", "configs", "job"), [(1, 2, "WriteZk"), (2, 2, "Reconcile"), (1, 3, "Reconcile")])
+def test_topics_partitions_and_configs_count_together_against_the_limit(monkeypatch, topics, configs, job):
+    monkeypatch.setattr(driver, "PENDING_KEYS_MAX", 4)
+    harness = DriverHarness()
+    harness.reach(S.DUAL_WRITE)
+    harness.set_config("2")
+    for each in range(topics):
+        harness.create_topic(f"t{each}")
+    harness.change(*(ConfigRecord(4, str(each), "k", "v") for each in range(configs)))
+    assert type(only(effects.Job, harness.done())).__name__ == job
+
+
+def test_a_driver_goes_on_after_hundreds_of_jobs_and_reports_the_duration_and_the_lag_of_each():
+    harness = DriverHarness()
+    harness.reach(S.DUAL_WRITE)
+    for each in range(260):
+        job = only(effects.WriteZk, harness.set_config(str(each)))
+        harness.wait(each * 37)
+        assert harness.driver.lag(harness.image) == 1
+        report = only(effects.ReportWrites, harness.step(events.Written(int(str(job.job)), job.state, {})))
+        assert (report.duration_ms, report.lag, report.snapshot) == (each * 37, 0, False)
+
+
+def test_the_polls_of_a_long_wait_spread_around_a_minute():
+    harness, waits = DriverHarness(), []
+    harness.reach(S.WAIT_FOR_BROKERS)
+    for _ in range(200):
+        waits.append(only(effects.SetTimer, harness.done()).at_ms - harness.now_ms)
+        harness.wait()
+    assert 58_800 <= min(waits[10:]) < 59_000 < 61_000 < max(waits) <= 61_200

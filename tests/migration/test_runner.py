@@ -10,6 +10,7 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
+from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.server.migration import runner
 from pykraft.server.migration.fenced_writes import FencedError
 from pykraft.zookeeper import errors, paths
@@ -148,3 +149,15 @@ async def test_a_write_is_tried_100_ms_after_zookeeper_is_back_however_long_the_
     for time_s, is_writing in (0.0995, True), (0.001, False):
         await trio.sleep(time_s)
         assert c.runner.is_writing is is_writing
+
+
+async def test_only_the_topic_with_the_id_of_the_marked_one_is_deleted(autojump_clock, c, server):
+    server.stop()
+    await c.write(RemoveTopicRecord(topic_id=OLD), RemoveTopicRecord(topic_id=GROWN))
+    for name, topic_id in ("old", bytes(15) + b"\xfe"), ("grown", b"\xfa" * 16):
+        await c.write(TopicRecord(name, topic_id))
+    make(server, dict.fromkeys(map(paths.delete_topic, ["grown", "old"])))
+    await trio.sleep(1)
+    server.start()
+    await c.until_written()
+    assert sorted(c.image.topics_by_name) == sorted(server.get_children(paths.BROKER_TOPICS)) == ["grown", "old"]

@@ -168,3 +168,17 @@ async def test_a_new_controller_writes_a_reassignment_that_has_changed_no_replic
         sides.apply(PartitionChangeRecord(topic_id=topic_id(1), partition_id=0, **{field: replicas}))
         await sides.reconcile()
         assert content(sides.server, paths.topic("t"))[field].get("0", []) == replicas
+
+
+@pytest.mark.parametrize(
+    ("isr", "counts"), [([0, 1], {}), ([0], {"UpdatePartition": 1}), ([1], {"UpdatePartition": 1})]
+)
+@pytest.mark.parametrize("by_delta", [False, True])
+async def test_within_one_partition_epoch_only_another_state_is_written(sides, isr, counts, by_delta):
+    await sides.both(*topic(1, "t"))
+    if by_delta:
+        assert await sides.follow(partition(1, 0, isr=isr)) == counts
+    else:
+        sides.apply(partition(1, 0, isr=isr))
+        assert await sides.reconcile() == counts
+    assert content(sides.server, paths.topic_partition_state("t", 0))["isr"] == isr
