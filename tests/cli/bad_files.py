@@ -56,6 +56,7 @@ def _make_files(directory: Path) -> None:
 
 def _child(words: list[str], directory: Path) -> int:
     from pykraft.cli.main import main
+    from pykraft.common import real_time
 
     os.chdir(directory)
     for number, name in enumerate((os.devnull, "stdout", "stderr")):
@@ -65,7 +66,7 @@ def _child(words: list[str], directory: Path) -> int:
     signal.alarm(WALL_S)
     sys.addaudithook(lambda event, _: event in _LEAVES_PROCESS and os._exit(ACCEPTED))
     if "follow" in words:  # It waits for more lines when it has read all.
-        sys.modules["time"].sleep = lambda _: os._exit(ACCEPTED)
+        real_time.sleep = lambda _: os._exit(ACCEPTED)
     try:
         return main(words)
     except SystemExit as ended:
