@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from typing import Final
@@ -42,6 +43,14 @@ class CatchUp:
         self._slow: set[str | None] = set()
         self._found: list[Evidence | Doubt] = []
         self._silent: list[str] = []
+        self._outputs: int | None = None
+        self._output_grown_s = -math.inf
+
+    def on_output(self, now_s: float, inputs_found: int) -> None:
+        """Note how many inputs the output has. While that number grows, consumers advance even without a commit."""
+        if self._outputs is not None and inputs_found > self._outputs:
+            self._output_grown_s = now_s
+        self._outputs = max(inputs_found, self._outputs or 0)
 
     def is_over(
         self, now_s: float, topic_ids: dict[str, bytes], stored: Mapping[str, Mapping[tuple[str, int], int]]
@@ -90,7 +99,8 @@ class CatchUp:
         before, self._progress = self._progress, {}
         for name, places in offsets.items():
             self._progress[name] = before[name] if name in before and before[name][0] == places else (places, now_s)
-        self._slow = {name for name, (_, since_s) in self._progress.items() if now_s - since_s < self._patience_s}
+        idle_s = {name: now_s - max(since_s, self._output_grown_s) for name, (_, since_s) in self._progress.items()}
+        self._slow = {name for name, each_s in idle_s.items() if each_s < self._patience_s}
 
     def _stalled_consumers(self, wanted: Mapping[PartitionName, Bounds]) -> Iterator[Evidence | Doubt]:
         stuck = [(wanted[each.name], each) for each in self._unfetched if each.group not in self._slow]

@@ -50,6 +50,7 @@ POLL_S_MAX: Final = 1.0
 """Twice the time for which consumers let a Fetch wait by default."""
 OUTPUT_POLL_S: Final = 1.0
 OUTPUT_QUIET_S: Final = 10.0
+OUTPUT_READS_PER_CATCH_UP: Final = 4
 """How long an incomplete output is watched for growth, once the application has committed all its input."""
 STEPS_NAMED_MAX: Final = 5
 
@@ -266,10 +267,15 @@ class ChaosDriver:
         self._say("waiting for the application to catch up")
         self._brokers.call(self._follow_direct_writes)
         clients = CatchUp(ledger, ledger.now_s(), options.catch_up_s, self._first_fault_s(), options.input)
-        if self._sleep_until(is_over, math.inf):
-            self._caught_up = clients
-            if self._output is not None and clients.has_caught_up:
-                self._is_output_growing = not self._wait_for_output(self._output)
+        while not self._sleep_until(is_over, max(OUTPUT_POLL_S, options.catch_up_s / OUTPUT_READS_PER_CATCH_UP)):
+            if self.runner.interrupted.is_set():
+                return
+            if self._output is not None:
+                self._output.read()
+                clients.on_output(ledger.now_s(), len(self._output.inputs_with(1)))
+        self._caught_up = clients
+        if self._output is not None and clients.has_caught_up:
+            self._is_output_growing = not self._wait_for_output(self._output)
 
     def _wait_for_output(self, output: OutputReader) -> bool:
         """Return whether the output became complete, or stopped growing, in time."""

@@ -107,7 +107,7 @@ class Wire:
         return list(self.ledger.evidence())
 
     def stalls(self, meanwhile=lambda: None, stored=(), input_topic="t", is_output_complete=False):
-        clients = CatchUp(self.ledger, self.now_s + 0.001, 60, 0, input_topic)
+        clients = self.clients = CatchUp(self.ledger, self.now_s + 0.001, 60, 0, input_topic)
         while not clients.is_over(self.now_s, {"t": ID}, dict(stored)):
             self.now_s += 20
             meanwhile()
@@ -317,6 +317,15 @@ def test_a_slow_group_has_not_stalled(w):
     w.commit(0)
     w.fetch(0, 30)
     assert kinds(w.stalls(lambda: w.commit(next(offsets)))) == ["stalled?"]
+
+
+@pytest.mark.parametrize(("outputs", "kind"), [(40, "stalled?"), (5, "stalled")])
+def test_a_group_within_one_long_poll_has_not_stalled_while_its_output_grows(w, outputs, kind):
+    found = iter(range(40))
+    w.fill(40)
+    w.commit(0, 2)
+    w.fetch(0, 40)
+    assert kinds(w.stalls(lambda: w.clients.on_output(w.now_s, min(next(found), outputs)))) == [kind]
 
 
 def test_commits_tell_groups_with_one_client_id_apart(w):
