@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import chain
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -24,6 +25,7 @@ from pykraft.log.quorum_state import FILE_NAME as QUORUM_STATE_NAME
 from pykraft.log.quorum_state import read_quorum_state
 from pykraft.log.segment import read_chunks
 from pykraft.log_tools.control import CONTROL_RECORDS
+from pykraft.log_tools.errors import RecordError
 from pykraft.log_tools.locate import base_offset
 from pykraft.log_tools.reader import Checkpoint, LoggedBatch, Progress, StoredLog, is_unfinished
 from pykraft.log_tools.tolerance import tolerant_batch_of
@@ -65,9 +67,12 @@ class Verifier:
 
     def findings(self) -> Iterator[Finding]:
         """All that is wrong, in the order of the files; OSError."""
-        for checkpoint in self._log.checkpoints:
-            yield from self._checkpoint(checkpoint)
-        yield from self._segments()
+        is_sound = True
+        for finding in chain(*map(self._checkpoint, self._log.checkpoints), self._segments()):
+            is_sound = False
+            yield finding
+        if is_sound:
+            yield from self._start_of_a_node()
         if self._log.root.is_dir():
             yield from self._files_beside()
 
@@ -115,6 +120,16 @@ class Verifier:
         if replay.image.in_transaction and not replay.broken:
             text = f"the log ends within the transaction that began at offset {replay.image.transaction_start_offset}"
             yield Finding(log.segments[-1], expected, log.segments[-1].stat().st_size, text)
+
+    def _start_of_a_node(self) -> Iterator[Finding]:
+        """Replay from the newest checkpoint, as a node does. It may belong to another history than the segments."""
+        points = self._log.starting_points()
+        if self._log.segments and len(points) > (self._log.start_offset > 0):  # Otherwise `_segments` began there.
+            try:
+                self._log.image()
+            except RecordError as error:
+                text = f"the record cannot follow on {points[0].path.name}: {error.reason}"
+                yield Finding(error.path, error.offset, error.position, text)
 
     def _beginning(self, replay: _Replay) -> Iterator[Finding]:
         """Load the state before the first segment."""

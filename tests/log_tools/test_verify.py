@@ -12,9 +12,12 @@ from pykraft.log.quorum_state import read_quorum_state, write_quorum_state
 from pykraft.log_tools.reader import StoredLog
 from pykraft.log_tools.verify import UNFINISHED, Finding, Verifier
 from pykraft.protocol.message import Message
+from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
 from pykraft.protocol.records.fence_broker_record import FenceBrokerRecord
 from pykraft.protocol.records.no_op_record import NoOpRecord
+from pykraft.protocol.records.topic_record import TopicRecord
+from tests.log.samples import write_checkpoint
 from tests.log_tools.samples import (
     CONTROLLER_DATA,
     CONTROLLER_LOG,
@@ -90,6 +93,14 @@ def write(path: Path, records: list[tuple[Message, int]], *, tail: bytes = b"") 
 def test_a_record_that_cannot_follow(tmp_path: Path) -> None:
     path = write(tmp_path / SEGMENT, [(NoOpRecord(), 0), (FenceBrokerRecord(id=4, epoch=9), 0)])
     assert one(path) == (2, FIRST_BATCH_SIZE, "broker 4 is not registered")
+
+
+@pytest.mark.parametrize(("snapshot_end", "offsets"), [(1, [1]), (2, [])])
+def test_a_record_that_cannot_follow_on_the_newest_snapshot(tmp_path, snapshot_end, offsets):
+    topic = TopicRecord(name="orders", topic_id=bytes(range(16)))
+    write(tmp_path / SEGMENT, [(topic, 0)])
+    write_checkpoint(tmp_path, snapshot_end, 1, [encode_record(topic, 0)])
+    assert [each.offset for each in findings(tmp_path)] == offsets
 
 
 def test_a_record_that_cannot_be_read(tmp_path: Path) -> None:
