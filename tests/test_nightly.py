@@ -50,6 +50,10 @@ def test_the_jobs_have_every_collected_test_once_whatever_the_seed(history):
     assert (set(planned) ^ set(collected), len(planned)) == (set(), len(collected))
     assert any("on_kafka" in each for each in planned), "only the nightly profile collects these"
 
+    alone = [*command, "tests/clients/test_records.py"]
+    output = subprocess.check_output(alone, cwd=HOME, env=os.environ | environment, text=True)
+    assert set() < {line for line in output.splitlines() if "::" in line} <= set(planned), "a job names its files"
+
 
 def test_the_scheduled_workflow_runs_every_tier():
     [listed] = re.findall(r"tiers: \[(.*)]", (HOME / ".github/workflows/nightly.yml").read_text())

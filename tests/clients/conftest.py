@@ -35,7 +35,9 @@ def pytest_configure(config):
         config.addinivalue_line("markers", mark)
 
 
+@pytest.hookimpl(tryfirst=True)
 def pytest_generate_tests(metafunc):
+    """Runs before pytest's own hook, or a test's id would depend on the paths that pytest is given."""
     if "target" not in metafunc.fixturenames:
         return
     quiet = [pytest.mark.filterwarnings(each) for each in CLIENTS_WARNINGS]
