@@ -133,12 +133,11 @@ def last_contained_timestamp_ms(path: Path) -> int:
 
     Raises `CorruptLogError` when the file does not begin with a header, OSError.
     """
-    for batch in iter_checkpoint(path):
-        try:
-            return SnapshotHeaderRecord.decode(batch.values[0], _CONTROL_RECORD_VERSION).last_contained_log_timestamp
-        except ProtocolError as error:
-            raise CorruptLogError(path, 0, 0, f"the snapshot header cannot be read: {error}") from error
-    raise CorruptLogError(path, 0, 0, "it is empty")
+    batch = next(iter_checkpoint(path))
+    try:
+        return SnapshotHeaderRecord.decode(batch.values[0], _CONTROL_RECORD_VERSION).last_contained_log_timestamp
+    except ProtocolError as error:
+        raise CorruptLogError(path, 0, 0, f"the snapshot header cannot be read: {error}") from error
 
 
 class CheckpointWriter:

@@ -189,14 +189,9 @@ class Segment:
         raise AssertionError(f"{self.path} does not hold offset {offset}")
 
     def _boundary(self, start: int, limit: int) -> int:
-        """The last end of a batch in [start, limit]; `start` is the end of one."""
-        i = bisect_right(self._positions, limit) - 1
-        stop = max(start, self._positions[i]) if i >= 0 else start
-        for position, _, size in self._walk(stop):
-            if position + size > limit:
-                return position
-            stop = position + size
-        return stop
+        """The last end of a batch in [start, limit]; `start` is the end of one, and `limit` is below `size`."""
+        indexed = self._positions[bisect_right(self._positions, limit) - 1]
+        return next(position for position, _, size in self._walk(max(start, indexed)) if position + size > limit)
 
     def _walk(self, position: int) -> Iterator[tuple[int, int, int]]:
         """(position, next offset, size) of each visible batch from `position` on."""
