@@ -12,6 +12,7 @@ from crc32c import crc32c
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pykraft.conformance.endpoint.generator.batches import record as any_record
 from pykraft.log import batch as log_batch
 from pykraft.log import layout
 from pykraft.log.batch import (
@@ -429,3 +430,47 @@ def test_most_records_of_one_size_are_read_in_runs(monkeypatch, size):
     monkeypatch.setattr(log_batch, "_count_alike", lambda *each: counted.append(count_alike(*each)) or counted[-1])
     assert decode_batch(batch(0, values := [bytes(size)] * 192)).values == values
     assert counted == [63, 63, 63]
+
+
+@pytest.mark.parametrize("first_size", [1, 60, 199, 1000])
+def test_a_batch_is_read_and_cut_in_the_same_way_at_any_position(first_size):
+    first = batch(0, [bytes(first_size)])
+    for values in ([b"\0"], [bytes(120)], [bytes(8191), b"a", bytes(8192)], [b"a"] * 20 + [b"bb"] * 70 + [b"c"] * 3):
+        second = batch(1, values)
+        assert decode_batch(first + second + second, len(first)).values == values
+        assert {whole_batches(first + second + first[:left]) for left in range(len(first))} == {first + second}
+
+
+def test_a_batch_of_one_record_with_a_header_is_refused_also_at_offset_0():
+    for count in (1, 2, 3):
+        with pytest.raises(CorruptBatchError):
+            decode_batch(with_crc(bytearray(batch(0, [b"abc"])[:-1] + bytes([count]))))
+
+
+def test_each_batch_of_many_values_continues_the_offsets_of_the_one_before(monkeypatch):
+    monkeypatch.setattr(log_batch, "BATCH_RECORDS_MAX", 3)
+    assert [read_header(each).base_offset for each in encode_many([b"v"] * 10)] == [5, 8, 11, 14]
+
+
+@pytest.mark.parametrize("size", [63, 64, 8191, 8192, 16_383, 16_384])
+def test_a_control_record_has_lengths_of_any_size(size):
+    data = encode_control_batch([(2, bytes(size))], base_offset=0, leader_epoch=1, timestamp_ms=0)
+    assert (data, decode_batch(data).values) == (described_batch([bytes(size)], 0, 1, 0, control_type=2), [bytes(size)])
+
+
+def test_the_flags_of_a_batch_are_those_of_the_layout():
+    for name in ("delete_horizon", "control", "transactional", "log_append_time"):
+        flags = layout.attributes.parse(getattr(log_batch, f"{name.upper()}_ATTRIBUTE").to_bytes(2))
+        assert [key for key, value in flags.items() if value and key != "_io"] == [name]
+
+
+@pytest.mark.parametrize("data", [None, b"", b"v", b"value"])
+def test_the_layout_describes_a_key_and_a_value_that_are_missing_empty_or_present(data):
+    body = layout.record.parse(any_record(0, data, data)).body
+    assert (body.key, body.value) == (data, data)
+
+
+def test_the_layout_names_each_type_of_control_record():
+    assert [layout.control_key.parse(each.to_bytes(4)).type for each in ControlRecordType] == [
+        each.name for each in ControlRecordType
+    ]

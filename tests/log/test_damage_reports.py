@@ -179,8 +179,10 @@ def test_a_checkpoint_whose_batches_do_not_follow_each_other(tmp_path, read, goo
     assert failure(read, path, kind=CorruptLogError) == (len(good), offset, numbers)
 
 
-def test_a_whole_checkpoint_with_a_header_that_cannot_be_read(tmp_path):
-    (path := tmp_path / "checkpoint").write_bytes(BEGUN + control(FOOTER, 300))
+def test_an_empty_checkpoint_and_a_whole_one_with_a_header_that_cannot_be_read(tmp_path):
+    (path := tmp_path / "checkpoint").write_bytes(b"")
+    assert failure(last_contained_timestamp_ms, path, kind=CorruptLogError) == (0, 0, [])
+    path.write_bytes(BEGUN + control(FOOTER, 300))
     verify_checkpoint(path)
     assert failure(last_contained_timestamp_ms, path, kind=CorruptLogError)[:2] == (0, 0)
 
@@ -229,3 +231,21 @@ def test_a_whole_batch_behind_the_damage_is_found_wherever_a_page_ends(tmp_path,
 def test_a_batch_that_is_cut_off_inside_a_torn_batch_is_no_whole_batch(tmp_path, before):
     for left in range(55, 72):
         assert why_not_torn(tmp_path, before, LARGE[:99] + batch(9)[:left]) is None
+
+
+@pytest.mark.parametrize("first", range(3))
+def test_damage_that_appears_while_the_log_is_open(tmp_path, first):
+    batches = [batch(each, [bytes(55 + each)]) for each in range(4)]
+    with MetadataLog.open(tmp_path) as log:
+        log.append(batches)
+        position = sum(map(len, batches[:3]))
+        with (log.directory / segment.segment_name(0)).open("r+b") as file:
+            os.pwrite(file.fileno(), b"!", position + 99)
+        assert failure(log.read, first, 9999, kind=CorruptLogError)[:2] == (position, 3)
+        assert failure(log.iter_batches, first, kind=CorruptLogError)[:2] == (position, 3)
+
+
+def test_a_control_batch_whose_last_record_runs_into_the_next_batch():
+    whole = framed(record(0, b"v", KEY) + record(1, b"value", KEY), 2, CONTROL)
+    for cut in range(1, 17):
+        assert failure(iter_batches, framed(whole[61:-cut], 2, CONTROL) + whole[-cut:] + LARGE)[:2] == (0, 8)

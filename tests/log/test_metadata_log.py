@@ -420,3 +420,26 @@ def test_the_file_of_epochs_is_written_once_for_each_new_epoch(log):
 def test_the_end_of_a_long_log_is_an_empty_range(log):
     log.append([batch(0, [b"v"] * 300)])
     assert (log.read(int("300"), 99), list(log.iter_batches(int("300"))), log.truncate(int("300"))) == (b"", [], 300)
+
+
+@pytest.mark.parametrize(("spare", "bases"), [(0, [0, 1, 3]), (-1, [0, 1, 2, 3])])
+def test_a_segment_that_begins_inside_an_append_is_filled_to_its_last_byte_too(tmp_path, monkeypatch, spare, bases):
+    monkeypatch.setattr(metadata_log, "SEGMENT_BYTES_MIN", 1)
+    with MetadataLog.open(tmp_path, LogConfig(segment_bytes=2 * 72 + spare)) as log:
+        log.append([batch(0, [bytes(30)])])
+        perform, steps = log.disk, []
+        log.disk = lambda operation, action: steps.append(int(operation.path.stem)) or perform(operation, action)
+        log.append([batch(1), batch(2), batch(3)])
+    assert sorted(int(each.stem) for each in log.directory.glob("*.log")) == bases
+    assert steps == sorted(bases[1:] * 2), "one write and one fsync for each new segment"
+
+
+def test_a_late_epoch_has_one_entry_and_an_unreadable_file_of_epochs_is_replaced(log, monkeypatch):
+    def refuse(path):
+        raise LogStateError(path, "is too large")
+
+    with monkeypatch.context() as patched:
+        patched.setattr("pykraft.log.epochs.read_state_file", refuse)
+        fill(log, 3, epoch=500)
+    assert log.epochs == read_epochs(log.directory) == [(500, 0)]
+    assert log.end_offset_for_epoch(int("500")) == (3, 500)

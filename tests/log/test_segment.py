@@ -84,3 +84,14 @@ def test_a_segment_is_created_only_once_and_opened_only_if_it_exists(tmp_path):
     segment.Segment.open(tmp_path, 0, create=True).close()
     with pytest.raises(FileExistsError):
         segment.Segment.open(tmp_path, 0, create=True)
+
+
+def test_batches_of_any_size_get_an_entry_once_4_kib_have_passed(tmp_path, monkeypatch):
+    pread, positions = os.pread, []
+    with closing(segment.Segment.open(tmp_path, 0, create=True)) as opened:
+        [size] = {len(each) for each in append(opened, range(30), 700)}
+        monkeypatch.setattr(os, "pread", lambda fd, size, at: positions.append(at) or pread(fd, size, at))
+        list(map(opened.position_of, range(30)))
+    assert positions == [size * (each - each % 6) for each in range(30)]
+    with pytest.raises(OSError, match="Bad file descriptor"):
+        os.fstat(opened.fd)

@@ -79,7 +79,8 @@ def test_a_run_has_3_to_512_batches_with_ascending_times_in_one_hour(times_ms, c
 def test_a_run_ends_before_a_batch_with_any_other_byte_or_that_is_cut_off():
     run = b"".join(series([NO_OP] * 7))
     for at in range(4 * 72, 5 * 72):
-        assert run_length(run[:at] + bytes([run[at] ^ 1]) + run[at + 1 :], 0) == run_length(run[:at], 0) == 4
+        for bit in (0x01, 0x80):
+            assert run_length(run[:at] + bytes([run[at] ^ bit]) + run[at + 1 :], 0) == run_length(run[:at], 0) == 4
 
 
 @pytest.mark.parametrize("chunk_bytes", [61, 73, 200, 400, 10_000])
@@ -122,3 +123,11 @@ def test_a_series_ends_before_a_batch_with_any_other_byte():
             if at >= 21:
                 other[17:21] = crc32c(bytes(other[21:])).to_bytes(4)
             assert joined.join(b"".join(batches[:3]) + other, 0).record_count == 3, at
+
+
+@pytest.mark.parametrize("position", [0, 1, 12, 16, 28, 77, 255, 1000])
+def test_series_and_runs_are_found_at_any_position(position):
+    changes, run = (b"".join(series([each] * 5)) for each in (change(), NO_OP))
+    found = joined.join(bytes(position) + changes + run[:71], position)
+    assert (found.record_count, found.size, len(list(found.parts(0)))) == (5, len(changes), 5)
+    assert [run_length(bytes(position) + run[:end], position) for end in (None, -1, -60, -72)] == [5, 4, 4, 4]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import resource
 from collections.abc import Callable
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -302,3 +303,61 @@ def test_a_writer_may_be_abandoned_twice_and_after_it_has_finished(tmp_path):
         dropped.abandon(), dropped.abandon()
         snapshot(log, 300, 500).abandon()
         assert [each.name for each in log.directory.glob("0*-*")] == [checkpoint_name(OffsetAndEpoch(300, 500))]
+
+
+def test_a_directory_with_only_snapshots_goes_on_behind_the_latest(tmp_path):
+    for offset, epoch in (5, 1), (7, 2), (9, 3):
+        write_checkpoint(directory_of(tmp_path), offset, epoch)
+    with MetadataLog.open(tmp_path) as log:
+        assert (log.start_offset, log.end_offset, log.last_epoch, log.recovery.started_over_at) == (9, 9, 3, None)
+
+
+@pytest.mark.parametrize(("offset", "epoch", "starts_over"), [(5, 0, False), (6, 0, True), (6, 1, True)])
+def test_an_empty_log_starts_over_only_if_it_is_not_at_its_snapshot(tmp_path, offset, epoch, starts_over):
+    (directory_of(tmp_path) / f"{5:020d}.log").touch()
+    write_checkpoint(directory_of(tmp_path), offset, epoch)
+    with MetadataLog.open(tmp_path) as log:
+        assert (log.end_offset, log.recovery.started_over_at is not None) == (offset, starts_over)
+
+
+def test_of_several_damaged_snapshots_without_a_log_the_latest_is_named(tmp_path):
+    paths = [write_checkpoint(directory_of(tmp_path), offset, 1) for offset in (5, 7, 9)]
+    for path in paths:
+        path.write_bytes(b"")
+    for _ in range(2):
+        with pytest.raises(CorruptLogError) as caught:
+            MetadataLog.open(tmp_path)
+        assert caught.value.path == paths[-1]
+        (directory_of(tmp_path) / f"{5:020d}.log").touch()
+
+
+@pytest.mark.parametrize(
+    ("offset", "epoch", "is_in_log"),
+    [(99, 4, False), (100, 4, True), (101, 4, True), (102, 4, False), (102, 5, True), (102, 6, False), (100, 2, False)],
+)
+def test_a_snapshot_may_be_at_any_point_from_the_start_of_the_log_to_its_end(tmp_path, offset, epoch, is_in_log):
+    write_checkpoint(log_from_offset_100(tmp_path), 100, 4)
+    with MetadataLog.open(tmp_path) as log, nullcontext() if is_in_log else pytest.raises(ValueError, match="contain"):
+        snapshot(log, offset, epoch)
+
+
+def test_the_header_of_a_snapshot_may_share_its_batch_with_the_voters(tmp_path):
+    records = [(5, b"version"), (6, b"voters")]
+    writer = CheckpointWriter(
+        tmp_path, OffsetAndEpoch(1, 1), last_contained_timestamp_ms=77, timestamp_ms=0, quorum_records=records
+    )
+    writer.finish()
+    assert last_contained_timestamp_ms(path := tmp_path / checkpoint_name(writer.snapshot)) == 77
+    assert [each.control_types for each in iter_checkpoint(path)] == [[3, 5, 6], [4]]
+
+
+def test_a_writer_closes_its_file_only_once(tmp_path, monkeypatch):
+    writers = [
+        CheckpointWriter(tmp_path, OffsetAndEpoch(each, 1), last_contained_timestamp_ms=0, timestamp_ms=0)
+        for each in (1, 2)
+    ]
+    writers[0].finish(), writers[1].abandon()
+    with monkeypatch.context() as patched:
+        patched.setattr("os.close", (closed := []).append)
+        writers[0].abandon(), writers[1].abandon()
+    assert closed == []
