@@ -210,3 +210,21 @@ def test_sizes_stay_right_through_several_compactions_and_a_truncation():
         assert log.size_bytes == storage.used_bytes == sum(map(len, log.batches(0, log.end_offset)))
     log.truncate(11)
     assert log.size_bytes == log.readable_bytes(0, 11, 9999) == sum(map(len, log.batches(0, 11)))
+
+
+@pytest.mark.parametrize("attributes", [0, 0x01, 0x08])
+def test_a_producers_plain_batch_is_not_aborted_and_keeps_no_marker(attributes):
+    body = compress(Compression(attributes & 7), record(0, b"v", b"plain"))
+    plain = batch_of(body, 1, 1, attributes=attributes, producer=(4, 0, 1))
+    log, abort = log_of(""), encode_marker(Marker(4, 0, False, 0), 1)
+    compacted(log, 100, keyed(b"a", producer=(4, 0)), plain, abort, keyed(b"b"))
+    assert [compacted(log, each) for each in (200, 300)][-1] == [(1, 1), (3, 1)]
+
+
+@pytest.mark.parametrize(("size", "steps"), [(16 * 1024 - 1, 2), (16 * 1024, 4)])
+def test_a_step_ends_exactly_at_16_kib(size, steps):
+    log, overhead = log_of(""), len(keyed(b"a", bytes(16_000))) - 16_000
+    log.append(stamped(keyed(b"a", bytes(size - overhead)), 0, 0))
+    append(log, b"a")
+    log.high_watermark = 2
+    assert len(list(compact_now(log, CONFIG, 0))) == steps

@@ -431,3 +431,51 @@ def test_a_session_outlasts_epoch_256_and_hundreds_of_unknown_partitions_end_the
     consumer = Client(alone)
     assert len({consumer.begin({0: 0}).id for _ in range(300)}) == 1
     assert Client(alone).begin(dict.fromkeys(range(2, 302), 0)).is_ready
+
+
+@pytest.mark.parametrize("follower_id", [-1, 0, 2])
+@pytest.mark.parametrize("offset", [299, 300, 301])
+def test_a_partition_rests_once_its_fetcher_has_all_that_it_may_read(follower_id, offset):
+    broker = Broker(isr=[1, 0, 2])
+    broker[0].append(batch(count=300), needs_min_isr=True)
+    for each in (0, 2):
+        Client(broker, Fetcher(12, each)).fetch({0: 300})
+    write(broker[0])
+    client = Client(broker, Fetcher(12, follower_id))
+    client.fetch({0: int(str(offset))})
+    assert len(client.begin({}).finish(9999)) == (offset < (300 if follower_id < 0 else 301))
+
+
+@pytest.mark.parametrize(("min_bytes", "is_ready"), [(-1, True), (0, True), (1, False)])
+def test_a_request_without_min_bytes_does_not_wait_although_all_partitions_rest(alone, min_bytes, is_ready):
+    consumer = Client(alone)
+    consumer.fetch({0: 0})
+    assert consumer.begin({}, min_bytes=min_bytes).is_ready is is_ready
+
+
+def test_the_first_response_of_a_session_keeps_the_order_of_the_partitions(alone):
+    consumer = Client(alone)
+    write(alone[0]), write(alone[1])
+    assert [sizes(consumer.fetch(each, 0))[0] for each in ({0: 0, 1: 0}, {}, {})] == [(0, SIZE), (0, SIZE), (1, SIZE)]
+
+
+def test_a_session_that_has_left_the_cache_has_no_id(alone):
+    consumer = Client(alone)
+    consumer.cache.remove(session := consumer.begin({0: 0}))
+    assert session.id == 0
+
+
+@pytest.mark.parametrize("follower_id", [0, 2])
+def test_each_follower_has_one_session_and_reads_from_the_leader_whatever_its_rack(follower_id):
+    broker = Broker(isr=[1, 0, 2])
+    cache = FetchSessionCache(broker.replicas, 9, Random(0))
+    for _ in range(2):
+        [result] = Client(broker, Fetcher(12, follower_id, rack=f"r{follower_id}"), cache).fetch({0: 0})
+    assert (len(cache.sessions), result.preferred_read_replica) == (1, -1)
+
+
+def test_a_consumer_that_is_sent_to_a_follower_is_not_told_of_a_divergence():
+    broker = Broker()
+    Client(broker, FOLLOWER).fetch({0: 0})
+    [result] = Client(broker, Fetcher(12, rack="r0")).fetch({0: 0}, last_fetched_epoch=9)
+    assert (result.error_code, result.preferred_read_replica) == (0, 0)

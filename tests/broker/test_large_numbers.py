@@ -10,13 +10,17 @@ from msgspec.structs import replace
 
 from pykraft.broker.replication.follower_session import FetchSettings, FollowerSession
 from pykraft.broker.replication.partition import SimulatedPartition
+from pykraft.broker.storage.committed import count_committed
 from pykraft.broker.storage.compaction import compact_now
+from pykraft.broker.storage.compression import Compression, compress
 from pykraft.broker.storage.log_validator import LogConfig, validate
 from pykraft.broker.storage.record_batch import Marker, encode_batch, encode_marker, stamped
 from pykraft.broker.storage.replica_log import SimulatedLog, Storage
+from pykraft.conformance.endpoint.generator.batches import batch_of, record
 from pykraft.image.model import PartitionRegistration, TopicPartition
 from pykraft.log.batch import read_header
 from pykraft.protocol.messages import alter_partition_response
+from pykraft.protocol.messages.fetch_request import FetchPartition
 from pykraft.protocol.messages.fetch_response import PartitionData
 from tests.broker.replicas import LAG_S, TOPIC_ID, Host, batch, error_of, fetch, write
 
@@ -158,3 +162,27 @@ def test_compaction_leaves_many_small_batches_and_segments_and_a_large_batch_as_
     log.high_watermark, before = log.end_offset, list(log.batches(START, log.end_offset))
     compacted(log, 100)
     assert list(map(id, log.batches(START, log.end_offset))) == list(map(id, before))
+
+
+def test_a_follower_in_the_leaders_epoch_does_not_diverge():
+    _, leader = replica_of()
+    write(leader)
+    assert leader.divergence(FetchPartition(0, fetch_offset=START + 1, last_fetched_epoch=large(5))) is None
+
+
+def test_a_segment_is_not_split_at_its_own_beginning():
+    log = log_of(batch())
+    log.split_segment(int(str(START)))
+    assert len(log.segments.all) == 1
+
+
+def test_the_full_check_finds_the_offsets_of_many_records_consecutive():
+    body = compress(Compression.GZIP, b"".join(record(each, b"v") for each in range(300)))
+    given = batch_of(body, 300, 5, attributes=Compression.GZIP | 0x08)
+    assert error_of(validate, given, LogConfig(), "t-0", 5) is None
+
+
+def test_the_committed_records_are_counted_from_any_offset_between_aborted_transactions():
+    abort, commit = (encode_marker(Marker(large(4), large(0), each, 0), 1) for each in (False, True))
+    log = log_of(data(0), abort, data(1, 2), commit, data(3), abort, data(4), commit, data(5))
+    assert [count_committed(log, START + each) for each in range(12)] == [3, 3, 3, 2, 1, 1, 1, 1, 0, 0, 0, 0]

@@ -9,6 +9,7 @@ import trio
 from pykraft.broker.replication.log_dirs import LogDirs
 from pykraft.image.model import TopicPartition
 from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.records.partition_record import PartitionRecord
 from tests.broker.replicas import TOPIC_ID, Broker, error_of, write
 
 A, B, C = (bytes([each]) * 16 for each in (1, 2, 3))
@@ -99,3 +100,14 @@ async def test_a_replica_is_reported_only_if_the_metadata_has_another_directory(
     with trio.move_on_after(1):
         await directories.assign(None)
     assert channel.send.await_count == 0
+
+
+async def test_a_removed_replica_has_no_directory_and_a_new_one_is_reported_in_leader_epoch_0(autojump_clock):
+    broker, channel = Broker(), AsyncMock()
+    broker.state.epoch, directories = 7, directories_of(broker, channel)
+    directories.placement()
+    broker.change(0, replicas=[0], isr=[0], leader=0)
+    broker.apply(PartitionRecord(2, TOPIC_ID, [1], [1], leader=1, leader_epoch=0, directories=[bytes(16)]))
+    with trio.move_on_after(0.01):
+        await directories.assign(None)
+    assert ([each.partition for each in directories.placement()], channel.send.await_count) == ([1, 2], 1)

@@ -333,3 +333,44 @@ def test_the_records_of_a_batch_may_have_256_mib():
         return error_of(compression.decompress, Compression.SNAPPY, unsigned_varint(size))
 
     assert [claiming(2**28), claiming(2**28 + 1)] == ["UNKNOWN_SERVER_ERROR", "MESSAGE_TOO_LARGE"]
+
+
+@pytest.mark.parametrize("codec", Compression)
+@pytest.mark.parametrize("target", Compression)
+@pytest.mark.parametrize("attributes", [0, 0x40])
+def test_records_without_a_producer_are_readable_in_the_topics_codec(codec, target, attributes):
+    data = batch(compression.compress(codec, TWO), 2, codec | attributes)
+    assert decode_records(validate(data, LogConfig(compression=target), "t-0", NOW_MS)) == decode_records(data)
+
+
+@pytest.mark.parametrize(("time_ms", "error"), [(-2, "INVALID_TIMESTAMP"), (-1, None), (0, "INVALID_TIMESTAMP")])
+def test_only_minus_1_stands_for_no_timestamp(time_ms, error):
+    config = LogConfig(timestamp_before_max_ms=10)
+    assert error_of(validate, batch_of(TWO, 2, time_ms), config, "t-0", NOW_MS) == error
+
+
+@pytest.mark.parametrize(
+    ("config", "ending"), [({"is_compacted": True}, "partition t-0"), ({"timestamp_after_max_ms": 0}, "timestamp")]
+)
+def test_a_rejection_has_kafkas_message_for_its_cause(config, ending):
+    with pytest.raises(ApiError) as raised:
+        validate(batch(record(0, b"v", delta_ms=1), 1), LogConfig(**config), "t-0", NOW_MS)
+    assert raised.value.message.endswith(ending)
+
+
+def test_the_difference_limits_timestamps_in_each_direction_that_has_no_limit_of_its_own():
+    defaults = topic_defaults(BrokerConfigs({}, {}, {}), Release.from_text("3.9"))
+    for own, limits in ({}, (6, 6)), ({"message.timestamp.before.max.ms": "7"}, (7, 6)):
+        assert LogConfig.of(defaults | {"message.timestamp.difference.max.ms": "6"} | own)[3:5] == limits
+
+
+@pytest.mark.parametrize("size", [-1, -2, -65])
+def test_the_fast_check_takes_each_negative_length_of_a_headers_value_for_none(size):
+    assert summarize(sized(b"\0\0\0\1\1\2\2h" + varint(size)), 1) == (0, 0, True)
+
+
+def test_the_fast_check_reads_long_varints_at_odd_and_even_positions():
+    for first in (b"", b"v"):
+        for size in (64, 8191, 8192, 20_000):
+            second = record(1, bytes(size), bytes(size), size, [(bytes(size), bytes(size))])
+            assert summarize(record(0, first, b"") + second, 2) == (0, size, False)

@@ -350,3 +350,28 @@ def test_a_leader_checks_its_isr_at_once_after_each_change(host):
 def test_a_follower_fetches_anew_after_a_divergence_that_removes_only_an_epoch(host, end_offset):
     follower = replica(host, leader=2, epochs=[1] * end_offset)
     assert follower.append_fetched(PartitionData(diverging_epoch=EpochEndOffset(1, end_offset)))
+
+
+def test_a_leader_is_committing_only_until_the_start_of_its_epoch(host):
+    leader, seen = replica(host, isr=(1, 2), epochs=[3]), []
+    write(leader)
+    for offset in range(3):
+        fetch(host, leader, 2, offset)
+        seen.append(leader.is_committing)
+    assert seen == [True, False, False]
+
+
+def test_a_stopped_replica_has_no_leader_and_no_epochs_and_takes_any_state(host):
+    leader = replica(host)
+    before = leader.state
+    leader.stop()
+    assert (leader.state.leader, leader.state.leader_epoch, leader.state.partition_epoch) == (-1, -1, -1)
+    leader.update(replace(before, leader_epoch=0, partition_epoch=0))
+    assert leader.is_leader
+
+
+def test_half_of_an_odd_lag_time_is_not_rounded(host):
+    leader, host.lag_time_max_s = replica(host, isr=(1, 2)), 0.5
+    write(leader)
+    fetch(host, leader, 2, 0)
+    assert host.checks[-2:] == [100.25] * 2

@@ -116,3 +116,29 @@ def test_the_producer_that_was_idle_longest_and_the_oldest_verification_are_forg
 def test_other_attributes_make_a_batch_neither_transactional_nor_a_marker(attributes):
     other = batch_of(record(0, b"v"), 1, 0, attributes=attributes, producer=(0, 1, 1))
     assert (check(log_of(data(0)), other), check(log_of(other), idempotent(2))) == ("INVALID_TXN_STATE", None)
+
+
+def test_the_last_sequence_of_a_producer_wraps_around_and_a_new_epoch_has_none():
+    logs = log_of(data(7, count=3)), log_of(data(2**31 - 1, count=3)), log_of(encode_marker(Marker(0, 1, True, 0), 0))
+    assert [each.producers.by_id[0].last_sequence for each in logs] == [9, 1, -1]
+
+
+@pytest.mark.parametrize("producer_id", [-2, -1])
+def test_a_negative_producer_id_has_no_state_and_no_order(producer_id):
+    log = log_of(data(0, producer_id=producer_id))
+    log.producers.begin_verification(producer_id, 1, 0, bumps_epoch=False)
+    assert (log.producers.by_id, check(log, data(5, producer_id=producer_id))) == ({}, None)
+
+
+@pytest.mark.parametrize("epoch", [0, 2])
+def test_a_replica_forgets_the_batches_of_any_other_epoch(epoch):
+    assert len(log_of(data(0), data(0, epoch=epoch)).producers.by_id[0].batches) == 1
+
+
+def test_a_truncation_keeps_what_is_remembered_up_to_its_end_without_the_log():
+    producers = log_of(data(0, producer_id=1), data(0), data(0, producer_id=2), data(1), data(2)).producers
+    before = producers.by_id[1]
+    producers.truncate(4, [])
+    assert {key: each.last_sequence for key, each in producers.by_id.items()} == {1: 0, 2: 0, 0: 1}
+    producers.truncate(1, [])
+    assert (list(producers.by_id), producers.by_id[1] is before) == ([1], True)

@@ -186,3 +186,11 @@ async def test_without_a_due_partition_no_fetch_is_sent(autojump_clock, link):
     assert len(link.requests) == 1
     await trio.sleep(0.011)
     assert (len(link.requests), link.last(), link.connected_s) == (2, (0, {0: 0, 1: 0}), [0])
+
+
+async def test_an_empty_replica_returns_to_a_leaders_start_offset_of_0(autojump_clock, link):
+    link.follower[0].restart_at(5)
+    await link.respond(error_code=ErrorCode.OFFSET_OUT_OF_RANGE)
+    found = offsets.ListOffsetsPartitionResponse(partition_index=0, offset=0)
+    await link.respond(offsets.ListOffsetsResponseData(topics=[offsets.ListOffsetsTopicResponse("t", [found])]))
+    assert link.follower[0].log.start_offset == 0

@@ -251,3 +251,21 @@ def test_a_new_epoch_replaces_those_that_are_not_earlier_in_both_number_and_offs
     log = log_of(1, 1, 1, epochs=[1, 1, 3])
     log.begin_epoch(epoch, offset)
     assert [log.epoch_at(each) for each in range(4)] == epochs
+
+
+def test_an_unknown_epoch_ends_with_the_latest_one_before_it():
+    log = log_of(*[1] * 6, epochs=[0, 2, 4, 6, 8, 10])
+    assert [log.end_of_epoch(each) for each in range(11)] == [(each - each % 2, each // 2 + 1) for each in range(11)]
+
+
+def test_an_epoch_that_begins_again_has_only_its_new_offset():
+    log = log_of(1, 1, 1, 1, epochs=[1, 3, 5, 7])
+    log.begin_epoch(3, 4)
+    assert [log.epoch_at(each) for each in range(5)] == [1, 1, 1, 1, 3]
+    log.begin_epoch(9, 2)
+    assert (log.end_of_epoch(3), log.last_epoch) == ((1, 2), 9)
+
+
+def test_a_batch_is_a_copy_only_with_the_same_bytes_in_either_order():
+    log, stored = log_of(5), batch(timestamp_ms=5)
+    assert [log.find_copy(each, 1) for each in (stored[:-1], stored, stored + b"!")] == [None, stored, None]

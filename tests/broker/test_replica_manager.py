@@ -319,3 +319,37 @@ async def test_a_wait_without_time_left_ends_at_once(autojump_clock, timeout_s):
     await wait_for([leader], lambda: False, timeout_s)
     assert await wait_for_commits([(leader, write(leader))], timeout_s) == [LATE]
     assert trio.current_time() == 2 * max(0, timeout_s)
+
+
+def test_an_error_code_from_the_wire_is_out_of_range_too(session):
+    assert respond(session, error_code=1) == [FIRST]
+
+
+@pytest.mark.parametrize(("topic", "room"), [("t", 0), ("__consumer_offsets", 2**26)])
+def test_the_room_of_a_broker_is_its_limit_less_what_it_stores(topic, room):
+    replicas = Broker().replicas
+    replicas.stored_bytes_max, replicas.storage.used_bytes = 2**26 + 1000, 2**26 + 333
+    assert [error_of(replicas.check_room, topic, room + each) for each in (667, 668)] == [None, "POLICY_VIOLATION"]
+
+
+def test_a_consumer_in_the_leaders_rack_stays_with_the_leader():
+    broker = Broker()
+    fetch(broker, broker[0], 0, 0)
+    broker.state.rack = "r0"
+    racks = ("".join(["r", "0"]), "r1")
+    assert [broker.replicas.preferred_read_replica(broker[0], each, FetchPartition(0)) for each in racks] == [-1, -1]
+
+
+def test_a_change_of_a_broker_has_the_incomplete_isrs_checked_at_once_and_wakes_the_check_once():
+    broker, woken = Broker(), []
+    broker.replicas.isr_proposals()
+    broker.replicas.on_earlier_isr_check = lambda: woken.append(broker.replicas.isr_check_s)
+    broker.apply(RegisterBrokerRecord(broker_id=9))
+    assert woken == [-math.inf]
+
+
+def test_the_leader_of_a_held_replica_may_change(follower, session):
+    follower.replicas.hold([FIRST])
+    follower.change(0, isr=[1])
+    follower.change(0, leader=2)
+    assert (list(session.replicas), list(follower.replicas.sessions)) == ([SECOND], [1])
