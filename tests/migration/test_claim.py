@@ -578,3 +578,33 @@ async def test_only_a_lost_race_to_create_migration_is_tried_again(server, zooke
     monkeypatch.setattr(fenced_writes, "make_path", lose_race)
     with nullcontext() if code is ZkCode.NODE_EXISTS else pytest.raises(RequestFailedError):
         assert (await zookeeper.read_migration_state()).kraft_controller_id == KRAFT_ID
+
+
+@pytest.mark.parametrize(("held", "claimed_epoch"), [(41, 43), (42, 43), (43, 44), (1001, 1002)])
+def test_a_claim_takes_the_epoch_after_the_higher_one(held, claimed_epoch):
+    assert plan_claim(found(str(held), 9), None, found(str(held), 9), LEADER, 1).zk_controller_epoch == claimed_epoch
+
+
+def test_an_epoch_that_is_missing_in_either_read_refuses_the_claim():
+    for before, after in (None, found("4", 9)), (found("4", 9), None):
+        assert isinstance(plan_claim(before, None, after, LEADER, 1), ClaimRefusal)
+
+
+@pytest.mark.parametrize("kraft_epoch", [None, -1])
+def test_a_zookeeper_controller_gives_way_to_any_kraft_epoch(kraft_epoch):
+    holder, first = found(controller(1, kraft_epoch), 0), EMPTY.with_leader(KRAFT_ID, 0)
+    assert isinstance(plan_claim(found("4", 9), holder, found("4", 9), first, 1), ClaimAttempt)
+
+
+@pytest.mark.parametrize("kraft_epoch", [None, -1, 1])
+async def test_only_a_zookeeper_controller_shows_a_rollback(server, zookeeper, kraft_epoch):
+    await claimed(zookeeper)
+    await elect_in_zookeeper(server, 1, "60")
+    server.tree.multi([SetData(paths.CONTROLLER, controller(1, kraft_epoch).encode(), ANY_VERSION)], 0, ())
+    outcome = await zookeeper.claim(LEADER.with_leader(KRAFT_ID, KRAFT_EPOCH + 1))
+    assert isinstance(outcome, ClaimRefusal) is (kraft_epoch != 1)
+
+
+def test_an_own_claim_is_recognized_with_a_large_epoch_and_version():
+    state, (before, after) = LEADER.with_leader(KRAFT_ID, 500), (found("501", int("300")) for _ in range(2))
+    assert isinstance(plan_claim(before, found(controller(KRAFT_ID, 500), 0), after, state, 1), AlreadyClaimed)

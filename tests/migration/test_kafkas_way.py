@@ -267,3 +267,44 @@ def test_too_many_waiting_changes_become_a_reconcile(harness, monkeypatch):
     kinds = [type(harness.create_topic(name)[0]) for name in "abc"]
     assert kinds == [effects.HoldDeltaRpcs, effects.HoldDeltaRpcs, effects.SendFullRpcs]
     assert list(map(type, harness.done())) == [effects.ReportWrites, effects.Reconcile]
+
+
+@pytest.mark.parametrize("like_kafka", [False, True])
+def test_only_a_problem_that_was_avoided_is_reported(like_kafka):
+    reported = []
+    differences = Differences(like_kafka, lambda *each: reported.append(each))
+    differences.as_kafka(Difference.REWRITES), differences.as_kafka(Difference.LOST_WRITE, "t")
+    assert reported == [(Difference.LOST_WRITE, "t")] * (not like_kafka)
+
+
+def test_kafka_keeps_the_notification_before_an_idle_deletion():
+    note, existing = Create(paths.CONFIG_CHANGE_PREFIX, b"", sequential=True), {"/config", "/config/changes"}
+    assert repair([Create("/new"), note, Delete("/gone", -1)], existing, KAFKA) == [Create("/new"), note]
+
+
+def test_kafka_writes_no_assignment_for_directories_that_are_named_again(sides):
+    sides.apply(*topic(1, "t", directories=DIRECTORIES))
+    sides.image.take_delta()
+    sides.apply(change(directories=DIRECTORIES))
+    planner = ZkPlanner(EPOCH, differences=KAFKA)
+    assert counted(lambda: planner.delta(sides.image, sides.image.take_delta())) == {"UpdatePartition": 1}
+
+
+@pytest.mark.parametrize(("epoch", "counts"), [(299, {"UpdatePartition": 1}), (300, {}), (301, {"UpdatePartition": 1})])
+async def test_kafka_writes_a_state_whose_version_is_not_its_partition_epoch(sides, epoch, counts):
+    await sides.follow(*topic(1, "t"))
+    contents = await read_contents(sides.port, PlainPasswords(), strict=False)
+    contents.topics["t"].partition_epochs[0] = int("300")
+    sides.apply(partition(1, 0, partition_epoch=epoch))
+    planner = ZkPlanner(EPOCH, with_versions=False, differences=KAFKA)
+    assert counted(lambda: planner.reconcile(sides.image, contents)) == counts
+
+
+@pytest.mark.usefixtures("requests_of")
+def test_a_deleted_partition_is_announced_without_epochs_in_pykrafts_way_too(sides):
+    sides.apply(DELETE)
+    requests = Propagator(3000, "PLAINTEXT").delta(sides.image, sides.image.take_delta(), [0], 6)[0]
+    [metadata] = [each for each in requests if hasattr(each, "live_brokers")]
+    assert {
+        (each.leader, each.leader_epoch, each.zk_version) for each in metadata.topic_states[0].partition_states
+    } == {(-2, 0, 0)}

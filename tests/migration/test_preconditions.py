@@ -4,10 +4,12 @@ import pytest
 
 from pykraft.config.listeners import SecurityProtocol
 from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import ZkMigrationState
 from pykraft.migration import preconditions
 from pykraft.migration.states import EMPTY
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.register_broker_record import BrokerEndpoint, RegisterBrokerRecord
+from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 
 MIGRATING, IN_KRAFT_MODE, UNKNOWN = 1, 2, 3
 
@@ -55,3 +57,9 @@ def test_one_feature_at_offset_0_is_metadata_and_offset_1_is_a_copy(image):
 @pytest.mark.parametrize(("count", "rest"), [(10, ""), (11, " and 1 more"), (24, " and 14 more")])
 def test_a_message_has_ten_names_and_counts_the_rest(count, rest):
     assert preconditions.some(["n"] * count) == ", ".join("n" * 10) + rest
+
+
+@pytest.mark.parametrize(("epoch", "is_refused"), [(-1, True), (0, False), (1, False)])
+def test_a_copy_in_the_log_needs_a_claim_of_any_epoch_in_zookeeper(image, epoch, is_refused):
+    image.apply(ZkMigrationStateRecord(zk_migration_state=ZkMigrationState.MIGRATION), image.offset + 1, 1)
+    assert (preconditions.left_from_another_attempt(image, EMPTY.with_leader(3000, epoch)) is not None) is is_refused

@@ -1,5 +1,7 @@
 """What the runner makes of errors, of a backlog and of an outage, and what it reports."""
 
+from contextlib import nullcontext
+
 import pytest
 import trio
 
@@ -13,6 +15,7 @@ from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.server.migration import runner
 from pykraft.server.migration.fenced_writes import FencedError
+from pykraft.server.migration.jobs import read_ahead
 from pykraft.zookeeper import errors, paths
 from pykraft.zookeeper.errors import RequestFailedError, ZkCode
 from pykraft.zookeeper.fake.server import Fault, FaultKind, On
@@ -161,3 +164,25 @@ async def test_only_the_topic_with_the_id_of_the_marked_one_is_deleted(autojump_
     server.start()
     await c.until_written()
     assert sorted(c.image.topics_by_name) == sorted(server.get_children(paths.BROKER_TOPICS)) == ["grown", "old"]
+
+
+async def test_the_next_part_is_read_while_one_is_written_and_no_further(autojump_clock):
+    read_s = []
+
+    async def source():
+        for _ in range(4):
+            await trio.sleep(0.25)
+            read_s.append(trio.current_time())
+            yield 10
+
+    assert (await read_ahead(source(), trio.sleep), read_s) == (1000, [0.25, 0.5, 10.5, 20.5])
+
+
+@pytest.mark.parametrize("code", [ErrorCode.NOT_CONTROLLER, ErrorCode.POLICY_VIOLATION, ErrorCode.REQUEST_TIMED_OUT])
+async def test_the_runner_ends_quietly_only_when_the_writer_has_stopped(autojump_clock, c, code):
+    async def task():
+        raise ApiError(code, "x")
+
+    with nullcontext() if code is ErrorCode.NOT_CONTROLLER else pytest.raises(ApiError):
+        await c.runner._until_writer_stops(task, scope := trio.CancelScope())
+    assert scope.cancel_called is (code is ErrorCode.NOT_CONTROLLER)

@@ -1,12 +1,16 @@
 """What the results of reads become: a missing znode is no content, and any other refusal is an error."""
 
+from random import Random
 from types import SimpleNamespace
 
 import pytest
 
-from pykraft.migration.zk_contents import ZkTopic, add_partitions, data_of, decode_passwords
+from pykraft.migration.client_entities import entity_path, with_escaped_address
+from pykraft.migration.zk_contents import ZkContents, ZkTopic, add_partitions, data_of, decode_passwords
+from pykraft.migration.zk_records import leftover_records, other_records
 from pykraft.zookeeper.errors import RequestFailedError, ZkCode
 from pykraft.zookeeper.port import ReadError
+from tests.migration.zk_sides import BROKER, TOPIC, config, topic
 
 
 @pytest.mark.parametrize("code", [each for each in ZkCode if each and each is not ZkCode.NO_NODE])
@@ -28,3 +32,36 @@ def test_each_secret_is_decoded_in_a_copy():
     given = {"ssl.key.password": "a", "k": "b", "ssl.keystore.password": "c"}
     decoded = decode_passwords("/a", given, SimpleNamespace(decode=str.upper))
     assert ("".join(given.values()), "".join(decoded.values())) == ("abc", "AbC")
+
+
+def test_quotas_are_copied_in_kafkas_order():
+    names = ["users/a", "users/z", "clients/b", "clients/y", "users/a/clients/c", "users/z/clients/a", "ips/1.1.1.1"]
+    quotas = {f"/config/{name}": {"request_percentage": str(names.index(name))} for name in sorted(names)[::-1]}
+    batches = other_records(ZkContents(client_entities=quotas), Random(0))
+    assert [each.message.value for [each] in batches] == list(range(len(names)))
+
+
+def test_kafka_escapes_only_the_address_of_an_ip_quota():
+    given = ["/config/ips/::1", "/config/ips/<default>", "/config/clients/::1", "/config/users/::1"]
+    assert list(map(with_escaped_address, given)) == ["/config/ips/%3A%3A1", *given[1:]]
+
+
+def test_the_config_of_the_default_broker_alone_has_no_name():
+    given = {f"/config/brokers/{name}": {"k": "v"} for name in ("1", "<default>", "x")}
+    assert [each.message.resource_name for [each] in other_records(ZkContents(broker_configs=given), Random(0))] == [
+        "1", "", "x",
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize("entity", [(), (("ip", "1.1.1.1"), ("user", "u")), (("other", "o"),)])
+def test_an_entity_of_no_known_combination_has_no_znode(entity):
+    assert entity_path(entity) is None
+
+
+def test_the_leftovers_of_a_copy_are_removed_with_their_topic_or_else_one_by_one(sides):
+    sides.apply(*topic(1, "0"), *(config(*each, "k", "v") for each in ((TOPIC, "0"), (TOPIC, "u"), (BROKER, "0"))))
+    removal, *others = (each.message for each in leftover_records(sides.image))
+    assert (type(removal).__name__, others) == (
+        "RemoveTopicRecord",
+        [config(TOPIC, "u", "k", None), config(BROKER, "0", "k", None)],
+    )

@@ -182,3 +182,10 @@ async def test_within_one_partition_epoch_only_another_state_is_written(sides, i
         sides.apply(partition(1, 0, isr=isr))
         assert await sides.reconcile() == counts
     assert content(sides.server, paths.topic_partition_state("t", 0))["isr"] == isr
+
+
+@pytest.mark.parametrize("replicas", [[0], [0, 1], [0, 2], [1, 0]])
+async def test_a_new_controller_writes_the_assignment_if_the_replicas_differ_in_any_way(sides, replicas):
+    await sides.both(*topic(1, "t", isr=[0]))
+    sides.apply(partition(1, 0, replicas=replicas, isr=[0]))
+    assert await sides.reconcile() == ({} if replicas == [0, 1] else {"UpdateTopic": 1})
