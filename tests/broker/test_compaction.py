@@ -228,3 +228,11 @@ def test_a_step_ends_exactly_at_16_kib(size, steps):
     append(log, b"a")
     log.high_watermark = 2
     assert len(list(compact_now(log, CONFIG, 0))) == steps
+
+
+@pytest.mark.parametrize(("spare", "bases"), [(0, [0, 2]), (-1, [0, 1, 2])])
+def test_two_segments_are_merged_only_if_the_sum_of_their_sizes_fits(spare, bases):
+    log = log_of("")
+    log.segments.bytes_max, log.segments.span_ms = 2 * len(keyed(b"a")) + spare, 0
+    compacted(log, 100, keyed(b"a", timestamp_ms=1), keyed(b"b", timestamp_ms=2))
+    assert [each.base_offset for each in log.segments.all] == bases

@@ -312,7 +312,7 @@ def test_a_result_has_a_list_of_aborted_transactions_where_kafkas_has(alone):
         results = Client(alone, Fetcher(12, is_read_committed=True)).fetch(offsets, *arguments, **fields)
         return [(error_name(each.error_code), each.aborted_transactions) for each in results]
 
-    assert [listed({0: 0, 1: 0}, SIZE + more)[1][1] for more in (0, 1, SIZE)] == [[], None, []]
+    assert [listed({0: 0, 1: 0}, SIZE + more)[1][1] for more in (-1, 0, 1, SIZE)] == [[], [], None, []]
     assert listed({0: 5, 9: 0}) == [("OFFSET_OUT_OF_RANGE", None), ("UNKNOWN_TOPIC_OR_PARTITION", [])]
     assert listed({0: 0, 1: 1}, partition_max_bytes=-1) == [("UNKNOWN_SERVER_ERROR", None), ("NONE", [])]
 

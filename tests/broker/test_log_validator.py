@@ -374,3 +374,9 @@ def test_the_fast_check_reads_long_varints_at_odd_and_even_positions():
         for size in (64, 8191, 8192, 20_000):
             second = record(1, bytes(size), bytes(size), size, [(bytes(size), bytes(size))])
             assert summarize(record(0, first, b"") + second, 2) == (0, size, False)
+
+
+@pytest.mark.parametrize(("zeros", "error"), [(3, None), (4, "UNKNOWN_SERVER_ERROR")])
+def test_a_whole_length_behind_the_last_block_of_snappy_begins_another(zeros, error):
+    data = compression.compress(Compression.SNAPPY, TWO) + bytes(zeros)
+    assert error_of(compression.decompress, Compression.SNAPPY, data) == error

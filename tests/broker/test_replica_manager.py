@@ -311,6 +311,8 @@ def test_an_idle_leader_is_checked_once():
             fetch(broker, broker[index], follower_id, 0)
         broker.change(index, isr=[1, 0, 2])
     assert (broker.replicas.isr_proposals(), broker.replicas.isr_check_s) == ({}, math.inf)
+    broker[0].check_isr = lambda: pytest.fail("checked again")
+    broker.replicas.isr_proposals()
 
 
 @pytest.mark.parametrize("timeout_s", [-1, 0, 0.5])

@@ -245,7 +245,6 @@ def test_damage_that_appears_while_the_log_is_open(tmp_path, first):
         assert failure(log.iter_batches, first, kind=CorruptLogError)[:2] == (position, 3)
 
 
-def test_a_control_batch_whose_last_record_runs_into_the_next_batch():
-    whole = framed(record(0, b"v", KEY) + record(1, b"value", KEY), 2, CONTROL)
-    for cut in range(1, 17):
-        assert failure(iter_batches, framed(whole[61:-cut], 2, CONTROL) + whole[-cut:] + LARGE)[:2] == (0, 8)
+@pytest.mark.parametrize("size", [3, 4])
+def test_a_batch_that_has_lost_its_first_byte_is_no_whole_batch_behind_the_damage(tmp_path, size):
+    assert why_not_torn(tmp_path, batch(7, [bytes(size)]), LARGE[1:]) == [8 * 256]

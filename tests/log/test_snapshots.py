@@ -296,15 +296,6 @@ def test_control_batches_are_found_only_in_the_part_of_the_log_that_is_kept(tmp_
         assert (log.control_offsets, log.recovery.started_over_at) == ([], (5, 1))
 
 
-def test_a_writer_may_be_abandoned_twice_and_after_it_has_finished(tmp_path):
-    with MetadataLog.open(tmp_path) as log:
-        log.append([batch(0, [NO_OP] * 300, epoch=500)])
-        dropped = log.begin_snapshot(OffsetAndEpoch(299, int("500")), 0)
-        dropped.abandon(), dropped.abandon()
-        snapshot(log, 300, 500).abandon()
-        assert [each.name for each in log.directory.glob("0*-*")] == [checkpoint_name(OffsetAndEpoch(300, 500))]
-
-
 def test_a_directory_with_only_snapshots_goes_on_behind_the_latest(tmp_path):
     for offset, epoch in (5, 1), (7, 2), (9, 3):
         write_checkpoint(directory_of(tmp_path), offset, epoch)

@@ -170,7 +170,7 @@ def test_the_leadership_names_the_leader_or_minus_1(leader_id, stored):
     assert (harness.driver.state is S.INACTIVE) == (stored != NODE)
 
 
-@pytest.mark.parametrize(("topics", "configs", "job"), [(1, 2, "WriteZk"), (2, 2, "Reconcile"), (1, 3, "Reconcile")])
+@pytest.mark.parametrize(("topics", "configs", "job"), [(1, 2, "WriteZk"), (3, 0, "Reconcile"), (1, 3, "Reconcile")])
 def test_topics_partitions_and_configs_count_together_against_the_limit(monkeypatch, topics, configs, job):
     monkeypatch.setattr(driver, "PENDING_KEYS_MAX", 4)
     harness = DriverHarness()
@@ -178,7 +178,8 @@ def test_topics_partitions_and_configs_count_together_against_the_limit(monkeypa
     harness.set_config("2")
     for each in range(topics):
         harness.create_topic(f"t{each}")
-    harness.change(*(ConfigRecord(4, str(each), "k", "v") for each in range(configs)))
+    for each in range(configs):
+        harness.change(ConfigRecord(4, str(each), "k", "v"))
     assert type(only(effects.Job, harness.done())).__name__ == job
 
 
