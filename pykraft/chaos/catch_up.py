@@ -46,11 +46,12 @@ class CatchUp:
         self._outputs: int | None = None
         self._output_grown_s = -math.inf
 
-    def on_output(self, now_s: float, inputs_found: int) -> None:
-        """Note how many inputs the output has. While that number grows, consumers advance even without a commit."""
-        if self._outputs is not None and inputs_found > self._outputs:
+    def on_output(self, now_s: float, inputs_found: int) -> bool:
+        """Return whether the output has more inputs than before. Then consumers advance, even without a commit."""
+        if has_grown := self._outputs is not None and inputs_found > self._outputs:
             self._output_grown_s = now_s
         self._outputs = max(inputs_found, self._outputs or 0)
+        return has_grown
 
     def is_over(
         self, now_s: float, topic_ids: dict[str, bytes], stored: Mapping[str, Mapping[tuple[str, int], int]]

@@ -49,8 +49,8 @@ JOIN_S: Final = 10.0
 POLL_S_MAX: Final = 1.0
 """Twice the time for which consumers let a Fetch wait by default."""
 OUTPUT_POLL_S: Final = 1.0
-OUTPUT_QUIET_S: Final = 10.0
 OUTPUT_READS_PER_CATCH_UP: Final = 4
+OUTPUT_QUIET_S: Final = 10.0
 """How long an incomplete output is watched for growth, once the application has committed all its input."""
 STEPS_NAMED_MAX: Final = 5
 
@@ -267,15 +267,23 @@ class ChaosDriver:
         self._say("waiting for the application to catch up")
         self._brokers.call(self._follow_direct_writes)
         clients = CatchUp(ledger, ledger.now_s(), options.catch_up_s, self._first_fault_s(), options.input)
-        while not self._sleep_until(is_over, max(OUTPUT_POLL_S, options.catch_up_s / OUTPUT_READS_PER_CATCH_UP)):
-            if self.runner.interrupted.is_set():
+        while True:
+            has_verdict = self._sleep_until(is_over, max(OUTPUT_POLL_S, options.catch_up_s / OUTPUT_READS_PER_CATCH_UP))
+            if not has_verdict and self.runner.interrupted.is_set():
                 return
-            if self._output is not None:
-                self._output.read()
-                clients.on_output(ledger.now_s(), len(self._output.inputs_with(1)))
+            if has_verdict and clients.has_caught_up:
+                break
+            if not self._has_output_grown(clients) and has_verdict:  # A token since the last read disproves a stall.
+                break
         self._caught_up = clients
         if self._output is not None and clients.has_caught_up:
             self._is_output_growing = not self._wait_for_output(self._output)
+
+    def _has_output_grown(self, clients: CatchUp) -> bool:
+        if self._output is None:
+            return False
+        self._output.read()
+        return clients.on_output(self.ledger.now_s(), len(self._output.inputs_with(1)))
 
     def _wait_for_output(self, output: OutputReader) -> bool:
         """Return whether the output became complete, or stopped growing, in time."""
