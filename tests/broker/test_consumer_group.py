@@ -238,9 +238,17 @@ def test_a_pattern_that_backtracks_elsewhere_matches_in_small_steps():
     assert len(list(matching("(a?){900}(a?){900}(a?){900}", names[:1]))) > 50, "even one name is matched in parts"
 
 
-def test_a_pattern_has_a_limited_size():
-    assert compile_pattern("a" * (PATTERN_INSTRUCTIONS_MAX - 10))
-    for pattern in "a" * (PATTERN_INSTRUCTIONS_MAX + 1), r"\pL{1000}" * 100:
+def test_a_pattern_may_list_hundreds_of_topics():
+    """librdkafka joins the patterns of a subscription like this."""
+    tables = [f"dbserver1.inventory.customers_{number:04}" for number in range(800)]
+    pattern = "|".join(f"(^{table})" for table in tables)
+    assert [name for part in matching(pattern, [tables[799], "other"]) for name in part] == [tables[799]]
+
+
+def test_the_repetitions_of_a_pattern_are_limited():
+    at_the_limit = "a{1000}" * (PATTERN_INSTRUCTIONS_MAX // 1000)
+    assert compile_pattern(at_the_limit)
+    for pattern in at_the_limit + "a{100}", r"\pL{1000}" * 100:
         with pytest.raises(ApiError, match="INVALID_REGULAR_EXPRESSION"):
             compile_pattern(pattern)
 

@@ -26,7 +26,8 @@ from pykraft.controller.errors import ApiError
 from pykraft.protocol.errors import ErrorCode
 
 PATTERN_INSTRUCTIONS_MAX: Final = 10_000
-"""The size of a compiled pattern, to which the time of a match is proportional. A literal character is one."""
+"""The instructions that a compiled pattern may have beyond one for each character of its text. Only repetitions add
+these. The time of a match is proportional to the number of instructions."""
 REPETITIONS_MAX: Final = 1000
 _SHOWN_MAX: Final = 1000
 _COMPILED_MAX: Final = 32
@@ -121,8 +122,8 @@ class _Parser:
 
     def _grow(self, instructions: int) -> None:
         self._size += instructions
-        if self._size > PATTERN_INSTRUCTIONS_MAX:
-            self._fail(f"it has more than the {PATTERN_INSTRUCTIONS_MAX} instructions that pykraft allows")
+        if self._size > len(self._pattern) + PATTERN_INSTRUCTIONS_MAX:
+            self._fail(f"its repetitions add more than the {PATTERN_INSTRUCTIONS_MAX} instructions that pykraft allows")
 
     def _add(self, instruction: CharacterSet | Anchor) -> None:
         self._grow(1)
