@@ -411,9 +411,12 @@ def pytest_fixture_setup(fixturedef: pytest.FixtureDef[object]) -> Iterator[None
 
 
 @pytest.hookimpl(trylast=True, specname="pytest_runtest_setup")
-def pytest_runtest_setup_finished(item: pytest.Item) -> None:
-    """Fail a test with a cluster at once if a later fixture, such as that of pyfakefs, keeps the nodes from running."""
-    if (watching := _loaded()) and watching.clusters_with_clients(getattr(item, "funcargs", {}).values()):
+def pytest_runtest_setup_finished() -> None:
+    """Fail a test with a cluster of its own at once if a later fixture, such as that of pyfakefs, stops its nodes.
+
+    A test may never use a shared cluster, so that gives the same error only when it is used or has failed.
+    """
+    if (watching := _loaded()) and watching.has_own_cluster():
         _fail_unless(require_host)
 
 
@@ -442,6 +445,8 @@ def pytest_runtest_makereport(item: pytest.Item) -> Iterator[None]:
     if problems := avoided_problems.take():
         vars(report)[_AVOIDED] = problems  # pytest-xdist sends the attributes of a report to the main process.
     if report.failed and (watching := _loaded()):
+        if report.when == "call" and (advice := watching.host_advice()):
+            report.sections.append(("why a shared cluster may not have responded", advice))
         fixtures = getattr(item, "fixturenames", ())
         uses_shared = any(name in _FIXTURES for name in fixtures)
         report.sections[:0] = watching.client_sections(fixtures, uses_shared=uses_shared)

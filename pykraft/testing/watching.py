@@ -9,12 +9,13 @@ from itertools import islice
 from typing import Any, Final
 from weakref import WeakKeyDictionary, WeakSet
 
+from pykraft.common.host import UnsupportedHostError, host_error
 from pykraft.faults.rule import Rule
 from pykraft.journal.text import one_line
 from pykraft.lab.errors import last_lines
 from pykraft.testing.client_report import client_report, is_idle
 from pykraft.testing.controller_handle import Controller
-from pykraft.testing.handle import Handle
+from pykraft.testing.handle import Handle, group_of
 from pykraft.testing.start import started
 
 REQUESTS_SHOWN_MAX: Final = 30
@@ -26,6 +27,8 @@ _earlier: Final[WeakSet[Handle]] = WeakSet()
 """The handles that were started before the set-up of this test."""
 _started_by: Final[WeakKeyDictionary[Handle, str]] = WeakKeyDictionary()
 """The name of the fixture that started a handle."""
+_shared: Final[WeakSet[Handle]] = WeakSet()
+"""The handles that fixtures have started for several tests."""
 _last_request: Final[WeakKeyDictionary[Handle, int]] = WeakKeyDictionary()
 """The number of each handle's last request before the set-up of this test."""
 _shared_rules: Final[set[Rule[Any]]] = set()
@@ -58,6 +61,7 @@ def note_fixture(name: str, started_before: Collection[Handle], *, is_shared: bo
         if handle not in started_before:
             _started_by.setdefault(handle, name)
     if is_shared:
+        _shared.update(handle for handle in started if handle not in started_before)
         _shared_rules.update(_all_rules())
 
 
@@ -110,6 +114,20 @@ def clusters_with_clients(handles: Iterable[object]) -> list[Any]:
         (each for each in handles if module and isinstance(each, module.Cluster)),
         key=lambda each: (each in _earlier, repr(each)),
     )
+
+
+def has_own_cluster() -> bool:
+    """Return whether a `Cluster` was started for this test alone."""
+    return any(cluster not in _earlier and cluster not in _shared for cluster in clusters_with_clients(started))
+
+
+def host_advice() -> str | None:
+    """Return what to do if a library keeps the nodes of a shared `Cluster` from running, or has ended them."""
+    for cluster in clusters_with_clients(started):
+        for error in (host_error(), *(thread.error for thread in group_of(cluster).threads)):
+            if isinstance(error, UnsupportedHostError):
+                return str(error)
+    return None
 
 
 def client_sections(fixture_names: Collection[str], *, uses_shared: bool) -> Iterator[tuple[str, str]]:

@@ -184,6 +184,25 @@ def test_recipe(kafka, {fixture}):
     assert CHILD_PROCESS_FIXTURE in (Path(__file__).parents[2] / "docs/test-process.md").read_text()
 
 
+def test_a_test_with_pyfakefs_passes_beside_a_shared_cluster_that_it_does_not_use(tmp_path):
+    source = """
+import pytest
+from confluent_kafka.admin import AdminClient, NewTopic
+@pytest.fixture(scope="session", autouse=True)
+def kafka(kraft_cluster_factory):
+    return kraft_cluster_factory(1, broker_session_timeout_ms=600_000)
+def test_first(fs): pass
+def test_later(fs, kafka): pass
+def test_used(fs, kafka):
+    admin = AdminClient({"bootstrap.servers": kafka.bootstrap_servers})
+    admin.create_topics([NewTopic("orders", 1, 1)])["orders"].result(3)
+"""
+    _, output = pytest_on(source, tmp_path)
+    assert "test_first PASSED" in output, output
+    assert "test_later PASSED" in output, output
+    assert "because pyfakefs has" in output.partition("why a shared cluster")[2], output
+
+
 def test_a_shared_cluster_outlives_another_test_with_pyfakefs(tmp_path):
     source = """
 import pytest
