@@ -5,6 +5,7 @@ import json
 import re
 import shutil
 import subprocess
+import sys
 import tomllib
 import zlib
 from pathlib import Path
@@ -16,7 +17,9 @@ import pytest
 import pykraft
 from pykraft.chaos.schedule import load_schedule
 from pykraft.config.kafka_config import KafkaConfig
+from pykraft.conformance import report
 from pykraft.journal.file import read_journal
+from pykraft.lab.guard import start_time
 from pykraft.migration_tools.behaviour.baseline import read_baseline
 from pykraft.migration_tools.orchestrator import znodes
 from pykraft.migration_tools.orchestrator.node_files import NodeFile
@@ -25,6 +28,7 @@ from pykraft.migration_tools.orchestrator.plan import read_plan
 from pykraft.testing import controller, quorum
 from pykraft.testing.fake_zookeeper import FakeZooKeeper
 from pykraft.zookeeper.port import Create
+from tools.surface.endpoint import failing_run
 from tools.surface.samples import DATA, TREE, in_memory_zookeeper, rehearsal_arguments, run, started
 from tools.surface.stored import CLUSTER_ID, PROPERTIES, create_topic
 
@@ -33,6 +37,9 @@ every_release = pytest.mark.parametrize("stored", RELEASES, indirect=True)
 since_9c3c5b1 = pytest.mark.parametrize("stored", [name for name in RELEASES if name != "f04b79b"], indirect=True)
 since_0_2_0 = pytest.mark.parametrize("stored", sorted({*RELEASES} - {"f04b79b", "9c3c5b1"}), indirect=True)
 since_0_3_0 = pytest.mark.parametrize("stored", sorted({*RELEASES} - {"f04b79b", "9c3c5b1", "7d269d4d"}), indirect=True)
+since_0_4_0 = pytest.mark.parametrize(
+    "stored", sorted({*RELEASES} - {"f04b79b", "9c3c5b1", "7d269d4d", "241e3955"}), indirect=True
+)
 
 
 @pytest.fixture
@@ -120,7 +127,10 @@ def test_lab_json(stored):
     """The process of the sample has ended, so a child of this test takes its place."""
     state = json.loads((stored / "lab.json").read_text())
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:
-        began = Path(f"/proc/{child.pid}/stat").read_text().rpartition(")")[2].split()[19]
+        if sys.platform == "linux":  # As the releases computed it.
+            began = Path(f"/proc/{child.pid}/stat").read_text().rpartition(")")[2].split()[19]
+        else:
+            began = start_time(child.pid)
         state["processes"][0] |= {"pid": child.pid, "began": began}
         (stored / "lab.json").write_text(json.dumps(state))
         result = run("lab", "down", "--folder", stored)
@@ -273,3 +283,28 @@ def test_the_text_of_a_dump_is_a_log(stored):
     text, segment = pykraft.open_log(stored / "dump.txt"), pykraft.open_log(next(stored.glob("data/*/*.log")))
     assert_is_the_sample_cluster(text.image(), "broker")
     assert [(each.offset, each.epoch) for each in text] == [(each.offset, each.epoch) for each in segment]
+
+
+@since_0_4_0
+def test_a_schedule_with_restarts(stored):
+    path = stored / "schedule-restarts.toml"
+    written = tomllib.loads(path.read_text())
+    assert [step["fault"] for step in written["step"]].count("restart_application") == 2
+    assert includes(tomllib.loads(load_schedule(path).to_toml()), written)
+
+
+@since_0_4_0
+def test_the_report_of_an_endpoint(stored):
+    path = stored / "endpoint-report.json"
+    written = json.loads(path.read_text())
+    assert written["causes"]
+    assert includes(json.loads(msgspec.json.encode(report.load(path))), written)
+    assert written["causes"][0]["cases"][0] in run("conformance", "matrix", path, "--json").output
+
+
+@pytest.mark.integration
+@since_0_4_0
+def test_the_known_failures_of_an_endpoint(stored):
+    """The listing has the exit code 1 for the same run without the file."""
+    with failing_run() as command:
+        assert run(*command, "--known-failures", stored / "endpoint-known.txt").code == 0

@@ -12,7 +12,12 @@ from tools.surface.compare import breaks
 ROOT = Path(__file__).parents[2]
 RELEASES = sorted(path for path in (Path(__file__).parent / "released").iterdir() if path.is_dir())
 
-LACKING = {"f04b79b": ("chaos", "cluster", "words"), "9c3c5b1": ("chaos", "cluster", "words"), "7d269d4d": ("chaos",)}
+LACKING = {
+    "f04b79b": ("chaos", "cluster", "endpoint", "words"),
+    "9c3c5b1": ("chaos", "cluster", "endpoint", "words"),
+    "7d269d4d": ("chaos", "endpoint"),
+    "241e3955": ("endpoint",),
+}
 """The parts of a listing that a release has nothing for."""
 
 MOVED_FIELDS = {
@@ -48,15 +53,15 @@ NOW_NONE = dict.fromkeys(
 def test_nothing_released_is_gone_or_narrower(part, tmp_path):
     subprocess.run([sys.executable, "-m", "tools.surface", ROOT, tmp_path, "--part", part], cwd=ROOT, check=True)
     current = read(tmp_path / f"{part}.txt")
-    for name in NOW_NONE.keys() & current:
-        for default in NOW_NONE[name]:
-            current[name] = current[name].replace(f"{default.partition('=')[0]}=None", default)
     found = []
     for release in RELEASES:
         if part in LACKING.get(release.name, ()):
             continue
         released = read(release / f"{part}.txt")
         assert released
+        for name in NOW_NONE.keys() & released:
+            for default in NOW_NONE[name]:
+                released[name] = released[name].replace(default, f"{default.partition('=')[0]}=None")
         accepted = MOVED_FIELDS | NO_BREAKS if release.name == "f04b79b" else set()
         if (release.name, part) == ("f04b79b", "abbreviations"):  # --control has two meanings: test_programs.py.
             released["pykraft lab up --controller"] = released["pykraft lab up --controller"].replace(

@@ -19,6 +19,7 @@ PARTS: Final = (
     "chaos",
     "cluster",
     "commands",
+    "endpoint",
     "handles",
     "messages",
     "names",

@@ -6,13 +6,14 @@ from __future__ import annotations
 import json
 import tempfile
 from collections.abc import Iterator
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 
 from tools.surface import Listing, commands
 from tools.surface.members import find
 from tools.surface.outputs import printed
-from tools.surface.samples import keys, run, send, started
+from tools.surface.samples import TIMEOUT_S, keys, run, send, started
 
 
 def listing() -> Listing:
@@ -23,6 +24,7 @@ def listing() -> Listing:
         ready = next(event for event in events if event["event"] == "ready")
         control = ("--control", ready["control"])
         live = ("--bootstrap-controller", json.loads(send(ready["control"], "GET", "/")[1])["listener"])
+        records = _records(ready["control"])
         run("faults", "add", *control, "on", "api=Produce", "drop=true", "optional=true")
         found = printed(
             ("faults wait", *control, 1),
@@ -30,7 +32,18 @@ def listing() -> Listing:
             ("log fetch", *live, "--to", Path(directory, "fetched")),
         )
         document = json.loads(send(ready["control"], "GET", "/openapi.json")[1])
-    return found | keys("cluster event ready", [ready]) | _defaults() | dict(routes(document))
+    return found | records | keys("cluster event ready", [ready]) | _defaults() | dict(routes(document))
+
+
+def _records(control: str) -> Listing:
+    """List the keys of a record that is written and read over HTTP, if the release has these routes."""
+    record = {"topic": "orders", "key": "7", "value": "tea", "headers": {"trace": "1"}, "wait_s": TIMEOUT_S}
+    status, written = send(control, "POST", "/records", record)
+    if status == HTTPStatus.NOT_FOUND:
+        return {}
+    assert status == HTTPStatus.OK, written
+    _, read = send(control, "GET", f"/records?topic=orders&count=1&wait_s={TIMEOUT_S}")
+    return keys("written record", [json.loads(written)]) | keys("read records", [json.loads(read)])
 
 
 def _defaults() -> Listing:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from typing import Any, Final
 
 import trio
@@ -34,7 +35,7 @@ def listing() -> Listing:
         }
         for name, value in returned.items():
             found |= members(name, value)
-    return found | _image()
+    return found | _image() | _example_log()
 
 
 async def _node() -> Listing:
@@ -58,6 +59,16 @@ def _image() -> Listing:
         | _present("MetadataImage.topics_by_name[]", topic, "name", "id", "partitions")
         | _present("MetadataImage.topics_by_name[].partitions[]", topic.partitions[0], *partition)
     )
+
+
+def _example_log() -> Listing:
+    """List a digest of the records of EXAMPLE_LOG, whose topics and offsets users' tests name."""
+    from pykraft import open_log, testing
+
+    if not hasattr(testing, "EXAMPLE_LOG"):
+        return {}
+    records = [(record.offset, record.message.encode(record.version)) for record in open_log(testing.EXAMPLE_LOG)]
+    return {"EXAMPLE_LOG records": f"= {hashlib.sha256(repr(records).encode()).hexdigest()}"}
 
 
 def _present(name: str, value: Any, *attributes: str) -> Listing:

@@ -33,6 +33,7 @@ NAMES: Final = (
 
 RETURNED: Final = {
     "AdminShell.run_tool()": "pykraft.lab.admin:ToolResult",
+    "KafkaMigration.controller": "pykraft.testing.migration.kafka_controllers:KafkaControllers",
     "PykraftNode.process": "pykraft.lab.process:EventProcess",
     "Workload.finish()": "pykraft.lab.clients:Accounts",
 }

@@ -19,12 +19,23 @@ from unittest.mock import patch
 import trio
 
 from tools.surface import checkout_arguments, commands
+from tools.surface.endpoint import failing_run
 from tools.surface.members import find
 from tools.surface.samples import DATA, SCHEDULE, TIMEOUT_S, TREE, in_memory_zookeeper, run, started
 
 CLUSTER_ID: Final = "MkU3OEVBNTcwNTJENDM2Qg"
 FAULT_PLAN: Final = '[[on]]\napi = "CreateTopics"\nerror = "NOT_CONTROLLER"\n\n[[crash]]\nat = "fsync"\nnth = 1000\n'
 PROPERTIES: Final = "# Zürich\nbroker.id=0\nzookeeper.connect=zk:2181\n"
+RESTARTS: Final = """
+[[step]]
+at_s = 1
+fault = "restart_application"
+
+[[step]]
+at_s = 2
+fault = "restart_application"
+signal = "SIGTERM"
+"""
 BROKER_IDS: Final = (0, 1, 2)
 BROKER_PROPERTIES: Final = """\
 broker.id={id}
@@ -59,6 +70,9 @@ def main() -> None:
             _generated_files(server, zookeeper)
         if "pykraft chaos" in commands.listing():
             _schedules_and_text()
+        if "pykraft conformance endpoint" in commands.listing():
+            _endpoint_report()
+            _schedule_with_restarts()
         for lock in Path().rglob(".lock"):
             lock.unlink()
 
@@ -196,6 +210,20 @@ def _schedules_and_text() -> None:
     Path("schedule-seeded.toml").write_text(seeded.to_toml())
     Path("schedule-recorded.toml").write_text(_must("log", "schedule", DATA / "incident" / "follower", "--from", 100))
     Path("dump.txt").write_text(_must("log", "dump", *Path("data").glob("*/*.log")))
+
+
+def _endpoint_report() -> None:
+    """Store the report and the known failures of an endpoint with one fault."""
+    with failing_run() as command:
+        assert run(*command, "--report", "endpoint-report.json").code == 1
+        _must(*command, "--known-failures", "endpoint-known.txt", "--rewrite-known")
+
+
+def _schedule_with_restarts() -> None:
+    """Store a schedule that restarts the application, as the release saves it."""
+    path = Path("schedule-restarts.toml")
+    path.write_text(SCHEDULE + RESTARTS)
+    path.write_text(find("pykraft.chaos.schedule:load_schedule")(path).to_toml())
 
 
 def _generated_files(server: Any, zookeeper: str) -> None:

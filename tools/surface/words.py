@@ -1,4 +1,4 @@
-"""The values that programs look up: abilities, kinds of findings, preflight checks and shipped schedules."""
+"""The values that programs look up: abilities, kinds of findings, problems, preflight checks and schedules."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ def listing() -> Listing:
         "diagnosis kind": find("pykraft.log_tools.diagnosis.problems:KINDS") or (),
         "chaos finding": find("pykraft.chaos.evidence:KINDS") or (),
         "schedule": (find("pykraft.chaos.schedule:shipped_names") or list)(),
+        "avoided problem": _avoided_problems(),
         "preflight code": _preflight_codes(),
     }
     return {f"{kind} {word}": "" for kind, each in words.items() for word in each}
@@ -31,6 +32,12 @@ def _abilities() -> list[str]:
     cases = run("conformance", "list", "--json").documents()
     results = [SimpleNamespace(id=each["id"], verdict=passed, missing=(), cause="") for each in cases]
     return [each.name for each in abilities(results)]
+
+
+def _avoided_problems() -> list[str]:
+    """Return the names that the event `kafka_problem_avoided` can have."""
+    differences = find("pykraft.migration.differences:Difference") or ()
+    return [difference.label for difference in differences if difference.value.consequence]
 
 
 def _preflight_codes() -> Iterator[str]:

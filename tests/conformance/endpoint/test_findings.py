@@ -3,11 +3,12 @@
 import pytest
 
 from pykraft.broker.storage.record_batch import stamped
-from pykraft.conformance.endpoint.comparison import View
-from pykraft.conformance.endpoint.findings import symptom
+from pykraft.conformance.endpoint.comparison import TOO_MANY, WAITS, View
+from pykraft.conformance.endpoint.connection import CLOSED, NO_RESPONSE, SILENT, UNDECODABLE
+from pykraft.conformance.endpoint.findings import TRAILING, symptom
 from pykraft.conformance.endpoint.generator.batches import batch_of, record
 from pykraft.conformance.endpoint.messages import message
-from pykraft.conformance.endpoint.trees import Difference
+from pykraft.conformance.endpoint.trees import ABSENT, Difference
 from pykraft.faults.fields import Fields
 from pykraft.protocol.api import ApiKey as K
 from pykraft.protocol.api import response_class
@@ -18,9 +19,21 @@ from pykraft.protocol.api import response_class
     [
         (K.HEARTBEAT, "error_code", "UNKNOWN_MEMBER_ID", "GROUP_ID_NOT_FOUND", "E-GRP-533A4", "MUST"),
         (K.SYNC_GROUP, "error_code", "UNKNOWN_MEMBER_ID", "GROUP_ID_NOT_FOUND", "E-GRP-533A4", "MUST"),
-        (K.JOIN_GROUP, "", {}, "no response", "E-GRP-4CE92", "MUST"),
+        (K.JOIN_GROUP, "", {}, NO_RESPONSE, "E-GRP-4CE92", "MUST"),
         (K.CREATE_TOPICS, "topics.error_code", "INVALID_CONFIG", "NONE", "E-TOP-DD5C8", "SHOULD"),
         (K.JOIN_GROUP, "leader", "a", "b", "E-GRP-85EE8", "KAFKA"),
+        (K.JOIN_GROUP, "", {}, CLOSED, "E-GRP-A0A92", "MUST"),
+        (K.JOIN_GROUP, "", {}, WAITS, "E-GRP-E62AB", "SHOULD"),
+        (K.JOIN_GROUP, "", WAITS, {}, "E-GRP-2382E", "SHOULD"),
+        (K.JOIN_GROUP, "", {"error_code": "MEMBER_ID_REQUIRED"}, WAITS, "E-GRP-397EE", "KAFKA"),
+        (K.FETCH, "", {}, f"{UNDECODABLE}: too short", "E-REC-1218C", "MUST"),
+        (K.PRODUCE, "", CLOSED, SILENT, "E-REC-C06FD", "SHOULD"),
+        (K.PRODUCE, "", SILENT, CLOSED, "E-REC-E5CFD", "MUST"),
+        (K.FETCH, TRAILING, 0, 4, "E-REC-F7101", "SHOULD"),
+        (K.FETCH, f"responses.partitions.{TOO_MANY}", 0, 4, "E-REC-E0914", "SHOULD"),
+        (K.FETCH, "responses", {}, ABSENT, "E-REC-DFE14", "MUST"),
+        (K.LIST_OFFSETS, "topics.partitions.offset", 3, 1, "E-REC-8C34F", "MUST"),
+        (K.DESCRIBE_TRANSACTIONS, "transaction_state", "CompleteAbort", "CompleteCommit", "E-TXN-1C402", "MUST"),
     ],
 )
 def test_the_ids_that_users_have_stored_stay(key, field, expected, actual, id_, level):
