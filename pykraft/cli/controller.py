@@ -167,8 +167,11 @@ def key_value(text: str) -> tuple[str, str]:
     return key.strip(), value
 
 
-def run(options: argparse.Namespace) -> int:
-    """Run the controller. Returns 0 after SIGTERM or SIGINT, and 2 when the controller cannot start or fails."""
+def run(options: argparse.Namespace, adapt: Callable[[NodeSettings], NodeSettings] = lambda settings: settings) -> int:
+    """Run the controller. Returns 0 after SIGTERM or SIGINT, and 2 when the controller cannot start or fails.
+
+    `adapt` may change or refuse the settings that the options give.
+    """
     favour_event_loop()
     with importing():
         import trio
@@ -181,7 +184,7 @@ def run(options: argparse.Namespace) -> int:
     emit = EventWriter(sys.stdout.buffer)
     failed = False
     try:
-        trio.run(_main, options, emit)
+        trio.run(_main, options, adapt, emit)
     except* KilledError:
         os.kill(os.getpid(), signal.SIGKILL)  # The parent process must see the crash that the rule injects.
     except* Exception as errors:
@@ -192,14 +195,14 @@ def run(options: argparse.Namespace) -> int:
     return CANNOT_RUN if failed else DONE
 
 
-async def _main(options: argparse.Namespace, emit: Emit) -> None:
+async def _main(options: argparse.Namespace, adapt: Callable[[NodeSettings], NodeSettings], emit: Emit) -> None:
     from pykraft.cli.controller_settings import configure, with_control_variables
     from pykraft.cli.signals import until_signal
 
     options = with_control_variables(options, os.environ)
     config, settings = configure(options, os.environ)
     async with until_signal(lambda received: log.info("%s: shutting down", received.name)) as nursery:
-        nursery.start_soon(_serve, options, config, settings, emit)
+        nursery.start_soon(_serve, options, config, adapt(settings), emit)
 
 
 async def _serve(options: argparse.Namespace, config: ControllerConfig, settings: NodeSettings, emit: Emit) -> None:

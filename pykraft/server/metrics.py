@@ -1,14 +1,13 @@
 """The Prometheus metrics of a controller: Kafka's own, under the names that Strimzi's two exporters give them.
 
-Source: metadata/.../controller/metrics/{QuorumControllerMetrics,ControllerMetadataMetrics}.java,
-raft/.../internals/KafkaRaftMetrics.java, core/.../network/RequestChannel.scala; Strimzi's strimzi-kraft.json.
+Source: core/.../network/RequestChannel.scala; Strimzi's strimzi-kraft.json.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 from prometheus_client import CollectorRegistry, Counter, Histogram, ProcessCollector, generate_latest
@@ -16,29 +15,22 @@ from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric, UnknownMetricFamily
 from prometheus_client.registry import Collector
 
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
 from pykraft.protocol.api import api_name, request_class
 from pykraft.protocol.frame import decode_request_header
-from pykraft.raft.roles import Role
+from pykraft.server.gauges import Gauges
 from pykraft.server.http import Content, HttpError, HttpRequest, HttpServer
 from pykraft.server.quorum.driver import QuorumDriver
-
-if TYPE_CHECKING:
-    from pykraft.server.migration.session import Migration
 
 TIMES_MS: Final = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000)
 """The upper ends of the buckets for the time of a request."""
 
 
 class Metrics(Collector):
-    """The metrics of one node. It follows the image, and costs nothing until somebody reads, but for the requests."""
+    """The metrics of one node: its gauges, and the counts and times of its requests."""
 
-    def __init__(self, quorum: QuorumDriver, migration: Migration | None, now_ms: Callable[[], int]) -> None:
-        self._now_ms = now_ms
+    def __init__(self, gauges: Gauges, quorum: QuorumDriver) -> None:
+        self._gauges = gauges
         self._quorum = quorum
-        self._migration = migration
-        self._image: MetadataImage | None = None
         self._registry = CollectorRegistry()
         self._registry.register(self)
         ProcessCollector(registry=self._registry)
@@ -55,14 +47,6 @@ class Metrics(Collector):
             registry=self._registry,
             buckets=TIMES_MS,
         )
-
-    def load(self, image: MetadataImage) -> None:
-        """Take an image."""
-        self._image = image
-
-    def update(self, image: MetadataImage, delta: MetadataDelta) -> None:
-        """Take what a commit changed (a publisher of the writer)."""
-        self._image = image
 
     def record_request(self, frame: bytes, duration_s: float) -> None:
         """Count a request and the time until its response."""
@@ -84,7 +68,7 @@ class Metrics(Collector):
             case "GET", ("healthz",):
                 return {"status": "ok"}
             case "GET", ("readyz",):
-                if self._image is None or self._quorum.leader_id is None:
+                if not self._gauges.has_image or self._quorum.leader_id is None:
                     raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, "the quorum has no leader yet")
                 return {"status": "ok", "leader": self._quorum.leader_id}
             case _:
@@ -92,29 +76,18 @@ class Metrics(Collector):
 
     def collect(self) -> Iterator[Metric]:
         """The gauges as they are now."""
-        for name, value in self._of_controller().items():
+        for name, value in self._gauges.of_controller().items():
             yield GaugeMetricFamily(f"kafka_controller_kafkacontroller_{name.lower()}", f"Kafka's {name}.", value)
         yield from self._of_quorum()
         yield from self._of_channels()
 
     def _of_quorum(self) -> Iterator[Metric]:
         """Yield each metric of `raft-metrics` under the JMX exporter's name and under the metrics reporter's."""
-        quorum, statistics, now_ms = self._quorum, self._quorum.statistics, self._now_ms()
-        values = {
-            "current_leader": -1 if quorum.leader_id is None else quorum.leader_id,
-            "current_vote": -1 if quorum.voted_id is None else quorum.voted_id,
-            "current_epoch": quorum.epoch,
-            "high_watermark": -1 if quorum.high_watermark is None else quorum.high_watermark,
-            "log_end_offset": quorum.end_offset,
-            "append_records_rate": statistics.appended_records.rate(now_ms),
-            "fetch_records_rate": statistics.fetched_records.rate(now_ms),
-            "commit_latency_avg": statistics.commit_latency_ms.average(now_ms),
-        }
         for group in ("raftmetrics", "raft_metrics"):
-            for name, value in values.items():
-                yield GaugeMetricFamily(f"kafka_server_{group}_{name}", f"Kafka's {name.replace('_', '-')}.", value)
-        role = quorum.role.value.lower()
-        state = "observer" if quorum.role is Role.FOLLOWER and not quorum.is_voter else role
+            for name, value in self._gauges.of_raft().items():
+                yield GaugeMetricFamily(f"kafka_server_{group}_{name.replace('-', '_')}", f"Kafka's {name}.", value)
+        role = self._quorum.role.value.lower()
+        state = self._gauges.current_state
         for name, labels in (
             ("raftmetrics_current_state", {"current_state": state}),
             ("raft_metrics_current_state_info", {"current_state": state, "state": role}),
@@ -125,39 +98,8 @@ class Metrics(Collector):
 
     def _of_channels(self) -> Iterator[Metric]:
         """Yield the totals of `raft-channel-metrics`. The metrics reporter's names lack the `_total` of a counter."""
-        traffic = self._quorum.statistics.traffic
-        totals = {
-            "request": traffic.requests,
-            "response": traffic.responses,
-            "outgoing_byte": traffic.outgoing_bytes,
-            "incoming_byte": traffic.incoming_bytes,
-        }
-        for name, total in totals.items():
-            text = f"Kafka's {name.replace('_', '-')}-total of this node's connections to other controllers."
+        for attribute, total in self._gauges.of_raft_channel().items():
+            name = attribute.removesuffix("-total").replace("-", "_")
+            text = f"Kafka's {attribute} of this node's connections to other controllers."
             yield CounterMetricFamily(f"kafka_server_raftchannelmetrics_{name}", text, total)
             yield UnknownMetricFamily(f"kafka_server_raft_channel_metrics_{name}", text, total)
-
-    def _of_controller(self) -> Mapping[str, int]:
-        found = {"ActiveControllerCount": int(self._quorum.leads)}
-        image = self._image
-        if image is not None:
-            brokers = image.brokers.values()
-            found |= {
-                "ActiveBrokerCount": sum(not broker.fenced for broker in brokers),
-                "FencedBrokerCount": sum(broker.fenced for broker in brokers),
-                "MigratingZkBrokerCount": sum(broker.is_migrating_zk_broker for broker in brokers),
-                "GlobalTopicCount": len(image.topics_by_name),
-                "GlobalPartitionCount": image.partition_count,
-                "OfflinePartitionsCount": len(image.leaderless),
-                "PreferredReplicaImbalanceCount": len(image.not_preferred),
-                "ZkMigrationState": int(image.zk_migration_state),
-                "LastAppliedRecordOffset": image.offset,
-            }
-        if self._migration is not None:
-            metrics = self._migration.metrics
-            found |= {
-                "ZkWriteBehindLag": metrics.zk_write_behind_lag,
-                "ZkWriteSnapshotTimeMs": metrics.zk_write_snapshot_time_ms,
-                "ZkWriteDeltaTimeMs": metrics.zk_write_delta_time_ms,
-            }
-        return found

@@ -39,6 +39,7 @@ from pykraft.server.clock import wall_clock
 from pykraft.server.diagnostics import diagnostic, run_diagnostic
 from pykraft.server.events import Emit, with_ready
 from pykraft.server.gated_disk import gated_disk
+from pykraft.server.gauges import Gauges
 from pykraft.server.maintenance import run_maintenance
 from pykraft.server.network.connection_limits import ConnectionLimits, ListenError
 from pykraft.server.network.listener import BoundListener, bind
@@ -298,7 +299,7 @@ async def run_node(
             )
             node.bound_settings = replace(settings, port=ports[0], additional_listeners=additional)
             watch = partial(_watch_leader, quorum, raft, emit)
-            await _serve(node, quorum, watch, leader_changes, bound, metrics_sockets, task_status)
+            await _serve(node, quorum, watch, leader_changes, bound, metrics_sockets, settings, task_status)
 
 
 async def _serve(
@@ -308,6 +309,7 @@ async def _serve(
     leader_changes: trio.MemoryReceiveChannel[LeaderChanged],
     bound: Sequence[BoundListener],
     metrics_sockets: list[trio.SocketListener],
+    settings: NodeSettings,
     task_status: trio.TaskStatus[Node],
 ) -> None:
     """Run a node together with the parts that use files and sockets: quorum, listener, snapshots and diagnostics."""
@@ -315,7 +317,9 @@ async def _serve(
     snapshots = Snapshots(node.writer, node.log, config, node.services.now_ms, quorum.control_records)
     limits = ConnectionLimits(config)
     node.add_followers(limits, *(each.security for each in bound if each.security is not None))
-    metrics = _metrics(node, quorum) if metrics_sockets else None
+    gauges = Gauges(quorum, node.migration, node.services.now_ms)
+    node.add_followers(gauges)
+    metrics = _metrics(gauges, quorum) if metrics_sockets else None
     on_response = None if metrics is None else diagnostic("the metrics", metrics.record_request)
     listener = controller_listener(node.services, limits, on_response)
     async with trio.open_nursery() as base:
@@ -324,6 +328,8 @@ async def _serve(
             async with trio.open_nursery() as nursery:
                 if metrics is not None:
                     nursery.start_soon(run_diagnostic, "the metrics server", metrics.serve, metrics_sockets)
+                if settings.watch_gauges is not None:
+                    nursery.start_soon(run_diagnostic, "the report of gauges", settings.watch_gauges, gauges.by_type)
                 nursery.start_soon(run_diagnostic, "the report of a missing leader", watch_leader)
                 is_alone = not quorum.has_others
                 if not is_alone:
@@ -374,14 +380,12 @@ async def _zookeeper(
         yield session
 
 
-def _metrics(node: Node, quorum: QuorumDriver) -> Metrics:
+def _metrics(gauges: Gauges, quorum: QuorumDriver) -> Metrics:
     """Raises MissingExtraError without prometheus-client."""
     require_extra("prometheus_client", "metrics", "--metrics")
     from pykraft.server.metrics import Metrics  # most controllers of tests need none
 
-    metrics = Metrics(quorum, node.migration, node.services.now_ms)
-    node.add_followers(metrics)
-    return metrics
+    return Metrics(gauges, quorum)
 
 
 def _own_security(config: ControllerConfig, listener: str) -> ClientSecurity | None:

@@ -88,6 +88,8 @@ class NodeSettings(msgspec.Struct, frozen=True):
     """Whether the node runs without metrics if their address is in use."""
     on_wait: Callable[[str | None], None] | None = None
     """Gets what the node's start waits for in ZooKeeper, and None when that wait is over."""
+    watch_gauges: Callable[[Callable[[], dict[str, dict[str, float | str]]]], Awaitable[None]] | None = None
+    """A task that runs beside the node. Its argument returns the node's gauges by the type of their MBeans."""
     stand_in: Callable[..., Awaitable[None]] | None = None
     """Runs behind the gate in place of `run_node`, with its arguments: the server of a replay."""
     plaintext_principal: str = ANONYMOUS
