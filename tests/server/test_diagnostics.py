@@ -9,6 +9,7 @@ from pykraft.journal.journal import Journal, _Kept
 from pykraft.server.announcer import Announcer
 from pykraft.server.diagnostics import diagnostic_interceptor
 from pykraft.server.gated_node import run_gated_node
+from pykraft.server.gauges import Gauges
 from pykraft.server.metrics import Metrics
 from pykraft.server.refusals import Refusals
 from pykraft.server.settings import NodeSettings
@@ -39,7 +40,7 @@ async def fail_to_accept(self, listeners):
         (Announcer, "__call__", fail),
         (Metrics, "serve", fail_to_accept),
         (Metrics, "record_request", fail),
-        (Metrics, "update", fail),
+        (Gauges, "update", fail),
         (_Kept, "begin", fail),
         (_Kept, "end", fail),
         (None, "emit", fail),
