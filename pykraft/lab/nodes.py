@@ -11,10 +11,11 @@ from pathlib import Path
 from typing import Self
 
 from kazoo.client import KazooClient
-from kazoo.exceptions import NoNodeError
+from kazoo.exceptions import NodeExistsError, NoNodeError, NotEmptyError
 
 from pykraft.common.address import HostPort
 from pykraft.common.polling import poll
+from pykraft.common.znode_edits import check_path, exists_error, not_empty_error, znode_data
 from pykraft.lab.facts import zookeeper_session
 from pykraft.lab.ports import HOST
 from pykraft.lab.process import EventProcess, Process
@@ -133,14 +134,35 @@ class ZooKeeperNode(Node):
 
     def get(self, path: str) -> bytes | None:
         """Return the data of a znode. Raises KeyError if the znode does not exist, and LabError."""
-        with self._reading(path) as client:
+        with self._session(path) as client:
             data: bytes | None = client.get(path)[0]
             return data
 
     def get_children(self, path: str) -> list[str]:
         """Return the sorted names of a znode's children. Raises KeyError if it does not exist, and LabError."""
-        with self._reading(path) as client:
+        with self._session(path) as client:
             return sorted(client.get_children(path))
+
+    def create(self, path: str, data: bytes | str | None = None) -> None:
+        """Create a znode, and its missing parents. Raises ValueError if the znode exists, and LabError."""
+        check_path(path)
+        with self._session(path) as client:
+            client.create(path, znode_data(data), makepath=True)
+
+    def set(self, path: str, data: bytes | str | None) -> None:
+        """Replace the data of a znode. Raises KeyError if the znode does not exist, and LabError."""
+        check_path(path)
+        with self._session(path) as client:
+            client.set(path, znode_data(data))
+
+    def delete(self, path: str, *, recursive: bool = False) -> None:
+        """Delete a znode, and with `recursive` its children. Raises KeyError if the znode does not exist, ValueError
+        if children would remain, and LabError."""
+        check_path(path)
+        with self._session(path) as client:
+            if client.exists(path) is None:
+                raise KeyError(path)
+            client.delete(path, recursive=recursive)
 
     def wait(self, condition: Callable[[ZooKeeperNode], object], timeout_s: float = 10.0) -> None:
         """Block until `condition(zookeeper)` is true; dual writes are asynchronous. Raises TimeoutError."""
@@ -148,13 +170,17 @@ class ZooKeeperNode(Node):
             raise TimeoutError(f"timed out after {timeout_s} s waiting for a change in ZooKeeper")
 
     @contextmanager
-    def _reading(self, path: str) -> Iterator[KazooClient]:
+    def _session(self, path: str) -> Iterator[KazooClient]:
         self.process.require_running()
         with zookeeper_session(self.address, self._login) as client:
             try:
                 yield client
             except NoNodeError:
                 raise KeyError(path) from None
+            except NodeExistsError:
+                raise exists_error(path) from None
+            except NotEmptyError:
+                raise not_empty_error(path) from None
 
     def start(self, timeout_s: float = START_TIMEOUT_S) -> Self:
         """Start the server and wait until it accepts sessions. Raises LabError."""

@@ -17,6 +17,7 @@ from msgspec import structs
 
 from pykraft.common import real_time
 from pykraft.common.polling import poll
+from pykraft.common.znode_edits import check_path, exists_error, not_empty_error, znode_data
 from pykraft.zookeeper.acls import ZkAcls, default_acls
 from pykraft.zookeeper.errors import (
     ConnectionLossError,
@@ -27,10 +28,13 @@ from pykraft.zookeeper.errors import (
     ZooKeeperError,
 )
 from pykraft.zookeeper.fake.tree import Tree
+from pykraft.zookeeper.paths import ancestors
 from pykraft.zookeeper.port import (
+    ANY_VERSION,
     JUTE_MAXBUFFER_BYTES,
     MAX_IN_FLIGHT_REQUESTS,
     Create,
+    Delete,
     Op,
     OpResult,
     ReadError,
@@ -39,6 +43,8 @@ from pykraft.zookeeper.port import (
     Session,
     SessionState,
     SessionStatus,
+    SetData,
+    failed_index,
     largest_path,
     request_bytes,
 )
@@ -147,6 +153,43 @@ class FakeZooKeeper:
         """Return the sorted names of a znode's children, from any thread. Raises KeyError if it does not exist."""
         with self.lock:
             return sorted(self.tree.nodes[path].children)
+
+    def create(self, path: str, data: bytes | str | None = None) -> None:
+        """Create a znode, and its missing parents. Raises ValueError if the znode exists, and ZooKeeperError."""
+        check_path(path)
+        with self.lock:
+            parents = [Create(parent, b"") for parent in ancestors(path) if parent not in self.tree.nodes]
+            self._edit(path, [*parents, Create(path, znode_data(data))])
+
+    def set(self, path: str, data: bytes | str | None) -> None:
+        """Replace the data of a znode. Raises KeyError if the znode does not exist, and ZooKeeperError."""
+        check_path(path)
+        with self.lock:
+            self._edit(path, [SetData(path, znode_data(data), ANY_VERSION)])
+
+    def delete(self, path: str, *, recursive: bool = False) -> None:
+        """Delete a znode, and with `recursive` its children. Raises KeyError if the znode does not exist, ValueError
+        if children would remain, and ZooKeeperError."""
+        check_path(path)
+        with self.lock:
+            below = [other for other in self.tree.nodes if recursive and other.startswith(f"{path}/")]
+            self._edit(path, [Delete(deleted, ANY_VERSION) for deleted in sorted([path, *below], reverse=True)])
+
+    def _edit(self, path: str, ops: Sequence[Op]) -> None:
+        if not self.running:
+            raise NotConnectedError(f"ZooKeeper is stopped, so {path} cannot be written: call start() first")
+        results = self.tree.multi(ops, 0, ())
+        if (failed := failed_index(results)) is None:
+            return
+        match results[failed].code:
+            case ZkCode.NO_NODE:
+                raise KeyError(path)
+            case ZkCode.NODE_EXISTS:
+                raise exists_error(path)
+            case ZkCode.NOT_EMPTY:
+                raise not_empty_error(path)
+            case code:
+                raise ZooKeeperError(f"ZooKeeper rejects the write of {path} with {code.name}")
 
     def wait(self, condition: "Callable[[FakeZooKeeper], object]", timeout_s: float = 10.0) -> None:
         """Block until `condition(zookeeper)` is true; dual writes are asynchronous. Raises TimeoutError."""
