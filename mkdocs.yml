@@ -70,6 +70,7 @@ nav:
       - HTTP control interface: control-api.md
       - Go, Java and other languages: other-languages.md
       - Real Kafka clusters: lab.md
+      - Kafka's own start script: launcher.md
       - Conformance suite: conformance.md
       - Conformance of an endpoint: conformance-endpoint.md
       - Conformance results: conformance/README.md

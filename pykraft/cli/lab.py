@@ -30,6 +30,7 @@ from pykraft.faults.plan import check_plan
 from pykraft.lab import jars, releases, state, up
 from pykraft.lab.cluster import Lab
 from pykraft.lab.errors import LabError
+from pykraft.lab.launcher.jar import write_launcher
 from pykraft.lab.prepare import prepare_all
 from pykraft.lab.quorum import PYKRAFT
 from pykraft.lab.security import PROTOCOLS
@@ -41,6 +42,7 @@ SUBCOMMANDS: Final = {
     "migrate": ("lab", "start a ZooKeeper cluster, migrate it to KRaft under load, and check the result"),
     "up": ("lab", "start a cluster, leave it running, and print its bootstrap.servers and processes"),
     "down": ("lab", "stop a cluster that was left running; its directory is kept"),
+    "launcher": ("lab", "write a jar with which Kafka's own start script runs pykraft as the controller"),
 }
 
 
@@ -109,6 +111,19 @@ def add_down(parser: argparse.ArgumentParser) -> None:
     alias(parser, "--data", "--folder")
     json_option(parser, 'print {"stopped": [NAME, …]}')
     parser.set_defaults(func=run_down)
+
+
+def add_launcher(parser: argparse.ArgumentParser) -> None:
+    """Arguments of `launcher`."""
+    parser.description = (
+        "Write a small jar. With that jar first in CLASSPATH, kafka-server-start.sh runs pykraft for a node with"
+        " process.roles=controller, and Kafka for any other node. The controller logs through Kafka's logging, and its"
+        " gauges have Kafka's MBean names. $PYKRAFT_OPTS gives it options of `pykraft controller`, such as --faults."
+    )
+    parser.epilog = "example: pykraft lab launcher pykraft.jar"
+    parser.add_argument("file", type=Path, metavar="FILE", help="the jar to write; an earlier launcher is replaced")
+    json_option(parser, 'print {"jar": PATH}')
+    parser.set_defaults(func=run_launcher)
 
 
 def _cluster_arguments(parser: argparse.ArgumentParser) -> None:
@@ -254,4 +269,13 @@ def run_down(options: argparse.Namespace) -> int:
     """Stop the processes that were left running."""
     stopped = state.end(options.data)
     print(json.dumps({"stopped": stopped}) if options.json else f"stopped: {', '.join(stopped) or 'none was running'}")
+    return DONE
+
+
+def run_launcher(options: argparse.Namespace) -> int:
+    """Write the launcher, and print how to use it."""
+    write_launcher(options.file, say)
+    jar = str(options.file.absolute())
+    usage = f"to start a controller: CLASSPATH={shlex.quote(jar)} bin/kafka-server-start.sh controller.properties"
+    print(json.dumps({"jar": jar}) if options.json else usage)
     return DONE

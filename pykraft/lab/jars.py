@@ -242,7 +242,7 @@ def compile_sources(version: str, folder: Path, libs: str) -> Path:
     if not classes.exists():
         with locked(classes.parent / "lock"):
             if not classes.exists():
-                _compile(folder, libs, classes)
+                compile_into(classes, folder, libs)
     return classes
 
 
@@ -252,11 +252,13 @@ def classes_directory(version: str, sources: Path = JAVA_SOURCES) -> Path:
     return cache_folder() / version / f"classes-{digest}"
 
 
-def _compile(folder: Path, libs: str, classes: Path) -> None:
+def compile_into(classes: Path, folder: Path, libs: str, *options: str) -> None:
+    """Compile the Java files in `folder` into the new directory `classes`, with javac's `options`. Raises LabError."""
     (javac,) = programs.require({"javac": programs.JDK_VERSION})
     target = Path(tempfile.mkdtemp(prefix="classes-", dir=classes.parent))
+    sources = sorted(folder.rglob("*.java"))
     done = subprocess.run(
-        [javac, "-nowarn", "-proc:none", "-cp", libs, "-d", str(target), *map(str, sorted(folder.rglob("*.java")))],
+        [javac, *options, "-nowarn", "-proc:none", "-cp", libs, "-d", str(target), *map(str, sources)],
         capture_output=True,
         text=True,
         timeout=COMPILE_TIMEOUT_S,

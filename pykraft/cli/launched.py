@@ -1,0 +1,102 @@
+"""`pykraft controller` as the child of a JVM that runs the jar of `pykraft lab launcher`.
+
+Users keep that jar across upgrades, so this module's name and these rules stay as they are:
+
+- The arguments are Kafka's version, and then those of kafka-server-start.sh.
+- stdin has the JVM's system properties, up to an empty line. Another line asks for a shutdown. The end of stdin means
+  that the JVM was killed.
+- stderr has the log. A message `TYPE NAME VALUE` of the logger `pykraft.gauges` sets a gauge.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import shlex
+import signal
+import sys
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from itertools import takewhile
+from typing import BinaryIO, Final
+
+import trio
+from msgspec.structs import replace
+
+from pykraft.cli import controller
+from pykraft.cli.common import UsageError, run
+from pykraft.cli.main import parse
+from pykraft.config.properties import LATIN_1, Properties
+from pykraft.lab.downloads import version_of_build
+from pykraft.log.meta_properties import read_meta_properties
+from pykraft.security.settings import JVM_PROPERTIES
+from pykraft.server.settings import NodeSettings
+
+OPTIONS_VARIABLE: Final = "PYKRAFT_OPTS"
+GAUGE_INTERVAL_S: Final = 0.1
+_ZOOKEEPER_TLS: Final = ("zookeeper.ssl.", "zookeeper.client.secure")
+"""The system properties with which ZooKeeper's Java client uses TLS."""
+
+gauge_log = logging.getLogger("pykraft.gauges")
+
+
+def _run(kafka_version: str, arguments: Sequence[str]) -> int:
+    # A thread that waits in a buffered stream would abort the interpreter's exit.
+    from_jvm = open(sys.stdin.fileno(), "rb", buffering=0, closefd=False)  # noqa: SIM115 - open until the end
+    lines = list(takewhile(bytes.strip, from_jvm))
+    system_properties = Properties(b"".join(lines).decode(LATIN_1))
+    threading.Thread(target=_end_with_jvm, args=[from_jvm], daemon=True).start()
+    options = parse(["controller", *_overrides(system_properties), *arguments, *_user_options()])
+    if options.controllers is not None:
+        raise UsageError(f"{OPTIONS_VARIABLE} has --controllers, but Kafka's script starts one node: remove the option")
+    options.release = options.release or version_of_build(kafka_version)
+    return controller.run(options, _as_launched)
+
+
+def _end_with_jvm(from_jvm: BinaryIO) -> None:
+    for _ in from_jvm:
+        os.kill(os.getpid(), signal.SIGTERM)
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+def _overrides(system_properties: Mapping[str, str]) -> list[str]:
+    """Return the system properties that are settings here, such as the JAAS file, as options. Raises UsageError."""
+    for key in system_properties:
+        if key.startswith(_ZOOKEEPER_TLS):
+            raise UsageError(
+                f"pykraft cannot obey -D{key}: remove it, and set zookeeper.ssl.client.enable and the other"
+                " zookeeper.ssl.* settings in the controller's file"
+            )
+    return [f"--override={key}={system_properties[key]}" for key in JVM_PROPERTIES if key in system_properties]
+
+
+def _user_options() -> list[str]:
+    try:
+        return shlex.split(os.environ.get(OPTIONS_VARIABLE, ""))
+    except ValueError as error:
+        raise UsageError(f"{OPTIONS_VARIABLE}: {error}. Quote its options as in a shell") from None
+
+
+def _as_launched(settings: NodeSettings) -> NodeSettings:
+    """Kafka does not format a directory by itself, so a procedure that leaves out that step must fail here too."""
+    if read_meta_properties(settings.data_directory) is None:
+        raise UsageError(
+            f"No readable meta.properties files found in {settings.data_directory}: run kafka-storage.sh format first"
+        )
+    return replace(settings, watch_gauges=_log_gauges)
+
+
+async def _log_gauges(read: Callable[[], Mapping[str, Mapping[str, object]]]) -> None:
+    gauge_log.setLevel(logging.INFO)
+    logged: set[str] = set()
+    while True:
+        lines = {f"{type_} {name} {value}" for type_, gauges in read().items() for name, value in gauges.items()}
+        for line in lines - logged:
+            gauge_log.info("%s", line)
+        logged = lines
+        await trio.sleep(GAUGE_INTERVAL_S)
+
+
+if __name__ == "__main__":
+    sys.exit(run("controller", partial(_run, sys.argv[1], sys.argv[2:])))

@@ -1,0 +1,1 @@
+"""The jar with which Kafka's own start script runs pykraft's controller."""

@@ -1,0 +1,45 @@
+"""Compiles the launcher's Java sources into a jar."""
+
+from __future__ import annotations
+
+import io
+import sys
+import tempfile
+import zipfile
+from pathlib import Path
+from typing import Final
+
+from pykraft.lab import downloads, jars, programs
+from pykraft.lab.errors import LabError
+
+INTERPRETER_ENTRY: Final = "pykraft/python"
+"""The file in the jar with the path of the Python that has pykraft."""
+
+
+def write_launcher(path: Path, progress: jars.Progress) -> None:
+    """Write the launcher for this Python to `path`. Raises LabError, also if another kind of file is there, OSError.
+
+    The sources are compiled against the user's download of Kafka, or else the lab's. The jar runs with any release.
+    """
+    if path.exists() and not _is_launcher(path):
+        raise LabError(f"{path} exists and is not a launcher: give the name of a new file, such as pykraft.jar")
+    if not path.parent.is_dir():
+        raise LabError(f"the directory {path.parent} does not exist: create it first")
+    programs.require({"javac": programs.JDK_VERSION})
+    libs = jars.ensure(next(iter(downloads.downloads()), jars.DEFAULT_VERSION), progress)
+    content = io.BytesIO()
+    with tempfile.TemporaryDirectory() as directory, zipfile.ZipFile(content, "w") as jar:
+        classes = Path(directory, "classes")
+        jars.compile_into(classes, Path(__file__).parent, libs, "--release", str(jars.KAFKA_3_JAVA_VERSION))
+        for file in sorted(classes.rglob("*.class")):
+            jar.write(file, file.relative_to(classes))
+        jar.writestr(INTERPRETER_ENTRY, sys.executable)
+    path.unlink(missing_ok=True)  # A running JVM keeps reading the old file.
+    path.write_bytes(content.getvalue())
+
+
+def _is_launcher(path: Path) -> bool:
+    if not path.is_file() or not zipfile.is_zipfile(path):
+        return False
+    with zipfile.ZipFile(path) as jar:
+        return INTERPRETER_ENTRY in jar.namelist()
