@@ -15,11 +15,13 @@ from pykraft.errors import PykraftError
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab, Node, ZooKeeperNode, new_cluster_id
 from pykraft.lab.errors import LabError
+from pykraft.lab.readiness import FIRST_METADATA_TIMEOUT_S, STARTED, ClusterBroker, wait_usable
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.testing.broker_properties import voters_of
 from pykraft.testing.controller_handle import Controller
 from pykraft.testing.handle import Handle, group_of
 from pykraft.testing.quorum_handle import Quorum
+from pykraft.testing.replay_handle import Replay
 from pykraft.testing.simulated_group import free_broker_ids
 from pykraft.testing.start import controller as run_controller
 
@@ -28,8 +30,6 @@ Start: TypeAlias = Callable[..., AbstractContextManager[T]]
 START_TIMEOUT_S: Final = 120.0
 labs: Final[WeakSet[Lab]] = WeakSet()
 """The labs of all clusters and ZooKeeper servers, for the report of a failed test."""
-STARTED: Final = "started (kafka.server."
-"""The log line of a broker that has started, in both modes and all releases."""
 KAFKA_CONTROLLER_ID: Final = 1
 
 
@@ -96,7 +96,7 @@ def kafka_cluster(
     controller: Controller | Quorum | Literal["pykraft", "kafka"] = "pykraft",
     **overrides: object,
 ) -> Iterator[KafkaCluster]:
-    """Run real Kafka brokers with their data in `folder`; the block begins when all of them have started.
+    """Run real Kafka brokers with their data in `folder`; the block begins when clients can use all of them.
 
     `mode` is `kraft`, or `zk` or `zookeeper` for ZooKeeper mode. In KRaft mode `controller` is a running `Controller`
     or `Quorum`, `pykraft` for a new one, or `kafka` for Apache Kafka's. `overrides` are broker settings, with `_` for
@@ -118,7 +118,8 @@ def kafka_cluster(
         lab = stack.enter_context(Lab(folder, version))
         labs.add(lab)
         if is_zookeeper:
-            cluster = _zookeeper_cluster(lab, brokers, extra)
+            ids = list(range(1, brokers + 1))
+            cluster = _zookeeper_cluster(lab, ids, extra)
         elif controller == "kafka":
             cluster_id = new_cluster_id()
             node = lab.kraft_controller(KAFKA_CONTROLLER_ID, cluster_id)
@@ -137,12 +138,23 @@ def kafka_cluster(
             _add_brokers(cluster, ids, handle.cluster_id, voters_of(group_of(handle).threads[0].node.services), extra)
         for broker in cluster.brokers:
             broker.process.wait_log(STARTED, START_TIMEOUT_S)
+        if not isinstance(controller, Replay):  # A recorded log does not list these brokers.
+            _wait_for_clients(cluster, ids)
         yield cluster
 
 
-def _zookeeper_cluster(lab: Lab, brokers: int, extra: dict[str, object]) -> KafkaCluster:
+def _wait_for_clients(cluster: KafkaCluster, ids: list[int]) -> None:
+    """Wait until clients can use the brokers, now and after each later `start` of one."""
+    brokers: dict[int, Node] = {}
+    for broker_id, node in zip(ids, cluster.brokers, strict=True):
+        brokers[broker_id] = cluster.lab.nodes[node.name] = ClusterBroker(node, brokers)
+    cluster.brokers = list(brokers.values())
+    wait_usable(brokers, FIRST_METADATA_TIMEOUT_S)
+
+
+def _zookeeper_cluster(lab: Lab, ids: list[int], extra: dict[str, object]) -> KafkaCluster:
     server = lab.zookeeper()
-    started = [lab.zk_broker(each, server.address, extra=extra, wait=False) for each in range(1, brokers + 1)]
+    started = [lab.zk_broker(each, server.address, extra=extra, wait=False) for each in ids]
     return KafkaCluster(lab, None, server, started)
 
 

@@ -8,6 +8,7 @@ from pykraft.errors import PykraftError
 from pykraft.lab.cluster import Lab, new_cluster_id
 from pykraft.lab.configs import KRAFT_AUTHORIZER
 from pykraft.lab.ports import HOST, free_port
+from pykraft.lab.readiness import STARTED
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.protocol.api import response_class
 from pykraft.protocol.errors import ProtocolError
@@ -20,7 +21,6 @@ from pykraft.protocol.messages.create_topics_request import (
 from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic
 from pykraft.protocol.messages.metadata_request import MetadataRequestData, MetadataRequestTopic
 from pykraft.testing import cluster
-from pykraft.testing.real_kafka import STARTED
 from pykraft.transport import BlockingConnection
 from tests.clients.relay import relay
 from tests.waiting import until

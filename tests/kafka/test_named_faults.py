@@ -11,6 +11,7 @@ import pytest
 import pykraft
 from pykraft.lab.cluster import Lab, new_cluster_id
 from pykraft.lab.ports import HOST, free_port
+from pykraft.lab.readiness import STARTED
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.protocol.messages.create_topics_request import (
     CreatableReplicaAssignment,
@@ -18,7 +19,6 @@ from pykraft.protocol.messages.create_topics_request import (
     CreateTopicsRequestData,
 )
 from pykraft.testing import cluster
-from pykraft.testing.real_kafka import STARTED
 from tests.chaos.wire import directories, fetch, metadata, produce, send
 from tests.waiting import until
 

@@ -8,8 +8,8 @@ import pytest
 
 from pykraft.lab.cluster import Lab, new_cluster_id
 from pykraft.lab.ports import HOST, free_port
+from pykraft.lab.readiness import STARTED
 from pykraft.testing import cluster
-from pykraft.testing.real_kafka import STARTED
 from tests.wire.sasl_exchanges import CLOSED, LISTENERS, SETTINGS, STEPS, explore, last_outcome
 
 PROTOCOLS = ",".join([*(f"{each}:SASL_PLAINTEXT" for each in LISTENERS), "PLAINTEXT:PLAINTEXT"])

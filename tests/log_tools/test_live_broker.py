@@ -13,10 +13,10 @@ from pykraft import open_log
 from pykraft.lab.cluster import Lab
 from pykraft.lab.errors import LabError
 from pykraft.lab.process import EventProcess
+from pykraft.lab.readiness import STARTED
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.metadata_request import MetadataRequestData
 from pykraft.protocol.messages.metadata_response import MetadataResponseData
-from pykraft.testing.real_kafka import STARTED
 from pykraft.testing.replay_handle import Replay, replay
 from tests.kafka.admin_sides import Connection
 from tests.log_tools.following import follow

@@ -11,12 +11,12 @@ from pykraft.conformance.endpoint.messages import message
 from pykraft.lab.cluster import Lab
 from pykraft.lab.configs import KRAFT_AUTHORIZER
 from pykraft.lab.ports import HOST, free_port
+from pykraft.lab.readiness import STARTED
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.frame import decode_response, encode_request
 from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.testing import cluster
-from pykraft.testing.real_kafka import STARTED
 from tests.waiting import until
 
 CLUSTER_ID = "d2lyZS1jbHVzdGVyLWlkcw"

@@ -45,9 +45,9 @@ import pykraft
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab, new_cluster_id
 from pykraft.lab.errors import LabError
+from pykraft.lab.readiness import STARTED
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.testing import cluster
-from pykraft.testing.real_kafka import STARTED
 from tools.benchmarks import coordinators
 from tools.benchmarks.admin_cluster import HEAP_MB, JVM_OPTIONS
 from tools.benchmarks.cluster_sizes import costs, wait_for_rest

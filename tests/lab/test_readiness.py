@@ -1,0 +1,30 @@
+"""The wait until clients can use a broker, against pykraft's brokers with changed Metadata."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from pykraft.common.address import HostPort
+from pykraft.lab.readiness import wait_usable
+
+pytestmark = [pytest.mark.integration, pytest.mark.kraft_cluster(brokers=1)]
+
+
+def as_nodes(cluster):
+    process = SimpleNamespace(has_logged=lambda _: True)
+    port = HostPort.parse(cluster.bootstrap_servers).port
+    return {1: SimpleNamespace(name="broker-1", port=port, is_running=True, process=process)}
+
+
+@pytest.mark.parametrize("incomplete", [{"brokers": []}, {"controller_id": -1}, {"topics": []}], ids=str)
+def test_the_wait_outlasts_incomplete_metadata(kraft_cluster, incomplete, caplog):
+    kraft_cluster.create_topic("orders")
+    rule = kraft_cluster.on("Metadata", change=incomplete, times=3)
+    wait_usable(as_nodes(kraft_cluster), 60, ["orders"])
+    assert len(rule.requests) == 3
+    assert "broker-1" not in caplog.text
+
+
+def test_a_lasting_fault_is_only_a_warning(kraft_cluster, caplog):
+    wait_usable(as_nodes(kraft_cluster), 0.1, ["orders"])
+    assert "broker-1" in caplog.text
