@@ -36,6 +36,7 @@ __all__ = [
     "Mark",
     "MetadataImage",
     "MigratingBroker",
+    "MigratingControllers",
     "MigrationControl",
     "NoKafkaError",
     "Quorum",
@@ -104,6 +105,7 @@ if TYPE_CHECKING:
     from pykraft.testing.fault_injector import InjectedFault
     from pykraft.testing.handle import Handle
     from pykraft.testing.history import Mark
+    from pykraft.testing.migration.controllers_handle import MigratingControllers
     from pykraft.testing.migration.handle import KafkaMigration, MigratingBroker
     from pykraft.testing.migration.start import kafka_migration
     from pykraft.testing.migration_control import MigrationControl
@@ -147,6 +149,7 @@ else:
         "Mark": "pykraft.testing.history",
         "MetadataImage": "pykraft.image.metadata_image",
         "MigratingBroker": "pykraft.testing.migration.handle",
+        "MigratingControllers": "pykraft.testing.migration.controllers_handle",
         "MigrationControl": "pykraft.testing.migration_control",
         "NoKafkaError": "pykraft.testing.real_kafka",
         "Quorum": "pykraft.testing.quorum_handle",

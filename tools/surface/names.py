@@ -44,7 +44,7 @@ NOT_CONSTRUCTED: Final = frozenset({
     "AsyncRule", "BrokerProperties", "Cluster", "Controller", "CrashRule", "DiskRule", "Handle", "Journal",
     "KafkaCluster", "KafkaMigration", "MigratingBroker", "ChaosReport", "ChaosRun", "Finding", "InjectedFault",
     "Replay", "Mark", "MigrationControl", "Node", "PykraftNode", "Request", "RequestRule", "Rule", "Rules",
-    "StartBrokers", "ZooKeeperNode", "ZooKeeperRule",
+    "MigratingControllers", "StartBrokers", "ZooKeeperNode", "ZooKeeperRule",
 })  # fmt: skip
 """Users get these from a function or a fixture. The constructors take internal objects."""
 

@@ -3,26 +3,30 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, Literal, TypeAlias, cast
 
 from pykraft.faults.errors import FaultError, check_broker_id, unknown
 from pykraft.lab.cluster import Lab, ZooKeeperNode
+from pykraft.lab.errors import LabError
 from pykraft.lab.process import Process
+from pykraft.lab.readiness import LATER_METADATA_TIMEOUT_S, wait_usable
 from pykraft.migration_tools.orchestrator.checks import MISSING_SETTLE_S
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.migration_tools.orchestrator.runner import Outcome
 from pykraft.migration_tools.orchestrator.steps import FINALIZED, ROLLBACK_GOAL, STAGES
 from pykraft.testing.controller_handle import Controller
 from pykraft.testing.errors import ControllerError, WaitTimeoutError
+from pykraft.testing.migration.controllers_handle import MigratingControllers
 from pykraft.testing.migration.kafka_controllers import KafkaControllers
 from pykraft.testing.migration.layout import kafka_settings, migratable_version
 from pykraft.testing.migration.processes import Processes
 from pykraft.testing.migration.stages import Stages
 from pykraft.testing.migration.thread_controllers import ThreadControllers
 from pykraft.testing.quorum_handle import Quorum
+from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 
 Stage: TypeAlias = Literal["quorum", "dual-write", "kraft-brokers", "finalized"]
@@ -38,8 +42,9 @@ log = logging.getLogger(__name__)
 class MigratingBroker:
     """One broker of a `KafkaMigration`, real or simulated. It keeps its id, port and data in every mode."""
 
-    def __init__(self, stages: Stages, broker_id: int) -> None:
+    def __init__(self, stages: Stages, broker_id: int, wait_usable: Callable[[float], None]) -> None:
         self._stages, self._nodes = stages, stages.nodes
+        self._wait_usable = wait_usable
         self._group = stages.nodes.groups[Kind.BROKER]
         self.broker_id = broker_id
 
@@ -86,7 +91,9 @@ class MigratingBroker:
         """Stop the broker if it runs, and start it in `mode`, by default in its present mode.
 
         From then on the broker runs the Kafka `release`, and has the settings in `overrides`, with `_` for `.`.
-        Nothing checks that the cluster is ready for this. With `wait`, the call returns when the broker is registered.
+        Nothing checks that the cluster is ready for this. With `wait`, the call returns when the broker is registered
+        and clients can use it.
+
         Raises FaultError for an unknown mode, WaitTimeoutError, and the broker's error if it does not start.
         """
         name = "zookeeper" if mode == "zk" else mode or self.mode
@@ -102,6 +109,7 @@ class MigratingBroker:
         self._stages.restart(self.broker_id, _MODES[name])
         if wait:
             self._stages.wait_registered(self.broker_id, timeout_s)
+            self._wait_usable(timeout_s)
 
     def start(self, *, wait: bool = True, timeout_s: float = STEP_TIMEOUT_S) -> None:
         """Start the broker after `stop` or `kill`, as `restart` does. Raises FaultError if it runs."""
@@ -154,15 +162,20 @@ def _start_empty(stages: Stages, broker: MigratingBroker, mode: ModeName, timeou
 class KafkaMigration:
     """A ZooKeeper-mode cluster that a test migrates to KRaft. `pykraft.testing.kafka_migration` starts one."""
 
-    def __init__(self, stages: Stages, zookeeper: ZooKeeperNode | FakeZooKeeper, lab: Lab | None) -> None:
+    def __init__(
+        self, stages: Stages, zookeeper: ZooKeeperNode | FakeZooKeeper, lab: Lab | None, topics: Collection[str] = ()
+    ) -> None:
+        self._first_topics = set(topics)
         self._stages, self._lab = stages, lab
         self._controllers = stages.nodes.groups[Kind.CONTROLLER]
         self._stop: Callable[[], object] = lambda: None
         self.zookeeper = zookeeper
         """The real server, whose `address` is its connect string, or the in-memory one. Both have `get`,
-        `get_children`, `wait`, `stop`, `kill`, `start` and `is_running`."""
-        self.brokers = [MigratingBroker(stages, each) for each in stages.nodes.groups[Kind.BROKER]]
+        `get_children`, `create`, `set`, `delete`, `wait`, `stop`, `kill`, `start` and `is_running`."""
+        self.brokers = [MigratingBroker(stages, each, self._wait_usable) for each in stages.nodes.groups[Kind.BROKER]]
         """The brokers, in the order of their ids."""
+        self.controllers = MigratingControllers(stages, self._controllers)
+        """The controllers, to restart them in another mode or with new disks. `controller` takes rules and calls."""
 
     def __repr__(self) -> str:
         return f"<migration of {', '.join(map(repr, self.brokers))}>"
@@ -222,7 +235,7 @@ class KafkaMigration:
         mode = min((each.mode for each in self.brokers), key=_MODES.__getitem__)
         nodes.add_broker(broker_id)
         nodes.change_broker(broker_id, *change)
-        self.brokers.append(broker := MigratingBroker(self._stages, broker_id))
+        self.brokers.append(broker := MigratingBroker(self._stages, broker_id, self._wait_usable))
         self.brokers.sort(key=lambda each: each.broker_id)
         _start_empty(self._stages, broker, mode, timeout_s)
         return broker
@@ -241,6 +254,7 @@ class KafkaMigration:
             if handle.read(lambda image: image.zk_migration_state.name) == "MIGRATION":
                 with suppress(FaultError):  # Before 3.6.2, Kafka does not show the state.
                     handle.migration.wait("DUAL_WRITE", timeout_s)
+        self._wait_usable(timeout_s)
 
     def rollback(self, *, accept: Sequence[str] = (), timeout_s: float = STEP_TIMEOUT_S) -> None:
         """Return to ZooKeeper mode, as `pykraft migration rollback` does. `advance` then begins a new migration.
@@ -248,6 +262,7 @@ class KafkaMigration:
         Raises as `advance` does, and ControllerError if the rollback is refused.
         """
         self._reach(ROLLBACK_GOAL, "the rollback", accept, timeout_s)
+        self._wait_usable(timeout_s)
 
     def zk_diff(self, *, timeout_s: float = MISSING_SETTLE_S) -> list[str]:
         """Return the changes in the metadata log that ZooKeeper lacks, as `pykraft zk diff` names them.
@@ -261,6 +276,17 @@ class KafkaMigration:
     def stop(self) -> None:
         """Stop all nodes before the end of the block or session. Raises UnmetRuleError if a rule never applied."""
         self._stop()
+
+    def _wait_usable(self, timeout_s: float) -> None:
+        """Wait until real brokers give clients the cluster's metadata, with the first topics that still exist."""
+        brokers = self._stages.nodes.groups[Kind.BROKER]
+        if not isinstance(brokers, Processes):
+            return
+        topics: set[str] = set()
+        if self._first_topics and any(broker.mode != "kraft" for broker in self.brokers):
+            with suppress(KeyError, LabError):  # The test may have stopped or emptied ZooKeeper.
+                topics = self._first_topics.intersection(self.zookeeper.get_children(paths.BROKER_TOPICS))
+        wait_usable(brokers, min(timeout_s, LATER_METADATA_TIMEOUT_S), topics)
 
     def _reach(self, goal: str, name: str, accept: Sequence[str], timeout_s: float) -> None:
         lines: list[str] = []

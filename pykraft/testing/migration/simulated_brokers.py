@@ -177,7 +177,7 @@ class SimulatedBrokers:
 
     def _control(self) -> None:
         """Elect a ZooKeeper-mode broker unless /controller exists, and do its work if anything has changed."""
-        with self._zookeeper.lock:
+        with self._zookeeper.lock, suppress(znodes.ZnodeError):  # A test may have damaged /controller_epoch.
             registered = [node_id for node_id in self._paths if self._has(paths.broker_id(node_id))]
             if registered and not self._has(paths.CONTROLLER):
                 self._elect(registered[0])
@@ -188,10 +188,12 @@ class SimulatedBrokers:
 
     def _watch_elections(self, closed: threading.Event) -> None:
         while not closed.wait(WATCH_INTERVAL_S):
-            if self._has(ELECTION_ZNODE):
+            if self._has(ELECTION_ZNODE) or not self._has(paths.CONTROLLER):
                 self._control()
 
     def _elect(self, node_id: int) -> None:
+        if not self._has(paths.CONTROLLER_EPOCH):
+            self._zookeeper.tree.multi([Create(paths.CONTROLLER_EPOCH, znodes.encode_controller_epoch(0))], 0, ())
         epoch = znodes.decode_controller_epoch(self._content(paths.CONTROLLER_EPOCH)) + 1
         holder = znodes.Controller(broker_id=node_id, kraft_controller_epoch=-1)
         ops: list[Op] = [
@@ -202,7 +204,9 @@ class SimulatedBrokers:
 
     def _holder(self) -> int | None:
         data = self._content(paths.CONTROLLER)
-        return None if data is None else znodes.decode_controller(data).broker_id
+        with suppress(znodes.ZnodeError):
+            return None if data is None else znodes.decode_controller(data).broker_id
+        return None
 
     def _has(self, path: str) -> bool:
         return path in self._zookeeper.tree.nodes

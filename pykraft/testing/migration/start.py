@@ -16,6 +16,7 @@ from pykraft.image.metadata_version import metadata_version_from_text
 from pykraft.lab import jars, releases
 from pykraft.lab.cluster import Lab
 from pykraft.lab.quorum import FIRST_ID
+from pykraft.lab.readiness import FIRST_METADATA_TIMEOUT_S, wait_usable
 from pykraft.lab.security import PROTOCOLS
 from pykraft.migration_tools.orchestrator.node_properties import Kind
 from pykraft.migration_tools.orchestrator.partitions import NO_SPARE_REPLICA
@@ -208,8 +209,10 @@ def real_migration(directory: Path, layout: Layout, controller: str = "pykraft")
             stack.callback(threads.close)
         for each in layout.versions:
             nodes.brokers.wait_started(each, START_TIMEOUT_S)
+        topics = layout.zookeeper.get_children(paths.BROKER_TOPICS)
+        wait_usable(nodes.brokers, FIRST_METADATA_TIMEOUT_S, topics)
         yield KafkaMigration(
-            Stages(nodes, accept=[NO_SPARE_REPLICA], poll_interval_s=REAL_POLL_INTERVAL_S), zookeeper, lab
+            Stages(nodes, accept=[NO_SPARE_REPLICA], poll_interval_s=REAL_POLL_INTERVAL_S), zookeeper, lab, topics
         )
         if threads is not None:
             threads.check_rules()

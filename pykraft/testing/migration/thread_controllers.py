@@ -80,11 +80,19 @@ class ThreadControllers:
         self._thread(node_id).launch()
 
     def wait_started(self, node_id: int, timeout_s: float) -> None:
-        self._thread(node_id).wait_ready(timeout_s)
+        thread = self._thread(node_id)
+        try:
+            thread.wait_ready(timeout_s)
+        finally:
+            if thread.error is not None:  # This raises the error, which the end of the test then does not repeat.
+                self.stop(node_id)
 
     def stop(self, node_id: int) -> None:
-        self._thread(node_id).stop()
-        self._ports.hold(node_id)
+        try:
+            self._thread(node_id).stop()
+        finally:
+            if not self.runs(node_id):
+                self._ports.hold(node_id)
 
     def kill(self, node_id: int) -> None:
         self._thread(node_id).kill()

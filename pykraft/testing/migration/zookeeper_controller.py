@@ -65,6 +65,8 @@ class ZooKeeperController:
         for number, replicas in topic.partitions.items():
             node = self._tree.nodes[path := paths.topic_partition_state(name, number)]
             state = znodes.decode_partition_state(name, number, node.data)
+            if state.controller_epoch > self._epoch:  # Kafka logs "Aborted leader election".
+                continue
             live = [each for each in replicas if each in self._brokers]
             able = [each for each in live if self._brokers[each].logs.get((name, number)) in (None, told.topic_id)]
             steps = [state, *_steps(state, live, able, is_unclean=is_unclean, prefers=(name, number) in preferred)]

@@ -1,0 +1,134 @@
+"""The handle with which a test changes the mode and the disks of a migration's controllers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, Literal, TypeAlias
+
+from pykraft.faults.errors import FaultError, unknown
+from pykraft.log.meta_properties import read_meta_properties
+from pykraft.migration_tools.orchestrator.node_files import NodeFile
+from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
+from pykraft.testing.errors import ControllerError
+from pykraft.testing.migration.layout import kafka_settings
+from pykraft.testing.migration.nodes import edit_config
+from pykraft.testing.migration.real_nodes import START_TIMEOUT_S
+from pykraft.testing.migration.stages import Stages
+from pykraft.testing.migration.thread_controllers import ThreadControllers
+
+ControllerMode: TypeAlias = Literal["migration", "kraft"]
+_MODES: Final[Mapping[str, Mode]] = {"migration": Mode.MIGRATION, "kraft": Mode.KRAFT}
+
+
+class MigratingControllers:
+    """The controllers of a `KafkaMigration` as nodes to operate, pykraft's or Kafka's.
+
+    `m.controllers` acts on all of them together. `m.controllers[3000]` and iteration give single ones, which have the
+    same members. Nothing checks that the cluster is ready for a step. Fault rules outlast every step.
+    """
+
+    def __init__(self, stages: Stages, node_ids: Iterable[int]) -> None:
+        self._stages = stages
+        self._nodes = stages.nodes
+        self._group = stages.nodes.groups[Kind.CONTROLLER]
+        self.node_ids = list(node_ids)
+        """The ids of these controllers."""
+
+    def __repr__(self) -> str:
+        return f"<controllers {self.node_ids}>"
+
+    def __getitem__(self, node_id: int) -> MigratingControllers:
+        if node_id not in self.node_ids:
+            raise FaultError(f"there is no controller {node_id!r}: the ids are {self.node_ids}")
+        return MigratingControllers(self._stages, [node_id])
+
+    def __iter__(self) -> Iterator[MigratingControllers]:
+        return (self[node_id] for node_id in self.node_ids)
+
+    def __len__(self) -> int:
+        return len(self.node_ids)
+
+    @property
+    def mode(self) -> ControllerMode:
+        """`kraft` once all of these controllers were started without their migration settings, else `migration`."""
+        return "kraft" if all(self._mode(node_id) is Mode.KRAFT for node_id in self.node_ids) else "migration"
+
+    @property
+    def is_running(self) -> bool:
+        """Whether any of these controllers runs."""
+        return any(map(self._group.runs, self.node_ids))
+
+    @property
+    def log_dirs(self) -> list[Path]:
+        """The directory of each controller, with its meta.properties and its metadata log."""
+        return [Path(self._nodes.config(node_id).metadata_log_directory or "") for node_id in self.node_ids]
+
+    def restart(
+        self,
+        mode: ControllerMode | None = None,
+        *,
+        wait: bool = True,
+        timeout_s: float = START_TIMEOUT_S,
+        **overrides: object,
+    ) -> None:
+        """Stop the controllers that run, and then start all in `mode`, by default each in its present mode.
+
+        `kraft` removes the migration settings, as finalizing does. A disk that is not formatted is formatted first.
+        From then on the controllers have the settings in `overrides`, with `_` for `.`. With `wait`, the call returns
+        when the controllers have started, or at once if no majority of the quorum runs.
+
+        Raises FaultError for an unknown mode, and the error of a controller that does not start.
+        """
+        _check_mode(mode)
+        settings = kafka_settings(overrides, is_checked=isinstance(self._group, ThreadControllers))
+        self.stop()
+        for node_id, directory in zip(self.node_ids, self.log_dirs, strict=True):
+            edit_config(self._nodes.path(node_id), settings)
+            wanted = self._mode(node_id) if mode is None else _MODES[mode]
+            self._stages.restart(node_id, wanted, is_new=read_meta_properties(directory) is None)
+        voters = list(self._group)
+        started = [node_id for node_id in voters if node_id in self.node_ids or self._group.runs(node_id)]
+        if wait and 2 * len(started) > len(voters):
+            for node_id in self.node_ids:
+                self._group.wait_started(node_id, timeout_s)
+
+    def replace(
+        self, mode: ControllerMode | None = None, *, wait: bool = True, timeout_s: float = START_TIMEOUT_S
+    ) -> None:
+        """Stop the controllers that run, and start all with newly formatted disks, as `restart` does."""
+        _check_mode(mode)
+        self.stop()
+        for node_id in self.node_ids:
+            self._group.format(node_id)
+        self.restart(mode, wait=wait, timeout_s=timeout_s)
+
+    def start(self, *, wait: bool = True, timeout_s: float = START_TIMEOUT_S) -> None:
+        """Start the controllers that do not run, as `restart` does."""
+        stopped = [node_id for node_id in self.node_ids if not self._group.runs(node_id)]
+        MigratingControllers(self._stages, stopped).restart(wait=wait, timeout_s=timeout_s)
+
+    def stop(self) -> None:
+        """Shut the controllers down, as SIGTERM does. A controller that has exited no longer fails the test."""
+        for node_id in self.node_ids:
+            if self._group.runs(node_id):
+                self._group.stop(node_id)
+            else:
+                with suppress(ControllerError):
+                    self._group.stop(node_id)
+
+    def kill(self) -> None:
+        """End the controllers, as SIGKILL does."""
+        for node_id in self.node_ids:
+            self._group.kill(node_id)
+
+    def _mode(self, node_id: int) -> Mode:
+        """A controller that has not been started, or was rolled back, begins with its migration settings."""
+        file = NodeFile(self._nodes.path(node_id), Kind.CONTROLLER).read()
+        return max(file.mode(runs=False), Mode.MIGRATION)
+
+
+def _check_mode(mode: str | None) -> None:
+    if mode is not None and mode not in _MODES:
+        raise unknown("mode of a migrating controller", mode, _MODES)
