@@ -13,7 +13,8 @@ from typing import Any, Final
 import msgspec
 
 from pykraft.journal.request import Request, decode_response_to_with_version
-from pykraft.log_tools.anonymise import HARMLESS, Names
+from pykraft.log_tools.anonymise import Names
+from pykraft.log_tools.public_values import HARMLESS
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.frame import decode_request, encode_request, encode_response
 from pykraft.protocol.layout import layout

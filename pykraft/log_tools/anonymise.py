@@ -2,28 +2,30 @@
 
 Each name gets a pseudonym that is the same all through a log, numbered as they come. Names of Kafka's own topics,
 listener names and settings that are numbers or words of Kafka's own stay, as a log without them explains nothing.
-The value of a secret setting never stays, whatever it looks like.
+The value of a secret setting never stays, whatever it looks like. An ACL matches the pseudonyms of the names that it
+matched.
 """
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable
+from collections import defaultdict
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Any, Final
 
-from pykraft.controller.secrets import SECRET_FIELDS, is_secret_config
+from pykraft.controller.authorizer import WILDCARD, AclResourceType, PatternType, address_range
+from pykraft.controller.secrets import SECRET_FIELDS
+from pykraft.image.model import ResourceType
+from pykraft.log_tools.acl_patterns import AddressRanges, Network, Prefixes
+from pykraft.log_tools.public_values import is_public, may_be_secret
 from pykraft.protocol.message import Message
+from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
 
 INTERNAL_TOPICS: Final = frozenset({"__consumer_offsets", "__transaction_state", "__share_group_state"})
-HARMLESS: Final = re.compile(r"-?\d+(\.\d+)?|true|false")
-_ADDRESS: Final = re.compile(r"\.\w+\.|:\w*:")
-# Settings whose values are words of Kafka's own.
-_OPEN_CONFIGS: Final = frozenset({
-    "cleanup.policy", "compression.type", "message.timestamp.type", "message.format.version",
-    "min.insync.replicas", "leader.replication.throttled.replicas", "follower.replication.throttled.replicas",
-})  # fmt: skip
-_TOPIC, _BROKER, _BROKER_LOGGER = 2, 4, 8
-_ACL_TOPIC, _ACL_CLUSTER = 2, 4
+_KEPT_USERS: Final = (WILDCARD, "ANONYMOUS")
+_USER: Final = "User"
+_KINDS: Final[dict[int, str]] = {AclResourceType.TOPIC: "topic", AclResourceType.DELEGATION_TOKEN: "token"}
+"""The word in the pseudonyms of a type of resource, unless that is `resource`."""
 
 
 def drop_unknown_fields(struct: Any) -> None:
@@ -32,12 +34,35 @@ def drop_unknown_fields(struct: Any) -> None:
         struct.unknown_tagged_fields = ()
 
 
+def _type_name(resource_type: int) -> str:
+    return next((known.name.lower() for known in AclResourceType if known == resource_type), str(resource_type))
+
+
 class Names:
-    """The pseudonyms given so far."""
+    """The pseudonyms given so far. `table` has each name by its kind and pseudonym, and no secret."""
 
     def __init__(self) -> None:
-        self._given: dict[tuple[str, str], str] = {}
-        self._counts: dict[str, int] = {}
+        self.table: dict[tuple[str, str], str] = {}
+        self._numbers: defaultdict[str, dict[str, int]] = defaultdict(dict)
+        self._prefixes = defaultdict[int, Prefixes](Prefixes, {AclResourceType.TOPIC: Prefixes(INTERNAL_TOPICS)})
+        self._prefixes_by_principal_type = defaultdict[str, Prefixes](lambda: Prefixes(_KEPT_USERS))
+        self._ranges = AddressRanges()
+
+    def learn(self, messages: Iterable[Message]) -> None:
+        """Read all records of a log first, since an ACL may come after the names that it matches. This spoils them.
+
+        Raises NotALogError.
+        """
+        ranges: list[Network] = []
+        for message in messages:
+            if isinstance(message, AccessControlEntryRecord):
+                with suppress(ValueError):
+                    ranges.append(address_range(message.host))
+                if message.resource_type == AclResourceType.USER and message.pattern_type == PatternType.LITERAL:
+                    message.resource_name = WILDCARD  # Users are numbered by their other mentions.
+            self.rewrite(message)
+        self._ranges = AddressRanges(ranges)
+        self.table.clear()
 
     def rewrite(self, message: Message) -> None:
         """Take the names out of a record."""
@@ -45,27 +70,69 @@ class Names:
         if rewrite is not None:
             rewrite(self, message)
 
-    def of(self, kind: str, name: str) -> str:
-        """The pseudonym of a name of one kind, such as topic-3."""
-        given = self._given.get((kind, name))
-        if given is None:
-            number = self._counts[kind] = self._counts.get(kind, 0) + 1
-            given = self._given[kind, name] = f"{kind}-{number}"
-        return given
+    def of(self, kind: str, name: str, beginning: str = "") -> str:
+        """Return the pseudonym of a name of one kind, such as topic-3."""
+        return self._noted(kind, name, f"{beginning}{kind}-{self._number(kind, name)}")
 
     def topic(self, name: str) -> str:
-        return name if name in INTERNAL_TOPICS else self.of("topic", name)
+        return name if name in INTERNAL_TOPICS else self._resource(AclResourceType.TOPIC, name)
 
     def principal(self, text: str) -> str:
-        kind, colon, name = text.partition(":")
-        if not (colon and kind.isalpha()):
+        principal_type, colon, name = text.partition(":")
+        if not (colon and principal_type.isalpha()):
             return text and self.of("user", text)
-        return text if name in ("*", "ANONYMOUS") else f"{kind}:{self.of('user', name)}"
+        return text if name in _KEPT_USERS else f"{principal_type}:{self._user(name, principal_type)}"
 
     def config_value(self, resource_type: int, name: str, value: str) -> str:
         """Return the value of a config if it is neither a secret nor a name, and otherwise its pseudonym."""
-        is_harmless = HARMLESS.fullmatch(value) or (name in _OPEN_CONFIGS and not _ADDRESS.search(value))
-        return value if is_harmless and not is_secret_config(resource_type, name) else self.of("value", value)
+        if may_be_secret(resource_type, name):
+            return f"value-{self._number('value', value)}"
+        return value if is_public(resource_type, name, value) else self.of("value", value)
+
+    def _number(self, kind: str, name: str) -> int:
+        numbers = self._numbers[kind]
+        return numbers.setdefault(name, len(numbers) + 1)
+
+    def _noted(self, kind: str, name: str, pseudonym: str) -> str:
+        self.table[kind, pseudonym] = name
+        return pseudonym
+
+    def _resource(self, resource_type: int, name: str) -> str:
+        return self.of(_KINDS.get(resource_type, "resource"), name, self._prefixes[resource_type].beginning(name))
+
+    def _user(self, name: str, principal_type: str = _USER) -> str:
+        if name in _KEPT_USERS:
+            self._number("user", name)  # Every user with a quota or a password counts.
+            return name
+        return self.of("user", name, self._prefixes_by_principal_type[principal_type].beginning(name))
+
+    def _host(self, host: str) -> str:
+        try:
+            pseudonym = self._ranges.pseudonym(address_range(host))
+        except ValueError:
+            pseudonym = self._ranges.address(host, self._number("host", host))
+        return self.of("host", host) if pseudonym is None else self._noted("host", host, pseudonym)
+
+    def _prefix(self, resource_type: int, prefix: str) -> str:
+        """The names of USER resources are principals, whose types stay."""
+        if resource_type == AclResourceType.USER:
+            principal_type, colon, beginning = prefix.partition(":")
+            if colon and principal_type.isalpha():
+                return f"{principal_type}:{self._prefixes_by_principal_type[principal_type].pseudonym(beginning)}"
+            if any(known.startswith(prefix) for known in (_USER, *self._prefixes_by_principal_type)):
+                return prefix
+        return self._prefixes[resource_type].pseudonym(prefix)
+
+    def _pattern(self, resource_type: int, pattern_type: int, name: str) -> str:
+        if resource_type == AclResourceType.CLUSTER:
+            return name
+        if pattern_type == PatternType.PREFIXED:
+            return self._noted(f"{_type_name(resource_type)} prefix", name, self._prefix(resource_type, name))
+        if name == WILDCARD:
+            return name
+        if resource_type == AclResourceType.USER:
+            return self.principal(name)
+        return self.topic(name) if resource_type == AclResourceType.TOPIC else self._resource(resource_type, name)
 
     def _topic(self, record: Any) -> None:
         record.name = self.topic(record.name)
@@ -76,44 +143,49 @@ class Names:
 
     def _registration(self, record: Any) -> None:
         for endpoint in record.end_points:
-            endpoint.host = self.of("host", endpoint.host)
+            endpoint.host = self._host(endpoint.host)
         if getattr(record, "rack", None):
             record.rack = self.of("rack", record.rack)
 
     def _voters(self, record: Any) -> None:
         for voter in record.voters:
             for endpoint in voter.endpoints:
-                endpoint.host = self.of("host", endpoint.host)
+                endpoint.host = self._host(endpoint.host)
 
     def _config(self, record: Any) -> None:
-        if record.resource_type == _TOPIC:
+        if record.resource_type == ResourceType.TOPIC:
             record.resource_name = self.topic(record.resource_name)
-        elif record.resource_type not in (_BROKER, _BROKER_LOGGER):
+        elif record.resource_type == ResourceType.GROUP:
+            record.resource_name = self._resource(AclResourceType.GROUP, record.resource_name)
+        elif record.resource_type not in (ResourceType.BROKER, ResourceType.BROKER_LOGGER):
             record.resource_name = self.of("resource", record.resource_name)
         if record.value is not None:
             record.value = self.config_value(record.resource_type, record.name, record.value)
 
     def _quota(self, record: Any) -> None:
         for entity in record.entity:
-            if entity.entity_name is not None:
+            if entity.entity_name is None:
+                continue
+            if entity.entity_type == "user":
+                entity.entity_name = self._user(entity.entity_name)
+            elif entity.entity_type == "ip":
+                entity.entity_name = self._host(entity.entity_name)
+            else:
                 entity.entity_name = self.of(entity.entity_type, entity.entity_name)
 
     def _acl(self, record: Any) -> None:
-        if record.resource_type == _ACL_TOPIC and record.resource_name != "*":
-            record.resource_name = self.topic(record.resource_name)
-        elif record.resource_type != _ACL_CLUSTER and record.resource_name != "*":
-            record.resource_name = self.of("resource", record.resource_name)
+        record.resource_name = self._pattern(record.resource_type, record.pattern_type, record.resource_name)
         record.principal = self.principal(record.principal)
         if record.host != "*":
-            record.host = self.of("host", record.host)
+            record.host = self._host(record.host)
 
     def _scram(self, record: Any) -> None:
-        record.name = self.of("user", record.name)
+        record.name = self._user(record.name)
         for secret in SECRET_FIELDS.intersection(record.__struct_fields__):
             setattr(record, secret, bytes(len(getattr(record, secret))))
 
     def _token(self, record: Any) -> None:
-        record.token_id = self.of("token", record.token_id)
+        record.token_id = self._resource(AclResourceType.DELEGATION_TOKEN, record.token_id)
         if hasattr(record, "owner"):
             record.owner, record.requester = self.principal(record.owner), self.principal(record.requester)
             record.renewers = [self.principal(renewer) for renewer in record.renewers]

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import re
 import shutil
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
@@ -245,8 +246,12 @@ def _meant(entry: str, known: Iterable[str]) -> str:
     return f" (did you mean {short[found]}?)" if found else " such as NO_OP_RECORD"
 
 
-def edit(log: StoredLog, target: Path, edits: Edits, progress: Progress | None = None) -> Report:
+def edit(
+    log: StoredLog, target: Path, edits: Edits, progress: Progress | None = None, names: Names | None = None
+) -> Report:
     """Write the changed copy of a log to `target`, which must not exist: a file for a file, else a directory.
+
+    New `names` get the pseudonyms.
 
     What could not be finished is removed. Raises NotALogError for a target that exists or a log that cannot be
     renumbered, CorruptLogError, ProtocolError, OSError.
@@ -255,12 +260,15 @@ def edit(log: StoredLog, target: Path, edits: Edits, progress: Progress | None =
         raise NotALogError(f"{target} exists: name a new one")
     if edits.renumber and log.start_offset > 0:
         raise NotALogError(f"{log.root} begins at offset {log.start_offset}: only a log from 0 on can be renumbered")
+    names = names or Names()
+    if edits.anonymise:
+        names.learn(_messages(log, edits, progress))
     part = target.with_name(f"{target.name}.part")
     try:
         if log.root.is_dir():
-            editor = _Copy(log, edits, part).write(progress)
+            editor = _Copy(log, edits, part, names).write(progress)
         else:
-            editor = _write_file(log, part, edits, progress)
+            editor = _write_file(log, part, Editor(edits, names), progress)
         part.rename(target)
     finally:
         if part.is_dir():
@@ -270,8 +278,29 @@ def edit(log: StoredLog, target: Path, edits: Edits, progress: Progress | None =
     return editor.report
 
 
-def _write_file(log: StoredLog, target: Path, edits: Edits, progress: Progress | None) -> Editor:
-    editor = Editor(edits)
+def _messages(log: StoredLog, edits: Edits, progress: Progress | None) -> Iterator[Message]:
+    """Yield the records of the segments that are not dropped, and then those of the snapshots."""
+    drops = edits.drops()
+    for logged in log.batches(progress, no_ops="last") if log.segments else ():
+        for offset, message in _readable(logged.batch):
+            if not drops(offset, type_name(type(message).__name__)):
+                yield message
+    snapshots = [checkpoint.path for checkpoint in log.checkpoints]
+    if log.root.is_dir() and (bootstrap := log.root.parent / BOOTSTRAP_NAME).exists():
+        snapshots.append(bootstrap)
+    for path in snapshots:
+        for batch in log.snapshot_batches(path):
+            yield from (message for _, message in _readable(batch) if not drops(-1, type_name(type(message).__name__)))
+
+
+def _readable(batch: Batch) -> Iterator[tuple[int, Message]]:
+    """Yield the offset of each metadata record, and the record. The editor reports those that cannot be read."""
+    for offset, value in enumerate(() if batch.header.is_control else batch.values, batch.header.base_offset):
+        with suppress(ProtocolError):
+            yield offset, decode_record(value).message
+
+
+def _write_file(log: StoredLog, target: Path, editor: Editor, progress: Progress | None) -> Editor:
     found = log.checkpoints[0] if log.checkpoints else None
     batches = log.snapshot_batches(found.path) if found else (logged.batch for logged in log.batches(progress))
     with open(target, "xb", opener=open_private) as file:
@@ -283,10 +312,10 @@ def _write_file(log: StoredLog, target: Path, edits: Edits, progress: Progress |
 class _Copy:
     """The changed copy of a whole directory."""
 
-    def __init__(self, log: StoredLog, edits: Edits, target: Path) -> None:
+    def __init__(self, log: StoredLog, edits: Edits, target: Path, names: Names) -> None:
         self._log, self._edits, self._target = log, edits, target
         self._directory = target / METADATA_DIRECTORY
-        self._editor = Editor(edits)
+        self._editor = Editor(edits, names)
 
     def write(self, progress: Progress | None) -> Editor:
         self._directory.mkdir(parents=True)

@@ -95,7 +95,7 @@ def test_anonymised(tmp_path: Path) -> None:
     for word in (b"orders", b"payments", b"alice", b"bob", b"127.0.0.1", b"rack-0", b"EXAMPLE", b"under_score"):
         assert word not in content, word
     image = StoredLog.at(tmp_path / "copy").image()
-    assert set(image.topics_by_name) <= {f"topic-{number}" for number in range(9)}
+    assert set(image.topics_by_name) <= {"prefix-1.topic-1", *(f"topic-{number}" for number in range(2, 9))}
     assert {credential.stored_key.strip(b"\0") for credential in image.scram.values()} == {b""}
     before = StoredLog.at(CONTROLLER_DATA).image()
     assert [len(topic.partitions) for topic in image.topics_by_id.values()] == [

@@ -14,6 +14,8 @@ from pykraft.cli.common import DONE, UsageError, json_option, say
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
 from pykraft.cli.progress import Bar
 from pykraft.common.address import HostPort
+from pykraft.log.files import open_private
+from pykraft.log_tools.anonymise import Names
 from pykraft.log_tools.edit import Edits, edit
 
 NODE_ID_MAX: Final = 2**31 - 1
@@ -36,6 +38,12 @@ def add_edit(parser: argparse.ArgumentParser) -> None:
            help="replace these records with NoOpRecords; can be repeated")  # fmt: skip
     mapping_options(parser)
     option("--anonymise", action="store_true", help="replace names and hosts with pseudonyms, and remove secrets")
+    option(
+        "--pseudonyms",
+        type=Path,
+        metavar="FILE",
+        help="with --anonymise, write the name behind each pseudonym to this new file, as JSON lines. Do not share it",
+    )
     option("--renumber", action="store_true", help="remove the dropped records, and renumber offsets and broker epochs")
     skip_unknown_option(parser)
     json_option(parser, "print the counts of records as one JSON object")
@@ -50,8 +58,15 @@ def run_edit(options: argparse.Namespace) -> int:
         edits.drops()
     except ValueError as error:
         raise UsageError(f"--drop: {error}") from None
+    if options.pseudonyms is not None:
+        _check_table(options.pseudonyms, options)
+    names = Names()
     with Bar("edit") as bar:
-        report = edit(opened(options), options.target, edits, bar)
+        report = edit(opened(options), options.target, edits, bar, names)
+    if options.pseudonyms is not None:
+        with open(options.pseudonyms, "x", opener=open_private) as table:
+            for (kind, pseudonym), name in names.table.items():
+                print(json.dumps({"kind": kind, "pseudonym": pseudonym, "name": name}), file=table)
     if options.json:
         print(json.dumps(asdict(report)))
     else:
@@ -59,6 +74,15 @@ def run_edit(options: argparse.Namespace) -> int:
             say(f"snapshot omitted, because it cannot be rebuilt from the edited log: {left_out}")
         say(f"{report.records} records, {report.dropped} dropped, {report.changed} changed: {options.target}")
     return DONE
+
+
+def _check_table(path: Path, options: argparse.Namespace) -> None:
+    if not options.anonymise:
+        raise UsageError("--pseudonyms is for --anonymise: give that, too")
+    if path.resolve().is_relative_to(options.target.resolve()):
+        raise UsageError(f"--pseudonyms {path} would be part of the copy: give a file outside {options.target}")
+    if path.exists() or not path.parent.is_dir():
+        raise UsageError(f"--pseudonyms {path}: give a new file in a directory that exists")
 
 
 def mapping_options(parser: argparse.ArgumentParser) -> None:

@@ -1,0 +1,86 @@
+"""Pseudonyms for the patterns of ACLs, such that a pattern matches a pseudonym exactly if it matched the name.
+
+Prefixes nest, and so do ranges of addresses. Each pattern gets a place inside that of the next wider one, and a name
+gets a place inside the narrowest pattern that matches it. All patterns must be known before the first name is placed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from ipaddress import IPv4Network, IPv6Network, ip_network
+from typing import Final, TypeAlias
+
+from pykraft.controller.authorizer import host_text
+from pykraft.log_tools.errors import NotALogError
+
+Network: TypeAlias = IPv4Network | IPv6Network
+_FOR_DOCUMENTATION: Final = IPv6Network("2001:db8::/32")
+"""No host has one of these addresses (RFC 3849)."""
+_HOST_BITS: Final = 24
+
+
+class Prefixes:
+    """The prefixes of one type of resource: `shop.` becomes `prefix-1.`, and `shop.eu.` then `prefix-1.prefix-2.`.
+
+    The `kept` names have no pseudonym, so a prefix of theirs has none either.
+    """
+
+    def __init__(self, kept: Collection[str] = ()) -> None:
+        self._kept = kept
+        self._numbers: dict[str, int] = {}
+
+    def add(self, prefix: str) -> None:
+        self._numbers.setdefault(prefix, len(self._numbers) + 1)
+
+    def pseudonym(self, prefix: str) -> str:
+        """Return the pseudonym of a prefix."""
+        self.add(prefix)
+        return prefix if self._is_kept(prefix) else self.beginning(prefix)
+
+    def beginning(self, name: str) -> str:
+        """Return the text with which the pseudonym of a name must begin."""
+        text = ""
+        for end in range(1, len(name) + 1):
+            if (prefix := name[:end]) in self._numbers:
+                # No kept name has a dot, so the dot keeps a longer prefix of such a name from matching.
+                text = f"{prefix}." if self._is_kept(prefix) else f"{text}prefix-{self._numbers[prefix]}."
+        return text
+
+    def _is_kept(self, prefix: str) -> bool:
+        return any(name.startswith(prefix) for name in self._kept)
+
+
+class AddressRanges:
+    """The ranges that ACLs have as hosts, such as 10.0.0.0/8. Raises NotALogError if they nest too deeply."""
+
+    def __init__(self, ranges: Iterable[Network] = ()) -> None:
+        self._places = dict.fromkeys(ranges, _FOR_DOCUMENTATION)
+        inside: dict[Network | None, list[Network]] = {}
+        for network in self._places:
+            inside.setdefault(self._narrowest(network, network.prefixlen - 1), []).append(network)
+        for outer in sorted(inside, key=lambda network: -1 if network is None else network.prefixlen):
+            place = _FOR_DOCUMENTATION if outer is None else self._places[outer]
+            bits = len(inside[outer]).bit_length()
+            if place.prefixlen + bits + _HOST_BITS > place.max_prefixlen:
+                raise NotALogError("the ACLs' address ranges nest too deeply: --drop ACCESS_CONTROL_ENTRY_RECORD")
+            _for_single_addresses, *parts = place.subnets(bits)
+            self._places.update(zip(inside[outer], parts, strict=False))
+
+    def pseudonym(self, network: Network) -> str | None:
+        """Return the pseudonym of a range, or None if no ACL has the range."""
+        return str(self._places[network]) if network in self._places else None
+
+    def address(self, host: str, number: int) -> str | None:
+        """Return the pseudonym of the host with this number, or None if the host is in no range."""
+        if not self._places:
+            return None
+        try:
+            single = ip_network(host)
+        except ValueError:
+            return None
+        outer = self._narrowest(single, single.prefixlen)
+        return None if outer is None else host_text(str(self._places[outer][number]))
+
+    def _narrowest(self, network: Network, length_max: int) -> Network | None:
+        around = (network.supernet(new_prefix=length) for length in range(length_max, -1, -1))
+        return next((wider for wider in around if wider in self._places), None)

@@ -1,0 +1,159 @@
+"""An anonymised log means what the original meant, to the authorizer and to the validators of configs."""
+
+import json
+import re
+from itertools import product
+from random import Random
+
+import pytest
+
+from pykraft import open_log
+from pykraft.cli.main import main
+from pykraft.controller.authorizer import AclOperation, AclResourceType, Authorizer
+from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.controller.configs.release_definitions import TABLE
+from pykraft.image.model import ResourceType
+from pykraft.log.batch import encode_batch
+from pykraft.log_tools.anonymise import Names
+from pykraft.migration_tools.setting_readers import AUTHORIZER, STANDARD_AUTHORIZER
+from pykraft.protocol.record_frame import encode_record
+from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
+from pykraft.protocol.records.config_record import ConfigRecord
+from pykraft.protocol.records.delegation_token_record import DelegationTokenRecord
+from pykraft.protocol.records.topic_record import TopicRecord
+from pykraft.protocol.records.user_scram_credential_record import UserScramCredentialRecord
+from tests.profile import seeds
+
+LITERAL, PREFIXED = 3, 4
+NAMES = ["zzq", "zzq.", "zzq.zzq", "zzq.zzqq", "topic-1zzq", "prefix-1.zzq", "__zzq", "__tzzq", "__transaction_state"]
+USERS = ["zzq", "zzq-1", "zzq-12", "ANzzq", "ANONYMOUS"]
+PRINCIPALS = [*(f"User:{user}" for user in USERS), "Group:zzq"]
+HOSTS = ["10.1.2.3", "10.1.9.9", "10.7.0.1", "192.168.0.1", "fe80:0:0:0:0:0:0:1"]
+RANGES = ["10.0.0.0/8", "10.1.0.0/16", "10.1.2.3/32", "10.1.2.77/24", "0.0.0.0/0", "fe80::/10"]
+PRIVATE = re.compile(rb"zzq|10\.\d\.\d|192\.168|fe80")
+TYPES = [AclResourceType[name] for name in ("TOPIC", "GROUP", "TRANSACTIONAL_ID", "DELEGATION_TOKEN", "USER")]
+ENFORCING = ControllerConfig.from_properties({AUTHORIZER: STANDARD_AUTHORIZER}, "4.4")
+
+
+def acl(rng, resource_type, name, pattern=LITERAL, principal="User:*", host="*", operation=AclOperation.READ):
+    permission = rng.choice([2, 3, 3, 3])
+    return AccessControlEntryRecord(
+        rng.randbytes(16), resource_type, name, pattern, principal, host, operation, permission
+    )
+
+
+def generated_records(rng):
+    records = [UserScramCredentialRecord(name=user, mechanism=1) for user in USERS]
+    records += [acl(rng, AclResourceType.CLUSTER, "kafka-cluster", host=host) for host in HOSTS]
+    for name in NAMES:
+        records += [
+            TopicRecord(name, rng.randbytes(16)),
+            ConfigRecord(ResourceType.GROUP, name, "consumer.session.timeout.ms", "50000"),
+            DelegationTokenRecord(owner=rng.choice(PRINCIPALS), token_id=name),
+            acl(rng, AclResourceType.TRANSACTIONAL_ID, name, operation=AclOperation.WRITE),
+        ]
+    for _ in range(40):
+        resource_type, pattern = rng.choice(TYPES), rng.choice([LITERAL, PREFIXED, PREFIXED])
+        name = rng.choice([*(PRINCIPALS if resource_type is AclResourceType.USER else NAMES), "*"])
+        name = name[: rng.randint(1, len(name))] if pattern == PREFIXED else name
+        principal = rng.choice(["User:*", rng.choice(PRINCIPALS)])
+        records.append(acl(rng, resource_type, name, pattern, principal, rng.choice(["*", rng.choice(HOSTS + RANGES)])))
+    rng.shuffle(records)
+    return records
+
+
+def anonymised(directory, records, *options):
+    original, copy = directory / f"{0:020}.log", directory / "copy.log"
+    values = [encode_record(record, 0) for record in records]
+    original.write_bytes(encode_batch(values, base_offset=0, leader_epoch=1, timestamp_ms=0))
+    assert main(["log", "edit", str(original), str(copy), "--anonymise", *map(str, options)]) == 0
+    return original, copy
+
+
+def decisions(path):
+    """Return the decision for each user, host and resource of a log, in the order in which its records name them."""
+    users, hosts, resources = [], [], []
+    for record in open_log(path):
+        match record.message:
+            case UserScramCredentialRecord(name=name):
+                users.append(f"User:{name}")
+            case AccessControlEntryRecord(resource_type=AclResourceType.CLUSTER, host=host):
+                hosts.append(host)
+            case AccessControlEntryRecord(operation=AclOperation.WRITE, resource_name=name):
+                resources.append((AclResourceType.TRANSACTIONAL_ID, name))
+            case TopicRecord(name=name):
+                resources.append((AclResourceType.TOPIC, name))
+            case ConfigRecord(resource_name=name):
+                resources.append((AclResourceType.GROUP, name))
+            case DelegationTokenRecord(owner=owner, token_id=token):
+                resources += [(AclResourceType.USER, owner), (AclResourceType.DELEGATION_TOKEN, token)]
+    authorizer = Authorizer(ENFORCING)
+    authorizer.load(open_log(path).image())
+    requests = product(users, hosts, resources)
+    return [authorizer.authorize(user, host, AclOperation.READ, *resource) for user, host, resource in requests]
+
+
+@pytest.mark.parametrize("seed", seeds(40, nightly=500))
+def test_every_authorization_decision_stays(tmp_path, seed):
+    original, copy = anonymised(tmp_path, generated_records(Random(seed)))
+    expected = decisions(original)
+    assert set(expected) == {True, False}
+    assert decisions(copy) == expected
+    assert not PRIVATE.search(copy.read_bytes())
+
+
+def test_a_pseudonym_shows_only_which_acls_match(tmp_path):
+    rng = Random(0)
+    records = [TopicRecord(name, rng.randbytes(16)) for name in ("shop.", "shop.eu.a", "shop.eu.b", "shopping")]
+    records += [acl(rng, AclResourceType.GROUP, "shop", PREFIXED), acl(rng, AclResourceType.TOPIC, "shop.", PREFIXED)]
+    records += [acl(rng, AclResourceType.USER, "User:bob", principal="User:alice")]
+    records += [ConfigRecord(ResourceType.BROKER, "1", "listener.name.a.ssl.key.password", "sesame")]
+    table = tmp_path / "names.jsonl"
+    anonymised(tmp_path, records, "--pseudonyms", table)
+    assert {tuple(json.loads(line).values()) for line in table.read_text().splitlines()} == {
+        ("topic", "prefix-1.topic-1", "shop."),
+        ("topic", "prefix-1.topic-2", "shop.eu.a"),
+        ("topic", "prefix-1.topic-3", "shop.eu.b"),
+        ("topic", "topic-4", "shopping"),
+        ("group prefix", "prefix-1.", "shop"),
+        ("topic prefix", "prefix-1.", "shop."),
+        ("user", "user-1", "alice"),
+        ("user", "user-2", "bob"),
+    }
+    assert table.stat().st_mode & 0o777 == 0o600
+
+
+@pytest.mark.parametrize("table", ["again", "again/names", "copy.log", "none/names"])
+def test_the_table_is_never_in_the_copy_and_replaces_nothing(tmp_path, table):
+    original, _ = anonymised(tmp_path, [TopicRecord("orders", b"t" * 16)])
+    words = [original, tmp_path / "again", "--anonymise", "--pseudonyms", tmp_path / table]
+    assert main(["log", "edit", *map(str, words)]) == 2
+    assert not (tmp_path / "again").exists()
+
+
+def test_what_kafka_enumerates_stays_and_free_text_does_not():
+    """The table is generated from Kafka's jars."""
+    for line in TABLE.read_text().splitlines():
+        resource, name, kind, default, validator, *_ = line.split("\t")
+        check, *allowed = validator.split() or [""]
+        kept = [*(allowed if "Valid" in check else ()), *([default[1:]] if default and kind != "PASSWORD" else ())]
+        for value in [*kept, "shop", "com.shop.Reporter", "3.0.2.3"]:
+            assert (Names().config_value(ResourceType[resource.upper()], name, value) == value) is (value in kept), name
+
+
+@pytest.mark.parametrize(
+    ("resource", "name", "value"),
+    [
+        ("BROKER", "log.cleanup.policy", "compact, delete"),
+        ("BROKER", "leader.replication.throttled.rate", "1000"),
+        ("BROKER", "listener.name.internal.ssl.client.auth", "required"),
+        ("BROKER", "listener.name.internal.ssl.keystore.type", "PKCS12"),
+        ("BROKER", "sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-512"),
+        ("TOPIC", "unclean.leader.election.enable", "TRUE"),
+        ("TOPIC", "message.format.version", "0.10.2-IV0"),
+        ("TOPIC", "follower.replication.throttled.replicas", "0:1,1:2"),
+        ("GROUP", "share.auto.offset.reset", "by_duration:PT1H"),
+    ],
+)
+def test_other_spellings_stay(resource, name, value):
+    assert Names().config_value(ResourceType[resource], name, value) == value
