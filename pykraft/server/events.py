@@ -47,6 +47,7 @@ EVENTS: Final[Mapping[str, Event]] = {
             "epoch",
             "end_offset",
             "voters",
+            "bootstrap_servers",
         ),
     ),
     "leader": Event("the controller has become the active controller of this epoch", ("epoch",)),

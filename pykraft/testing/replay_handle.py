@@ -12,6 +12,7 @@ from typing import Any, Final, NoReturn, TypeAlias
 from msgspec.structs import replace
 
 from pykraft.broker.mode import BrokerMode
+from pykraft.broker.replayed_brokers import services_for_clients
 from pykraft.common.address import HostPort
 from pykraft.config.errors import ConfigError
 from pykraft.controller.releases import DEFAULT_RELEASE, Release
@@ -29,7 +30,8 @@ from pykraft.protocol.uuids import random_uuid, uuid_to_text
 from pykraft.server.events import Emit
 from pykraft.server.node import Node
 from pykraft.server.replay.addresses import LOOPBACK
-from pykraft.server.replay.server import LISTENER_NAME, NO_CHANGES, ReplayServer, ReplaySettings
+from pykraft.server.replay.changes import NO_CHANGES
+from pykraft.server.replay.server import LISTENER_NAME, ReplayServer, ReplaySettings
 from pykraft.testing.broker_properties import BrokerProperties
 from pykraft.testing.cluster_layout import first_controller_id
 from pykraft.testing.controller_handle import Controller
@@ -73,7 +75,7 @@ class Replay(Controller):
     ) -> None:
         """Assemble a replay without starting it. Raises LogError, OSError. Not a stable API: tests use `replay`."""
         self._log, self._is_isolated = log, settings.isolate
-        self._server = server = ReplayServer(log, settings)
+        self._server = server = ReplayServer(log, settings, services_for_clients)
         if node_id is None and (node_id := lookup.last_leader(log)) is None:
             if server.last.offset < 0:
                 raise NotALogError(f"{log.root} has no records, and so names no leader: give another log")
@@ -86,6 +88,11 @@ class Replay(Controller):
 
     def __repr__(self) -> str:
         return f"<replay of {self._log.root} at {self.address}>"
+
+    @property
+    def bootstrap_servers(self) -> str:
+        """The address for admin clients and Kafka's tools. They see the released metadata, and cannot change it."""
+        return str(self._server.clients_address)
 
     @property
     def offset(self) -> int:

@@ -12,14 +12,16 @@ import pytest
 import trio
 import trio.testing
 
+from pykraft.broker.replayed_brokers import services_for_clients
 from pykraft.gate import Gate
 from pykraft.log.batch import iter_batches
 from pykraft.log_tools.reader import StoredLog
 from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.alter_partition_request import AlterPartitionRequestData
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData
-from pykraft.protocol.messages.create_topics_request import CreateTopicsRequestData
+from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic
 from pykraft.protocol.messages.fetch_snapshot_request import (
     FetchSnapshotRequestData,
@@ -28,6 +30,7 @@ from pykraft.protocol.messages.fetch_snapshot_request import (
     TopicSnapshot,
 )
 from pykraft.protocol.uuids import METADATA_TOPIC_ID
+from pykraft.server.replay.changes import CHANGES
 from pykraft.server.replay.server import ReplayServer, ReplaySettings
 from pykraft.testing.start import node_of
 from tests.log_tools.samples import CONTROLLER_LOG, recorded
@@ -39,7 +42,11 @@ CLUSTER = "X-9PC9aZTaKjyjLnbX3gmA"
 @asynccontextmanager
 async def served(log: Path, until: int | None = None, pace: float | None = None) -> AsyncIterator[Client]:
     recorded_log = StoredLog.at(log)
-    server = ReplayServer(recorded_log, ReplaySettings(None if pace else recorded_log.image(until).offset, until, pace))
+    server = ReplayServer(
+        recorded_log,
+        ReplaySettings(None if pace else recorded_log.image(until).offset, until, pace),
+        services_for_clients,
+    )
     with tempfile.TemporaryDirectory() as directory:
         node, config = node_of(Path(directory), node_id=3000, cluster_id=CLUSTER)
         async with trio.open_nursery() as nursery:
@@ -98,11 +105,13 @@ async def test_refusals() -> None:
         assert (await fetched(client, 200)).diverging_epoch.end_offset == 155
         assert (await fetched(client, 155, wait_ms=-1)).error_code == ErrorCode.NONE
         versions = await client.ask(ApiVersionsRequestData(client_software_name="x", client_software_version="1"), 4)
-        assert [key.api_key for key in versions.api_keys] == [1, 18, 59, 62, 63]
+        assert [key.api_key for key in versions.api_keys] == [1, 18, 59, 62, 63, 58, 46, *CHANGES]
         assert versions.finalized_features[0].max_version_level == 21
         await client.ask(ApiVersionsRequestData(), 0)
+        created = await client.ask(CreateTopicsRequestData([CreatableTopic("new", 1, 1)]), 7)
+        assert created.topics[0].error_code == ErrorCode.POLICY_VIOLATION
         with pytest.raises(EOFError):
-            await client.ask(CreateTopicsRequestData(), 7)
+            await client.ask(AlterPartitionRequestData(), 2)
 
 
 async def test_a_broker_comes_and_goes() -> None:

@@ -18,7 +18,8 @@ def add_serve(parser: argparse.ArgumentParser) -> None:
         "  pykraft log serve /var/kafka/metadata --isolate --from -10m --pace 60\n"
         "  pykraft log serve /var/kafka/metadata --isolate --paused --control 127.0.0.1:8080\n"
         "Start brokers with controller.quorum.voters=NODE_ID@HOST:PORT and the cluster id of the log; both are in the"
-        " first line on stdout. Every registration and heartbeat is accepted, and nothing is written."
+        " first line on stdout. Every registration and heartbeat is accepted, and nothing is written.\n"
+        "Kafka's admin tools need no broker: give them the bootstrap_servers of that line."
     )
     log_argument(parser)
     option = parser.add_argument

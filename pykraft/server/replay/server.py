@@ -1,7 +1,8 @@
 """Serves a recorded metadata log to live brokers, to which it looks like an active controller.
 
 Fetch and FetchSnapshot return the recorded batches that have been released. A registration gets the epoch that the log
-has for the broker, a heartbeat gets what the broker wants. Nothing is ever written, and no other request is offered.
+has for the broker, a heartbeat gets what the broker wants. Nothing is ever written: the changes that brokers forward
+are rejected. A second listener serves admin clients.
 """
 
 from __future__ import annotations
@@ -46,8 +47,9 @@ from pykraft.server.clock import wall_clock
 from pykraft.server.events import Emit
 from pykraft.server.network.connection_limits import ConnectionLimits
 from pykraft.server.network.listener import BoundListener, bind
-from pykraft.server.registry import handler, top_level_code
-from pykraft.server.replay.addresses import Addresses
+from pykraft.server.registry import top_level_code
+from pykraft.server.replay.addresses import LOOPBACK, Addresses
+from pykraft.server.replay.changes import CHANGES, NO_CHANGES, read_only_handler
 from pykraft.server.replay.cursor import Cursor
 from pykraft.server.replay.followers import Followers
 from pykraft.server.replay.served_log import ServedLog
@@ -59,10 +61,16 @@ from pykraft.server.unsent import UnsentResponses
 from pykraft.server.writer import Publisher
 
 OFFERED: Final = (
-    ApiKey.FETCH, ApiKey.API_VERSIONS, ApiKey.FETCH_SNAPSHOT, ApiKey.BROKER_REGISTRATION, ApiKey.BROKER_HEARTBEAT,
-)  # fmt: skip
+    ApiKey.FETCH,
+    ApiKey.API_VERSIONS,
+    ApiKey.FETCH_SNAPSHOT,
+    ApiKey.BROKER_REGISTRATION,
+    ApiKey.BROKER_HEARTBEAT,
+    ApiKey.ENVELOPE,
+    ApiKey.LIST_PARTITION_REASSIGNMENTS,
+    *CHANGES,
+)
 LISTENER_NAME: Final = "CONTROLLER"
-NO_CHANGES: Final = "This is a recorded metadata log, which takes no changes."
 BATCHES_AT_ONCE: Final = 64
 """Requests are served in between, about this often."""
 
@@ -228,8 +236,12 @@ class ReplayServer:
     writer: RecordedMetadata
     cursor: Cursor
 
-    def __init__(self, recorded: StoredLog, settings: ReplaySettings) -> None:
-        """Raises LogError, OSError."""
+    def __init__(
+        self, recorded: StoredLog, settings: ReplaySettings, for_clients: Callable[[Services, Endpoint], Services]
+    ) -> None:
+        """`for_clients` returns the services of the listener for admin clients. Raises LogError, OSError."""
+        self._for_clients = for_clients
+        self.clients_address = HostPort(LOOPBACK, 0)
         self.last = recorded.image(settings.until)
         if settings.start is not None and settings.start > self.last.offset:
             raise PointError(f"the replay cannot start at offset {settings.start}: it ends with {self.last.offset}")
@@ -252,6 +264,8 @@ class ReplayServer:
         with ExitStack() as stack:
             for each in sockets:
                 stack.enter_context(each.socket)
+            (clients_socket,) = await bind(*self.clients_address)
+            self.clients_address = HostPort(*stack.enter_context(clients_socket.socket).getsockname())
             own = self.addresses.own = HostPort(node.host, sockets[0].socket.getsockname()[1])
             self.address, self.cluster_id, self._emit = str(own), node.cluster_id or "", emit
             self.bound_settings = msgspec.structs.replace(node, port=own.port)
@@ -266,9 +280,10 @@ class ReplayServer:
             listener = controller_listener(self.services, ConnectionLimits(config))
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(listener.serve, [BoundListener(sockets, self.services.endpoint)])
+                nursery.start_soon(self._serve_clients, clients_socket)
                 emit(
                     "ready", node_id=leader.id, cluster_id=self.cluster_id, listener=self.address, epoch=leader.epoch,
-                    end_offset=self.cursor.last_offset + 1,
+                    end_offset=self.cursor.last_offset + 1, bootstrap_servers=str(self.clients_address),
                 )  # fmt: skip
                 self._report_end()
                 emit("leader", epoch=leader.epoch)
@@ -276,6 +291,12 @@ class ReplayServer:
                 if self._settings.pace is not None:
                     await self._quorum.first_fetch.wait()
                     await self.release(self.cursor.last_offset, self._settings.pace, lambda change: None)
+
+    async def _serve_clients(self, socket: trio.SocketListener) -> None:
+        endpoint = Endpoint("PLAINTEXT", *self.clients_address, SecurityProtocol.PLAINTEXT)
+        services = self._for_clients(self.services, endpoint)
+        listener = controller_listener(services, ConnectionLimits(self.services.config))
+        await listener.serve([BoundListener([socket], endpoint)])
 
     async def release(self, offset: int, pace: float, on_change: Callable[[Change], None]) -> None:
         """Release the log through an offset, at `pace` times the recorded speed. Raises LogError, OSError."""
@@ -316,7 +337,7 @@ class ReplayServer:
             cluster_id=self.cluster_id,
             endpoint=endpoint,
             apis={key: config.release.apis[key] for key in OFFERED},
-            handler=lambda key: own.get(key) or handler(key),
+            handler=lambda key: own.get(key) or read_only_handler(key),
             writer=self.writer,
             quorum=self._quorum,
             log=self.cursor.log,

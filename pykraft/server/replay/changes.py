@@ -1,0 +1,47 @@
+"""Rejects the requests with which an admin client would change the metadata of a replay."""
+
+from __future__ import annotations
+
+from typing import Final, NoReturn
+
+from pykraft.controller.errors import ApiError
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode
+from pykraft.server.registry import handler
+from pykraft.server.services import Handler, RequestContext, RequestError
+
+NO_CHANGES: Final = "This is a recorded metadata log, which takes no changes."
+CHANGES: Final = (
+    ApiKey.CREATE_TOPICS,
+    ApiKey.DELETE_TOPICS,
+    ApiKey.CREATE_PARTITIONS,
+    ApiKey.CREATE_ACLS,
+    ApiKey.DELETE_ACLS,
+    ApiKey.ALTER_CONFIGS,
+    ApiKey.INCREMENTAL_ALTER_CONFIGS,
+    ApiKey.ALTER_CLIENT_QUOTAS,
+    ApiKey.ALTER_USER_SCRAM_CREDENTIALS,
+    ApiKey.ALTER_PARTITION_REASSIGNMENTS,
+    ApiKey.ELECT_LEADERS,
+    ApiKey.UPDATE_FEATURES,
+    ApiKey.UNREGISTER_BROKER,
+)
+
+
+def read_only_handler(key: ApiKey) -> Handler:
+    """Return the controller's handler of an API, or one that rejects a change with an error that no client retries."""
+    if key is ApiKey.DELETE_TOPICS:
+        return handler(key)._replace(handle=_reject, place_error=_place_with_message)
+    return handler(key)._replace(handle=_reject) if key in CHANGES else handler(key)
+
+
+async def _reject(context: object, request: object) -> NoReturn:
+    raise ApiError(ErrorCode.POLICY_VIOLATION, NO_CHANGES)
+
+
+def _place_with_message(context: RequestContext, request: object, error: RequestError) -> object:
+    """As Kafka does, the controller leaves out the message when it rejects a whole DeleteTopics."""
+    response = handler(ApiKey.DELETE_TOPICS).place_error(context, request, error)
+    for topic in response.responses:
+        topic.error_message = error.message
+    return response
