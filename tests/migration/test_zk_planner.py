@@ -275,6 +275,13 @@ async def test_c19_a_reconcile_puts_acls_right(sides: Sides) -> None:
     assert await sides.reconcile() == {}
 
 
+async def test_a_reconcile_removes_a_revoked_acl_whose_resource_has_another(sides: Sides) -> None:
+    await sides.follow(acl(31, "foo", "User:revoked"), acl(32, "foo", "User:kept"))
+    sides.apply(RemoveAccessControlEntryRecord(id=topic_id(31)))
+    assert await sides.reconcile() == {"UpdateAcl": 1}
+    assert [entry["principal"] for entry in content(sides.server, "/kafka-acl/Topic/foo")["acls"]] == ["User:kept"]
+
+
 async def test_l9_tokens_come_with_a_notification(sides: Sides) -> None:
     token = DelegationTokenRecord(
         owner="User:a b",
