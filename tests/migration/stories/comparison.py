@@ -28,7 +28,7 @@ def compare(recording, outcomes, *, like_kafka):
         verdict.counts.update(operations=1, with_requests=any(kafka["requests"].values()), equal=kafka == pykraft)
         if not like_kafka:
             verdict.counts.update(each.label for each in explanations.remove_listed(kafka, pykraft, facts))
-        if found := list(_differences(kafka, pykraft)):
+        if found := list(unequal_parts(kafka, pykraft)):
             verdict.unlisted.append(f"seed {recording['seed']}, step {step}, {kafka['operation']}: {found[0]}")
     return verdict
 
@@ -60,12 +60,12 @@ def _kind_of_entity(record):
     return "ClientQuotaRecord" if kind == "UserScramCredentialRecord" else kind
 
 
-def _differences(kafka, pykraft, path=""):
+def unequal_parts(kafka, pykraft, path=""):
     if isinstance(kafka, dict) and isinstance(pykraft, dict):
         for key in kafka | pykraft:
-            yield from _differences(kafka.get(key, "absent"), pykraft.get(key, "absent"), f"{path} {key}")
+            yield from unequal_parts(kafka.get(key, "absent"), pykraft.get(key, "absent"), f"{path} {key}")
     elif isinstance(kafka, list) and isinstance(pykraft, list) and len(kafka) == len(pykraft):
         for index, pair in enumerate(zip(kafka, pykraft, strict=True)):
-            yield from _differences(*pair, f"{path}[{index}]")
+            yield from unequal_parts(*pair, f"{path}[{index}]")
     elif kafka != pykraft:
         yield f"{path.strip()}: Kafka {_text(kafka)[:400]}, pykraft {_text(pykraft)[:400]}"

@@ -34,11 +34,16 @@ def repeat(recording, server=None, **options):
 
 
 async def _loaded(server, seed):
+    return await loaded_zookeeper(server, draw_znodes(Random(seed)))
+
+
+async def loaded_zookeeper(server, tree):
+    """Return a ZooKeeper with these znodes: a new chroot of `server`, or without a server one in memory."""
     zookeeper = FakeZooKeeper()
     if server is not None:
         async with connected(server) as port:
             await make_path(port, chroot := f"/{uuid.uuid4()}", None)
         zookeeper = server + chroot
     async with connected(zookeeper) as port:
-        await load_tree(port, draw_znodes(Random(seed)))
+        await load_tree(port, tree)
     return zookeeper

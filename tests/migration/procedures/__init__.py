@@ -1,0 +1,1 @@
+"""Generated stories of the whole migration procedure, with the mistakes of an operator."""

@@ -1,0 +1,133 @@
+"""Compares the outcomes of a procedure under pykraft with those under Kafka's controllers, step by step.
+
+With `like_kafka` they must be equal, apart from REPLAYED_LOG. Without it, a guard may take the cluster another way. The
+test must then have been told, the outcomes must differ as the guard's entry says, and the comparison ends there.
+"""
+
+from copy import deepcopy
+
+from pykraft.zookeeper import paths
+from tests.migration.stories.comparison import unequal_parts
+
+NOT_CONTROLLER = 41
+WAITS = "WAIT_FOR_CONTROLLER_QUORUM"
+SYNCS = "SYNC_KRAFT_TO_ZK"
+NONE_RUNS = "no controller runs"
+
+GUARDS = {
+    "leftover-migration": ({"BECOME_CONTROLLER", SYNCS, "DUAL_WRITE", "WAIT_FOR_BROKERS"}, {WAITS}),
+    "leftover-claim": ({"BECOME_CONTROLLER"}, {"DUAL_WRITE"}),
+    "rolled-back": ({SYNCS, "DUAL_WRITE"}, {"BECOME_CONTROLLER"}),
+    "older-log": ({"BECOME_CONTROLLER", SYNCS}, {WAITS}),
+    "early-finalization": ({"no driver"}, {NONE_RUNS}),
+    "changed-migration": ({"BECOME_CONTROLLER", "DUAL_WRITE"}, {"DUAL_WRITE"}),
+    "leftover-config": ({SYNCS, "DUAL_WRITE"}, {"DUAL_WRITE"}),
+    "topic-without-id": ({SYNCS}, {"DUAL_WRITE"}),
+    "failed-copy": ({NONE_RUNS, "BECOME_CONTROLLER"}, {"WAIT_FOR_BROKERS"}),
+    "malformed-znode": ({"DUAL_WRITE", "BECOME_CONTROLLER", NONE_RUNS}, {"WAIT_FOR_BROKERS"}),
+    "other-cluster": ({"WAIT_FOR_BROKERS", "BECOME_CONTROLLER", "INACTIVE", SYNCS, "DUAL_WRITE"}, {NONE_RUNS}),
+}
+"""The states in which a guard leaves the active controller of Kafka, and that of pykraft."""
+
+
+class Comparison:
+    """`told` gets the problems that pykraft reports. `listed` are the entries that explained a difference, and
+    `unlisted` is the first difference that no entry explains."""
+
+    def __init__(self, recording, like_kafka):
+        self._recording = recording
+        self._like_kafka = like_kafka
+        self._told_before = 0
+        self.told = []
+        self.listed = set()
+        self.unlisted = None
+        self.steps = 0
+
+    def add(self, pykraft):
+        """Compare the outcome of the next step, and return whether the story can go on."""
+        step = self._recording["story"]["steps"][self.steps]
+        kafka = deepcopy(self._recording["outcomes"][self.steps])
+        told_now = self.told[self._told_before :]
+        self._told_before = len(self.told)
+        self.steps += 1
+        lasting = {"replayed-log": self._replayed_log}
+        if not self._like_kafka:
+            lasting |= {
+                "controller-epoch": self._controller_epoch,
+                "rewrites": _rewrites,
+                "lost-claim": _lost_claim,
+                "deleted-migration": _inactive,
+            }
+        for name, remove in lasting.items():
+            before = list(unequal_parts(kafka, pykraft))
+            remove(kafka, pykraft)
+            if list(unequal_parts(kafka, pykraft)) != before:
+                self.listed.add(name)
+        if kafka == pykraft:
+            return True
+        reasons = set() if self._like_kafka else _reasons_to_part(kafka, pykraft, told_now)
+        self.listed |= reasons
+        if not reasons:
+            self.unlisted = f"step {self.steps}, {step}: {list(unequal_parts(kafka, pykraft))[:3]}; told of {told_now}"
+        return False
+
+    def _replayed_log(self, kafka, pykraft):
+        """Kafka may have emptied the znode of a user, and may have a config without a topic."""
+        if "replayed-log" not in self.told:
+            return
+        for path, content in list(kafka["znodes"].items()):
+            parent, _, name = path.rpartition("/")
+            is_emptied_user = parent == paths.CONFIG_USERS and not content["config"]
+            if is_emptied_user or (parent == paths.CONFIG_TOPICS and paths.topic(name) not in kafka["znodes"]):
+                del kafka["znodes"][path]
+                pykraft["znodes"].pop(path, None)
+
+    def _controller_epoch(self, kafka, pykraft):
+        """pykraft's epoch may be higher. If that gets a partition its leader, the test must have been told."""
+        if int(pykraft["znodes"][paths.CONTROLLER_EPOCH]) > int(kafka["znodes"][paths.CONTROLLER_EPOCH]):
+            kafka["znodes"][paths.CONTROLLER_EPOCH] = pykraft["znodes"][paths.CONTROLLER_EPOCH]
+            if "controller-epoch" in self.told and _has_zookeeper_controller(kafka) and pykraft["result"] is True:
+                kafka["result"] = True
+
+
+def _rewrites(kafka, pykraft):
+    """A new controller of Kafka writes its epoch into partition states that have not changed."""
+    for path, state in pykraft["znodes"].items():
+        if path.endswith("/state") and path in kafka["znodes"]:
+            state["controller_epoch"] = max(state["controller_epoch"], kafka["znodes"][path]["controller_epoch"])
+
+
+def _lost_claim(kafka, pykraft):
+    if _has_zookeeper_controller(kafka) and (active_state(kafka), active_state(pykraft)) == ("DUAL_WRITE", "INACTIVE"):
+        kafka["controllers"][kafka["leader"]] = "INACTIVE"
+
+
+def _inactive(kafka, pykraft):
+    if _lacks_offset(pykraft) and (active_state(kafka), active_state(pykraft)) == ("INACTIVE", WAITS):
+        kafka["controllers"][kafka["leader"]] = WAITS
+
+
+def _reasons_to_part(kafka, pykraft, told_now):
+    """Return the entries after which the two clusters are no longer the same."""
+    reasons = {
+        name
+        for name, (kafkas, pykrafts) in GUARDS.items()
+        if name in told_now and active_state(kafka) in kafkas and active_state(pykraft) in pykrafts
+    }
+    if (kafka["migration"], active_state(kafka), kafka["result"]) == ("PRE_MIGRATION", "no driver", [NOT_CONTROLLER]):
+        reasons.add("pre-migration")
+    if _lacks_offset(pykraft) and (active_state(kafka), active_state(pykraft)) == ("DUAL_WRITE", WAITS):
+        reasons.add("deleted-migration")
+    return reasons
+
+
+def active_state(outcome):
+    return outcome["controllers"].get(outcome["leader"], NONE_RUNS)
+
+
+def _lacks_offset(outcome):
+    return outcome["migration"] == "MIGRATION" and outcome["znodes"][paths.MIGRATION] != {"has_copy": True}
+
+
+def _has_zookeeper_controller(outcome):
+    return outcome["znodes"].get(paths.CONTROLLER, {}).get("kraftControllerEpoch") == -1

@@ -1,0 +1,44 @@
+"""Records a story under Kafka's controllers, and compares pykraft's with a recording."""
+
+import tempfile
+from functools import partial
+from pathlib import Path
+
+import trio
+
+from pykraft.zookeeper.dump import ZnodeDump
+from tests.migration.procedures.cluster import run_story
+from tests.migration.procedures.comparison import Comparison
+from tests.migration.procedures.controllers import KafkaNode, PykraftNode
+from tests.migration.procedures.generator import first_znodes
+from tests.migration.stories.recording import loaded_zookeeper
+
+
+def record(story, host, server, version):
+    """`host` is the result of `start_host`, and `server` the address of a ZooKeeper server."""
+    outcomes = []
+    _run(story, version, partial(KafkaNode, host), server, outcomes.append)
+    return {"story": story, "version": version, "outcomes": outcomes}
+
+
+def under_pykraft(story, version, *, like_kafka):
+    """Return the last outcome of a story, and the problems that were reported."""
+    outcomes = []
+    told = []
+    _run(story, version, partial(PykraftNode, version, like_kafka, told), None, outcomes.append)
+    return outcomes[-1], told
+
+
+def compare(recording, *, like_kafka):
+    """Repeat a recorded story under pykraft, with ZooKeeper in memory, and return the `Comparison`."""
+    comparison = Comparison(recording, like_kafka)
+    start_node = partial(PykraftNode, recording["version"], like_kafka, comparison.told)
+    _run(recording["story"], recording["version"], start_node, None, comparison.add)
+    return comparison
+
+
+def _run(story, version, start_node, server, on_outcome):
+    tree = {path: ZnodeDump(data, 0, False) for path, data in sorted(first_znodes().items())}
+    zookeeper = trio.run(loaded_zookeeper, server, tree)
+    with tempfile.TemporaryDirectory() as directory:
+        trio.run(run_story, story, version, start_node, Path(directory), zookeeper, on_outcome)
