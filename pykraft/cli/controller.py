@@ -117,7 +117,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     option(
         "--like-kafka", action="store_true",
         help="for test clusters only: in a migration, send and write what the controller of Kafka 3.9 does, including"
-        " its known problems (default: avoid them, and log a warning each time)",
+        " its known problems. A mistake in the procedure can then delete every topic from ZooKeeper (default: avoid"
+        " these problems, and log a warning each time)",
     )  # fmt: skip
     option(
         "--truncate-damaged", action="store_true",
@@ -201,6 +202,11 @@ async def _main(options: argparse.Namespace, adapt: Callable[[NodeSettings], Nod
 
     options = with_control_variables(options, os.environ)
     config, settings = configure(options, os.environ)
+    if config.like_kafka:
+        log.warning(
+            "--like-kafka turns off the migration's guards. As under Kafka's controller, a mistake in the procedure can"
+            " delete every topic from ZooKeeper. Use it for test clusters only."
+        )
     async with until_signal(lambda received: log.info("%s: shutting down", received.name)) as nursery:
         nursery.start_soon(_serve, options, config, adapt(settings), emit)
 
