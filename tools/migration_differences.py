@@ -7,6 +7,7 @@ python -m tools.migration_differences --check    exit with 1 if they are out of 
 from __future__ import annotations
 
 import sys
+from collections import defaultdict
 from pathlib import Path
 from typing import Final
 
@@ -15,24 +16,32 @@ from tools import page_parts
 from tools.page_parts import table
 
 PAGE: Final = Path(__file__).parents[1] / "docs" / "migration-differences.md"
+_BOTH: Final = "name | Kafka's controller | pykraft"
+HEADERS: Final = {
+    "guards": f"{_BOTH} | consequence under Kafka",
+    "problems": f"{_BOTH} | consequence under Kafka",
+    "timing": f"{_BOTH} | why it is not reproduced",
+    "others": _BOTH,
+    "not reproduced": f"{_BOTH} | why it is not reproduced",
+}
 
 
 def render(page: str) -> str:
     """Return the page with the current entries."""
-    problems, others, not_reproduced = [], [], []
-    for each in Difference:
-        entry = each.value
-        row = f"`{each.label}`", entry.kafka, entry.pykraft
+    rows: defaultdict[str, list[tuple[str, ...]]] = defaultdict(list)
+    for difference in Difference:
+        entry = difference.value
+        row = f"`{difference.label}`", entry.kafka, entry.pykraft
         if entry.not_reproduced:
-            not_reproduced.append((*row, entry.not_reproduced))
+            rows["timing" if entry.consequence else "not reproduced"].append((*row, entry.not_reproduced))
         elif entry.consequence:
-            problems.append((*row, f"{entry.consequence[0].upper()}{entry.consequence[1:]}."))
+            consequence = f"{entry.consequence[0].upper()}{entry.consequence[1:]}."
+            rows["guards" if entry.is_guard else "problems"].append((*row, consequence))
         else:
-            others.append(row)
-    header = "name | Kafka's controller | pykraft"
-    page = page_parts.put(page, "problems", table(f"{header} | consequence under Kafka", problems))
-    page = page_parts.put(page, "others", table(header, others))
-    return page_parts.put(page, "not reproduced", table(f"{header} | why it is not reproduced", not_reproduced))
+            rows["others"].append(row)
+    for part, header in HEADERS.items():
+        page = page_parts.put(page, part, table(header, rows[part]))
+    return page
 
 
 if __name__ == "__main__":

@@ -34,6 +34,10 @@ class ActivationError(PykraftError):
     """The log and the configuration contradict each other: this controller must not lead."""
 
 
+class EarlyFinalizationError(ActivationError):
+    """The configuration would finalize a migration while brokers are registered in ZooKeeper mode."""
+
+
 def activation_records(
     ctx: OperationContext, bootstrap: Sequence[ApiMessageAndVersion] | None = None
 ) -> ControllerResult[None]:
@@ -161,7 +165,8 @@ def _is_to_be_finalized(ctx: OperationContext, image: MetadataImage, state: ZkMi
             " set it to false, or give the controller the empty data directory of a new cluster"
         )
     finalizes = state is ZkMigrationState.MIGRATION and version.is_migration_supported and not ctx.migration_enabled
-    if finalizes and ctx.config.properties.get(FINALIZE_FORCE, "").strip().lower() != "true":
+    is_forced = ctx.config.properties.get(FINALIZE_FORCE, "").strip().lower() == "true"
+    if finalizes and not is_forced and not ctx.config.like_kafka:
         _require_no_zk_broker(image)
     return finalizes
 
@@ -170,7 +175,7 @@ def _require_no_zk_broker(image: MetadataImage) -> None:
     """Kafka finalizes without this check; it cannot be undone, and such a broker would get no metadata any more."""
     zk_brokers = [str(id_) for id_, broker in sorted(image.brokers.items()) if broker.is_migrating_zk_broker]
     if zk_brokers:
-        raise ActivationError(
+        raise EarlyFinalizationError(
             "zookeeper.metadata.migration.enable is not true, which would finalize the migration for good, and broker"
             f" {', '.join(zk_brokers)} is still registered in ZooKeeper mode: set it to true (or give --zookeeper),"
             " move these brokers to KRaft mode or unregister those that are gone, then come back; to cut them off"

@@ -11,8 +11,10 @@ from typing import Final, TypeAlias
 
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import ResourceType
 from pykraft.migration import client_entities
 from pykraft.migration.differences import Difference
+from pykraft.migration.preconditions import some
 from pykraft.migration.propagator import gets_requests
 from pykraft.protocol.uuids import Uuid
 from pykraft.zookeeper import paths
@@ -102,6 +104,29 @@ def _take_assigned_again(image: MetadataImage, broker_id: int, strays: dict[tupl
         if strays.pop((name, number)) != topic.id:
             recreated.add(name)
     return recreated
+
+
+def recreated_at_once(delta: MetadataDelta) -> set[str]:
+    """Return the topics that one change deletes and creates again."""
+    deleted = {change.name for change in delta.topics.values() if change.removed is not None}
+    return {change.name for change in delta.topics.values() if not change.existed and change.name in deleted}
+
+
+def wrongly_replayed(image: MetadataImage, since_snapshot: MetadataDelta) -> Iterator[str]:
+    """Yield what Kafka can get wrong if it applies all records since a snapshot as one change.
+
+    ScramDelta.apply drops a whole mechanism when a removal leaves it empty for a moment, which a user of the snapshot
+    who still exists prevents. ConfigurationsDelta deletes a topic's config only if the snapshot has it.
+    """
+    changed = since_snapshot.scram
+    for mechanism in sorted({key.mechanism for key in changed if key not in image.scram}):
+        remaining = [key for key in image.scram if key.mechanism == mechanism]
+        if remaining and all(key in changed and changed[key] is None for key in remaining):
+            yield f"the SCRAM credentials of {some(sorted(key.user for key in remaining))}"
+    configs = since_snapshot.configs.items()
+    configured = {resource.name for resource, before in configs if resource.type == ResourceType.TOPIC and not before}
+    if deleted := configured - image.topics_by_name.keys():
+        yield f"the config of the deleted {named_topics(deleted)}"
 
 
 def named_topics(names: set[str]) -> str:

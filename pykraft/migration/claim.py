@@ -1,6 +1,7 @@
 """Claims the role of ZooKeeper's controller: builds the transaction and interprets its results. Pure.
 
-Source: core kafka.zk.KafkaZkClient.tryRegisterKRaftControllerAsActiveController (Kafka 3.9). Differences:
+Source: core kafka.zk.KafkaZkClient.tryRegisterKRaftControllerAsActiveController (Kafka 3.9). Differences, which
+are entries of the table in `differences`:
 
 * A claim that this controller already made in the same epoch is recognised. So after a lost response, a read
   shows whether the claim was made.
@@ -16,6 +17,7 @@ from collections.abc import Sequence
 
 import msgspec
 
+from pykraft.migration.differences import OWN_WAY, Difference, Differences
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.errors import RequestFailedError, ZkCode
@@ -47,6 +49,7 @@ def plan_claim(
     epoch_after: DataResult | None,
     state: ZkMigrationLeadershipState,
     now_ms: int,
+    differences: Differences = OWN_WAY,
 ) -> ClaimAttempt | AlreadyClaimed | ClaimRefusal:
     """Decide how to claim, given `/controller_epoch`, `/controller` and `/controller_epoch` again, read in this order.
 
@@ -60,6 +63,7 @@ def plan_claim(
         )
     epoch = znodes.decode_controller_epoch(epoch_before.data)
     version = epoch_before.stat.version
+    kraft_epoch = -1
     if controller is not None:
         holder = znodes.decode_controller(controller.data)
         kraft_epoch = -1 if holder.kraft_controller_epoch is None else holder.kraft_controller_epoch
@@ -74,7 +78,7 @@ def plan_claim(
                 " quorums are migrating the same ZooKeeper, so stop the wrong quorum; after a rollback delete"
                 " /controller and /migration"
             )
-    new_epoch = max(epoch, state.kraft_controller_epoch) + 1
+    new_epoch = _claimed_epoch(epoch, state.kraft_controller_epoch, kraft_epoch, differences)
     ops: list[Op] = [SetData(paths.CONTROLLER_EPOCH, znodes.encode_controller_epoch(new_epoch), version)]
     if controller is not None:
         ops.append(Delete(paths.CONTROLLER, controller.stat.version))
@@ -83,6 +87,19 @@ def plan_claim(
     )
     ops.append(Create(paths.CONTROLLER, znodes.encode_controller(claim)))
     return ClaimAttempt(ops, new_epoch)
+
+
+def _claimed_epoch(zk_epoch: int, kraft_epoch: int, holders_kraft_epoch: int, differences: Differences) -> int:
+    """Return the ZooKeeper epoch that a claim starts.
+
+    Kafka's claim and the election after a rollback each add one, so a quorum that is up to two epochs ahead does no
+    harm. If the previous claim may have raised ZooKeeper's epoch further, it may have used up that margin.
+    """
+    margin = 0 if zk_epoch == holders_kraft_epoch + 1 else 2
+    subject = f"the quorum's epoch {kraft_epoch}" if kraft_epoch > zk_epoch + margin else None
+    if differences.as_kafka(Difference.CONTROLLER_EPOCH, subject):
+        return zk_epoch + 1
+    return max(zk_epoch, kraft_epoch) + 1
 
 
 def refuse_if_rolled_back(

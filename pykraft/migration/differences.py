@@ -1,7 +1,7 @@
 """The table of differences between pykraft and the controller of Kafka 3.9 during a migration.
 
 Code that differs from Kafka's names its entry and asks `Differences` which way to take. The manual's list is generated
-from this table, and `tests/migration/stories` compares both ways with Kafka.
+from this table, and `tests/migration/stories` and `tests/migration/procedures` compare both ways with Kafka.
 """
 
 from __future__ import annotations
@@ -17,16 +17,20 @@ from pykraft.errors import PykraftError
 class Entry(NamedTuple):
     """What each controller does. An entry with a `consequence` is a problem, which pykraft reports when it avoids it.
 
-    `not_reproduced` is the reason why `like_kafka` leaves the difference as it is.
+    `not_reproduced` is the reason why `like_kafka` leaves the difference as it is; such a problem is reported in both
+    modes. An entry that `is_guard` protects against a mistake in the migration's procedure.
     """
 
     kafka: str
     pykraft: str
     consequence: str = ""
     not_reproduced: str = ""
+    is_guard: bool = False
 
 
 _STALLED: Final = "the new controller never reaches dual write, so ZooKeeper-mode brokers get no more metadata"
+_NO_CONTROLLER: Final = "the cluster has no working controller"
+_UNTIL_FAILOVER: Final = "neither ZooKeeper nor the ZooKeeper-mode brokers get any change until the next failover"
 _RACE: Final = "It depends on a race inside Kafka."
 
 
@@ -109,6 +113,117 @@ class Difference(Enum):
         "The topic is deleted.",
         "the topic stays, although a client was promised its deletion",
     )
+    CONTROLLER_EPOCH = Entry(
+        "The claim raises `/controller_epoch` by one. Partition states get the quorum's epoch, which can be higher.",
+        "The claim raises `/controller_epoch` above the quorum's epoch.",
+        "partitions can get no new leader after a rollback, unless it raises /controller_epoch to the quorum's epoch",
+        is_guard=True,
+    )
+    LEFTOVER_MIGRATION = Entry(
+        "With an empty disk and the `/migration` of an earlier attempt, it claims ZooKeeper and skips the copy.",
+        "The migration waits until `/migration` is deleted.",
+        f"{_NO_CONTROLLER}, and every topic, config and ACL is deleted from ZooKeeper once the new log passes the"
+        " epoch and offset in /migration",
+        is_guard=True,
+    )
+    LEFTOVER_CLAIM = Entry(
+        "It cannot claim while `/controller` has its own id and epoch from an earlier attempt.",
+        "It takes that claim for its own.",
+        f"{_NO_CONTROLLER} until /controller is deleted or the quorum elects again",
+        is_guard=True,
+    )
+    ROLLED_BACK = Entry(
+        "With its old disk and `/migration`, it resumes dual write although a broker has been the controller since.",
+        "The migration waits before the claim.",
+        "every change since the rollback is undone in ZooKeeper, and the topics created since are deleted",
+        is_guard=True,
+    )
+    OLDER_LOG = Entry(
+        "With a log that is older than `/migration`, as from a backup, it claims ZooKeeper and then waits for the log.",
+        "The migration waits before the claim.",
+        f"{_NO_CONTROLLER} until the log passes the epoch and offset in /migration",
+        is_guard=True,
+    )
+    EARLY_FINALIZATION = Entry(
+        "A leader without the migration settings finalizes, even if brokers are registered in ZooKeeper mode.",
+        "The controller exits, and names these brokers.",
+        "the migration is finalized for good, and a ZooKeeper-mode broker that still runs gets no more metadata",
+        is_guard=True,
+    )
+    CHANGED_MIGRATION = Entry(
+        "Every write fails once another client has written or deleted `/migration`.",
+        "`/migration` is written again.",
+        _UNTIL_FAILOVER,
+        is_guard=True,
+    )
+    LEFTOVER_CONFIG = Entry(
+        "If it creates a topic in ZooKeeper whose config znode exists, it loses track of the version of `/migration`.",
+        "The config znode is overwritten, or deleted while it has no topic.",
+        f"once that topic is written to ZooKeeper, {_UNTIL_FAILOVER}",
+        is_guard=True,
+    )
+    TOPIC_WITHOUT_ID = Entry(
+        "A new controller fails on a topic's znode without a topic id, as an old tool writes it during dual write.",
+        "The znode is written from the log, or deleted.",
+        _STALLED,
+        is_guard=True,
+    )
+    FAILED_COPY = Entry(
+        "It meets a znode that cannot be copied, such as a secret that it cannot decrypt, only after the claim.",
+        "The migration waits before the claim, and names the znode.",
+        f"each elected controller exits, and {_NO_CONTROLLER}",
+        is_guard=True,
+    )
+    MALFORMED_ZNODE = Entry(
+        "The copy skips a config, an ACL, a token or a partition's state whose znode is not JSON.",
+        "The migration waits before the claim, and names the znode.",
+        "the migration succeeds without the content of that znode",
+        is_guard=True,
+    )
+    UNSUPPORTED_RECORD = Entry(
+        "It copies SCRAM credentials and delegation tokens even if metadata.version has no record for them.",
+        "The migration waits before the claim.",
+        "the log has records that no snapshot can hold",
+        is_guard=True,
+    )
+    UNREACHABLE_BROKER = Entry(
+        "It claims ZooKeeper although its inter-broker listener has another security protocol than the brokers'.",
+        "The migration waits before the claim.",
+        "the ZooKeeper-mode brokers get no more metadata",
+        is_guard=True,
+    )
+    OTHER_CLUSTER = Entry(
+        "It does not compare its cluster id with `/cluster/id` in ZooKeeper.",
+        "The controller exits.",
+        "the controller runs, and takes over that ZooKeeper if brokers with the same ids register",
+        is_guard=True,
+    )
+    START_WITHOUT_ZOOKEEPER = Entry(
+        "At its start it waits for ZooKeeper only for `zookeeper.connection.timeout.ms`.",
+        "The controller keeps trying.",
+        "the controller exits",
+        is_guard=True,
+    )
+    SILENT_LEADER = Entry(
+        "A broker that is still fenced when it is copied as a leader, and then dies, stays the leader.",
+        "Its partitions get new leaders after `broker.session.timeout.ms`.",
+        "these partitions are unavailable until the broker returns",
+        is_guard=True,
+    )
+    PRE_MIGRATION = Entry(
+        "Before the copy it fences no broker whose session has expired. Restarted then without the migration settings,"
+        " it still rejects changes.",
+        "Such a broker is fenced, and a controller without the migration settings accepts changes.",
+    )
+    DELETED_MIGRATION = Entry(
+        "A new leader whose log has the copy becomes INACTIVE if `/migration` was deleted. If it has read an offset"
+        " there since its start, it restores the znode instead, and resumes.",
+        "The migration waits in WAIT_FOR_CONTROLLER_QUORUM.",
+    )
+    LOST_CLAIM = Entry(
+        "When a broker has become the controller in ZooKeeper, it stays in DUAL_WRITE and drops every change.",
+        "The migration becomes INACTIVE.",
+    )
     FULL_REQUESTS = Entry(
         "A new controller sends UpdateMetadata of type UNKNOWN, then a FULL LeaderAndIsr and a FULL UpdateMetadata, of"
         " which it leaves out those without partitions.",
@@ -133,6 +248,7 @@ class Difference(Enum):
         "If a topic's deletion and its creation are handled as one change, the new replicas are deleted. A failed"
         " write also loses the changes that were merged with it.",
         "StopReplica comes first.",
+        "the brokers can delete the replicas of the new topic",
         not_reproduced=_RACE,
     )
     REPLAYED_LOG = Entry(
@@ -140,27 +256,27 @@ class Difference(Enum):
         " deleted topic to ZooKeeper again, and remove other users' SCRAM credentials from ZooKeeper if one was"
         " deleted. Creating that topic again can stop dual write.",
         "A restart does not change the metadata.",
-        not_reproduced="It depends on when Kafka took its last snapshot.",
+        "a restart before the next snapshot can remove valid SCRAM credentials from ZooKeeper, and can write a deleted"
+        " topic's config there again",
+        not_reproduced="It depends on Kafka's last snapshot, and on a race at its start.",
     )
     CHANGES_DURING_SYNC = Entry(
         "A change that is committed while a new controller compares ZooKeeper with the log may not be written.",
         "The change is written afterwards.",
+        "the change can be missing from ZooKeeper until the next failover",
         not_reproduced=_RACE,
     )
     INTERRUPTED_WRITE = Entry(
         "A crash or a lost response in the middle of the claim, the copy or a write can stop dual write, as can the"
         " half-written topic that it leaves.",
         "Every step can be repeated.",
+        "dual write can stop, so that ZooKeeper-mode brokers get no more metadata",
         not_reproduced=_RACE,
-    )
-    FAILED_COPY = Entry(
-        "A znode that cannot be copied, or a `/migration` of an earlier attempt, is met after the claim.",
-        "The migration waits before the claim, and names the znode.",
-        not_reproduced="The migration does not succeed under either controller.",
     )
     WRITE_ORDER = Entry(
         "Copied entities of one kind, the znodes of one change and the keys in a znode are in the order of hash tables."
-        " Each znode has its own transaction, and `/migration` is also written while nothing changes.",
+        " Each znode has its own transaction, and `/migration` is also written while nothing changes. So a"
+        " change that ZooKeeper rejects can be written in part.",
         "They are sorted, and many znodes share a transaction.",
         not_reproduced="No broker depends on it.",
     )
@@ -176,7 +292,7 @@ class Difference(Enum):
 
 
 class ReproducedError(PykraftError):
-    """A write fails on purpose, because it fails under Kafka's controller."""
+    """A step fails on purpose, because it fails under Kafka's controller."""
 
     def __init__(self, difference: Difference, subject: str) -> None:
         super().__init__(f"{subject} fails as under Kafka's controller ({difference.label}): {difference.value.kafka}")

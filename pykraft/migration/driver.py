@@ -2,7 +2,7 @@
 
 Source: KRaftMigrationDriver.java (Kafka 3.9), states and transitions as there. `step` takes an event and the
 committed image, and returns effects. ZooKeeper work runs elsewhere, one job at a time, and its result comes back as an
-event. Deliberate differences from Kafka, of which `like_kafka` undoes the first two (see `differences`):
+event. Deliberate differences from Kafka, most of which `like_kafka` undoes (see `differences`):
 
 * In DUAL_WRITE brokers are sent changes at once, not after ZooKeeper was written: however long ZooKeeper is away,
   partitions get their leaders. A broker that reads a topic's config from ZooKeeper before it is there is corrected by
@@ -27,7 +27,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration import effects, events, preconditions
 from pykraft.migration.differences import OWN_WAY, Difference, Differences
-from pykraft.migration.operations import ZkOperation
+from pykraft.migration.operations import ZkOperation, ZkOperationType
 from pykraft.migration.states import EMPTY, MigrationDriverState, Trigger, next_state
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords
 from pykraft.migration.zk_planner import ZkPlanner
@@ -184,8 +184,10 @@ class MigrationDriver:
         self._poll_now = True
 
     def _on_broker_ids(self, event: events.BrokerIdsRead, image: MetadataImage) -> None:
-        reason = preconditions.brokers_not_registered(image, event.brokers) or preconditions.brokers_out_of_reach(
-            image, self._listener, self._protocol
+        reason = preconditions.brokers_not_registered(image, event.brokers) or self._guard(
+            Difference.UNREACHABLE_BROKER,
+            f"the listener {self._listener}",
+            preconditions.brokers_out_of_reach(image, self._listener, self._protocol),
         )
         if reason is not None:
             self._wait(reason)
@@ -196,7 +198,11 @@ class MigrationDriver:
         reason = (
             preconditions.replicas_not_registered(image, event.replicas)
             or preconditions.topics_without_id(event.topics_without_id)
-            or preconditions.contents_without_record(image.metadata_version, event.scram_users, event.tokens)
+            or self._guard(
+                Difference.UNSUPPORTED_RECORD,
+                f"metadata.version {image.metadata_version.text}",
+                preconditions.contents_without_record(image.metadata_version, event.scram_users, event.tokens),
+            )
         )
         if reason is not None:
             self._wait(reason)
@@ -230,6 +236,9 @@ class MigrationDriver:
             )
         )
         if self.state is S.SYNC_KRAFT_TO_ZK:
+            made_own_changes = ZkOperationType.DELETE_PENDING_TOPIC_DELETION in event.operations
+            if self._pending is not None and _concerns_zookeeper(self._pending) and not made_own_changes:
+                self._differences.on_avoided(Difference.CHANGES_DURING_SYNC, f"a change up to offset {image.offset}")
             self._follow(Trigger.RECONCILED)
         else:
             self._poll_now = True
@@ -237,15 +246,30 @@ class MigrationDriver:
     def _on_failed(self, event: events.JobFailed, image: MetadataImage) -> None:
         """Nothing that the job may have done is relied upon: versions are read again, everything is compared."""
         self.leadership = self.leadership.with_migration_version(UNKNOWN_VERSION)
+        is_fenced = event.failure is events.ZkFailure.FENCED
+        is_dropped = False
         if not self._is_queued(event.job):
             self._pending = None
             self._reconcile_needed |= self.state is S.DUAL_WRITE
-        elif event.failure in REJECTIONS and self._differences.as_kafka(Difference.LOST_WRITE):
-            self._queued[0].operations, self._queued[0].is_lost = [], True
-        if event.failure is events.ZkFailure.FENCED:
-            self._stop()
-            self._may_lead = False
+        elif is_fenced or event.failure in REJECTIONS:
+            is_dropped = self._differences.as_kafka(Difference.LOST_WRITE)
+        if is_fenced and not self._differences.as_kafka(Difference.LOST_CLAIM):
+            self._give_up(event.reason)
+            return
         self._wait(event.reason)
+        if is_dropped:
+            self._drop_rejected_write()
+
+    def _drop_rejected_write(self) -> None:
+        """Go on without the oldest queued change. Its offset is still stored, unless ZooKeeper rejects that too."""
+        write = self._queued[0]
+        if write.operations:
+            write.operations = []
+            write.is_lost = True
+        else:
+            self._queued.popleft()
+            self._effects.append(effects.ReleaseRpcs(is_lost=True))
+            self._poll_now = True
 
     # -- what a state does when polled ---------------------------------------------------------------------------
 
@@ -254,31 +278,41 @@ class MigrationDriver:
             return
         if self.state in (S.UNINITIALIZED, S.INACTIVE):
             if self.state is S.UNINITIALIZED or self._may_lead:
-                self._start(effects.ReadMigrationState(self._next_job()))
+                has_offset = self.leadership.initial_migration_complete
+                restores = has_offset and self._differences.as_kafka(Difference.DELETED_MIGRATION)
+                self._start(effects.ReadMigrationState(self._next_job(), self.leadership if restores else EMPTY))
         elif not preconditions.has_metadata(image):
             self._wait("the metadata log is still empty")
         else:
             _POLLS[self.state](self, image)
 
     def _poll_quorum(self, image: MetadataImage) -> None:
-        reason = preconditions.no_migration_possible(image)
-        if reason is not None:
-            self._stop()
-            self._may_lead = False
-            self._wait(reason)
-            return
-        reason = preconditions.left_from_another_attempt(image, self._stored) or preconditions.log_behind_zookeeper(
-            image, self.leadership
-        )
-        if reason is not None:
-            self._wait_for_another_migration_znode(reason)
+        other_attempt = preconditions.left_from_another_attempt(image, self._stored)
+        if reason := preconditions.no_migration_possible(image):
+            self._give_up(reason)
         elif image.zk_migration_state is ZkMigrationState.MIGRATION:
-            self._adopt_offset_of_the_log(image)
-            self._follow(Trigger.COPY_FOUND)
+            self._resume(image, other_attempt)
+        elif reason := self._guard(
+            Difference.LEFTOVER_MIGRATION, "the /migration of an earlier attempt", other_attempt
+        ):
+            self._wait_for_another_migration_znode(reason)
         elif (reason := preconditions.quorum_not_ready(image, self._voter_ids)) is not None:
             self._wait(reason)
         else:
             self._follow(Trigger.CONTROLLERS_READY)
+
+    def _resume(self, image: MetadataImage, other_attempt: str | None) -> None:
+        """Continue from the copy in the log. `other_attempt` is the reason why `/migration` does not belong to it."""
+        behind = preconditions.log_behind_zookeeper(image, self.leadership)
+        if other_attempt and self._differences.as_kafka(Difference.DELETED_MIGRATION):
+            self._give_up(other_attempt)
+        elif reason := other_attempt or self._guard(Difference.OLDER_LOG, "an outdated metadata log", behind):
+            self._wait_for_another_migration_znode(reason)
+        else:
+            if not self.leadership.initial_migration_complete:
+                self._differences.on_avoided(Difference.INTERRUPTED_WRITE, "a failover at the end of the copy")
+            self._adopt_offset_of_the_log(image)
+            self._follow(Trigger.COPY_FOUND)
 
     def _wait_for_another_migration_znode(self, reason: str) -> None:
         """Every other poll reads `/migration` again: the operator may have fixed it."""
@@ -346,6 +380,16 @@ class MigrationDriver:
             self.leadership = self.leadership.with_offset(image.offset, image.epoch)
 
     # -- helpers -------------------------------------------------------------------------------------------------
+
+    def _guard(self, difference: Difference, subject: str, reason: str | None) -> str | None:
+        """Return the `reason` of a precondition that Kafka lacks, unless this controller takes Kafka's way."""
+        return None if reason is None or self._differences.as_kafka(difference, subject) else reason
+
+    def _give_up(self, reason: str) -> None:
+        """Stay INACTIVE until the next leader change."""
+        self._stop()
+        self._may_lead = False
+        self._wait(reason)
 
     def _planner(self, *, reconciled: bool = False) -> ZkPlanner:
         epoch = self.leadership.kraft_controller_epoch
@@ -421,6 +465,11 @@ class MigrationDriver:
         for topic_id, change in delta.topics.items():
             if change.removed is not None and topic_id not in pending.topics:
                 pending.topics[topic_id] = TopicDelta(change.name, existed=True, removed=change.removed)
+
+
+def _concerns_zookeeper(delta: MetadataDelta) -> bool:
+    changes = delta.topics, delta.configs, delta.client_quotas, delta.scram, delta.acls, delta.delegation_tokens
+    return any(changes) or delta.producer_ids is not None
 
 
 def _size(delta: MetadataDelta) -> int:

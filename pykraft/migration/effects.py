@@ -12,14 +12,15 @@ from typing import TypeAlias
 
 from pykraft.image.delta import MetadataDelta
 from pykraft.migration.operations import ZkOperation
-from pykraft.migration.states import MigrationDriverState, ZkMigrationLeadershipState
+from pykraft.migration.states import EMPTY, MigrationDriverState, ZkMigrationLeadershipState
 
 
 @dataclass(frozen=True, slots=True)
 class ReadMigrationState:
-    """Create the top-level paths, read `/migration` or create it: MigrationStateRead."""
+    """Create the top-level paths, read `/migration` or create it with `initial`: MigrationStateRead."""
 
     job: int
+    initial: ZkMigrationLeadershipState = EMPTY
 
 
 @dataclass(frozen=True, slots=True)

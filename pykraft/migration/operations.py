@@ -201,6 +201,18 @@ def repair(
     return repaired
 
 
+def topic_with_leftover_config(ops: Sequence[Op], existing: Collection[str]) -> str | None:
+    """Return a topic that `ops` create although its config znode exists, and not from an earlier run of these ops."""
+    kept = set(existing) - {op.path for op in ops if isinstance(op, Delete)}
+    missing = {op.path for op in ops if isinstance(op, Create)} - kept
+    for op in ops:
+        parent, _, name = op.path.rpartition("/")
+        is_existing_config = isinstance(op, Create) and parent == paths.CONFIG_TOPICS and op.path in kept
+        if is_existing_config and paths.topic_partitions(name) in missing:
+            return name
+    return None
+
+
 def _without_idle_notifications(ops: Sequence[Op], existing: Collection[str]) -> list[Op]:
     """Leave out the notification that follows the delete of a config that does not exist."""
     idle = {index + 1 for index, op in enumerate(ops) if isinstance(op, Delete) and op.path not in existing}

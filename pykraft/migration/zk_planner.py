@@ -102,6 +102,8 @@ class ZkPlanner:
         absent = ZkTopic()
         for name in sorted(names):
             topic, held = image.topics_by_name.get(name), topics.get(name, absent)
+            if held.exists and (held.assignment is None or held.assignment.topic_id is None):
+                self.differences.fail_as_kafka(Difference.TOPIC_WITHOUT_ID, f"topic {name}")
             if held.exists and (topic is None or _is_another(topic, held)):
                 operations.append(_delete_topic(name, _known_partitions(held)))
                 held = absent
@@ -259,8 +261,9 @@ class ZkPlanner:
     def _reconcile_topic_config(self, image: MetadataImage, name: str, held: ZkTopic) -> list[ZkOperation]:
         wanted = dict(image.topic_configs(name)) if name in image.topics_by_name else {}
         if wanted == (held.configs or {}):
-            orphaned = held.configs is not None and name not in image.topics_by_name and not self._rewrites
-            return [_delete_config(Type.DELETE_TOPIC_CONFIG, paths.topic_config(name))] if orphaned else []
+            is_orphaned = held.configs is not None and name not in image.topics_by_name
+            if not is_orphaned or self.differences.as_kafka(Difference.LEFTOVER_CONFIG, f"the config of topic {name}"):
+                return []
         if wanted:
             return [self._write_config(Type.UPDATE_TOPIC_CONFIG, paths.topic_config(name), wanted)]
         return [_delete_config(Type.DELETE_TOPIC_CONFIG, paths.topic_config(name))]

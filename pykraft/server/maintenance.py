@@ -18,6 +18,8 @@ from pykraft.controller.errors import ApiError
 from pykraft.controller.fencing import fence_stale_broker, replace_silent_leaders
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.controller.tokens import sweep_expired_tokens
+from pykraft.image.model import ZkMigrationState
+from pykraft.migration.differences import OWN_WAY, Difference, Differences
 from pykraft.server.clock import monotonic_ms
 from pykraft.server.writer import Writer
 
@@ -26,16 +28,16 @@ log = logging.getLogger(__name__)
 FENCING_CHECK_INTERVAL_MS_MAX: Final = 1_000
 
 
-async def run_maintenance(writer: Writer, config: ControllerConfig) -> None:
+async def run_maintenance(writer: Writer, config: ControllerConfig, differences: Differences = OWN_WAY) -> None:
     """Run all of it until cancelled; it has no effect while the node is not the active controller."""
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(_fence, writer)
+        nursery.start_soon(_fence, writer, differences)
         nursery.start_soon(_write_no_ops, writer, config.metadata_max_idle_interval_ms)
         if config.auto_leader_rebalance_enable:
             interval_ms = config.leader_imbalance_check_interval_seconds * 1000
             nursery.start_soon(_every, interval_ms, writer, "maybeBalancePartitionLeaders", _balance)
-        if config.zookeeper_metadata_migration_enable:
-            nursery.start_soon(_replace_silent_leaders, writer)
+        if config.zookeeper_metadata_migration_enable and not differences.as_kafka(Difference.SILENT_LEADER):
+            nursery.start_soon(_replace_silent_leaders, writer, differences)
         interval_ms = config.unclean_leader_election_interval_ms
         nursery.start_soon(_every, interval_ms, writer, "maybeElectUncleanLeaders", _elect_unclean)
         if config.delegation_token_secret_key:
@@ -43,7 +45,7 @@ async def run_maintenance(writer: Writer, config: ControllerConfig) -> None:
             nursery.start_soon(_every, interval_ms, writer, "maybeExpireDelegationTokens", _sweep_tokens)
 
 
-async def _fence(writer: Writer) -> None:
+async def _fence(writer: Writer, differences: Differences) -> None:
     """Fence each broker when its session expires.
 
     Sessions are only ever extended, so it is enough to check at the next expiry, and for new brokers every
@@ -54,6 +56,9 @@ async def _fence(writer: Writer) -> None:
         expiry_ms = writer.heartbeats.next_expiry_ms() if writer.is_active else None
         now_ms = monotonic_ms()
         if expiry_ms is not None and expiry_ms <= now_ms:
+            if differences.as_kafka(Difference.PRE_MIGRATION) and await _is_before_copy(writer):
+                await trio.sleep(FENCING_CHECK_INTERVAL_MS_MAX / 1000)
+                continue
             if await _write(writer, "maybeFenceReplicas", fence_stale_broker, runs_in_premigration=True) is not None:
                 continue
             expiry_ms, now_ms = writer.heartbeats.next_expiry_ms(), monotonic_ms()
@@ -61,10 +66,15 @@ async def _fence(writer: Writer) -> None:
         await trio.sleep(max(1, min(wait_ms, FENCING_CHECK_INTERVAL_MS_MAX)) / 1000)
 
 
-async def _replace_silent_leaders(writer: Writer) -> None:
+async def _is_before_copy(writer: Writer) -> bool:
+    return await writer.read(lambda image: image.zk_migration_state is ZkMigrationState.PRE_MIGRATION)
+
+
+async def _replace_silent_leaders(writer: Writer, differences: Differences) -> None:
     while True:
         await trio.sleep(FENCING_CHECK_INTERVAL_MS_MAX / 1000)
-        await _write(writer, "maybeReplaceSilentLeaders", replace_silent_leaders, runs_in_premigration=True)
+        if await _write(writer, "maybeReplaceSilentLeaders", replace_silent_leaders, runs_in_premigration=True):
+            differences.on_avoided(Difference.SILENT_LEADER, "the partitions of a fenced leader")
 
 
 async def _write_no_ops(writer: Writer, idle_ms: int) -> None:

@@ -41,6 +41,7 @@ from pykraft.server.events import Emit, with_ready
 from pykraft.server.gated_disk import gated_disk
 from pykraft.server.gauges import Gauges
 from pykraft.server.maintenance import run_maintenance
+from pykraft.server.migration.problem_reports import reporting_differences
 from pykraft.server.network.connection_limits import ConnectionLimits, ListenError
 from pykraft.server.network.listener import BoundListener, bind
 from pykraft.server.network.listener_security import ListenerSecurity
@@ -138,6 +139,7 @@ class Node:
         self.writer.subscribe(GrownImage())
         self.migration = None if migration is None else migration(services, rng, emit)
         if self.migration is not None:
+            self.migration.note_start(log)
             self.writer.subscribe(self.migration.runner.publish)
         self._incarnation_id = random_uuid(rng)
 
@@ -179,12 +181,13 @@ class Node:
         The node's tasks run in `nursery`. A listener in the same nursery sends no response after a task has failed.
         """
         config, is_alone = self.services.config, not self._quorum.has_others
+        differences = reporting_differences(config, self._emit)
 
         def on_ready() -> None:
             log.info("Kafka Server started: node %d of cluster %s at %s", config.node_id, self.cluster_id, self.address)
             self._emit("ready", node_id=config.node_id, cluster_id=self.cluster_id, listener=self.address)
             if is_alone:  # The only voter leads at once: a NoOp record must not overtake the records of its activation.
-                nursery.start_soon(run_maintenance, self.writer, config)
+                nursery.start_soon(run_maintenance, self.writer, config, differences)
 
         leadership = LeadershipTask(
             node_id=config.node_id,
@@ -198,6 +201,7 @@ class Node:
             report_ready=on_ready,
             on_change=(lambda *_: None) if self.migration is None else self.migration.runner.leader_changed,
             emit=self._emit,
+            differences=differences,
         )
         await nursery.start(self.writer.run)
         if self.migration is not None:
@@ -205,7 +209,7 @@ class Node:
             nursery.start_soon(self.migration.run)
         nursery.start_soon(self._run_standby)
         if not is_alone:
-            nursery.start_soon(run_maintenance, self.writer, config)
+            nursery.start_soon(run_maintenance, self.writer, config, differences)
         await leadership.run(leader_changes, task_status=task_status)
 
     async def _run_standby(self) -> None:
@@ -248,7 +252,7 @@ async def run_node(
     gate, rng = gate or Gate(), Random(settings.seed)
     # Settings that cannot be used are reported before anything is opened.
     securities = {name: _security(config, name) for name in config.controller_listener_names}
-    async with _zookeeper(config, settings.zookeeper) as zookeeper:
+    async with _zookeeper(config, settings.zookeeper, emit) as zookeeper:
         cluster_id = settings.cluster_id
         if zookeeper is not None:
             zookeeper.on_wait = settings.on_wait or zookeeper.on_wait
@@ -369,14 +373,14 @@ def _security(config: ControllerConfig, listener: str) -> ListenerSecurity | Non
 
 @asynccontextmanager
 async def _zookeeper(
-    config: ControllerConfig, client: Callable[[], ZooKeeperClient] | None
+    config: ControllerConfig, client: Callable[[], ZooKeeperClient] | None, emit: Emit
 ) -> AsyncIterator[ZooKeeperSession | None]:
     if not config.zookeeper_metadata_migration_enable:
         yield None
         return
     from pykraft.server.migration.session import open_session  # only a migrating node needs kazoo
 
-    async with open_session(config, client) as session:
+    async with open_session(config, client, reporting_differences(config, emit)) as session:
         yield session
 
 

@@ -312,7 +312,8 @@ class Writer:
                 self._heartbeats.apply(task.on_timeout(ctx), ctx.monotonic_ms)
             raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"{task.name} waited longer than its timeout")
         in_premigration = self._image.zk_migration_state is ZkMigrationState.PRE_MIGRATION
-        if in_premigration and ctx.migration_enabled and not task.runs_in_premigration:
+        awaits_copy = in_premigration and (ctx.migration_enabled or ctx.config.like_kafka)  # Difference.PRE_MIGRATION
+        if awaits_copy and not task.runs_in_premigration:
             log.info("Cannot run write operation %s in pre-migration mode. Returning NOT_CONTROLLER.", task.name)
             raise ApiError(ErrorCode.NOT_CONTROLLER, "The controller is in pre-migration mode.")
         return task.inline_if is not None and task.inline_if(ctx)

@@ -128,10 +128,10 @@ def keeps_first_offset():
 
 
 def keeps_earlier_claim():
-    def plan(plan_claim, epoch, controller, after, state, now_ms):
+    def plan(plan_claim, epoch, controller, after, state, *others):
         if znodes.decode_controller(controller.data).broker_id == state.kraft_controller_id:
             return claim.AlreadyClaimed(state.with_zk_controller(int(epoch.data), epoch.stat.version))
-        return plan_claim(epoch, controller, after, state, now_ms)
+        return plan_claim(epoch, controller, after, state, *others)
 
     return _around(fenced_writes, "plan_claim", plan)
 

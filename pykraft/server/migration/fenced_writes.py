@@ -13,7 +13,7 @@ from typing import Final
 
 from pykraft.client.zk_reader import state_from
 from pykraft.migration.claim import AlreadyClaimed, ClaimRefusal, claim_result, plan_claim, refuse_if_rolled_back
-from pykraft.migration.differences import OWN_WAY, Differences
+from pykraft.migration.differences import OWN_WAY, Difference, Differences, ReproducedError
 from pykraft.migration.operations import (
     Applied,
     LostClaim,
@@ -25,6 +25,7 @@ from pykraft.migration.operations import (
     paths_to_check,
     repair,
     split,
+    topic_with_leftover_config,
     transaction_result,
 )
 from pykraft.migration.states import EMPTY, ZkMigrationLeadershipState
@@ -36,6 +37,7 @@ from pykraft.zookeeper.znodes import ZnodeError
 
 ATTEMPTS_MAX: Final = 10
 """Attempts to repair a transaction, or to get a version, before the job fails until the next poll."""
+_CHANGED: Final = "a /migration that another client has changed"
 
 
 class FencedError(ZooKeeperError):
@@ -60,8 +62,15 @@ class MigrationZooKeeper:
         self._repair = partial(repair, differences=differences, set_acl=set_acl)
         self._port = port
         self._now_ms = now_ms
+        self._differences = differences
+        self._claimed_kraft_epoch: int | None = None
+        """The epoch of the last claim that was sent."""
+        self._stored_version: int | None = None
+        """The version that `/migration` has if the last transaction, which has no response yet, was applied."""
+        self._version_lost_by: tuple[Difference, str] | None = None
+        """Why Kafka's controller would not know the version of `/migration` until its next claim."""
 
-    async def read_migration_state(self) -> ZkMigrationLeadershipState:
+    async def read_migration_state(self, initial: ZkMigrationLeadershipState = EMPTY) -> ZkMigrationLeadershipState:
         """The content of `/migration`; it and the top-level paths are created when missing. Raises ZnodeError."""
         await ensure_paths(self._port, paths.PERSISTENT_PATHS)
         for _attempt in range(ATTEMPTS_MAX):
@@ -69,7 +78,7 @@ class MigrationZooKeeper:
             if found is not None:
                 return state_from(found)
             try:
-                await make_path(self._port, paths.MIGRATION, EMPTY.encode())
+                await make_path(self._port, paths.MIGRATION, initial.encode())
             except RequestFailedError as error:
                 if error.code is not ZkCode.NODE_EXISTS:
                     raise
@@ -86,12 +95,21 @@ class MigrationZooKeeper:
             for path in (paths.CONTROLLER_EPOCH, paths.CONTROLLER, paths.CONTROLLER_EPOCH, paths.MIGRATION)
         ]
         refusal = refuse_if_rolled_back(epoch_before, controller, migration, state)
-        plan = refusal or plan_claim(epoch_before, controller, epoch_after, state, self._now_ms())
+        if refusal and not self._differences.as_kafka(Difference.ROLLED_BACK, "a migration that was rolled back"):
+            return refusal
+        plan = plan_claim(epoch_before, controller, epoch_after, state, self._now_ms(), self._differences)
         if isinstance(plan, ClaimRefusal):
             return plan
         if isinstance(plan, AlreadyClaimed):
+            if self._claimed_kraft_epoch != state.kraft_controller_epoch:
+                self._differences.fail_as_kafka(Difference.LEFTOVER_CLAIM, "the /controller of an earlier attempt")
+            elif self._version_lost_by is None:
+                self._differences.on_avoided(Difference.INTERRUPTED_WRITE, "an interrupted claim")
+            self.require_version()
             claimed = plan.state
         else:
+            self._claimed_kraft_epoch = state.kraft_controller_epoch
+            self._version_lost_by = self._stored_version = None
             outcome = claim_result(plan, await port.multi(plan.ops), state)
             if isinstance(outcome, ClaimRefusal):
                 return outcome
@@ -107,10 +125,15 @@ class MigrationZooKeeper:
         for _attempt in range(ATTEMPTS_MAX):
             found = await get_data(self._port, paths.MIGRATION)
             if found is None:
+                self._lose_version(Difference.CHANGED_MIGRATION, _CHANGED)
                 ops: list[Op] = [fenced([], state, store=False)[0], Create(paths.MIGRATION, state.encode())]
             else:
                 held = state_from(found)
-                if held.kraft_controller_epoch > state.kraft_controller_epoch:
+                if held.migration_zk_version == self._stored_version:
+                    self._differences.on_avoided(Difference.INTERRUPTED_WRITE, "a write whose response was lost")
+                self._stored_version = None
+                is_later = held.kraft_controller_epoch > state.kraft_controller_epoch
+                if is_later and not self._differences.as_kafka(Difference.LEFTOVER_MIGRATION):
                     raise FencedError(
                         f"/migration was written by KRaft controller {held.kraft_controller_id} of the later epoch"
                         f" {held.kraft_controller_epoch}"
@@ -134,9 +157,24 @@ class MigrationZooKeeper:
         the last one sent before a connection was lost; all can be run again. Raises FencedError,
         MigrationChangedError, ReproducedError, UnrepairableError and the port's errors.
         """
+        ops = list(chain.from_iterable(operation.ops for operation in operations))
+        if self._version_lost_by is not None and not ops:
+            return state  # Kafka's sync does not write `/migration` by itself.
+        self.require_version()
         if state.migration_zk_version == UNKNOWN_VERSION:
             state = await self.learn_version(state)
-        return await self._run(list(chain.from_iterable(op.ops for op in operations)), state, store, ATTEMPTS_MAX)
+        return await self._run(ops, state, store, ATTEMPTS_MAX)
+
+    def require_version(self) -> None:
+        """Raise ReproducedError if Kafka's controller would have lost track of the version of `/migration`."""
+        if self._version_lost_by is not None:
+            raise ReproducedError(*self._version_lost_by)
+
+    def _lose_version(self, difference: Difference, subject: str) -> None:
+        """Where Kafka's way is taken, fail this write and every later one of this claim."""
+        if self._differences.as_kafka(difference, subject):
+            self._version_lost_by = difference, subject
+            self.require_version()
 
     async def _run(
         self, ops: Sequence[Op], state: ZkMigrationLeadershipState, store: bool, attempts: int
@@ -150,13 +188,16 @@ class MigrationZooKeeper:
         self, ops: Sequence[Op], state: ZkMigrationLeadershipState, store: bool, attempts: int
     ) -> ZkMigrationLeadershipState:
         """Run one transaction; if it fails because of znodes that exist or are missing, repair it and run it again."""
+        self._stored_version = state.migration_zk_version + 1 if store else None
         judgement = transaction_result(await self._port.multi(fenced(ops, state, store=store)))
+        self._stored_version = None
         if isinstance(judgement, Applied):
             version = judgement.migration_zk_version
             return state if version is None else state.with_migration_version(version)
         if isinstance(judgement, LostClaim):
             raise await self._fenced()
         if isinstance(judgement, MigrationChanged):
+            self._lose_version(Difference.CHANGED_MIGRATION, _CHANGED)
             raise MigrationChangedError("/migration was written by another controller: getting its version again")
         index, code = judgement.index, judgement.code
         if index < 0:
@@ -166,8 +207,22 @@ class MigrationZooKeeper:
         if code is ZkCode.NOT_EMPTY:
             repaired = delete_descendants(ops, index, await self._descendants(ops[index].path))
         else:
-            repaired = self._repair(ops, await self._existing(paths_to_check(ops)))
+            existing = await self._existing(paths_to_check(ops))
+            await self._check_leftover_config(ops, existing, state)
+            repaired = self._repair(ops, existing)
         return await self._run(repaired, state, store, attempts - 1)
+
+    async def _check_leftover_config(
+        self, ops: Sequence[Op], existing: set[str], state: ZkMigrationLeadershipState
+    ) -> None:
+        """Kafka creates the other znodes of such a topic, and fails before it notes the new version of `/migration`."""
+        name = topic_with_leftover_config(ops, existing)
+        if name is None:
+            return
+        if self._differences.as_kafka(Difference.LEFTOVER_CONFIG):
+            own = [op for op in ops if f"{op.path}/".startswith(f"{paths.topic(name)}/") and op.path not in existing]
+            await self._run(own, state, store=False, attempts=0)
+        self._lose_version(Difference.LEFTOVER_CONFIG, f"the config of topic {name}")
 
     async def _existing(self, wanted: Sequence[str]) -> set[str]:
         results = await get_data_many(self._port, wanted)

@@ -15,7 +15,7 @@ from typing import Final
 
 import trio
 
-from pykraft.client.zk_reader import broker_addresses, children, read_assigned, scram_users
+from pykraft.client.zk_reader import broker_addresses, children, scram_users
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.errors import ApiError
 from pykraft.gate import Gate
@@ -23,9 +23,9 @@ from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration import effects, events
-from pykraft.migration.avoided_problems import AvoidedProblems, named_topics
+from pykraft.migration.avoided_problems import AvoidedProblems, named_topics, recreated_at_once
 from pykraft.migration.claim import ClaimRefusal
-from pykraft.migration.differences import OWN_WAY, Difference, Differences, ReproducedError
+from pykraft.migration.differences import OWN_WAY, Difference, ReproducedError
 from pykraft.migration.driver import REJECTIONS, MigrationDriver
 from pykraft.migration.operations import UnrepairableError, count_by_type
 from pykraft.migration.propagator import gets_requests
@@ -34,8 +34,10 @@ from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords
 from pykraft.protocol.errors import ErrorCode
 from pykraft.server.events import Emit
 from pykraft.server.migration.broker_channels import BrokerChannels
+from pykraft.server.migration.copy_source import CopySource
 from pykraft.server.migration.fenced_writes import FencedError, MigrationZooKeeper
-from pykraft.server.migration.jobs import check_copy, copy_metadata, reconcile
+from pykraft.server.migration.jobs import copy_metadata, reconcile
+from pykraft.server.migration.problem_reports import reporting_differences
 from pykraft.server.scheduler import Scheduling
 from pykraft.server.services import MetadataWriter
 from pykraft.zookeeper import paths
@@ -94,7 +96,10 @@ class MigrationRunner:
         self._batch_records_min = config.zookeeper_metadata_migration_min_batch_size
         self._zookeeper_connect = config.zookeeper_connect
         self._port = port
-        self._differences = Differences(config.like_kafka, self._report_avoided)
+        self._differences = reporting_differences(config, emit)
+        self._report_avoided = self._differences.on_avoided
+        self.at_risk: list[str] = []
+        """The subjects of REPLAYED_LOG, which are reported when this controller first compares ZooKeeper."""
         self.avoided = AvoidedProblems(channels.undeleted_replicas)
         self._reported_outage = -1
         self._zookeeper = MigrationZooKeeper(port, now_ms, self._differences, set_acl=config.zookeeper_set_acl)
@@ -104,6 +109,7 @@ class MigrationRunner:
         self._emit = emit
         self._now_ms = now_ms
         self._passwords = passwords or PlainPasswords()
+        self._source = CopySource(port, self._passwords, self._differences)
         self._gate = gate or Gate()
         self.driver = MigrationDriver(
             config.node_id,
@@ -133,6 +139,8 @@ class MigrationRunner:
 
     def publish(self, image: MetadataImage, delta: MetadataDelta) -> None:
         """The writer's publisher: keeps the change for the next step."""
+        if self.driver.state is MigrationDriverState.DUAL_WRITE and (recreated := recreated_at_once(delta)):
+            self._report_avoided(Difference.MERGED_CHANGES, named_topics(recreated))
         if self._differences.as_kafka(Difference.ZOOKEEPER_FIRST):
             self._step(events.MetadataChanged(delta), image)
             return
@@ -274,11 +282,6 @@ class MigrationRunner:
                 Difference.ZOOKEEPER_FIRST, named_topics({each.name for each in delta.topics.values()})
             )
 
-    def _report_avoided(self, difference: Difference, subject: str) -> None:
-        name, consequence = difference.label, difference.value.consequence
-        log.warning("pykraft avoided a problem with %s. Under Kafka's controller, %s (%s)", subject, consequence, name)
-        self._emit("kafka_problem_avoided", problem=name, subject=subject, consequence=consequence)
-
     def _report_state(self, effect: effects.StateChanged) -> None:
         log.info("%d transitioning from %s to %s state", self._node_id, effect.previous.name, effect.state.name)
         self._emit("migration_state", state=effect.state.value, previous=effect.previous.value, time_ms=self._now_ms())
@@ -313,11 +316,14 @@ class MigrationRunner:
                 await self._deliver(await self._perform(job))
 
     async def _perform(self, job: effects.Job) -> events.Event:
-        """Run a job; an error of ZooKeeper or the log becomes its result."""
+        """Run a job; an error of ZooKeeper or the log becomes its result. Raises ReproducedError to end the node."""
         try:
             return await self._job_result(job)
         except (ZooKeeperError, ZnodeError, UnrepairableError, ReproducedError, ApiError) as error:
             failure = _failure(error)
+            is_failed_copy = isinstance(job, effects.CopyMetadata) and failure is events.ZkFailure.ZNODE
+            if is_failed_copy and self._differences.as_kafka(Difference.FAILED_COPY, "the copy"):
+                raise ReproducedError(Difference.FAILED_COPY, f"{error}. The copy") from error
             if isinstance(job, effects.WriteZk) and failure in REJECTIONS and not self._differences.like_kafka:
                 first = job.operations[0]
                 self._report_avoided(Difference.LOST_WRITE, f"the write {first.type.value} {first.subject}")
@@ -330,7 +336,7 @@ class MigrationRunner:
     async def _job_result(self, job: effects.Job) -> events.Event:
         match job:
             case effects.ReadMigrationState():
-                return events.MigrationStateRead(job.job, await self._zookeeper.read_migration_state())
+                return events.MigrationStateRead(job.job, await self._zookeeper.read_migration_state(job.initial))
             case effects.ReadBrokerIds():
                 return events.BrokerIdsRead(job.job, await broker_addresses(self._port))
             case effects.ReadAssignedBrokers():
@@ -345,28 +351,31 @@ class MigrationRunner:
                 return await self._copy(job)
             case effects.Reconcile():
                 log.info("Performing a full metadata sync from KRaft to ZK.")
+                while self.at_risk:
+                    self._report_avoided(Difference.REPLAYED_LOG, self.at_risk.pop(0))
                 # Kafka reconciles only on its way to dual write.
                 way = OWN_WAY if self.driver.state is MigrationDriverState.DUAL_WRITE else self._differences
                 state, counts = await reconcile(self._port, self._zookeeper, self._writer, self._passwords, job, way)
                 return events.Written(job.job, state, counts)
             case effects.WriteZk():
+                self._zookeeper.require_version()
                 state = await self._zookeeper.write(job.operations, job.state, store=True)
                 return events.Written(job.job, state, count_by_type(job.operations))
 
     async def _assigned_brokers(self, job: effects.ReadAssignedBrokers) -> events.AssignedBrokersRead:
-        found = await read_assigned(self._port, self._passwords)
+        found = await self._source.assignments()
         version = await self._writer.read(lambda image: image.metadata_version)
         users = [] if version.is_scram_supported else await scram_users(self._port)
         tokens = [] if version.is_delegation_token_supported else await children(self._port, paths.DELEGATION_TOKENS)
         if not (found.topics_without_id or users or tokens):  # The driver reports these, all in one message.
-            await check_copy(self._port, self._passwords)
+            await self._source.check()
         return events.AssignedBrokersRead(job.job, found.replicas, found.topics_without_id, users, tokens)
 
     async def _copy(self, job: effects.CopyMetadata) -> events.Copied:
         log.info("Starting ZK migration")
         started_s = trio.current_time()
         (offset, epoch), manifest = await copy_metadata(
-            self._port, self._writer, self._passwords, self._rng, self._batch_records_min
+            self._source.port, self._writer, self._passwords, self._rng, self._batch_records_min
         )
         duration_ms = round((trio.current_time() - started_s) * 1000)
         log.info(

@@ -15,7 +15,8 @@ from pykraft import transport
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.gate import is_killed
 from pykraft.log.meta_properties import read_meta_properties
-from pykraft.migration.differences import Differences
+from pykraft.log.metadata_log import MetadataLog
+from pykraft.migration.differences import OWN_WAY, Difference, Differences
 from pykraft.migration.passwords import password_encoder
 from pykraft.migration.propagator import Propagator
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords
@@ -23,6 +24,7 @@ from pykraft.security.client import ClientSecurity
 from pykraft.security.zookeeper import ZooKeeperSecurity
 from pykraft.server.events import Emit
 from pykraft.server.migration.broker_channels import BrokerChannels, Connect
+from pykraft.server.migration.replayed_log import subjects_at_risk
 from pykraft.server.migration.runner import MigrationMetrics, MigrationRunner
 from pykraft.server.services import Services
 from pykraft.server.storage import StorageError
@@ -52,7 +54,8 @@ class ZooKeeperClient(BreakablePort, Protocol):
 class ZooKeeperSession:
     """The session of a migrating node."""
 
-    def __init__(self, config: ControllerConfig, port: ZooKeeperClient) -> None:
+    def __init__(self, config: ControllerConfig, port: ZooKeeperClient, differences: Differences = OWN_WAY) -> None:
+        self._differences = differences
         self._config = config
         self._port = port
         self.on_wait: Callable[[str | None], None] = lambda awaited: None
@@ -93,6 +96,8 @@ class ZooKeeperSession:
                 )
             await trio.sleep(CONNECT_INTERVAL_S)
         if wanted is not None and wanted != cluster_id:
+            if self._differences.as_kafka(Difference.OTHER_CLUSTER, f"the ZooKeeper of cluster {cluster_id}"):
+                return wanted
             raise StorageError(
                 f"ZooKeeper {connect} is that of cluster {cluster_id}, this node is in cluster {wanted}: give the node"
                 " another data directory, or the right zookeeper.connect"
@@ -101,13 +106,17 @@ class ZooKeeperSession:
 
     async def _connect(self) -> None:
         self.on_wait(f"a connection to ZooKeeper {self._config.zookeeper_connect}")
+        # A port with its own timeout, which can say more, fails first.
+        timeout_s = self._config.zookeeper_connection_timeout_ms / 1000 + CONNECT_INTERVAL_S
         while True:
             try:
-                await self._port.first_connect()
-                break
+                with trio.move_on_after(timeout_s):
+                    await self._port.first_connect()
+                    return
             except ZooKeeperError as error:
                 log.warning("Waiting for ZooKeeper: %s", error)
-                await trio.sleep(CONNECT_INTERVAL_S)
+            self._differences.fail_as_kafka(Difference.START_WITHOUT_ZOOKEEPER, "a start without ZooKeeper")
+            await trio.sleep(CONNECT_INTERVAL_S)
 
     def migration(self, services: Services, rng: Random, emit: Emit) -> Migration:
         """The migration that this session is for."""
@@ -173,6 +182,10 @@ class Migration:
         """Kafka's gauges of a migration."""
         return self.runner.metrics
 
+    def note_start(self, opened: MetadataLog) -> None:
+        """Note what Kafka's controller could get wrong if it started on this log."""
+        self.runner.at_risk = subjects_at_risk(opened)
+
     async def run(self) -> None:
         """Migrate until cancelled, once ZooKeeper is available. `channels` must be running.
 
@@ -185,7 +198,7 @@ class Migration:
 
 @asynccontextmanager
 async def open_session(
-    config: ControllerConfig, client: Callable[[], ZooKeeperClient] | None = None
+    config: ControllerConfig, client: Callable[[], ZooKeeperClient] | None, differences: Differences
 ) -> AsyncIterator[ZooKeeperSession]:
     """A session until the end of the block, through `client()` or, without it, that of `config`; does not wait for
     ZooKeeper."""
@@ -193,7 +206,7 @@ async def open_session(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(port.run)
         try:
-            yield ZooKeeperSession(config, port)
+            yield ZooKeeperSession(config, port, differences)
         except BaseException as error:
             if is_killed(error):
                 port.abandon()

@@ -12,7 +12,7 @@ from typing import Protocol
 
 import trio
 
-from pykraft.controller.activation import ActivationError
+from pykraft.controller.activation import ActivationError, EarlyFinalizationError
 from pykraft.controller.controller_registration import own_registration
 from pykraft.controller.errors import ApiError
 from pykraft.image.delta import MetadataDelta
@@ -20,6 +20,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import Endpoint, ZkMigrationState
 from pykraft.log.errors import LogError
 from pykraft.log.metadata_log import MetadataLog
+from pykraft.migration.differences import OWN_WAY, Difference, Differences
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.uuids import Uuid
 from pykraft.raft.events import LeaderChanged
@@ -61,6 +62,7 @@ class LeadershipTask:
         report_ready: Callable[[], None],
         on_change: Callable[[int | None, int], None],
         emit: Emit,
+        differences: Differences = OWN_WAY,
     ) -> None:
         self._node_id = node_id
         self._incarnation_id = incarnation_id
@@ -73,6 +75,7 @@ class LeadershipTask:
         self._report_ready = report_ready
         self._on_change = on_change
         self._emit = emit
+        self._differences = differences
 
     async def run(
         self,
@@ -96,6 +99,11 @@ class LeadershipTask:
             else:
                 try:
                     await self._lead(change.epoch)
+                except EarlyFinalizationError:
+                    self._differences.on_avoided(
+                        Difference.EARLY_FINALIZATION, "a start without the migration settings"
+                    )
+                    raise
                 except ApiError as error:
                     if error.code is not ErrorCode.NOT_CONTROLLER:
                         raise

@@ -1,0 +1,27 @@
+"""Reports the problems of Kafka's controller that a cluster is spared, in the log and as events."""
+
+from __future__ import annotations
+
+import logging
+
+from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.migration.differences import Difference, Differences
+from pykraft.server.events import Emit
+
+log = logging.getLogger(__name__)
+
+
+def reporting_differences(config: ControllerConfig, emit: Emit) -> Differences:
+    """Return the way of a controller. A guard acts at every poll, so it is reported only when its subject changes."""
+    last_subjects: dict[Difference, str] = {}
+
+    def report(difference: Difference, subject: str) -> None:
+        if difference.value.is_guard and last_subjects.get(difference) == subject:
+            return
+        last_subjects[difference] = subject
+        name = difference.label
+        consequence = difference.value.consequence
+        log.warning("pykraft avoided a problem with %s. Under Kafka's controller, %s (%s)", subject, consequence, name)
+        emit("kafka_problem_avoided", problem=name, subject=subject, consequence=consequence)
+
+    return Differences(config.like_kafka, report)

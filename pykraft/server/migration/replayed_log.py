@@ -1,0 +1,26 @@
+"""Finds what Kafka's controller could get wrong when it starts on a log, and replays it as one change."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from pykraft.log.metadata_log import MetadataLog
+from pykraft.migration.avoided_problems import wrongly_replayed
+from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
+from pykraft.protocol.records.remove_user_scram_credential_record import RemoveUserScramCredentialRecord
+from pykraft.server.storage import replay
+
+_API_KEY: Final = slice(1, 2)
+"""The place of the record's type in its frame."""
+_REMOVALS: Final = {bytes([RemoveTopicRecord.API_KEY]), bytes([RemoveUserScramCredentialRecord.API_KEY])}
+
+
+def subjects_at_risk(log: MetadataLog) -> list[str]:
+    """Return the subjects of the problem REPLAYED_LOG. Only a log with a removal after its snapshot is replayed."""
+    start_offset = log.start_offset if log.latest_snapshot is None else log.latest_snapshot.offset
+    batches = (batch for batch in log.iter_batches(start_offset, skip_no_ops=True) if not batch.header.is_control)
+    if not any(value[_API_KEY] in _REMOVALS for batch in batches for value in batch.values):
+        return []
+    image = replay(log, delta_from=start_offset - 1)
+    delta = image.take_delta()
+    return [] if delta is None else list(wrongly_replayed(image, delta))

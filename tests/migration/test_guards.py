@@ -1,0 +1,193 @@
+"""Each guard of the procedure is on and reported by default, and off with `like_kafka`."""
+
+import pytest
+import trio
+
+from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.controller.heartbeats import SessionStarted
+from pykraft.controller.result import ControllerResult
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import ZkMigrationState
+from pykraft.lab.cluster import Lab
+from pykraft.lab.jars import DEFAULT_VERSION
+from pykraft.migration.avoided_problems import wrongly_replayed
+from pykraft.migration.differences import Difference, Differences, ReproducedError
+from pykraft.migration.states import EMPTY, MigrationDriverState
+from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
+from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
+from pykraft.protocol.records.remove_user_scram_credential_record import RemoveUserScramCredentialRecord
+from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
+from pykraft.server.maintenance import run_maintenance
+from pykraft.server.migration.fenced_writes import MigrationZooKeeper
+from pykraft.server.migration.session import ZooKeeperSession
+from pykraft.zookeeper.errors import ConnectionLossError
+from pykraft.zookeeper.fake.small_cluster import small_zookeeper
+from tests.migration.driver_harness import DriverHarness
+from tests.migration.migrating_controller import migrating_controller
+from tests.migration.procedures.mistakes import MIGRATE, MISTAKES, START, WORKS, Mistake, ending
+from tests.migration.procedures.recording import under_pykraft
+from tests.migration.zk_sides import TOPIC, config, scram, topic, topic_id
+
+pytestmark = pytest.mark.integration
+GUARDS = {difference.label for difference in Difference if difference.value.is_guard}
+
+
+@pytest.mark.parametrize("name", MISTAKES)
+def test_like_kafka_ends_as_kafka_does(name):
+    outcome, told = under_pykraft(MISTAKES[name].story, DEFAULT_VERSION, like_kafka=True)
+    assert (ending(outcome), told) == (MISTAKES[name].kafka, [])
+
+
+@pytest.mark.parametrize("name", MISTAKES)
+def test_the_default_keeps_the_guard_and_reports_it_once(name):
+    outcome, told = under_pykraft(MISTAKES[name].story, DEFAULT_VERSION, like_kafka=False)
+    assert ending(outcome) == MISTAKES[name].pykraft
+    assert [problem for problem in told if problem in GUARDS] == list(GUARDS & {name})
+
+
+@pytest.mark.parametrize("like_kafka", [False, True])
+@pytest.mark.parametrize("deletion", [["delete-user", "app2"], ["delete-topic", "orders"]], ids=["user", "topic"])
+def test_only_a_restart_after_a_deletion_is_reported_as_a_replayed_log(deletion, like_kafka):
+    story = Mistake([*MIGRATE, START, deletion, START], WORKS, WORKS).story
+    _, told = under_pykraft(story, DEFAULT_VERSION, like_kafka=like_kafka)
+    assert told.count("replayed-log") == 1
+
+
+@pytest.fixture
+def told():
+    return []
+
+
+@pytest.fixture(params=[False, True], ids=["default", "like-kafka"])
+def way(request, told):
+    return Differences(request.param, lambda difference, _: told.append(difference.label))
+
+
+def driver_at(state, way, **log):
+    harness = DriverHarness()
+    harness.start(**log)
+    harness.driver._differences = way
+    harness.reach(MigrationDriverState[state])
+    return harness
+
+
+@pytest.mark.parametrize(
+    ("name", "protocol", "tokens"), [("unreachable-broker", 3, []), ("unsupported-record", 0, ["t"])]
+)
+def test_a_precondition_of_the_claim(way, told, name, protocol, tokens):
+    harness = driver_at("WAIT_FOR_BROKERS", way, metadata_version=13)
+    harness.zookeeper(tokens=tokens)
+    harness.register_brokers([0, 1], security_protocol=protocol)
+    harness.done()
+    harness.done()
+    expected = ("BECOME_CONTROLLER", []) if way.like_kafka else ("WAIT_FOR_BROKERS", [name])
+    assert (harness.driver.state.name, told) == expected
+
+
+@pytest.mark.parametrize(("kraft_epochs", "reports"), [([6], 0), ([7], 1), ([6, 7], 0), ([6, 8], 1), ([1, 7], 0)])
+async def test_an_epoch_is_reported_only_if_kafkas_would_be_too_low_after_a_rollback(way, told, kraft_epochs, reports):
+    zookeeper = MigrationZooKeeper(small_zookeeper().connect(), lambda: 1, way)  # /controller_epoch is 4.
+    await zookeeper.read_migration_state()
+    for epoch in kraft_epochs:
+        claimed = await zookeeper.claim(EMPTY.with_leader(3000, epoch))
+    expected = (4 + len(kraft_epochs), 0) if way.like_kafka else (kraft_epochs[-1] + 1, reports)
+    assert (claimed.zk_controller_epoch, len(told)) == expected
+
+
+async def test_a_start_without_zookeeper(way, told, autojump_clock):
+    port = small_zookeeper().connect()
+    port.first_connect = lambda: trio.sleep_until(30)
+    session = ZooKeeperSession(ControllerConfig(zookeeper_connect="zk:2181"), port, way)
+    if way.like_kafka:
+        with pytest.raises(ReproducedError):
+            await session.connect(None)
+    else:
+        await session.connect(None)
+        assert told == ["start-without-zookeeper"]
+
+
+async def test_a_dead_broker_before_the_copy_and_a_fenced_leader_after_it(way, told, nursery, autojump_clock):
+    async with migrating_controller(small_zookeeper().connect(), register_controller=False) as c:
+        await c.write(RegisterBrokerRecord(broker_id=0, fenced=True), RegisterBrokerRecord(broker_id=2, fenced=False))
+        for session in SessionStarted(0, fenced=True), SessionStarted(2, fenced=False):
+            await c.writer.write(lambda _, s=session: ControllerResult(None, session=s), runs_in_premigration=True)
+        nursery.start_soon(run_maintenance, c.writer, ControllerConfig(zookeeper_metadata_migration_enable=True), way)
+        await trio.sleep(20)
+        assert c.image.brokers[2].fenced is not way.like_kafka
+
+        await c.write(*topic(5, "t"), ZkMigrationStateRecord(zk_migration_state=ZkMigrationState.MIGRATION))
+        await trio.sleep(5)
+        assert c.image.brokers[2].fenced
+        leader = c.image.topics_by_name["t"].partitions[0].leader
+        assert (leader == 0, told) == ((True, []) if way.like_kafka else (False, ["silent-leader"]))
+
+
+def test_a_change_during_the_sync_is_reported_in_both_modes(way, told):
+    harness = driver_at("SYNC_KRAFT_TO_ZK", way)
+    harness.create_topic("meanwhile")
+    harness.done()
+    assert told == ["changes-during-sync"]
+
+
+@pytest.mark.parametrize("is_applied", [False, True])
+async def test_a_lost_response_is_reported_in_both_modes_if_the_write_was_applied(way, told, monkeypatch, is_applied):
+    async def lose_connection(ops):
+        monkeypatch.undo()
+        if is_applied:
+            await port.multi(ops)
+        raise ConnectionLossError("lost")
+
+    port = small_zookeeper().connect()
+    zookeeper = MigrationZooKeeper(port, lambda: 1, way)
+    state = await zookeeper.claim((await zookeeper.read_migration_state()).with_leader(3000, 1))
+    monkeypatch.setattr(port, "multi", lose_connection)
+    with pytest.raises(ConnectionLossError):
+        await zookeeper.write([], state, store=True)
+    await zookeeper.learn_version(state)
+    assert told == (["interrupted-write"] if is_applied else [])
+
+
+async def test_a_topic_that_is_deleted_and_created_in_one_commit_is_reported(autojump_clock):
+    async with migrating_controller(small_zookeeper().connect()) as c:
+        await c.register_brokers(0, 1)
+        await c.until_written()
+        await c.write(RemoveTopicRecord(topic_id=c.image.topics_by_name["orders"].id), *topic(9, "orders"))
+        assert [event["problem"] for event in c.events if "problem" in event] == ["merged-changes"]
+
+
+REMOVE_A = RemoveUserScramCredentialRecord(name="a", mechanism=1)
+REMOVE_T = RemoveTopicRecord(topic_id=topic_id(5))
+
+
+@pytest.mark.parametrize(
+    ("snapshot", "log", "is_at_risk"),
+    [
+        ([], [scram("a"), scram("b"), REMOVE_A], True),
+        ([scram("a")], [scram("b"), REMOVE_A], True),
+        ([scram("b")], [scram("a"), scram("b"), scram("c"), REMOVE_A], False),
+        ([], [scram("a"), scram("b", mechanism=2), REMOVE_A], False),
+        (topic(5, "t"), [config(TOPIC, "t", "k", "v"), REMOVE_T], True),
+        ([*topic(5, "t"), config(TOPIC, "t", "k", "v")], [REMOVE_T], False),
+        ([], [scram("a"), *topic(5, "t"), REMOVE_T], False),
+    ],
+)
+def test_a_snapshot_protects_against_a_replayed_log(snapshot, log, is_at_risk):
+    image = MetadataImage()
+    for records in snapshot, log:
+        for record in records:
+            image.apply(record, image.offset + 1, 1)
+        delta = image.take_delta()
+    assert any(wrongly_replayed(image, delta)) is is_at_risk
+
+
+@pytest.mark.parametrize("key", ["like.kafka", "like_kafka", "pykraft.like.kafka"])
+def test_no_setting_turns_the_guards_off(key):
+    assert not ControllerConfig.from_properties({"node.id": "1", key: "true"}).like_kafka
+
+
+@pytest.mark.parametrize("arguments", [(), ("--like-kafka",)])
+def test_the_command_warns_at_its_start(tmp_path, arguments):
+    with Lab(tmp_path) as lab:
+        node = lab.pykraft(arguments=arguments)
+        node.stop()
+        assert node.process.has_logged("delete every topic") is bool(arguments)
