@@ -116,7 +116,7 @@ def test_a_secured_broker_migrates_once_the_fault_plan_is_gone(tmp_path, launche
 
         script.start(launcher, *enable, pykraft_opts=shlex.join(["--faults", str(plan)]))
         Script(broker, agent).start(launcher)
-        node.process.wait_log("to ZK_MIGRATION state", TIMEOUT_S)
+        node.process.wait_log("to BECOME_CONTROLLER state", TIMEOUT_S)
         script.wait("yammer/kafka.controller/MigratingZkBrokerCount", "1")
         node.stop()
         assert script.metrics()[MIGRATION_STATE] == ("Integer", PRE_MIGRATION)
