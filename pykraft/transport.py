@@ -6,17 +6,19 @@ and writes them.
 
 from __future__ import annotations
 
+import os
 import re
 import socket
+import ssl
 import struct
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+from typing import Any, Final, Self, TypeVar
 
 import msgspec
 import trio
 
-from pykraft.errors import PykraftError
+from pykraft.errors import PykraftError, root_causes
 from pykraft.gate import Gate, NoResponseError
 from pykraft.protocol.api import response_class
 from pykraft.protocol.errors import ErrorCode, ProtocolError
@@ -29,11 +31,7 @@ from pykraft.protocol.messages.sasl_handshake_request import SaslHandshakeReques
 from pykraft.protocol.messages.sasl_handshake_response import SaslHandshakeResponseData
 from pykraft.security.client import ClientSecurity, Messages
 from pykraft.security.settings import HandshakeError
-from pykraft.security.tls import connect_tls
-
-if TYPE_CHECKING:
-    import ssl
-
+from pykraft.security.tls import connect_tls, failure_reason
 
 FRAME_BYTES_MAX: Final = 100 * 1024 * 1024
 """Kafka's default of socket.request.max.bytes; no response may be larger either."""
@@ -194,6 +192,11 @@ class Connection:
         except NoResponseError as fault:
             await self._frames.break_off(fault)
             raise trio.BrokenResourceError(f"{self.peer}: {fault}") from fault
+        except trio.BrokenResourceError as error:
+            if isinstance(cause := error.__cause__, ssl.SSLError) and self._correlation_id == 1:
+                # With TLS 1.3, a client learns only from the first response that its certificate is rejected.
+                raise trio.BrokenResourceError(failure_reason(cause)) from cause
+            raise
         return _response(frame, request, version, self._correlation_id, response)
 
     async def _exchange(self, request: KafkaRequest) -> bytes:
@@ -305,7 +308,7 @@ async def open_stream(host: str, port: int, security: ClientSecurity | None = No
     """Open an authenticated stream to a listener. Raises OSError, also on a timeout."""
     try:
         with trio.fail_after(CONNECT_S_MAX):
-            stream = await trio.open_tcp_stream(host, port)
+            stream = await _open_tcp_stream(host, port)
             try:
                 return await secured(stream, host, security)
             except BaseException:
@@ -313,6 +316,18 @@ async def open_stream(host: str, port: int, security: ClientSecurity | None = No
                 raise
     except trio.TooSlowError:
         raise TimeoutError(f"no connection to {host}:{port} within {CONNECT_S_MAX:.0f} s") from None
+
+
+async def _open_tcp_stream(host: str, port: int) -> trio.SocketStream:
+    """trio's own error does not say whether the port refused the connection or the host has no route."""
+    try:
+        return await trio.open_tcp_stream(host, port)
+    except OSError as error:
+        if not isinstance(error.__cause__, ExceptionGroup):
+            raise
+        causes = root_causes(error.__cause__)
+        reasons = {os.strerror(cause.errno) for cause in causes if isinstance(cause, OSError) and cause.errno}
+        raise OSError(f"{error} ({', '.join(sorted(reasons))})") from error.__cause__
 
 
 async def secured(stream: trio.SocketStream, host: str, security: ClientSecurity | None) -> trio.abc.Stream:
@@ -337,6 +352,8 @@ async def log_in(connection: Connection, security: ClientSecurity, host: str, ad
     try:
         return await _log_in(connection, security, security.log_in(host, address))
     except (FrameError, ProtocolError, trio.BrokenResourceError) as error:
+        if isinstance(error.__cause__, ssl.SSLError):
+            raise HandshakeError(failure_reason(error.__cause__)) from error
         raise HandshakeError(
             f"{security.mechanism} authentication was cut off ({error}): does the listener use SASL?"
         ) from error

@@ -25,6 +25,14 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
+STRONGER_CERTIFICATE: Final = (
+    "have it issued again, signed with SHA-256 or better, and with RSA keys of at least 2048 bits in its whole chain"
+)
+_WEAKNESSES: Final = {
+    "EE_KEY_TOO_SMALL": "its key is too short",
+    "CA_KEY_TOO_SMALL": "the key of its CA is too short",
+    "CA_MD_TOO_WEAK": "it is signed with SHA-1 or MD5",
+}
 _JCEKS_MAGIC: Final = bytes.fromhex("cececece")
 _KEYS, _TRUSTED = "ssl.keystore", "ssl.truststore"
 _KEY, _CHAIN, _KEY_PASSWORD = "ssl.keystore.key", "ssl.keystore.certificate.chain", "ssl.key.password"
@@ -52,6 +60,10 @@ def load_own_certificate(context: ssl.SSLContext, settings: SecuritySettings) ->
                 context.load_cert_chain(chain_path, key_path, settings.get(_KEY_PASSWORD) if key.is_encrypted else "")
         except (OSError, ValueError) as error:
             reason = getattr(error, "reason", None) or "the key or a certificate is not readable"
+            if reason in _WEAKNESSES:
+                raise SecurityError(
+                    f"the certificate in {source} is too weak ({_WEAKNESSES[reason]}): {STRONGER_CERTIFICATE}"
+                ) from None
             raise SecurityError(
                 f"{source} cannot be used ({reason}): it needs one private key and the certificates for it, and the"
                 f" right {settings.key(_KEY_PASSWORD)} if the key is encrypted"

@@ -9,12 +9,15 @@ from typing import Any, Final, TypeAlias, cast
 
 import trio
 
+from pykraft.security.key_stores import STRONGER_CERTIFICATE
 from pykraft.security.settings import HandshakeAbandonedError, HandshakeError
 
 HANDSHAKE_S_MAX: Final = 10.0
 """How long a peer may take for its handshake."""
 TLS_HANDSHAKE: Final = 22
 """The first byte of a connection with TLS (RFC 8446, ContentType)."""
+_WEAK_CERTIFICATE_CODES: Final = (66, 67, 68)
+"""OpenSSL's X509_V_ERR_EE_KEY_TOO_SMALL, CA_KEY_TOO_SMALL and CA_MD_TOO_WEAK."""
 
 TlsStream: TypeAlias = "trio.SSLStream[trio.SocketStream]"
 
@@ -76,24 +79,27 @@ async def _shake_hands(stream: trio.SocketStream, context: ssl.SSLContext, host:
     except trio.BrokenResourceError as error:
         cause = error.__cause__
         has_reason = isinstance(cause, ssl.SSLError) and not isinstance(cause, ssl.SSLEOFError)
-        raise (HandshakeError if has_reason else HandshakeAbandonedError)(_cause(cause)) from error
+        raise (HandshakeError if has_reason else HandshakeAbandonedError)(failure_reason(cause)) from error
     return inside
 
 
-def _cause(error: BaseException | None) -> str:
+def failure_reason(error: BaseException | None, *, of_zookeeper: bool = False) -> str:
     """Why a handshake failed, and what to do."""
     reason = getattr(error, "reason", None) or ""
+    prefix = "zookeeper." if of_zookeeper else ""
     if isinstance(error, ssl.SSLCertVerificationError):
+        if error.verify_code in _WEAK_CERTIFICATE_CODES:
+            return f"the peer's certificate is too weak ({error.verify_message}): {STRONGER_CERTIFICATE}"
         return (
             f"the peer's certificate is rejected ({error.verify_message}): replace the certificate, or add its CA to"
-            " ssl.truststore"
+            f" {prefix}ssl.truststore"
         )
     if reason == "PEER_DID_NOT_RETURN_A_CERTIFICATE":
         return "the client has no certificate, and ssl.client.auth is required: give the client a keystore"
     if reason in ("UNSUPPORTED_PROTOCOL", "NO_SHARED_CIPHER", "TLSV1_ALERT_PROTOCOL_VERSION"):
         return (
-            f"the two sides have no TLS version or cipher suite in common ({reason}): see ssl.enabled.protocols and"
-            " ssl.cipher.suites"
+            f"the two sides have no TLS version or cipher suite in common ({reason}): see {prefix}ssl.enabled.protocols"
+            f" and {prefix}ssl.cipher.suites"
         )
     if "ALERT" in reason:
         return (
@@ -101,5 +107,6 @@ def _cause(error: BaseException | None) -> str:
             " certificate names this host, and that it has not expired"
         )
     if reason == "WRONG_VERSION_NUMBER":
-        return "the server does not use TLS: connect with security.protocol=PLAINTEXT"
+        setting = "zookeeper.ssl.client.enable=false" if of_zookeeper else "security.protocol=PLAINTEXT"
+        return f"the server does not use TLS: connect with {setting}"
     return f"the TLS handshake failed ({reason or error or 'the connection was closed'})"

@@ -125,10 +125,13 @@ def _restrict_suites(context: ssl.SSLContext, settings: SecuritySettings, versio
     shown, suites = settings.shown("ssl.cipher.suites"), settings.choices("ssl.cipher.suites")
     usable = set()
     if "TLSv1.3" in versions and any(name in _TLS13_SUITES for name in suites):
-        if missing := [name for name in _TLS13_SUITES if name not in suites]:
+        missing = [name for name in _TLS13_SUITES if name not in suites]
+        if missing and context.protocol == ssl.PROTOCOL_TLS_CLIENT:
+            _reject_after_handshake(context, missing, settings.key("ssl.cipher.suites"))
+        elif missing:
             raise SecurityError(
-                f"{shown}: pykraft uses OpenSSL through Python, which cannot disable single suites of TLSv1.3: add"
-                f" {' and '.join(missing)}, or set ssl.enabled.protocols=TLSv1.2"
+                f"{shown}: pykraft uses OpenSSL through Python, which cannot disable single suites of TLSv1.3 at a"
+                f" listener: add {' and '.join(missing)}, or list only suites of TLSv1.2"
             )
         usable.add("TLSv1.3")
     older = {name: _openssl_name(name, shown) for name in suites if name not in _TLS13_SUITES}
@@ -142,6 +145,28 @@ def _restrict_suites(context: ssl.SSLContext, settings: SecuritySettings, versio
     if usable.isdisjoint(versions):
         raise SecurityError(f"{shown}: OpenSSL has none of these suites for {' or '.join(versions)}")
     return [name for name in versions if name in usable]
+
+
+def _reject_after_handshake(context: ssl.SSLContext, unlisted: list[str], key: str) -> None:
+    """Fail each handshake that ends with an unlisted suite, before any data is sent. Python offers all of TLS 1.3."""
+
+    def check(connection: ssl.SSLObject | ssl.SSLSocket) -> None:
+        if (cipher := connection.cipher()) is not None and cipher[0] in unlisted:
+            problem = f"the server chose {cipher[0]}, which is not in {key}: add it there, or disable it at the server"
+            raise ssl.SSLError(ssl.SSL_ERROR_SSL, problem)
+
+    class CheckedObject(ssl.SSLObject):
+        def do_handshake(self) -> None:
+            super().do_handshake()
+            check(self)
+
+    class CheckedSocket(ssl.SSLSocket):
+        def do_handshake(self, block: bool = False) -> None:
+            super().do_handshake(block)
+            check(self)
+
+    context.sslobject_class = CheckedObject
+    context.sslsocket_class = CheckedSocket
 
 
 def _openssl_name(suite: str, shown: str) -> str:

@@ -37,6 +37,7 @@ from pykraft.zookeeper.errors import (
     ZooKeeperError,
 )
 from pykraft.zookeeper.kazoo_kerberos import use_kerberos
+from pykraft.zookeeper.kazoo_log import OutageLog
 from pykraft.zookeeper.kazoo_requests import ReadBatch, Request, single_read, translated
 from pykraft.zookeeper.ops import ensure_paths
 from pykraft.zookeeper.port import (
@@ -148,6 +149,7 @@ class KazooPort:
         self._config = config
         servers, root = parse_connect(config.connect)
         self._hosts = ",".join(map(str, servers))
+        self._outage = OutageLog(log, self._hosts)
         self._chroot = jute.Chroot("")
         self._wanted_chroot = root
         self._must_create_chroot = bool(root) and config.create_chroot
@@ -169,7 +171,9 @@ class KazooPort:
         """Run a kazoo client until cancelled, and replace it when it ends."""
         try:
             while True:
-                client = await trio.to_thread.run_sync(_new_client, self._hosts, self._config, self._on_login_failure)
+                client = await trio.to_thread.run_sync(
+                    _new_client, self._hosts, self._config, self._outage, self._on_login_failure
+                )
                 with self._lock:
                     self._client = client
                 self._note_granted_timeout(client._connection)
@@ -177,7 +181,7 @@ class KazooPort:
                 client.start_async()
                 thread: threading.Thread = client._connection._connection_routine
                 await trio.to_thread.run_sync(thread.join, abandon_on_cancel=True)
-                log.warning("ZooKeeper client for %s ended, starting another", self._hosts)
+                log.debug("ZooKeeper client for %s ended, starting another", self._hosts)
                 self._fail_outstanding(ConnectionLossError("the ZooKeeper client ended"))
                 await trio.to_thread.run_sync(_stop, client)
                 await trio.sleep(RESTART_INTERVAL_S)
@@ -204,10 +208,14 @@ class KazooPort:
         if scope.cancelled_caught:
             if self._login_failure is not None:
                 raise AuthError(self._login_failure)
-            state = self.session.status.state
+            if self._outage.tls_failure:
+                raise ConnectTimeoutError(
+                    f"no TLS connection to ZooKeeper at {self._hosts}: {self._outage.tls_failure}"
+                )
             raise ConnectTimeoutError(
                 f"no ZooKeeper at {self._hosts} within {self._config.connection_timeout_ms} ms "
-                f"(session {state.value}): check zookeeper.connect, and that ZooKeeper runs"
+                f"({self._outage.reason or 'no response'}): check zookeeper.connect, that ZooKeeper runs, and whether"
+                " that port needs zookeeper.ssl.client.enable"
             )
         self._chroot = jute.Chroot(self._wanted_chroot)
 
@@ -362,7 +370,8 @@ class KazooPort:
             self._in_flight.release()
             if connection is None:
                 self._connection_is_down()
-                raise NotConnectedError(f"no connection to ZooKeeper at {self._hosts}: nothing was sent")
+                reason = self._outage.tls_failure or self._outage.reason or "it was lost"
+                raise NotConnectedError(f"no connection to ZooKeeper at {self._hosts} ({reason}): nothing was sent")
             raise NotConnectedError("an earlier transaction was lost, so this transaction was not sent")
         return request
 
@@ -424,6 +433,8 @@ class KazooPort:
 
     def _update_session(self, state: SessionState) -> None:
         """As in Kafka, rejected credentials fail the first connection, whether or not a request was in flight."""
+        if state is SessionState.EXPIRED and self.session.status.state is SessionState.SUSPENDED:
+            log.warning("The session with ZooKeeper at %s has expired", self._hosts)
         self.session.update(state)
         if state is SessionState.AUTH_FAILED:
             rejection = f"ZooKeeper at {self._hosts} rejected pykraft's credentials: check the JAAS file"
@@ -440,7 +451,7 @@ class KazooPort:
                 await trio.to_thread.run_sync(_stop, client, self._is_abandoned, abandon_on_cancel=True)
 
 
-def _new_client(hosts: str, config: ZooKeeperConfig, on_login_failure: Callable[[str], None]) -> Any:
+def _new_client(hosts: str, config: ZooKeeperConfig, outage: OutageLog, on_login_failure: Callable[[str], None]) -> Any:
     """A kazoo client, not yet started."""
     # kazoo waits the session timeout divided by the number of hosts for the answer to a connection attempt.
     # A ZooKeeper 3.8 that is just starting may accept one and never answer it (a null pointer in its removeCnxn).
@@ -456,8 +467,9 @@ def _new_client(hosts: str, config: ZooKeeperConfig, on_login_failure: Callable[
         auth_data=set(config.credentials),
         sasl_options={"mechanism": "DIGEST-MD5", **login._asdict()} if isinstance(login, ZooKeeperLogin) else None,
         connection_retry=retry,
-        logger=log.getChild("kazoo"),
+        logger=outage,
     )
+    outage.watch(client._connection)
     if isinstance(login, ZooKeeperKerberos):
         use_kerberos(client._connection, login, on_login_failure)
     elif login is not None:

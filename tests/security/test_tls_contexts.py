@@ -6,14 +6,15 @@ from random import Random
 
 import pytest
 from cryptography import x509
-from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import rsa
 
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.security import jks, key_stores
 from pykraft.security.settings import SecurityError, SecurityProtocol, SecuritySettings
 from pykraft.security.tls_contexts import check_rotation, client_context, server_context
 from pykraft.security.zookeeper import ZooKeeperSecurity
-from tests.security.certificates import HOST, KEY_PASSWORD, STORE_PASSWORD, STORES, authority, key_file
+from tests.security.certificates import HOST, KEY_PASSWORD, LONG_AGO, STORE_PASSWORD, STORES, authority, key_file
 
 JKS = {
     "ssl.keystore.location": STORES / "node.jks",
@@ -184,3 +185,23 @@ def test_names_that_a_rotation_must_keep(tmp_path):
         check_rotation(view({"ssl.allow.san.changes": "false"}), more, fewer)
     with pytest.raises(SecurityError, match="another distinguished name"):
         check_rotation(view({"ssl.allow.dn.changes": "false"}), fewer, more)
+
+
+def test_a_client_with_two_suites_of_tls13_accepts_only_those():
+    hardened = JKS | {"ssl.cipher.suites": "TLS_AES_256_GCM_SHA384,TLS_CHACHA20_POLY1305_SHA256"}
+    assert handshake(JKS, hardened).cipher()[0] == "TLS_AES_256_GCM_SHA384"
+    with pytest.raises(ssl.SSLError, match="chose TLS_AES_256_GCM_SHA384"):
+        handshake(JKS, JKS | {"ssl.cipher.suites": "TLS_AES_128_GCM_SHA256,TLS_CHACHA20_POLY1305_SHA256"})
+
+
+def test_a_weak_certificate_is_called_that(tmp_path):
+    key = rsa.generate_private_key(65537, 1024)
+    name = x509.Name.from_rfc4514_string("CN=weak")
+    certificate = x509.CertificateBuilder(name, name, key.public_key(), 1, LONG_AGO, LONG_AGO).sign(
+        key, hashes.SHA256()
+    )
+    pem = serialization.Encoding.PEM
+    private = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+    (tmp_path / "weak.pem").write_bytes(private + certificate.public_bytes(pem))
+    with pytest.raises(SecurityError, match="too weak"):
+        client_context(view({"ssl.keystore.type": "PEM", "ssl.keystore.location": tmp_path / "weak.pem"}))

@@ -17,7 +17,7 @@ class StubServer:
 
     The first `refusals` connections that authenticate are refused. Of all multis, each with one check, the first
     `multis_answered` get an answer; the next one closes the connection. `asked` counts requests by type,
-    `multis_seen` the multis on each connection.
+    `multis_seen` the multis on each connection. The next `hang_ups` connections are closed without a session.
     """
 
     def __init__(self, data: dict[str, bytes], *, refusals: int = 0, multis_answered: int = 0) -> None:
@@ -26,6 +26,7 @@ class StubServer:
         self.multis_answered = multis_answered
         self.multis_seen: list[int] = []
         self.asked: Counter[int] = Counter()
+        self.hang_ups = 0
         self.port = 0
 
     @property
@@ -42,6 +43,9 @@ class StubServer:
     async def _talk(self, stream: trio.SocketStream) -> None:
         frames = _Frames(stream)
         if await frames.read() is None:
+            return
+        if self.hang_ups:
+            self.hang_ups -= 1
             return
         await frames.write(CONNECT_ANSWER)
         self.multis_seen.append(0)
