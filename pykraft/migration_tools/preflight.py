@@ -20,6 +20,7 @@ from pykraft.migration.client_entities import SCRAM_CODES
 from pykraft.migration.passwords import password_encoder
 from pykraft.migration.preconditions import ASSIGN_TOPIC_IDS, RESTORE_TOPIC_ID, some
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords, is_password_config
+from pykraft.migration_tools.broker_rights import is_cluster_resource
 from pykraft.migration_tools.effective_config import LiveSettings
 from pykraft.migration_tools.findings import Finding, blocker, warning
 from pykraft.migration_tools.preflight_copy import Fate, copy_failures, fate, left_behind
@@ -29,6 +30,7 @@ from pykraft.protocol.metadata_topic import METADATA_TOPIC
 from pykraft.protocol.uuids import ZERO_UUID, uuid_from_text
 from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity
 from pykraft.zookeeper import paths
+from pykraft.zookeeper.acl_znodes import AclEntry
 from pykraft.zookeeper.acls import PERM_CREATE, PERM_DELETE, PERM_WRITE, ZkAcls
 from pykraft.zookeeper.dump import TreeDump, subtrees
 from pykraft.zookeeper.errors import ZkCode
@@ -73,7 +75,8 @@ class SurveyedCluster(msgspec.Struct, kw_only=True):
     count of each topic, `min_isr` the min.insync.replicas of each topic, with the brokers' default under the key "".
     `broker_configs` has the dynamic configs of each broker id as they are stored, and the default under "".
     `client_entities` has the keys in each znode of a user, client or address. The caller adds `granted_ms`, as in
-    `LiveSettings`, and the oldest release among the running controllers."""
+    `LiveSettings`, and the oldest release among the running controllers, and the controllers' `certificates` by file
+    name. `cluster_acls` is None if ZooKeeper was not read."""
 
     brokers: dict[int, BrokerRegistration] = {}
     has_acls: bool = False
@@ -91,6 +94,8 @@ class SurveyedCluster(msgspec.Struct, kw_only=True):
     is_migrated: bool = False
     granted_ms: Mapping[int, int] = {}
     controllers_release: Release | None = None
+    cluster_acls: list[AclEntry] | None = None
+    certificates: Mapping[str, bytes] = {}
 
     @property
     def live(self) -> LiveSettings:
@@ -131,6 +136,7 @@ def check_zookeeper(
         *_znode_errors("broken-znode", broken),
         *_znode_errors("copy-fails", failures),
         *unchecked,
+        *_readable_secrets(facts.secrets),
         *_cluster(tree, values),
         *_controller(tree, values),
         *_topics(values, facts.brokers),
@@ -160,6 +166,18 @@ def _passwords(controller: Mapping[str, str] | None, secrets: list[str]) -> tupl
             " the controllers: a secret that cannot be decoded stops the copy",
         )
     ]
+
+
+def _readable_secrets(secrets: list[str]) -> Iterator[Finding]:
+    if secrets:
+        yield warning(
+            "secrets-in-log",
+            sorted({secret.partition(": ")[0] for secret in secrets}),
+            "has encrypted configs, which KRaft stores as plain text in __cluster_metadata-0 on every controller and"
+            " every broker",
+            "replace the values by placeholders of a config provider before the migration, or close the log"
+            " directories of all nodes to other users (chmod 700)",
+        )
 
 
 def stalled_topics(facts: SurveyedCluster, static_min_isr: int) -> Iterator[Finding]:
@@ -210,6 +228,9 @@ def _facts(values: Mapping[str, object]) -> SurveyedCluster:
                 facts.unclean_topics.append(path.rpartition("/")[2])
         elif isinstance(value, TopicAssignment) and value.partitions:
             facts.replicas[path.rpartition("/")[2]] = min(map(len, value.partitions.values()))
+    facts.cluster_acls = [
+        acl for path, acls in values.items() if isinstance(acls, list) and is_cluster_resource(path) for acl in acls
+    ]
     facts.has_producer_ids = values.get(paths.PRODUCER_ID_BLOCK) is not None
     facts.cluster_id = str(values.get(paths.CLUSTER_ID, ""))
     migration = values.get(paths.MIGRATION)
@@ -311,8 +332,8 @@ def _controller(tree: TreeDump, values: Mapping[str, object]) -> Iterator[Findin
             paths.CONTROLLER,
             f"is held by KRaft controller {controller.broker_id} (epoch {controller.kraft_controller_epoch}): a"
             " migration is in progress, or was only partly rolled back",
-            "see `pykraft migration status`; to roll back, stop the controllers, then delete /controller and"
-            " /migration",
+            "see `pykraft migration status`; to roll back, run `pykraft migration rollback`. Do not delete the znode"
+            " while a controller runs, a broker is in KRaft mode, or ZooKeeper lacks changes",
         )
     if done and isinstance(migration, Migration):
         yield blocker(

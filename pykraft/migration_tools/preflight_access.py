@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig
 from pykraft.config.listeners import SecurityProtocol
+from pykraft.migration_tools.broker_rights import has_cluster_action, principal_at
 from pykraft.migration_tools.findings import Finding, blocker, warning
 from pykraft.migration_tools.logins import (
     ANONYMOUS,
@@ -23,6 +24,7 @@ from pykraft.migration_tools.logins import (
     Connection,
     super_users,
 )
+from pykraft.migration_tools.preflight import SurveyedCluster
 from pykraft.migration_tools.setting_readers import (
     AUTHORIZER,
     PRINCIPAL_BUILDER,
@@ -30,9 +32,11 @@ from pykraft.migration_tools.setting_readers import (
     SUPER_USERS,
     plugin_keys,
 )
+from pykraft.zookeeper.acl_znodes import AclEntry
 
 CLIENT: Final = "command_config"
 """The subject of findings about pykraft's own connections: the key of a plan that names their settings."""
+_UNKNOWN_PRINCIPAL: Final = "a principal that the files do not tell"
 
 
 class _Problem(NamedTuple):
@@ -46,7 +50,10 @@ class _Problem(NamedTuple):
 
 
 def check_access(
-    brokers: Mapping[str, KafkaConfig], controllers: Mapping[str, KafkaConfig], client: KafkaConfig | None = None
+    brokers: Mapping[str, KafkaConfig],
+    controllers: Mapping[str, KafkaConfig],
+    client: KafkaConfig | None,
+    facts: SurveyedCluster,
 ) -> list[Finding]:
     """Return the findings about the connections between these files. `client` has pykraft's own settings."""
     subjects: dict[_Problem, dict[str, None]] = {}
@@ -65,6 +72,7 @@ def check_access(
             add(CLIENT, _client_to_controller(client, controller))
         for broker in brokers.values():
             add(name, _controller_to_broker(controller, broker))
+            add(name, _rights_at_broker(controller, broker, facts.certificates.get(name), facts.cluster_acls))
             add(name, _further_super_users(controller, broker))
             add(name, _principal_builders(controller, broker))
     return [
@@ -173,7 +181,7 @@ def _to_controller(own: Connection, server: Connection) -> Iterator[_Problem]:
             "give the controller listener SASL or TLS client authentication and make that principal a super user;"
             f" with {ANONYMOUS} in {SUPER_USERS}, whoever reaches the controllers administers the cluster"
         )
-    who = principal or "a principal that the files do not tell"
+    who = principal or _UNKNOWN_PRINCIPAL
     if is_certain:
         yield _Problem(blocker, "cluster-action", f"is {who} at the controllers, without ClusterAction", remedy, who)
     else:
@@ -208,14 +216,33 @@ def _controller_to_broker(controller: KafkaConfig, broker: KafkaConfig) -> Itera
     if server.jaas_key not in broker:  # Otherwise a missing login is reported with the settings to carry over.
         yield from _no_login(own, has_jaas_file=True)
     yield from _handshake(own, server, "brokers")
-    principal = server.principal_of(own)
-    if broker.is_set(AUTHORIZER) and principal not in (None, server.principal_of(server), *super_users(broker)):
-        yield _Problem(
-            blocker,
-            "cluster-action-at-brokers",
-            f"is {principal} at the brokers, which is neither their own principal nor one of their {SUPER_USERS}",
-            "use the brokers' login, or accept this finding if an ACL gives that principal ClusterAction",
-        )
+
+
+def _rights_at_broker(
+    controller: KafkaConfig, broker: KafkaConfig, certificate: bytes | None, acls: list[AclEntry] | None
+) -> Iterator[_Problem]:
+    if broker.process_roles:
+        return
+    try:
+        own = Connection.to_brokers(controller)
+        server = Connection.to_brokers(broker)
+        if (own.listener, own.protocol) != (server.listener, server.protocol):
+            return
+        principal = principal_at(server, own, certificate)
+        is_allowed = has_cluster_action(server, principal, acls)
+    except ConfigError:  # A value comes from a config provider.
+        principal = None
+        is_allowed = None if AUTHORIZER in broker else True
+    remedy = (
+        f"before the migration, add the controller's principal to {SUPER_USERS} of every broker, or allow it"
+        " ClusterAction on the cluster with kafka-acls. Otherwise the brokers reject the controller once it takes over"
+    )
+    if is_allowed is False:
+        problem = f"is {principal} at the brokers, which deny it ClusterAction"
+        yield _Problem(blocker, "cluster-action-at-brokers", problem, remedy)
+    elif is_allowed is None:
+        problem = f"is {principal or _UNKNOWN_PRINCIPAL} at the brokers, and may lack ClusterAction there"
+        yield _Problem(warning, "cluster-action-at-brokers", problem, f"unless it has that right: {remedy}", "unknown")
 
 
 def _further_super_users(controller: KafkaConfig, broker: KafkaConfig) -> Iterator[_Problem]:

@@ -590,7 +590,7 @@ def _together(
             yield finding
     yield from check_plugins(controllers)
     yield from check_dynamic_configs(layers, facts.live)
-    yield from check_access(brokers, controllers, client)
+    yield from check_access(brokers, controllers, client, facts)
     versions = _each(brokers, lambda config: config.get(IBP) or None)
     if in_zookeeper_mode or not brokers:
         levels = [

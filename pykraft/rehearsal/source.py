@@ -16,6 +16,7 @@ from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import Properties
 from pykraft.controller.secrets import HIDDEN
 from pykraft.migration_tools import zk_survey
+from pykraft.migration_tools.controller_certificates import stored_certificates
 from pykraft.migration_tools.findings import Acceptances, Finding, warning
 from pykraft.migration_tools.orchestrator import znodes
 from pykraft.migration_tools.orchestrator.cluster import zookeeper_security
@@ -78,6 +79,7 @@ def load_source(plan: Plan, directory: Path, survey: Survey) -> Source:
 def _check(files: ClusterFiles, plan: Plan, directory: Path, survey: Survey) -> list[Finding]:
     controller = parse(files.text_for(min(plan.controllers.hosts), Mode.MIGRATION))
     found, facts = check_zookeeper(survey, None if controller.known.get(SECRET) == HIDDEN else controller)
+    facts.certificates = stored_certificates(files.in_migration_mode())
     path = plan.command_config
     client = None if path is None else KafkaConfig.of_other_machine(Properties.read(directory / path))
     return found + files.findings(facts, client)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from itertools import islice
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from pykraft.config.java_regex import JavaRegexError, compile_java, find_all
@@ -61,20 +62,30 @@ def _rule(pattern: str, replacement: str, letters: str) -> Rule:
             f"{RULES_KEY}: {pattern!r} is not a regular expression that pykraft can apply as Java does: {error}"
         ) from None
     try:
-        pieces = _pieces(_escape_missing_groups(replacement, compiled.groups), compiled)
+        substitute = substitution(compiled, _escape_missing_groups(replacement, compiled.groups))
     except JavaRegexError as error:
         raise SecurityError(f"{RULES_KEY}: the replacement {replacement!r} {error}") from None
 
     def apply(name: str) -> str | None:
         if compiled.fullmatch(name) is None:
             return None
+        result = substitute(name)
+        return result.lower() if letters == "L" else result.upper() if letters == "U" else result
+
+    return apply
+
+
+def substitution(pattern: re.Pattern[str], replacement: str, count: int | None = None) -> Callable[[str], str]:
+    """Return a function that replaces all matches, or the first `count`, as Java does. Raises JavaRegexError."""
+    pieces = _pieces(replacement, pattern)
+
+    def apply(name: str) -> str:
         result, done = "", 0
-        for found in find_all(compiled, name):
+        for found in islice(find_all(pattern, name), count):
             result += name[done : found.start()]
             result += "".join(each if isinstance(each, str) else found[each] or "" for each in pieces)
             done = found.end()
-        result += name[done:]
-        return result.lower() if letters == "L" else result.upper() if letters == "U" else result
+        return result + name[done:]
 
     return apply
 

@@ -370,3 +370,11 @@ def test_c59_the_controller_needs_the_brokers_listener_and_its_security(
     if changes.keys() & SECURE.keys() and changes["inter.broker.listener.name"] == "SASL_PLAINTEXT":
         files |= {name: {**files[name], **SECURE} for name in ("b0", "b1", "b2")}
     assert codes(check_properties(files, facts(), CONNECT)) == ([] if code is None else [code])
+
+
+def test_encrypted_configs_get_one_warning_that_kraft_stores_them_in_the_clear() -> None:
+    tree = recorded()
+    for broker_id in (0, 1):
+        put(tree, f"/config/brokers/{broker_id}", SECRET)
+    found = [finding for finding in check_zookeeper(Survey(tree=tree))[0] if finding.code == "secrets-in-log"]
+    assert [finding.severity for finding in found] == [Severity.WARNING]

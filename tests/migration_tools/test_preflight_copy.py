@@ -65,11 +65,11 @@ async def test_secrets_are_decoded_with_the_controllers_secret_or_reported_as_un
     encrypted = EncryptingPasswordEncoder("old", Random(1)).encode("hunter2")
     znodes = {"/config/brokers/7": config(listener__name__a__ssl__keystore__password=encrypted)}
     provided = {"config.providers": "vault", "password.encoder.secret": "${vault:kafka:secret}"}
-    assert await found(znodes, {"password.encoder.secret": "old"}) == []
-    (wrong,) = await found(znodes, {"password.encoder.secret": "new"})
+    assert [finding.code for finding in await found(znodes, {"password.encoder.secret": "old"})] == ["secrets-in-log"]
+    wrong, _ = await found(znodes, {"password.encoder.secret": "new"})
     assert (wrong.id, wrong.severity) == ("copy-fails:/config/brokers/7", "blocker")
     for controller in (None, KafkaConfig.of_other_machine(provided)):
-        (unknown,) = await found(znodes, controller)
+        unknown, _ = await found(znodes, controller)
         assert (unknown.id, unknown.severity) == ("secrets-not-checked:/config/brokers/7", "warning")
         assert "cannot tell" in unknown.problem
 

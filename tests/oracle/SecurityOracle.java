@@ -27,6 +27,8 @@ import org.apache.kafka.common.config.AbstractConfig;
 import org.apache.kafka.common.config.ConfigDef;
 import org.apache.kafka.common.config.types.Password;
 import org.apache.kafka.common.security.JaasContext;
+import org.apache.kafka.common.security.kerberos.KerberosName;
+import org.apache.kafka.common.security.kerberos.KerberosShortNamer;
 import org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler;
 import org.apache.kafka.common.security.oauthbearer.internals.OAuthBearerSaslServer;
 import org.apache.kafka.common.security.scram.ScramCredential;
@@ -84,6 +86,8 @@ public class SecurityOracle {
                 }
             }
             case "map" -> out.add(SslPrincipalMapper.fromRules(a.get(0)).getName(a.get(1)));
+            case "kerberos" -> out.add(KerberosShortNamer.fromUnparsedRules(a.get(1), a.subList(2, a.size()))
+                .shortName(KerberosName.parse(a.get(0))));
             case "stores" -> stores(a, out);
             case "bearer" -> {
                 Map<String, ?> configs = new AbstractConfig(kafka.server.KafkaConfig.configDef(), pairs(a), false)

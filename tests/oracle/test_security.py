@@ -1,7 +1,7 @@
 """JAAS, regular expressions, key stores, tokens and SCRAM mean to pykraft what they mean to Java and Kafka."""
 
 import subprocess
-from itertools import product
+from itertools import permutations, product
 from pathlib import Path
 from random import Random
 
@@ -13,6 +13,7 @@ from pykraft.config.kafka_config import KafkaConfig
 from pykraft.lab import jars
 from pykraft.security import support
 from pykraft.security.jaas import expand_properties, parse_jaas, parse_jaas_file
+from pykraft.security.kerberos_rules import short_name
 from pykraft.security.key_stores import own_keys, trusted_certificates
 from pykraft.security.principals import principal_rules
 from pykraft.security.scram import HASHES, scram_client
@@ -234,3 +235,21 @@ def test_the_expected_outcomes_of_scram_are_kafkas(java):
     for variation, is_accepted in scram_peers.VARIATIONS:
         java("scram", "SCRAM-SHA-256", "ann", "tulip", "salt")
         assert scram_peers.exchange(send, "SCRAM-SHA-256", "tulip", **variation) == is_accepted, variation
+
+
+def test_kerberos_rules(java):
+    rules = [
+        "DEFAULT",
+        "RULE:[2:$2]",
+        "RULE:[2:$3]",
+        "RULE:[2:$1@$0]",
+        "RULE:[1:$1]/U",
+        "RULE:[1:$1](app-.*)s/app-//",
+        "RULE:[2:$1@$0](kafka@HOME)s/.*/broker/",
+        "RULE:[2:$1@$0](.*@AWAY)s/.*/broker/g",
+        r"RULE:[2:$1-$2](.*)s/(\w+)-(\w+).*/$2_$1//L",
+    ]
+    principals = ["kafka/C1.example@HOME", "kafka/c1@AWAY", "app-app-shop@HOME", "admin@AWAY"]
+    for principal, chosen in product(principals, permutations(rules, 2)):
+        [expected] = java("kerberos", principal, "HOME", *chosen) or [None]
+        assert short_name(principal, chosen, "HOME") == expected, (principal, chosen)

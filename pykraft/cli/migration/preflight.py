@@ -14,8 +14,9 @@ from pykraft.cli.cluster_common import zookeeper, zookeeper_option, zookeeper_se
 from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, in_trio, json_option
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import Properties
+from pykraft.migration_tools.controller_certificates import stored_certificates
 from pykraft.migration_tools.findings import Acceptances, Finding, Severity
-from pykraft.migration_tools.preflight import check_zookeeper
+from pykraft.migration_tools.preflight import SurveyedCluster, check_zookeeper
 from pykraft.migration_tools.preflight_properties import check_properties
 from pykraft.migration_tools.zk_survey import granted_sessions, survey
 
@@ -49,13 +50,14 @@ async def _preflight(options: argparse.Namespace) -> int:
         raise UsageError("nothing to check: give --zookeeper, --properties, or both")
     files = {str(path): Properties.read(path) for path in options.properties}
     findings: list[Finding] = []
-    facts = None
+    facts = SurveyedCluster()
     if options.zookeeper is not None:
         async with zookeeper(options) as port:
             found = await survey(port, zookeeper_security(options))
             granted_ms = await granted_sessions(port, files.values())
         findings, facts = check_zookeeper(found, _controller(files.values()))
         facts.granted_ms = granted_ms
+    facts.certificates = stored_certificates({name: KafkaConfig.of_other_machine(file) for name, file in files.items()})
     accepted = Acceptances(options.accept)
     findings = accepted.apply(findings + check_properties(files, facts, options.zookeeper)) + accepted.unmatched()
     counts = Counter(finding.severity for finding in findings)

@@ -115,10 +115,7 @@ class ClusterFiles:
                 found.append(blocker("not-rewritable", name, problem, "write the value itself into the file"))
         if found:
             return found
-        migrating = {
-            self._name(node_id): parse(self._nodes[node_id].text if self._is_started(node_id) else each[Mode.MIGRATION])
-            for node_id, each in texts.items()
-        }
+        migrating = self.in_migration_mode()
         found += check_properties(migrating, facts, self._plan.zookeeper, client or KafkaConfig.of({}))
         controllers = {name: migrating[name] for name in map(self._name, self._ids(Kind.CONTROLLER))}
         in_kraft = {self._name(node_id): parse(texts[node_id][Mode.KRAFT]) for node_id in self._ids(Kind.BROKER)}
@@ -126,6 +123,20 @@ class ClusterFiles:
         later += [*self._wrong_files(facts), *self._format_command(facts), *self._pykraft_controller(controllers)]
         seen = {(finding.code, finding.problem) for finding in found}
         return found + [finding for finding in later if (finding.code, finding.problem) not in seen]
+
+    def in_migration_mode(self) -> dict[str, KafkaConfig]:
+        """Return the settings that the nodes have at the copy, by file name, except those that cannot be written."""
+        found = {}
+        for node_id, node in self._nodes.items():
+            with suppress(SettingsError):
+                text = node.text if self._is_started(node_id) else self.text_for(node_id, Mode.MIGRATION)
+                found[self._name(node_id)] = parse(text)
+        return found
+
+    def running_controllers(self) -> dict[str, KafkaConfig]:
+        """Return the settings of the controllers that run, by file name."""
+        running = filter(self._runs.get, self._ids(Kind.CONTROLLER))
+        return {self._name(node_id): parse(self._nodes[node_id].text) for node_id in running}
 
     def restart_findings(self) -> list[Finding]:
         """Check the dynamic configs of the brokers that have yet to restart in KRaft mode. They change at any time."""

@@ -100,6 +100,14 @@ def controller_files(
         node_id: _text({"This controller": _identity(quorum, node_id, listener) | {PROTOCOL_MAP: protocols}, **shared})
         for node_id in quorum.addresses
     }
+    per_host = [key for key in security if theirs.prefix + key.removeprefix(own.prefix) in settings.differing]
+    if needs_own_user:
+        per_host = [key for key in per_host if key != own.jaas_key]
+    if per_host:
+        notes.append(
+            f"The controller listener has the values of {next(iter(brokers))} too, in {', '.join(per_host)}: give each"
+            " controller, and pykraft's client file, an identity of its own."
+        )
     if own.protocol.has_tls:
         notes.append("The controllers and pykraft use the brokers' store paths: put stores there, or edit the paths.")
     if own.protocol.has_sasl and own.jaas_key not in own.config:

@@ -7,9 +7,11 @@ from random import Random
 import msgspec
 import pytest
 
+from pykraft.common.address import HostPort
 from pykraft.config.properties import Properties
 from pykraft.migration_tools.findings import finding_id
 from pykraft.migration_tools.orchestrator.cluster_files import ClusterFiles
+from pykraft.migration_tools.orchestrator.controller_files import Quorum, controller_files
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, NodeProperties, differences, parse
 from tests.migration_tools.orchestrator.generated_clusters import (
     ACL_AUTHORIZER,
@@ -22,6 +24,7 @@ from tests.migration_tools.orchestrator.generated_clusters import (
     generate,
     planned,
 )
+from tests.security.kdc import with_keytab
 
 BROKER = f"zookeeper.connect={ZOOKEEPER}\ninter.broker.protocol.version=3.9\nlisteners=PLAINTEXT://b{{id}}:9092\n"
 CONTROLLER = f"""\
@@ -253,3 +256,13 @@ def test_a_rollback_restores_the_bytes_and_keeps_edits():
                 assert node.text == originals[node_id], seed
                 restored += 1
     assert restored > 60
+
+
+def test_the_notes_name_every_key_with_the_principal_of_one_broker():
+    lines = SASL_BROKER.replace(PLAIN, with_keytab("kafka/b{id}@EXAMPLE", "keytab"))
+    texts = brokers(lines.replace("=PLAIN\n", "=GSSAPI\n").replace(".plain.", ".gssapi."))
+    configs = {f"b{node_id}": parse(text) for node_id, text in texts.items()}
+    files = controller_files(configs, Quorum({3000: HostPort("c", 9093)}), ZOOKEEPER, PASSWORD)
+    borrowed = [key for key, value in Properties(files.texts[3000]).items() if "kafka/b1001" in value]
+    assert len(borrowed) == 2
+    assert all(key in " ".join(files.notes) for key in borrowed)
