@@ -17,9 +17,11 @@ from pykraft.migration.operations import ZkOperation
 from pykraft.migration.passwords import password_encoder
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration.znode_secrets import znode_text
-from pykraft.migration_tools.zk_survey import Compare, missing_operations
+from pykraft.migration_tools.zk_survey import Compare, missing_operations, overwritten_values
+from pykraft.zookeeper import paths
 from pykraft.zookeeper.dump import FORMAT, dump_tree, tree_to_json, typed_line
 from pykraft.zookeeper.errors import ZkCode
+from pykraft.zookeeper.ops import get_data
 from pykraft.zookeeper.port import Op
 from pykraft.zookeeper.settings import parse_path
 
@@ -117,20 +119,30 @@ async def run_diff(options: argparse.Namespace) -> int:
 
     async with zookeeper(options) as port:
         operations = await missing_operations(port, read, passwords, options.timeout)
+        held = await overwritten_values(port, operations)
+        if await get_data(port, paths.REASSIGN_PARTITIONS) is not None:
+            say(
+                f"{paths.REASSIGN_PARTITIONS} holds a reassignment that no KRaft controller reads, and that begins"
+                " after a rollback: to run it now, submit it with kafka-reassign-partitions and delete that znode"
+            )
     for operation in operations:
-        writes = [_write(op) for op in operation.ops]
+        writes = [_write(op, held.get(op.path)) for op in operation.ops]
         if options.json:
             _print_json({"type": operation.type.value, "subject": operation.subject, "writes": writes})
             continue
         print(one_line(f"{operation.type.value} {operation.subject}"))
         for write in writes:
             print(f"    {write['op']} {write['path']}" + (f"  {write['data']}" if write.get("data") else ""))
+            if "current" in write:
+                print(f"        ZooKeeper has  {one_line(str(write['current']))}")
     return CHECK_FAILED if operations else DONE
 
 
-def _write(op: Op) -> dict[str, object]:
+def _write(op: Op, current: str | None) -> dict[str, object]:
     data = getattr(op, "data", None)
     found: dict[str, object] = {"op": type(op).__name__, "path": op.path}
+    if current is not None:
+        found["current"] = current
     return found if data is None else found | {"data": znode_text(op.path, data)}
 
 

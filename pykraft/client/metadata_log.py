@@ -206,6 +206,8 @@ class LogReader:
         self._on_record = on_record
         self._image = MetadataImage()
         self.next_offset, self._epoch = 0, 0
+        self.epoch_start_offset = 0
+        """The first offset of the latest leader epoch, or the end of the snapshot if that is later."""
 
     async def read(self, node: NodeClient, facts: QuorumFacts) -> MetadataImage:
         """Return the image at the high watermark of `facts`; a later read may change it. Raises NodeRequestError."""
@@ -237,6 +239,8 @@ class LogReader:
     def _apply(self, data: bytes, high_watermark: int) -> None:
         for batch in iter_batches(whole_batches(data)):
             header = batch.header
+            if header.leader_epoch != self._epoch:
+                self.epoch_start_offset = header.base_offset
             for offset, value in enumerate(batch.values, header.base_offset):
                 if offset >= high_watermark or offset < self.next_offset:
                     continue
@@ -256,6 +260,7 @@ class LogReader:
             path = await save_snapshot(node, leader_epoch, end, Path(directory))
             self._image = replay_snapshot(iter_checkpoint(path), snapshot, self._on_record)
         self.next_offset, self._epoch = snapshot.end_offset, snapshot.epoch
+        self.epoch_start_offset = snapshot.end_offset
 
 
 async def read_image(node: NodeClient, facts: QuorumFacts, on_record: OnRecord) -> MetadataImage:

@@ -6,12 +6,21 @@ Source: docs/ops.html (kraft_zk_migration), KafkaConfig.scala (3.9).
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from typing import Final
 
 from pykraft.config.listeners import SecurityProtocol
 from pykraft.image.metadata_image import MetadataImage
 
 Steps = tuple[str, ...]
 """A line for each step; an indented line is a setting of the preceding step."""
+
+BEFORE_BROKER_RESTART: Final = "only if its partitions keep min.insync.replicas in-sync replicas without it"
+BEFORE_FAILOVER: Final = (
+    "Run `pykraft zk diff` before and after a restart of the active controller: its successor overwrites what other"
+    " programs wrote to ZooKeeper, and Kafka's controller can erase SCRAM credentials there"
+)
+"""The conditions of any advice to restart a broker, or the active controller during dual write."""
+_BETWEEN_RESTARTS: Final = "restart a broker only while no partition is under-replicated"
 
 
 def into_migration_mode(image: MetadataImage, voters: Iterable[int], brokers: Iterable[int], last: int | None) -> Steps:
@@ -26,6 +35,7 @@ def into_migration_mode(image: MetadataImage, voters: Iterable[int], brokers: It
         f"  listener.security.protocol.map=(its current value, or PLAINTEXT:PLAINTEXT),{name}:{protocol.name}",
         *([f"  the ssl.* and sasl.* settings with which a broker connects to {name}"] if protocol else []),
         f"  inter.broker.protocol.version={image.metadata_version.text}",
+        _BETWEEN_RESTARTS,
     )
 
 
@@ -39,6 +49,7 @@ def into_kraft_mode(brokers: Sequence[int]) -> Steps:
         "  authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer (if it has an authorizer)",
         "  without broker.id, zookeeper.*, inter.broker.protocol.version, control.plane.listener.name",
         "  with controller.quorum.voters, controller.listener.names and listener.security.protocol.map as they are",
+        f"{_BETWEEN_RESTARTS}, and the active controller logs no failed LeaderAndIsr or UpdateMetadata",
     )
 
 

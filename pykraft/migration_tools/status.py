@@ -18,6 +18,8 @@ from pykraft.image.model import NO_LEADER_CHANGE, ResourceType, ZkMigrationState
 from pykraft.migration import preconditions
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.migration_tools import next_steps
+from pykraft.migration_tools.leader_history import LeaderHistory
+from pykraft.migration_tools.links import Link
 from pykraft.protocol.message import Message
 from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
 from pykraft.protocol.records.client_quota_record import ClientQuotaRecord
@@ -115,7 +117,7 @@ class StatusFacts(msgspec.Struct, frozen=True, kw_only=True):
     """The input of a status. `voters` has each voter's lag in records; `unwritten` counts the records after the offset
     in `/migration` that are still to be written to ZooKeeper; `expected` are broker ids that the operator expects.
     `formatted` has the ids of each broker's log directories that were formatted for KRaft, and `maybe_formatted` the
-    brokers of which that is not known."""
+    brokers of which that is not known. `observers` are the brokers that fetch the log from the leader."""
 
     image: MetadataImage
     leader_id: int
@@ -126,6 +128,15 @@ class StatusFacts(msgspec.Struct, frozen=True, kw_only=True):
     lag_max: int = DUAL_WRITE_LAG_MAX
     formatted: Mapping[int, Sequence[str]] = {}
     maybe_formatted: Sequence[int] = ()
+    leader_epoch: int = -1
+    observers: frozenset[int] = frozenset()
+    history: LeaderHistory = msgspec.field(default_factory=LeaderHistory)
+
+
+def has_claimed_zookeeper(facts: StatusFacts) -> bool:
+    """Whether the active controller has written /controller since its election."""
+    holder = None if facts.zookeeper is None else facts.zookeeper.controller
+    return holder is not None and holder.is_kraft and (holder.kraft_controller_epoch or 0) >= facts.leader_epoch
 
 
 def is_written_to_zookeeper(record: Message) -> bool:
@@ -199,7 +210,7 @@ def _quorum(facts: StatusFacts) -> _Result:
     if not behind:
         return _done(f"controller {facts.leader_id} is the leader, voters {_listed(facts.voters)} have caught up")
     texts = ", ".join(f"{voter} is {lag} records behind" for voter, lag in sorted(behind.items()))
-    return _blocked(f"controller {texts}: start it, or check its log for fetch errors")
+    return _blocked(f"controller {texts}: start it, or {Link.CONTROLLER_TO_CONTROLLER.advice}")
 
 
 def _controllers(facts: StatusFacts) -> _Result:
@@ -330,14 +341,17 @@ def _dual_write(facts: StatusFacts) -> _Result:
     if holder is None or not holder.is_kraft:
         who = "nobody" if holder is None else f"ZooKeeper-mode broker {holder.broker_id}"
         return _blocked(
-            f"{who} is in /controller, not a KRaft controller: was the migration rolled back? If so start again with"
-            " /migration deleted and an empty data directory; otherwise check the leader's log"
+            f"{who} is in /controller, not a KRaft controller: was the migration rolled back? If so, and no broker"
+            " is in KRaft mode, stop the controllers and start again with /migration deleted and an empty data"
+            " directory; otherwise check the leader's log"
         )
     if stored is None or not stored.initial_migration_complete:
         return _blocked(
-            "/migration has no offset although the copy is committed: restart the active controller; after a rollback"
-            " start with an empty data directory"
+            "/migration has no offset although the copy is committed: if that lasts, restart the active controller, or"
+            f" after a completed rollback start with an empty data directory. {next_steps.BEFORE_FAILOVER}"
         )
+    if not has_claimed_zookeeper(facts):
+        return _waiting(f"controller {facts.leader_id} has not written /controller since its election")
     if facts.unwritten > facts.lag_max:
         return _blocked(
             f"ZooKeeper is {facts.unwritten} records behind (/migration is at offset {stored.kraft_metadata_offset},"

@@ -10,6 +10,7 @@ from pykraft.client.quorum import QuorumFacts, connected_to_leader
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration_tools.directory_history import DirectoryHistory
+from pykraft.migration_tools.leader_history import LeaderHistory
 from pykraft.migration_tools.past_registrations import whole_history
 from pykraft.migration_tools.status import DUAL_WRITE_LAG_MAX, StatusFacts, is_written_to_zookeeper
 from pykraft.migration_tools.zk_survey import zookeeper_facts
@@ -30,6 +31,7 @@ class LeadersLog:
         self._reader: LogReader | None = None
         self._for_zookeeper: list[int] = []
         self.directories = DirectoryHistory()
+        self.leaders = LeaderHistory()
 
     async def read(self) -> tuple[QuorumFacts, MetadataImage]:
         """Return the quorum's state and the committed image, which later reads update. Raises NodeRequestError."""
@@ -38,9 +40,11 @@ class LeadersLog:
             if reader is None or quorum.high_watermark < reader.next_offset:
                 self._for_zookeeper.clear()
                 self.directories = DirectoryHistory()
+                self.leaders = LeaderHistory()
                 reader = LogReader(self._remember)
             image = await reader.read(node, quorum)
         self._reader = reader
+        self.leaders.epoch_start_offset = reader.epoch_start_offset
         return quorum, image
 
     async def read_history(self, image: MetadataImage) -> None:
@@ -52,6 +56,7 @@ class LeadersLog:
 
     def _remember(self, record: Message, offset: int) -> None:
         self.directories.add(record, offset)
+        self.leaders.add(record, offset)
         if is_written_to_zookeeper(record):
             self._for_zookeeper.append(offset)
 
@@ -98,4 +103,7 @@ async def status_facts(
         lag_max=lag_max,
         formatted=log.directories.formatted(image),
         maybe_formatted=log.directories.unknown(image),
+        leader_epoch=quorum.leader_epoch,
+        observers=frozenset(quorum.observers),
+        history=log.leaders,
     )

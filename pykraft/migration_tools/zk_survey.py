@@ -18,6 +18,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords, ZkContents
 from pykraft.migration.zk_planner import ZkPlanner
+from pykraft.migration.znode_secrets import znode_text
 from pykraft.migration_tools.effective_config import ALL_BROKERS, requested_session_ms
 from pykraft.migration_tools.preflight import WRITTEN_PATHS, Survey
 from pykraft.migration_tools.status import ZooKeeperFacts
@@ -110,6 +111,17 @@ async def missing_operations(
         return await read(partial(_reconcile, await read_contents(port, passwords, strict=False), passwords))
 
     return await async_poll(compare, settle_s, until=lambda missing: not missing, interval_s=SETTLE_PAUSE_S)
+
+
+async def overwritten_values(port: ZooKeeperPort, operations: Iterable[ZkOperation]) -> dict[str, str]:
+    """Return the data, without secrets, of the znodes that these operations would change. Raises ZooKeeperError."""
+    wanted = [op.path for operation in operations for op in operation.ops]
+    results = await get_data_many(port, wanted) if wanted else []
+    return {
+        path: znode_text(path, result.data)
+        for path, result in zip(wanted, results, strict=True)
+        if isinstance(result, DataResult) and result.data
+    }
 
 
 def _reconcile(contents: ZkContents, passwords: PasswordEncoder, image: MetadataImage) -> list[ZkOperation]:

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from pykraft.common.polling import async_poll
 from pykraft.log.files import replace_file
+from pykraft.migration_tools.behaviour import baseline
 from pykraft.migration_tools.orchestrator import agents, node_files, runner
 from pykraft.migration_tools.orchestrator.agents import Agent, AgentsCluster, AgentsExecutor
 from pykraft.migration_tools.orchestrator.cluster import Connect, PlannedCluster
@@ -340,6 +341,8 @@ def test_no_state_znode_is_behind_its_partition_epoch_after_a_rollback(cluster: 
 def test_a_rollback_warns_if_the_log_was_out_of_reach(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
     assert trio.run(cluster.orchestrate, FORWARD[:2]) is Outcome.REACHED
     cluster.nodes.operate("stop", CONTROLLER)
+    assert trio.run(partial(cluster.orchestrate, ROLLBACK, timeout_s=0)) is Outcome.TIMED_OUT
+    cluster.nodes.plan = replace(cluster.nodes.plan, accept=("log-unreadable",))
     assert trio.run(cluster.orchestrate, ROLLBACK) is Outcome.REACHED
     assert "WARNING: the metadata log could not be read before the controllers stopped" in capsys.readouterr().out
 
@@ -498,7 +501,9 @@ def test_agents_repeat_a_restart_without_effect_and_raise_the_versions(
             )
         return result.outcome
 
+    assert baseline.ROOT in cluster.zookeeper.tree.nodes
     assert trio.run(roll_back) is Outcome.REACHED
+    assert baseline.ROOT not in cluster.zookeeper.tree.nodes
     assert (skipped, cluster.zookeeper.tree.nodes[STATE].version) == ([], 9)
     assert cluster.nodes.restarts[1] >= 2
 

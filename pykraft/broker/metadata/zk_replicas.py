@@ -15,7 +15,7 @@ from pykraft.protocol.messages.leader_and_isr_response import (
 )
 from pykraft.protocol.messages.stop_replica_request import StopReplicaRequestData
 from pykraft.protocol.messages.stop_replica_response import StopReplicaPartitionError, StopReplicaResponseData
-from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData
+from pykraft.protocol.messages.update_metadata_request import UpdateMetadataPartitionState, UpdateMetadataRequestData
 from pykraft.protocol.messages.update_metadata_response import UpdateMetadataResponseData
 from pykraft.protocol.uuids import Uuid
 
@@ -27,19 +27,24 @@ _TOPIC_IDS_FROM = 5
 class SimulatedReplicas:
     """Applies LeaderAndIsr, UpdateMetadata and StopReplica.
 
-    `partitions` has the latest state of each replica by (topic, partition), `leaders` the leader of every partition in
+    `partitions` has the latest state of each replica by (topic, partition), `metadata` the state of every partition in
     the cluster, and `live_brokers` the ids of the live brokers. `logs` has the topic id of each replica on the disk,
     which outlasts a restart. `revision` counts the requests. Without `rules`, every request is accepted.
     """
 
     def __init__(self, rules: ReplicaRules | None = None, logs: dict[PartitionName, Uuid] | None = None) -> None:
         self.partitions: dict[PartitionName, LeaderAndIsrPartitionState] = {}
-        self.leaders: dict[PartitionName, int] = {}
+        self.metadata: dict[PartitionName, UpdateMetadataPartitionState] = {}
         self.live_brokers: frozenset[int] = frozenset()
         self.logs = logs or {}
         self.revision = 0
         self.has_kraft_controller = False
         self._rules = rules
+
+    @property
+    def leaders(self) -> dict[PartitionName, int]:
+        """The leader of every partition in the cluster."""
+        return {key: state.leader for key, state in self.metadata.copy().items()}
 
     def apply(self, request: ControlRequest, version: int) -> Message:
         """Apply a request, and return the response of a healthy broker."""
@@ -63,14 +68,14 @@ class SimulatedReplicas:
     def _update_metadata(self, request: UpdateMetadataRequestData) -> UpdateMetadataResponseData:
         self.live_brokers = frozenset(broker.id for broker in request.live_brokers)
         if self._replaces_all(request):
-            self.leaders.clear()
+            self.metadata.clear()
         for topic in request.topic_states:
             for state in topic.partition_states:
                 key = topic.topic_name, state.partition_index
                 if state.leader == LEADER_DURING_DELETE:
-                    self.leaders.pop(key, None)
+                    self.metadata.pop(key, None)
                 else:
-                    self.leaders[key] = state.leader
+                    self.metadata[key] = state
         return UpdateMetadataResponseData()
 
     def _leader_and_isr(

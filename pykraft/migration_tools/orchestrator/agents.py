@@ -183,7 +183,9 @@ class AgentsExecutor(Executor):
             await trio.sleep(POLL_INTERVAL_S)
 
     async def clean_up(self) -> None:
-        """Keep the znodes: the agents still read their goal there."""
+        """Delete only the baseline: the agents still read their goal in the other znodes."""
+        with suppress(ZooKeeperError):  # The next migration replaces it.
+            await self._cluster.behaviour.forget(await self._cluster.connected())
 
 
 async def run_agent(cluster: AgentsCluster, own: ManagedNode, reporter: Reporter) -> None:
@@ -217,7 +219,13 @@ async def _follow_goal(
         nursery.start_soon(_cancel_when_changed, port, state, nursery.cancel_scope)
         # The operator approved the changes when setting the goal.
         runner = Runner(
-            cluster, executor, GOALS[state.goal], reporter=reporter, approver=approve_all, timeout_s=math.inf
+            cluster,
+            executor,
+            GOALS[state.goal],
+            reporter=reporter,
+            approver=approve_all,
+            timeout_s=math.inf,
+            may_stand_by=True,
         )
         try:
             result = await runner.run()

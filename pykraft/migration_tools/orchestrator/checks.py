@@ -1,8 +1,8 @@
-"""The checks of a migration that need the running controllers: their release, and their log against ZooKeeper."""
+"""The checks of a migration that need the running controllers: their release, certificates and log."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -15,17 +15,22 @@ from pykraft.migration.operations import ZkOperation, ZkOperationType
 from pykraft.migration.passwords import password_encoder
 from pykraft.migration.preconditions import has_metadata
 from pykraft.migration.zk_contents import PlainPasswords
+from pykraft.migration.znode_secrets import znode_text
 from pykraft.migration_tools import zk_survey as survey
+from pykraft.migration_tools.controller_certificates import presented_certificate, stored_certificates
 from pykraft.migration_tools.findings import Acceptances
+from pykraft.migration_tools.orchestrator.cluster_files import ClusterFiles
 from pykraft.migration_tools.orchestrator.gates import missing_id
 from pykraft.migration_tools.preflight_properties import other_version
 from pykraft.migration_tools.setting_readers import IBP, SECRET
 from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S, LeadersLog
 from pykraft.security.client import ClientSecurity
-from pykraft.zookeeper.port import ZooKeeperPort
+from pykraft.zookeeper.port import Create, SetData, ZooKeeperPort
 
 MISSING_SETTLE_S: Final = 10.0
 """How long ZooKeeper and the log are compared again while they differ: a write may be in flight."""
+VALUES_SHOWN_MAX: Final = 3
+VALUE_CHARACTERS_MAX: Final = 300
 
 
 async def missing_writes(
@@ -47,6 +52,24 @@ async def missing_writes(
     if SECRET in controller.unknown and others != missing:
         return others, [f"{SECRET} comes from a config provider: broker configs are not compared with ZooKeeper"]
     return missing, []
+
+
+async def both_values(port: ZooKeeperPort, missing: Sequence[ZkOperation]) -> list[str]:
+    """Return a line for each of the first missing writes, with ZooKeeper's value and the log's."""
+    shown = missing[:VALUES_SHOWN_MAX]
+    held = await survey.overwritten_values(port, shown)
+    lines = []
+    for operation in shown:
+        op = next((op for op in operation.ops if op.path in held), operation.ops[0])
+        wanted = znode_text(op.path, op.data) if isinstance(op, Create | SetData) and op.data else None
+        lines.append(f"{op.path}: ZooKeeper has {_shortened(held.get(op.path))}, the log has {_shortened(wanted)}")
+    return lines
+
+
+def _shortened(value: str | None) -> str:
+    if value is None:
+        return "nothing"
+    return value if len(value) <= VALUE_CHARACTERS_MAX else f"{value[:VALUE_CHARACTERS_MAX]}…"
 
 
 def _unaccepted(found: list[ZkOperation], acceptances: Acceptances) -> list[ZkOperation]:
@@ -83,3 +106,13 @@ async def controllers_release(
             async with connected(address, BROKER_TIMEOUT_S, security) as node:
                 levels.append(min(node.feature_levels_max[FEATURE_NAME], MetadataVersion.IBP_3_9_IV0))
     return Release.of_metadata_version(MetadataVersion(min(levels))) if levels else None
+
+
+async def controllers_certificates(files: ClusterFiles, security: ClientSecurity | None) -> dict[str, bytes]:
+    """Return the certificates that the controllers are known to show to the brokers, by file name."""
+    found = stored_certificates(files.in_migration_mode())
+    if security is not None and security.context is not None:
+        for name, controller in files.running_controllers().items():
+            if (certificate := await presented_certificate(controller, security.context)) is not None:
+                found[name] = certificate
+    return found

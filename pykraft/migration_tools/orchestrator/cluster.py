@@ -24,9 +24,11 @@ from pykraft.migration_tools.effective_config import ONLY_FILES, EffectiveConfig
 from pykraft.migration_tools.findings import Acceptances, Finding, Severity
 from pykraft.migration_tools.orchestrator import checks, partitions, shared_hosts
 from pykraft.migration_tools.orchestrator.behaviour_check import BehaviourCheck, Nodes, Occasion, advertised_listeners
+from pykraft.migration_tools.orchestrator.broker_views import ListeningBrokers
 from pykraft.migration_tools.orchestrator.cluster_files import ClusterFiles
 from pykraft.migration_tools.orchestrator.failover import brokers_behind
-from pykraft.migration_tools.orchestrator.last_change import with_last_change
+from pykraft.migration_tools.orchestrator.following_check import FollowingCheck
+from pykraft.migration_tools.orchestrator.last_change import is_log_unread, with_last_change
 from pykraft.migration_tools.orchestrator.lock import MigrationLock, read_state
 from pykraft.migration_tools.orchestrator.managed_node import CommandError, Execute, ManagedNode
 from pykraft.migration_tools.orchestrator.node_change import NodeChange, commands_of
@@ -41,7 +43,7 @@ from pykraft.migration_tools.orchestrator.node_properties import (
     parse,
 )
 from pykraft.migration_tools.orchestrator.plan import Plan, PlanError
-from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, has_stopped_voter, is_seen
+from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, is_seen
 from pykraft.migration_tools.orchestrator.steps import FORWARD, Phase, changes_left, is_new
 from pykraft.migration_tools.preflight import check_zookeeper
 from pykraft.migration_tools.status import StatusFacts
@@ -92,6 +94,7 @@ class PlannedCluster:
         if plan.broker_command_config is not None:
             self._broker_login = _from_file(plan, directory, "broker_command_config", ClientSecurity.of_client)
         self.behaviour = BehaviourCheck(Logins(self._broker_login, self.security), self.acceptances)
+        self.following: FollowingCheck | None = FollowingCheck(partial(ListeningBrokers, self._broker_login))
         self.partitions: list[partitions.Partition] = []
         self.warnings: list[str] = []
         """Every later poll reports these warnings."""
@@ -202,7 +205,12 @@ class PlannedCluster:
         state, last = await with_last_change(port, state, self.lock.state.last, self.partitions)
         if acquire_lock and last is not None and last != self.lock.state.last:
             await self.lock.record_seen(port, last)
-        return state if forward else msgspec.structs.replace(state, behind=await self._brokers_behind(port, state))
+        if self.following is not None:
+            state = await self.following.added_to(state, port, self.partitions, self.controller, forward=forward)
+        if forward:
+            return state
+        behind = await self._brokers_behind(port, state)
+        return msgspec.structs.replace(state, behind=behind, is_log_unread=is_log_unread(state, self.lock.state))
 
     async def _brokers_behind(self, port: ZooKeeperPort, state: ClusterState) -> list[int]:
         """Query the brokers between the release of ZooKeeper and the first restart in ZooKeeper mode."""
@@ -273,6 +281,8 @@ class PlannedCluster:
             under_replicated=under_replicated,
             without_spare=partitions.without_spare_replica(self.partitions, self.acceptances),
             missing=list(dict.fromkeys(each.subject for each in missing)),
+            missing_values=[] if port is None else await checks.both_values(port, missing),
+            needed_brokers=partitions.needed_brokers(self.partitions),
             blockers=blockers,
             warnings=[*self.warnings, *warnings],
             reversible_until=real_time.utc_text("%Y-%m-%d %H:%M UTC", end_s) if left_s else None,
@@ -283,9 +293,9 @@ class PlannedCluster:
         )
 
     def _is_rollback_due(self, nodes: Sequence[NodeState], status: StatusFacts | None) -> bool:
-        """Whether a rollback is about to make its first change, or to stop the first controller."""
+        """Whether a rollback is about to make its first change, or to stop a controller."""
         holder = None if status is None or status.zookeeper is None else status.zookeeper.controller
-        if holder is None or not holder.is_kraft or has_stopped_voter(nodes, status):
+        if holder is None or not holder.is_kraft:
             return False
         modes = {node.mode for node in nodes if node.kind is Kind.BROKER}
         return len(modes) == 1 or self.state is None or bool(self.state.missing)
@@ -331,6 +341,7 @@ class PlannedCluster:
         findings, facts = check_zookeeper(await survey.survey(port, self._zookeeper_security), self._copying_controller)
         image = None if status is None else status.image
         facts.granted_ms = self._live.granted_ms
+        facts.certificates = await checks.controllers_certificates(self.files, self.security)
         facts.controllers_release = await self._controllers_release(status)
         blockers, warnings = self._sorted_out(findings + self.files.findings(facts, self._client))
         return blockers + checks.version_mismatch(image, self.brokers.values()), warnings

@@ -20,27 +20,32 @@ SMALL_QUORUM_MAX: Final = 2
 """A quorum of at most this many controllers has no majority while one of them restarts."""
 
 
-def stop_problems(state: ClusterState, node: NodeState, mode: Mode) -> tuple[Reason, ...]:
+def stop_problems(
+    state: ClusterState, node: NodeState, mode: Mode, cut_off: Collection[int] = ()
+) -> tuple[Reason, ...]:
     """Return the reasons why a node must not be stopped now for a change to `mode`.
 
-    The trouble of a node whose change is unfinished is no reason: the change is the cure.
+    The trouble of a node whose change is unfinished is no reason: the change is the cure. Nor is the registration of
+    brokers that are `cut_off` from the controller, which a rollback cures.
     """
     excused = node.node_id if node.is_due or node.is_starting else None
-    reasons = health_problems(state, excused)
+    reasons = health_problems(state, excused, cut_off)
     if node.kind is Kind.BROKER:
         return (*reasons, *spare_replica_problems(state, [node.node_id]), *_failover_problems(state))
     return tuple(dict.fromkeys((*reasons, *_quorum_problems(state, node, mode))))
 
 
-def health_problems(state: ClusterState, excused: int | None = None) -> tuple[Reason, ...]:
-    """Return what is wrong with the cluster, apart from the node `excused`."""
+def health_problems(
+    state: ClusterState, excused: int | None = None, cut_off: Collection[int] = ()
+) -> tuple[Reason, ...]:
+    """Return what is wrong with the cluster, apart from the node `excused` and the registrations of `cut_off`."""
     reasons = []
     for node in state.nodes:
         if node.node_id == excused or (node.kind is Kind.CONTROLLER and node.mode is Mode.ZOOKEEPER):
             continue
         if not node.runs:
             reasons.append(Wait.NOT_RUNNING(node=node, error=node.logged))
-        elif reason := not_registered(state, node):
+        elif node.node_id not in cut_off and (reason := not_registered(state, node)):
             reasons.append(reason)
     if unplanned := sorted(state.registered - {node.node_id for node in state.nodes}):
         reasons.append(Wait.NOT_IN_PLAN(brokers=some(list(map(str, unplanned)))))
@@ -64,10 +69,13 @@ def spare_replica_problems(state: ClusterState, brokers: Collection[int]) -> tup
 
 def missing_problems(state: ClusterState) -> tuple[Reason, ...]:
     """Return the reason why ZooKeeper cannot take the place of the metadata log."""
+    if state.is_log_unread and not state.accepts(code := Wait.LOG_UNREADABLE.value.code):
+        return (Wait.LOG_UNREADABLE(error=state.no_leader, id_=code),)
     if not state.missing:
         return ()
     subjects, id_ = some([one_line(each) for each in state.missing]), missing_id(state.missing)
-    return (Wait.ZOOKEEPER_LACKS(count=len(state.missing), subjects=subjects, id_=id_),)
+    values = "".join(f"\n    {one_line(line)}" for line in state.missing_values)
+    return (Wait.ZOOKEEPER_LACKS(count=len(state.missing), subjects=subjects, values=values, id_=id_),)
 
 
 def missing_id(subjects: Iterable[str]) -> str:

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from pykraft.migration_tools.orchestrator.leaderships import led_by_others
 from pykraft.migration_tools.orchestrator.node_properties import Kind
 from pykraft.migration_tools.orchestrator.partitions import Partition
-from pykraft.migration_tools.orchestrator.state import ClusterState, is_seen
+from pykraft.migration_tools.orchestrator.state import ClusterState, has_stopped_voter, is_seen
 from pykraft.migration_tools.orchestrator.steps import Step
-from pykraft.migration_tools.orchestrator.znodes import LastChange
+from pykraft.migration_tools.orchestrator.znodes import LastChange, SharedState
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.ops import get_data
 from pykraft.zookeeper.port import ZooKeeperPort
@@ -58,3 +58,18 @@ async def with_last_change(
 async def _czxid(port: ZooKeeperPort, broker_id: int) -> int | None:
     found = await get_data(port, paths.broker_id(broker_id))
     return None if found is None else found.stat.czxid
+
+
+def is_log_unread(state: ClusterState, shared: SharedState) -> bool:
+    """Whether the metadata log may have changes that no rollback has compared with ZooKeeper, and cannot be read.
+
+    A rollback compares them before it stops a controller, so its own stops do not count.
+    """
+    zookeeper = state.zookeeper
+    if state.status is not None or zookeeper is None or zookeeper.controller is None or zookeeper.migration is None:
+        return False
+    if not zookeeper.controller.is_kraft or not zookeeper.migration.initial_migration_complete:
+        return False
+    if (last := shared.last) is None:  # pykraft 0.1.0 recorded only the time of a change.
+        return not (shared.changed_s and has_stopped_voter(state.nodes, None))
+    return not any(node.node_id == last.node_id and last.is_stop(node.kind) for node in state.nodes)

@@ -112,6 +112,7 @@ async def _delegate(cluster: AgentsCluster, goal: str, progress: Progress, timeo
             if step.action is Action.REFUSE or changes_left(found, phases):  # The agents record a refusal as reached.
                 progress.report("\n".join(step.reasons) or REFUSED_BY_AGENTS)
                 return Outcome.REFUSED
+            progress.warn(warnings(found, phases))
             return Outcome.REACHED
         is_news = state.changed_s != changed_s
         if is_news:

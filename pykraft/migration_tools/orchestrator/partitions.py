@@ -52,6 +52,11 @@ def under_replicated(partitions: Iterable[Partition]) -> dict[str, set[int]]:
     return found
 
 
+def needed_brokers(partitions: Iterable[Partition]) -> set[int]:
+    """Return the brokers without which a partition has fewer in-sync replicas than its minimum."""
+    return {broker for partition in partitions if len(partition.isr) <= partition.min_isr for broker in partition.isr}
+
+
 def accepted_in_preflight(partitions: Sequence[Partition], acceptances: Acceptances) -> set[str]:
     """Return the partitions that are under-replicated only for a reason that the operator has accepted."""
     offline = [each for each in partitions if each.leader < 0]

@@ -16,6 +16,7 @@ from pykraft.client.zk_reader import PARTITIONS_PER_READ_MAX, read_topics
 from pykraft.common.polling import async_poll
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration.zk_contents import PlainPasswords
+from pykraft.migration_tools.next_steps import BEFORE_BROKER_RESTART
 from pykraft.migration_tools.orchestrator.progress import Reporter
 from pykraft.migration_tools.status_facts import LeadersLog, status_facts
 from pykraft.protocol.uuids import uuid_to_text
@@ -31,7 +32,8 @@ WRITTEN_TIMEOUT_S: Final = 5.0
 FOLLOW_INTERVAL_S: Final = 0.2
 UNKNOWN_EPOCHS: Final = (
     "the metadata log could not be read before the controllers stopped, so brokers may know higher partition epochs"
-    " than ZooKeeper and ignore new leaders: if partitions stay under-replicated, restart their brokers by hand"
+    " than ZooKeeper and ignore new leaders: if partitions stay under-replicated, restart each of their brokers by"
+    f" hand, but {BEFORE_BROKER_RESTART}"
 )
 
 

@@ -43,7 +43,7 @@ from pykraft.zookeeper.errors import ZooKeeperError
 POLL_INTERVAL_S: Final = 1.0
 TIMEOUT_S: Final = 1800.0
 NOTIFY_AFTER_S: Final = 300.0
-"""A longer wait triggers the plan's `notify` command: a broker restarts and rejoins the ISRs in less time."""
+"""A longer wait without progress triggers the plan's `notify` command: a broker restarts in less time."""
 REMEDIES_MAX: Final = 3
 """If this many remedies have not helped, the stall has another cause."""
 NORMAL_RESTART_S: Final = 120.0
@@ -170,6 +170,21 @@ def _warnings(findings: Sequence[Finding]) -> list[str]:
     return [str(finding) for finding in findings if finding.severity is Severity.WARNING]
 
 
+class _StallClock:
+    """Measures how long a run has waited since it last got further, by a step or by a partition that caught up."""
+
+    def __init__(self) -> None:
+        self.seconds = 0.0
+        self._least_backlog = math.inf
+
+    def count(self, step: Step, seconds: float) -> None:
+        if step.backlog and step.backlog < self._least_backlog:
+            self._least_backlog = step.backlog
+            self.seconds = 0.0
+        else:
+            self.seconds += seconds
+
+
 class Runner:
     """One run through `phases`. Every step is decided from a new poll of the cluster, so a later run can resume."""
 
@@ -184,8 +199,13 @@ class Runner:
         scope: ApprovalScope = ApprovalScope.EACH,
         timeout_s: float = TIMEOUT_S,
         poll_interval_s: float | None = None,
+        may_stand_by: bool = False,
     ) -> None:
-        """The `cluster` must be opened. It has `timeout_s` to become ready for each step."""
+        """The `cluster` must be opened. It has `timeout_s` to become ready for each step. For a runner that
+        `may_stand_by`, as an agent's does, it is normal that another orchestrator holds the lock."""
+        self._may_stand_by = may_stand_by
+        self._stall = _StallClock()
+        self._was_held_back = False
         self._cluster, self._executor, self._phases, self._timeout_s = cluster, executor, phases, timeout_s
         self._approver, self._scope = approver, scope
         self._poll_interval_s = poll_interval_s or POLL_INTERVAL_S
@@ -218,22 +238,22 @@ class Runner:
             step, now_s = self._or_remedy(self._or_patience(await self._next()), begun_s), trio.current_time()
             totals = self._totals.get(step.phase, totals)
             totals.seconds += now_s - counted_s
+            if self._begins_anew(step):
+                progress_s = now_s
             counted_s = now_s
-            pause_s = max(self._poll_interval_s, now_s - begun_s)  # Polls take at most half of the time.
             if step.action is Action.REFUSE:
                 self._progress.report("\n".join(step.reasons))
                 return Outcome.REFUSED
             if step.action is Action.WAIT:
                 ready_s, is_fetched, self._is_reviewed = None, False, False
-                if not await self._wait(step, now_s - progress_s):
+                if not await self._wait(step, now_s - progress_s, begun_s):
                     return Outcome.TIMED_OUT
-                await trio.sleep(pause_s)
                 continue
             ready_s = now_s if ready_s is None else ready_s
             if not step.is_urgent and now_s - ready_s < (settle_s := self._cluster.plan.settle_s):
                 # Registrations and ISRs may still be those from before the last restart.
                 self._progress.wait([Wait.SETTLING(seconds=settle_s)])
-                await trio.sleep(pause_s)
+                await self._pause(begun_s)
             elif not self._is_reviewed and (occasion := _occasion(step, self._phases)) is not None:
                 if (outcome := await self._review(occasion, now_s - progress_s)) is not None:
                     return outcome  # Otherwise poll again: the comparison may have taken a long time.
@@ -252,6 +272,20 @@ class Runner:
                 totals.restarts += step.action is Action.CHANGE
                 await self._execute(step)
                 progress_s, ready_s, is_fetched = trio.current_time(), None, False
+
+    def _begins_anew(self, step: Step) -> bool:
+        """Restart the clocks if the lock has just been taken or the rollback window has closed, and say so."""
+        is_held_back = step.is_locked_out or step.wait_s > 0
+        begins = self._was_held_back and not is_held_back
+        self._was_held_back = is_held_back
+        if begins:
+            self._stall = _StallClock()
+            self._progress.begin()
+        return begins
+
+    async def _pause(self, begun_s: float) -> None:
+        """Sleep after a poll that began at `begun_s`, so that polls take at most half of the time."""
+        await trio.sleep(max(self._poll_interval_s, trio.current_time() - begun_s))
 
     async def _next(self) -> Step:
         """Return the next step. An expected error, such as an unreachable node, may pass, so it becomes a WAIT."""
@@ -281,9 +315,8 @@ class Runner:
             with self._progress.meanwhile("the cluster's behaviour is being read"):
                 findings = await self._cluster.review(occasion)
         except (NodeRequestError, ZooKeeperError) as error:
-            if not await self._wait(Step(Action.WAIT, phase, reasons=(Wait.ERROR(error=error),)), waited_s):
+            if not await self._wait(Step(Action.WAIT, phase, reasons=(Wait.ERROR(error=error),)), waited_s, begun_s):
                 return Outcome.TIMED_OUT
-            await trio.sleep(max(self._poll_interval_s, trio.current_time() - begun_s))
             return None
         self._progress.warn(_warnings(findings))
         if found := blockers(findings):
@@ -300,26 +333,33 @@ class Runner:
             return step
         tries = self._tries[step.node.node_id, step.mode]
         if tries and trio.current_time() - self._executed_s < NORMAL_RESTART_S:
-            return Step(Action.WAIT, step.phase, reasons=(awaited(step.node),), advice=(step.no_effect,))
+            return Step(Action.WAIT, step.phase, reasons=(awaited(step.node),), advice=(step.no_effect, *step.advice))
         if tries >= (TRIES_MAX if step.node.runs else 1):
-            return Step(Action.WAIT, step.phase, reasons=(Wait.TRIED_ENOUGH(reason=step.no_effect),))
+            return Step(
+                Action.WAIT, step.phase, reasons=(Wait.TRIED_ENOUGH(reason=step.no_effect),), advice=step.advice
+            )
         if step.action is Action.WAIT:
             return msgspec.structs.replace(step, reasons=(step.no_effect, *step.reasons))
         return step
 
-    async def _wait(self, step: Step, waited_s: float) -> bool:
-        """Report a wait, and return whether it may go on."""
+    async def _wait(self, step: Step, waited_s: float, begun_s: float) -> bool:
+        """Report a wait, pause after the poll that began at `begun_s`, and return whether the wait may go on."""
         is_over = waited_s >= self._timeout_s
-        reasons = step.all_reasons if is_over or waited_s >= NORMAL_RESTART_S else list(step.reasons)
+        reasons = step.all_reasons if is_over or self._stall.seconds >= NORMAL_RESTART_S else list(step.reasons)
         if step.wait_s > self._timeout_s:
             self._progress.report(f"{step.reasons[0]}: run the command again after that")
             return False
         self._progress.wait(reasons)
-        if is_over or (waited_s >= NOTIFY_AFTER_S and not step.wait_s):
+        if is_over or self._stall.seconds >= NOTIFY_AFTER_S:
             await self._notify("\n    ".join([f"{step.phase}: waiting", *reasons]))
         if is_over:
             self._progress.report(f"timed out after {self._timeout_s:g} s: fix the cause, then run again to resume")
-        return not is_over
+            return False
+        await self._pause(begun_s)
+        is_expected_to_last = step.wait_s > 0 or (step.is_locked_out and self._may_stand_by)
+        if not is_expected_to_last:
+            self._stall.count(step, trio.current_time() - begun_s)
+        return True
 
     def _or_remedy(self, step: Step, now_s: float) -> Step:
         """Return the step, or its remedy once the step has waited for STALLED_S."""
@@ -335,6 +375,7 @@ class Runner:
             self._stalled_since_s, self._remedies = math.inf, self._remedies + 1
         self._announce(step)
         self._notified, self._is_reviewed = "", False
+        self._stall = _StallClock()
         self._progress.begin(
             "the step is being made" if step.node is None else f"the command for {step.node} is running"
         )

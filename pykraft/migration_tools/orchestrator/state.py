@@ -8,6 +8,7 @@ from math import inf
 import msgspec
 
 from pykraft.image.model import ZkMigrationState
+from pykraft.migration_tools.orchestrator.following import Following
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.migration_tools.orchestrator.partitions import Partition
 from pykraft.migration_tools.orchestrator.waits import Reason, Wait
@@ -52,6 +53,10 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     the time before which the migration is not finalized, as text, `reversible_s` the time left. `without_backup` are
     the brokers whose ZooKeeper-mode settings are not known, and `isr_leaders` the leaders of the under-replicated
     partitions. `accepts` tells whether the plan accepts an id; partitions and writes that it accepts are left out.
+
+    `needed_brokers` are those without which a partition falls below its minimum ISR. `missing_values` shows the first
+    of `missing` as ZooKeeper and the log have them. `is_log_unread` says that a rollback has yet to compare the log
+    with ZooKeeper, and cannot read the log.
     """
 
     nodes: Sequence[NodeState]
@@ -71,6 +76,10 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     reversible_s: float = 0.0
     without_backup: Sequence[int] = ()
     isr_leaders: Collection[int] = ()
+    needed_brokers: Collection[int] = ()
+    missing_values: Sequence[str] = ()
+    is_log_unread: bool = False
+    following: Following = msgspec.field(default_factory=Following)
     accepts: Callable[[str], bool] = lambda _: False
 
     @property
@@ -117,8 +126,15 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_before_copy(self) -> bool:
-        """Whether no KRaft controller has claimed ZooKeeper, so that the cluster does not need the controllers."""
-        return self.zookeeper is not None and not self.is_claimed
+        """Whether no KRaft controller has claimed ZooKeeper, so that the cluster does not need the controllers.
+
+        A controller creates /migration without an offset as soon as it starts.
+        """
+        zookeeper = self.zookeeper
+        if zookeeper is None:
+            return False
+        is_copied = zookeeper.migration is not None and zookeeper.migration.initial_migration_complete
+        return not is_copied and not (zookeeper.controller is not None and zookeeper.controller.is_kraft)
 
     @property
     def registered(self) -> set[int]:

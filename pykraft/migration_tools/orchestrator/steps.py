@@ -12,9 +12,10 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from pykraft.migration.preconditions import some
 from pykraft.migration_tools.findings import finding_id
 from pykraft.migration_tools.orchestrator import membership
+from pykraft.migration_tools.orchestrator.advice import advice
+from pykraft.migration_tools.orchestrator.following_gates import lag_problems, rollback_problems, unchecked_warnings
 from pykraft.migration_tools.orchestrator.gates import (
     SMALL_QUORUM_MAX,
     health_problems,
@@ -89,7 +90,7 @@ class Step(msgspec.Struct, frozen=True):
 
     `is_urgent` means that a delay harms the cluster, which has no controller or a node down. `is_new` marks a
     controller that has not joined this migration yet. `no_effect` is the evidence that the last change of `node` has
-    had no effect, so that it is due again."""
+    had no effect, so that it is due again. `backlog` counts the partitions that have yet to catch up."""
 
     action: Action
     phase: str
@@ -103,11 +104,17 @@ class Step(msgspec.Struct, frozen=True):
     no_effect: Reason | None = None
     wait_s: float = 0.0
     removed: tuple[int, ...] = ()
+    backlog: int = 0
+
+    @property
+    def is_locked_out(self) -> bool:
+        """Whether the step waits for the lock of another orchestrator."""
+        return any(reason.kind is Wait.LOCKED for reason in self.reasons)
 
     @property
     def all_reasons(self) -> list[str]:
         """The reasons of a wait that has lasted, each with its way out."""
-        found = dict.fromkeys((*self.reasons, *self.advice))
+        found = dict.fromkeys((*self.reasons, *self.advice) if self.reasons else ())
         return [f"{each}\n    {each.advice}" if each.advice else each for each in found]
 
 
@@ -145,6 +152,10 @@ def warnings(state: ClusterState, phases: Sequence[Phase]) -> list[str]:
             f"a quorum of {count} has no majority while a controller restarts: no partition leader is elected and no"
             " topic is created during that time. A quorum of 3 avoids this"
         )
+    step = next_step(state, phases)
+    stops_a_node = step.action is Action.CHANGE and step.node is not None and step.node.runs
+    if stops_a_node or (step.action is Action.DONE and FORWARD[1] in phases):
+        found += unchecked_warnings(state, step.node)
     return [*found, *membership.rollback_warnings(state)] if phases is ROLLBACK else found
 
 
@@ -155,12 +166,12 @@ def next_step(state: ClusterState, phases: Sequence[Phase]) -> Step:
     if phases is ROLLBACK and state.is_final:
         return Step(Action.REFUSE, phases[0].name, reasons=(Wait.FINALIZED(),))
     if (unfinished := _unfinished_change(state, phases)) is not None:
-        return _resume(state, phases, *unfinished)
+        return _with_advice(state, _resume(state, phases, *unfinished))
     step = _for_other_nodes(state, phases) or _next_in_order(state, phases)
     if step.action is Action.WAIT:
-        return _during_restart(state, _with_isr_advice(state, step))
+        return _during_restart(state, _with_advice(state, step))
     is_between_restarts = step.action in (Action.CHANGE, Action.DONE) and not step.is_urgent
-    if is_between_restarts and state.displaced and not health_problems(state):
+    if is_between_restarts and state.displaced and not health_problems(state) and not state.following.lags:
         return Step(Action.RESTORE_LEADERS, step.phase, is_urgent=True)
     return step
 
@@ -185,19 +196,16 @@ def _for_other_nodes(state: ClusterState, phases: Sequence[Phase]) -> Step | Non
     return None
 
 
-def _with_isr_advice(state: ClusterState, step: Step) -> Step:
-    """Add what to do if replicas stay outside the ISR although their brokers run."""
-    lagging = {node_id for missing in state.under_replicated.values() for node_id in missing}
-    if not lagging or not lagging <= state.registered:
-        return step
-    advice = Wait.STUCK_ISR(leaders=some(list(map(str, sorted(state.isr_leaders)))))
-    return msgspec.structs.replace(step, advice=(*step.advice, advice))
+def _with_advice(state: ClusterState, step: Step) -> Step:
+    return msgspec.structs.replace(step, advice=advice(state), backlog=len(state.under_replicated))
 
 
 def _next_in_order(state: ClusterState, phases: Sequence[Phase]) -> Step:
     ahead = next(changes_ahead(state.nodes, phases, state.leaders), None)
     for phase in phases:
         if phase is ROLLBACK[-1] and state.is_claimed:
+            if reasons := missing_problems(state):
+                return Step(Action.WAIT, phase.name, reasons=reasons)
             if state.status is None and not state.is_rejected:
                 return Step(Action.RELEASE, phase.name, is_urgent=True)
             sign = "a controller responds" if state.is_rejected else "the quorum has a leader"
@@ -213,13 +221,18 @@ def _next_in_order(state: ClusterState, phases: Sequence[Phase]) -> Step:
 def _change(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: NodeState) -> Step:
     """Return the change of a node, or the wait for it. Every CHANGE of a node that may be running comes from here."""
     change = Step(Action.CHANGE, phase.name, node, phase.mode, is_new=is_new(state, node))
+    if phase is ROLLBACK[2] and (reasons := missing_problems(state)):
+        return Step(Action.WAIT, phase.name, reasons=reasons)
     if phase is ROLLBACK[2] and state.has_no_controller and not state.is_rejected:
         return msgspec.structs.replace(change, is_urgent=True)
     if phases is ROLLBACK and _is_unused(state, node):
         return change
     if reason := _rollback_window(state, phase):
         return Step(Action.WAIT, phase.name, reasons=(reason,), wait_s=state.reversible_s)
-    reasons = stop_problems(state, node, phase.mode)
+    if phases is ROLLBACK:
+        reasons = (*stop_problems(state, node, phase.mode, state.following.cut_off), *rollback_problems(state, node))
+    else:
+        reasons = (*lag_problems(state), *stop_problems(state, node, phase.mode))
     if phases is not ROLLBACK and not state.under_replicated:  # Nothing begins that these partitions would hold up.
         brokers = [each.node_id for _, each in changes_ahead(state.nodes, phases) if each.kind is Kind.BROKER]
         reasons = reasons or spare_replica_problems(state, brokers)
@@ -270,6 +283,8 @@ def _during_restart(state: ClusterState, step: Step) -> Step:
     starting = next((node for node in state.nodes if node.is_starting), None)
     lagging = {node_id for missing in state.under_replicated.values() for node_id in missing}
     if state.is_rejected or state.blockers or step.wait_s or not all(_others_run(state, starting)):
+        return step
+    if state.following.cut_off - {None if starting is None else starting.node_id}:
         return step
     if starting is not None:
         reason = awaited(starting)
@@ -336,11 +351,7 @@ def _rollback_window(state: ClusterState, phase: Phase) -> Reason | None:
 def is_new(state: ClusterState, node: NodeState) -> bool:
     """Whether a controller has not joined this migration yet. A controller that an unfinished rollback stopped has
     joined, and its data must be kept."""
-    zookeeper = state.zookeeper
-    if node.kind is Kind.BROKER or node.runs or zookeeper is None:
-        return False
-    is_copied = zookeeper.migration is not None and zookeeper.migration.initial_migration_complete
-    return not is_copied and not (zookeeper.controller is not None and zookeeper.controller.is_kraft)
+    return node.kind is Kind.CONTROLLER and not node.runs and state.is_before_copy
 
 
 def _unfinished_stages(state: ClusterState, phase: Phase) -> tuple[Reason, ...]:
@@ -357,4 +368,6 @@ def _unfinished_stages(state: ClusterState, phase: Phase) -> tuple[Reason, ...]:
         for stage in stages(state.status)
         if stage.stage in wanted and stage.state is not StageState.DONE
     ]
-    return (*reasons, *(missing_problems(state) if StageName.DUAL_WRITE in phase.done else ()))
+    if StageName.DUAL_WRITE in phase.done:
+        reasons += [*missing_problems(state), *lag_problems(state)]
+    return tuple(reasons)

@@ -2,8 +2,25 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from enum import Enum
-from typing import NamedTuple, Self
+from typing import Final, NamedTuple, Self
+
+from pykraft.migration.preconditions import some
+from pykraft.migration_tools.next_steps import BEFORE_BROKER_RESTART, BEFORE_FAILOVER
+
+_REPAIR_OR_ROLL_BACK: Final = (
+    "{check}\n"
+    "    Restart no broker: the others may not take over its partitions. Either roll back, or repair the network or the"
+    " controller, whose log has the error, and restart that controller\n"
+    "    Before a repair, run `pykraft migration rollback --dry-run`: it names any leader that would lose messages\n"
+    f"    {BEFORE_FAILOVER}"
+)
+
+
+def listed(node_ids: Iterable[int]) -> str:
+    """Return the first of these node ids, in order, for a message."""
+    return some([str(node_id) for node_id in sorted(node_ids)])
 
 
 class _Row(NamedTuple):
@@ -47,12 +64,15 @@ class Wait(Enum):
     CATCHING_UP = _Row("broker {broker} is catching up: {count} partitions are under-replicated", passes=True)
     STAGE = _Row(
         "{stage} waiting: {detail}",
-        "if the stage {stage} does not go on, the active controller's log says why; its restart repeats the stage",
+        "if the stage {stage} does not go on, the active controller's log says why",
         passes=True,
     )
+    LINK = _Row("{sign}", "if that lasts, {check}", passes=True)
+    """The connection whose failure would explain another reason."""
     NO_ZOOKEEPER_CONTROLLER = _Row(
         "/controller does not exist: no broker has been elected controller yet",
-        "if no broker becomes the controller, check the brokers' logs for errors of ZooKeeper, and restart one broker",
+        "if no broker becomes the controller, check the brokers' logs for errors of ZooKeeper. Restart none: without a"
+        " controller, no other broker takes over its partitions",
         passes=True,
     )
 
@@ -78,20 +98,27 @@ class Wait(Enum):
         "{node} has not restarted: its registration in ZooKeeper is the one from before",
         "correct its `restart` command, and run again",
     )
-    NOT_IN_ZOOKEEPER = _Row("{node} is not registered in ZooKeeper: check its log", "restart it if it has given up")
+    NOT_IN_ZOOKEEPER = _Row(
+        "{node} is not registered in ZooKeeper: check its log",
+        f"if it has given up, restart it, but {BEFORE_BROKER_RESTART}",
+    )
     NOT_WITH_CONTROLLERS = _Row(
         "{node} is not registered with the controllers in {mode} mode: check its log",
         "the active controller's log says why it rejects a registration",
     )
     CONTROLLER_NOT_REGISTERED = _Row(
-        "{node} has not registered since its restart: check its log", "restart it if it has not got its new file"
+        "{node} has not registered since its restart: check its log",
+        "if it has not got its new file, correct its `restart` command, and run again",
     )
     OUTDATED_COPY = _Row(
         "{node} has left ZooKeeper mode, but the local copy of its server.properties has not", "update the copy"
     )
-    STILL_MIGRATING = _Row("{node} still runs in migration mode", "restart it with its ZooKeeper-mode file")
+    STILL_MIGRATING = _Row(
+        "{node} still runs in migration mode", f"restart it with its ZooKeeper-mode file, but {BEFORE_BROKER_RESTART}"
+    )
     NOT_IN_PLAN = _Row(
-        "broker {brokers} is registered but not in the plan: add or stop it", "to add it, list it in [brokers.hosts]"
+        "broker {brokers} is registered but not in the plan: add or stop it",
+        "to add it, list it in [brokers.hosts]. Stop it only if it has no replicas",
     )
 
     # -- partitions ------------------------------------------------------------------------------------------------
@@ -103,11 +130,19 @@ class Wait(Enum):
     )
     STUCK_ISR = _Row(
         "the brokers of these replicas run, but the leaders do not add them to the ISR",
-        "if kafka-log-dirs shows no lag, restart the leader, broker {leaders}, by hand. A leader expands no ISR once it"
-        " has logged 'alter-partition-channel-manager]: Error due to', nor after a rejected AlterPartition until the"
-        " partition changes",
+        "if kafka-log-dirs shows no lag, restart the leader, broker {leaders}, by hand, one at a time: its partitions"
+        " have enough other replicas in sync. A leader expands no ISR once it has logged"
+        " 'alter-partition-channel-manager]: Error due to', nor after a rejected AlterPartition until the partition"
+        " changes",
     )
     """The first was seen with Kafka 3.9.1 when the controller changed. The second is in Partition.scala."""
+    NEEDED_LEADER = _Row(
+        "the brokers of these replicas run, but are not in the ISR yet",
+        "keep broker {leaders} running: other replicas may not be able to take over its partitions. kafka-log-dirs"
+        " shows whether the followers catch up, and the logs of leader and followers say why not. Only a leader"
+        " that has logged 'alter-partition-channel-manager]: Error due to' has to be restarted: first turn off"
+        " unclean.leader.election.enable, and expect its partitions to take no writes until it is back",
+    )
     NO_SPARE_REPLICA = _Row(
         "a broker's restart would take {partitions} below min.insync.replicas, which stops producers with acks=all, and"
         " with one replica all clients",
@@ -116,9 +151,40 @@ class Wait(Enum):
     )
     NO_METADATA = _Row(
         "broker {brokers} has not received metadata from the ZooKeeper-mode controller yet",
-        "if that lasts, delete the znode /controller, so that a new controller sends its metadata to all brokers",
+        "if that lasts and /controller still names a broker, delete that znode, so that a new controller sends its"
+        " metadata to all brokers",
         passes=True,
         code="no-metadata",
+    )
+
+    # -- brokers that do not follow the KRaft controller -----------------------------------------------------------
+
+    LAGGING = _Row(
+        "broker {brokers} has not received the latest metadata from controller {controller} yet",
+        f"{{symptom}}. If that lasts, {_REPAIR_OR_ROLL_BACK}",
+        passes=True,
+        code="not-following",
+    )
+    NOT_FOLLOWING = _Row(
+        "broker {brokers} does not follow controller {controller}: {symptom}",
+        _REPAIR_OR_ROLL_BACK,
+        code="not-following",
+    )
+    BEFORE_OUTAGE = _Row(
+        "broker {brokers} lags behind the controller, and gets a minute to catch up before {node} stops", passes=True
+    )
+    UNREPLICATED = _Row(
+        "broker {brokers} leads {partitions}, and may have acknowledged messages that the next leader lacks",
+        "if unclean.leader.election.enable is on for these topics, turn it off. If this reason stays, that broker will"
+        " truncate the messages as soon as it learns of the next leader, also after a repair: stop the producers, and"
+        " copy these partitions' directories on that broker, which kafka-dump-log can read",
+        code="unreplicated-messages",
+    )
+    LEADERS_UNKNOWN = _Row(
+        "not all brokers follow the controller, and broker {brokers} may have acknowledged messages that the leaders in"
+        " ZooKeeper lack: {gap}",
+        "give the plan a `broker_command_config` with which this host may describe all topics at every broker",
+        code="unreplicated-messages",
     )
 
     # -- the quorum and ZooKeeper ----------------------------------------------------------------------------------
@@ -138,9 +204,18 @@ class Wait(Enum):
     )
     BLOCKED_STAGE = _Row("{stage} {state}: {detail}", "`pykraft migration status` shows the next steps")
     ZOOKEEPER_LACKS = _Row(
-        "ZooKeeper lacks {count} changes from the metadata log, which a rollback would lose: {subjects}",
-        "`pykraft zk diff` lists them. Restart the active controller, whose successor writes them",
+        "ZooKeeper lacks {count} changes from the metadata log, which a rollback would lose, or another program has"
+        " written these znodes: {subjects}{values}",
+        "to keep a value that is in ZooKeeper, first repeat that change through the Admin API. Set missing SCRAM"
+        " credentials again in the same way. For what is left, restart the active controller, whose successor writes"
+        f" the log's values. {BEFORE_FAILOVER}",
         code="zookeeper-lacks",
+    )
+    LOG_UNREADABLE = _Row(
+        "the metadata log cannot be read, so a rollback may lose changes that ZooKeeper lacks, and the messages of"
+        " leaders that it does not know: {error}",
+        "start a majority of the controllers; if they run, check their addresses and `command_config`",
+        code="log-unreadable",
     )
     FINDING = _Row("{finding}")
     """A blocker of the preflight, whose text has its own remedy and id."""

@@ -15,11 +15,13 @@ from pykraft.common.polling import poll
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.lab import jars, releases
+from pykraft.migration_tools.orchestrator.following_check import FollowingCheck
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.uuids import Uuid
 from pykraft.testing.controller_handle import Controller
 from pykraft.testing.errors import ControllerError
 from pykraft.testing.migration.simulated_leaders import CHECK_INTERVAL_S, SimulatedLeader, replicas_in_image
+from pykraft.testing.migration.simulated_views import LIMITS, SimulatedViews
 from pykraft.testing.migration.zookeeper_controller import UNCLEAN, ZooKeeperController
 from pykraft.zookeeper.fake.tree import Tree
 
@@ -47,6 +49,9 @@ class Replication(Protocol):
 
     def catch_up(self, node_id: int, brokers: Mapping[int, SimulatedBroker], *, wait: bool) -> None:
         """Let an unfenced broker rejoin its ISRs."""
+
+    def following_check(self) -> FollowingCheck | None:
+        """Return an orchestrator's check of what the brokers know, unless they keep no metadata."""
 
 
 class ByRequests:
@@ -100,6 +105,9 @@ class ByRequests:
         while left not in (0, before):
             before, left = left, poll(behind, CATCH_UP_S_MAX, until=left.__gt__, interval_s=CHECK_INTERVAL_S)
 
+    def following_check(self) -> FollowingCheck:
+        return FollowingCheck(lambda _: SimulatedViews(self._replicas, self._in_kraft_mode), LIMITS)
+
 
 class FromImage:
     """A restarted broker joins the ISRs in the controller's image, and no partition changes before the copy.
@@ -131,6 +139,9 @@ class FromImage:
                     broker.ask(request)
         if not controller.read(partial(_count_behind, node_id, None)):
             self._catching_up.discard(node_id)
+
+    def following_check(self) -> None:
+        """The brokers keep no metadata."""
 
 
 def _count_behind(node_id: int, leaders: Collection[int] | None, image: MetadataImage) -> int:

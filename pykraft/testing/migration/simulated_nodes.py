@@ -67,8 +67,9 @@ class SimulatedNodes(LocalNodes):
             threads = ThreadControllers(
                 paths[Kind.CONTROLLER], zookeeper, self.version, self.ports, controller_options or {}
             )
+            self.replication = replication(lambda: self.leader)
             self._brokers = simulated = SimulatedBrokers(
-                paths[Kind.BROKER], zookeeper, lambda: self.leader, options, replication(lambda: self.leader)
+                paths[Kind.BROKER], zookeeper, lambda: self.leader, options, self.replication
             )
             stack.callback(simulated.close)
             super().__init__(zookeeper, directory, plan, simulated, threads)

@@ -30,6 +30,7 @@ from pykraft.migration_tools.status_facts import LeadersLog
 from pykraft.migration_tools.tasks import background_tasks
 from pykraft.testing.errors import ControllerError, WaitTimeoutError
 from pykraft.testing.migration.nodes import LocalNodes
+from pykraft.testing.migration.simulated_nodes import SimulatedNodes
 from pykraft.testing.zookeeper_access import connected
 from pykraft.zookeeper.port import ZooKeeperPort
 
@@ -114,6 +115,7 @@ class Stages:
             return not_registered(state, next(each for each in state.nodes if each.node_id == node_id))
 
         async def wait(cluster: PlannedCluster) -> str | None:
+            cluster.following = None
             return await async_poll(
                 partial(problem, cluster), timeout_s, until=lambda found: found is None, interval_s=WATCH_INTERVAL_S
             )
@@ -152,6 +154,8 @@ class Stages:
         cluster.is_compared = self._is_compared
         if self._observe is not None:
             cluster.behaviour.observe = self._observe
+        if isinstance(nodes, SimulatedNodes):
+            cluster.following = nodes.replication.following_check()
         cluster.check_files()
 
         async def run() -> T:

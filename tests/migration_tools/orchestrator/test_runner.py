@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import Any
@@ -11,7 +12,7 @@ import trio
 from msgspec.structs import replace
 
 from pykraft.errors import PykraftError
-from pykraft.migration_tools.orchestrator.runner import ApprovalRequest, ApprovalScope, Outcome, Runner
+from pykraft.migration_tools.orchestrator.runner import ApprovalRequest, ApprovalScope, Outcome, Runner, approve_all
 from pykraft.migration_tools.orchestrator.state import ClusterState
 from pykraft.migration_tools.orchestrator.steps import FORWARD, ROLLBACK, Action, Phase, Step
 from tests.migration_tools.orchestrator.model_cluster import TO_KRAFT, Cluster, ready_for_the_copy
@@ -190,3 +191,32 @@ async def test_a_node_that_has_died_is_reported_within_seconds(autojump_clock: t
     assert await run(cluster, FORWARD[:3], timeout_s=5) is Outcome.TIMED_OUT
     assert "(0:00): broker 0 is starting" in cluster.reports[1]
     assert "(0:03): broker 0 is not running after its restart" in cluster.reports[2]
+
+
+class SlowCluster(TimedCluster):
+    """For 1000 s the function `facts` of the seconds left holds the run back. Then a broker catches up for 20 s."""
+
+    def __init__(self, facts) -> None:
+        super().__init__(settle_s=0, sync_s=0)
+        self.cluster.go(FORWARD, 9)
+        self._facts = facts
+
+    async def poll(self, *, forward: bool) -> ClusterState:
+        left_s = self.times[0] + 1000 - trio.current_time()
+        if left_s > 0:
+            return self.cluster.facts(**self._facts(left_s))
+        return self.cluster.facts(under_replicated={"orders-0": [2]} if left_s > -20 else {}, isr_leaders=[1])
+
+
+@pytest.mark.parametrize("facts", [
+    lambda _: {"lock_owner": "another agent"},
+    lambda left_s: {"reversible_until": "Friday", "reversible_s": left_s},
+    lambda left_s: {"under_replicated": {f"orders-{number}": [2] for number in range(int(left_s / 50) + 1)}},
+], ids=["standby", "rollback window", "long catch-up"])  # fmt: skip
+async def test_a_healthy_run_sends_no_alarm_however_long_it_takes(autojump_clock: trio.abc.Clock, facts) -> None:
+    cluster = SlowCluster(facts)
+    options = {"timeout_s": math.inf, "poll_interval_s": 10, "may_stand_by": True}
+    runner = Runner(cluster, cluster, FORWARD, reporter=cluster.reports.append, approver=approve_all, **options)
+    assert (await runner.run()).reached
+    assert cluster.messages == []
+    assert [line for line in cluster.reports if "\n" in line] == [], "no advice"

@@ -224,7 +224,7 @@ def test_nothing_delays_the_rollback_while_no_controller_leads() -> None:
         assert step.is_urgent, step
         cluster.execute(step)
     assert cluster.done[-1] == "release"
-    step = next_step(cluster.facts(under_replicated={"orders-0": [2]}), ROLLBACK)
+    step = next_step(cluster.facts(under_replicated={"orders-0": [2]}, isr_leaders=[1]), ROLLBACK)
     assert step.action is Action.WAIT
     assert step.advice[-1].kind is Wait.STUCK_ISR, "a broker may have lost the thread that reports who is in sync"
 

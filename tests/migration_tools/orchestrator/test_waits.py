@@ -8,13 +8,15 @@ import trio
 import trio.testing
 from msgspec.structs import replace
 
+from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.migration_tools.findings import Acceptances
 from pykraft.migration_tools.orchestrator import partitions, waits
+from pykraft.migration_tools.orchestrator.following import FENCED, Following, Lag
 from pykraft.migration_tools.orchestrator.managed_node import ManagedNode
 from pykraft.migration_tools.orchestrator.node_log import last_error
-from pykraft.migration_tools.orchestrator.node_properties import Kind
+from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.migration_tools.orchestrator.plan import Controllers, Nodes, Plan
-from pykraft.migration_tools.orchestrator.steps import FORWARD, ROLLBACK, Action, next_step
+from pykraft.migration_tools.orchestrator.steps import FORWARD, ROLLBACK, Action, next_step, warnings
 from pykraft.migration_tools.orchestrator.waits import Reason, Wait
 from tests.migration_tools.orchestrator.model_cluster import Cluster
 from tests.migration_tools.orchestrator.random_world import World
@@ -146,3 +148,42 @@ def test_a_broker_that_is_accepted_as_missing_excuses_only_its_own_replicas(plan
     acceptances = Acceptances(["broker-with-replicas-missing:broker-3"])
     gone = partitions.accepted_as_gone(found, planned, acceptances)
     assert partitions.unaccepted(partitions.under_replicated(found), acceptances, gone=gone) == left
+
+
+@pytest.mark.parametrize("facts", [
+    {"needed_brokers": [1]},
+    {"following": Following(unproven={0: "no login"})},
+    {"following": Following(lags={0: Lag(FENCED)})},
+])  # fmt: skip
+def test_no_restart_is_advised_of_a_leader_that_no_other_broker_may_replace(facts):
+    step = next_step(in_dual_write(under_replicated={"orders-0": [2]}, isr_leaders=[1], **facts), FORWARD)
+    assert step.action is Action.WAIT
+    assert Wait.STUCK_ISR not in [reason.kind for reason in step.advice]
+
+
+@pytest.mark.parametrize("phases", [FORWARD, ROLLBACK])
+def test_brokers_that_cannot_be_queried_stop_nothing(phases):
+    gaps = dict.fromkeys([0, 1, 2], "no login")
+    state = in_dual_write(following=Following(unproven=gaps, unqueried=gaps))
+    assert next_step(state, phases).action is Action.CHANGE
+    assert any("not checked" in text for text in warnings(state, phases)) is (phases is FORWARD)
+
+
+def test_a_rollback_past_a_cut_off_broker_needs_the_view_of_every_broker():
+    following = Following(lags={0: Lag(FENCED, is_cut_off=True)}, unqueried={1: "no login"})
+    [reason] = next_step(in_dual_write(following=following), ROLLBACK).reasons
+    assert reason.kind is Wait.LEADERS_UNKNOWN
+    accepts = Acceptances([reason.split('"')[1]]).accepts
+    assert next_step(in_dual_write(following=following, accepts=accepts), ROLLBACK).action is Action.CHANGE
+
+
+@pytest.mark.parametrize(("steps", "failed"), [(3, 3002), (4, 0)])
+def test_before_the_copy_a_rollback_does_not_retry_a_node_that_fails_in_migration_mode(steps, failed):
+    cluster = Cluster()
+    cluster.go(FORWARD, steps)
+    cluster.down = failed
+    state = cluster.facts()
+    nodes = [replace(node, is_starting=node.node_id == failed) for node in state.nodes]
+    zookeeper = replace(state.zookeeper, migration=ZkMigrationLeadershipState())
+    step = next_step(replace(state, nodes=nodes, zookeeper=zookeeper), ROLLBACK)
+    assert (step.action, step.node.node_id, step.mode) == (Action.CHANGE, failed, Mode.ZOOKEEPER)

@@ -1,0 +1,70 @@
+"""The likely causes of a wait that lasts, and what an operator can safely do about them. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from pykraft.migration_tools.links import Link
+from pykraft.migration_tools.orchestrator.following_gates import lag_problems
+from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
+from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState
+from pykraft.migration_tools.orchestrator.waits import Reason, Wait, listed
+from pykraft.migration_tools.status import StageName, StageState, has_claimed_zookeeper, stages
+
+
+def advice(state: ClusterState) -> tuple[Reason, ...]:
+    """Return the advice for any wait in this state."""
+    suspect = next(_suspect_links(state), None)
+    links = [] if suspect is None else [Wait.LINK(sign=suspect[1], check=suspect[0].advice)]
+    return (*links, *lag_problems(state), *_isr_advice(state))
+
+
+def _suspect_links(state: ClusterState) -> Iterator[tuple[Link, str]]:
+    """Yield the links that may have failed, each with its sign. The failure of one explains the signs after it."""
+    started = [node for node in state.controllers if node.mode is not Mode.ZOOKEEPER]
+    for node in started:
+        if node.mode is Mode.MIGRATION and not node.runs:
+            yield Link.CONTROLLER_TO_ZOOKEEPER, f"{node} may have ended because it cannot use ZooKeeper"
+    if len(started) < len(state.controllers):
+        return
+    if (status := state.status) is None:
+        if len(started) > 1 and all(node.runs for node in started) and not state.is_rejected:
+            yield Link.CONTROLLER_TO_CONTROLLER, "the controllers run, and none is known to be the leader"
+        elif state.is_before_copy and not state.is_rejected:
+            yield Link.CONTROLLER_TO_ZOOKEEPER, "a controller may not respond before it has connected to ZooKeeper"
+        return
+    must_register = status.image.metadata_version.is_controller_registration_supported
+    for node in started:
+        is_unregistered = must_register and node.node_id not in status.image.controllers
+        if node.runs and (is_unregistered or node.node_id not in state.caught_up):
+            yield Link.CONTROLLER_TO_CONTROLLER, f"{node} has not joined the quorum"
+    for node in state.nodes:
+        if _sends_no_heartbeats(state, node):
+            yield Link.BROKER_TO_CONTROLLER, f"the active controller has no session with {node}"
+    stage = next((stage.stage for stage in stages(status) if stage.state is not StageState.DONE), None)
+    if stage in (StageName.COPY, StageName.DUAL_WRITE) and not has_claimed_zookeeper(status):
+        yield Link.CONTROLLER_TO_ZOOKEEPER, f"controller {status.leader_id} has not taken over in ZooKeeper"
+    if state.under_replicated and state.following.unproven and not state.following.lags:
+        yield Link.CONTROLLER_TO_BROKER, f"broker {listed(state.following.unproven)} may not follow the controller"
+
+
+def _sends_no_heartbeats(state: ClusterState, node: NodeState) -> bool:
+    """A broker that cannot register ends after initial.broker.registration.timeout.ms."""
+    if state.status is None or node.kind is not Kind.BROKER or node.mode is Mode.ZOOKEEPER:
+        return False
+    registration = state.status.image.brokers.get(node.node_id)
+    return (node.runs or node.is_starting) and (registration is None or registration.fenced)
+
+
+def _isr_advice(state: ClusterState) -> Iterator[Reason]:
+    """Yield what to do if replicas stay outside the ISR although their brokers run."""
+    lagging = {node_id for missing in state.under_replicated.values() for node_id in missing}
+    if not lagging or not lagging <= state.registered or state.following.lags:
+        return
+    leaders = {*state.isr_leaders}
+    can_elect = not (state.following.unproven or (state.is_claimed and state.status is None))
+    spare = leaders.difference(state.needed_brokers) if can_elect else set()
+    if needed := leaders - spare:
+        yield Wait.NEEDED_LEADER(leaders=listed(needed))
+    if spare:
+        yield Wait.STUCK_ISR(leaders=listed(spare))

@@ -1,0 +1,169 @@
+"""Queries what a broker knows about partitions, with requests that change nothing and need only Describe on topics."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from functools import partial
+from typing import Final, NamedTuple, Protocol, TypeAlias, TypeVar
+
+from pykraft.client.quorum import NodeClient, NodeRequestError
+from pykraft.migration_tools.behaviour.listener import Listener, connected_to_listener
+from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages import list_offsets_request as offsets
+from pykraft.protocol.messages import offset_for_leader_epoch_request as epochs
+from pykraft.protocol.messages.list_offsets_response import ListOffsetsResponseData
+from pykraft.protocol.messages.metadata_request import MetadataRequestData, MetadataRequestTopic
+from pykraft.protocol.messages.metadata_response import MetadataResponseData
+from pykraft.protocol.messages.offset_for_leader_epoch_response import OffsetForLeaderEpochResponseData
+from pykraft.security.client import ClientSecurity
+
+PROBES: Final = 21
+"""A broker that follows a KRaft controller names a random broker as the controller in each Metadata response
+(KafkaApis.handleTopicMetadataRequest). Among two brokers, this many responses all name the same one once in a million.
+"""
+QUERY_TIMEOUT_S: Final = 30.0
+"""The limit for the requests to a broker that has accepted the connection."""
+_DEBUGGING_REPLICA: Final = -2
+"""With this replica id, followers respond to ListOffsets too, and with the log end offset."""
+_LATEST: Final = -1
+
+T = TypeVar("T")
+PartitionKey: TypeAlias = tuple[str, int]
+Listeners: TypeAlias = Mapping[int, Mapping[str, Listener]]
+
+
+class PartitionView(NamedTuple):
+    """A partition in a broker's metadata, and whether the broker acts as its leader."""
+
+    leader_epoch: int
+    isr: frozenset[int]
+    is_leader: bool
+
+
+class BrokerView(NamedTuple):
+    """What one broker knows. `has_kraft_controller` is None if that cannot be told, as with a single live broker.
+    `hidden` has the topics that the login may not describe."""
+
+    has_metadata: bool
+    has_kraft_controller: bool | None
+    partitions: Mapping[PartitionKey, PartitionView]
+    hidden: frozenset[str] = frozenset()
+
+
+class Brokers(Protocol):
+    """The running brokers of a cluster. Methods raise NodeRequestError."""
+
+    async def view(self, broker_id: int, topics: Sequence[str]) -> BrokerView:
+        """Return what a broker knows of these topics."""
+
+    async def end_offsets(self, broker_id: int, leader_epochs: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
+        """Return where each leader epoch ends in a leader's log, or where a follower's log ends."""
+
+
+class ListeningBrokers:
+    """`Brokers` that are queried at the first of their `listeners` that accepts the `login`."""
+
+    def __init__(self, login: ClientSecurity | None, listeners: Listeners) -> None:
+        self._login = login
+        self._listeners = listeners
+
+    async def view(self, broker_id: int, topics: Sequence[str]) -> BrokerView:
+        return await self._query(broker_id, partial(_view, broker_id, topics), lambda view: not view.hidden)
+
+    async def end_offsets(self, broker_id: int, leader_epochs: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
+        return await self._query(broker_id, partial(_end_offsets, leader_epochs), bool)
+
+    async def controller_ids(self, broker_id: int) -> set[int]:
+        """Return the one controller that a broker names, or two of those that it names at random."""
+        return await self._query(broker_id, _controller_ids, bool)
+
+    async def _query(
+        self, broker_id: int, query: Callable[[NodeClient], Awaitable[T]], is_complete: Callable[[T], bool]
+    ) -> T:
+        """Return the first complete result, or else the first result: each listener may give other rights."""
+        results: list[T] = []
+        errors = []
+        for name, listener in self._listeners.get(broker_id, {}).items():
+            try:
+                async with connected_to_listener(name, listener, BROKER_TIMEOUT_S, self._login) as node:
+                    node.extend_deadline(QUERY_TIMEOUT_S)
+                    results.append(await query(node))
+            except NodeRequestError as error:
+                errors.append(str(error))
+                continue
+            if is_complete(results[-1]):
+                return results[-1]
+        if not results:
+            raise NodeRequestError("; ".join(errors) or "it has registered no listener")
+        return results[0]
+
+
+async def _controller_ids(node: NodeClient) -> set[int]:
+    request = MetadataRequestData(topics=[], allow_auto_topic_creation=False)
+    named = set()
+    for _ in range(PROBES):
+        named.add((await node.ask(request, MetadataResponseData)).controller_id)
+        if len(named) > 1:
+            break
+    return named
+
+
+async def _view(broker_id: int, topics: Sequence[str], node: NodeClient) -> BrokerView:
+    wanted = [MetadataRequestTopic(name=name) for name in topics]
+    metadata = await node.ask(MetadataRequestData(topics=wanted, allow_auto_topic_creation=False), MetadataResponseData)
+    known = {
+        (topic.name or "", partition.partition_index): partition
+        for topic in metadata.topics
+        for partition in topic.partitions
+    }
+    hosted = {key: partition.leader_epoch for key, partition in known.items() if broker_id in partition.replica_nodes}
+    led = await _epoch_ends(hosted, node)
+    return BrokerView(
+        has_metadata=bool(metadata.brokers),
+        has_kraft_controller=len(await _controller_ids(node)) > 1 if len(metadata.brokers) > 1 else None,
+        partitions={
+            key: PartitionView(partition.leader_epoch, frozenset(partition.isr_nodes), key in led)
+            for key, partition in known.items()
+        },
+        hidden=frozenset(
+            topic.name or "" for topic in metadata.topics if topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
+        ),
+    )
+
+
+async def _end_offsets(leader_epochs: Mapping[PartitionKey, int], node: NodeClient) -> dict[PartitionKey, int]:
+    topics = [
+        offsets.ListOffsetsTopic(name, [offsets.ListOffsetsPartition(number, timestamp=_LATEST) for number in numbers])
+        for name, numbers in _by_topic(leader_epochs).items()
+    ]
+    request = offsets.ListOffsetsRequestData(_DEBUGGING_REPLICA, topics=topics)
+    log_ends = {
+        (topic.name, partition.partition_index): partition.offset
+        for topic in (await node.ask(request, ListOffsetsResponseData)).topics
+        for partition in topic.partitions
+        if not partition.error_code
+    }
+    return log_ends | await _epoch_ends(leader_epochs, node)
+
+
+async def _epoch_ends(leader_epochs: Mapping[PartitionKey, int], node: NodeClient) -> dict[PartitionKey, int]:
+    """Return the end offsets of these leader epochs, or -1, for the partitions that the broker leads."""
+    topics = []
+    for name, numbers in _by_topic(leader_epochs).items():
+        wanted = [epochs.OffsetForLeaderPartition(number, -1, leader_epochs[name, number]) for number in numbers]
+        topics.append(epochs.OffsetForLeaderTopic(name, wanted))
+    request = epochs.OffsetForLeaderEpochRequestData(topics=topics)
+    return {
+        (topic.topic, partition.partition): partition.end_offset
+        for topic in (await node.ask(request, OffsetForLeaderEpochResponseData)).topics
+        for partition in topic.partitions
+        if not partition.error_code
+    }
+
+
+def _by_topic(keys: Collection[PartitionKey]) -> dict[str, list[int]]:
+    numbers: dict[str, list[int]] = {}
+    for name, number in keys:
+        numbers.setdefault(name, []).append(number)
+    return numbers

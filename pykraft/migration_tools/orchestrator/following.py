@@ -1,0 +1,125 @@
+"""Compares what a broker knows with the active controller's log. Pure.
+
+The log and ZooKeeper say what the controller has decided. A broker in migration mode learns of that only over a
+connection that the controller opens with its own identity, and only after ZooKeeper's controller has resigned.
+
+- A broker *lags* if it lacks something that the log has. That is normal for a moment.
+- It is *cut off* once it has lacked the same thing for a while.
+- It is *proven* to follow if it does not lag and knows something that only the active controller can have sent. Equal
+  metadata alone proves nothing, since an earlier controller may have sent it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain, islice
+from typing import Final, NamedTuple
+
+import msgspec
+
+from pykraft.image.model import PartitionRegistration
+from pykraft.migration_tools.links import Link
+from pykraft.migration_tools.orchestrator.broker_views import BrokerView, PartitionView
+from pykraft.migration_tools.status import StatusFacts, has_claimed_zookeeper
+
+SAMPLED_TOPICS_MAX: Final = 100
+"""A broker gets its metadata in order, so the topics that have changed last show whether it lags."""
+
+
+class Symptom(NamedTuple):
+    """Something that a broker lacks, and the `link` over which it should arrive. `text` completes "broker 1 …". The
+    `known` state of a partition tells a broker that stands still from one that is always a moment behind."""
+
+    link: Link
+    text: str
+    known: PartitionView | None = None
+
+
+class Lag(NamedTuple):
+    """The oldest symptom of a broker. One that `is_beyond_doubt` has lasted long enough to justify an outage."""
+
+    symptom: Symptom
+    is_cut_off: bool = False
+    is_beyond_doubt: bool = False
+
+
+class Following(msgspec.Struct, frozen=True, kw_only=True):
+    """How the brokers follow the active controller. `unproven` and `unqueried` have the reason for each broker.
+
+    Only a rollback has the other fields. `at_risk` maps partitions to the broker whose messages the next leader may
+    lack, and `outages` has the partitions that the stop of each KRaft-mode broker would make unwritable.
+    """
+
+    lags: Mapping[int, Lag] = {}
+    unproven: Mapping[int, str] = {}
+    unqueried: Mapping[int, str] = {}
+    at_risk: Mapping[str, int] = {}
+    outages: Mapping[int, Sequence[str]] = {}
+
+    @property
+    def cut_off(self) -> set[int]:
+        return {broker_id for broker_id, lag in self.lags.items() if lag.is_cut_off}
+
+
+FENCED: Final = Symptom(Link.BROKER_TO_CONTROLLER, "is fenced")
+_NOT_FETCHING: Final = Symptom(Link.BROKER_TO_CONTROLLER, "has not fetched the metadata log from this controller")
+
+
+def sampled_topics(status: StatusFacts) -> list[str]:
+    """Return the topics with the latest leader changes, followed by others."""
+    topics = status.image.topics_by_id
+    ids = dict.fromkeys(chain(reversed(status.history.leader_changes), topics))
+    return list(islice((topics[topic_id].name for topic_id in ids if topic_id in topics), SAMPLED_TOPICS_MAX))
+
+
+def symptoms(status: StatusFacts, broker_id: int, view: BrokerView | None, topics: Sequence[str]) -> Iterator[Symptom]:
+    """Yield what a running broker lacks. `view` is its view of `topics`, or None if it cannot be queried."""
+    registration = status.image.brokers.get(broker_id)
+    if registration is None or registration.fenced:
+        yield FENCED
+        return
+    if broker_id not in status.observers:
+        yield _NOT_FETCHING
+    if view is None:
+        return
+    link = Link.BROKER_TO_CONTROLLER
+    if registration.is_migrating_zk_broker:
+        # A controller sends nothing to the brokers before it has claimed ZooKeeper.
+        link = Link.CONTROLLER_TO_BROKER if has_claimed_zookeeper(status) else Link.CONTROLLER_TO_ZOOKEEPER
+    if not view.has_metadata:
+        yield Symptom(link, "has received no metadata since its start")
+    elif view.has_kraft_controller is False:
+        yield Symptom(link, "still names ZooKeeper's former controller")
+    else:
+        for name in topics:
+            if name in view.hidden:
+                continue
+            for number, partition in status.image.topics_by_name[name].partitions.items():
+                known = view.partitions.get((name, number))
+                if is_outdated(broker_id, known, partition):
+                    yield Symptom(link, f"does not know the leader and ISR of {name}-{number}", known)
+
+
+def is_outdated(broker_id: int, known: PartitionView | None, partition: PartitionRegistration) -> bool:
+    """Whether a broker lacks the state of a partition. The log is read first, so a broker may be ahead of it."""
+    if known is None or known.leader_epoch < partition.leader_epoch:
+        return True
+    expected = PartitionView(partition.leader_epoch, frozenset(partition.isr), partition.leader == broker_id)
+    return known.leader_epoch == partition.leader_epoch and known != expected
+
+
+def is_proven(status: StatusFacts, broker_id: int, view: BrokerView | None) -> bool:
+    """Whether a broker without symptoms has shown that it gets its metadata from the active controller."""
+    registration = status.image.brokers[broker_id]
+    if not registration.is_migrating_zk_broker:
+        return True  # It fetches the log from this controller.
+    if view is None:
+        return False
+    history = status.history
+    is_first_controller = history.copy_offset >= history.epoch_start_offset
+    if is_first_controller and view.has_kraft_controller:
+        return True
+    in_charge_from = max(history.copy_offset, history.epoch_start_offset)
+    has_restarted = registration.epoch >= in_charge_from  # A broker's epoch is the offset of its registration.
+    known_ids = {status.image.topics_by_name[name].id for name, _ in view.partitions}
+    return has_restarted or any(history.leader_changes.get(topic_id, -1) >= in_charge_from for topic_id in known_ids)

@@ -1,0 +1,70 @@
+"""The waits and warnings that follow from what the brokers know. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from pykraft.migration.preconditions import some
+from pykraft.migration_tools.findings import finding_id
+from pykraft.migration_tools.orchestrator.following import FENCED
+from pykraft.migration_tools.orchestrator.node_properties import Kind
+from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState
+from pykraft.migration_tools.orchestrator.waits import Reason, Wait, listed
+
+
+def lag_problems(state: ClusterState) -> Iterator[Reason]:
+    """Yield a reason for each link over which brokers lack metadata. The health checks report fenced brokers."""
+    lags = {broker_id: lag for broker_id, lag in state.following.lags.items() if lag.symptom is not FENCED}
+    if state.status is None or not lags:
+        return
+    id_ = finding_id(Wait.NOT_FOLLOWING.value.code, str(state.status.leader_id))
+    if state.accepts(id_):
+        return
+    for link in sorted({lag.symptom.link for lag in lags.values()}):
+        brokers = sorted(broker_id for broker_id, lag in lags.items() if lag.symptom.link is link)
+        cut_off = [broker_id for broker_id in brokers if lags[broker_id].is_cut_off]
+        kind, named = (Wait.NOT_FOLLOWING, cut_off) if cut_off else (Wait.LAGGING, brokers)
+        yield kind(
+            brokers=listed(named),
+            controller=state.status.leader_id,
+            symptom=f"broker {named[0]} {lags[named[0]].symptom.text}",
+            check=link.advice,
+            id_=id_,
+        )
+
+
+def rollback_problems(state: ClusterState, node: NodeState) -> Iterator[Reason]:
+    """Yield the reasons why a rollback must not stop a node while brokers lag."""
+    found = state.following
+    code = Wait.UNREPLICATED.value.code
+    at_risk = sorted(name for name in found.at_risk if not state.accepts(finding_id(code, name)))
+    if at_risk and not state.accepts(id_ := finding_id(code, *at_risk)):
+        leaders = listed({found.at_risk[name] for name in at_risk})
+        yield Wait.UNREPLICATED(brokers=leaders, partitions=some(at_risk), id_=id_)
+    if found.cut_off and found.unqueried and not state.accepts(id_ := finding_id(code, "not-checked")):
+        yield Wait.LEADERS_UNKNOWN(brokers=listed(found.unqueried), gap=_first(found.unqueried.values()), id_=id_)
+    doubtful = [broker_id for broker_id, lag in found.lags.items() if not lag.is_beyond_doubt]
+    if doubtful and found.outages.get(node.node_id):
+        yield Wait.BEFORE_OUTAGE(brokers=listed(doubtful), node=node)
+
+
+def unchecked_warnings(state: ClusterState, node: NodeState | None) -> Iterator[str]:
+    """Yield what is not known about the brokers when `node` is about to stop, or without one when a stage ends."""
+    if state.status is None or (node is not None and node.kind is Kind.CONTROLLER):
+        return
+    found = state.following
+    unproven = {id_: reason for id_, reason in found.unproven.items() if node is None or id_ != node.node_id}
+    if node is not None and (partitions := found.outages.get(node.node_id)):
+        yield (
+            f"not checked: that partitions stay writable when {node} restarts. Broker {listed(found.lags)} does not"
+            f" follow the controller, so {some(list(partitions))} may take no writes until a broker is the controller"
+        )
+    elif unproven:
+        yield (
+            f"not checked: that broker {listed(unproven)} follows controller {state.status.leader_id}"
+            f" ({_first(unproven.values())}). If not, partitions take no writes once {node or 'a broker'} restarts"
+        )
+
+
+def _first(reasons: Iterable[str]) -> str:
+    return next(iter(reasons))

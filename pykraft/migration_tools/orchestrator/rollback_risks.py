@@ -1,0 +1,132 @@
+"""What a rollback puts at risk while brokers do not follow the controller: messages, and partitions that take writes.
+
+A broker that has not heard of a new leader goes on leading, and acknowledges writes with acks=1. As soon as any
+controller reaches it, it truncates its log to that of the new leader. The same happens to a KRaft-mode leader whose
+restart elects a replica that has stopped fetching. So the logs of such a leader and of its successors are compared.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from functools import partial
+from typing import Final, NamedTuple
+
+from pykraft.common.polling import async_poll
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import NO_LEADER, ConfigResource, ResourceType
+from pykraft.migration_tools.orchestrator.broker_views import Brokers, BrokerView, PartitionKey
+from pykraft.migration_tools.orchestrator.following import is_outdated
+from pykraft.migration_tools.orchestrator.partitions import Partition
+from pykraft.migration_tools.setting_readers import UNCLEAN_ELECTION, meaning
+
+REPLICATION_S: Final = 1.0
+"""How long a follower may take to reach the offset at which its leader's log ended."""
+
+
+class _Succession(NamedTuple):
+    """A broker that acts as the leader of a partition, and one that may lead it after the rollback."""
+
+    leader: int
+    successor: int
+
+
+async def unreplicated(
+    brokers: Brokers, image: MetadataImage, views: Mapping[int, BrokerView], in_kraft_mode: Collection[int]
+) -> dict[str, int]:
+    """Return the partitions whose acting leader may have messages that a successor lacks, with that leader.
+
+    Raises NodeRequestError.
+    """
+    leader_epochs: dict[_Succession, dict[PartitionKey, int]] = {}
+    for succession, key in _successions(image, views, in_kraft_mode):
+        leader_epochs.setdefault(succession, {})[key] = views[succession.leader].partitions[key].leader_epoch
+    found: dict[str, int] = {}
+    for (leader, successor), epochs in leader_epochs.items():
+        ends = await brokers.end_offsets(leader, epochs)
+        lacking = [key for key in epochs if ends.get(key) != 0]
+        if lacking and successor in views:
+            compare = partial(_lacking, brokers, successor, views[successor], epochs, ends)
+            lacking = await async_poll(compare, REPLICATION_S, until=lambda keys: not keys)
+        found |= {f"{name}-{number}": leader for name, number in lacking}
+    return found
+
+
+def _successions(
+    image: MetadataImage, views: Mapping[int, BrokerView], in_kraft_mode: Collection[int]
+) -> Iterator[tuple[_Succession, PartitionKey]]:
+    for leader, view in views.items():
+        for key in (key for key, known in view.partitions.items() if known.is_leader):
+            partition = image.topics_by_name[key[0]].partitions.get(key[1])
+            if partition is None:
+                continue
+            others = [replica for replica in partition.isr if replica != leader]
+            if partition.leader == NO_LEADER:
+                successors = others
+            elif partition.leader != leader:
+                successors = [partition.leader]
+            elif leader in in_kraft_mode:
+                queried = (replica for replica in others if replica in views)
+                successors = [id_ for id_ in queried if is_outdated(id_, views[id_].partitions.get(key), partition)]
+            else:
+                successors = []
+            yield from ((_Succession(leader, successor), key) for successor in successors)
+
+
+async def _lacking(
+    brokers: Brokers,
+    successor: int,
+    view: BrokerView,
+    leader_epochs: Mapping[PartitionKey, int],
+    leaders_ends: Mapping[PartitionKey, int],
+) -> list[PartitionKey]:
+    """Return the partitions of which a successor is not known to have all that the acting leader has."""
+    own_ends = await brokers.end_offsets(successor, leader_epochs)
+    lacking = []
+    for key, leader_epoch in leader_epochs.items():
+        known = view.partitions.get(key)
+        # The log of a follower in a later epoch may end with the messages of another leader.
+        is_comparable = known is not None and (known.is_leader or known.leader_epoch <= leader_epoch)
+        shared_end = max(own_ends.get(key, 0), 0) if is_comparable else 0
+        if not 0 <= leaders_ends.get(key, -1) <= shared_end:
+            lacking.append(key)
+    return lacking
+
+
+def unclean_elections(
+    image: MetadataImage, controller: KafkaConfig, partitions: Iterable[Partition], in_kraft_mode: Collection[int]
+) -> dict[str, int]:
+    """Return the partitions that would elect a replica outside the ISR when their KRaft-mode leader restarts."""
+    static = "true" if UNCLEAN_ELECTION in controller.unknown else controller.get(UNCLEAN_ELECTION)
+    default = image.configs.get(ConfigResource(ResourceType.BROKER, ""), {}).get(UNCLEAN_ELECTION, static)
+    found = {}
+    for partition in partitions:
+        is_last_in_sync = len(partition.isr) == 1 < len(partition.replicas)
+        setting = image.topic_configs(partition.topic).get(UNCLEAN_ELECTION, default)
+        if partition.leader in in_kraft_mode and is_last_in_sync and meaning(UNCLEAN_ELECTION, setting) is True:
+            found[str(partition)] = partition.leader
+    return found
+
+
+def outage(partitions: Iterable[Partition], broker_id: int, lagging: Collection[int]) -> list[str]:
+    """Return the partitions that may take no writes after a broker's stop, because other replicas of them lag."""
+    found = []
+    for partition in partitions:
+        others = {*partition.isr} - {broker_id}
+        is_affected = broker_id in partition.isr and not {*partition.replicas}.isdisjoint(lagging)
+        if is_affected and (len(others) < partition.min_isr or not others.isdisjoint(lagging)):
+            found.append(str(partition))
+    return found
+
+
+def recoverable(
+    under_replicated: Mapping[str, Collection[int]], partitions: Iterable[Partition], cut_off: Collection[int]
+) -> dict[str, Collection[int]]:
+    """Return those of the replicas outside an ISR that can rejoin it although some brokers are `cut_off`."""
+    found: dict[str, Collection[int]] = {}
+    for partition in partitions:
+        leaders = partition.isr if partition.leader == NO_LEADER else [partition.leader]
+        missing = {*under_replicated.get(str(partition), ())}.difference(cut_off)
+        if missing and {*leaders}.isdisjoint(cut_off):
+            found[str(partition)] = missing
+    return found

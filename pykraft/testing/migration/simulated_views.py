@@ -1,0 +1,51 @@
+"""Shows the orchestrator what simulated brokers know. They have no listener for its requests, and no messages."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import Final
+
+from pykraft.broker.broker import SimulatedBroker
+from pykraft.broker.metadata.zk_replicas import SimulatedReplicas
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.migration_tools.orchestrator.broker_views import BrokerView, PartitionKey, PartitionView
+from pykraft.migration_tools.orchestrator.following_check import LagLimits
+
+LIMITS: Final = LagLimits(in_flight_s=0, cut_off_s=1, starting_s=3, beyond_doubt_s=5)
+
+
+class SimulatedViews:
+    """`Brokers` for the `replicas` of each broker, and for the brokers that are `in_kraft_mode`."""
+
+    def __init__(self, replicas: Mapping[int, SimulatedReplicas], in_kraft_mode: Mapping[int, SimulatedBroker]) -> None:
+        self._replicas = replicas
+        self._in_kraft_mode = in_kraft_mode
+
+    async def view(self, broker_id: int, topics: Sequence[str]) -> BrokerView:
+        if (broker := self._in_kraft_mode.get(broker_id)) is not None:
+            return broker.metadata_log.read(partial(_view_of_image, broker_id, topics))
+        replicas = self._replicas[broker_id]
+        hosted = replicas.partitions.copy()
+        led = {key for key, state in hosted.items() if state.leader == broker_id}
+        wanted = set(topics)
+        partitions = {
+            key: PartitionView(state.leader_epoch, frozenset(state.isr), key in led)
+            for key, state in (hosted | replicas.metadata).items()  # ZooKeeper's controller sends only LeaderAndIsr.
+            if key[0] in wanted
+        }
+        has_kraft_controller = replicas.has_kraft_controller and bool(replicas.live_brokers)
+        return BrokerView(replicas.revision > 0, has_kraft_controller, partitions)
+
+    async def end_offsets(self, broker_id: int, leader_epochs: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
+        return dict.fromkeys(leader_epochs, 0)
+
+
+def _view_of_image(broker_id: int, topics: Sequence[str], image: MetadataImage) -> BrokerView:
+    partitions = {
+        (name, number): PartitionView(state.leader_epoch, frozenset(state.isr), state.leader == broker_id)
+        for name in topics
+        if name in image.topics_by_name
+        for number, state in image.topics_by_name[name].partitions.items()
+    }
+    return BrokerView(has_metadata=True, has_kraft_controller=True, partitions=partitions)

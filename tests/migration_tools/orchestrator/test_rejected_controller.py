@@ -1,0 +1,149 @@
+"""Migrations of simulated brokers that reject the controller, and rollbacks that would lose a change."""
+
+import base64
+import logging
+
+import pytest
+
+from pykraft.testing import WaitTimeoutError, kafka_migration
+from pykraft.zookeeper.acls import WORLD_ALL
+from pykraft.zookeeper.port import ANY_VERSION, Create, SetData
+from pykraft.zookeeper.znodes import encode_config
+from tests.waiting import until
+
+pytestmark = pytest.mark.integration
+
+LINK = "controller-to-broker connection"
+
+
+@pytest.fixture
+def m(request, caplog, monkeypatch):
+    caplog.set_level(logging.INFO, "pykraft.testing")
+    monkeypatch.setattr("pykraft.migration_tools.orchestrator.checks.MISSING_SETTLE_S", 0.1)
+    with kafka_migration(simulated=True, like_kafka=True, topics={"orders": 2}, **getattr(request, "param", {})) as m:
+        yield m
+
+
+def reject(m, apis=("LeaderAndIsr", "UpdateMetadata")):
+    return [m.controller.on(api, error="CLUSTER_AUTHORIZATION_FAILED", times=None) for api in apis]
+
+
+def stops(m, goal, reason):
+    """Run until a timeout has this reason, and return its text. On a slow machine an earlier step may time out."""
+    errors = []
+
+    def has_stopped():
+        with pytest.raises(WaitTimeoutError) as raised:
+            m.rollback(timeout_s=1.5) if goal == "rollback" else m.advance(goal, timeout_s=1.5)
+        errors.append(str(raised.value))
+        return reason in errors[-1]
+
+    until(has_stopped, reason, lambda: errors[-1], deadline_s=30)
+    return errors[-1]
+
+
+def modes(m):
+    return [broker.mode for broker in m.brokers]
+
+
+def write(m, op):
+    with m.zookeeper.lock:
+        m.zookeeper.tree.multi([op], 0, ())
+
+
+def test_a_healthy_migration_is_proven_at_every_step(m, caplog):
+    m.advance("kraft-brokers")
+    m.rollback()
+    assert "restart broker 1 in KRaft mode" in caplog.text
+    assert "not checked" not in caplog.text
+
+
+def test_dual_write_is_not_reached_and_the_rollback_needs_no_accept(m):
+    reject(m)
+    stops(m, "dual-write", LINK)
+    assert "restart the leader" not in stops(m, "kraft-brokers", LINK)
+    assert modes(m) == ["migration", "migration"]
+    m.rollback()
+    assert modes(m) == ["zookeeper", "zookeeper"]
+
+
+def test_the_id_accepts_it_and_a_repair_ends_it(m):
+    rules = reject(m)
+    stops(m, "dual-write", 'accept = ["not-following:3000"]')
+    m.advance("dual-write", accept=["not-following:3000"])
+    for rule in rules:
+        rule.remove()
+    m.controller.restart()
+    m.advance("kraft-brokers")
+    assert modes(m) == ["kraft", "kraft"]
+
+
+@pytest.mark.parametrize("apis", [("LeaderAndIsr", "UpdateMetadata"), ("LeaderAndIsr",)], ids="+".join)
+def test_after_a_failover_one_announced_restart_shows_it(m, caplog, apis):
+    m.advance("dual-write")
+    reject(m, apis)
+    m.controller.restart()
+    stops(m, "kraft-brokers", LINK)
+    assert caplog.text.index("not checked") < caplog.text.index("restart broker 1 in KRaft mode")
+    assert modes(m) == ["kraft", "migration"]
+    assert all(broker.is_running for broker in m.brokers)
+    m.rollback()
+    assert modes(m) == ["zookeeper", "zookeeper"]
+
+
+def test_a_change_after_a_failover_is_a_proof(m, caplog):
+    m.advance("dual-write")
+    m.controller.restart()
+    m.advance("dual-write")
+    assert "not checked" in caplog.text
+    caplog.clear()
+    m.controller.create_topic("news")
+    m.advance("kraft-brokers")
+    assert "not checked" not in caplog.text
+
+
+def test_a_rollback_stops_the_last_replica_in_sync_only_without_unclean_elections(m, caplog):
+    m.advance("kraft-brokers")
+    m.controller.alter_configs({"unclean.leader.election.enable": "true"}, topic="orders")
+    reject(m)
+    stops(m, "rollback", "unreplicated-messages:orders-0,orders-1")
+    assert modes(m) == ["migration", "kraft"]
+    m.controller.alter_configs({"unclean.leader.election.enable": "false"}, topic="orders")
+    m.rollback()
+    assert "may take no writes" in caplog.text
+
+
+@pytest.mark.parametrize("is_accepted", [False, True])
+def test_a_rollback_needs_the_log(m, is_accepted):
+    m.advance("dual-write")
+    m.controller.kill()
+    stops(m, "rollback", "log-unreadable")
+    if not is_accepted:
+        m.controller.start()
+    m.rollback(accept=["log-unreadable"] if is_accepted else [])
+    assert modes(m) == ["zookeeper", "zookeeper"]
+
+
+def test_a_change_by_another_program_is_shown_and_survives_the_advice(m):
+    m.advance("dual-write")
+    m.controller.alter_configs({"retention.ms": 3_600_000}, topic="orders")
+    assert m.zk_diff() == []
+    write(m, SetData("/config/topics/orders", encode_config({"retention.ms": "-1"}), ANY_VERSION))
+    text = stops(m, "kraft-brokers", "another program")
+    assert text.index('"-1"') < text.index('"3600000"') < text.index("Admin API") < text.index("restart the active")
+    m.controller.alter_configs({"retention.ms": -1}, topic="orders")
+    m.advance("kraft-brokers")
+    assert b'"-1"' in m.zookeeper.get("/config/topics/orders")
+
+
+@pytest.mark.parametrize("m", [{"controllers": 3}], indirect=True)
+def test_a_rollback_notices_erased_credentials_although_a_controller_is_down(m):
+    key = base64.b64encode(bytes(range(32))).decode()
+    credential = f"salt={key},stored_key={key},server_key={key},iterations=4096"
+    write(m, Create("/config/users/alice", encode_config({"SCRAM-SHA-256": credential}), acls=WORLD_ALL))
+    m.advance("dual-write")
+    next(controller for controller in m.controller.controllers.values() if not controller.is_active).kill()
+    write(m, SetData("/config/users/alice", encode_config({}), ANY_VERSION))
+    text = stops(m, "rollback", "zookeeper-lacks:users/alice")
+    assert "SCRAM-SHA-256" in text
+    assert key not in text
