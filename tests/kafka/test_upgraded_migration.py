@@ -1,4 +1,4 @@
-"""A migration of real brokers that pykraft 0.3.0 has taken to dual write is ended by this checkout's code."""
+"""A migration of real brokers that an earlier release has taken to dual write is ended by this checkout's code."""
 
 import io
 import subprocess
@@ -11,23 +11,29 @@ import pytest
 from pykraft.cli.main import main
 from pykraft.lab.clients import require_whole
 from pykraft.lab.facts import read_tree
+from pykraft.migration_tools.links import Link
 
 from .orchestrated_cluster import FIRST_CONTROLLER, orchestrated, until
+from .sites.designs import Design
+from .sites.site import running_site
 
 pytestmark = [pytest.mark.nightly, pytest.mark.timeout(1200)]
 
-RELEASED_COMMIT = "241e3955"
+RELEASED_COMMITS = {"0.3.0": "241e3955", "0.4.0": "a22be249"}
 
 
-@pytest.fixture(scope="module")
-def released(tmp_path_factory):
-    """The command that runs the release. Its source comes from the git history, so a shallow clone fails here."""
-    directory = tmp_path_factory.mktemp("released")
-    command = ["git", "archive", "--format=zip", RELEASED_COMMIT, "pykraft"]
+def extract(release, directory):
+    """Write the source of a release, and return the command that runs it. A shallow clone fails here."""
+    command = ["git", "archive", "--format=zip", RELEASED_COMMITS[release], "pykraft"]
     zipfile.ZipFile(io.BytesIO(subprocess.check_output(command, cwd=Path(__file__).parents[2]))).extractall(directory)
     python = ["env", f"PYTHONPATH={directory}", sys.executable, "-P"]
     assert str(directory) in subprocess.check_output([*python, "-c", "import pykraft; print(pykraft)"], text=True)
     return [*python, "-m", "pykraft"]
+
+
+@pytest.fixture(params=RELEASED_COMMITS)
+def released(request, tmp_path):
+    return extract(request.param, tmp_path / "released")
 
 
 @pytest.fixture
@@ -66,3 +72,19 @@ def test_it_is_finalized(cluster, plan, monkeypatch):
     monkeypatch.setattr("sys.stdin", io.StringIO("finalize\n"))
     assert main(["migration", "run", plan, "--until", "finalized", "--approve", "never"]) == 0
     cluster.zookeeper.stop()
+
+
+@pytest.mark.parametrize("is_late", [False, True], ids=["at the copy", "after a failover"])
+def test_a_rollback_gets_out_where_that_of_040_stalls_under_a_rejected_controller(tmp_path, is_late):
+    extract("0.4.0", source := tmp_path / "released")
+    design = Design("certificates", True, Link.CONTROLLER_TO_BROKER, "missing-right", is_late=is_late)
+    with running_site(design, tmp_path) as site:
+        if is_late:
+            assert site.run("dual-write", source=source), site.output
+            site.change_identities(with_mistake=True)
+        assert not site.run("kraft-brokers", 15, source)
+        assert not site.run("rollback", 5, source)
+        assert site.outages or not is_late
+        site.expect_outage()
+        assert site.run("rollback"), site.output
+        site.require_healthy("afterwards")

@@ -1,0 +1,1 @@
+"""Secured clusters of real Kafka in which every host has its own name, keys and logins."""

@@ -1,0 +1,77 @@
+"""Draws a site from a seed: its authentication, its controllers, and one mistake on one link."""
+
+import random
+from dataclasses import dataclass
+from itertools import product
+
+from pykraft.migration_tools.links import Link
+
+BROKERS = ("broker-1", "broker-2")
+ZOOKEEPER = "zookeeper"
+DESK = "desk"
+"""The operator's host."""
+AUTHENTICATIONS = {
+    "missing-right": ("certificates", "sasl", "kerberos"),
+    "untrusted-certificate": ("certificates",),
+    "wrong-login": ("sasl",),
+    "unreachable-address": ("kerberos", "sasl", "certificates"),
+}
+"""The kinds of mistakes, and the sites in which each can be made."""
+MISTAKES = list(product(Link, AUTHENTICATIONS))
+
+
+@dataclass(frozen=True)
+class Design:
+    """A mistake that `is_late` comes with a restart of the controller in dual write. The operator gets out of a stopped
+    migration by a rollback if the design `rolls_back`, and otherwise by a repair."""
+
+    authentication: str
+    has_kafkas_controller: bool
+    link: Link | None = None
+    mistake: str | None = None
+    is_on_all: bool = True
+    is_late: bool = False
+    rolls_back: bool = False
+
+    @property
+    def controllers(self):
+        count = 1
+        if self.link is Link.CONTROLLER_TO_CONTROLLER or (
+            self.link is Link.CONTROLLER_TO_ZOOKEEPER and not self.is_on_all
+        ):
+            count = 2
+        return tuple(f"controller-{3000 + number}" for number in range(count))
+
+    @property
+    def broken(self):
+        """The pairs of a connecting host and its server that the mistake affects."""
+        sources, targets = {
+            None: ((), ()),
+            Link.CONTROLLER_TO_BROKER: (self.controllers, BROKERS),
+            Link.BROKER_TO_CONTROLLER: (BROKERS, self.controllers),
+            Link.CONTROLLER_TO_CONTROLLER: (self.controllers, self.controllers),
+            Link.CONTROLLER_TO_ZOOKEEPER: (self.controllers, [ZOOKEEPER]),
+        }[self.link]
+        pairs = [(source, target) for source, target in product(sources, targets) if source != target]
+        return pairs if self.is_on_all else pairs[-1:]
+
+
+def generate(seed):
+    """Any 16 seeds in a row have every mistake on every link. Of seeds 0 to 15, half have Kafka's controller."""
+    draw = random.Random(seed)
+    cycle, place = divmod(seed, len(MISTAKES))
+    row, column = divmod(place, len(AUTHENTICATIONS))
+    link, mistake = MISTAKES[place]
+    authentications = AUTHENTICATIONS[mistake]
+    authentication = authentications[(row + cycle) % len(authentications)]
+    if (link, mistake, authentication) == (Link.CONTROLLER_TO_CONTROLLER, "missing-right", "kerberos"):
+        authentication = "certificates"  # With another principal, a controller could accept no connection either.
+    return Design(
+        authentication,
+        has_kafkas_controller=(row + column + cycle) % 2 == 0,
+        link=link,
+        mistake=mistake,
+        is_on_all=draw.random() > 0.5,
+        is_late=link is Link.CONTROLLER_TO_BROKER and (column + cycle // 2) % 4 >= 2,
+        rolls_back=(row + column + cycle // 4) % 4 in (0, 3),
+    )
