@@ -96,7 +96,7 @@ OF_BROKERS: Final = (
     Limit(
         "second-attempt", lambda release: release.deletes_metadata_log_for_migration, lambda _, brokers: list(brokers),
         "keep the metadata log of a migration that was rolled back: before another attempt, delete"
-        " __cluster_metadata-0 in each broker's log directory",
+        " __cluster_metadata-0 in each broker's log directory, while that broker is stopped",
     ),
     Limit(
         "log.dirs", lambda release: release.supports_several_log_dirs,

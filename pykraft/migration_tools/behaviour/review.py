@@ -57,8 +57,7 @@ def wrong_id_findings(observation: Observation) -> list[Finding]:
             name,
             f"has another id in the cluster's metadata than in {place}, so a restart would set its messages aside",
             "before the copy, or after a rollback: write the id from partition.metadata of a replica into the topic's"
-            " znode, then delete /controller if a broker holds it. Under a KRaft controller, copy the"
-            " topic's messages before any broker restarts",
+            " znode, then delete /controller",
         )
         for name, place in sorted(observation.wrong_ids.items())
     ]
