@@ -350,8 +350,6 @@ def _dual_write(facts: StatusFacts) -> _Result:
             "/migration has no offset although the copy is committed: if that lasts, restart the active controller, or"
             f" after a completed rollback start with an empty data directory. {next_steps.BEFORE_FAILOVER}"
         )
-    if not has_claimed_zookeeper(facts):
-        return _waiting(f"controller {facts.leader_id} has not written /controller since its election")
     if facts.unwritten > facts.lag_max:
         return _blocked(
             f"ZooKeeper is {facts.unwritten} records behind (/migration is at offset {stored.kraft_metadata_offset},"

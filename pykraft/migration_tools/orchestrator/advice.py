@@ -42,7 +42,7 @@ def _suspect_links(state: ClusterState) -> Iterator[tuple[Link, str]]:
         if _sends_no_heartbeats(state, node):
             yield Link.BROKER_TO_CONTROLLER, f"the active controller has no session with {node}"
     stage = next((stage.stage for stage in stages(status) if stage.state is not StageState.DONE), None)
-    if stage in (StageName.COPY, StageName.DUAL_WRITE) and not has_claimed_zookeeper(status):
+    if stage is StageName.COPY and not has_claimed_zookeeper(status):
         yield Link.CONTROLLER_TO_ZOOKEEPER, f"controller {status.leader_id} has not taken over in ZooKeeper"
     if state.under_replicated and state.following.unproven and not state.following.lags:
         yield Link.CONTROLLER_TO_BROKER, f"broker {listed(state.following.unproven)} may not follow the controller"

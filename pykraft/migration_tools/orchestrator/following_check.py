@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from pykraft.client.quorum import NodeRequestError
 from pykraft.common.polling import async_poll
 from pykraft.config.kafka_config import KafkaConfig
-from pykraft.image.model import ZkMigrationState
 from pykraft.migration.preconditions import some
 from pykraft.migration_tools.orchestrator import following, rollback_risks
 from pykraft.migration_tools.orchestrator.behaviour_check import advertised_listeners
@@ -136,8 +135,7 @@ class FollowingCheck:
 
 def _followers(state: ClusterState) -> list[NodeState]:
     """Return the brokers that should follow the KRaft controller now. None does before the copy."""
-    is_dual_write = state.status is not None and state.status.image.zk_migration_state is ZkMigrationState.MIGRATION
-    if not is_dual_write or state.zookeeper is None:
+    if not state.is_dual_write or state.zookeeper is None:
         return []
     found = []
     for node in state.nodes:

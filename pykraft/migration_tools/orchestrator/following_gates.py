@@ -10,16 +10,20 @@ from pykraft.migration_tools.orchestrator.following import FENCED
 from pykraft.migration_tools.orchestrator.node_properties import Kind
 from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState
 from pykraft.migration_tools.orchestrator.waits import Reason, Wait, listed
+from pykraft.migration_tools.status import has_claimed_zookeeper
 
 
 def lag_problems(state: ClusterState) -> Iterator[Reason]:
     """Yield a reason for each link over which brokers lack metadata. The health checks report fenced brokers."""
     lags = {broker_id: lag for broker_id, lag in state.following.lags.items() if lag.symptom is not FENCED}
-    if state.status is None or not lags:
+    is_unclaimed = state.status is not None and state.is_dual_write and not has_claimed_zookeeper(state.status)
+    if state.status is None or not (lags or is_unclaimed):
         return
     id_ = finding_id(Wait.NOT_FOLLOWING.value.code, str(state.status.leader_id))
     if state.accepts(id_):
         return
+    if is_unclaimed:
+        yield Wait.NOT_CLAIMED(controller=state.status.leader_id, id_=id_)
     for link in sorted({lag.symptom.link for lag in lags.values()}):
         brokers = sorted(broker_id for broker_id, lag in lags.items() if lag.symptom.link is link)
         cut_off = [broker_id for broker_id in brokers if lags[broker_id].is_cut_off]

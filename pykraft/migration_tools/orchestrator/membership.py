@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pykraft.image.model import ZkMigrationState
 from pykraft.migration.preconditions import some
 from pykraft.migration_tools.findings import finding_id
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
@@ -19,7 +18,7 @@ from pykraft.migration_tools.status import QUORUM_LAG_MAX, replicas_of
 
 def joining_broker(state: ClusterState) -> NodeState | None:
     """Return a stopped broker with a ZooKeeper-mode file that can join the cluster in migration mode."""
-    if not _is_dual_write(state) or any(node.mode is not Mode.MIGRATION for node in state.controllers):
+    if not state.is_dual_write or any(node.mode is not Mode.MIGRATION for node in state.controllers):
         return None
     return next(_new_brokers(state), None)
 
@@ -79,11 +78,6 @@ def rollback_warnings(state: ClusterState) -> Iterator[str]:
         )
 
 
-def _is_dual_write(state: ClusterState) -> bool:
-    status = state.status
-    return state.is_claimed and status is not None and status.image.zk_migration_state is ZkMigrationState.MIGRATION
-
-
 def _new_brokers(state: ClusterState) -> Iterator[NodeState]:
     for node in state.nodes:
         is_idle = not (node.runs or node.is_due or node.is_starting or node.node_id in state.registered)
@@ -93,7 +87,7 @@ def _new_brokers(state: ClusterState) -> Iterator[NodeState]:
 
 def _gone(state: ClusterState) -> list[int]:
     """Return the fenced brokers that neither the plan nor ZooKeeper has."""
-    if state.status is None or not _is_dual_write(state):
+    if state.status is None or not state.is_dual_write:
         return []
     return sorted(state.status.image.brokers.keys() - state.registered - {node.node_id for node in state.nodes})
 

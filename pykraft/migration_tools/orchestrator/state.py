@@ -91,6 +91,11 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
         return self.status is not None and self.status.image.zk_migration_state is ZkMigrationState.POST_MIGRATION
 
     @property
+    def is_dual_write(self) -> bool:
+        migration_state = None if self.status is None else self.status.image.zk_migration_state
+        return self.is_claimed and migration_state is ZkMigrationState.MIGRATION
+
+    @property
     def has_no_controller(self) -> bool:
         """Whether a KRaft controller holds /controller without a majority, so that no partition leader is elected."""
         holder = None if self.zookeeper is None else self.zookeeper.controller

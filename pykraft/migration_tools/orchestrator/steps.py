@@ -231,8 +231,10 @@ def _change(state: ClusterState, phases: Sequence[Phase], phase: Phase, node: No
         return Step(Action.WAIT, phase.name, reasons=(reason,), wait_s=state.reversible_s)
     if phases is ROLLBACK:
         reasons = (*stop_problems(state, node, phase.mode, state.following.cut_off), *rollback_problems(state, node))
-    else:
+    elif node.kind is Kind.BROKER:
         reasons = (*lag_problems(state), *stop_problems(state, node, phase.mode))
+    else:
+        reasons = stop_problems(state, node, phase.mode)
     if phases is not ROLLBACK and not state.under_replicated:  # Nothing begins that these partitions would hold up.
         brokers = [each.node_id for _, each in changes_ahead(state.nodes, phases) if each.kind is Kind.BROKER]
         reasons = reasons or spare_replica_problems(state, brokers)

@@ -7,6 +7,7 @@ from enum import Enum
 from typing import Final, NamedTuple, Self
 
 from pykraft.migration.preconditions import some
+from pykraft.migration_tools.links import Link
 from pykraft.migration_tools.next_steps import BEFORE_BROKER_RESTART, BEFORE_FAILOVER
 
 _REPAIR_OR_ROLL_BACK: Final = (
@@ -168,6 +169,12 @@ class Wait(Enum):
     NOT_FOLLOWING = _Row(
         "broker {brokers} does not follow controller {controller}: {symptom}",
         _REPAIR_OR_ROLL_BACK,
+        code="not-following",
+    )
+    NOT_CLAIMED = _Row(
+        "controller {controller} has not taken over in ZooKeeper since its election",
+        f"if that lasts, {Link.CONTROLLER_TO_ZOOKEEPER.advice}",
+        passes=True,
         code="not-following",
     )
     BEFORE_OUTAGE = _Row(

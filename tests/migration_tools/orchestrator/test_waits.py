@@ -187,3 +187,10 @@ def test_before_the_copy_a_rollback_does_not_retry_a_node_that_fails_in_migratio
     zookeeper = replace(state.zookeeper, migration=ZkMigrationLeadershipState())
     step = next_step(replace(state, nodes=nodes, zookeeper=zookeeper), ROLLBACK)
     assert (step.action, step.node.node_id, step.mode) == (Action.CHANGE, failed, Mode.ZOOKEEPER)
+
+
+def test_no_broker_stops_before_a_new_active_controller_has_claimed_zookeeper():
+    state = in_dual_write()
+    state = replace(state, status=replace(state.status, leader_epoch=2))
+    assert [reason.kind for reason in next_step(state, FORWARD).reasons] == [Wait.NOT_CLAIMED]
+    assert next_step(state, ROLLBACK).action is Action.CHANGE
