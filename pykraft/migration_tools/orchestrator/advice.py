@@ -25,19 +25,16 @@ def _suspect_links(state: ClusterState) -> Iterator[tuple[Link, str]]:
     for node in started:
         if node.mode is Mode.MIGRATION and not node.runs:
             yield Link.CONTROLLER_TO_ZOOKEEPER, f"{node} may have ended because it cannot use ZooKeeper"
-    if len(started) < len(state.controllers):
+    if len(started) < len(state.controllers) or state.is_rejected:
         return
+    if state.closed_addresses and all(node.mode is Mode.MIGRATION for node in started):
+        sign = f"nothing listens at {state.closed_addresses[0]}: a controller that starts may be waiting for ZooKeeper"
+        yield Link.CONTROLLER_TO_ZOOKEEPER, sign
+    if len(started) > 1 and state.outside_quorum and all(node.runs for node in started):
+        outside = listed(node.node_id for node in state.outside_quorum)
+        yield Link.CONTROLLER_TO_CONTROLLER, f"controller {outside} runs, and has not joined a quorum"
     if (status := state.status) is None:
-        if len(started) > 1 and all(node.runs for node in started) and not state.is_rejected:
-            yield Link.CONTROLLER_TO_CONTROLLER, "the controllers run, and none is known to be the leader"
-        elif state.is_before_copy and not state.is_rejected:
-            yield Link.CONTROLLER_TO_ZOOKEEPER, "a controller may not respond before it has connected to ZooKeeper"
         return
-    must_register = status.image.metadata_version.is_controller_registration_supported
-    for node in started:
-        is_unregistered = must_register and node.node_id not in status.image.controllers
-        if node.runs and (is_unregistered or node.node_id not in state.caught_up):
-            yield Link.CONTROLLER_TO_CONTROLLER, f"{node} has not joined the quorum"
     for node in state.nodes:
         if _sends_no_heartbeats(state, node):
             yield Link.BROKER_TO_CONTROLLER, f"the active controller has no session with {node}"

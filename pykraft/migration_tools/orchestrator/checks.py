@@ -6,7 +6,10 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Final
 
+import trio
+
 from pykraft.client.quorum import NodeRequestError, connected
+from pykraft.common.address import HostPort
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.controller.releases import Release
 from pykraft.image.metadata_image import MetadataImage
@@ -25,6 +28,7 @@ from pykraft.migration_tools.preflight_properties import other_version
 from pykraft.migration_tools.setting_readers import IBP, SECRET
 from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S, LeadersLog
 from pykraft.security.client import ClientSecurity
+from pykraft.transport import open_stream
 from pykraft.zookeeper.port import Create, SetData, ZooKeeperPort
 
 MISSING_SETTLE_S: Final = 10.0
@@ -116,3 +120,13 @@ async def controllers_certificates(files: ClusterFiles, security: ClientSecurity
             if (certificate := await presented_certificate(controller, security.context)) is not None:
                 found[name] = certificate
     return found
+
+
+async def closed_addresses(addresses: Iterable[str]) -> list[str]:
+    """Return the addresses at which nothing accepts a connection."""
+    closed = list(addresses)
+    for address in closed.copy():
+        with suppress(OSError), trio.move_on_after(BROKER_TIMEOUT_S):
+            async with await open_stream(*HostPort.parse(address)):
+                closed.remove(address)
+    return closed

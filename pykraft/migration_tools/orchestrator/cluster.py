@@ -205,6 +205,9 @@ class PlannedCluster:
         state, last = await with_last_change(port, state, self.lock.state.last, self.partitions)
         if acquire_lock and last is not None and last != self.lock.state.last:
             await self.lock.record_seen(port, last)
+        if state.outside_quorum and all(node.runs for node in state.controllers):
+            closed = await checks.closed_addresses(controller_addresses(self.controller))
+            state = msgspec.structs.replace(state, closed_addresses=closed)
         if self.following is not None:
             state = await self.following.added_to(state, port, self.partitions, self.controller, forward=forward)
         if forward:

@@ -56,7 +56,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
 
     `needed_brokers` are those without which a partition falls below its minimum ISR. `missing_values` shows the first
     of `missing` as ZooKeeper and the log have them. `is_log_unread` says that a rollback has yet to compare the log
-    with ZooKeeper, and cannot read the log.
+    with ZooKeeper, and cannot read the log. `closed_addresses` are those of running controllers that do not listen.
     """
 
     nodes: Sequence[NodeState]
@@ -78,6 +78,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     isr_leaders: Collection[int] = ()
     needed_brokers: Collection[int] = ()
     missing_values: Sequence[str] = ()
+    closed_addresses: Sequence[str] = ()
     is_log_unread: bool = False
     following: Following = msgspec.field(default_factory=Following)
     accepts: Callable[[str], bool] = lambda _: False
@@ -120,6 +121,14 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
         return {
             each.node_id for each in self.controllers if each.runs and lags.get(each.node_id, inf) <= QUORUM_LAG_MAX
         }
+
+    @property
+    def outside_quorum(self) -> list[NodeState]:
+        """The controllers that have not caught up, or have not registered although their release does."""
+        joined = self.caught_up
+        if self.status is not None and self.status.image.metadata_version.is_controller_registration_supported:
+            joined &= self.status.image.controllers.keys()
+        return [node for node in self.controllers if node.node_id not in joined]
 
     @property
     def is_claimed(self) -> bool:

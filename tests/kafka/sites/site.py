@@ -12,6 +12,7 @@ from pykraft.lab import jars
 from pykraft.lab.cluster import Lab
 from pykraft.lab.configs import properties_text
 from pykraft.lab.jvm import jvm_command
+from pykraft.lab.nodes import LOST_THREAD
 from pykraft.lab.ports import HOST, is_open
 from pykraft.lab.process import Process
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
@@ -27,6 +28,8 @@ from .settings import Settings, node_id
 PYKRAFT = ["env", "-u", "KRB5_CONFIG", sys.executable, "-P", str(Path(__file__).with_name("on_host.py"))]
 FILE = "server.properties"
 START_S = 90
+CONTROLLER_START_S = 15
+"""A controller that waits for ZooKeeper never listens."""
 STOP_S = 40
 LEADER_CHANGE_S = 30
 
@@ -81,7 +84,8 @@ class Site:
 
         for host in hosts:
             self._processes[host].start()
-        poll(lambda: all(map(has_started, hosts)), START_S, interval_s=0.2)
+        timeout_s = CONTROLLER_START_S if hosts[0] in self.design.controllers else START_S
+        poll(lambda: all(map(has_started, hosts)), timeout_s, interval_s=0.2)
 
     def stop(self, host):
         if self._processes[host].running:
@@ -103,6 +107,8 @@ class Site:
     def operate(self, action, id_):
         host = self._hosts[id_]
         if action == "check":
+            if self._processes[host].has_logged(LOST_THREAD):  # A race in Kafka: the operator follows the advice.
+                self.restart(host)
             return self._processes[host].running
         if action == "format":
             self._format(host)

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.migration_tools.findings import Acceptances
+from pykraft.migration_tools.links import Link
 from pykraft.migration_tools.orchestrator import partitions, waits
 from pykraft.migration_tools.orchestrator.following import FENCED, Following, Lag
 from pykraft.migration_tools.orchestrator.managed_node import ManagedNode
@@ -194,3 +195,13 @@ def test_no_broker_stops_before_a_new_active_controller_has_claimed_zookeeper():
     state = replace(state, status=replace(state.status, leader_epoch=2))
     assert [reason.kind for reason in next_step(state, FORWARD).reasons] == [Wait.NOT_CLAIMED]
     assert next_step(state, ROLLBACK).action is Action.CHANGE
+
+
+@pytest.mark.parametrize(
+    ("closed", "link"), [([], Link.CONTROLLER_TO_CONTROLLER), (["c:9093"], Link.CONTROLLER_TO_ZOOKEEPER)]
+)
+def test_a_quorum_without_a_leader_is_explained_by_one_link(closed, link):
+    cluster = Cluster()
+    cluster.go(FORWARD, 3)
+    text = "".join(next_step(cluster.facts(status=None, closed_addresses=closed), FORWARD).all_reasons)
+    assert [named for named in Link if named in text] == [link]
