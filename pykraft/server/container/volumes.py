@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -12,6 +13,7 @@ from pykraft.log.meta_properties import FILE_NAME
 
 log = logging.getLogger(__name__)
 
+MOUNTS: Final = Path("/proc/self/mountinfo")
 OWN: Final = "data"
 VOLUMES: Final = {
     "var/lib/kafka/data": ("var/lib/kafka/data", "var/lib/kafka"),
@@ -33,7 +35,7 @@ def data_directory(root: Path, configured: str | None) -> Path:
         formatted = [root / each for each in (OWN, *VOLUMES) if _is_formatted(root / each)]
         if len(formatted) > 1:
             raise ConfigError(f"{formatted[0]} and {formatted[1]} both hold a cluster: choose one with KAFKA_LOG_DIRS")
-        mounted = [root / each for each, paths in VOLUMES.items() if any(os.path.ismount(root / at) for at in paths)]
+        mounted = [root / each for each, paths in VOLUMES.items() if any(_is_mounted(root / at) for at in paths)]
         directory = (*formatted, *mounted, own)[0]
     elif _is_formatted(own) and not _is_formatted(Path(configured)):
         log.warning(
@@ -44,6 +46,14 @@ def data_directory(root: Path, configured: str | None) -> Path:
         directory = Path(configured)
     _check_writable(directory)
     return directory
+
+
+def _is_mounted(directory: Path) -> bool:
+    """`ismount` overlooks a directory that is bound from the same file system as the container's own."""
+    with suppress(OSError):
+        if any(line.split()[4] == bytes(directory) for line in MOUNTS.read_bytes().splitlines()):
+            return True
+    return os.path.ismount(directory)
 
 
 def _is_formatted(directory: Path) -> bool:
