@@ -457,7 +457,7 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
     """Name each kind of problem that Kafka's controller would have caused in the tests' migrations."""
     reports = (each for group in terminalreporter.stats.values() for each in group if hasattr(each, _AVOIDED))
     if lines := avoided_problems.summary((each.nodeid, getattr(each, _AVOIDED)) for each in reports):
-        terminalreporter.section("problems that pykraft avoided; like_kafka=True reproduces them")
+        terminalreporter.section("problems that pykraft avoided; like_kafka=True reproduces most of them")
         for line in lines:
             terminalreporter.write_line(one_line(line))
 

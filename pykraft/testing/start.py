@@ -64,7 +64,7 @@ def controller(
     `broker_session_timeout_ms=1000`.
 
     With `like_kafka`, a migration sends and writes what the controller of Kafka 3.9 does, including its known problems.
-    Use it for test clusters only.
+    It also lacks pykraft's guards, so a mistake can empty ZooKeeper. Use it for test clusters only.
 
     Raises ConfigError for an invalid release, key or value, ControllerError when the controller does not start or stop,
     and UnmetRuleError at the end of the block for a rule that never applied.

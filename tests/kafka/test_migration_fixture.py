@@ -1,6 +1,7 @@
 """The fixture `kafka_migration` with real ZooKeeper and real brokers."""
 
 import time
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -9,10 +10,11 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from pykraft import testing
 from pykraft.lab.clients import Workload, require_whole
+from pykraft.protocol.messages.metadata_request import MetadataRequestData
 from pykraft.testing import ControllerError, small_zookeeper
 from pykraft.testing.zookeeper_access import copy_tree
 from tests.profile import chosen
-from tests.testing.migration import twins
+from tests.testing.migration import procedures, twins
 
 
 def start_clients(m):
@@ -113,3 +115,55 @@ def test_more_znodes_are_loaded_than_fit_into_a_transaction(lab):
     assert len(server.get_children("/brokers/topics/big/partitions")) == 5000
     with pytest.raises(KeyError):
         server.get("/brokers/topics/small")
+
+
+def test_znodes_are_edited(lab):
+    procedures.edit_znodes(lab.zookeeper())
+
+
+WAYS = {"kafka": {"controller": "kafka", "like_kafka": True}, "like-kafka": {"like_kafka": True}, "default": {}}
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("procedure", procedures.PROCEDURES)
+def test_a_procedure_with_a_mistake(tmp_path, procedure, way):
+    procedure(partial(testing.kafka_migration, tmp_path, **WAYS[way], **twins.QUICK), way == "default")
+
+
+def assert_first_call_succeeds(cluster, topic):
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap_servers})
+    admin.create_topics([NewTopic(topic, 1, 1)])[topic].result(60)
+
+
+@pytest.mark.kafka_migration(brokers=1, topics={"orders": 1}, **twins.QUICK)
+def test_a_restart_returns_when_clients_can_use_the_broker(kafka_migration):
+    m = kafka_migration
+    assert_first_call_succeeds(m, "first")
+    procedures.to_dual_write(m)
+    m.broker(1).stop()
+    m.controller.on("UpdateMetadata", delay_s=3, times=None)
+    m.broker(1).start()
+    metadata = twins.ask(m.bootstrap_servers, MetadataRequestData(topics=None), 9)
+    assert sorted(topic.name for topic in metadata.topics) == ["first", "orders"]
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("options", [{"mode": "zookeeper"}, {}, {"controller": "kafka"}], ids=str)
+def test_clients_can_use_a_cluster_at_once(tmp_path, options):
+    with testing.kafka_cluster(tmp_path, **options) as cluster:
+        assert_first_call_succeeds(cluster, "first")
+        cluster.brokers[0].stop()
+        cluster.brokers[0].start()
+        assert_first_call_succeeds(cluster, "second")
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("way", ["kafka", "like-kafka"])
+def test_the_rollback_in_the_manual_with_real_brokers(tmp_path, way):
+    page = (Path(__file__).parents[2] / "docs/migration-testing.md").read_text()
+    example = {}
+    exec(page.partition("## Your own procedure")[2].partition("```python")[2].partition("```")[0], example)
+    with testing.kafka_migration(tmp_path, topics={"orders": 1}, **WAYS[way], **twins.QUICK) as m:
+        example["test_the_documented_rollback"](m)
+        procedures.assert_write(m, "orders", succeeds=True)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, Final, Self
 
@@ -22,6 +22,8 @@ from pykraft.testing.migration.replication import FromImage, Leader, Replication
 from pykraft.testing.migration.simulated_brokers import SimulatedBrokers
 from pykraft.testing.migration.thread_controllers import ThreadControllers
 from pykraft.zookeeper.fake.server import FakeZooKeeper
+from pykraft.zookeeper.paths import CLUSTER_ID
+from pykraft.zookeeper.znodes import ZnodeError, decode_cluster_id
 
 ZOOKEEPER: Final = "in-memory:2181"
 CANNOT_OBEY: Final = "{}: simulated brokers cannot obey this setting, so leave out simulated=True"
@@ -65,7 +67,12 @@ class SimulatedNodes(LocalNodes):
                 for each in broker_ids
             }
             threads = ThreadControllers(
-                paths[Kind.CONTROLLER], zookeeper, self.version, self.ports, controller_options or {}
+                paths[Kind.CONTROLLER],
+                zookeeper,
+                self.version,
+                self.ports,
+                controller_options or {},
+                _cluster_id(zookeeper),
             )
             self.replication = replication(lambda: self.leader)
             self._brokers = simulated = SimulatedBrokers(
@@ -111,6 +118,12 @@ class SimulatedNodes(LocalNodes):
     def leader(self) -> Controller | None:
         """The active controller, if there is one now."""
         return self.controllers.leader
+
+
+def _cluster_id(zookeeper: FakeZooKeeper) -> str | None:
+    with suppress(KeyError, ZnodeError):  # The migration reports a missing or damaged znode.
+        return decode_cluster_id(zookeeper.get(CLUSTER_ID))
+    return None
 
 
 def options_of(settings: Mapping[str, str | None]) -> dict[str, Any]:

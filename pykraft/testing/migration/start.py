@@ -71,7 +71,8 @@ def kafka_migration(
     ZooKeeper and the brokers need no Java and serve no clients. The data is in `folder`, by default a temporary one.
 
     With `like_kafka`, pykraft's controllers behave as those of the newest `release`, and send and write what Kafka
-    3.9's do, including their known problems. Nothing is cleaned up that Kafka leaves. It is for test clusters only.
+    3.9's do, including their known problems. No guard of the procedure is on that Kafka lacks, and nothing is cleaned
+    up that Kafka leaves. It is for test clusters only.
     `controller_release` gives the controllers of either kind another release.
 
     `from_dump` is a file of `pykraft zk dump --raw`, whose brokers and metadata the cluster begins with. Real brokers
@@ -204,7 +205,7 @@ def real_migration(directory: Path, layout: Layout, controller: str = "pykraft")
                 del lab.nodes[node.name]
             version = metadata_version_from_text(nodes.release)
             threads = nodes.groups[Kind.CONTROLLER] = ThreadControllers(
-                files, zookeeper.connect, version, nodes.ports, layout.pykraft_options
+                files, zookeeper.connect, version, nodes.ports, layout.pykraft_options, nodes.cluster_id
             )
             stack.callback(threads.close)
         for each in layout.versions:

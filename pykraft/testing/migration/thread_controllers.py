@@ -35,7 +35,7 @@ class ThreadControllers:
     """A `NodeGroup` of stopped controllers, whose server.properties are at `paths`. Call `close` at the end.
 
     `version` is the brokers' inter.broker.protocol.version. `options` are those of `pykraft.testing.controller`, and
-    take precedence over the files. Raises ConfigError.
+    take precedence over the files. `cluster_id` is for a new disk in KRaft mode. Raises ConfigError.
     """
 
     def __init__(
@@ -45,7 +45,9 @@ class ThreadControllers:
         version: MetadataVersion,
         ports: Ports,
         options: Mapping[str, Any],
+        cluster_id: str | None,
     ) -> None:
+        self._cluster_id = cluster_id
         self._paths, self._zookeeper, self._version = paths, zookeeper, version
         self._ports = ports
         self.renew(options)
@@ -136,5 +138,6 @@ class ThreadControllers:
             node_id=node_id,
             port=config.listeners[config.controller_listener_names[0]].port,
             zookeeper=self._zookeeper if mode is Mode.MIGRATION else None,
+            cluster_id=None if mode is Mode.MIGRATION else self._cluster_id,
             **options,
         )

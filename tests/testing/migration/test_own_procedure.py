@@ -1,0 +1,60 @@
+"""A test's own procedure, with simulated brokers. tests/kafka/test_migration_fixture.py has the other two ways."""
+
+from functools import partial
+
+import pytest
+
+from pykraft.testing import FaultError, kafka_migration, small_zookeeper
+from tests.testing.migration import procedures
+from tests.testing.migration.twins import TIMEOUT_S
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("like_kafka", [True, False], ids=["like-kafka", "default"])
+@pytest.mark.parametrize("procedure", procedures.PROCEDURES)
+def test_a_procedure_with_a_mistake(procedure, like_kafka, monkeypatch):
+    monkeypatch.setattr(procedures, "IN_VAIN_S", 0.5)
+    procedure(partial(kafka_migration, simulated=True, like_kafka=like_kafka), not like_kafka)
+
+
+def test_znodes_are_edited():
+    procedures.edit_znodes(small_zookeeper())
+
+
+@pytest.mark.integration
+@pytest.mark.expiry
+@pytest.mark.kafka_migration(simulated=True, controllers=3, topics={"orders": 1})
+def test_a_quorum_is_started_replaced_and_finalized_one_by_one(kafka_migration):
+    m = kafka_migration
+    rule = m.controller.on("CreateTopics", delay_s=0.01, optional=True)
+    for controller in m.controllers:
+        controller.start()
+    m.advance("kraft-brokers")
+
+    (leftover := m.controllers[3001].log_dirs[0] / "leftover").touch()
+    m.controllers[3001].replace()
+    assert not leftover.exists()
+    m.controller.controllers[3001].wait(lambda image: "orders" in image.topics_by_name, TIMEOUT_S)
+
+    for controller in m.controllers:
+        assert m.controllers.mode == "migration"
+        controller.restart("kraft", num_partitions=7)
+    assert m.controllers.mode == "kraft"
+    assert procedures.reaches_state(m, "POST_MIGRATION")
+    assert rule in m.controller.rules
+    m.controllers[3002].replace()
+    m.controller.controllers[3002].wait(lambda image: "orders" in image.topics_by_name, TIMEOUT_S)
+
+
+@pytest.mark.kafka_migration(simulated=True)
+def test_a_wrong_argument_stops_and_erases_nothing(kafka_migration):
+    controllers = kafka_migration.controllers
+    controllers.start()
+    for wrong in (
+        lambda: controllers.replace("zookeeper"),
+        lambda: controllers.restart(node_id=1),
+        lambda: controllers[0],
+    ):
+        with pytest.raises(FaultError):
+            wrong()
+    assert controllers.is_running
