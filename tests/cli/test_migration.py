@@ -406,6 +406,16 @@ def test_diff_tells_what_is_missing(run: Run, zookeeper: FakeZooKeeper, tmp_path
     assert run(*diff) == (0, "")
 
 
+def test_diff_shows_what_a_tool_has_written(run: Run, zookeeper: FakeZooKeeper, tmp_path: Path) -> None:
+    data = append(tmp_path / "data", *COPIED)
+    config = '{"version":1,"config":{"producer_byte_rate":"4711","SCRAM-SHA-256":"salt=hush"}}'
+    make(zookeeper, {"/config/users/alice": config, "/admin/reassign_partitions": '{"version":1,"partitions":[]}'})
+    _, printed = run("zk", "diff", "--zookeeper", "zk", "--data", str(data), "--timeout", "0")
+    assert "4711" in printed
+    assert "hush" not in printed
+    assert "/admin/reassign_partitions" in printed
+
+
 def test_every_line_of_a_dump_is_json_of_its_own(run: Run, zookeeper: FakeZooKeeper) -> None:
     load(zookeeper, tree("after-dual-writes"))
     code, printed = run("zk", "dump", "--zookeeper", "zk")

@@ -81,6 +81,16 @@ def test_a_rollback_minds_the_messages_of_a_leader_that_has_missed_an_election(t
         assert site.client.lost(timeout_s=10) == {(0, -2)}, "the refusal was right"
 
 
+@pytest.mark.nightly
+def test_kraft_brokers_are_rolled_back_under_a_controller_that_they_will_reject(tmp_path):
+    design = Design("sasl", True, Link.CONTROLLER_TO_BROKER, "missing-right", is_late=True)
+    with running_site(design, tmp_path) as site:
+        assert site.run("kraft-brokers"), site.output
+        site.change_identities(with_mistake=True)
+        assert site.run("rollback", 120), site.output
+        site.require_healthy("afterwards")
+
+
 def roll_back_and_finalize(site):
     assert site.run("rollback"), site.output
     site.require_healthy("rolled-back")

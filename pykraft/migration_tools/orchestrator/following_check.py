@@ -18,7 +18,7 @@ from pykraft.migration_tools.orchestrator.broker_views import Brokers, BrokerVie
 from pykraft.migration_tools.orchestrator.following import Following, Lag, Symptom
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.migration_tools.orchestrator.partitions import Partition
-from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState
+from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, without_effect
 from pykraft.migration_tools.status import StatusFacts
 from pykraft.zookeeper.port import ZooKeeperPort
 
@@ -65,27 +65,28 @@ class FollowingCheck:
         """Return the state with its `following`. For a rollback, the replicas that cannot catch up under this
         controller no longer count as under-replicated. Raises NodeRequestError, ZnodeError, ZooKeeperError."""
         status = state.status
-        nodes = _followers(state)
+        repeated = [] if forward else _restarting_again(state)
+        nodes = list(dict.fromkeys([*_followers(state), *repeated]))
         if status is None or not nodes:
             self._since_s = {}
             return state
         if status.leader_epoch != self._leader_epoch:
             self._leader_epoch = status.leader_epoch
             self._since_s = {}
-        brokers = self._brokers(await advertised_listeners(port, state, {node.node_id: node.mode for node in nodes}))
-        in_kraft_mode = {node.node_id for node in nodes if node.mode is Mode.KRAFT}
+        restarting = {node.node_id for node in nodes if node.mode is Mode.KRAFT or node in repeated}
+        brokers = self._brokers(await advertised_listeners(port, state, dict.fromkeys(restarting, Mode.KRAFT)))
         reports = await self._reports(brokers, status, nodes, following.sampled_topics(status))
-        needs_all_topics = not forward and (not in_kraft_mode or any(report.symptoms for report in reports.values()))
+        needs_all_topics = not forward and (not restarting or any(report.symptoms for report in reports.values()))
         if needs_all_topics and len(status.image.topics_by_name) > following.SAMPLED_TOPICS_MAX:
             reports = await self._reports(brokers, status, nodes, list(status.image.topics_by_name))
         found = self._following(status, nodes, reports)
         if forward or not found.lags:
             return replace(state, following=found)
         views = {broker_id: report.view for broker_id, report in reports.items() if report.view is not None}
-        at_risk = await rollback_risks.unreplicated(brokers, status.image, views, in_kraft_mode)
+        at_risk = await rollback_risks.unreplicated(brokers, status.image, views, restarting)
         if found.cut_off:
-            at_risk |= rollback_risks.unclean_elections(status.image, controller, partitions, in_kraft_mode)
-        outages = {broker_id: rollback_risks.outage(partitions, broker_id, found.lags) for broker_id in in_kraft_mode}
+            at_risk |= rollback_risks.unclean_elections(status.image, controller, partitions, restarting)
+        outages = {broker_id: rollback_risks.outage(partitions, broker_id, found.lags) for broker_id in restarting}
         return replace(
             state,
             following=replace(found, at_risk=at_risk, outages=outages),
@@ -146,6 +147,14 @@ def _followers(state: ClusterState) -> list[NodeState]:
         if node.kind is Kind.BROKER and node.runs and has_started and not node.is_due:
             found.append(node)
     return found
+
+
+def _restarting_again(state: ClusterState) -> list[NodeState]:
+    """Return the brokers that may still lead partitions in their former mode, because their change is unfinished."""
+    if not state.is_dual_write:
+        return []
+    running = (node for node in state.nodes if node.runs and node.node_id in state.registered)
+    return [node for node in running if node.is_due or (node.is_starting and without_effect(state, node))]
 
 
 async def _report(brokers: Brokers, status: StatusFacts, broker_id: int, topics: Sequence[str]) -> _Report:

@@ -32,14 +32,14 @@ class _Succession(NamedTuple):
 
 
 async def unreplicated(
-    brokers: Brokers, image: MetadataImage, views: Mapping[int, BrokerView], in_kraft_mode: Collection[int]
+    brokers: Brokers, image: MetadataImage, views: Mapping[int, BrokerView], restarting: Collection[int]
 ) -> dict[str, int]:
     """Return the partitions whose acting leader may have messages that a successor lacks, with that leader.
 
-    Raises NodeRequestError.
+    `restarting` are the brokers that restart before the controllers stop. Raises NodeRequestError.
     """
     leader_epochs: dict[_Succession, dict[PartitionKey, int]] = {}
-    for succession, key in _successions(image, views, in_kraft_mode):
+    for succession, key in _successions(image, views, restarting):
         leader_epochs.setdefault(succession, {})[key] = views[succession.leader].partitions[key].leader_epoch
     found: dict[str, int] = {}
     for (leader, successor), epochs in leader_epochs.items():
@@ -53,19 +53,19 @@ async def unreplicated(
 
 
 def _successions(
-    image: MetadataImage, views: Mapping[int, BrokerView], in_kraft_mode: Collection[int]
+    image: MetadataImage, views: Mapping[int, BrokerView], restarting: Collection[int]
 ) -> Iterator[tuple[_Succession, PartitionKey]]:
     for leader, view in views.items():
         for key in (key for key, known in view.partitions.items() if known.is_leader):
             partition = image.topics_by_name[key[0]].partitions.get(key[1])
-            if partition is None:
+            if partition is None or partition.leader_epoch < view.partitions[key].leader_epoch:  # Changed since.
                 continue
             others = [replica for replica in partition.isr if replica != leader]
             if partition.leader == NO_LEADER:
                 successors = others
             elif partition.leader != leader:
                 successors = [partition.leader]
-            elif leader in in_kraft_mode:
+            elif leader in restarting:
                 queried = (replica for replica in others if replica in views)
                 successors = [id_ for id_ in queried if is_outdated(id_, views[id_].partitions.get(key), partition)]
             else:
@@ -94,16 +94,16 @@ async def _lacking(
 
 
 def unclean_elections(
-    image: MetadataImage, controller: KafkaConfig, partitions: Iterable[Partition], in_kraft_mode: Collection[int]
+    image: MetadataImage, controller: KafkaConfig, partitions: Iterable[Partition], restarting: Collection[int]
 ) -> dict[str, int]:
-    """Return the partitions that would elect a replica outside the ISR when their KRaft-mode leader restarts."""
+    """Return the partitions that would elect a replica outside the ISR when their leader is `restarting`."""
     static = "true" if UNCLEAN_ELECTION in controller.unknown else controller.get(UNCLEAN_ELECTION)
     default = image.configs.get(ConfigResource(ResourceType.BROKER, ""), {}).get(UNCLEAN_ELECTION, static)
     found = {}
     for partition in partitions:
         is_last_in_sync = len(partition.isr) == 1 < len(partition.replicas)
         setting = image.topic_configs(partition.topic).get(UNCLEAN_ELECTION, default)
-        if partition.leader in in_kraft_mode and is_last_in_sync and meaning(UNCLEAN_ELECTION, setting) is True:
+        if partition.leader in restarting and is_last_in_sync and meaning(UNCLEAN_ELECTION, setting) is True:
             found[str(partition)] = partition.leader
     return found
 

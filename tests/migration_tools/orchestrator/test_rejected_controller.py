@@ -5,7 +5,10 @@ import logging
 
 import pytest
 
+from pykraft.migration_tools.orchestrator.node_files import NodeFile
+from pykraft.migration_tools.orchestrator.node_properties import Kind
 from pykraft.testing import WaitTimeoutError, kafka_migration
+from pykraft.testing.migration.handle import stages_of
 from pykraft.zookeeper.acls import WORLD_ALL
 from pykraft.zookeeper.port import ANY_VERSION, Create, SetData
 from pykraft.zookeeper.znodes import encode_config
@@ -111,6 +114,26 @@ def test_a_rollback_stops_the_last_replica_in_sync_only_without_unclean_election
     m.controller.alter_configs({"unclean.leader.election.enable": "false"}, topic="orders")
     m.rollback()
     assert "may take no writes" in caplog.text
+
+
+def test_the_same_holds_for_a_restart_that_an_interrupted_run_has_left(m):
+    m.advance("kraft-brokers")
+    m.controller.alter_configs({"unclean.leader.election.enable": "true"}, topic="orders")
+    reject(m)
+    m.broker(1).restart("migration", wait=False)
+    file = NodeFile(stages_of(m).nodes.path(2), Kind.BROKER)
+    file.begin(file.read().text)
+    stops(m, "rollback", "unreplicated-messages:orders-0,orders-1")
+
+
+def test_a_rollback_does_not_wait_for_brokers_that_the_controller_rejects(m):
+    m.advance("dual-write")
+    m.controller.on("BrokerHeartbeat", error="CLUSTER_AUTHORIZATION_FAILED", times=None)
+    for broker in m.brokers:
+        m.controller.fence(broker.broker_id)
+    stops(m, "kraft-brokers", "broker-to-controller connection")
+    m.rollback()
+    assert modes(m) == ["zookeeper", "zookeeper"]
 
 
 @pytest.mark.parametrize("is_accepted", [False, True])

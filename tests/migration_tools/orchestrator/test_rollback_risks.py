@@ -42,7 +42,7 @@ CASES = {
 
 @pytest.mark.parametrize("name", CASES)
 async def test_messages_are_at_risk_unless_the_next_leader_has_them(name, autojump_clock):
-    leader, second, second_end, in_kraft_mode, is_at_risk = CASES[name]
+    leader, second, second_end, restarting, is_at_risk = CASES[name]
     image = image_of(ZkMigrationState.MIGRATION)
     image.apply(TopicRecord(name="orders", topic_id=TOPIC_ID), 10, 1)
     epoch = 4 if leader == 1 else 5
@@ -54,7 +54,7 @@ async def test_messages_are_at_risk_unless_the_next_leader_has_them(name, autoju
         1,
     )
     views = {1: view(4, is_leader=True)} | ({} if second is None else {2: second})
-    assert await unreplicated(Logs(second_end), image, views, in_kraft_mode) == ({"orders-0": 1} if is_at_risk else {})
+    assert await unreplicated(Logs(second_end), image, views, restarting) == ({"orders-0": 1} if is_at_risk else {})
 
 
 @pytest.mark.parametrize(("cut_off", "awaited"), [([], {"a-0": {2, 3}}), ([3], {"a-0": {2}}), ([1], {})])
