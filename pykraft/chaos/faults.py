@@ -1,7 +1,7 @@
 """The faults of a cluster, by name; no IO.
 
 A class is the only definition of its fault. `Cluster.inject`, the HTTP routes, `pykraft faults inject`, schedules and
-the manual take the name, the options and the description from it. `pykraft.testing.fault_effects` carries them out.
+the manual take the name, the options and the description from it. `pykraft.testing.chaos.effects` carries them out.
 """
 
 from __future__ import annotations

@@ -23,10 +23,10 @@ from pykraft.cli.common import CANNOT_RUN, CHECK_FAILED, DONE, say
 from pykraft.cli.signals import until_signal
 from pykraft.common import real_time
 from pykraft.common.terminal import one_line
-from pykraft.testing.application_process import ApplicationProcess
-from pykraft.testing.chaos_options import ChaosOptions
-from pykraft.testing.chaos_run import ChaosDriver
-from pykraft.testing.cluster_faults import SEEDS_DRAWN
+from pykraft.testing.chaos.application import ApplicationProcess
+from pykraft.testing.chaos.cluster_faults import SEEDS_DRAWN
+from pykraft.testing.chaos.options import ChaosOptions
+from pykraft.testing.chaos.run import ChaosDriver
 from pykraft.testing.cluster_handle import Cluster, faults_of
 from pykraft.ui.clients_page import exported_clients
 

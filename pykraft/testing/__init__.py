@@ -97,12 +97,12 @@ if TYPE_CHECKING:
         in_thread,
     )
     from pykraft.testing.broker_properties import BrokerProperties
-    from pykraft.testing.chaos_run import ChaosRun
+    from pykraft.testing.chaos.injector import InjectedFault
+    from pykraft.testing.chaos.run import ChaosRun
     from pykraft.testing.cluster_handle import Cluster, cluster
     from pykraft.testing.controller_handle import Controller
     from pykraft.testing.errors import ChaosError, ControllerError, RejectedError, WaitTimeoutError
     from pykraft.testing.example_log import EXAMPLE_LOG
-    from pykraft.testing.fault_injector import InjectedFault
     from pykraft.testing.handle import Handle
     from pykraft.testing.history import Mark
     from pykraft.testing.migration.controllers_handle import MigratingControllers
@@ -130,7 +130,7 @@ else:
         "BrokerProperties": "pykraft.testing.broker_properties",
         "ChaosError": "pykraft.testing.errors",
         "ChaosReport": "pykraft.chaos.report",
-        "ChaosRun": "pykraft.testing.chaos_run",
+        "ChaosRun": "pykraft.testing.chaos.run",
         "Cluster": "pykraft.testing.cluster_handle",
         "ConfigError": "pykraft.config.errors",
         "Controller": "pykraft.testing.controller_handle",
@@ -142,7 +142,7 @@ else:
         "FaultError": "pykraft.faults.errors",
         "Finding": "pykraft.chaos.findings",
         "Handle": "pykraft.testing.handle",
-        "InjectedFault": "pykraft.testing.fault_injector",
+        "InjectedFault": "pykraft.testing.chaos.injector",
         "Journal": "pykraft.journal.journal",
         "KafkaCluster": "pykraft.testing.real_kafka",
         "KafkaMigration": "pykraft.testing.migration.handle",

@@ -11,8 +11,8 @@ from pykraft.testing.async_handle import AsyncQuorum, Attribute, Calls, Front, a
 from pykraft.testing.cluster_handle import Cluster, cluster
 
 if TYPE_CHECKING:
-    from pykraft.testing.chaos_run import ChaosRun
-    from pykraft.testing.fault_injector import InjectedFault
+    from pykraft.testing.chaos.injector import InjectedFault
+    from pykraft.testing.chaos.run import ChaosRun
 
 
 class AsyncFault(Front):

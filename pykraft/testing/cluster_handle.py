@@ -46,27 +46,27 @@ from pykraft.server.running_clock import Stalls
 from pykraft.testing import cluster_groups, cluster_records
 from pykraft.testing import cluster_layout as layout
 from pykraft.testing.admin import set_scram_passwords
-from pykraft.testing.chaos_options import ChaosOptions, OutputFunction
+from pykraft.testing.chaos.cluster_faults import ClusterFaults
+from pykraft.testing.chaos.injector import InjectedFault
+from pykraft.testing.chaos.options import ChaosOptions, OutputFunction
+from pykraft.testing.chaos.schedule_runner import ScheduleRunner
 from pykraft.testing.client_settings import ClientCredentials, client_settings
 from pykraft.testing.cluster_brokers import ClusterBrokers
 from pykraft.testing.cluster_cleaning import apply_retention, compact
-from pykraft.testing.cluster_faults import ClusterFaults
 from pykraft.testing.cluster_listeners import ClusterListeners
 from pykraft.testing.cluster_records import LEADERS_TIMEOUT_S
 from pykraft.testing.cluster_security import secured_settings
 from pykraft.testing.cluster_topics import StartTopic, recorded_topics, replace_topics
 from pykraft.testing.controller_thread import START_TIMEOUT_S
 from pykraft.testing.errors import ControllerError, RejectedError
-from pykraft.testing.fault_injector import InjectedFault
 from pykraft.testing.quorum_handle import HOST, Quorum, quorum_nodes
 from pykraft.testing.records import Data, Headers, Record, as_bytes, check_name, header_pairs
-from pykraft.testing.schedule_runner import ScheduleRunner
 from pykraft.testing.start import directory_or_temporary, running
 
 if TYPE_CHECKING:
     from pykraft.image.metadata_image import MetadataImage
     from pykraft.log_tools.reader import Point
-    from pykraft.testing.chaos_run import ChaosRun
+    from pykraft.testing.chaos.run import ChaosRun
     from pykraft.testing.from_log.shape import Shape
     from pykraft.testing.from_log.source import LogSource
     from pykraft.ui.clients_view import ClientsView
@@ -430,7 +430,7 @@ class Cluster(Quorum):
         ...     while not run.wait(0.01):
         ...         producer.produce("orders", next(orders))
         """
-        from pykraft.testing.chaos_run import around_block  # See cluster_faults.
+        from pykraft.testing.chaos.run import around_block  # See cluster_faults.
 
         options = ChaosOptions(
             seed=seed, schedule=schedule, duration_s=duration_s, allow=allow, recreate_topics=recreate_topics,

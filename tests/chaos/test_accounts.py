@@ -27,8 +27,8 @@ QUERY = f"{sys.executable} -c '{DUMP}'"
     ids=lambda case: "-".join(case[1:]),
 )
 def test_the_verdict_agrees_with_the_account(tmp_path, monkeypatch, case):
-    monkeypatch.setattr("pykraft.testing.chaos_run.OUTPUT_QUIET_S", 3)
-    monkeypatch.setattr("pykraft.testing.chaos_input.WRITE_S", 60)
+    monkeypatch.setattr("pykraft.testing.chaos.run.OUTPUT_QUIET_S", 3)
+    monkeypatch.setattr("pykraft.testing.chaos.input_writer.WRITE_S", 60)
     faults = f.MoveLeader(), f.On(rule={"api": "Produce", "lose_response": True, "nth": 3})
     schedule = Schedule("short", "", 3, tuple(Step(0, each) for each in faults))
     options = {"seed": None, "schedule": schedule, "exactly_once": False, "catch_up_s": 120}

@@ -9,8 +9,8 @@ from pykraft.chaos.recorded import recorded_schedule
 from pykraft.chaos.schedule import load_schedule
 from pykraft.cli.main import main
 from pykraft.testing import cluster
+from pykraft.testing.chaos.schedule_runner import ScheduleRunner
 from pykraft.testing.cluster_handle import faults_of
-from pykraft.testing.schedule_runner import ScheduleRunner
 from tests.log_tools.samples import DATA
 
 INCIDENT = DATA / "incident/follower"

@@ -12,8 +12,8 @@ from pykraft.chaos import faults as f
 from pykraft.chaos.report import junit_xml
 from pykraft.chaos.schedule import Schedule, Step, load_schedule
 from pykraft.testing import ChaosError, FaultError, WaitTimeoutError, async_cluster, cluster
-from pykraft.testing.chaos_run import ChaosDriver
-from pykraft.testing.schedule_runner import ScheduleRunner
+from pykraft.testing.chaos.run import ChaosDriver
+from pykraft.testing.chaos.schedule_runner import ScheduleRunner
 from tests.chaos.wire import commit, coordinator, fetch, produce, produce_request_of, send, until
 
 pytestmark = pytest.mark.integration
@@ -155,7 +155,7 @@ def test_a_run_that_tested_nothing_has_no_verdict(c, monkeypatch):
     partly = report_of(c, write, endless(*idle, slow).lasting(0))
     assert (partly.no_verdict, [each.name for each in partly.faults if each.took_effect]) == (None, ["slow"])
     assert all(each in str(partly) for each in ("1 fault in", "misspelt"))
-    monkeypatch.setattr("pykraft.testing.fault_effects.FaultEffects.heal", never_heal)
+    monkeypatch.setattr("pykraft.testing.chaos.effects.FaultEffects.heal", never_heal)
     for reason, report in (void | {"did not heal": report_of(c, write)}).items():
         assert reason in report.no_verdict
         assert {each.result for each in report.checks} == {"not_checked"}
@@ -181,7 +181,7 @@ def serve(c, monkeypatch, tmp_path):
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(ScheduleRunner, "run", lambda _: c.wait_records("t", count=3, timeout_s=60))
-    monkeypatch.setattr("pykraft.testing.chaos_input.WRITE_S", 60)
+    monkeypatch.setattr("pykraft.testing.chaos.input_writer.WRITE_S", 60)
 
     def serve(process, **options):
         def catch_up(driver, original=ChaosDriver._catch_up):
@@ -230,7 +230,7 @@ def test_an_output_shows_missing_and_repeated_input(serve, options, found):
     ],
 )
 def test_an_output_without_tokens_gives_no_verdict(serve, monkeypatch, options, reason):
-    monkeypatch.setattr("pykraft.testing.chaos_output.COMMAND_BYTES_MAX", 1000)
+    monkeypatch.setattr("pykraft.testing.chaos.output_reader.COMMAND_BYTES_MAX", 1000)
     assert reason in serve(len, **options).no_verdict
 
 
@@ -254,7 +254,7 @@ def test_an_output_that_the_test_wrote_and_compacted_is_not_missing(c, serve):
 
 
 def test_a_service_that_reads_another_topic_has_no_verdict(c, serve, monkeypatch):
-    monkeypatch.setattr("pykraft.testing.chaos_input.POSITIONING_S", 0)
+    monkeypatch.setattr("pykraft.testing.chaos.input_writer.POSITIONING_S", 0)
     c.create_topic("other", assignments=[[1]])
     c.produce("other", "a")
     assert "never fetched" in report_of(c, lambda: fetch(c.broker(1), topic="other"), input="t").no_verdict

@@ -81,7 +81,7 @@ def test_steps_find_the_transaction_coordinator_once_there_is_one(c):
 def test_a_transaction_that_is_never_ended_is_a_finding_and_stalls_nobody(c, monkeypatch):
     monkeypatch.setattr("pykraft.chaos.catch_up.RESUME_S", 0)
     producer, ready = started(c, "{shop}"), Event()
-    monkeypatch.setattr("pykraft.testing.schedule_runner.ScheduleRunner.run", lambda _: ready.wait(TIMEOUT_S))
+    monkeypatch.setattr("pykraft.testing.chaos.schedule_runner.ScheduleRunner.run", lambda _: ready.wait(TIMEOUT_S))
     with pytest.raises(ChaosError) as raised, c.chaos(schedule=ENDLESS, catch_up_s=0) as run:  # noqa: PT012 - one run
         begin(producer, b"a").commit_transaction(TIMEOUT_S)
         begin(producer, b"b")

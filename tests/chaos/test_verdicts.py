@@ -31,7 +31,7 @@ from pykraft.protocol.messages.produce_response import (
 from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.protocol.messages.sasl_handshake_request import SaslHandshakeRequestData
 from pykraft.protocol.messages.txn_offset_commit_request import TxnOffsetCommitRequestData
-from pykraft.testing.fault_injector import InjectedFault
+from pykraft.testing.chaos.injector import InjectedFault
 from tests.chaos.wire import produce_request_of
 
 ID = b"i" * 16

@@ -66,7 +66,7 @@ def test_the_findings_of_an_application(application, found, monkeypatch, tmp_pat
     done = Event()
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     monkeypatch.setattr("pykraft.chaos.catch_up.RESUME_S", 0)
-    monkeypatch.setattr("pykraft.testing.schedule_runner.ScheduleRunner.run", lambda _: done.wait(120))
+    monkeypatch.setattr("pykraft.testing.chaos.schedule_runner.ScheduleRunner.run", lambda _: done.wait(120))
     with cluster(1, broker_session_timeout_ms=600_000) as c:
         c.create_topic("t")
         with suppress(ChaosError), c.chaos(schedule=Schedule("calm", "", 0, ()), catch_up_s=0) as run:

@@ -223,7 +223,7 @@ main(sys.argv[1:])
         modules = set(process.stdout.readline().split())
     assert "pykraft.testing.cluster_handle" in modules
     libraries = ["asyncio", "cryptography", "h11", "kazoo", "multiprocessing"]
-    packages = ["conformance", "lab", "ui.beside", "server.migration", "testing.chaos_run"]
+    packages = ["conformance", "lab", "ui.beside", "server.migration", "testing.chaos.run"]
     assert modules & {*libraries, *(f"pykraft.{name}" for name in packages)} == set()
 
 

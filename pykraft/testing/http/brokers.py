@@ -16,7 +16,7 @@ from pykraft.testing.http import responses
 from pykraft.testing.http.routes import Arguments, Int32, Routes, Seconds, about
 
 if TYPE_CHECKING:
-    from pykraft.testing.fault_injector import InjectedFault
+    from pykraft.testing.chaos.injector import InjectedFault
 
 BROKERS: Final = Routes("Brokers of pykraft cluster")
 WAIT_S: Final = 30.0

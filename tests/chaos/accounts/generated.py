@@ -21,8 +21,8 @@ from typing import NamedTuple
 from pykraft.lab import jars
 from pykraft.lab.jvm import jvm_command
 from pykraft.testing import ChaosReport, cluster
-from pykraft.testing.application_process import ApplicationProcess
-from pykraft.testing.chaos_options import ChaosOptions
+from pykraft.testing.chaos.application import ApplicationProcess
+from pykraft.testing.chaos.options import ChaosOptions
 from pykraft.testing.cluster_handle import faults_of
 
 HERE = Path(__file__).parent

@@ -12,7 +12,7 @@ from pykraft.chaos.faults import Fault, is_lasting
 from pykraft.common import real_time
 from pykraft.errors import PykraftError
 from pykraft.faults.errors import FaultError
-from pykraft.testing.fault_effects import Effect, FaultEffects
+from pykraft.testing.chaos.effects import Effect, FaultEffects
 
 FAULTS_KEPT_MAX: Final = 10_000
 ACTIVE_MAX: Final = 200

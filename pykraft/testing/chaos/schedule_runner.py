@@ -9,8 +9,8 @@ from pykraft.chaos import faults as f
 from pykraft.chaos.schedule import Schedule, Step
 from pykraft.common import real_time
 from pykraft.faults.errors import FaultError
-from pykraft.testing.fault_effects import NO_APPLICATION
-from pykraft.testing.fault_injector import FaultInjector, InjectedFault
+from pykraft.testing.chaos.effects import NO_APPLICATION
+from pykraft.testing.chaos.injector import FaultInjector, InjectedFault
 
 _IN_ORDER = (
     f.CreateTopic,

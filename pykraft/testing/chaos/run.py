@@ -33,15 +33,15 @@ from pykraft.chaos.seeded import DURATION_S, aimed, seeded_schedule
 from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.faults.errors import FaultError
 from pykraft.image.model import TopicPartition
-from pykraft.testing.application_process import ApplicationProcess
-from pykraft.testing.chaos_input import InputWriter
-from pykraft.testing.chaos_options import ChaosOptions
-from pykraft.testing.chaos_output import OUTPUT_KINDS, OutputReader
-from pykraft.testing.chaos_restarts import Restarter, restart_timeout_s
+from pykraft.testing.chaos.application import ApplicationProcess
+from pykraft.testing.chaos.injector import FaultInjector, InjectedFault
+from pykraft.testing.chaos.input_writer import InputWriter
+from pykraft.testing.chaos.options import ChaosOptions
+from pykraft.testing.chaos.output_reader import OUTPUT_KINDS, OutputReader
+from pykraft.testing.chaos.restarts import Restarter, restart_timeout_s
+from pykraft.testing.chaos.schedule_runner import ScheduleRunner
 from pykraft.testing.cluster_brokers import ClusterBrokers
 from pykraft.testing.errors import ChaosError, WaitTimeoutError
-from pykraft.testing.fault_injector import FaultInjector, InjectedFault
-from pykraft.testing.schedule_runner import ScheduleRunner
 
 TICK_S: Final = 0.25
 JOIN_S: Final = 10.0

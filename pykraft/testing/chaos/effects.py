@@ -24,14 +24,14 @@ from pykraft.protocol.api import api_name, release_apis
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.unregister_broker_request import UnregisterBrokerRequestData
 from pykraft.testing import cluster_layout as layout
-from pykraft.testing.broker_conditions import BrokerConditions, Impairment, impairments
+from pykraft.testing.chaos.commit_trap import CommitTrap
+from pykraft.testing.chaos.conditions import BrokerConditions, Impairment, impairments
+from pykraft.testing.chaos.replica_effects import drop_from_isrs, elect, listed, named
+from pykraft.testing.chaos.targets import Found, Targets, all_partitions
 from pykraft.testing.cluster_brokers import ClusterBrokers
-from pykraft.testing.commit_trap import CommitTrap
 from pykraft.testing.errors import ControllerError, RejectedError, WaitTimeoutError
-from pykraft.testing.fault_targets import Found, Targets, all_partitions
 from pykraft.testing.handle import group_of
 from pykraft.testing.quorum_handle import Quorum
-from pykraft.testing.replica_effects import drop_from_isrs, elect, listed, named
 
 WAIT_S: Final = 60.0
 """For a broker to serve, for its replicas to catch up, and for a reassignment; a session timeout comes on top."""

@@ -15,10 +15,10 @@ from pykraft.chaos.report import blind_spots, check_rows, figure_lines, headline
 from pykraft.common import real_time
 from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.controller.errors import ApiError
-from pykraft.testing.chaos_run import ChaosDriver, fault_row
+from pykraft.testing.chaos.injector import InjectedFault
+from pykraft.testing.chaos.run import ChaosDriver, fault_row
+from pykraft.testing.chaos.targets import Found, Targets
 from pykraft.testing.cluster_brokers import ClusterBrokers
-from pykraft.testing.fault_injector import InjectedFault
-from pykraft.testing.fault_targets import Found, Targets
 from pykraft.ui.clients_view import Bar, ClientsView, FindingView, GroupView, PartitionView, RecordView
 from pykraft.ui.record_text import SHOWN_BYTES_MAX
 

@@ -16,16 +16,16 @@ import trio
 from pykraft.broker.broker import SimulatedBrokerError
 from pykraft.common import real_time
 from pykraft.faults.errors import FaultError
-from pykraft.testing.application_process import ApplicationProcess
-from pykraft.testing.chaos_options import ChaosOptions
+from pykraft.testing.chaos.application import ApplicationProcess
+from pykraft.testing.chaos.effects import FaultEffects
+from pykraft.testing.chaos.injector import FaultInjector, InjectedFault
+from pykraft.testing.chaos.options import ChaosOptions
 from pykraft.testing.cluster_brokers import ClusterBrokers
 from pykraft.testing.errors import ControllerError
-from pykraft.testing.fault_effects import FaultEffects
-from pykraft.testing.fault_injector import FaultInjector, InjectedFault
 from pykraft.testing.quorum_handle import Quorum
 
 if TYPE_CHECKING:
-    from pykraft.testing.chaos_run import ChaosDriver
+    from pykraft.testing.chaos.run import ChaosDriver
     from pykraft.ui.clients_view import ClientsView
 
 SEEDS_DRAWN: Final = 1_000_000
@@ -78,7 +78,7 @@ class ClusterFaults:
 
     def chaos_driver(self, options: ChaosOptions, application: ApplicationProcess | None = None) -> ChaosDriver:
         """Prepare a run. Raises FaultError."""
-        from pykraft.testing.chaos_run import ChaosDriver, chosen_schedule
+        from pykraft.testing.chaos.run import ChaosDriver, chosen_schedule
 
         seed, source = options.seed, options.schedule
         if source is None and seed is None:
@@ -96,7 +96,7 @@ class ClusterFaults:
 
     def clients_view(self) -> ClientsView | None:
         """Return what the clients' page shows; None while the brokers' thread does not run."""
-        from pykraft.testing.cluster_view import clients_view
+        from pykraft.testing.chaos.cluster_view import clients_view
 
         with suppress(trio.RunFinishedError, trio.Cancelled, SimulatedBrokerError):
             return self._brokers.call(clients_view, self._brokers, self.injected, self._latest_run, self.started_s)

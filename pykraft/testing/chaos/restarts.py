@@ -17,11 +17,11 @@ from pykraft.chaos.ledger import Ledger
 from pykraft.common.polling import poll
 from pykraft.faults.errors import FaultError
 from pykraft.faults.kinds import ON
-from pykraft.testing.application_process import ApplicationProcess
-from pykraft.testing.chaos_options import ChaosOptions
+from pykraft.testing.chaos.application import ApplicationProcess
+from pykraft.testing.chaos.effects import Effect
+from pykraft.testing.chaos.injector import FaultInjector, InjectedFault
+from pykraft.testing.chaos.options import ChaosOptions
 from pykraft.testing.cluster_brokers import ClusterBrokers
-from pykraft.testing.fault_effects import Effect
-from pykraft.testing.fault_injector import FaultInjector, InjectedFault
 
 AIM_S: Final = 8.0
 """How long a working application has to reach the best moment; longer than the default interval of commits."""

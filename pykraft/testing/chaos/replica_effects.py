@@ -11,9 +11,9 @@ from pykraft.broker.replication.partition import Follower
 from pykraft.faults.errors import FaultError
 from pykraft.image.model import TopicPartition
 from pykraft.protocol.errors import ErrorCode
+from pykraft.testing.chaos.targets import Found, Targets
 from pykraft.testing.cluster_brokers import ClusterBrokers
 from pykraft.testing.errors import RejectedError
-from pykraft.testing.fault_targets import Found, Targets
 from pykraft.testing.quorum_handle import Quorum
 
 NAMES_SHOWN_MAX: Final = 3

@@ -15,9 +15,9 @@ from pykraft.chaos.ledger import Ledger
 from pykraft.common.polling import poll
 from pykraft.errors import PykraftError
 from pykraft.testing import cluster_records
-from pykraft.testing.application_process import signal_group
-from pykraft.testing.chaos_input import InputWriter
-from pykraft.testing.chaos_options import ChaosOptions, OutputFunction
+from pykraft.testing.chaos.application import signal_group
+from pykraft.testing.chaos.input_writer import InputWriter
+from pykraft.testing.chaos.options import ChaosOptions, OutputFunction
 from pykraft.testing.cluster_brokers import ClusterBrokers
 
 COMMAND_S_MAX: Final = 60.0
