@@ -6,11 +6,13 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import asdict
 
+from pykraft.chaos.starts import Starts
 from pykraft.common import terminal
 from pykraft.journal.parties import Parties
 from pykraft.journal.request import Request, is_at_broker, outcome
@@ -44,7 +46,7 @@ def client_report(requests: Iterable[Request], groups: Sequence[str], *, is_comp
     lines = _limited(_errors(own)) or ["No client got an error." if own else "No client has sent a request."]
     if not is_complete:
         lines.append("The journal has dropped earlier requests, which may have had errors too.")
-    lines += _limited(groups)
+    lines += _limited([*_late_starts(own), *groups])
     if busy := [each for each in own if not is_idle(each)]:
         lines += ["", f"The last of {len(busy)} requests, without idle heartbeats and fetches:"]
         lines += map(one_line, busy[-LINES_SHOWN_MAX:])
@@ -71,6 +73,47 @@ def _is_of_broker(request: Request) -> bool:
 def _limited(lines: Sequence[str]) -> list[str]:
     more = len(lines) - LINES_SHOWN_MAX
     return [*lines[:LINES_SHOWN_MAX], *[f"… and {more} more"] * (more > 0)]
+
+
+def _late_starts(requests: Iterable[Request]) -> Iterator[str]:
+    """Yield a line for each partition that a group began behind a record."""
+    starts = Starts()
+    for request in requests:
+        if not request.is_readable or request.answer is None:
+            continue
+        client = request.client_id or ""
+        with suppress(ProtocolError):
+            if request.api == "OffsetFetch":
+                starts.on_offset_fetch(client, request.message, request.response, partial(_topic_name, request))
+            elif request.api == "ListOffsets":
+                starts.on_list_offsets(client, request.message, request.response, request.time_ms / 1000)
+            elif request.api == "Fetch" and starts.is_searching:
+                yield from _passed_by(request, starts)
+
+
+def _passed_by(fetch: Request, starts: Starts) -> Iterator[str]:
+    log_starts = {
+        (topic.topic, topic.topic_id, partition.partition_index): max(0, partition.log_start_offset)
+        for topic in fetch.response.responses
+        for partition in topic.partitions
+        if not partition.error_code
+    }
+    for topic in fetch.message.topics:
+        name = topic.topic or _topic_name(fetch, topic.topic_id)
+        for wanted in topic.partitions:
+            if (log_start := log_starts.get((topic.topic, topic.topic_id, wanted.partition))) is None:
+                continue
+            offset = wanted.fetch_offset
+            group = starts.on_fetch(fetch.client_id or "", name, wanted.partition, offset, fetch.time_ms / 1000)
+            if group is not None and offset > log_start:
+                yield (
+                    f"group {group!r} had no commit, and began {name}-{wanted.partition} at its end, behind the records"
+                    f" up to offset {offset - 1}: use auto.offset.reset=earliest"
+                )
+
+
+def _topic_name(request: Request, topic_id: bytes) -> str:
+    return next((name for name, known in dict(request.sent.topic_ids or {}).items() if known == topic_id), "")
 
 
 def _errors(requests: Iterable[Request]) -> list[str]:
@@ -124,7 +167,7 @@ def _failures(request: Request) -> Iterator[tuple[str, str, str]]:
         if isinstance(value, Struct):
             fields = asdict(value)
             if not (name := _name_in(fields)) and any(topic_id := fields.get("topic_id") or b""):
-                name = next((key for key, each in dict(request.sent.topic_ids or {}).items() if each == topic_id), "")
+                name = _topic_name(request, topic_id)
             subject, value = name or subject, list(fields.values())
             if code := fields.get("error_code") or fields.get("partition_error_code"):
                 yield error_name(code), subject, fields.get("error_message") or ""

@@ -17,6 +17,7 @@ from pykraft.broker.network.listener import BrokerListener
 from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.transactions.coordinator import TransactionCoordinator
 from pykraft.common import real_time
+from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.faults.changes import check_timeout
 from pykraft.faults.errors import FaultError
 from pykraft.image.metadata_image import MetadataImage
@@ -43,6 +44,8 @@ class ClusterBrokers:
         self.by_id = {each.broker_id: build(each, release) for each in places}
         self.last_groups: list[str] = []
         """The groups as they were last described."""
+        self.removed_groups: list[str] = []
+        """A sentence on each group that had members at the last `reset(data=True)`."""
         self._build = build
         self._observer: Observer | None = None
 
@@ -146,6 +149,23 @@ class ClusterBrokers:
             for transactional_id, each in services.part(TransactionCoordinator).transactions():
                 if each.is_prepared and any(topic == name for topic, _ in each.partitions):
                     raise NotYetError(f"the transaction of {transactional_id!r} has ended, and {name} lacks its marker")
+
+    def empty_topics(self) -> dict[TopicPartition, int]:
+        """Delete the records of all topics but Kafka's own, and return the new start offsets. Raises NotYetError."""
+        topics = [topic for name, topic in self.image().topics_by_name.items() if name not in INTERNAL_TOPICS]
+        for topic in topics:
+            self.require_settled(topic.name)
+        leaders = {TopicPartition(t.id, leader.index): leader for t in topics for leader in self.leaders_of(t.name)}
+        for leader in leaders.values():
+            leader.delete_before(leader.log.high_watermark)
+        return {key: leader.log.start_offset for key, leader in leaders.items()}
+
+    def require_deleted(self, start_offsets: Mapping[TopicPartition, int]) -> None:
+        """Raise NotYetError while a follower has deleted records, which it would serve again as a leader."""
+        for broker in self:
+            for key, replica in _replicas(broker).items():
+                if replica.log.start_offset < start_offsets.get(key, 0):
+                    raise NotYetError(f"broker {broker.broker_id} still has the old records of {replica}")
 
     def _running(self) -> list[BrokerServices]:
         return [services for each in self if each.running and (services := clients_of(each).services)]

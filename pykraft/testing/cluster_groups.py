@@ -26,7 +26,7 @@ _VERSION_BYTES: Final = 2
 def stable_assignment(brokers: ClusterBrokers, group_id: str) -> dict[str, list[PartitionName]]:
     """Return the partitions by member id. Raises NotYetError unless the group is stable and has any."""
     group, commits = _find(brokers, group_id)
-    assignment = _assignment(brokers, group)
+    assignment = assignment_of(brokers, group)
     if group.state_name != STABLE or not any(assignment.values()):
         raise NotYetError(_describe(brokers, group, commits))
     return assignment
@@ -53,6 +53,16 @@ def describe_groups(brokers: ClusterBrokers) -> list[str]:
     return [_describe(brokers, *each) for each in sorted(brokers.groups(), key=lambda e: (is_done(*e), e[0].id))]
 
 
+def describe_removal(brokers: ClusterBrokers) -> list[str]:
+    """Return a sentence for each group whose members are about to lose their topics and their commits."""
+    return [
+        f"group {group.id!r} had {len(group.members)} member(s) during reset(data=True), which may repeat or skip"
+        " records now: close the clients first, or use reset(records=True)"
+        for group, _ in brokers.groups()
+        if group.members
+    ]
+
+
 def _find(brokers: ClusterBrokers, group_id: str) -> tuple[AnyGroup, Commits]:
     groups = {each[0].id: each for each in brokers.groups()}
     if group_id not in groups:
@@ -60,7 +70,8 @@ def _find(brokers: ClusterBrokers, group_id: str) -> tuple[AnyGroup, Commits]:
     return groups[group_id]
 
 
-def _assignment(brokers: ClusterBrokers, group: AnyGroup) -> dict[str, list[PartitionName]]:
+def assignment_of(brokers: ClusterBrokers, group: AnyGroup) -> dict[str, list[PartitionName]]:
+    """Return the partitions by member id."""
     if not isinstance(group, Group):
         topics = brokers.image().topics_by_id
         return {
@@ -86,7 +97,7 @@ def _lags(brokers: ClusterBrokers, group: AnyGroup, commits: Commits) -> dict[Pa
 
 
 def _describe(brokers: ClusterBrokers, group: AnyGroup, commits: Commits) -> str:
-    assigned = sum(map(len, _assignment(brokers, group).values()))
+    assigned = sum(map(len, assignment_of(brokers, group).values()))
     facts = [
         f"group {group.id!r} is {group.state_name}, with {len(group.members)} member(s) and {assigned} partition(s)"
     ]

@@ -479,11 +479,12 @@ class Cluster(Quorum):
                 stack.callback(thread.close)
             self._faults.close()
 
-    def reset(self, *, data: bool = False) -> None:
+    def reset(self, *, data: bool = False, records: bool = False) -> None:
         """Prepare for the next test: also end the faults of all brokers, and start those that are down.
 
-        Topics, groups and transactions stay. With `data` they are removed, and the topics of `from_log` or `--topic`
-        are created again, empty. ACLs, quotas, users and the configs of brokers and groups always stay.
+        Topics, groups and transactions stay. With `records` the topics are emptied, and clients can keep running. With
+        `data` all three are removed, and the topics of `from_log` or `--topic` are created again, empty. ACLs, quotas,
+        users and the configs of brokers and groups always stay.
         """
         super().reset()
         for each in self.brokers.values():
@@ -499,9 +500,16 @@ class Cluster(Quorum):
         self._after_change()
         self._wait_for_brokers(timeout_s)
         if data:
+            self._brokers.removed_groups = self._brokers.call(cluster_groups.describe_removal, self._brokers)
+            for sentence in self._brokers.removed_groups:
+                log.warning("%s", sentence)
             replace_topics(self._group, (each.on(self.brokers) for each in self._start_topics))
             self._keyless_records.clear()
             self._after_change()
+        elif records:
+            start_offsets = self._brokers.wait("empty topics", self._brokers.empty_topics, timeout_s)
+            self._brokers.wait("empty replicas", partial(self._brokers.require_deleted, start_offsets), timeout_s)
+            self._keyless_records.clear()
         super().reset()  # The next test must not see the events of these starts.
 
     def check(self) -> None:
@@ -574,7 +582,7 @@ def described_groups(handle: Cluster) -> list[str]:
     brokers = handle._brokers  # noqa: SLF001 - hidden from users, not from this module
     with suppress(PykraftError):
         brokers.last_groups = brokers.wait("the groups", partial(cluster_groups.describe_groups, brokers), 0)
-    return brokers.last_groups
+    return [*brokers.removed_groups, *brokers.last_groups]
 
 
 def _check_address(name: str, host: str, port: int) -> None:

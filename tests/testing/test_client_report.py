@@ -53,6 +53,21 @@ def test_own_cluster_that_has_stopped():
         with consumer_of(c, "billing") as consumer:
             consumer.poll(60)
         assert False
+
+def test_begins_at_the_end(c):
+    with Consumer(c.client_settings("librdkafka") | {"group.id": "late", "client.id": "late"}) as consumer:
+        consumer.subscribe(["orders"])
+        while len(c.requests("Fetch", client_id="late")) < 2:
+            consumer.poll(0.1)
+    assert False
+
+def test_lives_across_a_reset():
+    with cluster(1, **PATIENT) as c:
+        c.produce("orders", "x")
+        with consumer_of(c, "billing") as consumer:
+            consumer.poll(60)
+            c.reset(data=True)
+        assert False
 """
 
 
@@ -66,9 +81,12 @@ def test_the_cause_is_in_the_first_five_lines(tmp_path):
         r"GROUP_AUTHORIZATION_FAILED for FindCoordinator of 'audit'",
         r"group 'billing' is Stable.*committed no offset; its lag is 1 ",
         r"group 'billing' is Empty.*committed no offset",
+        r"group 'late' had no commit, and began orders-0 at its end, behind the records up to offset 0: use auto",
+        r"group 'billing' had 1 member.s. during reset.data=True.",
     ]
     for cause, report in zip(causes, re.split(r"\n_+ test_\w+ _+\n", output)[1:], strict=True):
         first = re.split(r"\n-+ ", report)[1]
         assert re.search(cause, "\n".join(first.splitlines()[:5])), report
+        assert ("at its end" in first) == ("'late'" in cause)
         assert ("MESSAGE_TOO_LARGE" in first) == (cause is causes[0]), "an earlier test's errors stay out"
         assert not re.search(r"Heartbeat v\d+[^:]*: ok|broker \d +→ Fetch v\d+[^:]*: ok|\x1b", report), report

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 from aiokafka.partitioner import murmur2
-from confluent_kafka import TopicPartition
+from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import ConfigResource
 
 from pykraft.testing import ControllerError, FaultError, RejectedError, WaitTimeoutError, async_cluster, cluster
@@ -279,3 +279,18 @@ def test_the_log_names_the_error_that_a_producer_without_acks_never_gets(c, clie
     c.alter_configs({"max.message.bytes": 100}, topic="orders")
     clients.confluent_producer({"acks": 0, "enable.idempotence": False}).produce("orders", bytes(500))
     until(lambda: "'orders' with acks=0 has failed with MESSAGE_TOO_LARGE" in caplog.text, "the log", deadline_s=WAIT_S)
+
+
+def test_a_consumer_lives_across_a_reset_of_the_records(c):
+    settings = {"group.id": "lasting", "auto.offset.reset": "earliest", "enable.auto.commit": False}
+    with Consumer(c.client_settings("librdkafka") | settings) as consumer:
+        consumer.subscribe(["orders"])
+        for offset, value in enumerate((b"a", b"b")):
+            c.produce("orders", value)
+            assert [record.value for record in c.records("orders")] == [value]
+            message = consumer.poll(WAIT_S)
+            assert (message.offset(), message.value()) == (offset, value)
+            consumer.commit(asynchronous=False)
+            c.reset(records=True)
+            c.inject("move_leader", topic="orders")
+            assert c.records("orders") == []

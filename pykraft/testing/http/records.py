@@ -113,13 +113,14 @@ def wait_consumed(cluster: Cluster, arguments: OfGroup) -> None:
 
 class Reset(Arguments):
     data: Annotated[bool, about("also remove topics, groups and transactions")] = False
+    records: Annotated[bool, about("also empty the topics, and keep them and their groups")] = False
 
 
 @RECORDS.add("POST /reset")
 def reset(cluster: Cluster, arguments: Reset) -> None:
     """Prepare for the next test: remove rules and faults, and start stopped nodes. With `data`, also remove topics,
-    groups and transactions, and create the topics of the start again."""
-    cluster.reset(data=arguments.data)
+    groups and transactions, and create the topics of the start again. With `records`, only empty the topics."""
+    cluster.reset(data=arguments.data, records=arguments.records)
 
 
 def _given(arguments: NewRecord | NewHeader, name: str) -> Data:

@@ -1,0 +1,82 @@
+"""Recognizes a consumer that begins a partition at its end, as with auto.offset.reset=latest; no IO.
+
+Its OffsetFetch finds no commit, its ListOffsets asks for the latest offset, and its next Fetch begins there.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from pykraft.protocol.messages.list_offsets_request import ListOffsetsRequestData
+from pykraft.protocol.messages.list_offsets_response import ListOffsetsResponseData
+from pykraft.protocol.messages.offset_fetch_request import OffsetFetchRequestData
+from pykraft.protocol.messages.offset_fetch_response import OffsetFetchResponseData
+
+_LATEST: Final = -1
+
+
+@dataclass(slots=True)
+class _Search:
+    """A client's search for its first offset. `listed_s` is the time of its last ListOffsets."""
+
+    group: str
+    listed_s: float | None = None
+    latest: int | None = None
+
+
+class Starts:
+    """The clients that look for their first offset in a partition."""
+
+    def __init__(self) -> None:
+        self._searches: dict[tuple[str, str, int], _Search] = {}
+
+    @property
+    def is_searching(self) -> bool:
+        """Whether any client has found no commit, and has not fetched since."""
+        return bool(self._searches)
+
+    def on_offset_fetch(
+        self,
+        client: str,
+        request: OffsetFetchRequestData,
+        response: OffsetFetchResponseData,
+        name_of: Callable[[bytes], str],
+    ) -> None:
+        """Note the partitions without a commit. `name_of` returns the name of a topic id."""
+        for topic in response.topics:
+            for old in topic.partitions:
+                self._on_offset((client, topic.name, old.partition_index), request.group_id, old.committed_offset)
+        for group in response.groups:
+            for named in group.topics:
+                name = named.name or name_of(named.topic_id)
+                for new in named.partitions:
+                    self._on_offset((client, name, new.partition_index), group.group_id, new.committed_offset)
+
+    def _on_offset(self, key: tuple[str, str, int], group: str, offset: int) -> None:
+        if offset < 0:
+            self._searches[key] = _Search(group)
+        else:
+            self._searches.pop(key, None)
+
+    def on_list_offsets(
+        self, client: str, request: ListOffsetsRequestData, response: ListOffsetsResponseData, arrived_s: float
+    ) -> None:
+        """Note the latest offsets that a searching client was told."""
+        times = {(topic.name, p.partition_index): p.timestamp for topic in request.topics for p in topic.partitions}
+        for topic in response.topics:
+            for partition in topic.partitions:
+                name = topic.name, partition.partition_index
+                if (search := self._searches.get((client, *name))) is not None and not partition.error_code:
+                    search.listed_s = arrived_s
+                    if times.get(name) == _LATEST:
+                        search.latest = partition.offset
+
+    def on_fetch(self, client: str, topic: str, partition: int, offset: int, arrived_s: float) -> str | None:
+        """Return the group of a client that begins at the end with this Fetch."""
+        search = self._searches.get((client, topic, partition))
+        if search is None or search.listed_s is None or arrived_s < search.listed_s:
+            return None
+        del self._searches[client, topic, partition]
+        return search.group if offset == search.latest else None
