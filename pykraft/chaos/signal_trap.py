@@ -1,0 +1,125 @@
+"""Chooses the moment at which an application gets its signal; no IO.
+
+A service stores a result and commits an offset. Whichever it does first, an end between the two shows a missing or a
+repeated record. So a trap sees each request before its client has the response, and may keep it from the broker, as if
+the process had died just before sending it.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass
+from enum import Enum
+from typing import Final, NamedTuple
+
+AIM_S: Final = 8.0
+"""How long a working application has to reach the best moment; longer than the default interval of commits."""
+HOLD_S_MAX: Final = 6.0
+HELD_COMMIT_INTERVALS: Final = 1.5
+
+
+class Moment(Enum):
+    """A moment in an application's work, with its words in a report."""
+
+    FETCHED = "as it gets records"
+    WRITING = "before its write arrives"
+    WRITTEN = "as it writes records"
+    COMMITTING = "as it commits"
+    COMMITTED = "right after a commit"
+    IN_FAULT = "during another fault"
+
+
+class Aim(NamedTuple):
+    """The signal comes at the last of `moments`, once they have come in their order. `held` requests never arrive."""
+
+    moments: tuple[Moment, ...]
+    held: Moment | None = None
+
+
+@dataclass(slots=True)
+class Behaviour:
+    """What an application has shown of its work, and what the run asks of it."""
+
+    is_alone: bool
+    """Whether there is one instance. Otherwise a request may be that of an instance which gets no signal."""
+    is_exactly_once: bool
+    turn: int
+    """Varies the aim between runs."""
+    kills: int = 0
+    consumes: bool = False
+    writes_output: bool = False
+    writes_first: bool = False
+    has_transactions: bool = False
+    commit_interval_s: float = math.inf
+
+    def aim(self, *, is_kill: bool) -> Aim:
+        """Return the aim that is most likely to show a flaw."""
+        if not self.consumes:
+            return Aim((Moment.WRITTEN,))
+        turn = self.kills + (1 if self.writes_first else self.turn)
+        seeks_repeat = self.is_exactly_once and turn % 2 == 1
+        if self.has_transactions or (self.writes_first and (seeks_repeat or not is_kill)):
+            # Right after a commit, work that is only queued is at stake too.
+            return Aim((Moment.COMMITTED, Moment.WRITTEN))
+        may_hold = is_kill and self.is_alone
+        if may_hold and seeks_repeat:  # The wire does not show when a result is stored elsewhere.
+            return Aim((Moment.FETCHED, Moment.COMMITTING), held=Moment.COMMITTING)
+        if may_hold and self.writes_output:  # A commit by a timer overtakes a write that takes long.
+            return Aim((Moment.WRITING, Moment.COMMITTING), held=Moment.WRITING)
+        return Aim((Moment.COMMITTING,))
+
+
+class Trap:
+    """Calls `fire` once: at the aim, or else at any work. With `in_fault_s`, at any work or at that time."""
+
+    def __init__(
+        self, behaviour: Behaviour, fire: Callable[[], None], *, is_kill: bool, in_fault_s: float | None
+    ) -> None:
+        self.fired_at: Moment | None = None
+        self._behaviour = behaviour
+        self._fire = fire
+        self._is_kill = is_kill
+        self._in_fault_s = in_fault_s
+        self._aim: Aim | None = None
+        self._awaited: list[Moment] = []
+        self._first_work_s = math.inf
+        self._hold_end_s = math.inf
+
+    def on_moment(self, moment: Moment, now_s: float) -> bool:
+        """Return whether the request of this moment must not arrive."""
+        if self.fired_at is None:
+            self._first_work_s = min(self._first_work_s, now_s)
+            if self._is_due(moment, now_s - self._first_work_s):
+                self._fire_at(moment)
+        if self._aim is None or moment is not self._aim.held:
+            return False
+        if moment is Moment.COMMITTING:
+            return self.fired_at is moment
+        hold_s = min(HOLD_S_MAX, HELD_COMMIT_INTERVALS * self._behaviour.commit_interval_s)
+        self._hold_end_s = min(self._hold_end_s, now_s + hold_s)
+        return True
+
+    def on_time(self, now_s: float) -> None:
+        """Fire if the application cannot reach its moment, because a fault or the trap itself holds it up."""
+        if self.fired_at is None and now_s >= self._hold_end_s:
+            self._fire_at(Moment.WRITING)
+        elif self.fired_at is None and self._in_fault_s is not None and now_s >= self._in_fault_s:
+            self._fire_at(Moment.IN_FAULT)
+
+    def _is_due(self, moment: Moment, waited_s: float) -> bool:
+        if self._in_fault_s is not None or waited_s > 2 * AIM_S:
+            return moment is not Moment.WRITING
+        if self._aim is None and moment is not Moment.FETCHED:  # It has shown what it does with a record.
+            self._aim = self._behaviour.aim(is_kill=self._is_kill)
+            self._awaited = list(self._aim.moments)
+        if waited_s > AIM_S:
+            del self._awaited[:-1]
+        if self._awaited[:1] != [moment]:
+            return False
+        del self._awaited[0]
+        return not self._awaited
+
+    def _fire_at(self, moment: Moment) -> None:
+        self._fire()
+        self.fired_at = moment
