@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
 from pykraft.chaos import consumers
-from pykraft.chaos.commits import Lag
 from pykraft.chaos.consumers import Behind, Bounds, PartitionName
 from pykraft.chaos.evidence import Doubt, Evidence
 from pykraft.chaos.ledger import Ledger
@@ -37,11 +36,11 @@ class CatchUp:
         self._wanted_s = healed_s
         self._failing: list[Evidence] = []
         self._unfetched: list[Behind] = []
-        self._uncommitted: dict[str, list[Lag]] = {}
+        self._uncommitted: dict[str, list[Evidence | Doubt]] = {}
         self._progress: dict[str | None, tuple[list[int], float]] = {}
         """By group, the offsets at which it is behind, and the time since which it is there."""
         self._slow: set[str | None] = set()
-        self._found: list[Evidence | Doubt] = []
+        self._retrying: list[Evidence] = []
         self._silent: list[str] = []
         self._outputs: int | None = None
         self._output_grown_s = -math.inf
@@ -54,12 +53,16 @@ class CatchUp:
         return has_grown
 
     def is_over(
-        self, now_s: float, topic_ids: dict[str, bytes], stored: Mapping[str, Mapping[tuple[str, int], int]]
+        self,
+        now_s: float,
+        topic_ids: dict[str, bytes],
+        stored: Mapping[str, Mapping[tuple[str, int], int]],
+        count_from: Callable[[TopicPartition, int], int],
     ) -> bool:
         """Look at the clients, and return whether waiting longer would tell nothing. `stored` has the offsets that
-        the coordinators hold, by group."""
+        the coordinators hold, by group. `count_from` counts a partition's committed records from an offset on."""
         ledger, healed_s, patience_s = self._ledger, self._healed_s, self._patience_s
-        filled = ledger.filled_topics().union(filter(None, [self._input_topic]))
+        filled = ledger.filled_topics(topic_ids).union(filter(None, [self._input_topic]))
         self._failing = [
             *ledger.producers.stalled(healed_s, topic_ids), *ledger.consumers.never_fetched(filled),
             *ledger.left_open(healed_s),
@@ -70,26 +73,38 @@ class CatchUp:
             if now_s - healed_s < (patience_s if recent else min(RESUME_S, patience_s) if self._silent else 0):
                 return False
             self._wanted, self._wanted_s = ledger.read_bounds(topic_ids), now_s
-        self._follow_consumers(now_s, self._wanted, stored)
+        self._follow_consumers(now_s, self._wanted, stored, count_from)
         waited_s = now_s - self._wanted_s
         if (self._progress and waited_s < RESUME_S) or (
             (recent or self._slow) and waited_s < CATCH_UPS_MAX * patience_s
         ):
             return False
-        self._found = [*(each for each in self._failing if each not in recent), *self._stalled_consumers(self._wanted)]
-        self._found += [Doubt(("stalled",), f"client {each.client!r} was still retrying") for each in recent]
+        self._retrying = recent
         return True
 
+    @property
+    def _found(self) -> list[Evidence | Doubt]:
+        """The verdict on the last look, given the contents of the partitions in the ledger."""
+        return [
+            *(failing for failing in self._failing if failing not in self._retrying),
+            *self._stalled_consumers(self._wanted or {}),
+            *(Doubt(("stalled",), f"client {failing.client!r} was still retrying") for failing in self._retrying),
+        ]
+
     def _follow_consumers(
-        self, now_s: float, wanted: Mapping[PartitionName, Bounds], stored: Mapping[str, Mapping[tuple[str, int], int]]
+        self,
+        now_s: float,
+        wanted: Mapping[PartitionName, Bounds],
+        stored: Mapping[str, Mapping[tuple[str, int], int]],
+        count_from: Callable[[TopicPartition, int], int],
     ) -> None:
         known, offsets = self._ledger.consumers, defaultdict[str | None, list[int]](list)
         ends = {TopicPartition(each.topic_id, name[1]): each.stable for name, each in wanted.items()}
         self._uncommitted = {}
         for group in known.committing():
             group.adopt(stored.get(group.name, {}), now_s)
-            if lags := group.lags(ends, self._ledger.count_from):
-                self._uncommitted[group.name] = lags
+            if lags := group.lags(ends, count_from):
+                self._uncommitted[group.name] = list(group.stalled(lags))
                 offsets[group.name] += [each.offset for each in lags]
         behind = known.behind(wanted, self._first_fault_s)
         self._unfetched = [
@@ -107,9 +122,9 @@ class CatchUp:
         stuck = [(wanted[each.name], each) for each in self._unfetched if each.group not in self._slow]
         unread = self._ledger.of_records((at.topic_id, consumers.stalled(each, at.start)) for at, each in stuck)
         yield from unread
-        for name, lags in self._uncommitted.items():
+        for name, stalls in self._uncommitted.items():
             if name not in self._slow and all(each.group != name for each in unread):
-                yield from self._ledger.consumers.commits[name].stalled(lags)
+                yield from stalls
 
     @property
     def has_caught_up(self) -> bool:

@@ -3,29 +3,17 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
-from typing import Any, Final, Protocol
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, fields
+from typing import Any, Final, Self
 
 from pykraft.chaos.evidence import NO_RESPONSE, PRODUCER_APIS, Evidence
+from pykraft.chaos.faults import STEPS
+from pykraft.chaos.harms import Harm, NoEffect
 from pykraft.faults.requests import api_key
 from pykraft.protocol.api import api_name
 
-NO_MATCH: Final = "no request matched"
-NO_COMMIT: Final = "no transaction committed"
-NO_MOVE: Final = "that broker was the leader already"
-NO_CONSUMER: Final = "no consumer fetched"
-"""These are the notes of faults that began and had no effect."""
-
-RESTART: Final = ("restart_application",)
-DROP_RECORDS: Final = ("power_off", "kill", "kill_in_commit", "shut_down", "restart", "start", "elect_leaders")
-END_LEADERS: Final = (
-    *DROP_RECORDS, "cut_off", "isolate", "freeze", "fail_log_dir", "separate_brokers", "move_leader", "stale_metadata",
-    "rolling_restart", "reassign", "remove_broker",
-)  # fmt: skip
-BREAK_WRITES: Final = (
-    *END_LEADERS, "on", "pause_replication", "hold_replicas", "slow", "close_idle_connections", "expire_sessions",
-    "empty_metadata", "alter_configs", "recreate_topic", "delete_topic",
-)  # fmt: skip
+_MEMBERSHIP_APIS: Final = frozenset({"JoinGroup", "SyncGroup", "Heartbeat", "ConsumerGroupHeartbeat"})
 _CONSUMER_APIS: Final = frozenset({
     "Fetch", "ListOffsets", "OffsetForLeaderEpoch", "OffsetCommit", "OffsetFetch", "JoinGroup", "SyncGroup",
     "Heartbeat", "LeaveGroup", "ConsumerGroupHeartbeat",
@@ -36,12 +24,13 @@ _AFTERMATH_S: Final = 10.0
 """A fault has no effect on a request that comes this long after its end."""
 
 
-class Cause(Protocol):
-    """A fault that has been injected."""
+@dataclass(frozen=True, eq=False)
+class Cause:
+    """A fault that was injected, with the members of `InjectedFault`."""
 
     number: int
     name: str
-    options: dict[str, Any]
+    options: Mapping[str, Any]
     brokers: tuple[int, ...]
     description: str
     began_ms: int
@@ -49,10 +38,19 @@ class Cause(Protocol):
     skipped: str | None
     note: str | None
 
+    @classmethod
+    def of(cls, injected: object) -> Self:
+        """Return the present state of an `InjectedFault`."""
+        return cls(*(getattr(injected, field.name) for field in fields(cls)))
 
-def took_effect(fault: Cause) -> bool:
-    """Return whether a fault was carried out and met something to act on."""
-    return fault.skipped is None and fault.note not in (NO_MATCH, NO_COMMIT, NO_MOVE, NO_CONSUMER)
+    @property
+    def took_effect(self) -> bool:
+        """Whether the fault was carried out and met something to act on."""
+        return self.skipped is None and not isinstance(self.note, NoEffect)
+
+    @property
+    def harms(self) -> Harm:
+        return STEPS[self.name].harms
 
 
 def cause_of(evidence: Evidence, faults: Sequence[Cause]) -> Cause | None:
@@ -63,7 +61,7 @@ def cause_of(evidence: Evidence, faults: Sequence[Cause]) -> Cause | None:
         past_s = -math.inf if fault.ended_ms is None else evidence.from_s - fault.ended_ms / 1000
         if ahead_s > 0 and (evidence.kind != "lost" or fault.name == "on"):
             return math.inf
-        if past_s > _AFTERMATH_S and evidence.api == "Produce":
+        if past_s > _AFTERMATH_S and (evidence.api == "Produce" or evidence.harm is Harm.MOVES_PARTITIONS):
             return math.inf
         if fault.name == "on":
             is_near = evidence.api in (None, _api_of(fault))
@@ -71,7 +69,7 @@ def cause_of(evidence: Evidence, faults: Sequence[Cause]) -> Cause | None:
             is_near = evidence.broker in (None, *fault.brokers) or not fault.brokers
         return max(0, ahead_s, past_s) + (0 if is_near else _ELSEWHERE_S)
 
-    able = [each for each in reversed(faults) if took_effect(each) and _can_cause(each, evidence)]
+    able = [each for each in reversed(faults) if each.took_effect and _can_cause(each, evidence)]
     return min((each for each in able if distance_s(each) < math.inf), key=distance_s, default=None)
 
 
@@ -80,11 +78,13 @@ def _api_of(rule: Cause) -> str:
 
 
 def _can_cause(fault: Cause, evidence: Evidence) -> bool:
-    if evidence.suspects is None or (evidence.suspects and fault.name not in evidence.suspects):
+    if not evidence.harm & fault.harms:
         return False
     if fault.name != "on":
-        return fault.name != "hold_fetches" or evidence.api not in PRODUCER_APIS
+        return Harm.DISTURBS_PRODUCERS in fault.harms or evidence.api not in PRODUCER_APIS
     rule, api = fault.options, _api_of(fault)
+    if evidence.harm is Harm.MOVES_PARTITIONS:
+        return api in _MEMBERSHIP_APIS
     if evidence.error is None:
         if evidence.api in PRODUCER_APIS:
             return api not in _CONSUMER_APIS

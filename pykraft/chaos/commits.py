@@ -67,6 +67,11 @@ class GroupCommits:
         """Note a partition that the group reads from `start` on, unless the partition is known."""
         self._partitions.setdefault(key, _Committed(topic, start))
 
+    def begin_again(self, key: TopicPartition, offset: int) -> None:
+        """Note that the group begins a partition without a commit at a later offset."""
+        if key in self._partitions:
+            self._partitions[key].offset = offset
+
     def add(self, key: TopicPartition, offset: int, now_s: float) -> bool:
         """Note an accepted commit for an expected partition, and return whether it is an advance."""
         known = self._partitions[key]

@@ -7,9 +7,10 @@ from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Se
 from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 
-from pykraft.chaos.causes import DROP_RECORDS
+from pykraft.chaos import remedies
 from pykraft.chaos.commits import GroupCommits
 from pykraft.chaos.evidence import Evidence
+from pykraft.chaos.harms import Harm
 from pykraft.chaos.markers import transaction_of
 from pykraft.chaos.ranges import Ranges
 from pykraft.image.model import TopicPartition
@@ -78,6 +79,14 @@ class _Joined(NamedTuple):
     time_s: float
 
 
+class LateStart(NamedTuple):
+    """A consumer found no commit, and began a partition at its end."""
+
+    key: TopicPartition
+    offset: int
+    time_s: float
+
+
 class Behind(NamedTuple):
     """A group, or the consumers without one, that has not reached an offset of a partition.
 
@@ -107,6 +116,7 @@ class Consumers:
         self.longest_stall_s = 0.0
         self.commits: dict[str, GroupCommits] = {}
         self.latest_client = ""
+        self.late_starts: list[LateStart] = []
         self.reread: set[str] = set()
         self._groups = defaultdict[str, set[str]](set)
         self._joined: dict[str, _Joined] = {}
@@ -190,6 +200,26 @@ class Consumers:
         """Return for each partition the offset after the last record that a consumer was sent."""
         return {TopicPartition(*key): end for key, each in self._sent.items() for _, end in each}
 
+    def was_sent(self, key: TopicPartition, offset: int) -> bool:
+        """Return whether any consumer was sent a record."""
+        return offset in self._sent.get(key, ())
+
+    def on_start_at_end(
+        self, name: PartitionName, bounds: Bounds, client: str, group: str, offset: int, now_s: float
+    ) -> None:
+        """Note that a group without a commit begins at the end. One that has read the partition skips records."""
+        key = TopicPartition(bounds.topic_id, name[1])
+        self.late_starts.append(LateStart(key, offset, now_s))
+        what = "{records} {were} passed over: the partition had no commit, and a new consumer began at its end"
+        found = Evidence("skipped", what, remedies.EARLIEST, now_s, now_s, client, group)
+        for reader, position in self._positions.get(name, {}).items():
+            is_of_group = position.topic_id == key.topic_id and self._groups_of(reader, name[0]) == [group]
+            if is_of_group and position.first_offset is not None:
+                self._pass(name, bounds, position.first_offset, offset, found, Harm.ENDS_APPLICATION)
+                position.first_offset = offset
+        if group in self.commits:
+            self.commits[group].begin_again(key, offset)
+
     def on_fetch(self, name: PartitionName, bounds: Bounds, fetched: Fetched) -> None:
         """Note one partition of a Fetch that has ended."""
         client, now_s, key = fetched.client, fetched.time_s, (bounds.topic_id, name[1])
@@ -206,8 +236,8 @@ class Consumers:
         offset = known.offset if fetched.offset is None else fetched.offset
         if known.out_of_range_s is not None and offset > known.offset and self._committed.get(key):
             what = "{records} {were} passed over by a reset after OFFSET_OUT_OF_RANGE"
-            found = Evidence("skipped", what, "use auto.offset.reset=earliest", known.out_of_range_s, now_s, client)
-            self._pass(name, bounds, known.offset, offset, found, ("delete_records", "recreate_topic", *DROP_RECORDS))
+            found = Evidence("skipped", what, remedies.EARLIEST, known.out_of_range_s, now_s, client)
+            self._pass(name, bounds, known.offset, offset, found, Harm.DELETES_RECORDS | Harm.DROPS_RECORDS)
         if offset != known.offset or fetched.error == ErrorCode.NONE:
             known.out_of_range_s = None
         if fetched.error == ErrorCode.OFFSET_OUT_OF_RANGE:
@@ -268,7 +298,9 @@ class Consumers:
         before, committed[group] = committed.get(group, offset), offset
         what = "{records} {were} passed over by a commit before any consumer was sent them"
         advice = "commit only the offset after the last record that was processed"
-        self._pass(name, bounds, before, offset, Evidence("skipped", what, advice, now_s, now_s, client, group), None)
+        self._pass(
+            name, bounds, before, offset, Evidence("skipped", what, advice, now_s, now_s, client, group), Harm.NONE
+        )
         commits = self._commits_of(name, bounds, client, group, offset, now_s)
         return commits.add(TopicPartition(bounds.topic_id, name[1]), offset, now_s)
 
@@ -279,11 +311,11 @@ class Consumers:
         start: int,
         end: int,
         found: Evidence,
-        suspects: tuple[str, ...] | None,
+        harm: Harm,
     ) -> None:
         key = bounds.topic_id, name[1]
         group = found.group or self._group_of(found.client or "", name[0])
-        found = found._replace(group=group, topic=name[0], partition=name[1], suspects=suspects)
+        found = found._replace(group=group, topic=name[0], partition=name[1], harm=harm)
         for unsent in self._sent[key].missing(max(start, bounds.start), end):
             for first, after in self._reported[key].missing(*unsent):
                 self._reported[key].add(first, after)
@@ -293,6 +325,8 @@ class Consumers:
         """Yield the offsets that a commit or a reset has passed, with their topic id. `ends` has each partition's last
         high watermark."""
         for topic_id, found in self._passed:
+            if found.harm is Harm.ENDS_APPLICATION and found.group not in self.commits:
+                continue  # A group that never commits means to begin at the end.
             if (records := min(found.records, ends.get((topic_id, found.partition or 0), 0) - found.start)) > 0:
                 yield topic_id, found._replace(records=records)
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final, Literal, NamedTuple, TypeAlias, get_args
 
+from pykraft.chaos.harms import DISTURBANCE, Harm
+
 Kind: TypeAlias = Literal[
     "lost", "duplicated", "reordered", "skipped", "stalled", "crashed", "left_open", "abandoned", "missing", "repeated"
 ]
@@ -43,6 +45,8 @@ class Evidence(NamedTuple):
     records: int = 0
     api: str | None = None
     broker: int | None = None
-    suspects: tuple[str, ...] | None = ()
-    """The names of the faults that have this effect; None if the application needs no fault for it."""
+    harm: Harm = DISTURBANCE
+    """The harms of which a fault needs one to be the cause; NONE if the application needs no fault for this."""
     error: str | None = None
+    token: str | None = None
+    """The token of an input record, as the application got it."""

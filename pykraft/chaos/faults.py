@@ -9,13 +9,24 @@ from __future__ import annotations
 import inspect
 import math
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 from typing import Annotated, Any, ClassVar, Final, Literal, TypeAlias
 
 import msgspec
 from msgspec import Meta
 
+from pykraft.broker.network.conditions import Conditions
+from pykraft.chaos.harms import (
+    DISTURBANCE,
+    FAILED_WRITES,
+    LOST_LEADERS,
+    LOST_RECORDS,
+    Harm,
+    Impaired,
+    Impairment,
+    NoEffect,
+)
 from pykraft.controller.releases import Release
 from pykraft.faults.errors import FaultError, unknown
 from pykraft.faults.kinds import ON
@@ -49,10 +60,14 @@ Configs: TypeAlias = Annotated[dict[str, str | int | float | bool] | None, _abou
 
 
 class Fault(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A fault with its options. `sentence` says what happens, with `{subject}` for the brokers or partitions hit."""
+    """A fault with its options. `sentence` says what happens, with `{subject}` for the brokers or partitions hit.
+
+    `harms` are what the fault can do to clients.
+    """
 
     name: ClassVar[str]
     sentence: ClassVar[str]
+    harms: ClassVar[Harm] = DISTURBANCE
 
     def __init_subclass__(cls) -> None:
         cls.name = re.sub(r"(?<=.)([A-Z])", r"_\1", cls.__name__).lower()
@@ -75,8 +90,12 @@ class Lasting(Fault, frozen=True, kw_only=True):
 
 
 class OfBroker(Fault, frozen=True, kw_only=True):
-    """A fault of the brokers that `broker` selects at the moment of the fault."""
+    """A fault of the brokers that `broker` selects at the moment of the fault.
 
+    It gets the note `without_effect` unless one of those brokers shows otherwise at the fault's beginning or end.
+    """
+
+    without_effect: ClassVar[NoEffect] = NoEffect.NOT_IN_USE
     broker: Annotated[
         Aim, _about('an id, "all", a partition\'s "leader" or "follower", "coordinator" or "transaction_coordinator"')
     ]
@@ -99,12 +118,22 @@ class OfBroker(Fault, frozen=True, kw_only=True):
 class Condition(OfBroker, frozen=True, kw_only=True):
     """A state of running brokers that lasts until it is ended."""
 
+    harms = FAILED_WRITES
     for_s: ForSeconds = None
+
+    def impairment(self) -> Impairment:
+        """Return what the fault does to each broker that it is aimed at."""
+        raise TypeError(f"{self.name} impairs nothing: give its class the method `impairment`")
+
+    def impaired(self, aimed: Sequence[int], brokers: Sequence[int]) -> Impaired:
+        """Return what the fault does to a cluster's `brokers`, if it is aimed at some of them."""
+        return [(broker, self.impairment()) for broker in aimed]
 
 
 class Comeback(OfBroker, frozen=True, kw_only=True):
     """A fault at whose end brokers start, possibly changed."""
 
+    harms = LOST_RECORDS
     port: Annotated[Annotated[int, Meta(ge=0, le=65535)] | None, _about("come back on this port; 0: a free one")] = None
     release: NewRelease = None
     api_versions: ApiVersions = None
@@ -143,6 +172,12 @@ def _changes(fault: Comeback | RollingRestart, *more: str) -> str:
     return changes and f", and comes back with {changes}"
 
 
+def _cut_links(aimed: Sequence[int], others: Sequence[int]) -> Impaired:
+    """Return the impairments with which the `aimed` brokers and the `others` cannot reach each other."""
+    links = [link for one in aimed for other in others if one != other for link in ((one, other), (other, one))]
+    return [(near, Impairment(Conditions(unreachable=frozenset({far})))) for near, far in links]
+
+
 def _check_software(release: str | None, api_versions: Mapping[str, int] | None) -> None:
     for api in api_versions or ():
         api_key(api)
@@ -167,6 +202,7 @@ class KillInCommit(Lasting, frozen=True, kw_only=True):
     markers. It starts again at the fault's end."""
 
     sentence = "the coordinator of {subject} is killed in its next commit, before the markers"
+    harms = LOST_RECORDS
     transactional_id: Annotated[str | None, _about("the producer's transactional id; default: any")] = None
 
 
@@ -200,6 +236,7 @@ class RollingRestart(Fault, frozen=True, kw_only=True):
     """Each broker restarts, once the one before it is in its ISRs again. With `release`, a rolling upgrade."""
 
     sentence = "each broker restarts in turn"
+    harms = LOST_LEADERS
     release: NewRelease = None
     api_versions: ApiVersions = None
     port: Annotated[Literal[0] | None, _about("0: come back on other ports")] = None
@@ -228,6 +265,7 @@ class RemoveBroker(OfBroker, frozen=True):
     """The broker's replicas move to other brokers, and it shuts down and is unregistered."""
 
     sentence = "{subject} is removed"
+    harms = LOST_LEADERS
 
 
 class KillController(Lasting, frozen=True):
@@ -244,6 +282,7 @@ class FailLogDir(Condition, frozen=True, kw_only=True):
     the broker restarts with the directory repaired."""
 
     sentence = "a log directory of {subject} fails"
+    harms = LOST_LEADERS
     directory: Annotated[Number | None, _about("its number, from 0; default: that of the fullest partition")] = None
 
 
@@ -252,7 +291,12 @@ class Freeze(Condition, frozen=True, kw_only=True):
     and handles the waiting requests at the fault's end."""
 
     sentence = "{subject} freezes"
+    harms = LOST_LEADERS
     heartbeats: Annotated[bool, _about("go on with heartbeats and replication, and so stay the leader")] = False
+
+    def impairment(self) -> Impairment:
+        is_silent = not self.heartbeats
+        return Impairment(Conditions(is_frozen=True), is_cut_off=is_silent, is_replication_paused=is_silent)
 
 
 class Slow(Condition, frozen=True, kw_only=True):
@@ -261,11 +305,19 @@ class Slow(Condition, frozen=True, kw_only=True):
     sentence = "{subject} delays each request by {delay_s:g} s"
     delay_s: Annotated[Seconds, _about("the delay")] = 0.5
 
+    def impairment(self) -> Impairment:
+        return Impairment(Conditions(delay_s=self.delay_s))
+
 
 class StaleMetadata(Condition, frozen=True):
     """The broker stops following the metadata log, and stays unfenced. Set-up does not wait for it."""
 
     sentence = "{subject} has stale metadata"
+    harms = LOST_LEADERS
+    without_effect = NoEffect.NO_METADATA_CHANGE
+
+    def impairment(self) -> Impairment:
+        return Impairment(is_metadata_stale=True)
 
 
 class EmptyMetadata(Condition, frozen=True):
@@ -273,6 +325,10 @@ class EmptyMetadata(Condition, frozen=True):
     started."""
 
     sentence = "{subject} has empty metadata"
+    without_effect = NoEffect.NO_METADATA_REQUEST
+
+    def impairment(self) -> Impairment:
+        return Impairment(Conditions(has_empty_metadata=True))
 
 
 class CloseIdleConnections(Condition, frozen=True, kw_only=True):
@@ -280,6 +336,9 @@ class CloseIdleConnections(Condition, frozen=True, kw_only=True):
 
     sentence = "{subject} closes connections that are idle for {idle_s:g} s"
     idle_s: Annotated[Annotated[float, Meta(gt=0, le=SECONDS_MAX)], _about("the time without a request")] = 0.5
+
+    def impairment(self) -> Impairment:
+        return Impairment(Conditions(idle_s=self.idle_s))
 
 
 class ExpireSessions(Condition, frozen=True, kw_only=True):
@@ -289,39 +348,64 @@ class ExpireSessions(Condition, frozen=True, kw_only=True):
     sentence = "SASL sessions at {subject} expire after {session_s:g} s"
     session_s: Annotated[Annotated[float, Meta(ge=0.001, le=SECONDS_MAX)], _about("the lifetime of a session")] = 2.0
 
+    def impairment(self) -> Impairment:
+        return Impairment(Conditions(session_s=self.session_s))
+
 
 class HoldFetches(Condition, frozen=True):
     """The broker holds back its responses to consumers' Fetch requests, so that consumers fall behind."""
 
     sentence = "{subject} holds consumers' fetches"
+    harms = Harm.DISTURBS_CONSUMERS
+    without_effect = NoEffect.NO_CONSUMER
+
+    def impairment(self) -> Impairment:
+        return Impairment(Conditions(holds_fetches=True))
 
 
 class PauseReplication(Condition, frozen=True):
     """The broker stops fetching from leaders, and leaves the ISRs of the partitions that get records."""
 
     sentence = "{subject} stops replicating"
+    without_effect = NoEffect.NO_FOLLOWER
+
+    def impairment(self) -> Impairment:
+        return Impairment(is_replication_paused=True)
 
 
 class CutOff(Condition, frozen=True):
     """The broker cannot reach the controller. It is fenced without knowing, and goes on as a leader."""
 
     sentence = "{subject} is cut off from the controller"
+    harms = LOST_LEADERS
+
+    def impairment(self) -> Impairment:
+        return Impairment(is_cut_off=True)
 
 
 class SeparateBrokers(Condition, frozen=True, kw_only=True):
     """The broker and another cannot reach each other. Both reach the controller, and clients reach both."""
 
     sentence = "{subject} cannot reach the other brokers"
+    harms = LOST_LEADERS
+    without_effect = NoEffect.NO_REPLICATION
     other: Annotated[Number | None, _about("the other broker; default: all others")] = None
 
     def describe(self, subject: str) -> str:
         return super().describe(subject) if self.other is None else f"{subject} cannot reach broker {self.other}"
+
+    def impaired(self, aimed: Sequence[int], brokers: Sequence[int]) -> Impaired:
+        return _cut_links(aimed, brokers if self.other is None else [self.other])
 
 
 class Isolate(Condition, frozen=True):
     """The broker reaches neither the controller nor other brokers. Clients still reach it."""
 
     sentence = "{subject} reaches only its clients"
+    harms = LOST_LEADERS
+
+    def impaired(self, aimed: Sequence[int], brokers: Sequence[int]) -> Impaired:
+        return [*_cut_links(aimed, brokers), *((broker, Impairment(is_cut_off=True)) for broker in aimed)]
 
 
 # -- leaders, coordinators and topics ----------------------------------------------------------------------------------
@@ -331,6 +415,7 @@ class MoveLeader(OfPartitions, frozen=True, kw_only=True):
     """A broker becomes the preferred replica and the leader. If it has no replica, it takes over the last one first."""
 
     sentence = "the leader of {subject} moves"
+    harms = LOST_LEADERS
     to: Annotated[Number | None, _about("the new leader; default: another in-sync replica")] = None
 
     def describe(self, subject: str) -> str:
@@ -346,10 +431,20 @@ class MoveCoordinator(Fault, frozen=True, kw_only=True):
     load_s: Annotated[Seconds, _about("respond with COORDINATOR_LOAD_IN_PROGRESS for this time")] = 0.0
 
 
+class Rebalance(Lasting, frozen=True, kw_only=True):
+    """Another member joins the group, takes over partitions without consuming them, and leaves at the fault's end. If
+    there is no partition to spare, or the group has an assignor of its own, a member is removed and has to rejoin."""
+
+    sentence = "the members of {subject} give up partitions in a rebalance"
+    harms = DISTURBANCE | Harm.MOVES_PARTITIONS
+    group: Group = None
+
+
 class ElectLeaders(Fault, frozen=True, kw_only=True):
     """The preferred replicas become the leaders, as with `kafka-leader-election`."""
 
     sentence = "{subject} gets a leader by election"
+    harms = LOST_RECORDS
     partitions: Partitions
     unclean: Annotated[bool, _about("for offline partitions, elect any running replica instead")] = False
 
@@ -366,6 +461,7 @@ class HoldReplicas(OfReplicas, frozen=True):
     `release_replicas` or the broker's `resume_replication`."""
 
     sentence = "broker {broker} falls behind in {subject}"
+    harms = FAILED_WRITES
 
 
 class ReleaseReplicas(OfReplicas, frozen=True):
@@ -378,6 +474,7 @@ class Reassign(OfPartitions, frozen=True, kw_only=True):
     """A reassignment begins."""
 
     sentence = "{subject} is reassigned to {replicas}"
+    harms = LOST_LEADERS
     replicas: Annotated[list[Number], Meta(min_length=1), _about("the new replicas")]
 
 
@@ -385,6 +482,7 @@ class DeleteRecords(OfPartitions, frozen=True, kw_only=True):
     """The log start offset advances, as by retention or DeleteRecords, whether consumers have the records or not."""
 
     sentence = "records of {subject} are deleted"
+    harms = DISTURBANCE | Harm.DELETES_RECORDS
     before: Annotated[
         Annotated[int, Meta(ge=0, le=2**63 - 1)] | None, _about("the new start offset; default: the high watermark")
     ] = None
@@ -394,6 +492,7 @@ class RecreateTopic(Lasting, frozen=True, kw_only=True):
     """A topic is deleted, and at the fault's end created again with its replicas and configs."""
 
     sentence = "{subject} is deleted, to be created again"
+    harms = FAILED_WRITES | Harm.DELETES_RECORDS
     topic: Annotated[str | None, _about("the topic; default: that of the fullest partition")] = None
 
 
@@ -419,6 +518,7 @@ class DeleteTopic(Fault, frozen=True, kw_only=True):
     """A topic is deleted."""
 
     sentence = "topic {topic} is deleted"
+    harms = FAILED_WRITES
     topic: Annotated[str, _about("the topic")]
 
 
@@ -426,15 +526,28 @@ class AlterConfigs(Fault, frozen=True, kw_only=True):
     """A topic's configs change."""
 
     sentence = "the configs of topic {topic} change"
+    harms = FAILED_WRITES
     topic: Annotated[str, _about("the topic")]
     configs: Configs = None
     delete: Annotated[list[str] | None, _about("the configs that go back to their defaults")] = None
 
 
-class RestartApplication(Fault, frozen=True, kw_only=True):
+class OfApplication(Fault, frozen=True, kw_only=True):
+    """A step that `pykraft chaos` takes with the process of its application; with several instances, each in turn."""
+
+
+class PauseApplication(OfApplication, frozen=True):
+    """`pykraft chaos` stops its application with SIGSTOP while it works, until its group has gone on without it."""
+
+    sentence = "{subject} is paused beyond its session"
+    harms = DISTURBANCE | Harm.MOVES_PARTITIONS
+
+
+class RestartApplication(OfApplication, frozen=True, kw_only=True):
     """`pykraft chaos` ends its application at the next moment when that has work in hand, and starts it again."""
 
-    sentence = "the application gets {signal} {subject}, and starts again"
+    sentence = "{subject}, and starts again"
+    harms = DISTURBANCE | Harm.ENDS_APPLICATION | Harm.MOVES_PARTITIONS
     signal: Annotated[Literal["SIGKILL", "SIGTERM"], _about("SIGKILL or SIGTERM")] = "SIGKILL"
 
 
@@ -455,6 +568,7 @@ class On(Lasting, frozen=True, kw_only=True):
     """A rule for requests, with the options of `on`, as a step of a schedule."""
 
     sentence = "{subject}"
+    harms = FAILED_WRITES | Harm.MOVES_PARTITIONS
     rule: dict[str, Any]
 
     def __post_init__(self) -> None:
@@ -482,9 +596,13 @@ FAULTS: Final[Mapping[str, type[Fault]]] = MappingProxyType({
         Freeze, Slow, StaleMetadata, EmptyMetadata, CloseIdleConnections, HoldFetches, PauseReplication, CutOff,
         SeparateBrokers, Isolate, MoveLeader, MoveCoordinator, Reassign, DeleteRecords, RecreateTopic, CreateTopic,
         CreatePartitions, DeleteTopic, AlterConfigs, ElectLeaders, HoldReplicas, ReleaseReplicas,
-        KillInCommit, ExpireSessions,
+        KillInCommit, ExpireSessions, Rebalance,
     )
 })  # fmt: skip
+STEPS: Final[Mapping[str, type[Fault]]] = MappingProxyType(
+    {**FAULTS, **{kind.name: kind for kind in (On, RestartApplication, PauseApplication)}}
+)
+"""What a step of a schedule can be."""
 
 
 def is_lasting(fault: Fault | type[Fault]) -> bool:
@@ -515,7 +633,7 @@ def fault_named(name: object, options: Mapping[str, object]) -> Fault:
     if name == On.name:
         rule = {key: value for key, value in options.items() if key != "for_s"}
         return On(for_s=converted("for_s", options.get("for_s"), ForSeconds), rule=rule)
-    kind = RestartApplication if name == RestartApplication.name else kind_named(name)
+    kind = STEPS.get(str(name)) or kind_named(name)
     fields = {each.name: each for each in msgspec.structs.fields(kind)}
     for key in options:
         if key not in fields:

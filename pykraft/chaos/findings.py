@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
 import msgspec
@@ -13,6 +13,7 @@ from pykraft.chaos.evidence import KINDS, PRODUCER_APIS, Evidence, Kind
 from pykraft.chaos.ranges import Ranges
 
 RANGES_SHOWN_MAX: Final = 4
+TOKENS_SHOWN_MAX: Final = 3
 RANGES_KEPT_MAX: Final = 1_000
 
 
@@ -22,7 +23,8 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
     `kind` is `lost`, `duplicated`, `reordered`, `skipped`, `stalled`, `crashed`, `left_open`, `abandoned`, `missing`
     or `repeated`. `client` is a client id. `offsets` has the first and last offset of each run of the `records`, for at
     most 1,000 runs. `fault` describes the fault that most likely led to it, and `fault_number` is its number. `advice`
-    is the setting or habit that prevents it. `at_s` counts from the schedule's start.
+    is the setting or habit that prevents it. `at_s` counts from the schedule's start. `tokens` are the first few of the
+    inputs concerned, to look for in the application's log.
     """
 
     kind: Kind
@@ -38,6 +40,7 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
     fault_number: int | None = None
     advice: str | None = None
     at_s: float = 0.0
+    tokens: list[str] = []
 
 
 def findings_of(evidence: Iterable[Evidence], faults: Sequence[Cause], begun_s: float) -> list[Finding]:
@@ -45,28 +48,49 @@ def findings_of(evidence: Iterable[Evidence], faults: Sequence[Cause], begun_s: 
     groups = defaultdict[tuple[object, ...], list[Evidence]](list)
     causes: dict[Evidence, Cause | None] = {}
     for each in evidence:
-        if (event := each._replace(start=-1, records=0)) not in causes:
+        if (event := each._replace(start=-1, records=0, token=None)) not in causes:
             causes[event] = cause_of(each, faults)
         cause = causes[event]
         groups[each.kind, each.what, each.client, each.group, each.topic, each.partition, cause].append(each)
-    found = [_finding(each, causes[each[0]._replace(start=-1, records=0)], begun_s) for each in groups.values()]
+    found = [
+        _finding(each, causes[each[0]._replace(start=-1, records=0, token=None)], begun_s) for each in groups.values()
+    ]
     return sorted(found, key=lambda each: (KINDS.index(each.kind), -each.records, each.at_s))
 
 
 def merged(findings: Iterable[Finding]) -> list[Finding]:
-    """Return one finding for all that have the same kind, client, cause and remedy, for people to read."""
-    groups = defaultdict[tuple[object, ...], list[Finding]](list)
-    for each in findings:
-        groups[each.kind, each.client, each.group, each.fault_number, each.advice].append(each)
+    """Return one finding for each flaw, for people to read: the gravest of those that have the same remedy."""
+    flaws = defaultdict[tuple[object, ...], list[Finding]](list)
+    for finding in findings:
+        is_of_one_client = finding.kind in ("stalled", "left_open") or finding.advice is None
+        subject = (finding.kind, finding.client, finding.group) if is_of_one_client else ()
+        flaws[finding.advice, *subject].append(finding)
+    return [_merge(flaw) for flaw in flaws.values()]
 
-    def merge(first: Finding, *others: Finding) -> Finding:
-        records = sum(each.records for each in others)
-        names = sorted({f"{each.topic}-{each.partition}" for each in others if each.partition is not None})
-        places = ", ".join(names[:RANGES_SHOWN_MAX] + ["…"] * (len(names) > RANGES_SHOWN_MAX))
-        more = f"; likewise {records or len(others):,} more{places and ' in '}{places}" if others else ""
-        return msgspec.structs.replace(first, what=first.what + more, records=first.records + records)
 
-    return [merge(*each) for each in groups.values()]
+def _merge(flaw: Sequence[Finding]) -> Finding:
+    first, *others = flaw
+    parts = [first.what]
+    for kind in KINDS:
+        if alike := [finding for finding in others if finding.kind == kind]:
+            count = sum(finding.records for finding in alike) or len(alike)
+            places = {f"{finding.topic}-{finding.partition}" for finding in alike if finding.partition is not None}
+            clients = {repr(finding.client) for finding in alike if finding.client not in (None, first.client)}
+            more = f"likewise {count:,} more" if kind == first.kind else f"also {count:,} {kind}"
+            parts.append(more + _listed(" in ", places) + _listed(" by ", clients))
+    return msgspec.structs.replace(
+        first,
+        what="; ".join(parts),
+        records=sum(finding.records for finding in flaw if finding.kind == first.kind),
+        tokens=sorted(token for finding in flaw for token in finding.tokens)[:TOKENS_SHOWN_MAX],
+    )
+
+
+def _listed(introduction: str, names: Collection[str]) -> str:
+    shown = sorted(names)[:RANGES_SHOWN_MAX]
+    if len(names) > len(shown):
+        shown.append("…")
+    return introduction + ", ".join(shown) if shown else ""
 
 
 def _finding(group: Sequence[Evidence], cause: Cause | None, begun_s: float) -> Finding:
@@ -90,11 +114,14 @@ def _finding(group: Sequence[Evidence], cause: Cause | None, begun_s: float) -> 
         role = "producer" if first.api in PRODUCER_APIS else "consumer"
         what = f"{role} {first.client!r}{'' if first.group is None else f' of group {first.group!r}'}: {what}"
         parts = [what]
+    tokens = sorted(evidence.token for evidence in group if evidence.token)[:TOKENS_SHOWN_MAX]
+    if tokens:
+        parts.append(f"tokens: {', '.join(tokens)}")
     if cause is not None:
         parts.append(f"cause: at {cause.began_ms / 1000 - begun_s:.1f} s, {cause.description}")
     return Finding(
         kind=first.kind, message="; ".join([*parts, *filter(None, [first.advice])]), what=what, client=first.client,
         group=first.group, topic=first.topic, partition=first.partition, records=count, offsets=runs[:RANGES_KEPT_MAX],
         fault=None if cause is None else cause.description, fault_number=None if cause is None else cause.number,
-        advice=first.advice, at_s=round(first.from_s - begun_s, 1),
+        advice=first.advice, at_s=round(first.from_s - begun_s, 1), tokens=tokens,
     )  # fmt: skip

@@ -1,378 +1,130 @@
-"""Reads each request of a chaos run as it ends, and keeps what the verdict needs of it; no IO."""
+"""What a chaos run has recorded of its clients and partitions. It is plain data, without a clock or a broker."""
 
 from __future__ import annotations
 
+import math
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
-from functools import cache
-from typing import Any, Final
+from collections.abc import Container, Iterable, Iterator
+from dataclasses import dataclass
+from enum import Enum, auto
 
-from pykraft.broker.network.conditions import follower_of
-from pykraft.broker.network.connection import Exchange
-from pykraft.broker.replication.partition import SimulatedPartition
-from pykraft.broker.storage.committed import count_committed
-from pykraft.broker.storage.record_batch import split_batches
-from pykraft.chaos.consumers import Bounds, Consumers, Fetched, PartitionName
-from pykraft.chaos.evidence import NO_RESPONSE, Doubt, Evidence
-from pykraft.chaos.markers import Contents, contents_of, transaction_of
-from pykraft.chaos.producers import Producers, Step
-from pykraft.chaos.ranges import Ranges
-from pykraft.chaos.tokens import Restart
+from pykraft.chaos.consumers import Bounds, Consumers, PartitionName
+from pykraft.chaos.evidence import Doubt, Evidence
+from pykraft.chaos.markers import Contents
+from pykraft.chaos.producers import Producers
 from pykraft.chaos.topic_writes import TopicWrites
 from pykraft.chaos.transactions import Transactions
-from pykraft.chaos.writes import Attempt, BatchSequence, PartitionWrites
-from pykraft.common import real_time
-from pykraft.common.topic_names import INTERNAL_TOPICS
-from pykraft.controller.errors import ApiError
+from pykraft.chaos.writes import PartitionWrites
 from pykraft.image.model import TopicPartition
-from pykraft.log.batch import HEADER_SIZE, read_header
-from pykraft.protocol.api import ApiKey, api_name
-from pykraft.protocol.errors import ProtocolError, error_name
-from pykraft.protocol.frame import decode_request, decode_request_header, decode_response
-from pykraft.protocol.messages.consumer_protocol_subscription import ConsumerProtocolSubscription
 
-ATTEMPTS_MAX: Final = 2_000_000
-"""A batch in a Produce request takes about 600 bytes here, and each of its records 16."""
-_GROUP_KEY: Final = 0
-_TRANSACTION_KEY: Final = 1
-_SESSION_S: Final = 45.0
-"""Kafka's default for a member of a group."""
-_READ_COMMITTED: Final = 1
-_OFFSET_MAX: Final = 2**63 - 1
+
+class Occasion(Enum):
+    """Why a consumer lets go of its partitions."""
+
+    RESTART = auto()
+    REBALANCE = auto()
+    END_OF_RUN = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Handover:
+    """A moment at which work in hand may be dropped or repeated, with the offsets of the input's partitions then.
+
+    `offered` also has the commits without a response. `killed_after_s` is the grace period if that has run out.
+    """
+
+    occasion: Occasion
+    time_s: float
+    committed: dict[TopicPartition, int]
+    offered: dict[TopicPartition, int]
+    fetched: dict[TopicPartition, int]
+    killed_after_s: float | None = None
 
 
 class Ledger:
-    """An observer for the brokers' listeners. All methods run in the brokers' thread; times are seconds since 1970.
+    """A `Recorder` fills this in. Times are seconds since 1970."""
 
-    `leader_of` returns the current leader of a partition. `acknowledged` and `delivered` count records, and `failed`
-    batches, by the second. `requests` counts those that are read, by API. `on_work` is called with the API and the
-    topic when records are acknowledged, delivered or committed, before the client has the response. `session_s` and
-    `transaction_s` are the longest timeouts that clients have stated. `reauthenticated` has client ids.
-    """
-
-    def __init__(self, leader_of: Callable[[TopicPartition], SimulatedPartition | None]) -> None:
-        self.producers, self.consumers, self.transactions = Producers(), Consumers(), Transactions()
+    def __init__(self) -> None:
+        self.producers = Producers()
+        self.consumers = Consumers()
+        self.transactions = Transactions()
+        self.writes: dict[TopicPartition, PartitionWrites] = {}
+        self.bounds: dict[TopicPartition, Bounds] = {}
+        """The last known offsets of each partition that clients have used."""
+        self.contents: dict[TopicPartition, Contents] = {}
+        """What those partitions hold at the end."""
+        self.shrunk_topics: set[str] = set()
+        """The topics from which a deletion or compaction has removed records of the run."""
         self.attempts = 0
-        self.expects_consumer = False
         self.first_use_s: float | None = None
-        self.acknowledged, self.delivered, self.failed = Counter[int](), Counter[int](), Counter[int]()
-        self.requests = Counter[str]()
-        self.on_work: Callable[[str, str], None] = lambda *_: None
-        self.restarts: list[Restart] = []
-        self.is_restarting = False
-        self.session_s = self.transaction_s = 0.0
+        self.acknowledged = Counter[int]()
+        self.delivered = Counter[int]()
+        self.failed = Counter[int]()
+        """These three count by the second: acknowledged and delivered records, and failed batches."""
         self.reauthenticated: set[str] = set()
-        self._authenticated: set[tuple[int, str]] = set()
-        self._lives: dict[tuple[int, str], int] = {}
-        """By broker and peer, the number of restarts before a connection was opened."""
-        self._leader_of = leader_of
-        self._writes: dict[TopicPartition, PartitionWrites] = {}
-        self._begin_offsets: dict[TopicPartition, int] = {}
-        self._bounds: dict[TopicPartition, Bounds] = {}
-        self._epoch_s = real_time.time() - real_time.monotonic()
-        self._readers: dict[int, Callable[[Exchange, str, Any, Any], None]] = {
-            ApiKey.PRODUCE: self._on_produce,
-            ApiKey.FETCH: self._on_fetch,
-            ApiKey.OFFSET_COMMIT: self._on_commit,
-            ApiKey.FIND_COORDINATOR: self._on_find_coordinator,
-            ApiKey.JOIN_GROUP: self._on_join,
-            ApiKey.HEARTBEAT: self._on_group,
-            ApiKey.CONSUMER_GROUP_HEARTBEAT: self._on_consumer_heartbeat,
-            ApiKey.TXN_OFFSET_COMMIT: self._on_transactional_commit,
-            ApiKey.END_TXN: self._on_end_transaction,
-            ApiKey.INIT_PRODUCER_ID: self._on_init_producer,
-            ApiKey.ADD_PARTITIONS_TO_TXN: self._on_add_partitions,
-            ApiKey.ADD_OFFSETS_TO_TXN: self._on_add_offsets,
-            ApiKey.SASL_HANDSHAKE: self._on_handshake,
-        }
+        self.offered: dict[TopicPartition, int] = {}
+        self.handovers: list[Handover] = []
+        self.restarts: list[Handover] = []
+        self.absences: list[tuple[float, float]] = []
+        """From each restart until the application fetched again or, without a consumer, produced."""
 
-    def now_s(self) -> float:
-        """Return the time, on a clock that does not jump."""
-        return self._epoch_s + real_time.monotonic()
+    @property
+    def is_restarting(self) -> bool:
+        """Whether the application has done no work since its restart."""
+        return bool(self.absences) and self.absences[-1][1] == math.inf
 
-    def begin_at(self, key: TopicPartition, end_offset: int, *, may_be_read: bool) -> None:
-        """Leave out the records that a partition had before the run."""
-        self._begin_offsets[key] = end_offset
-        if may_be_read:
-            self.consumers.assume_sent(*key, end_offset)
+    def on_handover(
+        self, occasion: Occasion, now_s: float, topic_id: bytes, killed_after_s: float | None = None
+    ) -> None:
+        """Note the offsets of the input topic at a handover."""
+        committed, offered, fetched = (
+            {key: offset for key, offset in offsets.items() if key.topic_id == topic_id}
+            for offsets in (self.consumers.committed_offsets(), self.offered, self.consumers.sent_offsets())
+        )
+        self.handovers.append(Handover(occasion, now_s, committed, offered, fetched, killed_after_s))
 
-    def follow_if_grown(self, topic: str, key: TopicPartition) -> None:
-        """Follow a partition that has got records in the run, even if no request has written them."""
-        leader, begin_offset = self._leader_of(key), self._begin_offsets.get(key, 0)
-        if key not in self._writes and leader is not None and leader.log.end_offset > begin_offset:
-            self._writes[key] = PartitionWrites(topic, key.partition, begin_offset)
+    def on_restart(self, open_peers: Container[str]) -> None:
+        """Note that the last handover has ended a process. The connections in `open_peers` are those of others."""
+        restart = self.handovers[-1]
+        self.on_return(restart.time_s)
+        self.restarts.append(restart)
+        self.absences.append((restart.time_s, math.inf))
+        self.producers.on_restart(open_peers)
+        self.transactions.on_restart(self.producers.transactional_ids)
 
-    def on_restart(self) -> None:
-        """Note that the application has been ended. `is_restarting` holds until it fetches, or only produces, again."""
-        self.restarts.append(Restart(self.now_s(), self.consumers.committed_offsets(), self.consumers.sent_offsets()))
-        self.is_restarting = True
-        self.producers.on_restart()
-        self.transactions.on_restart()
+    def on_return(self, now_s: float) -> None:
+        """Note that the application works."""
+        if self.is_restarting:
+            self.absences[-1] = self.absences[-1][0], now_s
 
-    def _life(self, exchange: Exchange) -> int:
-        key = exchange.broker.broker_id, exchange.peer
-        if key not in self._lives or exchange.response is not None:  # A later process may get the same port.
-            self._lives[key] = sum(each.time_s < self._epoch_s + exchange.arrived_s for each in self.restarts)
-        return self._lives[key]
-
-    def _is_current(self, exchange: Exchange) -> bool:
-        """Return whether a request is from the application's latest start."""
-        return self._life(exchange) == len(self.restarts)
-
-    def __call__(self, exchange: Exchange) -> None:
-        """Read a request and its response."""
-        if (read := self._readers.get(int.from_bytes(exchange.request[:2]))) is None:
-            return
-        try:
-            header = decode_request_header(exchange.request)[0]
-            if follower_of(header.client_id) is not None:
-                return
-            request, response = decode_request(exchange.request).body, None
-            if exchange.response is not None:
-                response = decode_response(exchange.response, header.request_api_key, header.request_api_version).body
-        except ProtocolError:
-            return  # Its client cannot have meant or read anything by it.
-        self.requests[api_name(header.request_api_key)] += 1
-        read(exchange, header.client_id or "", request, response)
-
-    @staticmethod
-    def _topic(exchange: Exchange, name: str, topic_id: bytes) -> tuple[str, bytes] | None:
-        """Return the name and the id of a topic that a request names by either."""
-        image = exchange.broker.metadata_log.image
-        topic = image.topics_by_name.get(name) if name else image.topics_by_id.get(topic_id)
-        return None if topic is None or topic.name in INTERNAL_TOPICS else (topic.name, topic.id)
-
-    def bounds(self, key: TopicPartition) -> Bounds:
-        """Return a partition's offsets; while it has no leader, the last known ones."""
-        if (leader := self._leader_of(key)) is not None:
-            log = leader.log
-            self._bounds[key] = Bounds(key.topic_id, log.start_offset, log.high_watermark, log.last_stable_offset)
-        return self._bounds.get(key) or Bounds(key.topic_id, 0, 0, 0)
-
-    def _on_produce(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
-        results = {
-            (topic.name, topic.topic_id, each.index): each
-            for topic in (() if response is None else response.responses)
-            for each in topic.partition_responses
-        }
-        now_s = self.now_s()
-        self.first_use_s = self.first_use_s or now_s
-        for topic in request.topic_data:
-            named = self._topic(exchange, topic.name, topic.topic_id)
-            for data in topic.partition_data:
-                if named is None or len(data.records or b"") < HEADER_SIZE:
-                    continue
-                key = TopicPartition(named[1], data.index)
-                if (writes := self._writes.get(key)) is None:
-                    writes = self._writes[key] = PartitionWrites(named[0], data.index, self._begin_offsets.get(key, 0))
-                try:
-                    records = writes.fingerprints(bytes(data.records))
-                except (ApiError, ValueError):  # The latter is for an unknown codec.
-                    continue
-                header = read_header(data.records)
-                attempt = Attempt(
-                    client, exchange.peer, exchange.broker.broker_id, self._epoch_s + exchange.arrived_s, now_s,
-                    request.acks, header.producer_id >= 0, records, None,
-                    was_abandoned=exchange.was_abandoned and request.acks != 0,
-                    producer_id=transaction_of(header), transactional_id=request.transactional_id,
-                    sequence=BatchSequence(header.producer_id, header.producer_epoch, header.base_sequence),
-                    life=self._life(exchange),
-                )  # fmt: skip
-                if (result := results.get((topic.name, topic.topic_id, data.index))) is None:
-                    attempt.error = NO_RESPONSE if request.acks else None
-                elif result.error_code:
-                    attempt.error = error_name(result.error_code)
-                else:
-                    attempt.base_offset = result.base_offset
-                if records.contents:
-                    self._add(key, attempt)
-
-    def _add(self, key: TopicPartition, attempt: Attempt) -> None:
-        writes = self._writes[key]
-        self.attempts += 1
-        writes.attempts.append(attempt)
-        if attempt.error is None:
-            self.acknowledged[int(attempt.ended_s)] += len(attempt.records.contents)
-        else:
-            self.failed[int(attempt.ended_s)] += 1
-        if attempt.life < len(self.restarts):
-            return
-        self.producers.add(writes.topic, writes.partition, attempt)
-        if attempt.error is None:
-            if attempt.producer_id is not None and (name := attempt.transactional_id) is not None:
-                self.transactions.on_records(
-                    name, attempt.client, attempt.arrived_s, writes.topic, key, attempt.base_offset
-                )
-            self.is_restarting &= self.expects_consumer
-            self.on_work("Produce", writes.topic)
-
-    def _on_fetch(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
-        if exchange.was_abandoned or max(request.replica_id, request.replica_state.replica_id) >= 0:
-            return
-        now_s, before = self.now_s(), self.consumers.records_sent
-        self.first_use_s = self.first_use_s or now_s
-        offsets = {
-            (t.topic, t.topic_id, each.partition): each.fetch_offset for t in request.topics for each in t.partitions
-        }
-        topics = () if response is None else response.responses
-        results = {(t.topic, t.topic_id, each.partition_index): each for t in topics for each in t.partitions}
-        for place in offsets | results:
-            if (named := self._topic(exchange, *place[:2])) is None:
-                continue
-            fetched = Fetched(
-                client, exchange.broker.broker_id, now_s, offsets.get(place), arrived_s=exchange.arrived_s,
-                is_read_committed=request.isolation_level == _READ_COMMITTED,
-            )  # fmt: skip
-            if (result := results.get(place)) is not None:
-                sent = [read_header(each) for each in split_batches(result.records or b"")]
-                fetched = fetched._replace(sent=sent, error=result.error_code)
-            self.consumers.on_fetch((named[0], place[2]), self.bounds(TopicPartition(named[1], place[2])), fetched)
-            if result is not None and self._is_current(exchange):
-                self.is_restarting = False
-                if fetched.sent:
-                    self.on_work("Fetch", named[0])
-        self.delivered[int(now_s)] += self.consumers.records_sent - before
-
-    def _on_find_coordinator(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
-        self.expects_consumer |= request.key_type == _GROUP_KEY
-        if request.key_type == _TRANSACTION_KEY:
-            codes = response and [response.error_code, *(each.error_code for each in response.coordinators)]
-            for each in request.coordinator_keys or [request.key]:
-                self._step(exchange, client, each, codes)
-
-    def _step(self, exchange: Exchange, client: str, transactional_id: str | None, codes: list[int] | None) -> bool:
-        """Note a producer's request with the error codes in its response, and return whether it has succeeded."""
-        error = NO_RESPONSE if codes is None else next(map(error_name, filter(None, codes)), None)
-        if self._is_current(exchange) and not exchange.was_abandoned:
-            api, times = (
-                api_name(int.from_bytes(exchange.request[:2])),
-                (self._epoch_s + exchange.arrived_s, self.now_s()),
-            )
-            self.producers.on_step(Step(api, client, transactional_id, exchange.broker.broker_id, *times, error))
-        return error is None
-
-    def _on_add_partitions(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
-        if name := request.v3_and_below_transactional_id:  # Only brokers send the later versions.
-            topics = () if response is None else response.results_by_topic_v3_and_below
-            codes = [each.partition_error_code for topic in topics for each in topic.results_by_partition]
-            self._step(exchange, client, name, response and codes)
-
-    def _on_add_offsets(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
-        if self._step(exchange, client, request.transactional_id, response and [response.error_code]):
-            self.transactions.on_group(request.transactional_id)
-
-    def _on_handshake(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
-        if (connection := (exchange.broker.broker_id, exchange.peer)) in self._authenticated:
-            self.reauthenticated.add(client)
-        self._authenticated.add(connection)
-
-    def _on_join(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
-        topics: list[str] = []
-        self.session_s = max(self.session_s, request.session_timeout_ms / 1000)
-        if request.protocol_type == "consumer" and request.protocols:
-            with suppress(ProtocolError):  # Every version begins as version 0 does.
-                topics = ConsumerProtocolSubscription.decode_prefix(request.protocols[0].metadata, 0, 2)[0].topics
-        self.consumers.on_join(client, request.group_id, topics, exchange.broker.broker_id, self.now_s())
-
-    def _on_group(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
-        self.consumers.on_group(client, request.group_id)
-
-    def _on_consumer_heartbeat(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
-        topics = request.subscribed_topic_names or ()
-        self.session_s = max(self.session_s, _SESSION_S)
-        self.consumers.on_join(client, request.group_id, topics, exchange.broker.broker_id, self.now_s())
-
-    def _accepted(
-        self, exchange: Exchange, client: str, request: Any, response: Any
-    ) -> Iterator[tuple[str, TopicPartition, int]]:
-        """Yield the topic, partition and offset of each success in an OffsetCommit or TxnOffsetCommit, and note the
-        failures."""
-        topics = () if response is None else response.topics
-        done = {
-            (t.name, t.topic_id, each.partition_index) for t in topics for each in t.partitions if not each.error_code
-        }
-        for topic in request.topics:
-            named = self._topic(exchange, topic.name, topic.topic_id)
-            for each in topic.partitions:
-                index, offset = each.partition_index, each.committed_offset
-                if named is None or offset < 0:
-                    continue
-                name, key = (named[0], index), TopicPartition(named[1], index)
-                if (topic.name, topic.topic_id, index) in done:
-                    yield named[0], key, offset
-                else:
-                    group = request.group_id
-                    self.consumers.on_failed_commit(name, self.bounds(key), client, group, offset, self.now_s())
-
-    def _commit(self, client: str, group: str, topic: str, key: TopicPartition, offset: int) -> None:
-        if self.consumers.on_commit((topic, key.partition), self.bounds(key), client, group, offset, self.now_s()):
-            self.on_work("OffsetCommit", topic)
-
-    def _on_commit(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
-        for each in self._accepted(exchange, client, request, response):
-            self._commit(client, request.group_id, *each)
-
-    def _on_transactional_commit(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
-        codes = response and [each.error_code for topic in response.topics for each in topic.partitions]
-        self._step(exchange, client, request.transactional_id, codes)
-        for topic, key, offset in self._accepted(exchange, client, request, response):
-            arrived_s, place = self._epoch_s + exchange.arrived_s, (request.group_id, topic, key)
-            self.transactions.on_offset(request.transactional_id, client, arrived_s, place, offset)
-
-    def _on_end_transaction(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
-        if not self._step(exchange, client, request.transactional_id, response and [response.error_code]):
-            self.transactions.on_end_failed(request.transactional_id)
-            return
-        offsets = self.transactions.on_end(request.transactional_id, self.now_s())
-        if request.committed:
-            for place, offset in offsets.items():
-                self._commit(client, *place, offset)
-
-    def _on_init_producer(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
-        has_succeeded = self._step(exchange, client, request.transactional_id, response and [response.error_code])
-        if request.transactional_id is not None and has_succeeded:
-            self.transaction_s = max(self.transaction_s, request.transaction_timeout_ms / 1000)
-            self.transactions.on_end(request.transactional_id, self.now_s())
-
-    def follow_logs(self) -> None:
-        """Read what the leaders have appended to the partitions that producers write, and note truncations."""
-        now_s = self.now_s()
-        for key, writes in self._writes.items():
-            if (leader := self._leader_of(key)) is not None:
-                writes.follow(leader.log, now_s)
-                writes.replicas, writes.min_isr = len(leader.state.replicas), leader.config.min_insync_replicas
+    def bounds_of(self, key: TopicPartition) -> Bounds:
+        return self.bounds.get(key) or Bounds(key.topic_id, 0, 0, 0)
 
     def read_bounds(self, topic_ids: dict[str, bytes]) -> dict[PartitionName, Bounds]:
         """Return the offsets of the existing partitions that consumers have fetched."""
-        names = [each for each in self.consumers.partitions if each[0] in topic_ids]
-        return {name: self.bounds(TopicPartition(topic_ids[name[0]], name[1])) for name in names}
+        return {
+            (topic, partition): self.bounds_of(TopicPartition(topic_ids[topic], partition))
+            for topic, partition in self.consumers.partitions
+            if topic in topic_ids
+        }
 
-    def filled_topics(self) -> set[str]:
+    def filled_topics(self, topic_ids: dict[str, bytes]) -> set[str]:
         """Return the topics that exist and have got records in the run."""
-        logs = {each: leader.log for key, each in self._writes.items() if (leader := self._leader_of(key))}
-        return {each.topic for each, log in logs.items() if log.high_watermark > log.start_offset}
-
-    def has_dropped(self, topic: str | None) -> bool:
-        """Return whether a deletion or compaction has removed records that the run has written to a topic."""
-        return any(
-            self.count_from(key, self._begin_offsets.get(key, 0)) < each.count_before(self.bounds(key).stable)
-            for key, each in self._writes.items()
-            if each.topic == topic
-        )
-
-    def count_from(self, key: TopicPartition, offset: int) -> int:
-        """Return the number of a partition's committed records from an offset on."""
-        return 0 if (leader := self._leader_of(key)) is None else count_committed(leader.log, offset)
+        return {
+            writes.topic
+            for key, writes in self.writes.items()
+            if topic_ids.get(writes.topic) == key.topic_id and self.bounds_of(key).end > self.bounds_of(key).start
+        }
 
     def evidence(self) -> Iterator[Evidence | Doubt]:
-        """Yield what has become of the produced records. Call `follow_logs` first; any thread will do."""
+        """Yield what has become of the produced records."""
         topics = defaultdict[str, list[PartitionWrites]](list)
-        for each in self._writes.values():
-            topics[each.topic].append(each)
+        for writes in self.writes.values():
+            topics[writes.topic].append(writes)
+        rebalances_s = [handover.time_s for handover in self.handovers if handover.occasion is Occasion.REBALANCE]
         for topic, partitions in topics.items():
             may_reprocess = bool(self.consumers.reread - {topic})
-            yield from TopicWrites(partitions, len(self.restarts), may_reprocess=may_reprocess).evidence()
+            yield from TopicWrites(partitions, len(self.restarts), rebalances_s, may_reprocess=may_reprocess).evidence()
 
     def unused(self) -> Iterator[Doubt]:
         """Yield the kinds for which the application did nothing that could be checked."""
@@ -385,32 +137,25 @@ class Ledger:
 
     def skipped(self) -> list[Evidence]:
         """Return the records that a commit or a reset has passed."""
-        return self.of_records(self.consumers.skipped({key: each.end for key, each in self._bounds.items()}))
+        return self.of_records(self.consumers.skipped({key: bounds.end for key, bounds in self.bounds.items()}))
 
     def left_open(self, since_s: float) -> list[Evidence]:
         """Return the transactions from before `since_s` that their producers have not ended."""
-        return list(self.transactions.left_open(since_s, lambda key: self.bounds(key).stable))
+        return list(self.transactions.left_open(since_s, lambda key: self.bounds_of(key).stable))
 
-    def _contents(self, topic_id: bytes, partition: int) -> Contents:
-        """Return what a partition holds. Whatever is deleted, or has no leader to tell, counts as due."""
-        if (leader := self._leader_of(TopicPartition(topic_id, partition))) is None:
-            contents, known_from = Contents(Ranges(), Ranges()), _OFFSET_MAX
-        else:
-            log = leader.log
-            contents, known_from = contents_of(log.batches(log.start_offset, log.end_offset)), log.start_offset
-        contents.due.add(0, known_from)
-        return contents
+    def has_orphans(self) -> bool:
+        """Return whether a transaction from before a restart still holds back consumers."""
+        return self.transactions.has_orphans(lambda key: self.bounds_of(key).stable)
 
     def of_records(self, found: Iterable[tuple[bytes, Evidence]]) -> list[Evidence]:
         """Narrow evidence about offsets, each with its topic id, to the records that a consumer has to read."""
-        contents = cache(self._contents)
-        return [
-            each._replace(start=start, records=end - start)
-            for topic_id, each in found
-            for start, end in contents(topic_id, each.partition or 0).due.within(each.start, each.start + each.records)
-        ]
+        narrowed = []
+        for topic_id, evidence in found:
+            due = self.contents[TopicPartition(topic_id, evidence.partition or 0)].due
+            for start, end in due.within(evidence.start, evidence.start + evidence.records):
+                narrowed.append(evidence._replace(start=start, records=end - start))
+        return narrowed
 
     def sent_aborted(self) -> Counter[str]:
         """Count by client the records of aborted transactions that it was sent with read_uncommitted."""
-        contents = cache(self._contents)
-        return self.consumers.sent_aborted(lambda *key: contents(*key).aborted)
+        return self.consumers.sent_aborted(lambda *key: self.contents[TopicPartition(*key)].aborted)

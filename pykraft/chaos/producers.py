@@ -7,8 +7,9 @@ from collections.abc import Container, Iterator
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from pykraft.chaos.causes import BREAK_WRITES
+from pykraft.chaos import remedies
 from pykraft.chaos.evidence import Doubt, Evidence
+from pykraft.chaos.harms import Harm
 from pykraft.chaos.writes import Attempt
 
 FAILURES_MIN: Final = 3
@@ -21,7 +22,6 @@ _OWN_ERRORS: Final = frozenset({
     "TOPIC_AUTHORIZATION_FAILED", "POLICY_VIOLATION", "UNSUPPORTED_COMPRESSION_TYPE",
 })  # fmt: skip
 """A broker rejects the records for what they are, so no retry is due."""
-_RETRY: Final = "retry until delivery.timeout.ms, and replace a producer after a fatal error"
 
 
 class Step(NamedTuple):
@@ -56,6 +56,7 @@ class _Producer:
 
     client: str
     first_s: float
+    peer: str = ""
     success_s: float = -math.inf
     longest_wait_s: float = 0.0
     has_reconnected: bool = False
@@ -80,14 +81,20 @@ class Producers:
         self._producers: dict[str | tuple[str, int], _Producer] = {}
         self._success_s: dict[tuple[str, str, int], float] = {}
 
-    def on_restart(self) -> None:
-        """Forget the producers of an application that has been ended."""
-        self._producers.clear()
+    @property
+    def transactional_ids(self) -> set[str]:
+        """The ids of the transactional producers that have not been ended."""
+        return {key for key in self._producers if isinstance(key, str)}
 
-    def _producer(self, request: Attempt | Step, producer_id: int) -> _Producer:
+    def on_restart(self, open_peers: Container[str]) -> None:
+        """Forget the producers of an instance that has been ended: those whose last connection is no longer open."""
+        self._producers = {key: producer for key, producer in self._producers.items() if producer.peer in open_peers}
+
+    def _producer(self, request: Attempt | Step, producer_id: int, peer: str) -> _Producer:
         key = request.transactional_id or (request.client, producer_id)
         if key not in self._producers:
             self._producers[key] = _Producer(request.client, request.arrived_s)
+        self._producers[key].peer = peer
         return self._producers[key]
 
     def add(self, topic: str, partition: int, attempt: Attempt) -> None:
@@ -95,7 +102,7 @@ class Producers:
         if attempt.was_abandoned or attempt.error in _OWN_ERRORS:
             return
         self.clients.add(attempt.client)
-        producer = self._producer(attempt, attempt.sequence.producer_id)
+        producer = self._producer(attempt, attempt.sequence.producer_id, attempt.peer)
         progress = producer.partitions.setdefault((topic, partition), _Progress([]))
         producer.has_failed |= attempt.error is not None
         if progress.success is not None and progress.success.peer != attempt.peer and not attempt.is_idempotent:
@@ -113,9 +120,9 @@ class Producers:
             progress.failures.append(attempt)
             del progress.failures[1:-FAILURES_MIN]
 
-    def on_step(self, step: Step) -> None:
+    def on_step(self, step: Step, peer: str) -> None:
         """Note another request of a producer that has ended."""
-        producer = self._producer(step, -1)
+        producer = self._producer(step, -1, peer)
         failed = producer.failed_steps
         if step.error is not None:
             if step.arrived_s > producer.success_s:
@@ -182,10 +189,11 @@ class Producers:
                 what = f"its writes to {{partition}} still get {last.error} from broker {last.broker}"
                 advice = "check that the client refreshes its metadata; a later version may do so"
             elif producer.success_s < last.arrived_s:
-                what, advice = f"its write to {{partition}} got {last.error}, and none has succeeded since", _RETRY
+                what = f"its write to {{partition}} got {last.error}, and none has succeeded since"
+                advice = remedies.KEEP_SENDING
             else:
                 continue
             yield Evidence(
                 "stalled", what, advice, first.arrived_s, first.ended_s, last.client, None, topic, partition,
-                api="Produce", broker=first.broker, suspects=BREAK_WRITES, error=first.error,
+                api="Produce", broker=first.broker, harm=Harm.FAILS_WRITES, error=first.error,
             )  # fmt: skip

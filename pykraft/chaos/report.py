@@ -154,13 +154,16 @@ def report_lines(report: ChaosReport) -> Iterator[Line]:
     """Yield the text of a report."""
     yield [(headline(report), tone(report))]
     times = {each.number: each for each in report.faults}
+    flaws = merged(report.findings)
     for kind in KINDS:
-        found = merged(each for each in report.findings if each.kind == kind)
+        found = [flaw for flaw in flaws if flaw.kind == kind]
         for each in found[:SHOWN_OF_A_KIND_MAX]:
             yield []
             yield [(f"{kind:<11}", "bad"), (each.what, "")]
             if (fault := times.get(each.fault_number or 0)) is not None:
                 yield [("  cause    ", "quiet"), (f"at {fault.at_s:.1f} s, {fault.description}", "")]
+            if each.tokens:
+                yield [("  tokens   ", "quiet"), (", ".join(each.tokens), "")]
             if each.advice:
                 yield [("  remedy   ", "quiet"), (each.advice, "")]
         if more := found[SHOWN_OF_A_KIND_MAX:]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import os
 import re
 from collections.abc import Mapping
@@ -18,7 +19,9 @@ from pykraft.faults.errors import FaultError, unknown
 FORMAT: Final = 1
 STEPS_MAX: Final = 5_000
 SHIPPED: Final = Path(__file__).with_name("schedules")
-_KEYS: Final = ("format", "description", "duration_s", "step")
+_KEYS: Final = ("format", "description", "duration_s", "wait_for_application", "step")
+SIGTERM_SHARE: Final = 0.7
+"""How much of a fault has passed at the SIGTERM in it, so that the fault has met the working application first."""
 
 
 class Step(NamedTuple):
@@ -43,7 +46,8 @@ class Step(NamedTuple):
 class Schedule(NamedTuple):
     """Steps in the order of their times. The cluster is healed after `duration_s`. `name` is for reports.
 
-    `was_cut`: a shorter duration has left out steps.
+    `was_cut`: a shorter duration has left out steps. With `wait_for_application`, the schedule's clock stops from
+    each restart or pause of the application until that is back.
     """
 
     name: str
@@ -51,6 +55,7 @@ class Schedule(NamedTuple):
     duration_s: float
     steps: tuple[Step, ...]
     was_cut: bool = False
+    wait_for_application: bool = False
 
     @property
     def faults(self) -> list[Fault]:
@@ -68,15 +73,31 @@ class Schedule(NamedTuple):
         return self._replace(duration_s=duration_s, steps=steps, was_cut=steps != self.steps)
 
     def with_restarts(self, count: int) -> Schedule:
-        """Return the schedule with evenly spread restarts of the application, by SIGKILL and SIGTERM in turn."""
-        faults = RestartApplication(), RestartApplication(signal="SIGTERM")
-        times_s = (min(round(self.duration_s * (n + 1) / (count + 1), 2), self.duration_s) for n in range(count))
-        restarts = (Step(at_s, faults[n % 2]) for n, at_s in enumerate(times_s))
-        return self._replace(steps=tuple(sorted((*self.steps, *restarts), key=lambda each: each.at_s)))
+        """Return the schedule with restarts of the application for which it waits, by SIGKILL and SIGTERM in turn.
+
+        They are evenly spread, but each SIGTERM moves into the nearest lasting fault between its neighbours.
+        """
+        if not count:
+            return self
+        interval_s = self.duration_s / (count + 1)
+        lasting = (step for step in self.steps if step.end_s > step.at_s)
+        in_faults_s = [step.at_s + SIGTERM_SHARE * (step.end_s - step.at_s) for step in lasting]
+        restarts = []
+        for number in range(1, count + 1):
+            at_s = number * interval_s
+            fault = RestartApplication(signal="SIGKILL" if number % 2 else "SIGTERM")
+            distance_s, nearest_s = min(((abs(s - at_s), s) for s in in_faults_s), default=(math.inf, at_s))
+            if fault.signal == "SIGTERM" and distance_s < interval_s:
+                at_s = nearest_s
+            restarts.append(Step(min(round(at_s, 2), self.duration_s), fault))
+        steps = sorted((*self.steps, *restarts), key=lambda step: step.at_s)
+        return self._replace(steps=tuple(steps), wait_for_application=True)
 
     def to_toml(self) -> str:
         """Return the text of the schedule's file."""
         tables = [_lines({"format": FORMAT, "description": self.description, "duration_s": self.duration_s})]
+        if self.wait_for_application:
+            tables[0] += _lines({"wait_for_application": True})
         for at_s, fault, other in self.steps:
             more = {} if other is None else {"with_transactions": _table(other)}
             tables.append("[[step]]\n" + _lines({"at_s": at_s, **_table(fault), **more}))
@@ -124,7 +145,9 @@ def _schedule(name: str, document: Mapping[str, Any]) -> Schedule:
     duration_s = converted("duration_s", document.get("duration_s", end_s), Seconds)
     if steps and steps[-1].at_s > duration_s:
         raise FaultError(f"a step has at_s={steps[-1].at_s:g}, after duration_s={duration_s:g}: raise the duration")
-    return Schedule(name, converted("description", document.get("description", ""), str), duration_s, tuple(steps))
+    description = converted("description", document.get("description", ""), str)
+    waits = converted("wait_for_application", document.get("wait_for_application", False), bool)
+    return Schedule(name, description, duration_s, tuple(steps), wait_for_application=waits)
 
 
 def _step(number: int, table: Mapping[str, Any]) -> Step:

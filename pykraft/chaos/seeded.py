@@ -1,8 +1,8 @@
 """Makes a schedule from a seed; no IO.
 
-Three tracks overlap: one broker at a time is down or unreachable; leaders and coordinators move while brokers are
-slow or stale; and responses get lost. With three replicas and `min.insync.replicas=2`, Kafka promises to survive all
-of it. Records are dropped only from a broker that is in no ISR by then.
+Four tracks overlap: one broker at a time is down or unreachable; leaders and coordinators move while brokers are
+slow or stale; responses get lost; and groups rebalance. With three replicas and `min.insync.replicas=2`, Kafka promises
+to survive all of it. Records are dropped only from a broker that is in no ISR by then.
 
 Some steps have another fault for an application with transactions. Those draw no random number, so that they do not
 change what a seed means to other applications.
@@ -27,6 +27,7 @@ DURATION_S_MAX: Final = float(STEPS_MAX)
 _CUT_BYTES_MAX: Final = 16
 """Less than the shortest response, so that a response is always cut short."""
 _AIMED_APIS: Final = ("Produce", "OffsetCommit", "Fetch")
+_REBALANCE_S: Final = 4.0
 _HITS_MIN: Final = 3
 _RARE_REQUEST_S: Final = 6.0
 """Longer than the default interval of commits."""
@@ -44,6 +45,7 @@ def seeded_schedule(
     log_dirs: int = 1,
     session_timeout_s: float = 3.0,
     recreate_topics: bool = False,
+    instances: int = 1,
 ) -> Schedule:
     """Return the schedule of a seed for a cluster of this shape. Raises FaultError."""
     if type(seed) is not int or seed < 0:
@@ -60,16 +62,21 @@ def seeded_schedule(
     steps = [step for track in tracks for step in _track(random, duration_s, *track)]
     if recreate_topics:
         steps.append(Step(round(random.uniform(0.2, 0.6) * duration_s, 1), f.RecreateTopic(for_s=1.0)))
+    steps += _rebalances(random, duration_s)
+    if instances > 1:
+        steps.append(Step(round(random.uniform(0.7, 0.9) * duration_s, 1), f.PauseApplication()))
     description = f"Seed {seed}, for the brokers {', '.join(map(str, ids))}"
     return Schedule(f"seed {seed}", description, float(duration_s), tuple(sorted(steps, key=lambda each: each.at_s)))
 
 
-def aimed(fault: f.Fault, rates: Mapping[str, float], consumer: str) -> f.Fault:
+def aimed(fault: f.Fault, rates: Mapping[str, float], consumer: str) -> f.Fault | None:
     """Fit a seed's rule to an application that sends `rates` requests of each API in a second.
 
     A rule for an unused API goes to a used one. If chance might spare all requests, the rule hits the next one.
-    Followers fetch too, so a rule for Fetch names the client id `consumer`.
+    Followers fetch too, so a rule for Fetch names the client id `consumer`. Without a group, there is no rebalance.
     """
+    if isinstance(fault, f.Rebalance | f.PauseApplication):
+        return fault if any(map(rates.get, ("JoinGroup", "Heartbeat", "ConsumerGroupHeartbeat"))) else None
     if not isinstance(fault, f.On):
         return fault
     api = next((each for each in (fault.rule["api"], *_AIMED_APIS) if rates.get(each)), fault.rule["api"])
@@ -97,6 +104,14 @@ def _track(
         other = next(others)
         yield Step(round(at_s, 1), deck.pop()(round(for_s, 1)), None if other is None else other(round(for_s, 1)))
         at_s += for_s + random.uniform(*pause_s)
+
+
+def _rebalances(random: Random, duration_s: float) -> Iterator[Step]:
+    """Yield rebalances with time for the group to work before each, and between them."""
+    at_s = random.uniform(2.0, 6.0)
+    while at_s + _REBALANCE_S <= duration_s:
+        yield Step(round(at_s, 1), f.Rebalance(for_s=_REBALANCE_S))
+        at_s += random.uniform(14.0, 20.0)
 
 
 def _outages(random: Random, brokers: Sequence[int], log_dirs: int) -> list[_Draw]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -43,10 +43,16 @@ class Transactions:
         self._orphans: list[tuple[str, TopicPartition, int]] = []
         self.were_used = False
 
-    def on_restart(self) -> None:
-        """Stop expecting an end of the transactions of an application that has been ended."""
-        self._orphans += [each.first for each in self._open.values() if each.first is not None]
-        self._open.clear()
+    def on_restart(self, surviving_ids: Collection[str]) -> None:
+        """Stop expecting an end of the transactions of an instance that has been ended."""
+        for transactional_id in self._open.keys() - surviving_ids:
+            if (first := self._open.pop(transactional_id).first) is not None:
+                self._orphans.append(first)
+
+    def on_pause(self) -> None:
+        """Accept that the coordinator ends the transactions of a paused instance."""
+        for transaction in self._open.values():
+            transaction.was_told_to_end = True
 
     def has_orphans(self, stable_offset: Callable[[TopicPartition], int]) -> bool:
         """Return whether a transaction from before a restart still holds back consumers."""

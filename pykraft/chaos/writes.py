@@ -56,7 +56,8 @@ _NO_SEQUENCE: Final = BatchSequence(-1, -1, -1)
 class Attempt:
     """A batch in a Produce request. `error` is None if it was acknowledged, or received with acks=0; `base_offset` is
     -1 unless it was acknowledged. `was_abandoned`: the client had given it up before the broker read it.
-    `producer_id` and `transactional_id` are None outside a transaction. `life` counts the application's restarts."""
+    `producer_id` and `transactional_id` are None outside a transaction. `incarnation` counts the application's
+    restarts. `tokens` are the numbers of the input's tokens that the batch has."""
 
     client: str
     peer: str
@@ -72,7 +73,8 @@ class Attempt:
     producer_id: int | None = None
     transactional_id: str | None = None
     sequence: BatchSequence = _NO_SEQUENCE
-    life: int = 0
+    incarnation: int = 0
+    tokens: tuple[int, ...] = ()
 
     def made_s(self, position: int) -> float:
         """Return the time at which the application gave a record to its producer, as far as that is known."""

@@ -10,6 +10,7 @@ from pathlib import Path
 from pykraft.chaos.evidence import KINDS
 from pykraft.cli.cluster import cluster_options, prepare
 from pykraft.cli.common import UsageError, alias, json_option, list_ungrouped_last
+from pykraft.cli.controller import key_value
 
 SHIPPED = Path(__file__).parents[1] / "chaos" / "schedules"
 RUNS_MAX = 1000
@@ -64,11 +65,38 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--restarts", type=int, default=0, metavar="N",
         help="end the application N times while it works, by SIGKILL and SIGTERM in turn, and start it again",
     )  # fmt: skip
+    option(
+        "--instances",
+        type=int,
+        default=1,
+        metavar="N",
+        help="run COMMAND N times, with PYKRAFT_INSTANCE from 1 to N. Restarts then roll, and a seed pauses one",
+    )
+    option(
+        "--grace-period",
+        type=float,
+        default=10.0,
+        metavar="SECONDS",
+        help="the time between SIGTERM and SIGKILL (default: 10)",
+    )
     option("--junit-xml", dest="junit", type=Path, metavar="FILE", help="write the verdict as JUnit XML")
     option("--html", type=Path, metavar="FILE", help="write the page of the first run with a finding, or of the last")
     option = parser.add_argument_group("a service's input and output").add_argument
     option("--input", metavar="TOPIC", help="write records with unique tokens, from the first Fetch until the healing")
-    option("--input-value", metavar="TEXT", help="the records' value, with {id} for the token (default: the token)")
+    option(
+        "--input-value", metavar="TEXT", help="the records' value, with {id} or {uuid} for the token (default: {id})"
+    )
+    option("--input-file", type=Path, metavar="FILE", help="take the value from a file, byte for byte, as for Avro")
+    option("--input-key", metavar="TEXT", help="the records' key, which may have the token too (default: no key)")
+    option(
+        "--input-header",
+        action="append",
+        default=[],
+        type=key_value,
+        metavar="NAME=TEXT",
+        help="a header of the records, which may have the token too; can be repeated",
+    )
+    option("--input-rate", type=float, metavar="N", help="records in a second, such as 0.5 (default: 10)")
     option("--output-topic", metavar="TOPIC", help="look for the tokens in this topic's committed records")
     option(
         "--output-command", metavar="COMMAND",
@@ -78,6 +106,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     json_option(parser, "print the verdict as one JSON object; the application's stdout goes to stderr")
     cluster_options(parser, port=0)
     alias(parser, "--start-timeout", "--st")  # Abbreviations from before --strict and --output-topic.
+    alias(parser, "--input-value", "--input-")
     alias(parser, "--override", "--o")
     alias(parser, "--junit-xml", "--junit", "--juni", "--jun", "--ju")
     list_ungrouped_last(parser, "the cluster, and other options")

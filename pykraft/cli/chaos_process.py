@@ -23,8 +23,9 @@ from pykraft.cli.common import CANNOT_RUN, CHECK_FAILED, DONE, say
 from pykraft.cli.signals import until_signal
 from pykraft.common import real_time
 from pykraft.common.terminal import one_line
-from pykraft.testing.chaos.application import ApplicationProcess
+from pykraft.testing.chaos.application import Application
 from pykraft.testing.chaos.cluster_faults import SEEDS_DRAWN
+from pykraft.testing.chaos.input_template import input_template
 from pykraft.testing.chaos.options import ChaosOptions
 from pykraft.testing.chaos.run import ChaosDriver
 from pykraft.testing.cluster_handle import Cluster, faults_of
@@ -60,12 +61,25 @@ class _Runs:
         self._schedule = None if options.schedule is None else load_schedule(options.schedule)
         self._first_seed = random.randrange(SEEDS_DRAWN) if options.seed is None else options.seed
         self._run_options = ChaosOptions(
-            seed=None, schedule=self._schedule, duration_s=options.duration, allow=options.allow,
-            recreate_topics=options.recreate_topics, catch_up_s=options.catch_up, start_timeout_s=options.start_timeout,
-            strict=options.strict, input=options.input, input_value=options.input_value,
-            output_topic=options.output_topic, output_command=options.output_command,
-            exactly_once=options.exactly_once, restarts=options.restarts,
-        )  # fmt: skip
+            seed=None,
+            schedule=self._schedule,
+            duration_s=options.duration,
+            allow=options.allow,
+            recreate_topics=options.recreate_topics,
+            catch_up_s=options.catch_up,
+            start_timeout_s=options.start_timeout,
+            strict=options.strict,
+            input=options.input,
+            template=input_template(
+                options.input_key, options.input_value, options.input_file, options.input_header, options.input_rate
+            ),
+            output_topic=options.output_topic,
+            output_command=options.output_command,
+            exactly_once=options.exactly_once,
+            restarts=options.restarts,
+            instances=options.instances,
+            grace_period_s=options.grace_period,
+        )
         _fit_cluster(options, self._schedule)
 
     async def run(self) -> None:
@@ -84,7 +98,9 @@ class _Runs:
         options, seed = self._options, self._first_seed + len(self.reports) if self._schedule is None else None
         values = {f"{client}_properties": path for client, path in self._client_files.items()}
         values["bootstrap_servers"] = cluster.bootstrap_servers
-        application = ApplicationProcess(options.command, values, sys.stderr.fileno() if options.json else None, say)
+        application = Application(
+            options.command, values, sys.stderr.fileno() if options.json else None, options.instances
+        )
         prepare = partial(faults_of(cluster).chaos_driver, replace(self._run_options, seed=seed), application)
         report = await _run_application(await trio.to_thread.run_sync(prepare), application)
         self.reports.append(report)
@@ -141,19 +157,21 @@ def _fit_cluster(options: argparse.Namespace, schedule: Schedule | None) -> None
             options.log_dirs = 2
 
 
-async def _run_application(run: ChaosDriver, application: ApplicationProcess) -> ChaosReport:
+async def _run_application(run: ChaosDriver, application: Application) -> ChaosReport:
     """Run the application until it or the run ends."""
-    crash, ended_s = None, 0.0
+    crash = exited_s = None
     await trio.to_thread.run_sync(run.begin, lambda at_s, text: say(f"{at_s:6.1f} s  {one_line(text)}"))
     try:
         application.start()
-        while not run.done.is_set() and application.exit_code is None:  # noqa: ASYNC110 - the run has threads
+        while not run.done.is_set() and application.exited is None:  # noqa: ASYNC110 - the run has threads
             await trio.sleep(CHECK_INTERVAL_S)
-        if (code := application.exit_code) is not None:
+        if (instance := application.exited) is not None:
+            exited_s = real_time.time()
+            code = instance.exit_code or 0
             how = f"exited with code {code}" if code >= 0 else f"was ended by signal {-code}"
-            crash, ended_s = f"the application {how}" if code else None, real_time.time()
-            say(f"The application {how}.")
+            crash = f"{instance.name} {how}" if code else None
+            say(f"{instance.name.capitalize()} {how}.")
     finally:
         with trio.CancelScope(shield=True):
-            report = await trio.to_thread.run_sync(partial(run.finish, crash, ended_s, Path()))
+            report = await trio.to_thread.run_sync(partial(run.finish, crash, exited_s, Path()))
     return report

@@ -48,6 +48,7 @@ from pykraft.testing import cluster_layout as layout
 from pykraft.testing.admin import set_scram_passwords
 from pykraft.testing.chaos.cluster_faults import ClusterFaults
 from pykraft.testing.chaos.injector import InjectedFault
+from pykraft.testing.chaos.input_template import input_template
 from pykraft.testing.chaos.options import ChaosOptions, OutputFunction
 from pykraft.testing.chaos.schedule_runner import ScheduleRunner
 from pykraft.testing.client_settings import ClientCredentials, client_settings
@@ -404,11 +405,15 @@ class Cluster(Quorum):
         start_timeout_s: float = 60.0,
         strict: bool = False,
         input: str | None = None,  # noqa: A002 - as --input
-        input_value: str | None = None,
+        input_value: str | bytes | None = None,
         output_topic: str | None = None,
         output_command: str | None = None,
         output: OutputFunction | None = None,
         exactly_once: bool = False,
+        input_key: str | bytes | None = None,
+        input_headers: Headers | None = None,
+        input_file: str | os.PathLike[str] | None = None,
+        input_rate: float | None = None,
     ) -> AbstractContextManager[ChaosRun]:
         """Put the cluster through a schedule of faults while the block runs, and give a verdict on its clients.
 
@@ -418,10 +423,11 @@ class Cluster(Quorum):
         does not advance for `catch_up_s` has stalled. The block should last while `run.is_running`; if it ends sooner,
         so does the run, with a warning. With `strict`, records that were sent and never stored are a finding.
 
-        The topic `input` gets records from the first Fetch until the healing. Each is `input_value` with a unique token
-        in place of `{id}`, or the token alone. Every token has to arrive in `output_topic`, in what the shell command
-        `output_command` prints, or in the text or items that the function `output` returns; with `exactly_once`, only
-        once. The command or function is called several times, also from another thread.
+        The topic `input` gets `input_rate` records a second (10), from the first Fetch until the healing. Each has
+        `input_key`, `input_headers`, and `input_value` or the bytes of `input_file`, with a unique token in place of
+        `{id}` or `{uuid}`. By default the value is the token alone. Every token has to arrive in `output_topic`, in
+        what the shell command `output_command` prints, or in the text or items that the function `output` returns; with
+        `exactly_once`, only once. The command or function is called several times, also from another thread.
 
         Raises ChaosError, an AssertionError, at the end of the block for a finding whose kind is not in `allow`, or
         if the run has no verdict; and FaultError for invalid options.
@@ -434,7 +440,8 @@ class Cluster(Quorum):
 
         options = ChaosOptions(
             seed=seed, schedule=schedule, duration_s=duration_s, allow=allow, recreate_topics=recreate_topics,
-            catch_up_s=catch_up_s, start_timeout_s=start_timeout_s, strict=strict, input=input, input_value=input_value,
+            catch_up_s=catch_up_s, start_timeout_s=start_timeout_s, strict=strict, input=input,
+            template=input_template(input_key, input_value, input_file, input_headers, input_rate),
             output_topic=output_topic, output_command=output_command, output=output, exactly_once=exactly_once,
         )  # fmt: skip
         return around_block(self._faults.chaos_driver(options))

@@ -1,20 +1,24 @@
 """The oracle of the verdict: the account that an application keeps of its own work."""
 
 import shutil
-import sys
 
 import pytest
 
 from pykraft.chaos import faults as f
 from pykraft.chaos.schedule import Schedule, Step
-from tests.chaos.accounts.generated import HERE, Case, outcomes, run
-from tests.chaos.runs import findings, kinds
+from tests.chaos.accounts.generated import FLAWS, Case, outcomes, run
 from tests.profile import seeds
 
 pytestmark = [pytest.mark.integration, pytest.mark.expiry]
 PATIENT = {"broker_session_timeout_ms": 600_000, "replica_lag_time_max_ms": 600_000}
-DUMP = 'import sqlite3; print(*sqlite3.connect("orders.db", timeout=60).iterdump(), sep="\\n")'
-QUERY = f"{sys.executable} -c '{DUMP}'"
+NEED_A_RESTART = ("commits-first", "commits-by-timer", "begins-at-end", "repeats")
+PROVOCATIONS = [
+    (shape, flaw, restarts)
+    for shape, flaws in FLAWS.items()
+    for flaw in flaws
+    for restarts in (0, 2)
+    if restarts or flaw not in NEED_A_RESTART
+]
 
 
 @pytest.mark.parametrize(
@@ -24,7 +28,7 @@ QUERY = f"{sys.executable} -c '{DUMP}'"
         Case(0, "aiokafka", "transform", "none", "new-producers"),
         Case(0, "confluent", "consumer", "commits-first", "slow"),
     ],
-    ids=lambda case: "-".join(case[1:]),
+    ids=lambda case: "-".join(case[1:5]),
 )
 def test_the_verdict_agrees_with_the_account(tmp_path, monkeypatch, case):
     monkeypatch.setattr("pykraft.testing.chaos.run.OUTPUT_QUIET_S", 3)
@@ -46,16 +50,18 @@ def test_generated_applications_get_the_verdict_of_their_accounts(tmp_path):
     results = list(outcomes(tmp_path, seeds(100, nightly=100)))
     assert [str(each) for each in results if each.mistakes] == []
     harmed = [each for each in results if each.harm]
-    assert sum(bool(each.found) for each in harmed) >= 0.95 * len(harmed) > 0
+    assert sum(bool(each.found) and not each.lacks_remedy for each in harmed) >= 0.95 * len(harmed) > 0
 
 
 @pytest.mark.nightly
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(("flaw", "kind"), [("commits-first", "missing"), ("repeats", "repeated")])
-@pytest.mark.parametrize("shape", ["transform", "consumer"])
-def test_three_seeds_find_the_flaw_of_a_service(tmp_path, shape, flaw, kind):
-    output = ("--output-topic", "invoices") if shape == "transform" else ("--output-command", QUERY)
-    options = ("--topic", "invoices:3", "--input", "orders", *output, "--restarts", 2, "--duration", 10)
-    options += ("--exactly-once",) * (kind == "repeated")
-    application = [sys.executable, HERE / "application.py", shape, flaw, "none", "confluent"]
-    assert any(kind in kinds(findings(tmp_path, application, *options, "--seed", seed)) for seed in (1, 2, 3))
+@pytest.mark.parametrize(("shape", "flaw", "restarts"), PROVOCATIONS)
+def test_three_seeds_provoke_each_flaw(tmp_path, shape, flaw, restarts):
+    def is_found(seed):
+        case = Case(seed, "confluent", shape, flaw, "none")
+        options = {"restarts": restarts, "duration_s": None, "exactly_once": flaw == "repeats"}
+        outcome = run(case, tmp_path / str(seed), [case.library], **options)
+        assert outcome.mistakes == [], str(outcome.report)
+        return outcome.found and not outcome.lacks_remedy
+
+    assert any(map(is_found, (1, 2, 3)))

@@ -38,7 +38,8 @@ def highest_versions(broker):
     return {each.api_key: each.max_version for each in send(broker, ApiVersionsRequestData(), 0).api_keys}
 
 
-def test_every_fault_has_an_effect():
+def test_every_fault_is_carried_out():
+    """Conditions share their code, so test_conditions.py looks at the effect of each."""
     dispatch = FaultEffects.__dict__["plan"].dispatcher.dispatch
     assert [name for name, kind in FAULTS.items() if dispatch(kind) is dispatch(object)] == []
 

@@ -37,11 +37,14 @@ def test_a_seed_fixes_its_schedule():
     assert seeded_schedule(1).steps != seeded_schedule(2).steps
 
 
-def test_a_seed_keeps_its_meaning_for_an_application_without_transactions():
+def test_a_seed_keeps_its_meaning_for_an_application_without_transactions_or_a_group():
     schedules = [seeded_schedule(seed, controllers=3, log_dirs=2, recreate_topics=True) for seed in SEEDS]
-    plain = [each._replace(steps=tuple(Step(*step[:2]) for step in each.steps)).to_toml() for each in schedules]
+    plain = []
+    for schedule in schedules:
+        steps = (Step(*step[:2]) for step in schedule.steps if not isinstance(step.fault, f.Rebalance))
+        plain.append(schedule._replace(steps=tuple(steps)).to_toml())
     assert sha256("".join(plain).encode()).hexdigest()[:16] == "8811509decf02d58"
-    assert all({"kill_in_commit"} < {fault.name for fault in each.faults} for each in schedules)
+    assert all({"kill_in_commit", "rebalance"} < {fault.name for fault in each.faults} for each in schedules)
 
 
 def test_a_seed_aims_its_rules_at_the_apis_in_use():

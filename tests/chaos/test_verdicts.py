@@ -7,13 +7,13 @@ import pytest
 from pykraft.broker.network.connection import Exchange
 from pykraft.broker.storage.record_batch import encode_batch, stamped, with_crc
 from pykraft.chaos import faults as f
-from pykraft.chaos import tokens
 from pykraft.chaos.catch_up import CatchUp
-from pykraft.chaos.causes import NO_MATCH
+from pykraft.chaos.causes import Cause
 from pykraft.chaos.consumers import Fetched
 from pykraft.chaos.evidence import Doubt
 from pykraft.chaos.findings import findings_of, merged
-from pykraft.chaos.ledger import Ledger
+from pykraft.chaos.harms import NoEffect
+from pykraft.chaos.recorder import Recorder
 from pykraft.image.model import TopicPartition
 from pykraft.log.batch import HEADER_SIZE, read_header
 from pykraft.protocol.api import response_class
@@ -57,18 +57,19 @@ class Leader(list):
 
 
 class Wire:
-    def __init__(self, monkeypatch):
+    def __init__(self, monkeypatch, written=None):
         self.now_s, self.leaders, self.port = 1000.0, [Leader(), Leader()], 1
         clock = SimpleNamespace(time=lambda: self.now_s, monotonic=lambda: self.now_s)
-        monkeypatch.setattr("pykraft.chaos.ledger.real_time", clock)
-        self.ledger = Ledger(lambda key: self.leaders[key.partition])
+        monkeypatch.setattr("pykraft.chaos.recorder.real_time", clock)
+        self.recorder = Recorder(lambda key: self.leaders[key.partition] if key.topic_id == ID else None, written)
+        self.ledger = self.recorder.ledger
 
     def exchange(self, request, response, client="p", version=1):
         self.now_s += 0.01
         frames = encode_request(RequestHeaderData(request.API_KEY, version, 1, client), request), None
         if response is not None:
             frames = frames[0], encode_response(request.API_KEY, version, 1, response)
-        self.ledger(Exchange(BROKER, f"{client}:{self.port}", self.now_s - 0.005, *frames, False))
+        self.recorder(Exchange(BROKER, f"{client}:{self.port}", self.now_s - 0.005, *frames, False))
 
     def send(
         self, value, error=None, *, stores=None, at=None, to=0, sequence=None, epoch=0, age_s=0, acks=-1, client="p"
@@ -95,22 +96,25 @@ class Wire:
 
     def fetch(self, start, end, client="c"):
         fetched = Fetched(client, 1, self.now_s, start, [*map(read_header, self.leaders[0][start:end])], 0, self.now_s)
-        self.ledger.consumers.on_fetch(NAME, self.ledger.bounds(KEY), fetched)
+        self.ledger.consumers.on_fetch(NAME, self.recorder.bounds(KEY), fetched)
 
     def commit(self, *offsets, group="g"):
         self.ledger.consumers.on_join("c", group, ["t"], 1, self.now_s)
         for each in offsets:
-            self.ledger.consumers.on_commit(NAME, self.ledger.bounds(KEY), "c", group, each, self.now_s)
+            self.ledger.consumers.on_commit(NAME, self.recorder.bounds(KEY), "c", group, each, self.now_s)
 
     def writes(self):
-        self.ledger.follow_logs()
+        self.recorder.close({"t": ID})
         return list(self.ledger.evidence())
 
     def stalls(self, meanwhile=lambda: None, stored=(), input_topic="t", is_output_complete=False):
         clients = self.clients = CatchUp(self.ledger, self.now_s + 0.001, 60, 0, input_topic)
-        while not clients.is_over(self.now_s, {"t": ID}, dict(stored)):
+        self.recorder.follow_bounds({"t": ID})
+        while not clients.is_over(self.now_s, {"t": ID}, dict(stored), self.recorder.count_from):
             self.now_s += 20
             meanwhile()
+            self.recorder.follow_bounds({"t": ID})
+        self.recorder.read_contents()
         return list(clients.evidence(is_output_complete=is_output_complete))
 
 
@@ -233,7 +237,7 @@ def test_what_a_restart_interrupts_or_repeats_is_no_finding(w):
     w.send("a", SILENCE, stores=True)
     w.send("b", "NOT_ENOUGH_REPLICAS", to=1)
     w.ledger.transactions.on_records("x", "p", w.now_s, "t", KEY, 0)
-    w.ledger.on_restart()
+    w.recorder.on_restart()
     assert w.stalls() == []
     assert [w.ledger.transactions.has_orphans(lambda _, n=n: n) for n in (0, 2)] == [True, False]
     w.send("a")
@@ -247,7 +251,7 @@ def test_processing_again_after_a_restart_does_not_hide_a_retry(w, others, store
     w.fill(others)
     w.send("a", SILENCE, stores=stores)
     w.send("a")
-    w.ledger.on_restart()
+    w.recorder.on_restart()
     w.now_s += 10
     w.send("a")
     assert [each for each in kinds(w.writes()) if each != "abandoned?"] == found
@@ -306,7 +310,7 @@ def test_a_group_whose_commits_all_fail_has_stalled_unless_they_took_effect(w):
     w.fill(40)
     w.fetch(0, 40)
     w.commit()
-    w.ledger.consumers.on_failed_commit(NAME, w.ledger.bounds(KEY), "c", "g", 40, w.now_s)
+    w.ledger.consumers.on_failed_commit(NAME, w.recorder.bounds(KEY), "c", "g", 40, w.now_s)
     assert kinds(w.stalls(is_output_complete=True)) == ["stalled"]
     assert w.stalls(stored={"g": {NAME: 40}}) == []
 
@@ -354,7 +358,7 @@ def test_a_second_handshake_on_a_connection_is_a_reauthentication(w):
 def injected(fault, note=None, began_s=999):
     found = InjectedFault(1, fault, None)
     found.began_ms, found.note, found.description = began_s * 1000, note, fault.describe("broker 1")
-    return found
+    return Cause.of(found)
 
 
 def test_a_cause_took_effect_and_can_have_the_effect_and_is_printed_once(w):
@@ -363,17 +367,14 @@ def test_a_cause_took_effect_and_can_have_the_effect_and_is_printed_once(w):
         w.send(each, to=each)
     lost = f.On(rule={"api": "Produce", "lose_response": True})
     impossible = [
-        injected(lost, NO_MATCH), injected(lost, began_s=1001), injected(f.On(rule={"api": "Fetch", "truncate": 5})),
-        injected(f.On(rule={"api": "Produce", "error": "NOT_ENOUGH_REPLICAS"})), injected(f.HoldFetches(broker=1)),
-        injected(f.On(rule=lost.rule | {"client_id": "another"})), injected(f.MoveCoordinator()),
-    ]  # fmt: skip
+        injected(lost, NoEffect.NO_MATCH),
+        injected(lost, began_s=1001),
+        injected(f.On(rule={"api": "Fetch", "truncate": 5})),
+        injected(f.On(rule={"api": "Produce", "error": "NOT_ENOUGH_REPLICAS"})),
+        injected(f.HoldFetches(broker=1)),
+        injected(f.On(rule=lost.rule | {"client_id": "another"})),
+        injected(f.MoveCoordinator()),
+    ]
     assert [each.fault for each in findings_of(w.writes(), impossible, 0)] == [None, None]
     [found] = merged(findings_of(w.writes(), [injected(lost), *impossible], 0))
     assert (found.records, found.fault) == (2, "Produce requests lose their response (once)")
-
-
-def test_a_restart_is_the_cause_only_for_the_input_that_was_in_hand():
-    inputs = [tokens.Input(b"", KEY, each, 0) for each in (2, 8, 9, 11, 20)]
-    restarts = [tokens.Restart(5, {KEY: 10}, {KEY: 12})]
-    assert [each.start for each in tokens.missing("t", inputs[::2], inputs[1::2], restarts) if each.suspects] == [9]
-    assert [each.start for each in tokens.repeated("t", inputs, restarts) if each.suspects] == [11]

@@ -55,6 +55,19 @@ class Conditions:
     unreachable: frozenset[int] = frozenset()
     loading: frozenset[int] = frozenset()
 
+    def __or__(self, other: Conditions) -> Conditions:
+        """Return the conditions of two faults that overlap."""
+        return Conditions(
+            is_frozen=self.is_frozen or other.is_frozen,
+            delay_s=self.delay_s + other.delay_s,
+            idle_s=min(self.idle_s, other.idle_s),
+            session_s=min(self.session_s, other.session_s),
+            holds_fetches=self.holds_fetches or other.holds_fetches,
+            has_empty_metadata=self.has_empty_metadata or other.has_empty_metadata,
+            unreachable=self.unreachable | other.unreachable,
+            loading=self.loading | other.loading,
+        )
+
 
 HEALTHY: Final = Conditions()
 
@@ -65,11 +78,16 @@ class ListenerFaults:
     def __init__(self, broker: BrokerState, on_change: Callable[[], None]) -> None:
         self.current = HEALTHY
         self.changed = Wakeup()
+        self.has_held_fetch = False
+        self.has_sent_empty_metadata = False
+        """These two say whether a current condition has met a client's request."""
         self._broker, self._on_change = broker, on_change
 
     def set(self, conditions: Conditions) -> None:
         """Change the conditions, also for the requests that are being held."""
         self.current = HEALTHY if conditions == HEALTHY else conditions
+        self.has_held_fetch &= conditions.holds_fetches
+        self.has_sent_empty_metadata &= conditions.has_empty_metadata
         self.changed.notify()
         self._on_change()
 
@@ -93,7 +111,9 @@ class ListenerFaults:
             return False
         if (follower := follower_of(header.client_id)) is not None:
             return follower in current.unreachable
-        return current.holds_fetches and header.request_api_key == ApiKey.FETCH
+        is_held_fetch = current.holds_fetches and header.request_api_key == ApiKey.FETCH
+        self.has_held_fetch |= is_held_fetch
+        return is_held_fetch
 
     def error(self, key: ApiKey, request: Any) -> ErrorCode:
         """Return the error for a request about a group whose partition this broker leads and still loads."""
@@ -114,6 +134,7 @@ class ListenerFaults:
         """Return the response of a broker with empty metadata, or None if the request's handler responds."""
         if key is not ApiKey.METADATA or not self.current.has_empty_metadata:
             return None
+        self.has_sent_empty_metadata = True
         topics = [
             MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, each.name)
             if each.name

@@ -1,37 +1,34 @@
-"""The process of the application in a chaos run."""
+"""The processes of the application in a chaos run."""
 
 from __future__ import annotations
 
 import os
 import signal
 import subprocess
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
+from pykraft.common import real_time
 from pykraft.common.polling import poll
 from pykraft.faults.errors import FaultError
 
-TERMINATION_S: Final = 10.0
-"""The time between SIGTERM and SIGKILL."""
+INSTANCE_VARIABLE: Final = "PYKRAFT_INSTANCE"
+KILL_TIMEOUT_S: Final = 2.0
+"""Killed children that nobody reaps would keep their process group alive for good."""
 
 
-class ApplicationProcess:
-    """Runs a command in a session of its own, so that signals reach all its processes.
+class Instance:
+    """One instance of the command. It runs in a session of its own, so that signals reach all its processes."""
 
-    The command gets each of `values` as `{name}` in its words, and as `KAFKA_NAME` in its environment.
-    """
-
-    def __init__(
-        self, words: Sequence[str], values: Mapping[str, str], stdout: int | None, say: Callable[[str], None]
-    ) -> None:
-        self._command, self._environment = list(words), dict(os.environ)
-        for name, value in values.items():
-            self._command = [each.replace(f"{{{name}}}", value) for each in self._command]
-            self._environment[f"KAFKA_{name.upper()}"] = value
-        self._stdout, self._say = stdout, say
+    def __init__(self, name: str, command: Sequence[str], environment: Mapping[str, str], stdout: int | None) -> None:
+        self.name = name
+        self._command = command
+        self._environment = environment
+        self._stdout = stdout
         self._process: subprocess.Popen[bytes] | None = None
         self._signalled: subprocess.Popen[bytes] | None = None
+        self._signalled_s = 0.0
 
     def start(self) -> None:
         """Raises FaultError."""
@@ -44,27 +41,74 @@ class ApplicationProcess:
 
     @property
     def exit_code(self) -> int | None:
-        """The exit code if the application has ended by itself; negative for a signal."""
+        """The exit code if the instance has ended by itself; negative for a signal."""
         process = self._process
         code = None if process is None else process.poll()
         return None if process is self._signalled else code
 
     def send(self, number: signal.Signals) -> None:
-        """Tell the application to end, unless it has been told. Any thread may call this."""
-        if (process := self._process) is not None and process is not self._signalled:
-            self._signalled = process
-            signal_group(process.pid, number)
-
-    def end(self) -> None:
-        """End the application with SIGTERM, unless it has had a signal, and then with SIGKILL."""
-        if (process := self._process) is None:
+        """Send a signal, unless the instance has been told to end. Any thread may call this."""
+        if (process := self._process) is None or process is self._signalled:
             return
-        self.send(signal.SIGTERM)
-        if not poll(lambda: process.poll() is not None and not signal_group(process.pid, 0), TERMINATION_S):
-            if process.poll() is None:
-                self._say(f"The application has not ended {TERMINATION_S:g} s after SIGTERM, and is killed.")
-            signal_group(process.pid, signal.SIGKILL)
+        if number in (signal.SIGTERM, signal.SIGKILL):
+            self._signalled_s = real_time.monotonic()
+            self._signalled = process
+        signal_group(process.pid, number)
+        if number is signal.SIGTERM:  # The instance may be paused.
+            signal_group(process.pid, signal.SIGCONT)
+
+    def wait_ended(self, grace_period_s: float) -> bool:
+        """Kill an instance that has not ended this long after its signal, and return whether that was needed."""
+        if (process := self._process) is None:
+            return False
+
+        def has_ended() -> bool:
+            return process.poll() is not None and not signal_group(process.pid, 0)
+
+        if poll(has_ended, max(0.0, self._signalled_s + grace_period_s - real_time.monotonic())):
+            return False
+        was_running = process.poll() is None
+        signal_group(process.pid, signal.SIGKILL)
         process.wait()
+        poll(has_ended, KILL_TIMEOUT_S)
+        return was_running
+
+
+class Application:
+    """The instances of a command, which gets each of `values` as `{name}` in its words and as $KAFKA_NAME."""
+
+    def __init__(self, words: Sequence[str], values: Mapping[str, str], stdout: int | None, instances: int = 1) -> None:
+        environment = dict(os.environ)
+        for name, value in values.items():
+            words = [word.replace(f"{{{name}}}", value) for word in words]
+            environment[f"KAFKA_{name.upper()}"] = value
+        self.instances = [
+            Instance(
+                "the application" if instances == 1 else f"instance {number}",
+                words,
+                environment | {INSTANCE_VARIABLE: str(number)},
+                stdout,
+            )
+            for number in range(1, instances + 1)
+        ]
+
+    def start(self) -> None:
+        """Raises FaultError."""
+        for instance in self.instances:
+            instance.start()
+
+    @property
+    def exited(self) -> Instance | None:
+        """An instance that has ended by itself, if any; a failed one first."""
+        ended = (instance for instance in self.instances if instance.exit_code is not None)
+        return max(ended, key=lambda instance: instance.exit_code != 0, default=None)
+
+    def end(self, grace_period_s: float) -> bool:
+        """End all instances with SIGTERM, and return whether one had to be killed."""
+        for instance in self.instances:
+            instance.send(signal.SIGTERM)
+        were_killed = [instance.wait_ended(grace_period_s) for instance in self.instances]
+        return any(were_killed)
 
 
 def signal_group(leader_pid: int, number: int) -> bool:

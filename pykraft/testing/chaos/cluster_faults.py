@@ -16,7 +16,7 @@ import trio
 from pykraft.broker.broker import SimulatedBrokerError
 from pykraft.common import real_time
 from pykraft.faults.errors import FaultError
-from pykraft.testing.chaos.application import ApplicationProcess
+from pykraft.testing.chaos.application import Application
 from pykraft.testing.chaos.effects import FaultEffects
 from pykraft.testing.chaos.injector import FaultInjector, InjectedFault
 from pykraft.testing.chaos.options import ChaosOptions
@@ -76,7 +76,7 @@ class ClusterFaults:
         if self._injector is not None:
             self._injector.end_all()
 
-    def chaos_driver(self, options: ChaosOptions, application: ApplicationProcess | None = None) -> ChaosDriver:
+    def chaos_driver(self, options: ChaosOptions, application: Application | None = None) -> ChaosDriver:
         """Prepare a run. Raises FaultError."""
         from pykraft.testing.chaos.run import ChaosDriver, chosen_schedule
 
@@ -85,7 +85,7 @@ class ClusterFaults:
             seed = random.randrange(SEEDS_DRAWN)
         schedule = chosen_schedule(
             self._brokers, seed or 0, source, options.duration_s, recreate_topics=options.recreate_topics,
-            controllers=len(self._quorum.controllers),
+            controllers=len(self._quorum.controllers), instances=options.instances,
             session_timeout_s=self._quorum.broker_session_timeout_ms / 1000,
         )  # fmt: skip
         if schedule.moves_ports and not self._has_bootstrap:

@@ -10,13 +10,15 @@ from typing import Final
 from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.storage.record_batch import decode_records
 from pykraft.broker.storage.replica_log import SimulatedLog
-from pykraft.chaos.findings import merged
-from pykraft.chaos.report import blind_spots, check_rows, figure_lines, headline, tone
+from pykraft.chaos.causes import Cause
+from pykraft.chaos.findings import Finding, merged
+from pykraft.chaos.report import FaultRow, blind_spots, check_rows, figure_lines, headline, tone
+from pykraft.chaos.verdict import fault_row, report_so_far
 from pykraft.common import real_time
 from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.controller.errors import ApiError
 from pykraft.testing.chaos.injector import InjectedFault
-from pykraft.testing.chaos.run import ChaosDriver, fault_row
+from pykraft.testing.chaos.run import ChaosDriver
 from pykraft.testing.chaos.targets import Found, Targets
 from pykraft.testing.cluster_brokers import ClusterBrokers
 from pykraft.ui.clients_view import Bar, ClientsView, FindingView, GroupView, PartitionView, RecordView
@@ -26,7 +28,12 @@ ROWS_MAX: Final = 200
 """Of partitions, groups and faults."""
 LATEST_RECORDS_MAX: Final = 30
 """The fullest partitions show their latest record, for which a whole batch is read."""
-_LANES: Final = {"on": ["requests"], "restart_application": ["application"]}
+_LANES: Final = {
+    "on": ["requests"],
+    "restart_application": ["application"],
+    "pause_application": ["application"],
+    "rebalance": ["groups"],
+}
 
 
 def clients_view(
@@ -45,10 +52,12 @@ def clients_view(
         )
         for group, offsets in sorted(brokers.groups(), key=lambda each: each[0].id)[:ROWS_MAX]
     ]  # fmt: skip
-    begun_s = started_s if run is None else run.begun_s
+    begun_s = started_s if run is None else run.history.begun_s
+    absences = () if run is None else run.history.ledger.absences
+    shown = [fault for fault in faults[-ROWS_MAX:] if (fault.ended_ms or math.inf) >= begun_s * 1000]
     view = ClientsView(
         int(begun_s * 1000), real_time.time() - begun_s, None, (), (),
-        [_bar(each, begun_s) for each in faults[-ROWS_MAX:] if (each.ended_ms or math.inf) >= begun_s * 1000], {},
+        [_bar(fault_row(Cause.of(fault), begun_s, absences)) for fault in shown], {},
         groups, [rows[each.key] for each, _ in found if each.key in rows], len(found),
         {each.key.topic_id: each.topic for each in everything},
     )  # fmt: skip
@@ -56,8 +65,9 @@ def clients_view(
 
 
 def _with_run(view: ClientsView, run: ChaosDriver) -> ClientsView:
-    report, ledger = run.report or run.report_so_far(), run.ledger
-    seconds = range(round(run.begun_s), round(run.begun_s + report.duration_s) + 1)
+    report = run.report or report_so_far(run.update_history())
+    ledger = run.history.ledger
+    seconds = range(round(run.history.begun_s), round(run.history.begun_s + report.duration_s) + 1)
     counts = {"acknowledged": ledger.acknowledged, "failed batches": ledger.failed, "consumed": ledger.delivered}
     return view._replace(
         duration_s=report.duration_s,
@@ -65,13 +75,17 @@ def _with_run(view: ClientsView, run: ChaosDriver) -> ClientsView:
         remarks=[*report.notes, *figure_lines(report.figures), *blind_spots(report)],
         tone=tone(report),
         checks=check_rows(report),
-        findings=[FindingView(f.kind, f.what, f.advice, f.at_s, f.fault_number) for f in merged(report.findings)],
+        findings=[_finding(finding) for finding in merged(report.findings)],
         rates={label: [each[second] for second in seconds] for label, each in counts.items() if each},
     )
 
 
-def _bar(fault: InjectedFault, begun_s: float) -> Bar:
-    row = fault_row(fault, begun_s)
+def _finding(finding: Finding) -> FindingView:
+    tokens = f"; tokens: {', '.join(finding.tokens)}" if finding.tokens else ""
+    return FindingView(finding.kind, finding.what + tokens, finding.advice, finding.at_s, finding.fault_number)
+
+
+def _bar(row: FaultRow) -> Bar:
     if row.skipped is not None:
         return Bar(f"{row.name} was skipped", (), row.at_s, row.at_s, row.number, row.skipped)
     if not row.took_effect:

@@ -2,64 +2,15 @@
 
 from __future__ import annotations
 
-import math
 import threading
 from collections.abc import Sequence
-from dataclasses import dataclass
-from typing import TypeAlias
+from functools import reduce
+from operator import or_
 
 from pykraft.broker.broker import SimulatedBroker, clients_of
-from pykraft.broker.network.conditions import Conditions
-from pykraft.chaos import faults as f
+from pykraft.broker.network.conditions import HEALTHY
+from pykraft.chaos.harms import Impaired, Impairment
 from pykraft.testing.cluster_brokers import ClusterBrokers
-
-
-@dataclass(frozen=True, slots=True, eq=False)
-class Impairment:
-    """What one fault does to one broker. The first fields are those of `Conditions`."""
-
-    is_frozen: bool = False
-    delay_s: float = 0.0
-    idle_s: float = math.inf
-    session_s: float = math.inf
-    holds_fetches: bool = False
-    has_empty_metadata: bool = False
-    unreachable: frozenset[int] = frozenset()
-    loading: frozenset[int] = frozenset()
-    is_cut_off: bool = False
-    is_replication_paused: bool = False
-    is_metadata_stale: bool = False
-
-
-Impaired: TypeAlias = Sequence[tuple[int, Impairment]]
-"""Broker ids, each with an impairment."""
-
-
-def impairments(fault: f.Condition, ids: Sequence[int], all_ids: Sequence[int]) -> Impaired:
-    """Return what a fault does to the brokers `ids` that it is aimed at, and to the others."""
-    match fault:
-        case f.SeparateBrokers() | f.Isolate():
-            other = fault.other if isinstance(fault, f.SeparateBrokers) else None
-            pairs = [(a, b) for a in ids for b in all_ids if a != b and other in (None, b)]
-            cuts = [(one, Impairment(unreachable=frozenset({far}))) for a, b in pairs for one, far in ((a, b), (b, a))]
-            return [*cuts, *((each, Impairment(is_cut_off=True)) for each in ids if isinstance(fault, f.Isolate))]
-        case f.Freeze(heartbeats=beats):
-            own = Impairment(is_frozen=True, is_cut_off=not beats, is_replication_paused=not beats)
-        case f.Slow(delay_s=delay_s):
-            own = Impairment(delay_s=delay_s)
-        case f.CloseIdleConnections(idle_s=idle_s):
-            own = Impairment(idle_s=idle_s)
-        case f.ExpireSessions(session_s=session_s):
-            own = Impairment(session_s=session_s)
-        case _:
-            own = Impairment(
-                holds_fetches=isinstance(fault, f.HoldFetches),
-                has_empty_metadata=isinstance(fault, f.EmptyMetadata),
-                is_cut_off=isinstance(fault, f.CutOff),
-                is_replication_paused=isinstance(fault, f.PauseReplication),
-                is_metadata_stale=isinstance(fault, f.StaleMetadata),
-            )
-    return [(each, own) for each in ids]
 
 
 class BrokerConditions:
@@ -115,16 +66,7 @@ class BrokerConditions:
 def _apply(broker: SimulatedBroker, old: Sequence[Impairment], new: Sequence[Impairment]) -> None:
     """Change a broker in its thread. A test's own `cut_off()` or `pause_replication()` outlasts unrelated faults."""
     clients = clients_of(broker)
-    conditions = Conditions(
-        is_frozen=any(each.is_frozen for each in new),
-        delay_s=sum(each.delay_s for each in new),
-        idle_s=min((each.idle_s for each in new), default=math.inf),
-        session_s=min((each.session_s for each in new), default=math.inf),
-        holds_fetches=any(each.holds_fetches for each in new),
-        has_empty_metadata=any(each.has_empty_metadata for each in new),
-        unreachable=frozenset(peer for each in new for peer in each.unreachable),
-        loading=frozenset(index for each in new for index in each.loading),
-    )
+    conditions = reduce(or_, (impairment.listener for impairment in new), HEALTHY)
     if conditions.session_s < clients.listener.faults.current.session_s:
         clients.listener.expire_sessions()
     clients.listener.faults.set(conditions)

@@ -9,9 +9,11 @@ from functools import partial, singledispatchmethod
 from typing import Final, NamedTuple
 
 from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, clients_of
+from pykraft.broker.coordinator.records import partition_for
+from pykraft.broker.network.conditions import Conditions
 from pykraft.broker.state import known_release
 from pykraft.chaos import faults as f
-from pykraft.chaos.causes import NO_COMMIT, NO_MATCH, NO_MOVE
+from pykraft.chaos.harms import Impairment, NoEffect
 from pykraft.common.polling import poll
 from pykraft.controller.errors import ApiError
 from pykraft.controller.releases import Release
@@ -25,8 +27,10 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.unregister_broker_request import UnregisterBrokerRequestData
 from pykraft.testing import cluster_layout as layout
 from pykraft.testing.chaos.commit_trap import CommitTrap
-from pykraft.testing.chaos.conditions import BrokerConditions, Impairment, impairments
+from pykraft.testing.chaos.conditions import BrokerConditions
+from pykraft.testing.chaos.rebalances import Rebalancer
 from pykraft.testing.chaos.replica_effects import drop_from_isrs, elect, listed, named
+from pykraft.testing.chaos.signs import SIGNS
 from pykraft.testing.chaos.targets import Found, Targets, all_partitions
 from pykraft.testing.cluster_brokers import ClusterBrokers
 from pykraft.testing.errors import ControllerError, RejectedError, WaitTimeoutError
@@ -35,7 +39,9 @@ from pykraft.testing.quorum_handle import Quorum
 
 WAIT_S: Final = 60.0
 """For a broker to serve, for its replicas to catch up, and for a reassignment; a session timeout comes on top."""
-NO_APPLICATION: Final = "restart_application is a step for `pykraft chaos`, which starts the application itself"
+REBALANCE_S: Final = 15.0
+"""For members to learn of a rebalance: three of their heartbeats."""
+NO_APPLICATION: Final = "{} is a step for `pykraft chaos`, which starts the application itself"
 
 
 class Effect(NamedTuple):
@@ -132,8 +138,8 @@ class FaultEffects:
         raise TypeError(f"{fault.name} has no effect")
 
     @plan.register
-    def _restart_application(self, fault: f.RestartApplication) -> Effect:
-        raise FaultError(NO_APPLICATION)
+    def _of_application(self, fault: f.OfApplication) -> Effect:
+        raise FaultError(NO_APPLICATION.format(fault.name))
 
     # -- conditions and rules ----------------------------------------------------------------------------------------
 
@@ -145,14 +151,30 @@ class FaultEffects:
             raise FaultError(f"other={other}: give another broker than the one that `broker` selects")
         if isinstance(fault, f.ExpireSessions):
             self.targets.check_sasl()
-        impaired = impairments(fault, ids, list(self._brokers.by_id))
+        impaired = fault.impaired(ids, list(self._brokers.by_id))
 
         def end() -> None:
             self._conditions.remove(impaired)
             if isinstance(fault, f.StaleMetadata) and self._handle.is_active:
                 self._wait_for_metadata()
 
-        return Effect(_named(ids), tuple(ids), partial(self._conditions.add, impaired), end)
+        return self._watched(fault, Effect(_named(ids), tuple(ids), partial(self._conditions.add, impaired), end))
+
+    def _watched(self, fault: f.OfBroker, effect: Effect) -> Effect:
+        """Return the effect with the fault's note `without_effect`, unless a broker disproves it now or at the end."""
+        brokers = [self._brokers[broker_id] for broker_id in effect.brokers]
+
+        def is_seen() -> bool:
+            return any(broker.running and SIGNS[fault.without_effect](broker, self._brokers) for broker in brokers)
+
+        was_seen = self._brokers.call(is_seen)
+
+        def end() -> str | None:
+            has_effect = was_seen or self._brokers.call(is_seen)
+            note = None if effect.end is None else effect.end()
+            return note if has_effect else fault.without_effect
+
+        return effect._replace(end=end)
 
     @plan.register
     def _rule(self, fault: f.On) -> Effect:
@@ -163,7 +185,7 @@ class FaultEffects:
 
         def end() -> str | None:
             added[0].remove()
-            return None if added[0].applied else NO_MATCH
+            return None if added[0].applied else NoEffect.NO_MATCH
 
         broker = fault.rule.get("broker")
         return Effect(ON.make(Rules(), fault.rule).description, () if broker is None else (broker,), begin, end)
@@ -194,7 +216,7 @@ class FaultEffects:
             return _joined([stop(), start()])
 
         if isinstance(fault, f.Outage):
-            return Effect(_named(ids), tuple(ids), stop, start, waits_for_controller=True)
+            return self._watched(fault, Effect(_named(ids), tuple(ids), stop, start, waits_for_controller=True))
         return Effect(_named(ids), tuple(ids), restart if wants_running else start)
 
     @plan.register
@@ -204,7 +226,7 @@ class FaultEffects:
         def end() -> str:
             self._brokers.call(trap.disarm)
             if (broker := trap.victim) is None:
-                return NO_COMMIT
+                return NoEffect.NO_COMMIT
             self._wait(lambda: trap.has_stopped, f"broker {broker.broker_id} has stopped")
             if not broker.running and broker.broker_id in self._brokers.by_id:
                 broker.start()
@@ -323,7 +345,7 @@ class FaultEffects:
             self._wait_serving([each for each, _ in failing])
             return _joined(notes)
 
-        return Effect(_named(ids), tuple(ids), fail, repair, waits_for_controller=True)
+        return self._watched(fault, Effect(_named(ids), tuple(ids), fail, repair, waits_for_controller=True))
 
     def _directory(self, broker: SimulatedBroker, fault: f.FailLogDir) -> bytes:
         log_dirs = clients_of(broker).log_dirs
@@ -400,7 +422,7 @@ class FaultEffects:
     @plan.register
     def _move_coordinator(self, fault: f.MoveCoordinator) -> Effect:
         moves = self._moves(self.targets.group_partitions(fault.group), fault.to)
-        loading = [(to, Impairment(loading=frozenset({each.key.partition}))) for each, to in moves]
+        loading = [(to, Impairment(Conditions(loading=frozenset({each.key.partition})))) for each, to in moves]
 
         def move() -> str | None:
             self._conditions.add(loading if fault.load_s else [])
@@ -410,6 +432,34 @@ class FaultEffects:
                 self._conditions.remove_after(fault.load_s, loading)
 
         return Effect("each group" if fault.group is None else f"group {fault.group}", _hit(moves), move)
+
+    @plan.register
+    def _rebalance(self, fault: f.Rebalance) -> Effect:
+        partitions = [found.key for found in self.targets.group_partitions(None)]
+
+        def aim() -> list[Rebalancer]:
+            return [
+                Rebalancer(self._brokers, group, partitions[partition_for(group.id, len(partitions))])
+                for group, _ in self._brokers.groups()
+                if group.members and fault.group in (None, group.id)
+            ]
+
+        subject = "each group" if fault.group is None else f"group {fault.group}"
+        if not (rebalancers := self._brokers.call(aim)):
+            raise FaultError(f"{subject} lacks a running coordinator or a member at the moment")
+
+        def begin() -> None:
+            for rebalancer in rebalancers:
+                self._brokers.start(rebalancer.run)
+
+        def end() -> str | None:
+            poll(lambda: self._closed.is_set() or all(r.has_moved or r.done.is_set() for r in rebalancers), REBALANCE_S)
+            for rebalancer in rebalancers:
+                self._brokers.call(rebalancer.stop)
+            self._wait(lambda: all(rebalancer.done.is_set() for rebalancer in rebalancers), "the new members have left")
+            return None if any(rebalancer.has_moved for rebalancer in rebalancers) else NoEffect.NO_REBALANCE
+
+        return Effect(subject, (), begin, end, waits_for_controller=True)
 
     def _moves(self, found: Sequence[Found], to: int | None) -> list[tuple[Found, int]]:
         """Return the new leader of each partition whose leader can move. Raises FaultError if none can."""
@@ -433,7 +483,7 @@ class FaultEffects:
 
     def _move(self, moves: Sequence[tuple[Found, int]]) -> str | None:
         if not moves:
-            return NO_MOVE
+            return NoEffect.NO_MOVE
         for each, to in moves:
             replicas = each.state.replicas
             order = [to, *(b for b in replicas if b != to)][: len(replicas)]
@@ -443,7 +493,8 @@ class FaultEffects:
             lambda: not any(each.state.is_reassigning for each in self.targets.everything() if each.key in keys),
             "the new leaders have their replicas",
         )
-        return elect(self._handle, [each for each, _ in moves], unclean=False)
+        note = elect(self._handle, [each for each, _ in moves], unclean=False)
+        return None if note is NoEffect.NO_MOVE else note  # The reassignment has moved the leader.
 
     @plan.register
     def _elect_leaders(self, fault: f.ElectLeaders) -> Effect:
@@ -479,15 +530,18 @@ class FaultEffects:
     def _delete_records(self, fault: f.DeleteRecords) -> Effect:
         found = self.targets.partitions(fault.topic, fault.partition)
 
-        def delete() -> None:
+        def delete() -> str | None:
             self.before_deletion()
+            has_deleted = False
             for each in found:
                 if (leader := self._brokers.leader_of(each.key)) is None:
                     raise FaultError(f"{each} has no leader at the moment")
+                start_offset = leader.log.start_offset
                 try:
-                    leader.delete_records(-1 if fault.before is None else fault.before)
+                    has_deleted |= leader.delete_records(-1 if fault.before is None else fault.before) > start_offset
                 except ApiError as error:
                     raise RejectedError(f"partition {each}: {error}", error.code) from None
+            return None if has_deleted else NoEffect.NO_RECORDS
 
         return Effect(_subject(fault, found), (), partial(self._brokers.call, delete))
 

@@ -8,44 +8,50 @@ from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
-from itertools import count
 from typing import Final
 
-from pykraft.broker.storage.record_batch import encode_batch
-from pykraft.chaos.ledger import Ledger
-from pykraft.chaos.tokens import PLACEHOLDER, PREFIXES, Input, Tokens
+from pykraft.broker.storage.record_batch import encode_with_headers
+from pykraft.chaos.history import WrittenInput
+from pykraft.chaos.recorder import Recorder
+from pykraft.chaos.tokens import AS_NUMBER, PREFIXES, TOKENS_MAX, Input, Tokens
 from pykraft.common import real_time
 from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.faults.errors import FaultError
 from pykraft.image.model import TopicPartition
 from pykraft.testing import cluster_records
+from pykraft.testing.chaos.input_template import InputTemplate
 from pykraft.testing.cluster_brokers import ClusterBrokers
 from pykraft.testing.errors import RejectedError, WaitTimeoutError
-from pykraft.testing.records import as_bytes
+from pykraft.testing.records import partition_of
 
-RECORDS_PER_S: Final = 10
-PENDING_MAX: Final = 3
-"""A partition with this many unacknowledged records leaves its turn to the others."""
+FIRST_RECORD_S: Final = 0.1
+THREADS_MAX: Final = 150
+PENDING_S: Final = 0.3
+PENDING_MIN: Final = 3
+"""A partition leaves its turn to the others while this many records, or those of that time, are unacknowledged."""
 WRITE_S: Final = 15.0
 """A record that is not acknowledged within this time is not expected in the output."""
 POSITIONING_S: Final = 10.0
 """For this long only fetched partitions get records, since a consumer may still look for the others' ends."""
 
 
-class InputWriter:
-    """Writes records with tokens to the partitions in turn. `failure` is the latest reason for a failed write."""
+def new_input(brokers: ClusterBrokers, topic: str, template: InputTemplate) -> WrittenInput:
+    """Return the empty input of a run, with tokens of its own. Raises FaultError."""
+    if topic in INTERNAL_TOPICS or brokers.call(brokers.topic, topic) is None:
+        reason = brokers.call(cluster_records.no_such_topic, brokers, topic)
+        raise FaultError(f"create the input topic before the run; {reason}")
+    return WrittenInput(topic, Tokens(secrets.choice(PREFIXES), template.placeholder or AS_NUMBER))
 
-    def __init__(self, brokers: ClusterBrokers, ledger: Ledger, topic: str, value: str | None) -> None:
-        """Raises FaultError."""
-        if topic in INTERNAL_TOPICS or brokers.call(brokers.topic, topic) is None:
-            reason = brokers.call(cluster_records.no_such_topic, brokers, topic)
-            raise FaultError(f"create the input topic before the run; {reason}")
-        self.topic, self.tokens = topic, Tokens(secrets.choice(PREFIXES))
-        self.acknowledged: list[Input] = []
-        self.failure: str | None = None
+
+class InputWriter:
+    """Writes records with tokens: to the partition of their key as Java's producer does, or else to each in turn."""
+
+    def __init__(self, brokers: ClusterBrokers, recorder: Recorder, written: WrittenInput, template: InputTemplate):
+        self._brokers = brokers
+        self._recorder = recorder
+        self._written = written
+        self._template = template
         self._stopping = threading.Event()
-        self._brokers, self._ledger = brokers, ledger
-        self._value = as_bytes("the input value", value) or PLACEHOLDER.encode()
         self._first_fetch_s: float | None = None
 
     @contextmanager
@@ -61,35 +67,49 @@ class InputWriter:
 
     def _run(self) -> None:
         pending: dict[Future[None], TopicPartition] = {}
-        due_s = real_time.monotonic()
-        with ThreadPoolExecutor(int(RECORDS_PER_S * WRITE_S), "pykraft input") as threads:
-            for number in count():
-                due_s = max(due_s + 1 / RECORDS_PER_S, real_time.monotonic())
+        rate = self._template.records_per_s
+        pending_max = max(PENDING_MIN, PENDING_S * rate)
+        due_s = real_time.monotonic() + min(1 / rate, FIRST_RECORD_S)
+        with ThreadPoolExecutor(THREADS_MAX, "pykraft input") as threads:
+            for number in range(TOKENS_MAX):
                 if self._stopping.wait(due_s - real_time.monotonic()):
                     break
-                for write in [each for each in pending if each.done()]:
+                due_s = max(due_s + 1 / rate, real_time.monotonic() - PENDING_S)
+                for write in [write for write in pending if write.done()]:
                     del pending[write]
                     write.result()
                 busy = Counter(pending.values())
-                if free := [each for each in self._brokers.call(self._partitions) if busy[each] < PENDING_MAX]:
-                    key = free[number % len(free)]
-                    pending[threads.submit(self._write, key, self.tokens.token(number))] = key
-        for each in pending:
-            each.result()
+                partitions = self._brokers.call(self._partitions, self._filled(self._template.key, number))
+                free = [partition for partition in partitions if busy[partition] < pending_max]
+                if free and len(pending) < THREADS_MAX:
+                    partition = free[number % len(free)]
+                    pending[threads.submit(self._write, partition, number)] = partition
+        for write in pending:
+            write.result()
 
-    def _partitions(self) -> list[TopicPartition]:
-        fetched, now_s = set(self._ledger.consumers.partitions), self._ledger.now_s()
-        if not fetched or (topic := self._brokers.topic(self.topic)) is None:
+    def _partitions(self, key: bytes | None) -> list[TopicPartition]:
+        fetched = set(self._recorder.ledger.consumers.partitions)
+        if not fetched or (topic := self._brokers.topic(self._written.topic)) is None:
             return []
+        now_s = self._recorder.now_s()
         self._first_fetch_s = self._first_fetch_s or now_s
         is_late = now_s - self._first_fetch_s > POSITIONING_S
-        return [TopicPartition(topic.id, each) for each in topic.partitions if is_late or (self.topic, each) in fetched]
+        indexes = topic.partitions if key is None else [partition_of(key, len(topic.partitions))]
+        return [TopicPartition(topic.id, index) for index in indexes if is_late or (topic.name, index) in fetched]
 
-    def _write(self, key: TopicPartition, token: bytes) -> None:
-        batch = encode_batch([(None, self._value.replace(PLACEHOLDER.encode(), token))], real_time.time_ms())
+    def _filled(self, part: bytes | None, number: int) -> bytes | None:
+        return part and self._written.tokens.fill(part, number)
+
+    def _write(self, partition: TopicPartition, number: int) -> None:
+        batch = encode_with_headers(
+            self._filled(self._template.key, number),
+            self._filled(self._template.value, number),
+            [(name, self._filled(value, number)) for name, value in self._template.headers],
+            real_time.time_ms(),
+        )
         try:
-            record = cluster_records.write(self._brokers, self.topic, key, batch, WRITE_S)
+            record = cluster_records.write(self._brokers, self._written.topic, partition, batch, WRITE_S)
         except (RejectedError, WaitTimeoutError) as error:
-            self.failure = str(error)
+            self._written.failure = str(error)
         else:
-            self.acknowledged.append(Input(token, key, record.offset, self._ledger.now_s()))
+            self._written.acknowledged.append(Input(number, partition, record.offset, self._recorder.now_s()))

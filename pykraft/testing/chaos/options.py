@@ -11,11 +11,11 @@ from typing import Final, TypeAlias
 from pykraft.chaos.evidence import KINDS
 from pykraft.chaos.faults import Seconds, converted
 from pykraft.chaos.schedule import Schedule
-from pykraft.chaos.tokens import PLACEHOLDER
 from pykraft.faults.errors import FaultError, unknown
+from pykraft.testing.chaos.input_template import DEFAULT_TEMPLATE, InputTemplate
 
 RESTARTS_MAX: Final = 100
-INPUT_VALUE_LENGTH_MAX: Final = 100_000
+INSTANCES_MAX: Final = 16
 
 OutputFunction: TypeAlias = Callable[[], str | bytes | Iterable[object]]
 
@@ -33,34 +33,44 @@ class ChaosOptions:
     start_timeout_s: float
     strict: bool
     input: str | None
-    input_value: str | None
     output_topic: str | None
     output_command: str | None
     exactly_once: bool
+    template: InputTemplate = DEFAULT_TEMPLATE
     output: OutputFunction | None = None
     restarts: int = 0
+    instances: int = 1
+    grace_period_s: float = 10.0
 
     def __post_init__(self) -> None:
         for kind in self.allowed.difference(KINDS):
             raise unknown("kind of finding", kind, KINDS)
-        for name in ("catch_up_s", "start_timeout_s"):
+        for name in ("catch_up_s", "start_timeout_s", "grace_period_s"):
             converted(name, getattr(self, name), Seconds)
-        for name in ("input", "input_value", "output_topic", "output_command"):
+        for name in ("input", "output_topic", "output_command"):
             if converted(name, getattr(self, name), str | None) == "":
                 raise FaultError(f"the {name.replace('_', ' ')} is empty: give one, or leave out the option")
-        value, outputs = self.input_value or PLACEHOLDER, (self.output_topic, self.output_command, self.output)
+        outputs = self.output_topic, self.output_command, self.output
         is_function = callable(self.output) and not inspect.iscoroutinefunction(self.output)
+        shapes_input = self.template != DEFAULT_TEMPLATE
+        lacks_token = self.template.placeholder is None
         for is_wrong, message in (
             (self.schedule is not None and self.seed is not None, "give either a seed or a schedule"),
             (not 0 <= self.restarts <= RESTARTS_MAX, f"{self.restarts} restarts: give 0 to {RESTARTS_MAX}"),
+            (not 1 <= self.instances <= INSTANCES_MAX, f"{self.instances} instances: give 1 to {INSTANCES_MAX}"),
             (self.output is not None and not is_function, "output must be a function, not async; or give output_topic"),
             (sum(each is not None for each in outputs) > 1, "give only one output: a topic, a command or a function"),
-            (self.input_value and not self.input, "an input value needs an input topic: give that too"),
+            (
+                shapes_input and not self.input,
+                "an input value, key, header or rate needs an input topic: give that too",
+            ),
             (self.has_output and not self.input, "an output is compared with the input: give an input topic too"),
             (self.exactly_once and not self.has_output, "to check for exactly once, give an input and an output"),
             (self.input and self.input == self.output_topic, "the output topic is the input topic: give another"),
-            (self.has_output and PLACEHOLDER not in value, f"put {PLACEHOLDER} into the input value, for the token"),
-            (len(value) > INPUT_VALUE_LENGTH_MAX, f"shorten the input value to {INPUT_VALUE_LENGTH_MAX:,} characters"),
+            (
+                self.has_output and lacks_token,
+                "put {id} or {uuid} into the input's value, key or a header, for the token",
+            ),
         ):
             if is_wrong:
                 raise FaultError(message)

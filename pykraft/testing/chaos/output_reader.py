@@ -1,29 +1,25 @@
-"""Reads the output of a chaos run's application, and compares it with the input."""
+"""Reads the output of a chaos run's application."""
 
 from __future__ import annotations
 
 import signal
 import subprocess
 import tempfile
-from collections import Counter
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Final
 
-from pykraft.chaos import tokens
-from pykraft.chaos.evidence import Doubt, Evidence, Kind
-from pykraft.chaos.ledger import Ledger
+from pykraft.chaos.history import ReadOutput, WrittenInput
 from pykraft.common.polling import poll
 from pykraft.errors import PykraftError
 from pykraft.testing import cluster_records
 from pykraft.testing.chaos.application import signal_group
-from pykraft.testing.chaos.input_writer import InputWriter
 from pykraft.testing.chaos.options import ChaosOptions, OutputFunction
 from pykraft.testing.cluster_brokers import ClusterBrokers
 
 COMMAND_S_MAX: Final = 60.0
 COMMAND_BYTES_MAX: Final = 256 * 1024 * 1024
 ERROR_BYTES_SHOWN: Final = 300
-OUTPUT_KINDS: Final[tuple[Kind, ...]] = ("missing", "repeated")
 
 
 class OutputError(PykraftError):
@@ -31,21 +27,12 @@ class OutputError(PykraftError):
 
 
 class OutputReader:
-    """Counts the input's tokens in the output. `failure` says why the latest `read` has failed."""
+    """Counts the input's tokens in the output, and keeps the result of the latest `read` in `output`."""
 
-    def __init__(self, brokers: ClusterBrokers, ledger: Ledger, writer: InputWriter, options: ChaosOptions) -> None:
-        self.failure: str | None = None
-        self._brokers, self._ledger, self._writer, self._options = brokers, ledger, writer, options
-        self._counts, self._may_hide_repeats = Counter[bytes](), False
-
-    def inputs_with(self, copies_min: int) -> list[tokens.Input]:
-        """Return the acknowledged inputs that the latest `read` has found at least this often."""
-        return [each for each in self._writer.acknowledged if self._counts[each.token] >= copies_min]
-
-    @property
-    def is_complete(self) -> bool:
-        """Whether the latest `read` has found every acknowledged input."""
-        return len(self.inputs_with(1)) == len(self._writer.acknowledged) > 0
+    def __init__(self, brokers: ClusterBrokers, written: WrittenInput, options: ChaosOptions) -> None:
+        self.output = ReadOutput(written, options.output_topic)
+        self._brokers = brokers
+        self._options = options
 
     def read(self) -> None:
         """Read the whole output anew."""
@@ -57,50 +44,24 @@ class OutputReader:
         else:
             items = self._records(options.output_topic or "")
         try:
-            self._counts, self._may_hide_repeats = self._writer.tokens.count(items)
-            self.failure = None
+            self.output.tally = self.output.input.tokens.count(items)
+            self.output.failure = None
         except PykraftError as error:
-            self._counts, self.failure = Counter(), f"the output could not be read: {error}"
+            self.output.tally.copies.clear()
+            self.output.failure = f"the output could not be read: {error}"
+
+    def read_last(self) -> None:
+        """Read the output, and find out which of the absent inputs the input topic has lost."""
+        self.read()
+        if absent := {record.number for record in self.output.absent}:
+            with suppress(PykraftError):
+                absent -= self.output.input.tokens.count(self._records(self.output.input.topic)).copies.keys()
+        self.output.gone = absent
 
     def _records(self, topic: str) -> Iterator[bytes]:
         for each in cluster_records.read(self._brokers, topic, cluster_records.LEADERS_TIMEOUT_S):
             headers = (part for name, value in each.headers for part in (name.encode(errors="replace"), value))
             yield b" ".join(filter(None, (each.key, each.value, *headers)))
-
-    def evidence(self, *, has_caught_up: bool) -> Iterator[Evidence | Doubt]:
-        """Yield the verdict on the latest `read`. Before it has caught up, an application owes only the inputs whose
-        offsets it has committed."""
-        writer, ledger = self._writer, self._ledger
-        if self.failure or not self._counts:
-            reason = f"none of the {len(writer.acknowledged):,} input tokens arrived in the output"
-            yield Doubt(OUTPUT_KINDS, self.failure or reason, voids_run=True)
-            return
-        if self._options.exactly_once:
-            yield from tokens.repeated(writer.topic, self.inputs_with(2), ledger.restarts)
-            if self._may_hide_repeats:
-                reason = "a line or record of the output has several tokens, and one twice: give each result its own"
-                yield Doubt(("repeated",), reason, voids_run="repeated" not in self._options.allowed)
-        else:
-            yield Doubt(("repeated",), "exactly once was not required")
-        if self._brokers.call(ledger.has_dropped, self._options.output_topic):
-            reason = "records of the output topic were deleted or compacted"
-            yield Doubt(("repeated",) if self.is_complete else OUTPUT_KINDS, reason, voids_run=not self.is_complete)
-        elif not self.is_complete:
-            yield from self._missing(has_caught_up=has_caught_up)
-
-    def _missing(self, *, has_caught_up: bool) -> Iterator[Evidence | Doubt]:
-        writer, committed = self._writer, self._ledger.consumers.committed_offsets()
-        absent = [each for each in writer.acknowledged if not self._counts[each.token]]
-        try:
-            kept = writer.tokens.count(self._records(writer.topic)).copies
-        except PykraftError:
-            kept = Counter()
-        if gone := sum(not kept[each.token] for each in absent):
-            yield Doubt(("missing",), f"{gone:,} input record(s) without an output are gone from the input topic too")
-        due = [e for e in absent if kept[e.token] and (has_caught_up or e.offset < committed.get(e.key, 0))]
-        if not has_caught_up:
-            yield Doubt(("missing",), "the application had not caught up with its input", voids_run=True)
-        yield from tokens.missing(writer.topic, due, self.inputs_with(1), self._ledger.restarts)
 
 
 def _returned(function: OutputFunction) -> Iterator[bytes]:

@@ -8,6 +8,7 @@ from typing import Final
 
 from pykraft.broker.broker import clients_of
 from pykraft.broker.replication.partition import Follower
+from pykraft.chaos.harms import NoEffect
 from pykraft.faults.errors import FaultError
 from pykraft.image.model import TopicPartition
 from pykraft.protocol.errors import ErrorCode
@@ -55,12 +56,16 @@ def drop_from_isrs(brokers: ClusterBrokers, broker_id: int, keys: Sequence[Topic
 def elect(handle: Quorum, found: Sequence[Found], *, unclean: bool) -> str | None:
     """Hold an election for each partition, and return a note if some failed. Raises RejectedError if all did."""
     failed = []
+    has_elected = False
     for each in found:
         try:
             handle.elect_leader(each.topic, each.key.partition, unclean=unclean)
+            has_elected = True
         except RejectedError as error:
             if error.code is not ErrorCode.ELECTION_NOT_NEEDED:
                 failed.append(error)
     if failed and len(failed) == len(found):
         raise failed[0]
+    if not (failed or has_elected):
+        return NoEffect.NO_MOVE
     return f"{len(failed)} of {len(found)} leaders stayed: {failed[0]}" if failed else None

@@ -1,7 +1,7 @@
-"""Ends the application of a chaos run at a moment when it has work in hand, and starts it again.
+"""Restarts and pauses the instances of a chaos run's application, one at a time, and waits for their return.
 
-A service stores a result and commits an offset. Whichever it does first, an end between the two shows a missing or a
-repeated record. So the signal is sent from the brokers' thread, before the client has the response to the first.
+Requests do not say which instance has sent them. The connections that close with a process were its own, and a group's
+members show whether all instances are there.
 """
 
 from __future__ import annotations
@@ -9,154 +9,182 @@ from __future__ import annotations
 import signal
 import threading
 from collections.abc import Callable
+from collections.abc import Set as AbstractSet
 from functools import partial
+from itertools import cycle
 from typing import Final
 
+from pykraft.broker.broker import clients_of
 from pykraft.chaos import faults as f
-from pykraft.chaos.ledger import Ledger
+from pykraft.chaos.harms import NoEffect
+from pykraft.chaos.history import History
+from pykraft.chaos.ledger import Occasion
+from pykraft.chaos.recorder import Recorder
 from pykraft.common.polling import poll
 from pykraft.faults.errors import FaultError
-from pykraft.faults.kinds import ON
-from pykraft.testing.chaos.application import ApplicationProcess
-from pykraft.testing.chaos.effects import Effect
+from pykraft.testing.chaos.application import KILL_TIMEOUT_S, Application, Instance
+from pykraft.testing.chaos.effects import REBALANCE_S, Effect
 from pykraft.testing.chaos.injector import FaultInjector, InjectedFault
 from pykraft.testing.chaos.options import ChaosOptions
+from pykraft.testing.chaos.rebalances import application_members, are_groups_stable
+from pykraft.testing.chaos.signals import POLL_INTERVAL_S, Signaller
 from pykraft.testing.cluster_brokers import ClusterBrokers
 
-AIM_S: Final = 8.0
-"""How long a working application has to reach the best moment; longer than the default interval of commits."""
-_BEFORE_COMMIT: Final = "before OffsetCommit"
-_MOMENTS: Final = {
-    "Produce": "as it writes records",
-    "Fetch": "as it gets records",
-    "OffsetCommit": "right after a commit",
-    _BEFORE_COMMIT: "right before a commit",
-}
-
-
-class _Trap:
-    """Sends the signal at the last of some moments, once they have come in their order, or else at any work.
-
-    `choose` returns the moments. It is called once the application has shown what it does with a record.
-    """
-
-    def __init__(
-        self, application: ApplicationProcess, number: signal.Signals, choose: Callable[[], list[str]]
-    ) -> None:
-        self.fired_at: str | None = None
-        self._application, self._number, self._choose = application, number, choose
-        self._moments: list[str] = []
-        self._first_s: float | None = None
-
-    def on_moment(self, moment: str, now_s: float) -> bool:
-        """Return whether the signal was sent at this moment."""
-        if self.fired_at is not None or self._application.exit_code is not None:
-            return False
-        if not self._moments and moment != "Fetch":
-            self._moments = self._choose()
-        if moment == _BEFORE_COMMIT and self._moments != [moment]:
-            return False
-        self._first_s = self._first_s or now_s
-        waited_s = now_s - self._first_s
-        if [moment] == (self._moments[-1:] if waited_s > AIM_S else self._moments) or waited_s > 2 * AIM_S:
-            self._application.send(self._number)
-            self.fired_at = moment
-        elif [moment] == self._moments[:1]:
-            del self._moments[0]
-        return self.fired_at is not None
+SURVIVAL_S: Final = 3.0
+"""A client that sends a request this long after SIGKILL has survived. Until then its successor may still end it."""
+TAKEOVER_S: Final = 2.0
+"""How long an instance stays paused while the others work on its partitions."""
 
 
 class Restarter:
-    """Carries out the steps `restart_application` of one run, one at a time. `turn` varies the moments."""
+    """Carries out the steps `restart_application` and `pause_application` of one run. `turn` varies the moments."""
 
     def __init__(
         self,
-        application: ApplicationProcess,
+        application: Application,
         injector: FaultInjector,
         brokers: ClusterBrokers,
-        ledger: Ledger,
+        recorder: Recorder,
+        history: History,
         options: ChaosOptions,
         turn: int,
     ) -> None:
-        self._application, self._injector, self._brokers = application, injector, brokers
-        self._ledger, self._options, self._turn = ledger, options, turn
-        self._trap: _Trap | None = None
-        self._first_reaction: str | None = None
-        self._is_idle = False
+        self._application = application
+        self._injector = injector
+        self._brokers = brokers
+        self._recorder = recorder
+        self._history = history
+        self._options = options
+        self._signaller = Signaller(injector, brokers, recorder, options, turn)
+        self._to_restart = cycle(application.instances)
+        self._to_pause = cycle(reversed(application.instances))
         self._starting = threading.Lock()
-        ledger.on_work = self._on_work
+        self._usual_members = 0
+        self._left_s: float | None = None
+        """The time of the last restart or pause, until the application is back from it."""
+        self._peers: AbstractSet[str] = frozenset()
+        self._members: AbstractSet[str] = frozenset()
+        """These two are the connections and the members at the last signal."""
 
-    def _on_work(self, api: str, topic: str) -> None:
-        if api == "Produce" and not self._holds_results(topic):
-            return
-        if api != "Fetch" and self._ledger.consumers.records_sent:
-            self._first_reaction = self._first_reaction or api
-        self._is_idle = False
-        self._on_moment(api)
+    def have_all_joined(self) -> bool:
+        """Return whether the groups are stable, with a member for each instance; in the brokers' thread."""
+        self._usual_members = len(application_members(self._brokers))
+        return self._usual_members >= len(self._application.instances) and are_groups_stable(self._brokers)
 
-    def _holds_results(self, topic: str) -> bool:
-        """Return whether a topic is the output, or one on the way there, such as a repartition topic of Streams."""
-        if not self._options.has_output or topic == self._options.output_topic:
+    def is_back(self) -> bool:
+        """Return whether the application works, and its groups have all their members again; in the brokers' thread."""
+        if self._left_s is None:
             return True
-        return any(name == topic for name, _ in self._ledger.consumers.partitions)
+        if self._recorder.ledger.is_restarting:
+            return False
+        if not self._usual_members:
+            return True
+        members = application_members(self._brokers)
+        are_alive = all(self._recorder.heard_s.get(member, 0) > self._left_s for member in members)
+        return are_alive and len(members) >= self._usual_members and are_groups_stable(self._brokers)
 
-    def _on_moment(self, moment: str) -> bool:
-        return self._trap is not None and self._trap.on_moment(moment, self._ledger.now_s())
+    def wait_until_back(self, interrupted: threading.Event) -> None:
+        """Wait for `is_back`. After each restart or pause, all calls together wait for a bounded time."""
+        if self._left_s is not None:
+            left_s = self._left_s + return_timeout_s(self._recorder, self._options) - self._recorder.now_s()
+            if self._wait(self.is_back, max(0.0, left_s), interrupted):
+                self._left_s = None
 
-    def _moments(self, fault: f.RestartApplication) -> list[str]:
-        if not self._ledger.consumers.clients:
-            return ["Produce"]
-        if self._first_reaction == "Produce":  # Right after a commit, work that is only queued is at stake too.
-            return ["OffsetCommit", "Produce"]
-        if self._options.exactly_once and self._options.output_topic is None and fault.signal == "SIGKILL":
-            self._turn += 1  # The wire does not show when a result is stored elsewhere, so try both sides.
-            if self._turn % 2:
-                return ["Fetch", _BEFORE_COMMIT]
-        return ["OffsetCommit"]
-
-    def restart(self, fault: f.RestartApplication, interrupted: threading.Event) -> InjectedFault:
-        """Wait for the moment, and return when the application has started again or the step is skipped."""
-        moment = self._signal(fault, interrupted)
-
-        def start_again() -> None:
-            with self._starting:
-                self._application.end()
-                self._brokers.call(self._ledger.on_restart)
-                if not interrupted.is_set():
-                    self._application.start()
+    def carry_out(self, fault: f.OfApplication, interrupted: threading.Event) -> InjectedFault:
+        """Wait for the moment, and return when the instance runs again or the step is skipped. Raises FaultError."""
+        self.wait_until_back(interrupted)
+        if isinstance(fault, f.RestartApplication):
+            instance, number = next(self._to_restart), signal.Signals[fault.signal]
+        else:
+            instance, number = next(self._to_pause), signal.SIGSTOP
+        moment = self._signaller.wait_fired(number, partial(self._send, instance, number), interrupted)
+        was_sent = moment is not None and instance.exit_code is None
 
         def plan(_: f.Fault) -> Effect:
-            if moment is None:
+            if moment is None or not was_sent:
                 raise FaultError("the application had no work in hand")
-            return Effect(_MOMENTS[moment], (), start_again)
+            if number is signal.SIGSTOP:
+                return Effect(instance.name, (), partial(self._resume, instance, interrupted))
+            when = f" {moment.value}" if len(self._application.instances) == 1 else ""
+            subject = f"{instance.name} gets {number.name}{when}"
+            return Effect(subject, (), partial(self._start_again, instance, number, interrupted))
 
         injected = self._injector.inject(fault, may_skip=True, plan=plan)
-        if moment is not None and injected.skipped is not None:
-            raise FaultError(f"the application did not start again: {injected.skipped}")
+        if was_sent and injected.skipped is not None:
+            raise FaultError(f"{instance.name} did not start again: {injected.skipped}")
         return injected
-
-    def _signal(self, fault: f.RestartApplication, interrupted: threading.Event) -> str | None:
-        ledger, options = self._ledger, self._options
-        if self._is_idle:
-            return None
-        poll(lambda: interrupted.is_set() or not ledger.is_restarting, restart_timeout_s(ledger, options))
-        trap = self._trap = _Trap(self._application, signal.Signals[fault.signal], partial(self._moments, fault))
-        unsent_commit = ON.add(
-            self._injector.effects.rules, "OffsetCommit", close=True, optional=True,
-            when=lambda _: self._on_moment(_BEFORE_COMMIT),
-        )  # fmt: skip
-        poll(lambda: interrupted.is_set() or trap.fired_at, options.catch_up_s + 3 * AIM_S)
-        self._brokers.call(setattr, self, "_trap", None)
-        unsent_commit.remove()
-        self._is_idle = trap.fired_at is None
-        return trap.fired_at
 
     def end_application(self) -> None:
         """End the application for good, once the run is interrupted."""
         with self._starting:
-            self._application.end()
+            was_killed = self._application.end(self._options.grace_period_s)
+        killed_after_s = self._options.grace_period_s if was_killed else None
+        self._brokers.call(self._recorder.on_handover, Occasion.END_OF_RUN, killed_after_s)
+
+    def _send(self, instance: Instance, number: signal.Signals) -> None:
+        if instance.exit_code is None:
+            self._peers = self._open_peers()
+            self._members = application_members(self._brokers)
+            instance.send(number)
+
+    def _start_again(self, instance: Instance, number: signal.Signals, interrupted: threading.Event) -> None:
+        is_kill = number is signal.SIGKILL
+        with self._starting:
+            was_killed = instance.wait_ended(KILL_TIMEOUT_S if is_kill else self._options.grace_period_s)
+            killed_after_s = self._options.grace_period_s if was_killed and not is_kill else None
+            open_peers = self._peers & self._brokers.call(self._open_peers)
+            survivors = open_peers if len(self._application.instances) > 1 else ()
+            self._brokers.call(self._recorder.on_restart, survivors, killed_after_s)
+            self._left_s = self._recorder.now_s()
+            if not interrupted.is_set():
+                instance.start()
+        if (is_kill or was_killed) and open_peers and open_peers == self._peers:
+            has_survived = partial(self._has_survived, self._left_s + SURVIVAL_S)
+            if self._wait(has_survived, SURVIVAL_S + REBALANCE_S, interrupted):
+                self._history.has_survived_kill = True
+                interrupted.set()
+
+    def _has_survived(self, since_s: float) -> bool:
+        """Return whether all members from before a kill are still heard, or without a group, an old connection is."""
+        heard = {sender for sender in self._members or self._peers if self._recorder.heard_s.get(sender, 0) > since_s}
+        return heard == self._members if self._members else bool(heard)
+
+    def _resume(self, instance: Instance, interrupted: threading.Event) -> str | None:
+        paused_s = self._recorder.now_s()
+
+        def has_lost_a_member() -> bool:
+            gone = self._members - application_members(self._brokers)
+            is_silent = any(self._recorder.heard_s.get(member, 0) < paused_s + TAKEOVER_S for member in gone)
+            return is_silent and bool(self._brokers.groups()) and are_groups_stable(self._brokers)
+
+        timeout_s = self._recorder.session_s + REBALANCE_S
+        if not self._members:  # There is no group, or its coordinator is down.
+            has_moved = self._recorder.session_s > 0 and not interrupted.wait(timeout_s)
+        else:
+            has_moved = self._wait(has_lost_a_member, timeout_s, interrupted) and not interrupted.wait(TAKEOVER_S)
+        self._brokers.call(self._recorder.on_resume)
+        self._left_s = self._recorder.now_s()
+        instance.send(signal.SIGCONT)
+        return None if has_moved else NoEffect.NO_REBALANCE
+
+    def _open_peers(self) -> set[str]:
+        """Return the open connections on which a client has worked; in the brokers' thread."""
+        return {
+            connection.peer
+            for broker in self._brokers
+            for connection in clients_of(broker).listener.network.connections
+            if connection.peer in self._recorder.heard_s
+            and connection.socket.fileno() >= 0
+            and not connection.is_closed
+        }
+
+    def _wait(self, condition: Callable[[], bool], timeout_s: float, interrupted: threading.Event) -> bool:
+        is_over = poll(
+            lambda: interrupted.is_set() or self._brokers.call(condition), timeout_s, interval_s=POLL_INTERVAL_S
+        )
+        return is_over and not interrupted.is_set()
 
 
-def restart_timeout_s(ledger: Ledger, options: ChaosOptions) -> float:
+def return_timeout_s(recorder: Recorder, options: ChaosOptions) -> float:
     """Return the time that a restarted application has to start, and to outwait its old session and transaction."""
-    return options.start_timeout_s + ledger.session_s + ledger.transaction_s
+    return options.start_timeout_s + recorder.session_s + recorder.transaction_s

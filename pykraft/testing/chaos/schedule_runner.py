@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
+from typing import Protocol
 
 from pykraft.chaos import faults as f
 from pykraft.chaos.schedule import Schedule, Step
@@ -25,27 +26,36 @@ _IN_ORDER = (
 """Later steps build on these, and they take no time to speak of."""
 
 
+class ApplicationSteps(Protocol):
+    """Carries out the steps that concern the application's process."""
+
+    def carry_out(self, fault: f.OfApplication, interrupted: threading.Event) -> InjectedFault: ...
+
+    def wait_until_back(self, interrupted: threading.Event) -> None: ...
+
+
 class ScheduleRunner:
     """Begins each step at its time, in a thread of its own, since a shutdown or a restart takes a while.
 
     A step that does not fit the cluster's state at that moment is skipped. `interrupted` ends `run` early.
-    `aim` may change a fault when its time has come; `schedule` then has the changed one. `restart` carries out the
-    restarts of an application, each after the one before it.
+    `aim` may change a fault when its time has come; `schedule` then has the changed one. It returns None to leave
+    a step out. The steps of the `application` come each after the one before it.
     """
 
     def __init__(
         self,
         injector: FaultInjector,
         schedule: Schedule,
-        aim: Callable[[f.Fault], f.Fault] = lambda fault: fault,
-        restart: Callable[[f.RestartApplication, threading.Event], InjectedFault] | None = None,
+        aim: Callable[[f.Fault], f.Fault | None] = lambda fault: fault,
+        application: ApplicationSteps | None = None,
     ) -> None:
         """Raises FaultError if the schedule names a broker that the cluster will never have, or needs SASL in vain."""
         self.schedule = schedule
         self.interrupted = threading.Event()
-        self._injector, self._aim, self._restart = injector, aim, restart
-        if restart is None and any(isinstance(each, f.RestartApplication) for each in schedule.faults):
-            raise FaultError(f"{schedule.name}: {NO_APPLICATION}")
+        self._injector, self._aim, self._application = injector, aim, application
+        for fault in schedule.faults:
+            if application is None and isinstance(fault, f.OfApplication):
+                raise FaultError(f"{schedule.name}: {NO_APPLICATION.format(fault.name)}")
         self._faults: list[InjectedFault] = []
         self._threads: list[threading.Thread] = []
         self._failures: list[Exception] = []
@@ -69,7 +79,9 @@ class ScheduleRunner:
             fault = step.fault
             if step.with_transactions is not None and self._injector.effects.targets.has_transactions():
                 fault = step.with_transactions
-            if (aimed := self._aim(fault)) != fault:
+            if (aimed := self._aim(fault)) is None:
+                continue
+            if aimed != fault:
                 steps = list(self.schedule.steps)
                 steps[index] = Step(step.at_s, aimed)
                 self.schedule = self.schedule._replace(steps=tuple(steps))
@@ -78,16 +90,20 @@ class ScheduleRunner:
             self._threads.append(thread)
             if isinstance(fault, _IN_ORDER):
                 thread.join()
-            elif isinstance(fault, f.RestartApplication):
+            elif isinstance(fault, f.OfApplication) and self._application is not None:
                 restarting = thread
+                if self.schedule.wait_for_application:
+                    thread.join()
+                    self._application.wait_until_back(self.interrupted)
+                    begun_s = real_time.monotonic() - step.at_s
         self.interrupted.wait(begun_s + self.schedule.duration_s - real_time.monotonic())
 
     def _begin(self, fault: f.Fault, restarting: threading.Thread | None) -> None:
         try:
-            if isinstance(fault, f.RestartApplication) and self._restart is not None:
+            if isinstance(fault, f.OfApplication) and self._application is not None:
                 if restarting is not None:
                     restarting.join()
-                self._faults.append(self._restart(fault, self.interrupted))
+                self._faults.append(self._application.carry_out(fault, self.interrupted))
             else:
                 self._faults.append(self._injector.inject(fault, may_skip=True))
         except Exception as error:

@@ -17,16 +17,20 @@ from libraries import library
 SHAPE, FLAW, ODDITY = sys.argv[1:4]
 ACCOUNT = os.open("account.log", os.O_WRONLY | os.O_APPEND | os.O_CREAT)
 PATIENT_MS, IMPATIENT_MS = 600_000, 1000
+QUEUED = 8
+INSTANCE = os.environ.get("PYKRAFT_INSTANCE", "1")
+dropped = set()
+producers = []
 stopping = threading.Event()
 
 
-def note(event, value="-"):
+def note(event, value):
     os.write(ACCOUNT, f"{event} {value}\n".encode())
 
 
 def die():
     """The work ends, and the process lives on."""
-    note("died")
+    note("died", INSTANCE)
     stopping.wait()
 
 
@@ -43,7 +47,8 @@ def send(key, value):
 
 
 def write(number, value):
-    if number == 0 or (ODDITY == "new-producers" and number % 30 == 0):
+    if not producers or (ODDITY == "new-producers" and number % 30 == 0):
+        producers.append(number)
         client.producer(f"shop-{number}", "gives-up" if FLAW == "stops" else FLAW)
     if ODDITY == "heartbeats" and number % 6 == 0:
         send("heartbeat", "alive")
@@ -57,37 +62,58 @@ def produce():
         write(number, str(number))
 
 
+def batches():
+    while not stopping.is_set():
+        yield client.poll()
+        stopping.wait(0.2)
+
+
+def through_a_queue(polls):
+    """Records wait for their turn. At a revocation the queue is emptied, and its records count as done."""
+    queue = []
+    revocations = 0
+    for records in polls:
+        if client.revocations > revocations:
+            dropped.update(value for _, _, value in queue)
+        revocations = client.revocations
+        queue += records
+        due = max(0, len(queue) - QUEUED) if records else 1
+        yield queue[:due]
+        del queue[:due]
+
+
 def serve():
     database = sqlite3.connect("orders.db", timeout=60, isolation_level=None)
     numbers, done, uncommitted = count(), {}, 0
     database.execute("pragma synchronous = off")
     database.execute(f"create table if not exists orders (id text {'' if FLAW == 'repeats' else 'primary key'})")
-    while not stopping.is_set():
-        records = client.poll()
+    commits_last = FLAW not in ("commits-first", "commits-by-timer")
+    first_commit_s = time.monotonic() + (30 if FLAW == "begins-at-end" else 0)
+    for records in through_a_queue(batches()) if FLAW == "drops-on-revoke" else batches():
         if FLAW == "commits-first" and records:
             client.commit({partition: offset + 1 for partition, offset, _ in records})
         for partition, offset, value in records:
             number = next(numbers)
             if FLAW == "dies" and number == 15:
                 die()
-            time.sleep(0.13 * (ODDITY == "slow"))
+            time.sleep(0.13 if ODDITY == "slow" else 0.03 if FLAW == "commits-by-timer" else 0)
             if stopping.is_set():
                 return
-            if FLAW == "drops" and number % 17 == 16:
+            if value in dropped or (FLAW == "drops" and number % 17 == 16):
                 note("dropped", value)
             elif SHAPE == "consumer":
                 database.execute("insert or ignore into orders values (?)", [value])
             elif not write(number, value) and stopping.is_set():
                 return
             done[partition], uncommitted = offset + 1, uncommitted + 1
-        if FLAW != "commits-first" and uncommitted >= (20 if ODDITY == "rare-commits" else 1) and client.commit(done):
+        is_due = uncommitted >= (20 if ODDITY == "rare-commits" else 1) and time.monotonic() >= first_commit_s
+        if commits_last and is_due and client.commit(done):
             done, uncommitted = {}, 0
-        stopping.wait(0.2)
 
 
 signal.signal(signal.SIGTERM, signal.SIG_IGN)  # A client's process inherits this, and ends when it is told.
-client = library(sys.argv[4:])
+client = library(sys.argv[4:], FLAW)
 signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=stopping.set).start())
-note("started")
+note("started", INSTANCE)
 produce() if SHAPE == "producer" else serve()
 client.close()

@@ -1,10 +1,11 @@
 """Draws an application from a seed, takes it through a chaos run, and compares the verdict with its own account.
 
 `python -m tests.chaos.accounts.generated DIRECTORY $(seq 0 99)` does so for many seeds, several at a time, and keeps
-each run's account, output and report in the directory.
+each run's account, output, history and report in the directory.
 """
 
 import os
+import pickle
 import shutil
 import sqlite3
 import subprocess
@@ -18,20 +19,37 @@ from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
+from pykraft.chaos import remedies
 from pykraft.lab import jars
 from pykraft.lab.jvm import jvm_command
 from pykraft.testing import ChaosReport, cluster
-from pykraft.testing.chaos.application import ApplicationProcess
+from pykraft.testing.chaos.application import Application
+from pykraft.testing.chaos.input_template import InputTemplate
 from pykraft.testing.chaos.options import ChaosOptions
 from pykraft.testing.cluster_handle import faults_of
 
 HERE = Path(__file__).parent
 AT_ONCE = 8
 LIBRARIES = ("confluent", "aiokafka", "java", "kafkajs", "kafka-go")
+OF_PYTHON_LIBRARIES = ("drops-on-revoke", "commits-by-timer", "begins-at-end")
 FLAWS = {
     "producer": ("acks-1", "no-idempotence", "gives-up", "resends", "stops"),
-    "consumer": ("commits-first", "dies", "drops", "repeats"),
-    "transform": ("commits-first", "dies", "drops", "repeats", "acks-1", "gives-up"),
+    "consumer": ("commits-first", "dies", "drops", "repeats", *OF_PYTHON_LIBRARIES),
+    "transform": ("commits-first", "dies", "drops", "repeats", "acks-1", "gives-up", *OF_PYTHON_LIBRARIES),
+}
+REMEDIES = {
+    "acks-1": (remedies.ACKS_ALL, remedies.IDEMPOTENCE),  # Clients have no idempotence without acks=all.
+    "no-idempotence": (remedies.IDEMPOTENCE,),
+    "gives-up": (remedies.RETRY,),
+    "resends": (remedies.AWAIT_SEND,),
+    "stops": (remedies.RETRY, remedies.KEEP_SENDING),
+    "commits-first": (remedies.COMMIT_LAST,),
+    "commits-by-timer": (remedies.COMMIT_LAST,),
+    "dies": ("keep polling",),
+    "drops": (remedies.SEARCH_LOG,),
+    "drops-on-revoke": (remedies.FINISH_ON_REVOKE,),
+    "begins-at-end": (remedies.EARLIEST,),
+    "repeats": (remedies.ATOMIC_RESULT,),
 }
 ODDITIES = {
     "producer": ("heartbeats", "new-producers", "slow"),
@@ -46,12 +64,16 @@ class Case(NamedTuple):
     shape: str
     flaw: str
     oddity: str
+    instances: int = 1
 
     @classmethod
     def of(cls, seed):
         random, shape = Random(seed), [*FLAWS][seed % len(FLAWS)]
         flaw = random.choice(FLAWS[shape]) if random.random() < 0.6 else "none"
-        return cls(seed, LIBRARIES[seed % len(LIBRARIES)], shape, flaw, random.choice(ODDITIES[shape]))
+        libraries = LIBRARIES[:2] if flaw in OF_PYTHON_LIBRARIES else LIBRARIES
+        oddity = random.choice(ODDITIES[shape])
+        instances = 1 if shape == "producer" else random.choice((1, 2))
+        return cls(seed, libraries[seed % len(libraries)], shape, flaw, oddity, instances)
 
 
 class Outcome(NamedTuple):
@@ -71,8 +93,15 @@ class Outcome(NamedTuple):
         passed = set() if self.found else {each.kind for each in self.report.checks if each.result == "passed"}
         return [*(f"false {each}" for each in self.found - self.harm), *(f"passed {e}" for e in self.harm & passed)]
 
+    @property
+    def lacks_remedy(self):
+        """Whether a flaw has done harm, and no finding names its remedy."""
+        advice = " ".join(finding.advice or "" for finding in self.report.findings)
+        right = REMEDIES.get(self.case.flaw, ())
+        return bool(self.harm and right) and not any(remedy in advice for remedy in right)
+
     def __str__(self):
-        remarks = filter(None, [*self.mistakes, self.report.no_verdict])
+        remarks = filter(None, [*self.mistakes, self.lacks_remedy and "lacks the remedy", self.report.no_verdict])
         case = " ".join(map(str, self.case))
         return "; ".join([f"{case}: harm {sorted(self.harm)}, found {sorted(self.found)}", *remarks])
 
@@ -106,17 +135,19 @@ def rows(directory):
 
 def harm_of(case, options, directory, orders, invoices):
     """Return the kinds of harm, from the application's account, its database, and the values in the two topics."""
-    account, is_dead = defaultdict(Counter), False
+    account = defaultdict(Counter)
+    is_dead = {}
     for event, value in map(str.split, (directory / "account.log").read_text().splitlines()):
         account[event][value] += 1
-        is_dead = event == "died" or (is_dead and event != "started")
+        if event in ("started", "died"):
+            is_dead[value] = event == "died"
     output = Counter(rows(directory)) if case.shape == "consumer" else invoices
     due = Counter({each: count if each == "alive" else 1 for each, count in account["meant"].items()})
     harm = {
         "lost": account["acknowledged"] - invoices,
         "duplicated": invoices - account["meant"],
         "abandoned": account["failed"] & (due - invoices),
-        "stalled": is_dead,
+        "stalled": any(is_dead.values()),
         "missing": orders - output,
         "repeated": options.exactly_once and any(output[each] > 1 for each in orders),
     }
@@ -128,7 +159,8 @@ def run(case, directory, words, settings=(), **changes):
     is_service, is_consumer = case.shape != "producer", case.shape == "consumer"
     options = ChaosOptions(**{
         "seed": case.seed, "schedule": None, "duration_s": 12, "allow": (), "recreate_topics": False, "catch_up_s": 45,
-        "start_timeout_s": 120, "strict": True, "input": "orders" if is_service else None, "input_value": None,
+        "start_timeout_s": 120, "strict": True, "input": "orders" if is_service else None,
+        "template": InputTemplate(), "instances": case.instances,
         "output_topic": "invoices" if case.shape == "transform" else None, "output_command": None,
         "output": partial(rows, directory) if is_consumer else None,
         "exactly_once": is_consumer or case.flaw == "repeats",
@@ -136,21 +168,22 @@ def run(case, directory, words, settings=(), **changes):
     })  # fmt: skip
     directory.mkdir()
     in_directory = ["sh", "-c", 'cd "$0" && exec "$@" 2>>errors.log', str(directory)]
-    command = [*in_directory, sys.executable, str(HERE / "application.py"), *case[2:], *words]
+    command = [*in_directory, sys.executable, str(HERE / "application.py"), *case[2:5], *words]
     with cluster(min_insync_replicas=2, **dict(settings)) as c:
         for topic in ("orders", "invoices"):
             c.create_topic(topic, 3, 3)
-        application = ApplicationProcess(command, {"bootstrap_servers": c.bootstrap_servers}, None, lambda _: None)
+        application = Application(command, {"bootstrap_servers": c.bootstrap_servers}, None, case.instances)
         driver = faults_of(c).chaos_driver(options, application)
         driver.begin()
         try:
             application.start()
-            while not driver.done.wait(0.5) and application.exit_code is None:
+            while not driver.done.wait(0.5) and application.exited is None:
                 pass
         finally:
-            crash = application.exit_code and "the application failed"
-            report = driver.finish(crash, driver.ledger.now_s() if crash else 0, directory)
+            crash = application.exited and "the application failed"
+            report = driver.finish(crash, driver.recorder.now_s() if crash else None, directory)
         topics = [Counter(each.value.decode() for each in c.records(topic)) for topic in ("orders", "invoices")]
+    (directory / "history.pickle").write_bytes(pickle.dumps(driver.history))
     (directory / "report.txt").write_text("\n".join(map(str, [report, *report.faults, *topics, ""])))
     return Outcome(case, harm_of(case, options, directory, *topics) | ({"crashed"} if crash else set()), report)
 

@@ -2,6 +2,7 @@
 
 `producer` replaces the producer with a safe or a flawed one. `send` writes to `invoices`, and `poll` returns the
 partition, offset and value of some `orders`. `send` and `commit` return whether they have succeeded.
+The Python libraries also have the consumer's flaws, and count their `revocations`.
 """
 
 import os
@@ -13,10 +14,16 @@ SERVERS = os.environ["KAFKA_BOOTSTRAP_SERVERS"]
 UNSAFE = ("acks-1", "no-idempotence", "gives-up")
 
 
+def offset_reset(flaw):
+    return "latest" if flaw == "begins-at-end" else "earliest"
+
+
 class Confluent:
-    def __init__(self):
+    def __init__(self, flaw):
         import confluent_kafka
 
+        self.flaw = flaw
+        self.revocations = 0
         self.kafka, self.writer, self.reader = confluent_kafka, None, None
         self.common = {"bootstrap.servers": SERVERS, "log_level": 0}
 
@@ -35,10 +42,16 @@ class Confluent:
     def poll(self):
         if self.reader is None:
             group = {"group.id": "billing", "session.timeout.ms": 6000, "heartbeat.interval.ms": 1000}
-            offsets = {"enable.auto.commit": False, "auto.offset.reset": "earliest"}
+            offsets = {
+                "enable.auto.commit": self.flaw == "commits-by-timer",
+                "auto.offset.reset": offset_reset(self.flaw),
+            }
             self.reader = self.kafka.Consumer(self.common | group | offsets)
-            self.reader.subscribe(["orders"])
+            self.reader.subscribe(["orders"], on_revoke=self.on_revoke)
         return [(m.partition(), m.offset(), m.value().decode()) for m in self.reader.consume(20, 0.2) if not m.error()]
+
+    def on_revoke(self, _, partitions):
+        self.revocations += bool(partitions)
 
     def commit(self, offsets):
         places = [self.kafka.TopicPartition("orders", *each) for each in offsets.items()]
@@ -53,17 +66,32 @@ class Confluent:
 
 
 class Aiokafka:
-    def __init__(self):
+    def __init__(self, flaw):
         import asyncio
 
         import aiokafka
 
+        outer = self
+
+        class Listener(aiokafka.ConsumerRebalanceListener):
+            def on_partitions_revoked(self, partitions):
+                outer.revocations += bool(partitions)
+
+            def on_partitions_assigned(self, _):
+                pass
+
+        self.flaw = flaw
+        self.revocations = 0
+        self.listener = Listener()
         self.kafka, self.writer, self.reader, loop = aiokafka, None, None, asyncio.new_event_loop()
         self.run = lambda task, timeout_s=None: asyncio.run_coroutine_threadsafe(task, loop).result(timeout_s)
         threading.Thread(target=loop.run_forever, daemon=True).start()
 
     async def started(self, kind, *topics, **settings):
-        await (client := kind(*topics, bootstrap_servers=SERVERS, **settings)).start()
+        client = kind(bootstrap_servers=SERVERS, **settings)
+        if topics:
+            client.subscribe(topics, listener=self.listener)
+        await client.start()
         return client
 
     def succeeds(self, task, timeout_s=None):
@@ -86,7 +114,10 @@ class Aiokafka:
     def poll(self):
         if self.reader is None:
             group = {"group_id": "billing", "session_timeout_ms": 6000, "heartbeat_interval_ms": 1000}
-            offsets = {"enable_auto_commit": False, "auto_offset_reset": "earliest"}
+            offsets = {
+                "enable_auto_commit": self.flaw == "commits-by-timer",
+                "auto_offset_reset": offset_reset(self.flaw),
+            }
             self.reader = self.run(self.started(self.kafka.AIOKafkaConsumer, "orders", **group, **offsets))
         batches = self.run(self.reader.getmany(timeout_ms=200, max_records=20))
         return [(m.partition, m.offset, m.value.decode()) for each in batches.values() for m in each]
@@ -129,6 +160,6 @@ class Remote:
         self.process.communicate()
 
 
-def library(words):
+def library(words, flaw):
     kind = {"confluent": Confluent, "aiokafka": Aiokafka}.get(words[0])
-    return kind() if kind else Remote(words)
+    return kind(flaw) if kind else Remote(words)

@@ -1,0 +1,169 @@
+"""Tells a retry of one record from records that an application repeats on purpose; no IO.
+
+No broker can tell the two apart without idempotence, and idempotence does not cover an application's own retry. A retry
+may also have a new timestamp and go to another partition (kafkajs, kafka-go). So all sends of one content, which is a
+key and a value, are compared, and one question decides: did the application know of a success when it sent again?
+
+`RULES` answer that for one content, in their order. `logical_records` then applies two rules about the whole topic.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from pykraft.chaos.writes import Attempt, PartitionWrites
+
+SINGLES_MIN: Final = 3
+TIMEOUT_S_MIN: Final = 0.2
+USUAL_WAITS: Final = 3
+"""An application's own timeout is at least this many of its usual waits for an acknowledgement."""
+QUEUE_GAP_S_MAX: Final = 0.1
+BACKOFF_S_MAX: Final = 1.0
+"""An application that has stopped waiting may send a record again this long after its acknowledgement."""
+
+
+class Send(NamedTuple):
+    """A record of an attempt. Its `turn` changes with each restart or rebalance, after which input comes again."""
+
+    writes: PartitionWrites
+    attempt: Attempt
+    position: int
+    turn: tuple[int, ...]
+
+    @property
+    def offset(self) -> int:
+        return -1 if self.attempt.base_offset < 0 else self.attempt.base_offset + self.position
+
+    @property
+    def content(self) -> int:
+        return self.attempt.records.contents[self.position]
+
+    @property
+    def made_s(self) -> float:
+        return self.attempt.made_s(self.position)
+
+    @property
+    def is_seen(self) -> bool:
+        return self.writes.is_seen(self.attempt, self.offset)
+
+
+class Habits(NamedTuple):
+    """What is known of a topic's writers: the shortest time after which they might stop waiting for a send, and
+    whether they were given input again."""
+
+    timeout_s: float
+    may_reprocess: bool
+
+    @classmethod
+    def of(cls, stored: Iterable[Attempt], *, may_reprocess: bool) -> Habits:
+        """Faults delay many attempts, so the usual wait is that of the quickest tenth."""
+        waits_s = sorted(attempt.ended_s - attempt.made_s(0) for attempt in stored) or [0.0]
+        return cls(max(TIMEOUT_S_MIN, USUAL_WAITS * waits_s[len(waits_s) // 10]), may_reprocess)
+
+    def was_delayed(self, send: Send) -> bool:
+        """Return whether a send gave its application a reason to retry."""
+        return send.attempt.error is not None or send.attempt.ended_s - send.made_s >= self.timeout_s
+
+
+def twice_in_one_batch(sends: Sequence[Send], habits: Habits) -> bool:
+    """Example: a loop sends "tick" twice within a millisecond. Clients batch them, and no retry is that quick."""
+    return len({(send.attempt, send.made_s) for send in sends}) < len(sends)
+
+
+def acknowledged_at_once_and_again(sends: Sequence[Send], habits: Habits) -> bool:
+    """Example: a heartbeat is acknowledged in 2 ms, and sent again. No client retries a quick success."""
+    return len(successes(sends)) > 1 and not habits.was_delayed(sends[0])
+
+
+def acknowledged_to_two_producers(sends: Sequence[Send], habits: Habits) -> bool:
+    """Example: two instances store the result of one input, since the partition's old owner finishes its batch.
+
+    Instances share a client id, so after input was given again, producer ids and connections count too.
+    """
+    attempts = [send.attempt for send in successes(sends)]
+    if len({attempt.client for attempt in attempts}) > 1:
+        return True
+    producers = {attempt.sequence.producer_id if attempt.is_idempotent else attempt.peer for attempt in attempts}
+    return habits.may_reprocess and len(producers) > 1
+
+
+def made_after_the_acknowledgement(sends: Sequence[Send], habits: Habits) -> bool:
+    """Example: a delayed heartbeat is acknowledged, and the next one is made five seconds later.
+
+    Two behaviours blur that moment. An application with a timeout of its own does not see a late acknowledgement, and
+    sends again after a backoff. And kafkajs and kafka-go stamp records as they send them, so that queued retries follow
+    the acknowledgement without a pause.
+    """
+    if not (succeeded := successes(sends)):
+        return False
+    may_lag = habits.was_delayed(sends[0]) and not habits.may_reprocess
+    known_s = succeeded[0].attempt.ended_s
+    if may_lag and known_s - sends[0].made_s >= habits.timeout_s:
+        known_s += BACKOFF_S_MAX
+    for send in sends:
+        if send.made_s > known_s and not send.attempt.was_abandoned:
+            return True
+        if may_lag:
+            known_s = max(known_s, send.attempt.ended_s + QUEUE_GAP_S_MAX)
+    return False
+
+
+RULES: Final[Sequence[Callable[[Sequence[Send], Habits], bool]]] = (
+    twice_in_one_batch,
+    acknowledged_at_once_and_again,
+    acknowledged_to_two_producers,
+    made_after_the_acknowledgement,
+)
+"""Each shows that the application meant a content several times. If none holds, the sends may be one logical record."""
+
+
+def _may_be_one(sends: Sequence[Send], habits: Habits) -> bool:
+    return not any(rule(sends, habits) for rule in RULES)
+
+
+def logical_records(
+    sends: Mapping[Hashable, list[Send]], stored: Counter[int], habits: Habits
+) -> tuple[set[Hashable], bool]:
+    """Return the contents that are one logical record each, and whether another repetition may be a retry too.
+
+    `sends` are those of the contents that failed or have several copies, and `stored` counts the copies of all.
+    """
+    single = {content for content, own in sends.items() if _may_be_one(own, habits)}
+    repeated = {content for content, own in sends.items() if len(successes(own)) > 1 and len(by_turn(own)) == 1}
+    if repeats_as_a_habit(stored, on_purpose=len(repeated - single), like_retries=len(repeated & single)):
+        single -= repeated
+    else:
+        single.update(content for content, own in sends.items() if retried_and_reprocessed(own, stored, habits))
+    return single, any(habits.was_delayed(sends[content][0]) for content in repeated - single)
+
+
+def repeats_as_a_habit(stored: Counter[int], *, on_purpose: int, like_retries: int) -> bool:
+    """Example: a sensor reports the same few values again and again, and a slow broker delays some of them.
+
+    Without a failure, a repetition stands out only in a topic whose contents otherwise occur once.
+    """
+    unique = sum(copies == 1 for copies in stored.values())
+    return unique < SINGLES_MIN or on_purpose > unique or on_purpose > like_retries
+
+
+def retried_and_reprocessed(sends: Sequence[Send], stored: Counter[int], habits: Habits) -> bool:
+    """Example: a retry stores a result twice, and a restart a third time, as with any at-least-once service."""
+    turns = by_turn(sends)
+    has_extra_copy = 1 < len(turns) < stored[sends[0].content]
+    return has_extra_copy and all(len(successes(turn)) <= 1 and _may_be_one(turn, habits) for turn in turns)
+
+
+def successes(sends: Iterable[Send]) -> list[Send]:
+    """Return the successful sends. An idempotent producer that missed an acknowledgement gets the same offset again."""
+    succeeded = (send for send in sends if send.attempt.error is None)
+    return [*{(send.writes, send.offset) if send.offset >= 0 else send: send for send in succeeded}.values()]
+
+
+def by_turn(sends: Iterable[Send]) -> list[list[Send]]:
+    """Return the sends in groups between which the application may have been given its input again."""
+    turns = defaultdict[tuple[int, ...], list[Send]](list)
+    for send in sends:
+        turns[send.turn].append(send)
+    return [*turns.values()]

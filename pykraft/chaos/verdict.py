@@ -1,0 +1,228 @@
+"""The verdict on a chaos run, as a pure function of its history."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from pykraft.chaos.causes import Cause
+from pykraft.chaos.checks import checks_of
+from pykraft.chaos.evidence import KINDS, Doubt, Evidence, Kind
+from pykraft.chaos.findings import findings_of
+from pykraft.chaos.harms import Harm
+from pykraft.chaos.history import History, ReadOutput
+from pykraft.chaos.report import ChaosReport, FaultRow, Figures
+from pykraft.chaos.traces import Tracer
+
+STEPS_NAMED_MAX: Final = 5
+OUTPUT_KINDS: Final[tuple[Kind, ...]] = ("missing", "repeated")
+_SURVIVED: Final = (
+    "SIGKILL did not reach the application's Kafka client, which went on sending requests, as it does behind"
+    " `docker run`: let the command end its predecessor, or restart only by SIGTERM"
+)
+
+
+def verdict(history: History) -> ChaosReport:
+    """Return the report of a run that has ended."""
+    report = report_so_far(history)
+    observed = [*_doubts_of_the_course(history), *_observed(history)]
+    doubts = [item for item in observed if isinstance(item, Doubt)]
+    # A process that outlives its kill runs beside its successor, for which the application need not be made.
+    is_valid = report.was_used and not history.has_survived_kill
+    evidence = [item for item in observed if isinstance(item, Evidence) and is_valid]
+    abandoned = sum(item.records for item in evidence if item.kind == "abandoned")
+    if abandoned and not history.is_strict:
+        evidence = [item for item in evidence if item.kind != "abandoned"]
+        reason = "the application may have handled their errors; in a strict run they are a finding"
+        doubts.insert(0, Doubt(("abandoned",), f"{abandoned:,} record(s) were never stored, but {reason}"))
+    found = findings_of(evidence, history.faults, history.begun_s)
+    findings = [finding for finding in found if finding.kind not in history.allowed]
+    allowed = [finding for finding in found if finding.kind in history.allowed]
+    figures = replace(report.figures, records_abandoned=abandoned)
+    if (output := history.output) is not None and output.failure is None:
+        figures = replace(figures, inputs_found=len(output.inputs_with(1)), inputs_repeated=len(output.inputs_with(2)))
+    return replace(
+        report,
+        findings=findings,
+        allowed=allowed,
+        figures=figures,
+        notes=[*report.notes, *_notes_on_clients(history, evidence), *_notes_on_idle_steps(report.faults)],
+        checks=checks_of(findings, allowed, doubts),
+        no_verdict=next((doubt.reason for doubt in doubts if doubt.voids_run and not findings), None),
+    )
+
+
+def report_so_far(history: History) -> ChaosReport:
+    """Return a report without a verdict."""
+    ledger = history.ledger
+    figures = Figures(
+        producers=sorted(ledger.producers.clients),
+        consumers=sorted(ledger.consumers.clients),
+        records_acknowledged=ledger.acknowledged.total(),
+        failed_batches=ledger.failed.total(),
+        records_delivered=ledger.consumers.records_sent,
+        records_redelivered=ledger.consumers.records_redelivered,
+        longest_pause_s=round(ledger.producers.longest_pause_s, 1),
+        longest_stall_s=round(ledger.consumers.longest_stall_s, 1),
+        inputs=None if history.input is None else len(history.input.acknowledged),
+    )
+    return ChaosReport(
+        findings=[],
+        allowed=[],
+        was_used=ledger.first_use_s is not None,
+        ended_early=not history.is_complete,
+        schedule=history.schedule,
+        seed=history.seed,
+        schedule_file=None,
+        began_ms=int(history.begun_s * 1000),
+        duration_s=round(history.ended_s - history.begun_s, 1),
+        faults=[fault_row(fault, history.begun_s, ledger.absences) for fault in history.faults],
+        figures=figures,
+        notes=list(history.notes),
+    )
+
+
+def fault_row(fault: Cause, begun_s: float, absences: Sequence[tuple[float, float]]) -> FaultRow:
+    """Return a fault with its times in seconds after `begun_s`. It does not count if the application was away."""
+    began_s = fault.began_ms / 1000
+    ended_s = math.inf if fault.ended_ms is None else fault.ended_ms / 1000
+    can_pass_unseen = fault.took_effect and not fault.harms & (Harm.ENDS_APPLICATION | Harm.DELETES_RECORDS)
+    was_missed = can_pass_unseen and any(left_s <= began_s and ended_s <= back_s for left_s, back_s in absences)
+    return FaultRow(
+        number=fault.number,
+        name=fault.name,
+        description=fault.description,
+        brokers=list(fault.brokers),
+        at_s=round(began_s - begun_s, 2),
+        until_s=None if fault.ended_ms is None else round(ended_s - begun_s, 2),
+        skipped=fault.skipped,
+        note="the application was not back from its restart" if was_missed else fault.note and str(fault.note),
+        took_effect=fault.took_effect and not was_missed,
+    )
+
+
+def _doubts_of_the_course(history: History) -> Iterator[Doubt]:
+    """Yield what the course of the run leaves unchecked, the gravest first."""
+    yield from (Doubt(KINDS, reason, voids_run=True) for reason in _reasons_against_any_verdict(history))
+    yield from history.ledger.unused()
+    if history.ledger.is_restarting:
+        yield Doubt(("stalled",), "the application did no work after its restart", voids_run=True)
+    if history.lacks_instance:
+        yield Doubt(("stalled",), "an instance did not join its group again", voids_run=True)
+    if history.catch_up is None:  # A job may be done early, but a service whose input goes on has given up.
+        reason = "the run ended before the application could catch up"
+        yield Doubt(("stalled", "left_open"), reason, voids_run=history.input is not None)
+
+
+def _reasons_against_any_verdict(history: History) -> Iterator[str]:
+    ledger = history.ledger
+    written = history.input
+    if ledger.first_use_s is None:
+        yield "the application never produced or consumed"
+    if history.has_survived_kill:
+        yield _SURVIVED
+    if written is not None and not written.acknowledged:
+        reason = written.failure or f"the application did not fetch from {written.topic} in time"
+        yield f"no input was written: {reason}"
+    elif written is not None and all(topic != written.topic for topic, _ in ledger.consumers.partitions):
+        yield f"the application never fetched its input from {written.topic}"
+    if not (ledger.acknowledged.total() or ledger.consumers.records_sent):
+        hint = "" if ledger.attempts or written else "; a consumer needs an input"
+        yield f"the application moved no record{hint}"
+    if history.scheduled is not None:
+        steps = [fault for fault in history.faults if fault.number in history.scheduled]
+        if not any(step.took_effect for step in steps):
+            yield "no step of the schedule took effect" if steps else "the run ended before any fault"
+    if history.unhealed is not None:
+        yield f"the cluster did not heal: {history.unhealed}"
+
+
+def _observed(history: History) -> Iterator[Evidence | Doubt]:
+    """Yield what the requests, the logs, the output and the application's exit show."""
+    ledger = history.ledger
+    on_the_wire = [*ledger.evidence(), *ledger.skipped()]
+    yield from on_the_wire
+    if history.output is None:
+        yield Doubt(OUTPUT_KINDS, "no output was given" if history.input else "no input and output were given")
+    else:
+        tracer = Tracer(ledger, history.output, [item for item in on_the_wire if isinstance(item, Evidence)])
+        yield from _of_the_output(history, history.output, tracer)
+    is_output_complete = history.output is not None and history.output.is_complete
+    if not is_output_complete:
+        yield from ledger.producers.possible_drops()
+    if history.catch_up is not None:
+        yield from history.catch_up.evidence(is_output_complete=is_output_complete)
+    if history.crash is not None:
+        exited_s = history.exited_s or history.ended_s
+        advice = "retry after errors that pass; the application's output has the error"
+        if not any(fault.took_effect and fault.began_ms / 1000 <= exited_s for fault in history.faults):
+            advice = "no fault had begun, so check its settings and its input; the application's output has the error"
+        yield Evidence("crashed", history.crash, advice, exited_s, exited_s)
+    elif history.exited_s is not None and not history.is_complete:
+        yield from (left._replace(harm=Harm.NONE) for left in ledger.left_open(math.inf))
+
+
+def _of_the_output(history: History, output: ReadOutput, tracer: Tracer) -> Iterator[Evidence | Doubt]:
+    if output.failure or not output.tally.copies:
+        reason = f"none of the {len(output.input.acknowledged):,} input tokens arrived in the output"
+        yield Doubt(OUTPUT_KINDS, output.failure or reason, voids_run=True)
+        return
+    if history.is_exactly_once:
+        yield from tracer.repeated(output.inputs_with(2))
+        if output.tally.may_hide_repeats:
+            reason = "a line or record of the output has several tokens, and one twice: give each result its own"
+            yield Doubt(("repeated",), reason, voids_run="repeated" not in history.allowed)
+    else:
+        yield Doubt(("repeated",), "exactly once was not required")
+    if output.topic in history.ledger.shrunk_topics:
+        reason = "records of the output topic were deleted or compacted"
+        yield Doubt(("repeated",) if output.is_complete else OUTPUT_KINDS, reason, voids_run=not output.is_complete)
+    elif not output.is_complete:
+        yield from _missing(history, output, tracer)
+
+
+def _missing(history: History, output: ReadOutput, tracer: Tracer) -> Iterator[Evidence | Doubt]:
+    """Before it has caught up, an application owes only the inputs whose offsets it has committed."""
+    if output.gone:
+        reason = f"{len(output.gone):,} input record(s) without an output are gone from the input topic too"
+        yield Doubt(("missing",), reason)
+    due = [record for record in output.absent if record.number not in output.gone]
+    if history.catch_up is None or not history.catch_up.has_caught_up or output.is_growing:
+        reason = "the application had not caught up with its input; if it is only slow, lower the input rate"
+        yield Doubt(("missing",), reason, voids_run=True)
+        committed = history.ledger.consumers.committed_offsets()
+        due = [record for record in due if record.offset < committed.get(record.key, 0)]
+    yield from tracer.missing(due)
+
+
+def _notes_on_clients(history: History, evidence: Sequence[Evidence]) -> Iterator[str]:
+    ledger = history.ledger
+    if not history.is_complete:
+        reported = {item.client for item in evidence if item.kind == "left_open"}
+        for client in sorted({left.client or "" for left in ledger.left_open(math.inf) if left.client not in reported}):
+            yield f"Producer {client!r} was in a transaction when the application ended."
+    for client, records in sorted(ledger.sent_aborted().items()):
+        yield (
+            f"Consumer {client!r} was sent {records:,} record(s) of aborted transactions: to skip them, use"
+            " isolation.level=read_committed."
+        )
+    for client, closed in sorted(history.expired_sessions.items()):
+        how = "did not authenticate again before its SASL session expired"
+        if client in ledger.reauthenticated:
+            how = "authenticates again, but was at times too late for these short SASL sessions"
+        yield f"Client {client!r} {how} (KIP-368), and brokers closed {closed:,} of its connections."
+    for grace_s in {handover.killed_after_s for handover in ledger.handovers} - {None}:
+        yield f"The application had not ended {grace_s:g} s after SIGTERM, and was killed: see --grace-period."
+
+
+def _notes_on_idle_steps(faults: Sequence[FaultRow]) -> Iterator[str]:
+    idle = [fault for fault in faults if not fault.took_effect]
+    for fault in idle[:STEPS_NAMED_MAX]:
+        reason = fault.skipped or fault.note or ""
+        full_stop = "" if reason.endswith(("?", ".")) else "."
+        yield f"No effect at {fault.at_s:.1f} s: {fault.description}: {reason}{full_stop}"
+    if more := idle[STEPS_NAMED_MAX:]:
+        yield f"{len(more):,} more step(s) had no effect."

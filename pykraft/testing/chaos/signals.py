@@ -1,0 +1,105 @@
+"""Sends an instance of a chaos run's application its signal, at the moment that a `Trap` chooses."""
+
+from __future__ import annotations
+
+import signal
+import threading
+from collections.abc import Callable
+from typing import Final
+
+from pykraft.chaos.recorder import Recorder
+from pykraft.chaos.signal_trap import AIM_S, Behaviour, Moment, Trap
+from pykraft.common.polling import poll
+from pykraft.faults.kinds import ON
+from pykraft.faults.topics import concerns
+from pykraft.journal.request import Request
+from pykraft.testing.chaos.injector import FaultInjector
+from pykraft.testing.chaos.options import ChaosOptions
+from pykraft.testing.cluster_brokers import ClusterBrokers
+
+IN_FAULT_S: Final = 0.3
+"""How long a SIGTERM during a fault waits for work, which that fault may hold up."""
+POLL_INTERVAL_S: Final = 0.05
+
+
+class Signaller:
+    """Watches the application's work. All methods but `wait_fired` run in the brokers' thread."""
+
+    def __init__(
+        self, injector: FaultInjector, brokers: ClusterBrokers, recorder: Recorder, options: ChaosOptions, turn: int
+    ) -> None:
+        self._injector = injector
+        self._brokers = brokers
+        self._recorder = recorder
+        self._options = options
+        self._behaviour = Behaviour(is_alone=options.instances == 1, is_exactly_once=options.exactly_once, turn=turn)
+        self._result_topics: set[str] = set()
+        self._committed_s: float | None = None
+        self._trap: Trap | None = None
+        self._is_idle = False
+        recorder.on_work = self._on_work
+
+    def wait_fired(
+        self, number: signal.Signals, fire: Callable[[], None], interrupted: threading.Event
+    ) -> Moment | None:
+        """Call `fire` in the brokers' thread, and return the moment; None if the application does no work."""
+        if self._is_idle:
+            return None
+        is_kill = number is signal.SIGKILL
+        is_in_fault = number is signal.SIGTERM and any(fault.ended_ms is None for fault in self._injector.faults)
+        in_fault_s = self._recorder.now_s() + IN_FAULT_S if is_in_fault else None
+        trap = self._trap = Trap(self._behaviour, fire, is_kill=is_kill, in_fault_s=in_fault_s)
+        rules = [
+            ON.add(self._injector.effects.rules, api, drop=True, times=None, optional=True, when=when)
+            for api, when in (("Produce", self._on_writing), ("OffsetCommit", self._on_committing))
+        ]
+
+        def is_over() -> bool:
+            self._brokers.call(trap.on_time, self._recorder.now_s())
+            return interrupted.is_set() or trap.fired_at is not None
+
+        poll(is_over, self._options.catch_up_s + 3 * AIM_S, interval_s=POLL_INTERVAL_S)
+        self._brokers.call(setattr, self, "_trap", None)
+        for rule in rules:
+            rule.remove()
+        self._is_idle = trap.fired_at is None
+        if is_kill:
+            self._behaviour.kills += 1
+        return trap.fired_at
+
+    def _on_work(self, moment: Moment, topic: str) -> None:
+        behaviour = self._behaviour
+        ledger = self._recorder.ledger
+        if moment is Moment.WRITTEN:
+            if not self._holds_results(topic):
+                return
+            self._result_topics.add(topic)
+            behaviour.writes_output = self._options.has_output
+            behaviour.writes_first |= self._committed_s is None and ledger.consumers.records_sent > 0
+        elif moment is Moment.COMMITTED:
+            now_s = self._recorder.now_s()
+            if self._committed_s is not None and now_s - self._committed_s > POLL_INTERVAL_S:  # Else it is one commit.
+                behaviour.commit_interval_s = now_s - self._committed_s
+            self._committed_s = now_s
+        behaviour.consumes = bool(ledger.consumers.partitions)
+        behaviour.has_transactions = ledger.transactions.were_used
+        self._is_idle = False
+        self._on_moment(moment)
+
+    def _holds_results(self, topic: str) -> bool:
+        """Return whether a topic is the output, or one on the way there, such as a repartition topic of Streams."""
+        if not self._options.has_output or topic == self._options.output_topic:
+            return True
+        return any(name == topic for name, _ in self._recorder.ledger.consumers.partitions)
+
+    def _on_writing(self, request: Request) -> bool:
+        """A producer with acks=0 would not wait for a write that is held."""
+        can_be_held = request.message.acks != 0
+        is_result = can_be_held and any(concerns(request, topic, None) for topic in self._result_topics)
+        return is_result and self._on_moment(Moment.WRITING)
+
+    def _on_committing(self, request: Request) -> bool:
+        return self._recorder.ledger.consumers.records_sent > 0 and self._on_moment(Moment.COMMITTING)
+
+    def _on_moment(self, moment: Moment) -> bool:
+        return self._trap is not None and self._trap.on_moment(moment, self._recorder.now_s())

@@ -1,0 +1,40 @@
+"""Looks at a broker for the sign that a fault there has something to act on. Runs in the brokers' thread."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from pykraft.broker.broker import SimulatedBroker, clients_of, server_of
+from pykraft.chaos.harms import NoEffect
+from pykraft.testing.cluster_brokers import ClusterBrokers
+
+
+def _is_in_use(broker: SimulatedBroker, brokers: ClusterBrokers) -> bool:
+    clients = clients_of(broker)
+    return bool(clients.replicas.partitions or clients.listener.network.connections)
+
+
+def _follows(broker: SimulatedBroker, brokers: ClusterBrokers) -> bool:
+    return not all(replica.is_leader for replica in clients_of(broker).replicas.partitions.values())
+
+
+def _shares_a_partition(broker: SimulatedBroker, brokers: ClusterBrokers) -> bool:
+    return any(len(replica.state.replicas) > 1 for replica in clients_of(broker).replicas.partitions.values())
+
+
+def _lacks_metadata(broker: SimulatedBroker, brokers: ClusterBrokers) -> bool:
+    """Without another broker that has more, the controller may still have."""
+    offset = server_of(broker).state.metadata_log.image.offset
+    return offset < brokers.image().offset or all(other.is_metadata_stale or not other.running for other in brokers)
+
+
+SIGNS: Final[Mapping[NoEffect, Callable[[SimulatedBroker, ClusterBrokers], bool]]] = {
+    NoEffect.NOT_IN_USE: _is_in_use,
+    NoEffect.NO_FOLLOWER: _follows,
+    NoEffect.NO_REPLICATION: _shares_a_partition,
+    NoEffect.NO_METADATA_CHANGE: _lacks_metadata,
+    NoEffect.NO_CONSUMER: lambda broker, _: clients_of(broker).listener.faults.has_held_fetch,
+    NoEffect.NO_METADATA_REQUEST: lambda broker, _: clients_of(broker).listener.faults.has_sent_empty_metadata,
+}
+"""For each `without_effect` of a fault's class, the sign at a running broker that disproves it."""
