@@ -1,0 +1,152 @@
+"""The verdict on constructed histories of a service: the trace of each absent input, its cause and its remedy."""
+
+import pickle
+from collections import Counter
+
+import pytest
+
+from pykraft.broker.storage.record_batch import encode_batch
+from pykraft.chaos import faults as f
+from pykraft.chaos import remedies
+from pykraft.chaos.consumers import Bounds, Fetched
+from pykraft.chaos.findings import merged
+from pykraft.chaos.history import History, ReadOutput, WrittenInput
+from pykraft.chaos.ledger import Handover, Occasion
+from pykraft.chaos.tokens import Input, Tally, Tokens
+from pykraft.chaos.verdict import verdict
+from pykraft.image.model import TopicPartition
+from pykraft.log.batch import read_header
+from tests.chaos.test_verdicts import ID, SILENCE, Wire, injected
+
+TOKENS = Tokens(20_000_000)
+ORDERS = TopicPartition(b"o" * 16, 0)
+COUNT = 20
+BOUNDS = Bounds(ORDERS.topic_id, 0, COUNT, COUNT)
+RESTART = f.RestartApplication()
+
+
+class Service(Wire):
+    """Turns `COUNT` orders into records of `t`, and has committed them all by the end."""
+
+    def __init__(self, monkeypatch):
+        self.written = WrittenInput("orders", TOKENS, [Input(n, ORDERS, n, 1000.0) for n in range(COUNT)])
+        super().__init__(monkeypatch, self.written)
+        self.faults = []
+
+    def write(self, *numbers, **options):
+        for number in numbers:
+            self.send(TOKENS.text(number), **options)
+
+    def meet(self, fault):
+        self.faults.append(injected(fault, began_s=self.now_s))
+
+    def hand_over(self, occasion, *, committed, fetched, killed_after_s=None):
+        offsets = ({ORDERS: offset} for offset in (committed, committed, fetched))
+        self.ledger.handovers.append(Handover(occasion, self.now_s + 0.001, *offsets, killed_after_s))
+
+    def report(self, fetched=COUNT, **options):
+        sent = read_header(encode_batch([(None, b"")] * fetched, 0))
+        self.ledger.consumers.on_join("c", "g", ["orders"], 1, self.now_s)
+        self.ledger.consumers.on_fetch(("orders", 0), BOUNDS, Fetched("c", 1, self.now_s, 0, [sent]))
+        self.ledger.consumers.on_commit(("orders", 0), BOUNDS, "c", "g", COUNT, self.now_s)
+        self.recorder.close({"t": ID, "orders": ORDERS.topic_id})
+        copies = Counter(TOKENS.numbers_in(b" ".join(batch for log in self.leaders for batch in log)))
+        output = ReadOutput(self.written, "t", Tally(copies, may_hide_repeats=False))
+        times = {"begun_s": 1000.0, "ended_s": self.now_s}
+        history = History(
+            ledger=self.ledger, schedule="s", input=self.written, output=output, faults=self.faults, **times, **options
+        )
+        report = verdict(history)
+        assert verdict(pickle.loads(pickle.dumps(history))) == report
+        return report
+
+
+@pytest.fixture
+def s(monkeypatch):
+    return Service(monkeypatch)
+
+
+def all_but(*numbers):
+    return [number for number in range(COUNT) if number not in numbers]
+
+
+def test_a_result_that_was_written_and_lost_is_one_flaw_of_two_kinds(s):
+    s.write(*all_but(7))
+    s.meet(f.Isolate(broker=1))
+    s.write(7, acks=1, stores=False)
+    s.meet(RESTART)
+    s.hand_over(Occasion.RESTART, committed=8, fetched=9)
+    lost, missing = s.report().findings
+    assert (lost.kind, missing.kind, missing.tokens) == ("lost", "missing", [TOKENS.text(7)])
+    assert (missing.advice, missing.fault) == (remedies.ACKS_ALL, lost.fault)
+    assert len(merged([lost, missing])) == 1
+    assert s.report(allowed={"lost"}).findings == [missing]
+
+
+def test_a_result_whose_write_failed_needs_retries(s):
+    s.write(0, error="NOT_LEADER_OR_FOLLOWER")
+    s.write(*all_but(0))
+    assert [(found.kind, found.advice) for found in s.report().findings] == [("missing", remedies.RETRY)]
+
+
+@pytest.mark.parametrize(
+    ("fault", "occasion", "killed_after_s", "remedy"),
+    [
+        (RESTART, Occasion.RESTART, None, remedies.COMMIT_LAST),
+        (RESTART, Occasion.RESTART, 10, remedies.END_IN_TIME),
+        (f.Rebalance(), Occasion.REBALANCE, None, remedies.FINISH_ON_REVOKE),
+    ],
+)
+def test_a_handover_explains_only_the_records_that_were_in_hand(s, fault, occasion, killed_after_s, remedy):
+    s.write(*all_but(2, 8, 9, 15))
+    s.meet(fault)
+    s.hand_over(occasion, committed=10, fetched=12, killed_after_s=killed_after_s)
+    found = {finding.advice: (finding.offsets, bool(finding.fault)) for finding in s.report().findings}
+    assert found == {remedy: ([(8, 9)], True), remedies.SEARCH_LOG: ([(2, 2), (15, 15)], False)}
+
+
+def test_a_restart_is_not_blamed_for_a_gap_like_all_others(s):
+    s.write(*all_but(2, 9, 15))
+    s.meet(RESTART)
+    s.hand_over(Occasion.RESTART, committed=10, fetched=12)
+    assert [(found.records, found.fault) for found in s.report().findings] == [(3, None)]
+
+
+def test_records_behind_a_start_at_the_end_need_another_reset_policy(s):
+    s.write(*all_but(3, 4, 5))
+    s.ledger.consumers.on_start_at_end(("orders", 0), BOUNDS, "c", "g", 6, s.now_s)
+    assert {found.advice for found in s.report().findings} == {remedies.EARLIEST}
+
+
+def test_a_record_that_was_never_fetched_gets_no_guess(s):
+    s.write(*all_but(19))
+    s.meet(RESTART)
+    [found] = s.report(fetched=19).findings
+    assert ("never fetched" in found.message, found.fault, found.advice) == (True, None, None)
+
+
+def test_a_restart_explains_only_the_repeats_that_were_not_committed(s):
+    s.write(*range(COUNT), 2, 11)
+    s.meet(RESTART)
+    s.hand_over(Occasion.RESTART, committed=10, fetched=12)
+    assert [found.offsets for found in s.report(is_exactly_once=True).findings if found.fault] == [[(11, 11)]]
+
+
+def test_the_copy_of_a_restart_is_no_retry_in_another_partition(s):
+    s.write(*all_but(7))
+    s.write(7, error=SILENCE, stores=True)
+    s.write(7)
+    s.recorder.on_restart()
+    s.port += 1
+    s.write(7, to=1)
+    assert [(found.records, found.advice) for found in s.report().findings] == [(1, remedies.IDEMPOTENCE)]
+
+
+def test_a_fault_that_passed_while_the_application_was_away_does_not_count(s):
+    s.write(*range(COUNT))
+    s.meet(f.Isolate(broker=1))
+    s.now_s += 1
+    s.recorder.on_restart()
+    s.now_s += 1
+    s.meet(f.Isolate(broker=2))
+    assert [row.took_effect for row in s.report().faults] == [True, False]
