@@ -1,4 +1,4 @@
-"""Kafka Streams and Kafka Connect in their exactly-once modes."""
+"""Kafka Streams, Spring Kafka and Kafka Connect in their exactly-once modes."""
 
 import json
 from contextlib import closing
@@ -12,7 +12,7 @@ from pykraft.lab.ports import free_port
 from pykraft.lab.process import Process
 from pykraft.testing import cluster
 from tests.chaos.counting import PATIENCE_S, Committed, counts_after, streams_command
-from tests.chaos.runs import verdict_of
+from tests.chaos.runs import HERE, verdict_of
 
 pytestmark = [pytest.mark.nightly, pytest.mark.oracle, pytest.mark.timeout(900)]
 
@@ -23,10 +23,19 @@ def test_streams_counts_exactly_while_brokers_and_coordinators_are_killed(tmp_pa
     assert {"kill", "kill_in_commit"} <= {each.name for each in report.faults}
 
 
-def test_streams_has_no_finding_with_three_restarts(tmp_path):
+def spring_command(directory, servers):
+    version = jars.DEFAULT_VERSION
+    spring = jars.ensure_more(version, "spring", [("org.springframework.kafka", "spring-kafka", "3.3.10")])
+    libraries = f"{jars.ensure(version)}:{spring}"
+    class_path = f"{libraries}:{jars.compile_sources(version, HERE / 'spring', libraries)}"
+    return jvm_command(version, directory, "Copier", [servers], class_path=class_path, heap_mb=96, log_level="WARN")
+
+
+@pytest.mark.parametrize("command", [streams_command, spring_command])
+def test_two_instances_have_no_finding_with_three_restarts(tmp_path, command):
     service = ("--topic", "counts:3", "--input", "orders", "--output-topic", "counts", "--exactly-once", "--strict")
-    options = ("--seed", 1, "--restarts", 3, "--start-timeout", PATIENCE_S)
-    [run] = verdict_of(tmp_path, streams_command(tmp_path, "{bootstrap_servers}"), *service, *options)["runs"]
+    options = ("--seed", 1, "--instances", 2, "--restarts", 3, "--start-timeout", PATIENCE_S, "--html", "run.html")
+    [run] = verdict_of(tmp_path, command(tmp_path, "{bootstrap_servers}"), *service, *options)["runs"]
     assert run["findings"] == []
     assert [each["took_effect"] for each in run["faults"] if each["name"] == "restart_application"] == [True] * 3
     assert {"missing", "repeated", "stalled"} <= {each["kind"] for each in run["checks"] if each["result"] == "passed"}

@@ -19,7 +19,7 @@ public class Counter {
         Properties settings = new Properties();
         settings.put("bootstrap.servers", arguments[0]);
         settings.put("processing.guarantee", "exactly_once_v2");
-        settings.put("state.dir", arguments[1]);
+        settings.put("state.dir", arguments[1] + System.getenv().getOrDefault("PYKRAFT_INSTANCE", ""));
         settings.put("application.id", "counter");
         settings.put("default.key.serde", Serdes.StringSerde.class);
         settings.put("default.value.serde", Serdes.StringSerde.class);

@@ -1,0 +1,157 @@
+"""What a deployment does to a service: rebalances, rolling restarts and pauses. And the input that a service needs."""
+
+import json
+import subprocess
+import sys
+from uuid import UUID
+
+import pytest
+from confluent_kafka import Consumer
+
+from pykraft.chaos import faults as f
+from pykraft.chaos import remedies
+from pykraft.chaos.schedule import Schedule, Step
+from pykraft.testing import FaultError, cluster
+from pykraft.testing.records import partition_of
+from tests.chaos.accounts.generated import HERE, Case, run
+from tests.chaos.test_faults import PATIENT
+from tests.chaos.wire import until
+
+pytestmark = [pytest.mark.integration, pytest.mark.expiry]
+CLASSIC = {"heartbeat.interval.ms": 200}
+PROTOCOLS = {
+    "eager": CLASSIC,
+    "cooperative": CLASSIC | {"partition.assignment.strategy": "cooperative-sticky"},
+    "kip-848": {"group.protocol": "consumer"},
+}
+DETACHED = """
+import subprocess, sys
+subprocess.run(sys.argv[1:], start_new_session=True, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+"""
+UNTIL_TOLD = """
+import os, time, confluent_kafka
+producer = confluent_kafka.Producer({"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"]})
+while os.path.exists("running"):
+    producer.produce("orders", os.urandom(8))
+    time.sleep(0.05)
+os._exit(0)
+"""
+
+
+@pytest.fixture(scope="module")
+def shared():
+    with cluster(release="4.1", **PATIENT) as c:
+        yield c
+
+
+@pytest.fixture
+def c(shared):
+    shared.create_topic("orders", 4, 3)
+    yield shared
+    shared.reset(data=True)
+
+
+def consumer_of(c, **settings):
+    own = {"group.id": "billing", "auto.offset.reset": "earliest", "auto.commit.interval.ms": 200, "log_level": 0}
+    return Consumer(c.client_settings("librdkafka") | own | settings)
+
+
+def service(directory, flaw, duration_s, *steps, instances=1, restarts=0, settings=PATIENT):
+    case = Case(0, "confluent", "transform", flaw, "none", instances)
+    options = {"seed": None, "schedule": Schedule("own", "", duration_s, steps), "duration_s": None}
+    outcome = run(case, directory / "run", [case.library], settings, restarts=restarts, **options)
+    assert (outcome.mistakes, outcome.report.no_verdict) == ([], None), str(outcome.report)
+    return outcome.report
+
+
+def chaos(directory, *words):
+    command = [sys.executable, "-m", "pykraft", "chaos", "--json", "--topic", "orders:3", *map(str, words)]
+    done = subprocess.run(command, cwd=directory, stdout=subprocess.PIPE, text=True)
+    return done.returncode, json.loads(done.stdout)["runs"][0]
+
+
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+def test_a_living_member_gives_up_partitions_and_gets_them_back(c, protocol):
+    def has(count):
+        consumer.poll(0.05)
+        return len(consumer.assignment()) == count
+
+    lost = []
+    with consumer_of(c, **PROTOCOLS[protocol]) as consumer:
+        consumer.subscribe(["orders"], on_lost=lambda _, partitions: lost.append(partitions))
+        until(lambda: has(4))
+        member = consumer.memberid()
+        with c.inject("rebalance"):
+            until(lambda: has(2))
+        until(lambda: has(4))
+        assert (consumer.memberid(), lost) == (member, [])
+
+
+def test_the_input_has_a_key_headers_and_a_binary_value(c, tmp_path):
+    (tmp_path / "order.avro").write_bytes(b"\0\0\0\0\1\x1e{id}")
+    shape = {"input_key": "{uuid}", "input_headers": {"type": "order"}, "input_file": tmp_path / "order.avro"}
+    stored = []
+    with consumer_of(c) as consumer:
+        consumer.subscribe(["orders"])
+        with c.chaos(
+            schedule=Schedule("calm", "", 1.0, ()), input="orders", input_rate=4, output=stored.copy, **shape
+        ) as run:
+            while run.is_running:
+                for order in consumer.consume(10, 0.05):
+                    assert (order.value()[:6], len(order.value())) == (b"\0\0\0\0\1\x1e", 21)
+                    assert (order.headers(), order.partition()) == ([("type", b"order")], partition_of(order.key(), 4))
+                    stored.append(UUID(order.key().decode()).hex)
+    assert 0 < run.report.figures.inputs_found == run.report.figures.inputs <= 4 * run.report.duration_s + 1
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"input_rate": 0}, "records a second"),
+        ({"input_rate": float("nan")}, "records a second"),
+        ({"input_file": "absent.avro"}, "absent.avro"),
+        ({"input_file": "order.avro", "input_value": "{id}"}, "either"),
+        ({"input_value": "x", "input_key": "y", "output": list}, "for the token"),
+        ({"input": None, "input_key": "{id}"}, "needs an input topic"),
+    ],
+)
+def test_an_input_that_cannot_be_written_is_refused(shared, options, message):
+    with pytest.raises(FaultError, match=message), shared.chaos(**{"input": "orders", **options}):
+        pass
+
+
+def test_a_kill_that_the_client_survives_gives_no_verdict(tmp_path):
+    (tmp_path / "kill.toml").write_text(Schedule("", "", 2.0, (Step(1, f.RestartApplication()),)).to_toml())
+    (tmp_path / "running").touch()
+    try:
+        command = [sys.executable, "-c", DETACHED, sys.executable, "-c", UNTIL_TOLD]
+        code, report = chaos(tmp_path, "--schedule", "kill.toml", "--", *command)
+    finally:
+        (tmp_path / "running").unlink()
+    assert code == 2
+    assert "SIGKILL did not reach" in report["no_verdict"]
+
+
+def test_instances_restart_in_turn_and_one_is_paused_beyond_its_session(tmp_path):
+    report = service(tmp_path, "none", 3, Step(0, f.PauseApplication()), instances=2, restarts=2)
+    assert report.findings == []
+    assert [(row.description[:10], row.took_effect) for row in report.faults] == [
+        (f"instance {number}", True) for number in (2, 1, 2)
+    ]
+    account = (tmp_path / "run/account.log").read_text()
+    assert [account.count(f"started {number}") for number in (1, 2)] == [2, 2]
+
+
+@pytest.mark.nightly
+def test_a_fault_after_a_kill_meets_the_working_service(tmp_path):
+    isolation = Step(5, f.Isolate(broker="leader", topic="invoices", for_s=6))
+    report = service(tmp_path, "acks-1", 11, isolation, restarts=2, settings={})
+    assert ("lost", remedies.ACKS_ALL) in {(finding.kind, finding.advice) for finding in report.findings}
+
+
+@pytest.mark.nightly
+def test_the_shipped_schedule_finds_records_that_are_dropped_at_a_revocation(tmp_path):
+    options = ("--topic", "invoices:3", "--input", "orders", "--output-topic", "invoices", "--schedule", "rebalances")
+    command = [sys.executable, HERE / "application.py", "transform", "drops-on-revoke", "none", "confluent"]
+    code, report = chaos(tmp_path, *options, "--", *command)
+    assert (code, {finding["advice"] for finding in report["findings"]}) == (1, {remedies.FINISH_ON_REVOKE})
