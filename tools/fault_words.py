@@ -56,15 +56,21 @@ def render_routes(page: str) -> str:
 
 def render_more_routes(routes: Iterable[Route], page: str) -> str:
     """Return the page with the current routes that a command has besides those of a controller."""
-    own = (each for each in routes if not each.path.startswith("/inject/"))  # chaos.md has those.
+    own = (each for each in routes if not each.path.startswith("/inject/"))  # faults.md has those.
     return page_parts.put(page, "requests", table("route | arguments | effect", map(_route, own)))
 
 
 def render_chaos(page: str) -> str:
-    """Return the page with the current schedules and faults by name. Its text explains the shared options."""
+    """Return the page with the current schedules."""
     schedules = ((f"`{name}`", load_schedule(name).description) for name in shipped_names())
-    page = page_parts.put(page, "schedules", table("name | what happens", schedules))
-    return page_parts.put(page, "faults", table("fault | options | effect", map(_fault, faults.FAULTS.values())))
+    return page_parts.put(page, "schedules", table("name | what happens", schedules))
+
+
+def render_faults(page: str) -> str:
+    """Return the page with the current options of rules, and the faults by name without their shared options."""
+    return page_parts.put(
+        render_options(page), "faults", table("fault | options | effect", map(_fault, faults.FAULTS.values()))
+    )
 
 
 def _fault(kind: type[faults.Fault]) -> tuple[str, str, str]:
@@ -84,7 +90,7 @@ def _route(route: Route) -> tuple[str, str, str]:
 
 if __name__ == "__main__":
     pages: dict[Path, Callable[[str], str]] = {
-        DOCS / "faults.md": render_options,
+        DOCS / "faults.md": render_faults,
         DOCS / "control-api.md": render_routes,
         DOCS / "chaos.md": render_chaos,
         DOCS / "cluster.md": partial(render_more_routes, [*RECORDS, *BROKERS]),
