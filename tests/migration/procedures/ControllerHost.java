@@ -3,6 +3,7 @@ import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.util.Map;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import kafka.controller.ControllerBrokerStateInfo;
 import kafka.migration.MigrationPropagator;
@@ -28,7 +29,8 @@ public class ControllerHost {
 
     public static void main(String[] arguments) throws Exception {
         Exit.Procedure exit = (code, message) -> {
-            OWNER.get().hasExited = true;
+            OWNER.get().exited.complete("exited");
+            OWNER.get().killed.join(); // A thread that has ended its process does nothing more.
             throw new IllegalStateException("the controller exits");
         };
         Exit.setExitProcedure(exit);
@@ -72,7 +74,8 @@ public class ControllerHost {
         final KafkaRaftServer server;
         final ControllerServer controller;
         final Thread startup = new Thread(this::start);
-        volatile boolean hasExited;
+        final CompletableFuture<String> exited = new CompletableFuture<>();
+        final CompletableFuture<Void> killed = new CompletableFuture<>();
 
         Node(String file) throws Exception {
             server = new KafkaRaftServer(KafkaConfig.fromProps(Utils.loadProps(file), false), Time.SYSTEM);
@@ -85,7 +88,7 @@ public class ControllerHost {
             try {
                 server.startup();
             } catch (Throwable error) {
-                hasExited = true;
+                exited.complete("exited");
             }
         }
 
@@ -95,6 +98,10 @@ public class ControllerHost {
             if (raft != null) {
                 raft.client().shutdown(0).exceptionally(timeout -> null).get();
             }
+            if (controller.controller() != null) {
+                controller.controller().beginShutdown();
+            }
+            killed.complete(null);
             startup.join(2_000);
             startup.interrupt();
             startup.join();
@@ -103,7 +110,7 @@ public class ControllerHost {
 
         /** Makes the migration driver poll without its backoff. Returns its state once it has handled the offset. */
         String poll(long offset) throws Exception {
-            if (hasExited) {
+            if (exited.isDone()) {
                 return "exited";
             }
             if (startup.isAlive()) {
@@ -118,8 +125,8 @@ public class ControllerHost {
             var wakeup = KRaftMigrationDriver.class.getDeclaredMethod("wakeup");
             wakeup.setAccessible(true);
             wakeup.invoke(driver);
-            driver.migrationState().get(); // The poll has queued its work.
-            String state = driver.migrationState().get().name();
+            CompletableFuture.anyOf(exited, driver.migrationState()).get(); // The poll has queued its work.
+            String state = CompletableFuture.anyOf(exited, driver.migrationState()).get().toString();
             return (isBehind && !state.equals("UNINITIALIZED")) || isSending(support) ? "busy" : state;
         }
 

@@ -19,8 +19,8 @@ from pykraft.testing import ControllerError
 from pykraft.testing.controller_handle import Controller, thread_of
 from pykraft.testing.start import node_of
 from pykraft.zookeeper.fake.small_cluster import CLUSTER_ID
-from tests.migration.stories.controllers import TIMEOUT_S
 
+TIMEOUT_S = 60
 BUSY = "busy"
 EXITED = "exited"
 NO_DRIVER = "no driver"
