@@ -168,6 +168,12 @@ class Difference(Enum):
         _STALLED,
         is_guard=True,
     )
+    UNREADABLE_ZNODE = Entry(
+        "A new controller fails on a quota, a credential, a secret or an ACL in ZooKeeper that it cannot decode.",
+        "The znode is written from the log.",
+        _STALLED,
+        is_guard=True,
+    )
     FAILED_COPY = Entry(
         "It meets a znode that cannot be copied, such as a secret that it cannot decrypt, only after the claim.",
         "The migration waits before the claim, and names the znode.",
@@ -211,9 +217,10 @@ class Difference(Enum):
         is_guard=True,
     )
     PRE_MIGRATION = Entry(
-        "Before the copy it fences no broker whose session has expired. Restarted then without the migration settings,"
-        " it still rejects changes.",
-        "Such a broker is fenced, and a controller without the migration settings accepts changes.",
+        "Before the copy it fences no broker whose session has expired, and DeleteTopics finds no topic. Restarted"
+        " then without the migration settings, it still rejects changes.",
+        "Such a broker is fenced, DeleteTopics gets NOT_CONTROLLER, and a controller without the migration settings"
+        " accepts changes.",
     )
     DELETED_MIGRATION = Entry(
         "A new leader whose log has the copy becomes INACTIVE if `/migration` was deleted. If it has read an offset"

@@ -13,6 +13,7 @@ from pykraft.lab.jars import DEFAULT_VERSION
 from pykraft.migration.avoided_problems import wrongly_replayed
 from pykraft.migration.differences import Difference, Differences, ReproducedError
 from pykraft.migration.states import EMPTY, MigrationDriverState
+from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.protocol.records.remove_user_scram_credential_record import RemoveUserScramCredentialRecord
@@ -24,7 +25,7 @@ from pykraft.zookeeper.errors import ConnectionLossError
 from pykraft.zookeeper.fake.small_cluster import small_zookeeper
 from tests.migration.driver_harness import DriverHarness
 from tests.migration.migrating_controller import migrating_controller
-from tests.migration.procedures.mistakes import MIGRATE, MISTAKES, START, WORKS, Mistake, ending
+from tests.migration.procedures.mistakes import MIGRATE, MISTAKES, START, ending, short_story
 from tests.migration.procedures.recording import under_pykraft
 from tests.migration.zk_sides import TOPIC, config, scram, topic, topic_id
 
@@ -48,9 +49,23 @@ def test_the_default_keeps_the_guard_and_reports_it_once(name):
 @pytest.mark.parametrize("like_kafka", [False, True])
 @pytest.mark.parametrize("deletion", [["delete-user", "app2"], ["delete-topic", "orders"]], ids=["user", "topic"])
 def test_only_a_restart_after_a_deletion_is_reported_as_a_replayed_log(deletion, like_kafka):
-    story = Mistake([*MIGRATE, START, deletion, START], WORKS, WORKS).story
+    story = short_story([*MIGRATE, START, deletion, START])
     _, told = under_pykraft(story, DEFAULT_VERSION, like_kafka=like_kafka)
     assert told.count("replayed-log") == 1
+
+
+@pytest.mark.parametrize(
+    ("has_migration", "change", "kafkas", "own"),
+    [
+        (True, "delete-topic", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.NOT_CONTROLLER),
+        (False, "create-topic", ErrorCode.NOT_CONTROLLER, ErrorCode.INVALID_REPLICA_ASSIGNMENT),
+    ],
+)
+def test_a_change_before_the_copy(has_migration, change, kafkas, own):
+    story = short_story([*MIGRATE, ["erase-disks"], START, ["start-controllers", has_migration], [change, "orders"]])
+    for like_kafka, error in (True, kafkas), (False, own):
+        outcome, _ = under_pykraft(story, DEFAULT_VERSION, like_kafka=like_kafka)
+        assert outcome["result"] == [error]
 
 
 @pytest.fixture

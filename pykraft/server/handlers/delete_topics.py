@@ -11,8 +11,12 @@ from __future__ import annotations
 
 from typing import Final
 
+from pykraft.controller.errors import ApiError
+from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.controller.topics import delete_topics
+from pykraft.image.model import ZkMigrationState
 from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData
 from pykraft.protocol.messages.delete_topics_response import DeletableTopicResult, DeleteTopicsResponseData
 from pykraft.server.registry import handles
@@ -35,8 +39,17 @@ def _place_error(
 @handles(ApiKey.DELETE_TOPICS, place_error=_place_error, forwardable=True)
 async def handle(context: RequestContext, request: DeleteTopicsRequestData) -> DeleteTopicsResponseData:
     quota = context.mutation_quota(STRICT_SINCE)
+    # Difference.PRE_MIGRATION: Kafka looks the topics up first, and finds none until the copy has begun.
+    like_kafka = context.services.config.like_kafka
+
+    def delete(ctx: OperationContext) -> ControllerResult[DeleteTopicsResponseData]:
+        if like_kafka and ctx.image.zk_migration_state is ZkMigrationState.PRE_MIGRATION and ctx.image.topics_by_id:
+            raise ApiError(ErrorCode.NOT_CONTROLLER, "The controller is in pre-migration mode.")
+        return delete_topics(ctx, request, context.api_version, context.authorize, quota)
+
     response = await context.services.writer.write(
-        lambda ctx: delete_topics(ctx, request, context.api_version, context.authorize, quota),
+        delete,
+        runs_in_premigration=like_kafka,
         name="deleteTopics",
         timeout_ms=request.timeout_ms,
     )

@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from random import Random
 from typing import TypeVar
 
@@ -28,7 +28,7 @@ from pykraft.migration.operations import ZkOperation, count_by_type
 from pykraft.migration.preconditions import RESTORE_TOPIC_ID
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.migration.unwritable import require_encodable, unwritable
-from pykraft.migration.zk_contents import PasswordEncoder, ZkTopic
+from pykraft.migration.zk_contents import PasswordEncoder, ZkContents, ZkTopic
 from pykraft.migration.zk_planner import ZkPlanner
 from pykraft.migration.zk_records import (
     TRANSACTION_NAME,
@@ -48,6 +48,7 @@ from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 from pykraft.protocol.uuids import Uuid, uuid_to_text
 from pykraft.server.migration.fenced_writes import MigrationZooKeeper
+from pykraft.server.migration.skipped_znodes import is_skipped_by_kafka, without_znodes
 from pykraft.server.services import MetadataWriter, Operation
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.port import ZooKeeperPort
@@ -257,7 +258,7 @@ async def reconcile(
         await write(await writer.read(operations), store=False)
 
     await read_ahead(read_topics(port, sorted(all_names), passwords, strict=False), write_topics)
-    contents = await read_others(port, passwords, strict=False)
+    contents = await _read_others_to_repair(port, passwords, differences)
 
     def other_operations(image: MetadataImage) -> list[ZkOperation]:
         return planner.reconcile_others(image, contents)
@@ -265,6 +266,25 @@ async def reconcile(
     state = state.with_offset(job.offset, job.epoch)
     await write(await writer.read(other_operations), store=True)
     return state, counts
+
+
+async def _read_others_to_repair(
+    port: ZooKeeperPort, passwords: PasswordEncoder, differences: Differences
+) -> ZkContents:
+    """Read everything but topics, without the content that cannot be read. Raises ReproducedError."""
+
+    async def read_strictly(source: ZooKeeperPort) -> ZkContents:
+        contents = await read_others(source, passwords, strict=True)
+        other_records(ZkContents(client_entities=contents.client_entities), Random(0))  # Parses quotas and credentials.
+        return contents
+
+    with suppress(ZnodeError):
+        return await read_strictly(port)
+    try:
+        await read_strictly(without_znodes(port, is_skipped_by_kafka))
+    except ZnodeError as error:
+        differences.fail_as_kafka(Difference.UNREADABLE_ZNODE, f"the znode {error.path}")
+    return await read_others(port, passwords, strict=False)
 
 
 async def _delete_marked(

@@ -23,6 +23,7 @@ GUARDS = {
     "changed-migration": ({"BECOME_CONTROLLER", "DUAL_WRITE"}, {"DUAL_WRITE"}),
     "leftover-config": ({SYNCS, "DUAL_WRITE"}, {"DUAL_WRITE"}),
     "topic-without-id": ({SYNCS}, {"DUAL_WRITE"}),
+    "unreadable-znode": ({SYNCS}, {"DUAL_WRITE"}),
     "failed-copy": ({NONE_RUNS, "BECOME_CONTROLLER"}, {"WAIT_FOR_BROKERS"}),
     "malformed-znode": ({"DUAL_WRITE", "BECOME_CONTROLLER", NONE_RUNS}, {"WAIT_FOR_BROKERS"}),
     "other-cluster": ({"WAIT_FOR_BROKERS", "BECOME_CONTROLLER", "INACTIVE", SYNCS, "DUAL_WRITE"}, {NONE_RUNS}),
@@ -114,7 +115,7 @@ def _reasons_to_part(kafka, pykraft, told_now):
         for name, (kafkas, pykrafts) in GUARDS.items()
         if name in told_now and active_state(kafka) in kafkas and active_state(pykraft) in pykrafts
     }
-    if (kafka["migration"], active_state(kafka), kafka["result"]) == ("PRE_MIGRATION", "no driver", [NOT_CONTROLLER]):
+    if kafka["migration"] == "PRE_MIGRATION" and [kafka["result"], pykraft["result"]].count([NOT_CONTROLLER]) == 1:
         reasons.add("pre-migration")
     if _lacks_offset(pykraft) and (active_state(kafka), active_state(pykraft)) == ("DUAL_WRITE", WAITS):
         reasons.add("deleted-migration")

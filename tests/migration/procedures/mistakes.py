@@ -22,7 +22,11 @@ class Mistake(NamedTuple):
 
     @property
     def story(self):
-        return {"voters": 1, "has_frequent_snapshots": False, "steps": [*self.steps, ["leader-dies"]]}
+        return short_story([*self.steps, ["leader-dies"]])
+
+
+def short_story(steps):
+    return {"voters": 1, "has_frequent_snapshots": False, "steps": steps}
 
 
 def ending(outcome):
@@ -81,6 +85,11 @@ MISTAKES = {
     "topic-without-id": Mistake(
         [*MIGRATE, ["write", paths.topic("by-tool"), TOPIC_WITHOUT_ID], START],
         kafka=Ending(SYNCS, elects=False, topics=3),
+        pykraft=WORKS,
+    ),
+    "unreadable-znode": Mistake(
+        [*MIGRATE, ["write", paths.broker_config(9), config({"ssl.key.password": "not encrypted"})], START],
+        kafka=Ending(SYNCS, elects=False),
         pykraft=WORKS,
     ),
     "failed-copy": Mistake(

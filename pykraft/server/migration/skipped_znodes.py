@@ -1,0 +1,49 @@
+"""Hides znodes from reads, as the decoders of kafka.zk.ZkData (Kafka 3.9) do with those that are not JSON."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final, cast
+
+import msgspec
+
+from pykraft.common import documents
+from pykraft.zookeeper import paths
+from pykraft.zookeeper.errors import ZkCode
+from pykraft.zookeeper.port import DataResult, ReadError, ReadRequest, ReadResult, ZooKeeperPort
+
+_SKIPPED_BELOW: Final = (
+    paths.CONFIG,
+    paths.ACLS_LITERAL,
+    paths.ACLS_PREFIXED,
+    paths.DELEGATION_TOKENS,
+    paths.BROKER_TOPICS,
+)
+
+
+def is_skipped_by_kafka(path: str, data: bytes | None) -> bool:
+    """Kafka takes a config, an ACL, a token or a partition's state for missing if its znode is not JSON."""
+    if not data or not path.startswith(_SKIPPED_BELOW) or paths.parent(path) == paths.BROKER_TOPICS:
+        return False
+    try:
+        documents.decode_json(data, msgspec.json.decode)
+    except documents.DocumentError:
+        return True
+    return False
+
+
+def without_znodes(port: ZooKeeperPort, is_hidden: Callable[[str, bytes | None], bool]) -> ZooKeeperPort:
+    """Return a port whose reads do not find the znodes that `is_hidden` selects by their path and data."""
+
+    class FilteredPort:
+        def __getattr__(self, name: str) -> object:
+            return getattr(port, name)
+
+        async def read_many(self, requests: Sequence[ReadRequest]) -> list[ReadResult]:
+            missing = ReadError(ZkCode.NO_NODE)
+            return [
+                missing if isinstance(result, DataResult) and is_hidden(request.path, result.data) else result
+                for request, result in zip(requests, await port.read_many(requests), strict=True)
+            ]
+
+    return cast("ZooKeeperPort", FilteredPort())
