@@ -27,7 +27,8 @@ ASSIGN_TOPIC_IDS: Final = (
     " brokers, then delete /controller; the newly elected controller gives every topic an id"
 )
 RESTART_BROKERS: Final = (
-    "restart each with zookeeper.metadata.migration.enable=true, controller.listener.names and"
+    "restart each, one at a time and while no partition is under-replicated, with"
+    " zookeeper.metadata.migration.enable=true, controller.listener.names and"
     " controller.quorum.voters (or controller.quorum.bootstrap.servers) naming this controller"
 )
 

@@ -108,13 +108,16 @@ class ZooKeeperSession:
         self.on_wait(f"a connection to ZooKeeper {self._config.zookeeper_connect}")
         # A port with its own timeout, which can say more, fails first.
         timeout_s = self._config.zookeeper_connection_timeout_ms / 1000 + CONNECT_INTERVAL_S
+        logged = None
         while True:
             try:
                 with trio.move_on_after(timeout_s):
                     await self._port.first_connect()
                     return
             except ZooKeeperError as error:
-                log.warning("Waiting for ZooKeeper: %s", error)
+                if str(error) != logged:
+                    logged = str(error)
+                    log.warning("Waiting for ZooKeeper: %s", error)
             self._differences.fail_as_kafka(Difference.START_WITHOUT_ZOOKEEPER, "a start without ZooKeeper")
             await trio.sleep(CONNECT_INTERVAL_S)
 
