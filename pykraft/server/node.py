@@ -26,6 +26,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ControllerRegistration, Endpoint
 from pykraft.log.metadata_log import MetadataLog
 from pykraft.log.quorum_state import read_quorum_state
+from pykraft.migration.differences import ReproducedError
 from pykraft.protocol.uuids import Uuid, random_uuid
 from pykraft.raft.config import QuorumConfig
 from pykraft.raft.events import LeaderChanged
@@ -326,6 +327,7 @@ async def _serve(
     metrics = _metrics(gauges, quorum) if metrics_sockets else None
     on_response = None if metrics is None else diagnostic("the metrics", metrics.record_request)
     listener = controller_listener(node.services, limits, on_response)
+    hands_over = True
     async with trio.open_nursery() as base:
         try:
             await base.start(quorum.run)
@@ -349,9 +351,13 @@ async def _serve(
                 )
                 nursery.start_soon(snapshots.run)
                 task_status.started(node)
+        except ExceptionGroup as errors:
+            hands_over = errors.subgroup(ReproducedError) is None  # Kafka's controller halts without resigning.
+            raise
         finally:
-            with trio.move_on_after(SHUTDOWN_MS_MAX / 1000, shield=True):
-                await quorum.shut_down()
+            if hands_over:
+                with trio.move_on_after(SHUTDOWN_MS_MAX / 1000, shield=True):
+                    await quorum.shut_down()
             quorum.stop()
             log.info("Shut down completed")
             base.cancel_scope.cancel()
