@@ -26,6 +26,14 @@ class CorruptBatchError(LogError):
         super().__init__(f"corrupt record batch at byte {position} ({at}): {reason}")
 
 
+class IncompleteBatchError(CorruptBatchError):
+    """The file ends inside a batch."""
+
+
+class MisplacedBatchError(CorruptBatchError):
+    """An intact batch does not begin with the offset that comes next."""
+
+
 class CorruptLogError(LogError):
     """A log or checkpoint file with damage that is not a torn tail; nothing after the damage is trusted.
 

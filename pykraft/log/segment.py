@@ -20,7 +20,7 @@ from pykraft.log.batch import (
     decode_body,
     read_header,
 )
-from pykraft.log.errors import CorruptBatchError
+from pykraft.log.errors import CorruptBatchError, IncompleteBatchError
 from pykraft.log.files import open_private
 from pykraft.log.joined import join
 from pykraft.log.no_ops import NO_OP_BATCH_BYTES, run_length
@@ -83,7 +83,7 @@ def read_chunks(
         if 0 < end - position < needed:
             offset = None if header is None else header.base_offset
             reason = f"the batch needs {needed} bytes, the file ends after {end - position}"
-            raise CorruptBatchError(offset, position, reason)
+            raise IncompleteBatchError(offset, position, reason)
         wanted = max(READ_CHUNK_BYTES, needed)
 
 

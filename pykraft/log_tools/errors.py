@@ -6,7 +6,7 @@ import logging
 from functools import lru_cache
 from pathlib import Path
 
-from pykraft.log.errors import CorruptLogError, LogError
+from pykraft.log.errors import CorruptBatchError, CorruptLogError, LogError, MisplacedBatchError
 from pykraft.log_tools.origins import shown_text
 
 log = logging.getLogger(__name__)
@@ -19,13 +19,15 @@ class NotALogError(LogError):
 class DamagedLogError(CorruptLogError):
     """Damage in the middle of a recorded log; `later` is a checkpoint of the cluster after it, if there is one."""
 
-    def __init__(self, damage: CorruptLogError, start_offset: int, later: Path | None) -> None:
-        super().__init__(damage.path, damage.offset, damage.position, damage.reason)
-        last = damage.offset - 1
+    def __init__(
+        self, path: Path, offset: int, damage: CorruptBatchError, start_offset: int, later: Path | None
+    ) -> None:
+        super().__init__(path, offset, damage.position, damage.reason)
+        last = offset - 1
         remedy = "there is nothing before it"
         if last >= start_offset:
             remedy = f"up to offset {last} it can be read (`pykraft log image --until {last}`)"
-        elif damage.reason.startswith("base offset"):
+        elif isinstance(damage, MisplacedBatchError):
             remedy += "; `pykraft log image --salvage` reads a log that begins later than its name says"
         if later is not None:
             remedy += f"; {later.name} has a later state of the cluster"
@@ -42,6 +44,17 @@ class RecordError(LogError):
     def __init__(self, path: Path, offset: int, position: int, reason: str) -> None:
         self.path, self.offset, self.position, self.reason = path, offset, position, reason
         super().__init__(f"{path}: offset {offset}, batch at byte {position}: {reason}")
+
+
+class ContradictionError(RecordError):
+    """A record does not fit the earlier ones, which no single leader would have written."""
+
+    def __str__(self) -> str:
+        return (
+            f"{super().__str__()}. Unless the log was edited or lacks records, two controllers may have led in one"
+            " epoch (a split brain), as after voters were added to a static quorum: run `pykraft log compare` on the"
+            " copies of all controllers"
+        )
 
 
 @lru_cache(1024)

@@ -19,16 +19,16 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.replay import apply_values
 from pykraft.log.batch import Batch
 from pykraft.log.checkpoint import iter_checkpoint, last_contained_timestamp_ms
-from pykraft.log.errors import CorruptBatchError, CorruptLogError
+from pykraft.log.errors import CorruptBatchError, CorruptLogError, MisplacedBatchError
 from pykraft.log.joined import Joined
 from pykraft.log.no_ops import NO_OP_BATCH_BYTES
 from pykraft.log.recovery import not_torn_because
 from pykraft.log.segment import read_chunks
+from pykraft.log_tools.errors import ContradictionError, log, warn_once
 from pykraft.log_tools.errors import DamagedLogError as DamagedLogError
 from pykraft.log_tools.errors import NotALogError as NotALogError
 from pykraft.log_tools.errors import PointError as PointError
 from pykraft.log_tools.errors import RecordError as RecordError
-from pykraft.log_tools.errors import log, warn_once
 from pykraft.log_tools.locate import Checkpoint as Checkpoint
 from pykraft.log_tools.locate import base_offset, log_files
 from pykraft.log_tools.seek import first_batch, last_batch
@@ -176,7 +176,7 @@ class StoredLog:
                     batch = tolerant_batch_of(path, chunk, at, header, position)
                     if header.base_offset != expected + skipped:
                         reason = f"base offset {header.base_offset}, not {expected}"
-                        raise CorruptBatchError(header.base_offset, position, reason)
+                        raise MisplacedBatchError(header.base_offset, position, reason)
                     expected = header.base_offset + header.record_count
                     logged = new(
                         LoggedBatch, (path, position, batch if unknown is None else unknown.without(batch, path))
@@ -188,9 +188,8 @@ class StoredLog:
                         progress(done + position + header.size, total)
             except CorruptBatchError as bad:
                 if path != self.segments[-1] or not is_unfinished(path, bad.position, expected):
-                    damage = CorruptLogError(path, expected, bad.position, bad.reason)
                     later = next((found.path for found in self.checkpoints[::-1] if found.end.offset > expected), None)
-                    raise DamagedLogError(damage, self.start_offset, later) from bad
+                    raise DamagedLogError(path, expected, bad, self.start_offset, later) from bad
                 if not is_live:
                     warn_once(
                         f"{path} ends at byte {bad.position} with an incomplete append, which is skipped: {bad.reason}"
@@ -449,7 +448,8 @@ class Replay:
             path, position = logged.path, logged.position_of(offset)
             if isinstance(error, ProtocolError):
                 raise _unreadable(path, offset, position, error, values) from error
-            raise RecordError(path, offset, position, str(error).removeprefix(f"offset {offset}: ")) from error
+            reason = str(error).removeprefix(f"offset {offset}: ")
+            raise ContradictionError(path, offset, position, reason) from error
 
 
 def _is_later(checkpoint: Checkpoint, time_ms: int | None) -> bool:

@@ -18,7 +18,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.log.batch import HEADER_SIZE, Batch, ControlRecordType
 from pykraft.log.epochs import FILE_NAME as EPOCHS_FILE_NAME
 from pykraft.log.epochs import EpochCache
-from pykraft.log.errors import CorruptBatchError, LogStateError
+from pykraft.log.errors import CorruptBatchError, IncompleteBatchError, LogStateError
 from pykraft.log.files import read_state_file
 from pykraft.log.joined import Joined
 from pykraft.log.quorum_state import FILE_NAME as QUORUM_STATE_NAME
@@ -167,7 +167,7 @@ class Verifier:
                 text = bad.reason
                 if end - bad.position < HEADER_SIZE:
                     text = f"{end - bad.position} bytes at the end are not a batch"
-                elif not text.startswith("the batch needs"):
+                elif not isinstance(bad, IncompleteBatchError):
                     text += "; the rest of the file cannot be read"
                 yield _BadBatch(Finding(path, bad.offset, bad.position, text), None)
         self._done += end
