@@ -34,6 +34,9 @@ from pykraft.log_tools.formatting import (
 from pykraft.log_tools.playback import Step
 from pykraft.protocol.uuids import Uuid, uuid_to_text
 
+RECOVERY_EPOCH_STEP: Final = 100_000
+"""What `log recover` adds to the leader epoch of each partition. An election adds 1."""
+
 
 class Change(msgspec.Struct, gc=False, omit_defaults=True):
     """One change of the metadata.
@@ -54,6 +57,8 @@ class Change(msgspec.Struct, gc=False, omit_defaults=True):
     new: Any = None
     offset: int = -1
     timestamp_ms: int = -(2**63)
+    is_broker_default: bool = False
+    """Whether `config` is a default for all brokers."""
 
 
 def changes(step: Step) -> Iterator[Change]:
@@ -104,9 +109,12 @@ def is_unclean(before: PartitionRegistration, after: PartitionRegistration) -> b
     """Return whether a partition got a leader that may lack committed messages.
 
     A leader from outside the ISR does not prove it: one record can add a replica to the ISR, complete a reassignment
-    and elect the replica. Kafka marks the leader of an unclean election as RECOVERING (KIP-704).
+    and elect the replica. Kafka marks the leader of an unclean election as RECOVERING (KIP-704). A recovery chooses
+    its leaders by what the disks hold, and itself reports what they lack.
     """
     if after.leader in (before.leader, NO_LEADER) or after.leader in before.isr or after.leader in before.elr:
+        return False
+    if after.leader_epoch >= before.leader_epoch + RECOVERY_EPOCH_STEP:
         return False
     is_one_record = after.partition_epoch == before.partition_epoch + 1
     return after.leader_recovery_state == LeaderRecoveryState.RECOVERING or (
@@ -288,7 +296,16 @@ def _configs(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
             if is_secret_config(resource.type, name):
                 text, old, new = "changed", None if old is None else HIDDEN, None if new is None else HIDDEN
             text = f"Config of {resource_text(resource)}, {name}: {text}"
-            yield Change("config", text, topic=topic, broker=broker_of(resource), config=name, old=old, new=new)
+            yield Change(
+                "config",
+                text,
+                topic=topic,
+                broker=broker_of(resource),
+                config=name,
+                old=old,
+                new=new,
+                is_broker_default=resource == ConfigResource(ResourceType.BROKER, ""),
+            )
 
 
 def broker_of(resource: ConfigResource) -> int | None:

@@ -52,10 +52,9 @@ class Selection(NamedTuple):
         The creation, deletion and configs of a topic concern each of its partitions, and the cluster's default configs
         concern each broker.
         """
-        is_default = change.kind == "config" and change.text.startswith("Config of all brokers,")
         return (
             self.topic in (None, change.topic)
-            and (self.broker in (None, change.broker) or is_default)
+            and (self.broker in (None, change.broker) or change.is_broker_default)
             and self.config in (None, change.config)
         )
 

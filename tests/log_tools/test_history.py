@@ -123,3 +123,9 @@ def test_a_terminal_gets_colour_but_no_escape_of_a_name(no_colour, tmp_path):
         shown = terminal.readline() + terminal.readline()
     assert (b"\x1b[31mBroker 2 fenced\x1b[0m" in shown, b"\x1b" in shown) == (not no_colour, not no_colour)
     assert rb"Topic a\x1b[2J\nb created" in shown
+
+
+def test_the_history_of_a_broker_has_the_defaults_of_all_brokers(tmp_path):
+    log = Log(tmp_path / "defaults")
+    log.add(config(4, "", "num.io.threads", "3"), config(4, "2", "num.io.threads", "4"))
+    assert [found.new for found in pykraft.open_log(log.path).history(broker=1) if found.kind == "config"] == ["3"]
