@@ -4,7 +4,9 @@ import pytest
 
 import pykraft
 from pykraft.cli.main import main
+from pykraft.protocol.records.register_controller_record import ControllerEndpoint, RegisterControllerRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
+from pykraft.protocol.records.topic_record import TopicRecord
 from tests.log_tools.logs import NOON_MS, Log, broker, change, config, objects, register, topic, topic_id
 from tests.log_tools.samples import recorded
 
@@ -109,3 +111,30 @@ def test_a_problem_in_a_snapshot_has_no_time():
     findings = pykraft.open_log(recorded("4.4.0")[-1]).diagnose(min_insync_replicas=9)
     assert findings
     assert all(each.timestamp_ms is None and "or earlier" in each.text for each in findings)
+
+
+@pytest.mark.parametrize("is_follower_running", [True, False])
+def test_a_shutdown_is_an_outage_if_a_follower_could_have_caught_up(is_follower_running, log, capsys):
+    log.add(change("a", 0, isr=[1]), broker(2, fenced=-1 if is_follower_running else 1))
+    log.add(broker(1, in_controlled_shutdown=1), change("a", 0, leader=-1), broker(1, fenced=1))
+    log.add(register(1, epoch=20), register(2, epoch=21), change("a", 0, leader=1), change("a", 0, isr=[1, 2]))
+    findings = objects(capsys, "diagnose", log.path, "--risks")
+    advice = ["every ISR is full" in finding["repair"] for finding in findings if finding["kind"] == "past-outage"]
+    assert advice == ([True] if is_follower_running else [])
+
+
+def test_a_second_topic_of_one_name_points_at_a_split_brain(log, capsys):
+    log.add(TopicRecord("a", topic_id("again")))
+    assert main(["log", "diagnose", str(log.path)]) == 2
+    assert "split brain" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("hosts", "sharing"), [("c0 C0 c2 c3", [100, 101]), ("c0 c1 c2 c2", []), ("0.0.0.0 0.0.0.0 c2 c3", [])]
+)
+def test_voters_that_have_registered_one_address(hosts, sharing, log, capsys):
+    log.elect(100, voters=(100, 101, 102))
+    for key, host in enumerate(hosts.split(), 100):
+        log.add(RegisterControllerRecord(key, end_points=[ControllerEndpoint("CONTROLLER", host, 9093)]))
+    findings = objects(capsys, "diagnose", log.path, "--risks")
+    assert [finding["controller"] for finding in findings if finding["kind"] == "shared-voter-address"] == sharing

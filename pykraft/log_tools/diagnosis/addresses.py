@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from ipaddress import ip_address
 from typing import NamedTuple
 
@@ -38,6 +38,31 @@ def shared_addresses(image: MetadataImage) -> Iterator[SharedAddress]:
     for (name, host, port), brokers in found.items():
         if len(brokers) > 1:
             yield SharedAddress(f"{name}://{HostPort(host, port)}", tuple(brokers))
+
+
+def shared_voter_addresses(
+    image: MetadataImage, voter_ids: Collection[int], voter_set: VoterSet | None
+) -> dict[str, list[int]]:
+    """Return the addresses that several voters have, in their registrations or in a dynamic quorum's voter set.
+
+    Before Kafka 3.9 a controller registers the address that it binds, so a wildcard does not count.
+    """
+    endpoints = {
+        (key, listener.name, listener.host, listener.port)
+        for key, controller in image.controllers.items()
+        if key in voter_ids
+        for listener in controller.listeners
+    }
+    unreachable = {} if voter_set is None else unreachable_voters(voter_set)  # These have a finding of their own.
+    for voter in voter_set or ():
+        endpoints.update((voter.key.id, name, host, port) for name, (host, port) in voter.endpoints.items())
+    with_remote = {key for key, _, host, _ in endpoints if not is_loopback(host)}
+    found = defaultdict[str, set[int]](set)
+    for key, name, host, port in sorted(endpoints):
+        serves_own_host = is_loopback(host) and key in with_remote
+        if host not in ("", "0.0.0.0", "::") and key not in unreachable and not serves_own_host:
+            found[f"{name}://{HostPort(host.lower(), port)}"].add(key)
+    return {address: sorted(keys) for address, keys in found.items() if len(keys) > 1}
 
 
 def unreachable_voters(voters: VoterSet) -> dict[int, str]:

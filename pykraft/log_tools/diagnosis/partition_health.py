@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from enum import Enum, auto
 from typing import Final, NamedTuple
 
 from pykraft.image.fast_forward import PartitionStep
@@ -41,13 +42,23 @@ class Loss(NamedTuple):
     in_sync: tuple[int, ...]
 
 
+class Departure(Enum):
+    """How a partition lost its leader."""
+
+    FAILURE = auto()
+    HASTY_SHUTDOWN = auto()
+    """A controlled shutdown while another replica's broker was running, and could have caught up first."""
+    PLANNED_SHUTDOWN = auto()
+
+
 class Outages(NamedTuple):
-    """The times at which a partition went offline without a controlled shutdown. The latest ended at `end`."""
+    """The times at which a partition went offline, other than by a planned shutdown. The latest ended at `end`."""
 
     topic: str
     began: Repeats
     end: Mark
     last_leader: int
+    departure: Departure
 
 
 class _Conditions(NamedTuple):
@@ -55,7 +66,7 @@ class _Conditions(NamedTuple):
     under_min_isr: Mark | None = None
     reassigning: Mark | None = None
     last_leader: int = NO_LEADER
-    is_planned: bool = False
+    departure: Departure = Departure.FAILURE
     emptied: tuple[tuple[int, Uuid], ...] = ()
     """Brokers, each with a directory that it has lost."""
 
@@ -141,19 +152,19 @@ class PartitionTracker:
         """Follow the change of one partition from `before` to `state`."""
         key, leader = (topic.id, number), state.leader
         old = self._conditions.pop(key, _NONE)
-        last_leader, is_planned, emptied = old[3:]
+        last_leader, departure, emptied = old[3:]
         if before is not None and before.leader != leader:
             self.led_until_ms[before.leader] = mark.time_ms
             if before.leader != NO_LEADER:
-                last_leader, broker = before.leader, image.brokers.get(before.leader)
-                is_planned = broker is not None and broker.in_controlled_shutdown
+                last_leader = before.leader
+                departure = _departure(before, image)
             if leader in _still_empty(emptied, image):
                 self.empty_leaders[key] = _loss(self.empty_leaders.get(key), topic, before, leader, mark)
             elif is_unclean(before, state):
                 self.unclean[key] = _loss(self.unclean.get(key), topic, before, leader, mark)
-            if old.offline and not is_planned and last_leader != NO_LEADER:
+            if old.offline and departure is not Departure.PLANNED_SHUTDOWN and last_leader != NO_LEADER:
                 began = repeated(self.outages[key].began if key in self.outages else None, old.offline)
-                self.outages[key] = Outages(topic.name, began, mark, last_leader)
+                self.outages[key] = Outages(topic.name, began, mark, last_leader, departure)
         if emptied and leader != NO_LEADER:  # A replica that has left the ISR returns only with all messages.
             emptied = tuple(each for each in emptied if each[0] != leader and each[0] in state.isr + state.elr)
         if state.is_under_replicated:
@@ -166,7 +177,7 @@ class PartitionTracker:
                 (old.offline or mark) if leader == NO_LEADER else None,
                 (old.under_min_isr or mark) if is_under_min else None,
                 (old.reassigning or mark) if state.is_reassigning else None,
-                last_leader, is_planned, emptied,
+                last_leader, departure, emptied,
             )  # fmt: skip
 
     def review(self, topics: Iterable[TopicImage], image: MetadataImage, mark: Mark) -> None:
@@ -197,6 +208,15 @@ class PartitionTracker:
                     old = self._conditions.get(key, _NONE)
                     emptied = {**dict(old.emptied), broker.id: own if own in lost else lost[0]}
                     self._conditions[key] = old._replace(emptied=tuple(emptied.items()))
+
+
+def _departure(before: PartitionRegistration, image: MetadataImage) -> Departure:
+    leader = image.brokers.get(before.leader)
+    if leader is None or not leader.in_controlled_shutdown:
+        return Departure.FAILURE
+    brokers = (image.brokers[key] for key in before.replicas if key in image.brokers)
+    is_another_running = any(not broker.fenced and not broker.in_controlled_shutdown for broker in brokers)
+    return Departure.HASTY_SHUTDOWN if is_another_running else Departure.PLANNED_SHUTDOWN
 
 
 def _still_empty(emptied: tuple[tuple[int, Uuid], ...], image: MetadataImage) -> tuple[int, ...]:

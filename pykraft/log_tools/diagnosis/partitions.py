@@ -10,7 +10,7 @@ from pykraft.log_tools.changes import target_replicas
 from pykraft.log_tools.diagnosis.addresses import shared_addresses
 from pykraft.log_tools.diagnosis.health import Moment
 from pykraft.log_tools.diagnosis.min_isr import MIN_ISR, MinIsr, highest_level
-from pykraft.log_tools.diagnosis.partition_health import PartitionHealth
+from pykraft.log_tools.diagnosis.partition_health import Departure, PartitionHealth
 from pykraft.log_tools.diagnosis.problems import Explanation, Mark, Problem, Subject
 from pykraft.log_tools.diagnosis.risks import THROTTLE_RATES, THROTTLED_REPLICAS, allows_unclean_elections
 from pykraft.log_tools.formatting import broker_state, brokers_text, counted, duration, listed
@@ -42,11 +42,11 @@ def partition_problems(moment: Moment) -> Iterable[Problem]:
         builder.add(Subject(elections.last, topic, number), _unclean, leader, in_sync, elections.times, is_enabled)
     for (_, number), (topic, elections, leader, _) in tracker.empty_leaders.items():
         builder.add(Subject(elections.last, topic, number), _empty_leader, leader)
-    for (_, number), (topic, began, end, leader) in tracker.outages.items():
+    for (_, number), (topic, began, end, leader, departure) in tracker.outages.items():
         if all(map(moment.health.brokers.is_in_mass_fencing, (began.first, began.last))):
             continue  # No number of replicas would have helped.
         span = duration(end.time_ms - began.last.time_ms) if began.last.time_ms else ""
-        builder.add(Subject(began.last, topic, number), _past_outage, leader, began.times, span)
+        builder.add(Subject(began.last, topic, number), _past_outage, leader, began.times, span, departure)
     return builder.found.values()
 
 
@@ -247,7 +247,11 @@ def _empty_leader(leader: int) -> Explanation:
     return Explanation("empty-leader", "got a leader with an empty disk at {when}", cause, repair)
 
 
-def _past_outage(leader: int, times: int, span: str) -> Explanation:
+def _past_outage(leader: int, times: int, span: str, departure: Departure) -> Explanation:
     predicate = f"went offline{f' {times} times, last' * (times > 1)} at {{when}}{f' for {span}' * bool(span)}"
+    if departure is Departure.HASTY_SHUTDOWN:
+        cause = f"broker {leader} was shut down as the leader, while another replica was running but not in sync"
+        repair = "In a rolling restart, wait until every ISR is full before you stop the next broker."
+        return Explanation("past-outage", predicate, cause, repair)
     cause = f"broker {leader} was the leader, and no other replica in sync could take over"
     return Explanation("past-outage", predicate, cause, "Keep at least two replicas in sync.")

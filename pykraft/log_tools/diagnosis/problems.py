@@ -43,7 +43,8 @@ KINDS: Final = {
     **dict.fromkeys(
         (
             "empty-cluster", "outdated-copy", "open-transaction", "unfinished-migration", "stale-controller",
-            "unregistered-voter", "two-voters", "stuck-shutdown", "listener-mismatch", "loopback-address",
+            "unregistered-voter", "two-voters", "shared-voter-address",
+            "stuck-shutdown", "listener-mismatch", "loopback-address",
             "mixed-releases", "unfinalized-upgrade", "cordoned-broker", "missing-rack", "single-rack",
             "no-spare-replica", "unclean-election-enabled", "leftover-throttle", "leftover-config",
         ),

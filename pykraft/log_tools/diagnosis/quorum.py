@@ -9,7 +9,7 @@ from pykraft.log.errors import LogStateError
 from pykraft.log.meta_properties import MetaProperties, read_meta_properties
 from pykraft.log.quorum_state import read_quorum_state
 from pykraft.log_tools.copies import log_directory
-from pykraft.log_tools.diagnosis.addresses import unreachable_voters
+from pykraft.log_tools.diagnosis.addresses import shared_voter_addresses, unreachable_voters
 from pykraft.log_tools.diagnosis.health import Moment
 from pykraft.log_tools.diagnosis.min_isr import highest_level
 from pykraft.log_tools.diagnosis.problems import Explanation, Mark, Problem, Subject
@@ -186,6 +186,11 @@ def _of_registrations(moment: Moment, voters: set[int]) -> Iterator[Problem]:
             "unregistered-voter", "{is} among the voters, but not registered", cause, "Start every voter."
         )
         yield explanation.of(*(Subject(moment.undated, controller=key) for key in unknown))
+    for address, keys in shared_voter_addresses(image, voters, moment.health.quorum.voter_set).items():
+        cause = f"whoever connects to {address} reaches only one of the controllers {listed(keys)}"
+        repair = "Give each controller its own address in listeners and advertised.listeners."
+        explanation = Explanation("shared-voter-address", "{has} the address of another voter", cause, repair)
+        yield explanation.of(*(Subject(moment.undated, controller=key) for key in keys))
     if len(voters) == 2:
         cause = f"controllers {listed(sorted(voters))} are both needed for a majority"
         yield Explanation("two-voters", "survives no failure of a controller", cause, "Add a third voter.").of(
