@@ -1,0 +1,182 @@
+"""What a stopped node's disks hold, and how Kafka would load it; no IO. The fields are those of a survey file.
+
+A message is identified by its offset and leader epoch: an epoch has one leader, which writes each offset once.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from functools import cached_property
+from typing import Annotated, Final, NamedTuple
+
+import msgspec
+
+from pykraft.protocol.uuids import Uuid
+
+RETENTION_SETTINGS: Final = (
+    "log.retention.ms",
+    "log.retention.minutes",
+    "log.retention.hours",
+    "log.retention.bytes",
+    "log.local.retention.ms",
+    "log.local.retention.bytes",
+    "log.cleanup.policy",
+)
+"""All that a survey takes from a broker's properties file."""
+
+FileName = Annotated[str, msgspec.Meta(pattern=r"\A[a-zA-Z0-9._-]+\Z")]
+Id = Annotated[Uuid, msgspec.Meta(min_length=16, max_length=16)]
+
+
+class Run(NamedTuple):
+    """The messages of one leader epoch from offset `first` to before `end`. Compaction may have removed inner ones."""
+
+    first: int
+    end: int
+    epoch: int
+
+
+class Segment(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A segment file. `runs` has its batches up to the first invalid one. A timestamp is None if it is not known."""
+
+    name: FileName
+    base_offset: int
+    size_bytes: int
+    runs: tuple[Run, ...]
+    first_timestamp_ms: int | None = None
+    max_timestamp_ms: int | None = None
+    has_unread_bytes: bool = False
+    """Bytes other than zeros follow the valid batches. They may hold further messages, and Kafka cuts them off."""
+    has_wrong_index: bool = False
+    """The segment is damaged, and Kafka would trust it. `runs` has what Kafka loads once the index is gone."""
+    is_loaded: bool = True
+    """False if Kafka may remove the file at its start, as it does with the segments that follow a torn one."""
+
+    @property
+    def end_offset(self) -> int:
+        return self.runs[-1].end if self.runs else self.base_offset
+
+
+class Replica(msgspec.Struct, frozen=True, eq=False, dict=True):
+    """The directory `name` in `log_dir`: a current, `-future` or `-stray` copy of a partition.
+
+    `topic_id` is None without a partition.metadata. `checkpointed_epochs` has pairs of leader epoch and start offset,
+    also those whose messages a crash has lost. The three offsets are from the checkpoint files of `log_dir`.
+    """
+
+    broker: int
+    log_dir: str
+    directory_id: Id
+    name: FileName
+    topic: FileName
+    partition: int
+    topic_id: Id | None
+    segments: tuple[Segment, ...]
+    checkpointed_epochs: tuple[tuple[int, int], ...]
+    log_start_offset: int
+    cleaner_offset: int
+    high_watermark: int | None
+    is_damaged: bool
+    """A segment is torn, or an index shows that a segment was cut or removed."""
+
+    @property
+    def directory(self) -> str:
+        """The path that the user knows, which may be on another host or lead into an archive."""
+        return f"{self.log_dir}/{self.name}"
+
+    @property
+    def is_future(self) -> bool:
+        """Whether this is the copy that a broker fills while it moves a replica between its log.dirs (KIP-113)."""
+        return self.name.endswith("-future")
+
+    @property
+    def is_stray(self) -> bool:
+        """Whether the broker has set this copy aside, because its metadata did not assign the partition to it."""
+        return self.name.endswith("-stray")
+
+    @property
+    def is_current(self) -> bool:
+        return not self.is_future and not self.is_stray
+
+    @property
+    def deleted_before(self) -> int:
+        """The offset before which messages were provably deleted. No checkpoint is written for a stray copy."""
+        return 0 if self.is_stray else self.log_start_offset
+
+    @cached_property
+    def size_bytes(self) -> int:
+        return sum(segment.size_bytes for segment in self.segments)
+
+    @cached_property
+    def loaded(self) -> list[Segment]:
+        """The segments that Kafka keeps at its start, in order."""
+        return [segment for segment in self.segments if segment.is_loaded]
+
+    @cached_property
+    def start_offset(self) -> int:
+        return max(self.log_start_offset, self.loaded[0].base_offset if self.loaded else 0)
+
+    @cached_property
+    def end_offset(self) -> int:
+        return max(self.log_start_offset, self.loaded[-1].end_offset if self.loaded else 0)
+
+    @cached_property
+    def served(self) -> list[Run]:
+        """The messages that consumers could read if this copy led, in order and without overlaps."""
+        found: list[Run] = []
+        offset = self.start_offset
+        for segment in self.loaded:
+            for first, end, epoch in segment.runs:
+                if end > offset:
+                    found.append(Run(max(first, offset), end, epoch))
+                    offset = end
+        return found
+
+    @property
+    def last_epoch(self) -> int:
+        """The leader epoch of the last message that is served, or -1."""
+        return self.served[-1].epoch if self.served else -1
+
+    @cached_property
+    def leader_epoch(self) -> int:
+        """The latest leader epoch that the copy has taken part in, or -1."""
+        return max([self.last_epoch, *(epoch for epoch, _ in self.checkpointed_epochs)])
+
+    @cached_property
+    def has_true_epochs(self) -> bool:
+        """Whether the leader-epoch-checkpoint agrees with the batches. Kafka truncates followers by that file."""
+        starts = [start for _, start in self.checkpointed_epochs]
+        epochs = [-1, *(epoch for epoch, _ in self.checkpointed_epochs)]
+        return all(
+            epochs[bisect_right(starts, offset)] == run.epoch
+            for run in self.served
+            for offset in (run.first, run.end - 1)
+        )
+
+
+class Disk(msgspec.Struct, frozen=True):
+    """A directory with a meta.properties: one of a node's log.dirs, or its metadata.log.dir."""
+
+    path: str
+    host: str | None
+    """None unless `log survey` has read the directory on its own host."""
+    surveyed_ms: int
+    cluster_id: str | None
+    node_id: int
+    directory_id: Id
+    has_metadata_log: bool
+    checkpointed_partitions: int | None
+    """The number of entries in the recovery-point-offset-checkpoint, or None without that file."""
+    settings: dict[str, str]
+    replicas: tuple[Replica, ...]
+
+    def __post_init__(self) -> None:
+        if "\n" in self.path:
+            raise ValueError(f"the path {self.path!r} has a line break")
+        if any((replica.broker, replica.log_dir) != (self.node_id, self.path) for replica in self.replicas):
+            raise ValueError(f"{self.path} lists a replica of another directory")
+
+    @property
+    def shows_replicas(self) -> bool:
+        """False for a copy that was made without the partitions, which does not show that the broker lacks them."""
+        return self.checkpointed_partitions == 0 or any(replica.segments for replica in self.replicas)
