@@ -1,0 +1,105 @@
+"""Finds the messages that one copy of a partition holds and another lacks; no IO.
+
+A difference does not count if a checkpoint, retention or compaction explains it. A missing file explains nothing.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator
+from enum import Enum, auto
+from typing import NamedTuple
+
+from pykraft.log_tools.recovery.retention import Retention
+from pykraft.log_tools.recovery.survey import Replica, Run, Segment
+
+
+class Lack(Enum):
+    """What a copy has in place of messages that it lacks."""
+
+    BEHIND = auto()
+    """It ends before them."""
+    DIVERGED = auto()
+    """It has messages of another epoch at their offsets."""
+    HOLE = auto()
+    """It has nothing there, and goes on after them."""
+    PERHAPS_COMPACTED = auto()
+    """A hole between two cleaned segments. The cleaner leaves such holes, and so does a lost file."""
+
+
+class Difference(NamedTuple):
+    """Messages in a segment of one copy that another copy lacks."""
+
+    segment: Segment
+    run: Run
+    lack: Lack
+
+
+def differences(holder: Replica, other: Replica, retention: Retention) -> Iterator[Difference]:
+    """Yield what `holder` has and `other` does not serve, without an explanation. `retention` is that of `other`."""
+    # The checkpoints and the size of a copy that has missed an epoch may be those of a history that was truncated.
+    is_outdated = other.leader_epoch < holder.last_epoch
+    for segment in holder.segments:
+        floor = max(holder.deleted_before, _removed_before(segment, other, retention, is_outdated=is_outdated))
+        for run in segment.runs:
+            offset = max(run.first, floor)
+            while offset < run.end:
+                end, lack = _compare(other, offset, run, may_be_compacted=retention.is_compacted and not is_outdated)
+                if lack is not None:
+                    yield Difference(segment, Run(offset, min(end, run.end), run.epoch), lack)
+                offset = end
+
+
+def served_differences(holder: Replica, other: Replica, retention: Retention) -> Iterator[Difference]:
+    """Yield those of the `differences` that consumers could read from `holder`."""
+    for difference in differences(holder, other, retention):
+        if difference.segment.is_loaded and difference.run.end > holder.start_offset:
+            yield difference
+
+
+def joined(ranges: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
+    """Return ranges of offsets, each with its exclusive end, in order and without overlaps."""
+    found: list[tuple[int, int]] = []
+    for first, end in sorted(ranges):
+        if found and first <= found[-1][1]:
+            found[-1] = found[-1][0], max(end, found[-1][1])
+        elif first < end:
+            found.append((first, end))
+    return found
+
+
+def _removed_before(segment: Segment, other: Replica, retention: Retention, *, is_outdated: bool) -> int:
+    """Return the offset before which `other` had a reason to remove the messages of another copy's segment."""
+    if not other.loaded:
+        return 0
+    if (limit_ms := retention.expired_before_ms) is not None:
+        bounds = [[segment.max_timestamp_ms]]
+        if segment.end_offset > other.start_offset:
+            # Replicas roll at different offsets, so the messages around the missing ones have to tell their age.
+            bounds.append([segment.first_timestamp_ms, other.loaded[0].first_timestamp_ms])
+        if any(all(time_ms is not None and time_ms < limit_ms for time_ms in times) for times in bounds):
+            return other.start_offset
+    if is_outdated:
+        return 0
+    if retention.size_bytes is not None and other.size_bytes >= retention.size_bytes:
+        return other.start_offset
+    return other.deleted_before
+
+
+def _compare(other: Replica, offset: int, run: Run, *, may_be_compacted: bool) -> tuple[int, Lack | None]:
+    """Return how `other` lacks the message of `run` at `offset`, if it does, after the offset where that may change."""
+    if offset >= other.end_offset:
+        return run.end, Lack.BEHIND
+    if offset < other.start_offset:
+        return other.start_offset, Lack.HOLE
+    at = bisect_right(other.served, offset, key=lambda own: own.end)
+    following = other.served[at] if at < len(other.served) else None
+    if following is not None and following.first <= offset:
+        return following.end, None if following.epoch == run.epoch else Lack.DIVERGED
+    next_segment = bisect_right(other.loaded, offset, key=lambda own: own.base_offset)
+    if following is not None and offset < other.loaded[next_segment - 1].end_offset:
+        return following.first, None if may_be_compacted else Lack.HOLE
+    end = other.loaded[next_segment].base_offset
+    if may_be_compacted and offset < other.cleaner_offset and not other.is_damaged:
+        return min(end, other.cleaner_offset), Lack.PERHAPS_COMPACTED
+    return end, Lack.HOLE

@@ -1,0 +1,101 @@
+"""What a recovery has found on the brokers' disks, as `log recover --json` prints it."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+NAMES_SHOWN_MAX: Final = 20
+
+
+class Partition(msgspec.Struct, frozen=True):
+    """A partition of a topic."""
+
+    topic: str
+    partition: int
+
+    def __str__(self) -> str:
+        return f"{self.topic}-{self.partition}"
+
+
+class RepairedPartition(Partition, frozen=True):
+    """A partition whose ISR was `old_isr` in the log, and is now only `leader`."""
+
+    leader: int
+    old_isr: tuple[int, ...]
+
+
+class UncheckedPartition(Partition, frozen=True):
+    """A partition of which no input has a message, and whose replicas on `brokers` are not among the inputs."""
+
+    brokers: tuple[int, ...]
+
+
+class StrayReplica(Partition, frozen=True):
+    """A copy that its broker will not serve. The log assigns the partition to `replicas`, or lacks it."""
+
+    broker: int
+    directory: str
+    replicas: tuple[int, ...]
+
+
+class Deletion(Partition, frozen=True):
+    """A partition whose new leader may still have messages before `offset`, which a checkpoint shows as deleted."""
+
+    offset: int
+
+
+class SavedReplica(Partition, frozen=True):
+    """A copy that is moved away whole, or of which `segments` are copied.
+
+    `offsets` has the first and last offset of each range that the leader lacks. It is empty if the copy is saved only
+    as a precaution.
+    """
+
+    broker: int
+    directory: str
+    is_moved: bool
+    segments: list[str]
+    size_bytes: int
+    offsets: list[tuple[int, int]]
+
+
+class RenamedReplica(Partition, frozen=True):
+    """A future or stray copy that becomes its broker's replica. `offsets` has pairs of first and last offset."""
+
+    broker: int
+    directory: str
+    offsets: list[tuple[int, int]]
+
+
+class SuspendedConfig(msgspec.Struct, frozen=True):
+    """An entity whose unclean.leader.election.enable was `value` and is now false. The name "" is the default."""
+
+    entity_type: str
+    entity_name: str
+    value: str | None
+
+
+class Report(msgspec.Struct):
+    """What the brokers' directories have shown, and what the repairs do about it."""
+
+    checked_replicas: int = 0
+    lost_brokers: list[int] = []
+    unnamed_brokers: list[int] = []
+    repaired_partitions: list[RepairedPartition] = []
+    unchecked_partitions: list[UncheckedPartition] = []
+    lost_partitions: list[Partition] = []
+    restored_partitions: list[Partition] = []
+    restored_topics: list[str] = []
+    replaced_topics: list[str] = []
+    stray_replicas: list[StrayReplica] = []
+    damaged_replicas: list[str] = []
+    surplus_replicas: list[str] = []
+    future_replicas: list[str] = []
+    deletions: list[Deletion] = []
+    suspended_configs: list[SuspendedConfig] = []
+    saved_replicas: list[SavedReplica] = []
+    renamed_replicas: list[RenamedReplica] = []
+    damaged_partitions: list[Partition] = []
+    unidentified_replicas: list[str] = []
