@@ -20,8 +20,9 @@ from pykraft.log_tools.formatting import counted
 from pykraft.log_tools.points import End, end_of
 from pykraft.log_tools.reader import Progress, StoredLog
 
-OTHER_CLUSTER: Final = " within one epoch, so it is of another cluster or was edited"
-"""Ends the text of such a copy. An epoch has one leader, so copies of one log never differ within it."""
+_WITHIN_ONE_EPOCH: Final = (
+    " within one epoch, so it is of another cluster or was edited, or two controllers led in that epoch (a split brain)"
+)
 
 
 class Copy(msgspec.Struct, frozen=True):
@@ -45,6 +46,8 @@ class Copy(msgspec.Struct, frozen=True):
     topics: int | None = None
     partitions: int | None = None
     conflict: bool = False
+    diverges_within_epoch: bool = False
+    """An epoch has one leader, so copies of one log never differ within it."""
 
 
 class _Run(NamedTuple):
@@ -134,7 +137,7 @@ def _lack_of_committed(
             return f"ends before the snapshot at offset {end - 1}"
         if (split is not None and split < end) or _contradicts(best_log, best_image, log, end - 1):
             return f"contradicts the snapshot at offset {end - 1}"
-    if split is not None and image is not None and not copy.text.endswith(OTHER_CLUSTER):
+    if split is not None and image is not None and not copy.diverges_within_epoch:
         served = (each for each in image.brokers.values() if not each.fenced or each.in_controlled_shutdown)
         if any(each.epoch >= split for each in served) or (split == 0 and image.topics_by_id):
             return f"from offset {split} on lacks committed records"
@@ -178,6 +181,7 @@ def _ranked(logs: Sequence[StoredLog], names: Sequence[str], progress: Progress 
     for rank, at in enumerate(ranked):
         end, best = ends[at], ends[ranked[0]]
         state, text, difference = _state(end, best, is_compared=not rank or end.offset < 0)
+        is_same_epoch = False
         for other in ranked[:rank]:
             first, difference, is_same_epoch = _overlap(logs[at], logs[other], progress)
             if difference is not None:
@@ -186,13 +190,15 @@ def _ranked(logs: Sequence[StoredLog], names: Sequence[str], progress: Progress 
                     f"diverges from {names[other]} at offset {difference}{' or earlier' * (difference == first != 0)}"
                 )
                 if is_same_epoch:
-                    text += OTHER_CLUSTER
+                    text += _WITHIN_ONE_EPOCH
                 break
             if first is not None:
                 state, text, _ = _state(end, best, is_compared=True)
                 if first <= logs[at].start_offset:
                     break  # Every record of this copy was compared.
-        found[at] = Copy(names[at], state, *end, state == "most-advanced", difference, text)
+        found[at] = Copy(
+            names[at], state, *end, state == "most-advanced", difference, text, diverges_within_epoch=is_same_epoch
+        )
     return [found[at] for at in range(len(logs))]
 
 

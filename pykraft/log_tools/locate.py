@@ -23,18 +23,23 @@ from pykraft.protocol.uuids import METADATA_TOPIC_ID, uuid_to_text
 
 SEGMENT_NAME: Final = re.compile(r"(\d{20})\.log")
 CHECKPOINT_NAME: Final = re.compile(r"(\d{20})-(\d{10})\.checkpoint")
-PARTITION_DIRECTORY: Final = re.compile(r"([a-zA-Z0-9._-]+)-([0-9]{1,10})(?:\.[0-9a-f]+-future)?")
-"""Does not match the directories that Kafka has set aside, which end with -delete or -stray."""
+PARTITION_DIRECTORY: Final = re.compile(r"([a-zA-Z0-9._-]+)-([0-9]{1,10})(?:\.[0-9a-f]+-(?:future|stray))?")
+"""Does not match the directories that Kafka is about to remove, which end with -delete."""
+SURVEY_NAME: Final = "pykraft-survey.json"
+SAVED_MARK: Final = ".saved-"
+"""Is in the name of each file that the steps of a recovery put at the top of a log directory."""
 TOPIC_ID_LINE: Final = re.compile(r"^topic_id: (\S+)", re.MULTILINE)
 SEARCHED_DIRECTORIES_MAX: Final = 20_000
 LOGS_SHOWN_MAX: Final = 10
 
 _SNAPSHOT_ID: Final = re.compile(r"(\d{20})-(\d{10})")
-_INDEX_NAME: Final = re.compile(r"\d{20}\.index")
+_OTHER_REPLICA_FILE: Final = re.compile(r"\d{20}\.(index|timeindex|log\.swap)")
+_TIME_INDEX_ENTRY_BYTES: Final = 12
 _STATE_FILES: Final = frozenset(
     {META_PROPERTIES, PARTITION_METADATA, "quorum-state", "leader-epoch-checkpoint", BOOTSTRAP_NAME}
     # A recovery needs these to tell where a broker's replicas begin and end.
-    | {".kafka_cleanshutdown", *(f"{each}-offset-checkpoint" for each in ("recovery-point", "log-start", "cleaner"))}
+    | {f"{kind}-offset-checkpoint" for kind in ("recovery-point", "log-start", "cleaner", "replication")}
+    | {".kafka_cleanshutdown", SURVEY_NAME}
 )
 _SET_ASIDE: Final = ".deleted", ".part", ".swap", ".cleaned", DAMAGED_SUFFIX
 _MACOS_PREFIX: Final = "._"
@@ -177,7 +182,7 @@ def _may_be_text(head: bytes) -> bool:
 
 
 def _is_left_out(name: str) -> bool:
-    return name.startswith(_MACOS_PREFIX) or name.endswith(_SET_ASIDE)
+    return name.startswith(_MACOS_PREFIX) or name.endswith(_SET_ASIDE) or SAVED_MARK in name
 
 
 def _is_log_name(name: str) -> bool:
@@ -189,7 +194,9 @@ def _is_wanted(name: PurePosixPath, head: bytes) -> bool:
 
 
 def _is_of_a_replica(name: PurePosixPath, head: bytes) -> bool:
-    return _is_wanted(name, head) or bool(_INDEX_NAME.fullmatch(name.name))
+    if name.suffix == ".timeindex" and head.endswith(bytes(_TIME_INDEX_ENTRY_BYTES)):
+        return False  # It is preallocated: 10 MiB that tell nothing.
+    return _is_wanted(name, head) or bool(_OTHER_REPLICA_FILE.fullmatch(name.name))
 
 
 def _is_partition_name(name: PurePosixPath) -> bool:
@@ -228,7 +235,9 @@ def _search(top: Path, shown: Path, *, is_unpacked: bool) -> Path:
             others += [] if _is_of_a_topic(Path(directory)) else [Path(directory)]
         elif is_unpacked:
             files += [
-                Path(directory, name) for name in names if name not in _STATE_FILES and not _INDEX_NAME.fullmatch(name)
+                Path(directory, name)
+                for name in names
+                if name not in _STATE_FILES and not _OTHER_REPLICA_FILE.fullmatch(name)
             ]
     found = sorted(named or others or files)
     if not found:

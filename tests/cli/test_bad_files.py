@@ -115,6 +115,9 @@ READERS = [
     ),
     Reader("lab", "lab down --data BAD", "BAD/lab.json"),
     Reader("meta.properties", "controller --data BAD", "BAD/meta.properties", DATA),
+    Reader("meta.properties", "log survey BAD --to survey", "BAD/meta.properties", DATA),
+    Reader("properties", f"log survey {RELEASED}/data --to survey --config BAD"),
+    Reader("survey", "log recover BAD --to copy", "BAD/pykraft-survey.json", DATA),
     *(
         Reader("state", "controller --data BAD", f"BAD/__cluster_metadata-0/{name}", DATA)
         for name in ("leader-epoch-checkpoint", "partition.metadata")
@@ -144,6 +147,7 @@ WRITTEN_BY = {
     "log edit target",
     "log fetch --to",
     "log recover --to",
+    "log survey --to",
     "migration plan plan",
     "migration plan --log-dir",
     "lab up --data",

@@ -31,7 +31,7 @@ METAVARS = {
     "--node-id": {"ID"},
     "--release": {"RELEASE", "RELEASE,…"},
     "--timeout": {"SECONDS"},
-    "--to": {"HOST:PORT", "DIR"},
+    "--to": {"HOST:PORT", "DIR", "FILE"},
     "--until": {"OFFSET|TIME", "TIME", "STAGE"},
     "--voters": {"ID@HOST:PORT,…", "ID@HOST[:PORT],…"},
 }

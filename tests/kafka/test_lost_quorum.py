@@ -18,10 +18,11 @@ from pykraft.lab import jars, tools
 from pykraft.lab.cluster import HOST, Lab, free_port, new_cluster_id
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
 from tests.kafka.quorum_cluster import DEADLINE_S, create_topic, facts_when, until
+from tests.log_tools.recovery_operator import paste
 
 pytestmark = pytest.mark.nightly
 PAGE = (Path(__file__).parents[2] / "docs/lost-quorum.md").read_text()
-RECOVER, REPLACE_COPIES, STATIC, DYNAMIC = (
+SURVEY, RECOVER, _, STATIC, DYNAMIC = (
     block.splitlines()[1:] for block in re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)
 )
 CONTROLLERS, BROKERS = (1, 2, 3), (4, 5)
@@ -77,6 +78,7 @@ class Cluster:
         self.start_brokers(CONTROLLERS)
         for node_id, node in self.brokers.items():
             (self.lab.folder / f"b{node_id}").symlink_to(node.folder / "data")
+            (self.lab.folder / f"b{node_id}.properties").symlink_to(node.folder / "server.properties")
 
     def start_brokers(self, voters):
         def start(node_id):
@@ -119,11 +121,21 @@ class Cluster:
         assert sorted(received) == expected
 
     def grow_static(self):
-        self.controllers[1].stop()
-        for line in STATIC:
-            assert main(shlex.split(line)[1:]) == 0
-        for node_id in CONTROLLERS:
-            self.configure(node_id, CONTROLLERS, f"new-{node_id}").process.start()
+        for node in (*self.brokers.values(), self.controllers[1]):
+            node.stop()
+        directories = {1: "recovered", 2: "new-2", 3: "new-3"}
+        for node_id, directory in directories.items():
+            properties = self.configure(node_id, CONTROLLERS, directory).folder / "server.properties"
+            if node_id != 1:
+                arguments = "format", f"--cluster-id={self.id}", f"--config={properties}"
+                tools.run(tools.STORAGE, *arguments, version=self.lab.version)
+                shutil.copytree("recovered/__cluster_metadata-0", f"{directory}/__cluster_metadata-0")
+        for directory in (*directories.values(), "b4", "b5"):
+            subprocess.run(shlex.split(*STATIC), cwd=directory, check=True)
+        for node_id in (1, 2):
+            self.controllers[node_id].process.start()
+        self.wait([1, 2], "a controller leads", bool)
+        self.controllers[3].process.start()
         self.start_brokers(CONTROLLERS)
 
     def grow_dynamic(self):
@@ -166,10 +178,11 @@ def test_the_page_leads_back_to_three_controllers(
         for name in ("c2", "c3"):
             shutil.rmtree(name)
 
-        assert main(shlex.split(*RECOVER)[1:]) == 0
-        assert f"Wrote recovered from {source[0]}" in capsys.readouterr().out
-        for line in REPLACE_COPIES:
-            subprocess.run(shlex.split(line), check=True)
+        for line in (*SURVEY, *RECOVER):
+            assert main(shlex.split(line)[1:]) == 0
+        printed = capsys.readouterr().out
+        assert ("Wrote recovered from 1.survey" in printed) == (source == "controller")
+        paste(printed)
         cluster.configure(1, [1], "recovered").process.start()
         cluster.start_brokers([1])
         cluster.require_all_messages()

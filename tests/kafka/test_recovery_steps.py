@@ -1,11 +1,9 @@
 """Follows the steps that `log recover` prints on Apache Kafka's nodes, and looks for every acknowledged message."""
 
 import json
-import re
-import shlex
+import os
 import shutil
 from functools import partial
-from pathlib import Path
 
 import pytest
 from kazoo.client import KazooClient
@@ -17,7 +15,9 @@ from pykraft.lab.cluster import HOST, Lab, free_port, new_cluster_id
 from pykraft.lab.facts import read_tree
 from pykraft.log.meta_properties import read_meta_properties
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
+from tests.kafka.recovery_nodes import run_printed
 from tests.log_tools.plain_client import PlainClient, eventually
+from tests.log_tools.recovery_operator import paste
 from tests.profile import chosen
 
 QUICK = {"broker.session.timeout.ms": 6000, "broker.heartbeat.interval.ms": 500}
@@ -38,12 +38,6 @@ def require_messages(client, via, topic, *acknowledged):
     client.write(via, topic, b"after")
     client.wait_state(via, topic, lambda state: {*state.isr_nodes} == {*state.replica_nodes}, "all are in sync")
     assert client.read(via, topic) == {*acknowledged, b"after"}
-
-
-def restore_configs(found, broker, version):
-    [step] = [each for each in found["steps"] if "kafka-configs.sh" in each]
-    for words in re.findall("`(--entity[^`]+)`", step):
-        tools.run(tools.CONFIGS, "--bootstrap-server", broker.address, "--alter", *shlex.split(words), version=version)
 
 
 @pytest.mark.parametrize("version", chosen("3.9.1", nightly=["4.4.0"]))
@@ -76,8 +70,7 @@ def test_a_lost_broker_and_a_torn_page(version, tmp_path, kafka_class_path, caps
         shutil.rmtree(three)
 
         found = recover(capsys, one, two, "--lost-broker", 3, "--node-id", 3000, "--to", data)
-        for disk in (one, two):
-            replace_directory(data / METADATA_DIRECTORY, disk / METADATA_DIRECTORY)
+        paste("\n".join(found["steps"]).replace("KAFKA_USER=kafka", f"KAFKA_USER={os.geteuid()}"))
         controller.process.start()
         nodes[1].process.start()
         client.wait_state(1, "lagging", lambda state: state.leader_id < 0, "it waits for broker 2")
@@ -85,7 +78,7 @@ def test_a_lost_broker_and_a_torn_page(version, tmp_path, kafka_class_path, caps
         client.ports[3] = start(3, controllers=f"3000@{controller.address}").port
         require_messages(client, 1, "lagging", b"first", *values)
         require_messages(client, 1, "torn", *values)
-        restore_configs(found, nodes[1], version)
+        run_printed("\n".join(found["steps"]), "kafka-configs.sh", version, BROKER=nodes[1].address)
         assert "unclean" not in str(pykraft.open_log(data).image().configs)
 
 
@@ -112,6 +105,7 @@ def test_a_rollback_after_a_recovery_from_a_copy_that_is_behind_zookeeper(
 
     found = recover(capsys, tmp_path / "older", *disks, "--to", data)
     assert (found["migration_state"], found["restored_topics"]) == ("MIGRATION", ["late"])
+    paste("\n".join(found["steps"]))
     controller.start()
     for each in m.brokers:
         each.start(wait=False)
@@ -172,8 +166,7 @@ def test_a_copy_that_is_behind_the_brokers_disks(version, is_dynamic, tmp_path, 
         assert {"topic": "isr", "partition": 0, "leader": 1, "old_isr": [1, 2]} in found["repaired_partitions"]
         assert found["restored_topics"] == ["late"]
         assert (found["unchecked_partitions"], found["missing_brokers"]) == ([], [1, 2])
-        for disk in disks:
-            shutil.copytree(tmp_path / "recovered" / METADATA_DIRECTORY, disk / METADATA_DIRECTORY)
+        paste("\n".join(found["steps"]))
         replace_directory(tmp_path / "recovered", controller.folder / "data")
         controller.process.start()
         brokers[2].process.start()  # The replica that lacks a message comes first.
@@ -225,12 +218,7 @@ def test_an_archive_of_two_log_dirs_with_replicas_that_were_being_moved(tmp_path
         archive = shutil.make_archive(tmp_path / "broker", "gztar", disks)
         found = recover(capsys, data, archive, "--to", tmp_path / "recovered")
         assert directories(tmp_path / "recovered") == [ids[each] for each in whole]
-        for each in found["surplus_replicas"]:
-            shutil.rmtree(disks / Path(each).relative_to(archive))
-        for each in found["future_replicas"]:
-            future = disks / Path(each).relative_to(archive)
-            future.rename(future.with_suffix(""))
-        replace_directory(tmp_path / "recovered" / METADATA_DIRECTORY, one / METADATA_DIRECTORY)
+        paste("\n".join(found["steps"]).replace(archive, str(disks)))
         replace_directory(tmp_path / "recovered", data)
         controller.process.start()
         broker.process.start()
@@ -267,8 +255,7 @@ def test_nodes_with_both_roles(tmp_path, kafka_class_path, capsys):
 
         found = recover(capsys, one, two, "--lost-broker", 3, "--to", tmp_path / "recovered")
         assert found["combined_nodes"] == [1, 2, 3]
-        shutil.rmtree(one / METADATA_DIRECTORY)
-        shutil.copytree(tmp_path / "recovered" / METADATA_DIRECTORY, two / METADATA_DIRECTORY)
+        paste("\n".join(found["steps"]))
         start(1, [1], **{"metadata.log.dir": tmp_path / "recovered"})
         start(2, [1])
         start(3, [1])

@@ -10,16 +10,23 @@ from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.uuids import uuid_to_text
 
+FUTURE = f".{'0f' * 16}-future"
+STRAY = f".{'5a' * 16}-stray"
+
 
 def write_replica(data, name, topic_id, batches, epochs):
     """Write the directory `name` of a partition. `epochs` has (leader epoch, start offset) pairs."""
     directory = data / name
     directory.mkdir(parents=True)
     (directory / "partition.metadata").write_text(f"version: 0\ntopic_id: {uuid_to_text(topic_id)}")
-    entries = "".join(f"{epoch} {start}\n" for epoch, start in epochs)
-    (directory / "leader-epoch-checkpoint").write_text(f"0\n{len(epochs)}\n{entries}")
+    write_epochs(directory, epochs)
     write_segment(directory, 0, batches)
     return directory
+
+
+def write_epochs(directory, epochs):
+    entries = "".join(f"{epoch} {start}\n" for epoch, start in epochs)
+    (directory / "leader-epoch-checkpoint").write_text(f"0\n{len(epochs)}\n{entries}")
 
 
 def messages(count, epoch):

@@ -1,6 +1,7 @@
 """A cluster without sockets or time: pykraft's controller operations decide, and brokers replicate as Kafka's do.
 
-A message is a pair of its leader epoch and a serial number. Its index in a replica's list is its offset.
+A message is a pair of its leader epoch and a serial number. Its index in a replica's list is its offset. A
+replica on a damaged disk has None for each message that it lacks.
 """
 
 from collections import defaultdict
@@ -8,14 +9,13 @@ from dataclasses import dataclass, field
 from itertools import count, takewhile
 
 from pykraft.controller.alter_partition import alter_partition
-from pykraft.controller.election import balance_partition_leaders, elect_leaders, elect_unclean_leaders
+from pykraft.controller.election import balance_partition_leaders, elect_unclean_leaders
 from pykraft.controller.fencing import end_session
 from pykraft.controller.reassignment import alter_partition_reassignments
 from pykraft.image.metadata_version import ELR_VERSION, FEATURE_NAME, MetadataVersion
 from pykraft.protocol.messages import alter_partition_reassignments_request as moves
 from pykraft.protocol.messages.alter_partition_request import AlterPartitionRequestData, PartitionData, TopicData
 from pykraft.protocol.messages.broker_registration_request import Feature
-from pykraft.protocol.messages.elect_leaders_request import ElectLeadersRequestData
 from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
@@ -32,7 +32,7 @@ class Replica:
 
     @property
     def readable(self):
-        return {*self.messages[self.start :]}
+        return {*self.messages[self.start :]} - {None}
 
 
 @dataclass
@@ -54,7 +54,8 @@ class ModelCluster:
             self.append(FeatureLevelRecord(ELR_VERSION, 1))
         self.brokers = {each: Broker() for each in broker_ids}
         self.acknowledged, self.deleted_at = defaultdict(set), {}
-        self._deleted = set()  # A later leader may have missed the deletion.
+        self.history = defaultdict(set)  # All messages of the latest leader, also unacknowledged ones.
+        self.deleted = set()  # A later leader may have missed the deletion.
         for each in broker_ids:
             self.start(each)
 
@@ -85,9 +86,10 @@ class ModelCluster:
             }
             for key, replica in broker.replicas.items():
                 if own[key].leader == node and (replica.led or [-1])[0] != own[key].leader_epoch:
-                    assert all(epoch < own[key].leader_epoch for epoch, _ in replica.messages)
+                    assert all(epoch < own[key].leader_epoch for epoch, _ in filter(None, replica.messages))
                     replica.led = own[key].leader_epoch, len(replica.messages)
                     self.acknowledged[key] &= replica.readable
+                    self.history[key] = {*replica.messages}
 
     def start(self, node):
         if not self.brokers[node].runs:
@@ -118,9 +120,6 @@ class ModelCluster:
         self.run(elect_unclean_leaders)
         self.run(balance_partition_leaders)
 
-    def elect_unclean(self):
-        self.run(elect_leaders, ElectLeadersRequestData(1, None))
-
     def leader(self, key):
         broker = self.brokers.get(self.image.partition(*key).leader)
         return broker.replicas[key] if broker and broker.runs else None
@@ -137,11 +136,13 @@ class ModelCluster:
         leader, follower = self.leader(key), self.brokers[node].replicas.get(key)
         if leader is None or follower is None or follower is leader or not self.brokers[node].runs:
             return
-        shared = len([*takewhile(bool, map(tuple.__eq__, leader.messages, follower.messages))])
-        follower.messages, follower.led = leader.messages[: max(shared, leader.start) + most], None
-        follower.start = leader.start
+        pairs = zip(leader.messages, follower.messages, strict=False)
+        shared = len([*takewhile(lambda pair: None in pair or pair[0] == pair[1], pairs)])
+        follower.messages = follower.messages[:shared] + leader.messages[shared : max(shared, leader.start) + most]
+        follower.start = max(leader.start, min(follower.start, shared))
+        follower.led = None
         isr = self.image.partition(*key).isr
-        if follower.messages == leader.messages and node not in isr:
+        if len(follower.messages) == len(leader.messages) and node not in isr:
             self.set_isr(key, [*isr, node])
 
     def replicate(self):
@@ -155,12 +156,13 @@ class ModelCluster:
             return
         state = self.image.partition(*key)
         leader.messages.append((state.leader_epoch, next(self._serials)))
+        self.history[key].add(leader.messages[-1])
         for node in state.isr:
             if self.draw.random() < fetch_chance:
                 self.fetch(key, node)
         replicas = [self.brokers[node].replicas.get(key) for node in state.isr]
         if all(each and each.messages == leader.messages for each in replicas):
-            self.acknowledged[key] |= leader.readable - self._deleted
+            self.acknowledged[key] |= leader.readable - self.deleted
 
     def lag(self, key):
         state = self.image.partition(*key)
@@ -177,7 +179,7 @@ class ModelCluster:
         leader = self.leader(key)
         assert offset <= len(leader.messages)
         leader.start = max(leader.start, offset)
-        self._deleted.update(leader.messages[: leader.start])
+        self.deleted.update(leader.messages[: leader.start])
         self.acknowledged[key] &= leader.readable
 
     def delete_topic(self, topic_id):

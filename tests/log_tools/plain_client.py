@@ -54,9 +54,10 @@ class PlainClient:
     def wait_brokers(self, via, count):
         eventually(lambda: len(self.metadata(via, "any").brokers) == count, f"{count} brokers")
 
-    def create(self, via, topic, replicas, min_isr=1):
+    def create(self, via, topic, replicas, min_isr=1, configs=None):
         new = topics.CreatableTopic(topic, -1, -1, [topics.CreatableReplicaAssignment(0, replicas)])
-        new.configs = [topics.CreatableTopicConfig("min.insync.replicas", str(min_isr))]
+        configs = {"min.insync.replicas": min_isr, **(configs or {})}
+        new.configs = [topics.CreatableTopicConfig(key, str(value)) for key, value in configs.items()]
         request = topics.CreateTopicsRequestData(topics=[new], timeout_ms=30_000)
         done = ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS
         eventually(lambda: self.send(via, request, 5).topics[0].error_code in done, f"{topic} is created")

@@ -81,8 +81,9 @@ def test_the_steps_name_the_path_inside_the_archive(same, tmp_path):
     write_replica(tmp_path / "b1/one", "other-0", topic_id("other"), messages(1, 0), [])
     (tmp_path / "b1/one/other-0/partition.metadata").unlink()
     found = same()
-    assert (found["surplus_replicas"], found["future_replicas"]) == ([str(current)], [str(future)])
-    assert found["stray_replicas"][0]["directory"] == str(tmp_path / "b1/one/other-0")
+    unidentified = str(tmp_path / "b1/one/other-0")
+    assert (found["surplus_replicas"], found["future_replicas"]) == ([str(current), unidentified], [str(future)])
+    assert found["stray_replicas"][0]["directory"] == unidentified
 
 
 @pytest.mark.parametrize("damaged", ["a-0/leader-epoch-checkpoint", "meta.properties"])

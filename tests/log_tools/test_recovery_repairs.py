@@ -19,6 +19,7 @@ from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 from tests.log_tools.disks import messages, write_offsets, write_replica, write_segment
 from tests.log_tools.logs import Log, change, config, objects, topic, topic_id
+from tests.log_tools.recovery_operator import paste
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 DIRECTORIES = [b"1" * 16, b"2" * 16]
@@ -50,7 +51,8 @@ def log(tmp_path):
 
 def replica(tmp_path, broker, epoch, end, name="a", start=0):
     data = node(tmp_path / f"b{broker}", broker)
-    return write_replica(data, f"{name}-0", topic_id(name), messages(end, 0), [(epoch, start)])
+    batches = messages(start, 0) + messages(end, epoch)[start:]
+    return write_replica(data, f"{name}-0", topic_id(name), batches, [(epoch, start)])
 
 
 def recovered(capsys, *inputs):
@@ -124,13 +126,18 @@ def test_a_replica_ends_at_damage_only_where_kafka_validates(recovery_point, is_
     assert recovered(capsys, "c", "b1", "b2")[2].isr == (leader,)
 
 
-def test_a_replica_with_a_gap_is_replaced_or_left_to_the_operator(log, tmp_path, capsys):
-    gapped, other = replica(tmp_path, 1, 0, 4), replica(tmp_path, 2, 0, 8)
+def lacked(found):
+    """Return the offsets that are only saved, by directory."""
+    return {copy["directory"]: copy["offsets"] for copy in found["saved_replicas"] if copy["offsets"]}
+
+
+@pytest.mark.parametrize("whole_end", [8, 9])
+def test_a_replica_with_a_gap_is_replaced(whole_end, log, tmp_path, capsys):
+    gapped, _ = replica(tmp_path, 1, 0, 4), replica(tmp_path, 2, 0, whole_end)
     write_segment(gapped, 6, messages(9, 0)[6:])
-    assert "lacks the offsets 4 to 5" in refusal(capsys, "c", "b1", "b2")
-    write_segment(other, 0, messages(9, 0))
     found, _, state = recovered(capsys, "c", "b1", "b2")
-    assert (state.isr, found["damaged_replicas"], str(gapped) in found["steps"][2]) == ((2,), [str(gapped)], True)
+    assert (state.isr, found["damaged_replicas"]) == ((2,), [str(gapped)])
+    assert lacked(found) == ({str(gapped): [[8, 8]]} if whole_end == 8 else {})
 
 
 def future_replica(tmp_path, end):
@@ -146,7 +153,8 @@ def test_of_a_replica_that_was_being_moved_only_the_better_copy_stays(future_end
     found, _, state = recovered(capsys, "c", "b1", "b1-second", "b2")
     surplus, renamed = ([current], [future]) if future_end > 5 else ([future], [])
     assert (state.isr, found["surplus_replicas"], found["future_replicas"]) == (isr, surplus, renamed)
-    assert all(step.endswith(each) for step, each in zip(found["steps"][2:], surplus + renamed, strict=False))
+    paste("\n".join(found["steps"]))
+    assert [path.parent.name for path in tmp_path.glob("b1*/a-0*")] == ["b1-second" if renamed else "b1"]
 
 
 def test_a_future_copy_replaces_a_replica_only_when_that_is_known_to_be_lost(log, tmp_path, capsys):
@@ -161,26 +169,22 @@ def test_a_future_copy_replaces_a_replica_only_when_that_is_known_to_be_lost(log
 def test_a_move_does_not_end_with_a_gap_that_the_other_copy_fills(gapped, whole_end, log, tmp_path, capsys):
     copies = {"current": replica(tmp_path, 1, 0, whole_end), "future": future_replica(tmp_path, whole_end)}
     write_segment(copies[gapped], 0, messages(4, 0)), write_segment(copies[gapped], 6, messages(9, 0)[6:])
-    other, inputs = replica(tmp_path, 2, 0, 2), ("c", "b1", "b1-second", "b2")
-    if whole_end < 9:
-        assert "lacks the offsets 4 to 5" in refusal(capsys, *inputs)
-        write_segment(other, 0, messages(9, 0))
-    found, _, state = recovered(capsys, *inputs)
-    assert str(copies[gapped]) in found["surplus_replicas"] + found["damaged_replicas"]
-    assert (state.isr, len(found["future_replicas"])) == (((2,), 0) if whole_end < 9 else ((1,), 1))
+    replica(tmp_path, 2, 0, 2)
+    found, _, state = recovered(capsys, "c", "b1", "b1-second", "b2")
+    assert (state.isr, found["surplus_replicas"]) == ((1,), [str(copies[gapped])])
+    assert lacked(found) == ({str(copies[gapped]): [[8, 8]]} if whole_end == 8 else {})
 
 
-def test_of_two_replicas_with_gaps_none_is_given_up_that_has_what_the_other_lacks(log, tmp_path, capsys):
+def test_of_two_replicas_with_gaps_one_leads_and_the_other_is_saved(log, tmp_path, capsys):
     one, two = replica(tmp_path, 1, 0, 2), replica(tmp_path, 2, 0, 6)
     write_segment(one, 4, messages(9, 0)[4:]), write_segment(two, 8, messages(9, 0)[8:])
-    assert "lacks the offsets 6 to 7" in refusal(capsys, "c", "b1", "b2")
-    write_segment(two, 0, messages(1, 0)), write_segment(two, 5, messages(8, 0)[5:])
-    assert recovered(capsys, "c", "b1", "b2")[0]["damaged_replicas"] == [str(two)]
+    found, _, state = recovered(capsys, "c", "b1", "b2")
+    assert (state.isr, found["damaged_replicas"], lacked(found)) == ((1,), [str(two)], {str(two): [[2, 3]]})
 
 
 def test_a_future_copy_with_messages_is_not_left_unchecked(log, tmp_path, capsys):
     future_replica(tmp_path, 6)
-    assert "Name all log.dirs of broker 1" in refusal(capsys, "c", "b1-second", "--lost-broker=2")
+    assert "all log.dirs of broker 1" in refusal(capsys, "c", "b1-second", "--lost-broker=2")
 
 
 @pytest.mark.parametrize("current", ["of a deleted topic", "without a topic id", "without a segment"])
@@ -267,7 +271,7 @@ def test_reading_shows_progress_and_takes_constant_memory(tmp_path):
         peak = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
-    assert (disks.replicas[0].end_offset, shown, peak < 5 << 20) == (3, [0, 1 / 3, 2 / 3, 1], True)
+    assert (disks[0].replicas[0].end_offset, shown, peak < 5 << 20) == (3, [1 / 3, 2 / 3, 1, 1], True)
 
 
 @pytest.mark.parametrize("lost", ["", "partition.metadata", f"{0:020}.log"])
@@ -277,6 +281,7 @@ def test_a_missing_replica_is_named_or_declared_lost(lost, log, tmp_path, capsys
     (directory / lost).unlink() if lost else shutil.rmtree(directory)
     error = refusal(capsys, "c", "b1", "b2")
     assert all(each in error for each in ("a-0", "broker 2", "--lost-broker"))
+    assert error.index("log survey") < error.index("--lost-broker")
     assert "brokers 1 and 2" in refusal(capsys, "c", "b1", "--lost-broker=7")
     found, _, state = recovered(capsys, "c", "b1", "b2", "--lost-broker=2")
     assert (state.isr, found["unchecked_partitions"]) == ((1,), [])
@@ -325,7 +330,8 @@ def test_the_steps_fit_nodes_with_both_roles(tmp_path, capsys):
     [found] = objects(capsys, "recover", "c", "--to", "new")
     steps = " ".join(found["steps"])
     assert (found["combined_nodes"], found["missing_brokers"]) == ([1, 2], [2])
-    assert all(each in steps for each in ("except on node 1", "put no copy there", "node 2, set process.roles=broker"))
+    assert ["once add_log" in host["commands"] for host in found["hosts"]] == [False, True]
+    assert steps.count("set process.roles=broker") == 1
 
 
 @pytest.mark.parametrize(("state", "step", "next_id"), [(1, "kraft_metadata_offset", 10**9), (2, "Do not start", -1)])
@@ -434,7 +440,7 @@ def test_an_unclean_election_counts_only_if_its_winner_has_led(epochs, leader, l
     assert recovered(capsys, "c", "b1", "b2")[2].isr == (leader,)
 
 
-def test_a_checkpointed_deletion_is_repeated_in_a_restored_topic(log, tmp_path, capsys):
+def test_a_checkpointed_deletion_is_listed_in_a_restored_topic(log, tmp_path, capsys):
     replica(tmp_path, 1, 0, 5), replica(tmp_path, 2, 0, 5)
     replica(tmp_path, 1, 0, 6, "later"), replica(tmp_path, 2, 0, 7, "later")
     write_offsets(tmp_path / "b1/log-start-offset-checkpoint", {("later", 0): 3})

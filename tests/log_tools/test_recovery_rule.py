@@ -1,40 +1,49 @@
 """The rule of `log recover`, message by message, on random clusters.
 
-Every acknowledged message that Kafka would load from a named directory can be read after the printed steps, and so can
-those of a broker that returns to such a partition. The operator knows which brokers are lost, and says so only when the
-command tells them to. A seed fixes the whole run; with -s the test prints how often the command refused.
+The disks get random damage, and future and stray copies. The printed commands run in a shell, and the model's brokers
+then load what is on the disks. Afterwards:
+
+- No command has deleted or changed a file.
+- Each message that the inputs showed is saved, or readable from every replica, unless the cluster had deleted it.
+- If only crashes have damaged a partition, all its acknowledged messages that a disk holds are readable.
+- If the copies of a partition have not diverged, and one has all acknowledged messages, these are readable.
+
+The operator knows which brokers are lost, and says so only when the command tells them to. A seed fixes the whole run;
+with -s the test prints how often the command refused.
 """
 
-import io
 import json
 import random
 import re
 import shutil
-from collections import Counter
-from contextlib import redirect_stderr, redirect_stdout
+from collections import Counter, defaultdict
+from copy import deepcopy
 from itertools import pairwise
+from pathlib import Path
 
 import pytest
 
 import pykraft
-from pykraft.cli.main import main
 from pykraft.controller.heartbeats import BrokerHeartbeatManager
-from pykraft.log.batch import encode_batch
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
+from pykraft.log_tools.recovery import repairs
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from tests.controller.cluster import CLUSTER_ID, SESSION_MS, directory_of
-from tests.log_tools.disks import write_metadata, write_offsets, write_replica, write_segment
+from tests.log_tools.disks import FUTURE, STRAY, write_metadata, write_offsets, write_replica, write_segment
 from tests.log_tools.logs import config
 from tests.log_tools.model_cluster import Broker, ModelCluster
+from tests.log_tools.model_disks import batch_of, damage, key_of, load, messages_in, partial_copy
+from tests.log_tools.recovery_operator import host_commands, in_shell, log_command
 from tests.profile import seeds
 
 BROKERS = 1, 2, 3, 4
 UNCLEAN = "unclean.leader.election.enable"
-WITHOUT_EFFECT = (
-    "Stop all", "Never start", "Move each", "Node 1 has both", "On node", "Set controller.quorum", "For more contr",
-    "Set the configs",
-)  # fmt: skip
+WITHOUT_EFFECT = "Stop all", "Never start", "Copy ", "For more contr", "Set the configs", "Some brokers were not"
 """The steps about files and settings, which tests/kafka follows."""
+
+
+class RefusedByTheCheckError(AssertionError):
+    pass
 
 
 class Story:
@@ -48,6 +57,11 @@ class Story:
         if draw.random() < 0.2:
             self.c.append(config(4, draw.choice(("", "3000")) * (self.node_id != 1), UNCLEAN, "true"))
         self.ends, self.copies = [], {}
+        self.earlier = {}  # A former state of each replica, by broker and partition.
+        self.keys = {}  # The partition of each directory, by broker and name.
+        self.damaged = set()
+        self.partly_hidden = set()
+        self.inputs = {}
 
     def create_topic(self):
         c, draw = self.c, self.draw
@@ -95,6 +109,8 @@ class Story:
             for key in c.partitions():
                 for _ in range(draw.randrange(3)):
                     c.produce(key, 0.8)
+            node = draw.choice(BROKERS)
+            self.earlier |= {(node, key): deepcopy(replica) for key, replica in c.brokers[node].replicas.items()}
         for node in BROKERS:
             c.stop(node, is_clean=draw.random() < 0.3)
 
@@ -103,22 +119,19 @@ class Story:
         write_metadata(self.path / str(node) / METADATA_DIRECTORY, self.c.controller.log[:end], start)
         self.copies[node] = range(start, end)
 
-    def save_replica(self, data, key, replica, may_tear):
-        """Write a replica and return its recovery point. The model keeps what Kafka would load."""
+    def save_replica(self, data, key, replica, may_tear, suffix=""):
+        """Write a replica and return its recovery point."""
         draw, size = self.draw, len(replica.messages)
         starts = {epoch: offset for offset, (epoch, _) in reversed([*enumerate(replica.messages)])}
         epochs = sorted((starts | dict([replica.led] if replica.led else [])).items())
-        directory = write_replica(data, f"{replica.topic}-{key[1]}", key[0], [], epochs)
-        batches = [
-            encode_batch([b"%d" % serial], base_offset=offset, leader_epoch=epoch, timestamp_ms=0)
-            for offset, (epoch, serial) in enumerate(replica.messages)
-        ]
-        bases = sorted({0, *draw.choices(range(size + 1), k=draw.randrange(3))})
+        directory = write_replica(data, f"{replica.topic}-{key[1]}{suffix}", key[0], [], epochs)
+        self.keys[int(data.name), directory.name] = key
+        batches = [batch_of(offset, *message) for offset, message in enumerate(replica.messages)]
+        bases = sorted({0, *draw.choices(range(size + 1), k=draw.randrange(4))})
         flushed = draw.choice([0, *bases])
         if may_tear and max(flushed, replica.start) < size and draw.random() < 0.3:
             torn = draw.randrange(max(flushed, replica.start), size)
             batches[torn] = batches[torn][: draw.choice((0, 14, 62))].ljust(len(batches[torn]), b"\0")
-            del replica.messages[torn:]
         for base, end in pairwise([*bases, size]):
             write_segment(directory, base, batches[base:end])
         return flushed
@@ -127,41 +140,80 @@ class Story:
         c, draw = self.c, self.draw
         others = [each for each in BROKERS if each != self.node_id]
         self.lost = draw.sample(others, draw.choice((0, 0, 1, 1, 2)))
-        self.declared = {*self.lost} if draw.random() < 0.5 and "--lost-broker" in command("--help")[1] else set()
+        self.declared = {*self.lost} if draw.random() < 0.5 else set()
         self.named = {each for each in others if each not in self.lost and draw.random() < 0.85} | {self.node_id}
         has_copies, is_power_failure = draw.random() < 0.5, draw.random() < 0.6
         for node in sorted({*BROKERS, self.node_id} - {*self.lost}):
             (data := self.path / str(node)).mkdir(parents=True)
+            self.inputs[node] = data
             write_meta_properties(data, MetaProperties(CLUSTER_ID, node, directory_of(node % 100)))
             if node == self.node_id:
                 self.save_metadata(node, draw.choice([c.image.offset + 1, draw.choice(self.ends)]))
             elif has_copies:
                 self.save_metadata(node, c.brokers[node].metadata_end)
             if broker := c.brokers.get(node):
-                points, starts = {}, {}
+                points, starts, watermarks = {}, {}, {}
                 for key, each in broker.replicas.items():
                     may_tear = is_power_failure and not broker.is_clean
                     points[each.topic, key[1]] = self.save_replica(data, key, each, may_tear)
                     starts[each.topic, key[1]] = each.start
+                    acknowledged = [
+                        end for end, message in enumerate(each.messages, 1) if message in c.acknowledged[key]
+                    ]
+                    watermarks[each.topic, key[1]] = draw.choice([0, *acknowledged][-3:])
+                write_offsets(data / "replication-offset-checkpoint", watermarks)
                 write_offsets(data / "recovery-point-offset-checkpoint", points)
                 write_offsets(data / "log-start-offset-checkpoint", starts)
                 if broker.is_clean:
                     (data / ".kafka_cleanshutdown").touch()
         c.brokers |= {node: Broker() for node in self.lost}
 
+    def damage_the_disks(self):
+        draw = self.draw
+        chance = draw.choice((0, 0.1, 0.3))
+        for (node, key), replica in self.earlier.items():
+            data, name, suffix = self.path / str(node), f"{replica.topic}-{key[1]}", draw.choice((FUTURE, STRAY))
+            if node not in self.named or (node, name + suffix) in self.keys or draw.random() >= chance:
+                continue
+            self.damaged.add(key)
+            if self.keys.get((node, name)) == key and draw.random() < 0.5:
+                (data / name).rename(data / (name + suffix))
+                self.keys[node, name + suffix] = self.keys.pop((node, name))
+            else:
+                self.save_replica(data, key, replica, may_tear=False, suffix=suffix)
+        for (node, name), key in self.keys.items():
+            while node in self.named and draw.random() < chance:
+                damage(draw, self.path / str(node) / name)
+                self.damaged.add(key)
+        for node in sorted(self.named):
+            if draw.random() < chance / 2:
+                self.inputs[node] = self.path / f"copy-of-{node}"
+                names = partial_copy(draw, self.path / str(node), self.inputs[node])
+                self.partly_hidden |= {self.keys[node, name] for name in names}
+
+    def input_of(self, node):
+        """Return a node's directory, or its survey."""
+        (survey := self.path / f"{node}.survey").unlink(missing_ok=True)
+        is_surveyed = self.draw.random() < 0.3 and not log_command("survey", self.inputs[node], "--to", survey)[0]
+        return survey if is_surveyed else self.inputs[node]
+
     def recover(self):
         """Run the command, and do what it says until it prints steps that apply."""
-        for _ in range(5):
+        for _ in range(12):
             shutil.rmtree(self.path / "new", ignore_errors=True)
-            words = [self.path / str(each) for each in self.draw.sample(sorted(self.named), len(self.named))]
-            words += [f"--lost-broker={each}" for each in self.declared]
-            code, printed, error = command(*words, "--to", self.path / "new", "--node-id", self.node_id, "--json")
+            words = [self.input_of(node) for node in self.draw.sample(sorted(self.named), len(self.named))]
+            words += [f"--lost-broker={node}" for node in self.declared]
+            words += ["--to", self.path / "new", "--node-id", self.node_id, "--json"]
+            code, printed, error = log_command("recover", *words)
             if not code:
                 found = json.loads(printed)
                 if self.declared == {*self.lost} or not any("--lost-broker" in each for each in found["steps"]):
                     return found
                 self.declared = {*self.lost}
                 continue
+            assert not (self.path / "new").exists()
+            if "could lose messages" in error:
+                raise RefusedByTheCheckError(error)
             assert re.search(r"\b[a-f]-[01]\b", error), error
             if wanted := re.search(r"all log.dirs of brokers? ([0-9, and]+)", error):
                 self.refusals.append("a broker is neither named nor declared lost")
@@ -169,6 +221,9 @@ class Story:
                     (self.declared if node in self.lost else self.named).add(node)
                 for checkpoint in re.findall(r"(\S+) lists partitions that are not there", error):
                     (self.path / checkpoint).write_text("")
+            elif unreadable := re.search(r"a replica cannot be read: (\S+):", error):
+                self.refusals.append("a file is malformed")
+                Path(unreadable[1]).unlink()
             else:
                 assert "Move the directories of the deleted" in error
                 self.refusals.append("two topics have one name")
@@ -176,9 +231,14 @@ class Story:
         pytest.fail(f"the operator does not get past: {error}")
 
     def remove_deleted_topics(self):
+        for (node, name), key in self.keys.items():
+            for data in {self.path / str(node), self.inputs[node]} if key[0] in self.c.deleted_at else ():
+                shutil.rmtree(data / name, ignore_errors=True)
+
+    def load_disks(self):
         for node, broker in self.c.brokers.items():
-            for key in [each for each in broker.replicas if each[0] in self.c.deleted_at]:
-                shutil.rmtree(self.path / str(node) / f"{broker.replicas.pop(key).topic}-{key[1]}")
+            directories = self.path.glob(f"{node}/?-?")
+            broker.replicas = {key: load(directory) for directory in directories if (key := key_of(directory))}
 
     def start_in_any_order(self, nodes):
         c, draw = self.c, self.draw
@@ -191,87 +251,172 @@ class Story:
                 c.replicate()
 
     def follow(self, step):
+        """Take a step, and return whether the next may follow."""
         c = self.c
-        if step.startswith("Start node"):
+        if step.startswith("On node"):
+            if int(re.match("On node ([0-9]+)", step)[1]) in self.named:
+                done = in_shell(*host_commands(step.replace("/copy-of-", "/")))
+                assert not done.returncode or ("/copy-of-" in step and " exists in " in done.stderr), done.stderr
+                return not done.returncode
+        elif step.startswith("Start node"):
+            self.load_disks()
             self.start_in_any_order([each for each in BROKERS if each not in self.lost])
-        elif "--election-type unclean" in step:
-            c.elect_unclean()
         elif "with empty log.dirs" in step:
             self.start_in_any_order(self.lost)
-        elif "kafka-delete-records" in step:
-            for each in json.loads(step[step.index("{") :])["partitions"]:
-                c.delete_records((c.image.topics_by_name[each["topic"]].id, each["partition"]), each["offset"])
         elif "kafka-configs" in step:
             c.replicate()
             pattern = r"--entity-type (\w+) --entity-(?:name (\S+)|default) --\w+-config ([a-z.]+enable)(?:=(\w+))?"
             for kind, name, key, value in re.findall(pattern, step):
                 c.append(config(2 if kind == "topics" else 4, name, key, value or None))
         else:
-            assert step.startswith(WITHOUT_EFFECT) or "--lost-broker" in step, step
+            assert step.startswith(WITHOUT_EFFECT), step
+        return True
 
-    def held(self, key, nodes):
-        replicas = [self.c.brokers[each].replicas.get(key) for each in nodes if each in BROKERS]
-        return {message for each in replicas if each for message in each.readable}
+    def directories(self, key, nodes):
+        """Return the copies of a partition as the inputs of some nodes have them."""
+        found = (self.inputs[node] / name for (node, name), own in self.keys.items() if own == key and node in nodes)
+        return [directory for directory in found if directory.exists()]
 
-    def check(self):
-        """Recover, and return the number of messages that had to survive."""
+    def shown(self, key, image):
+        """Return the messages in the inputs, without deleted ones, and truncated ones at the offsets of these."""
+        c = self.c
+        start = max([0, *(broker.replicas[key].start for broker in c.brokers.values() if key in broker.replicas)])
+        found = messages_in(
+            file
+            for directory in self.directories(key, self.named)
+            if not directory.name.endswith(STRAY) or (key_of(directory) and key[0] in image.topics_by_id)
+            for file in directory.glob("*.log")
+        )
+        return {message for message, offset in found.items() if offset >= start or message in c.acknowledged[key]}
+
+    def to_be_readable(self, key, image):
+        """Return the messages for which saving is not enough."""
+        state = image.partition(*key)
+        acknowledged = self.c.acknowledged[key]
+        copies = [load(directory) for directory in self.directories(key, self.named) if key_of(directory)]
+        if key in self.partly_hidden or not any(copy.readable for copy in copies):
+            return set()
+        if key not in self.damaged:
+            copies += map(load, self.directories(key, state.replicas if state else ()))
+            return acknowledged & {message for copy in copies for message in copy.readable}
+        if state is None or any(message not in self.c.history[key] for copy in copies for message in copy.readable):
+            return set()
+        return {*acknowledged} if any(acknowledged <= copy.readable for copy in copies) else set()
+
+    def file_contents(self):
+        return Counter(
+            (node, file.read_bytes()) for node in BROKERS for file in self.path.glob(f"{node}/**/*") if file.is_file()
+        )
+
+    def check(self, *, is_leader_random=False):
+        """Recover, and return the numbers of messages that had to be readable, and that are only saved."""
         c, found = self.c, self.recover()
         log = pykraft.open_log(self.path / "new")
-        image, before, wanted, deleted = log.image(), log.image(found["last_offset"]), {}, {}
+        image, before = log.image(), log.image(found["last_offset"])
+        shown = {key: self.shown(key, image) - c.deleted for key in c.partitions()}
+        wanted = {key: set() if is_leader_random else self.to_be_readable(key, image) for key in c.partitions()}
+        deleted = defaultdict(set)
         for key, last in c.partitions().items():
-            state = image.partition(*key)
-            returning = state.replicas if state and self.held(key, self.named) else ()
-            wanted[key] = c.acknowledged[key] & self.held(key, {*self.named, *returning})
             leader = c.brokers[last.leader].replicas.get(key) if last.leader in self.named else None
-            if leader and leader.led and leader.led[0] == last.leader_epoch:
+            is_plain = key not in self.damaged | self.partly_hidden and not is_leader_random
+            if is_plain and leader and leader.led and leader.led[0] == last.leader_epoch:
                 deleted[key] = {*leader.messages[: leader.start]}
         for topic_id, offset in c.deleted_at.items():
             if any(offset in self.copies.get(each, ()) for each in self.named):
                 assert topic_id not in image.topics_by_id, "a deleted topic is back"
         c.controller.image, c.controller.heartbeats = image, BrokerHeartbeatManager(SESSION_MS)
-        for step in found["steps"]:
-            self.follow(step)
+        contents = self.file_contents()
+        is_followed = all(map(self.follow, found["steps"]))
+        assert contents <= self.file_contents(), "a step has deleted or changed a file"
+        if not is_followed:
+            return Counter(["a hidden directory stops the commands"])
         self.start_in_any_order(BROKERS)
         for _ in range(2):
             c.replicate()
             c.hold_periodic_elections()
+        saved = messages_in(file for node in BROKERS for file in self.path.glob(f"{node}/*.log")).keys()
+        announced = {(deletion["topic"], deletion["partition"]): deletion["offset"] for deletion in found["deletions"]}
+        counts = Counter()
         for key, messages in wanted.items():
-            readable = c.leader(key).readable if image.partition(*key) else set()
-            assert messages <= readable, f"{len(messages & readable)} of {len(messages)} messages are left"
-            assert readable.isdisjoint(deleted.get(key, ())), "deleted messages are back"
+            state = image.partition(*key)
+            replicas = [c.brokers[node].replicas[key] for node in state.replicas] if state else []
+            assert state is None or {*state.isr} == {*state.replicas}, "an ISR does not fill"
+            readable = set.intersection(*[replica.readable for replica in replicas] or [set()])
+            assert shown[key] <= readable | saved, f"{len(shown[key] - readable - saved)} messages are destroyed"
+            assert messages <= readable, f"{len(messages & readable)} of {len(messages)} messages are readable"
+            for replica in replicas:
+                start = max(replica.start, announced.get((replica.topic, key[1]), 0))
+                assert deleted[key].isdisjoint(replica.messages[start:]), "deleted messages are back unannounced"
+            counts += Counter(readable=len(messages), only_saved=len(shown[key] - readable))
         for resource in {*before.configs, *image.configs}:
             topics = [each.topics_by_name.get(resource.name) for each in (before, image)]
             if len({each and each.id for each in topics}) == 1:
                 assert image.configs.get(resource) == before.configs.get(resource)
-        return sum(map(len, wanted.values()))
+        return counts
 
 
-def command(*words):
-    with redirect_stdout(io.StringIO()) as printed, redirect_stderr(io.StringIO()) as errors:
-        try:
-            code = main(["log", "recover", *map(str, words)])
-        except SystemExit as end:
-            code = end.code
-    return code, printed.getvalue(), errors.getvalue()
-
-
-def run(seed, path):
+def run(seed, path, **options):
     story = Story(seed, path)
     story.live()
     story.lose_the_quorum()
-    return Counter(messages=story.check()) + Counter({*story.refusals}) + Counter(refused=len(story.refusals[:1]))
+    story.damage_the_disks()
+    return story.check(**options) + Counter({*story.refusals})
 
 
-@pytest.mark.integration
-def test_every_acknowledged_message_that_an_input_holds_survives(tmp_path):
+def run_all(all_seeds, tmp_path, run_one):
     counts, failures = Counter(), {}
-    for seed in seeds(200, nightly=2000):
+    for seed in all_seeds:
         try:
-            counts += run(seed, tmp_path / str(seed))
+            counts += run_one(seed, tmp_path / str(seed))
         except AssertionError as error:
             failures[seed] = str(error).splitlines()[0]
         else:
             shutil.rmtree(tmp_path / str(seed))
     print(dict(counts))  # noqa: T201
-    assert not failures
-    assert counts["messages"] > 2000
+    assert not failures, "\n".join(f"seed {seed}: {text}" for seed, text in failures.items())
+    return counts
+
+
+@pytest.mark.integration
+@pytest.mark.timeout(1800)
+def test_every_message_that_an_input_holds_is_readable_or_saved(tmp_path):
+    counts = run_all(seeds(200, nightly=2000), tmp_path, run)
+    assert counts["readable"] > 2000
+    assert counts["only_saved"] > 100
+
+
+def spoil(draw, placement):
+    """Change one random choice of a placement."""
+    copy = draw.choice([*placement.beyond_leader])
+    match draw.randrange(3):
+        case 0:
+            placement.complete.add(copy.broker)
+        case 1:
+            placement.copied[copy] = []
+        case 2:
+            placement.kept[copy.broker] = copy
+            placement.copied.setdefault(copy, [])
+    placement.complete.intersection_update(placement.kept)
+    return placement
+
+
+@pytest.mark.integration
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("is_placement_random", [False, True])
+def test_a_random_decision_is_refused_or_loses_nothing(is_placement_random, tmp_path, monkeypatch):
+    draw = random.Random()
+    place = repairs.place
+    monkeypatch.setattr(repairs, "choose_leader", lambda state, copies, retentions: draw.choice(copies))
+    if is_placement_random:
+        monkeypatch.setattr(repairs, "place", lambda *arguments: spoil(draw, place(*arguments)))
+
+    def run_one(seed, path):
+        draw.seed(seed)
+        try:
+            return run(seed, path, is_leader_random=True) + Counter(passed=1)
+        except RefusedByTheCheckError:
+            return Counter(refused=1)
+
+    counts = run_all(seeds(40, nightly=500), tmp_path, run_one)
+    assert counts["passed"] > 5
+    assert bool(counts["refused"]) == is_placement_random

@@ -20,6 +20,7 @@ TASKS: Final = {
         "serve": ("log.serve", "serve a recorded log to live brokers, as a read-only controller"),
         "schedule": ("log.schedule", "turn an incident into a schedule of faults for `pykraft chaos`"),
         "fetch": ("log.fetch", "save a copy of the log of a running quorum"),
+        "survey": ("log.survey", "write what a stopped node's disks hold to a small file, for `log recover`"),
         "recover": ("log.recover", "write a controller's directory from what is left of a quorum without a majority"),
         "edit": ("log.edit", "copy a log and drop records, change node ids or hosts, or anonymise it"),
     },

@@ -17,21 +17,22 @@ from pykraft.cli.progress import Bar
 from pykraft.errors import PykraftError
 from pykraft.log_tools.origins import shown_text
 from pykraft.log_tools.recovery import instructions
-from pykraft.log_tools.recovery.new_log import ConflictError, Identity, Inputs, Recovery, recover
-from pykraft.log_tools.recovery.replicas import RecoveryError
+from pykraft.log_tools.recovery.errors import RecoveryError
+from pykraft.log_tools.recovery.inputs import Inputs
+from pykraft.log_tools.recovery.new_log import ConflictError, Identity, Recovery, recover
 from pykraft.protocol.uuids import uuid_from_text
 
 
 def add_recover(parser: argparse.ArgumentParser) -> None:
     """Arguments of `recover`."""
     parser.epilog = (
-        "example: pykraft log recover controller-1 broker-4 broker-5 --lost-broker 6 --to /var/kafka/recovered\n"
+        "example: pykraft log recover node-1.survey node-4.survey node-5.survey --to /var/kafka/recovered\n"
         "Use it only if a majority of the controllers has lost its disks for good. Stop all controllers and brokers"
-        " first, and name every data directory that is left: all log.dirs of the brokers show which replicas may lead."
-        " The inputs are not changed. The output says what may be lost, and how to start the cluster."
+        " first, and run `pykraft log survey` on every node that has data left. The inputs are not changed. The output"
+        " says what may be lost, and has the commands for each host. These save the messages that a new leader lacks."
     )
     option = parser.add_argument
-    option("logs", type=log_path, nargs="+", metavar="LOG", help="data directories or archives of controllers, brokers")
+    option("logs", type=log_path, nargs="+", metavar="LOG", help="the nodes' surveys, data directories or archives")
     option("--to", type=Path, required=True, metavar="DIR", help="the data directory to write: new, or empty")
     option("--lost-broker", type=int, action="append", default=[], metavar="ID",
            help="a broker whose data is gone for good, except what LOG names; can be repeated")  # fmt: skip
@@ -61,7 +62,8 @@ def run_recover(options: argparse.Namespace) -> int:
     if options.json:
         fields = msgspec.to_builtins(found)
         disks = fields.pop("disks")
-        print(msgspec.json.encode(fields | disks | {"losses": losses, "steps": steps}).decode())
+        texts = ["\n".join([step.text, *step.commands]) for step in steps]
+        print(msgspec.json.encode(fields | disks | {"losses": losses, "steps": texts}).decode())
         return DONE
     print_copies(found.copies)
     paint, kind = Painter(), "dynamic" if found.kraft_version else "static"
@@ -71,11 +73,20 @@ def run_recover(options: argparse.Namespace) -> int:
     )
     for line in instructions.repaired(found.disks):
         paint.line((line, ""))
-    for title, lines, tone in (("What may be lost", losses, "warn"), ("What to do", steps, "")):
-        paint.line()
-        paint.line((f"{title}:", "title"))
-        for number, line in enumerate(lines, 1):
-            paint.line((f"  {'-' if tone else f'{number}.'} {line}", tone))
+    saved_title = f"What the steps save, as files named *{found.saved_mark}* at the top of each log directory"
+    for title, lines in (("What may be lost", losses), (saved_title, [*instructions.saved(found.disks)])):
+        if lines:
+            paint.line()
+            paint.line((f"{title}:", "title"))
+        for line in lines:
+            paint.line((f"  - {line}", "warn"))
+    paint.line()
+    paint.line(("What to do:", "title"))
+    for number, step in enumerate(steps, 1):
+        paint.line((f"  {number}. {step.text}", ""))
+        if step.commands:  # They are not indented, because a here-document ends only at the start of a line.
+            for line in ("", *step.commands, ""):
+                paint.line((line, ""))
     return DONE
 
 

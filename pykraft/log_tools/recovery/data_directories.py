@@ -1,30 +1,36 @@
-"""Reads what the brokers' data directories hold. Source: LogManager.loadLogs."""
+"""Surveys the data directories of stopped nodes, and changes nothing. Source: LogManager.loadLogs, LogLoader.load."""
 
 from __future__ import annotations
 
+import fcntl
 import os
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
+from msgspec.structs import replace
+
+from pykraft.common import real_time
 from pykraft.image.model import DIRECTORY_UNASSIGNED
 from pykraft.log.epochs import FILE_NAME as EPOCHS
 from pykraft.log.epochs import read_epochs
 from pykraft.log.errors import LogStateError
-from pykraft.log.files import read_state_file
+from pykraft.log.files import LOCK_NAME, read_state_file
 from pykraft.log.meta_properties import FILE_NAME as META_PROPERTIES
 from pykraft.log.meta_properties import MetaProperties
 from pykraft.log.partition_metadata import FILE_NAME as PARTITION_METADATA
 from pykraft.log_tools.locate import PARTITION_DIRECTORY, SEARCHED_DIRECTORIES_MAX, TOPIC_ID_LINE
 from pykraft.log_tools.origins import shown_path
 from pykraft.log_tools.reader import Progress
-from pykraft.log_tools.recovery.replica_log import epochs_in, log_end, segments_in, segments_to_read
-from pykraft.log_tools.recovery.replicas import Disks, RecoveryError, Replica
+from pykraft.log_tools.recovery.errors import RecoveryError
+from pykraft.log_tools.recovery.segment_reader import read_segment
+from pykraft.log_tools.recovery.survey import Disk, Replica, Segment
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.uuids import Uuid, uuid_from_text
 
 _OFFSET_LINE: Final = re.compile(r"(\S+)\s+([0-9]{1,10})\s+(-?[0-9]{1,19})")
+_SEGMENT_NAME: Final = re.compile(r"[0-9]{20}\.log(\.swap)?")
 _RECOVERY_POINTS: Final = "recovery-point-offset-checkpoint"
 
 
@@ -37,89 +43,126 @@ def data_directories(top: Path) -> Iterator[Path]:
             yield Path(directory)
 
 
-def read_disks(metas: Mapping[Path, MetaProperties], progress: Progress | None) -> Disks:
-    """Read the replicas in these data directories. Raises RecoveryError."""
-    found, done = Disks(), 0
-
-    def on_bytes(count: int) -> None:
-        nonlocal done
-        done += count
-        if progress is not None:
-            progress(done, total)
-
+def require_stopped(data: Path, name: str) -> None:
+    """Raise RecoveryError if a node runs on a data directory, which the user knows as `name`."""
     try:
-        directories = [
-            _LogDirectory(path, meta.node_id, meta.directory_id or DIRECTORY_UNASSIGNED)
-            for path, meta in metas.items()
-            if meta.node_id is not None
-        ]
-        total = sum(each.bytes_to_read() for each in directories)
-        for each in directories:
-            if each.is_log_directory:
-                found.directory_ids.setdefault(each.broker, set()).add(each.id)
-            elif each.checkpoint.exists():
-                found.emptied[shown_path(each.checkpoint)] = each.broker
-            found.replicas += each.replicas(on_bytes)
-            found.without_segments |= each.without_segments()
-    except (OSError, LogStateError) as error:
+        with (data / LOCK_NAME).open("rb") as file:
+            fcntl.lockf(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except BlockingIOError:
+        raise RecoveryError(f"a running node has locked {name}: stop all controllers and brokers first") from None
+    except OSError:
+        pass  # A copy has no lock file, and some file systems have no locks.
+
+
+def read_disks(metas: Mapping[Path, MetaProperties], progress: Progress | None) -> list[Disk]:
+    """Survey those of the data directories that belong to a node. Raises RecoveryError."""
+    try:
+        meter = _Meter(sum(map(_segment_bytes, metas)), progress)
+        return [_read_disk(path, meta, meta.node_id, meter) for path, meta in metas.items() if meta.node_id is not None]
+    except (OSError, LogStateError, ValueError) as error:
         raise RecoveryError(
             f"a replica cannot be read: {error}. Repair that, or give the replica up: move its directory out of the"
             " broker's log.dirs"
         ) from error
-    return found
 
 
-class _LogDirectory:
-    """A data directory with its checkpoint files. Raises OSError, LogStateError."""
+class _Meter:
+    """Reports the progress through all segments, in bytes."""
 
-    def __init__(self, path: Path, broker: int, directory_id: Uuid) -> None:
-        self.broker, self.id, self.checkpoint = broker, directory_id, path / _RECOVERY_POINTS
-        self._partitions = {
-            each: (name[1], int(name[2]))
-            for each in sorted(path.iterdir())
-            if (name := PARTITION_DIRECTORY.fullmatch(each.name)) and each.name != METADATA_DIRECTORY and each.is_dir()
-        }
-        self._epochs = {each: _checkpointed_epochs(each) for each in self._partitions}
-        self._is_clean = (path / ".kafka_cleanshutdown").exists()
-        self._recovery_points = _offsets(self.checkpoint)
-        self._starts = _offsets(path / "log-start-offset-checkpoint")
-        self._cleaned = _offsets(path / "cleaner-offset-checkpoint")
-        is_unused = self.checkpoint.exists() and not self._recovery_points
-        self.is_log_directory = is_unused or any(map(segments_in, self._partitions))
-        """False for a copy that was made without the partitions, which does not show that the broker lacks them."""
+    def __init__(self, total_bytes: int, progress: Progress | None) -> None:
+        self._total_bytes = total_bytes
+        self._progress = progress
+        self._done_bytes = 0
 
-    def bytes_to_read(self) -> int:
-        read = [segments_to_read(segments_in(each), self._recovery_point(each)) for each in self._partitions]
-        read += [segments_in(each) for each in self._partitions if not self._epochs[each]]
-        return sum(each.stat().st_size for segments in read for each in segments)
+    def on_position(self, position: int) -> None:
+        if self._progress is not None:
+            self._progress(self._done_bytes + position, self._total_bytes)
 
-    def replicas(self, on_bytes: Callable[[int], None]) -> Iterator[Replica]:
-        for directory, partition in self._partitions.items():
-            if not (segments := segments_in(directory)):
-                continue
-            read = segments_to_read(segments, self._recovery_point(directory))
-            end = log_end(read, on_bytes, is_clean=self._is_clean)
-            epochs = self._epochs[directory] or epochs_in(segments, end.offset, on_bytes)
-            if end.epoch > max((epoch for epoch, _ in epochs), default=-1):
-                epochs.append((end.epoch, end.offset - 1 if epochs else 0))
-            deleted_before = self._starts.get(partition, 0)
-            yield Replica(
-                shown_path(directory), self.broker, self.id, *partition, _topic_id(directory), tuple(epochs),
-                deleted_before=deleted_before,
-                start_offset=max(deleted_before, int(segments[0].stem)),
-                end_offset=max(deleted_before, end.offset),
-                gap=end.gap if end.gap and end.gap.start >= self._cleaned.get(partition, 0) else None,
-            )  # fmt: skip
+    def on_segment(self, segment: Segment) -> None:
+        self._done_bytes += segment.size_bytes
+        self.on_position(0)
 
-    def without_segments(self) -> dict[tuple[int, str, int], Path]:
-        return {
-            (self.broker, *partition): shown_path(each)
-            for each, partition in self._partitions.items()
-            if not segments_in(each)
-        }
 
-    def _recovery_point(self, directory: Path) -> int | None:
-        return None if self._is_clean else self._recovery_points.get(self._partitions[directory], 0)
+def _partition_directories(data: Path) -> Iterator[tuple[Path, tuple[str, int]]]:
+    for path in sorted(data.iterdir()):
+        if (name := PARTITION_DIRECTORY.fullmatch(path.name)) and path.name != METADATA_DIRECTORY and path.is_dir():
+            yield path, (name[1], int(name[2]))
+
+
+def _segment_bytes(data: Path) -> int:
+    return sum(
+        (directory / name).stat().st_size
+        for directory, _ in _partition_directories(data)
+        for name in os.listdir(directory)
+        if _SEGMENT_NAME.fullmatch(name)
+    )
+
+
+def _read_disk(data: Path, meta: MetaProperties, node_id: int, meter: _Meter) -> Disk:
+    shown = str(shown_path(data))
+    directory_id = meta.directory_id or DIRECTORY_UNASSIGNED
+    is_clean = (data / ".kafka_cleanshutdown").exists()
+    recovery_points = _offsets(data / _RECOVERY_POINTS)
+    log_start_offsets = _offsets(data / "log-start-offset-checkpoint")
+    cleaner_offsets = _offsets(data / "cleaner-offset-checkpoint")
+    high_watermarks = _offsets(data / "replication-offset-checkpoint")
+    replicas = []
+    for directory, key in _partition_directories(data):
+        segments, is_damaged = _read_segments(directory, None if is_clean else recovery_points.get(key, 0), meter)
+        replica = Replica(
+            broker=node_id,
+            log_dir=shown,
+            directory_id=directory_id,
+            name=directory.name,
+            topic=key[0],
+            partition=key[1],
+            topic_id=_topic_id(directory),
+            segments=tuple(segments),
+            checkpointed_epochs=tuple(_checkpointed_epochs(directory)),
+            log_start_offset=log_start_offsets.get(key, 0),
+            cleaner_offset=cleaner_offsets.get(key, 0),
+            high_watermark=high_watermarks.get(key),
+            is_damaged=is_damaged,
+        )
+        replicas.append(replica)
+    return Disk(
+        path=shown,
+        host=None,
+        surveyed_ms=real_time.time_ms(),
+        cluster_id=meta.cluster_id,
+        node_id=node_id,
+        directory_id=directory_id,
+        has_metadata_log=(data / METADATA_DIRECTORY).is_dir(),
+        checkpointed_partitions=len(recovery_points) if (data / _RECOVERY_POINTS).exists() else None,
+        settings={},
+        replicas=tuple(replicas),
+    )
+
+
+def _read_segments(directory: Path, recovery_point: int | None, meter: _Meter) -> tuple[list[Segment], bool]:
+    """Return the segments of a replica, and whether it is damaged. `recovery_point` is None after a clean shutdown.
+
+    Kafka first validates each segment that has no index, and cuts only that segment at an invalid batch. After a crash
+    it then validates from the segment of the recovery point on, and there an invalid batch ends the whole log.
+    """
+    names = set(os.listdir(directory))
+    base_offsets = {name: int(name[:20]) for name in sorted(names) if _SEGMENT_NAME.fullmatch(name)}
+    first_unflushed = None
+    if recovery_point is not None:
+        first_unflushed = max((base for base in base_offsets.values() if base <= recovery_point), default=0)
+    is_damaged = any(name.endswith(".index") and f"{name[:20]}.log" not in names for name in names if name[0] != ".")
+    has_ended = False
+    segments = []
+    for name, base_offset in base_offsets.items():
+        is_swap = name.endswith(".swap")  # The cleaner was interrupted, and Kafka may or may not complete its work.
+        has_index = not is_swap and f"{base_offset:020}.index" in names
+        is_flushed = first_unflushed is None or base_offset < first_unflushed
+        segment, is_torn = read_segment(directory / name, meter.on_position, is_trusted=is_flushed and has_index)
+        meter.on_segment(segment)
+        segments.append(replace(segment, is_loaded=not has_ended and not is_swap))
+        has_ended |= is_torn and has_index and not is_flushed
+        is_damaged |= is_torn or segment.has_wrong_index
+    return segments, is_damaged
 
 
 def _checkpointed_epochs(directory: Path) -> list[tuple[int, int]]:

@@ -3,14 +3,26 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final, NamedTuple
 
-import msgspec
-
+from pykraft.common.user_files import MIB, size_text
 from pykraft.controller.partition_change import UNCLEAN_ELECTION_CONFIG
 from pykraft.log_tools.formatting import brokers_text, clock, counted, listed, some
+from pykraft.log_tools.recovery.commands import Host
 from pykraft.log_tools.recovery.new_log import Recovery
-from pykraft.log_tools.recovery.repairs import NAMES_SHOWN_MAX, Report, SuspendedConfig
+from pykraft.log_tools.recovery.report import NAMES_SHOWN_MAX, Report, SuspendedConfig
+
+_BROKER_ONLY: Final = (
+    "set process.roles=broker, and remove the controller listener from listeners and advertised.listeners"
+)
+
+
+class Step(NamedTuple):
+    """One thing to do, and the lines to paste into a shell for it."""
+
+    text: str
+    commands: Sequence[str] = ()
 
 
 def losses(found: Recovery) -> Iterator[str]:
@@ -19,7 +31,7 @@ def losses(found: Recovery) -> Iterator[str]:
     if missing := [each for each in found.missing_brokers if each not in found.disks.lost_brokers]:
         yield (
             f"Later changes in the copies of {brokers_text(missing)}: no input is known to be theirs."
-            " If their data directories exist, recover again with them."
+            " If their data directories exist, recover again with a `pykraft log survey` of each."
         )
     yield f"Changes after offset {found.last_offset} ({when} UTC) that only other nodes had."
     if found.open_transaction is not None:
@@ -41,6 +53,8 @@ def _lost_messages(disks: Report) -> Iterator[str]:
         yield f"Messages that only the lost data of {brokers_text(disks.lost_brokers)} had."
     if disks.lost_partitions:
         yield f"All messages of {_some(disks.lost_partitions)}: no replica is left."
+    if disks.damaged_partitions:
+        yield f"Some messages of {_some(disks.damaged_partitions)}: even the best replica is torn or has a hole."
     if disks.unchecked_partitions:
         brokers = sorted({broker for each in disks.unchecked_partitions for broker in each.brokers})
         yield (
@@ -50,12 +64,21 @@ def _lost_messages(disks: Report) -> Iterator[str]:
         )
     if disks.replaced_topics:
         yield f"The log's topics {_some(disks.replaced_topics)}: the disks only have other topics of these names."
-    if stray := [f"{each} on broker {each.broker}" for each in disks.stray_replicas if not each.replicas]:
-        yield f"Replicas of deleted topics or without a topic id, which their brokers set aside: {_some(stray)}."
+    if beyond := [f"{copy} on broker {copy.broker}" for copy in disks.saved_replicas if copy.offsets]:
+        yield f"Consumers will not see some messages of {_some(beyond)}. The steps save them in files."
+    if disks.unidentified_replicas:
+        yield (
+            f"Replicas without a topic id cannot lead: {_some(disks.unidentified_replicas)}. To use one, give it the"
+            " partition.metadata of another replica of its topic, and begin again."
+        )
+    unidentified = {*disks.unidentified_replicas}
+    unknown = [copy for copy in disks.stray_replicas if not copy.replicas and copy.directory not in unidentified]
+    if names := [f"{copy.directory} on broker {copy.broker}" for copy in unknown]:
+        yield f"Replicas of deleted or unknown topics, which are left to their brokers: {_some(names)}."
     if disks.unnamed_brokers:
         yield (
             f"Partitions that were created on or moved to {brokers_text(disks.unnamed_brokers)} after that time."
-            " Brokers delete or set aside what the log does not assign to them: name these log.dirs, or back them up."
+            " Brokers delete or set aside what the log does not assign to them: survey these log.dirs too."
         )
 
 
@@ -69,114 +92,169 @@ def repaired(disks: Report) -> Iterator[str]:
         yield f"Restored from the disks, since the log lacked them: {_some(disks.restored_partitions)}."
     if names := [f"{each} (broker {each.leader})" for each in disks.repaired_partitions]:
         partitions = counted(len(names), "partition")
-        yield f"The most advanced replica is now the leader and the whole ISR of {partitions}: {_some(names)}."
+        yield f"The best replica is now the leader and the whole ISR of {partitions}: {_some(names)}."
+    for copy in disks.renamed_replicas:
+        yield f"Broker {copy.broker} gets {copy} from {copy.directory}, which has {_offsets_text(copy.offsets)}."
+    if deletions := [f"{deletion} before offset {deletion.offset}" for deletion in disks.deletions]:
+        yield f"Deleted messages may be visible again, since a replica has missed their deletion: {_some(deletions)}."
 
 
-def steps(found: Recovery) -> Iterator[str]:
+def saved(disks: Report) -> Iterator[str]:
+    """Name each copy of which the steps save something, by broker."""
+    for copy in sorted(disks.saved_replicas, key=lambda copy: copy.broker):
+        what = (
+            "all messages, by moving its files"
+            if copy.is_moved
+            else f"the messages of {counted(len(copy.segments), 'segment')}, by copying"
+        )
+        why = (
+            f"The leader lacks {_offsets_text(copy.offsets)}"
+            if copy.offsets
+            else "The leader is not known to lack any of them"
+        )
+        yield f"Broker {copy.broker}, {copy.directory}: {what} ({_size_text(copy.size_bytes)}). {why}."
+
+
+def steps(found: Recovery) -> Iterator[Step]:
     """Yield the steps that start the cluster on the recovered directory."""
-    node, has_both_roles = found.node_id, found.node_id in found.combined_nodes
-    yield "Stop all controllers and brokers."
-    yield "Never start a controller on its old directory again: old controllers can elect a second leader."
+    yield Step(
+        "Stop all controllers and brokers, and keep them stopped. A survey or a copy is void once its node has run"
+        " again, and so are these steps: then survey that node again, and repeat the recovery."
+    )
+    yield Step("Never start a controller on its old directory again: old controllers can elect a second leader.")
     if found.is_migrating:
-        yield from _migration_steps(found)
-    if found.disks.damaged_replicas:
-        yield (
-            "Move these directories out of the log.dirs. A crash has left gaps in them, and their brokers will fetch"
-            f" whole replicas: {shlex.join(found.disks.damaged_replicas)}"
-        )
-    if found.disks.surplus_replicas:
-        yield (
-            "Move these directories out of the log.dirs. Their brokers were moving a replica between two log.dirs, and"
-            f" these copies are not needed: {shlex.join(found.disks.surplus_replicas)}"
-        )
-    if found.disks.future_replicas:
-        yield (
-            "Rename these directories to the part of their name before the last dot. Each is its broker's most advanced"
-            f" copy of a replica that was being moved: {shlex.join(found.disks.future_replicas)}"
-        )
-    whose = "each KRaft-mode broker's" if found.is_migrating else "each broker's"
-    yield (
-        f"Move {whose} __cluster_metadata-0 out of its data directory, and copy that of {found.directory} there"
-        f"{f', except on node {node}' * has_both_roles}."
-        " A broker without a copy can start on an old snapshot, and then sets the partitions of newer topics aside."
-    )
-    if has_both_roles:
-        yield (
-            f"Node {node} has both roles: move its __cluster_metadata-0 out of its log.dirs, and put no copy there."
-            " Kafka does not start with a second metadata log."
-        )
-    if others := [each for each in found.combined_nodes if each != node]:
-        yield (
-            f"On node{'s' * (len(others) > 1)} {listed(others)}, set process.roles=broker, and remove the controller"
-            " listener from listeners and advertised.listeners. Only a voter may have the role controller."
-        )
-    if found.kraft_version:
-        setting = f"controller.quorum.bootstrap.servers={found.endpoint},… with the addresses of all future controllers"
-        last = "Format new controllers with --no-initial-controllers, and add each with kafka-metadata-quorum.sh."
-    else:
-        setting = f"controller.quorum.voters={node}@HOST:PORT"
-        last = (
-            "For more controllers, stop this one and recover each, itself included, from its directory with --node-id."
-            " Never add empty ones: two of them can elect each other."
-        )
+        yield from map(Step, _migration_steps(found))
+    if found.migration_state == "PRE_MIGRATION":
+        return
     if found.disks.unchecked_partitions:
-        yield (
-            "If a broker has lost its data and was not declared lost, recover again with --lost-broker ID before any"
-            " node starts. An empty broker in an ISR can become leader, and the others then delete their messages."
+        yield Step(
+            "Some brokers were not surveyed. If you can, recover again with a `pykraft log survey` of each. If one has"
+            " lost its data, you must recover again with --lost-broker ID before any node starts: an empty broker in an"
+            " ISR can become leader, and the others then delete their messages."
         )
-    yield f"Set {setting} on the controller and on every broker."
-    log_dirs = ", and its own log.dirs" if has_both_roles else " and log.dirs"
-    yield (
-        f"Start node {node} with {found.directory} as metadata.log.dir{log_dirs}. Then start the brokers that have"
-        " their data, in any order."
+    yield Step(
+        f"Copy {found.directory} to the host of each node below. Paste the node's commands there, as root or as the"
+        " user that runs Kafka. Correct the paths in their first lines if they differ on that host. The commands"
+        " delete and overwrite nothing. After an error, remove its cause and paste them again."
     )
-    yield from _steps_on_the_running_cluster(found.disks)
-    yield last
+    for host in found.hosts:
+        yield Step(" ".join(_host_sentences(found, host)), host.commands)
+    yield Step(
+        f"Start node {found.node_id}, without formatting it, once the commands have succeeded on every host. Then start"
+        " the brokers that have their data, in any order."
+    )
+    yield from _steps_on_the_running_cluster(found)
+    yield _more_voters(found)
 
 
-def _steps_on_the_running_cluster(disks: Report) -> Iterator[str]:
+def _host_sentences(found: Recovery, host: Host) -> Iterator[str]:
+    where = f"On node {host.node_id} ({host.host})" if host.host else f"On node {host.node_id}"
+    yield f"{where}, set {_quorum_setting(found)}."
+    has_both_roles = host.node_id in found.combined_nodes
+    if host.node_id == found.node_id and has_both_roles:
+        yield f"Set metadata.log.dir to its copy of {found.directory}, and keep its log.dirs."
+    elif host.node_id == found.node_id:
+        yield f"Set metadata.log.dir and log.dirs to its copy of {found.directory}."
+    elif has_both_roles:
+        yield f"Also {_BROKER_ONLY}."
+    for disk in host.disks:
+        if disk.needed_bytes:
+            yield f"{disk.directory} needs {_size_text(disk.needed_bytes)} of free space."
+    if host.disks and host.host is None:
+        yield "If the input was a copy or an archive, replace its paths with those of the node's own directories."
+    for name in host.unknown_variables:
+        yield f"Check or fill in {name}, which the inputs do not tell."
+
+
+def _quorum_setting(found: Recovery) -> str:
+    if found.kraft_version:
+        return f"controller.quorum.bootstrap.servers={found.endpoint},… with the addresses of all future controllers"
+    return f"controller.quorum.voters={found.node_id}@HOST:PORT"
+
+
+def _format_command(found: Recovery) -> str:
+    return f'kafka-storage.sh format --cluster-id={shlex.quote(found.cluster_id)} --config "$PROPERTIES"'
+
+
+def _steps_on_the_running_cluster(found: Recovery) -> Iterator[Step]:
+    disks = found.disks
     if disks.lost_brokers:
-        yield (
+        former_voters = [node for node in disks.lost_brokers if node in found.combined_nodes and node != found.node_id]
+        roles = f" On {brokers_text(former_voters)}, {_BROKER_ONLY}." if former_voters else ""
+        mode = " (not in ZooKeeper mode)" if found.is_migrating else ""
+        yield Step(
             f"Start {brokers_text(disks.lost_brokers)} with empty log.dirs in place of the lost ones, or reassign the"
             " replicas. A partition below min.insync.replicas takes no writes, and can hide its newest messages."
-        )
-    if disks.deletions:
-        yield (
-            "Some replicas have missed a deletion of old messages. Repeat it with kafka-delete-records.sh and this"
-            f" --offset-json-file: {msgspec.json.encode({'version': 1, 'partitions': disks.deletions}).decode()}"
+            f"{roles} Before the start, set {_quorum_setting(found)}, and format the new directories{mode} as the"
+            " user that runs Kafka. PROPERTIES is the node's properties file.",
+            [f"{_format_command(found)} --ignore-formatted"],
         )
     if disks.restored_topics:
-        yield (
+        yield Step(
             f"Set the configs of {_some(disks.restored_topics)} again, and check their numbers of partitions and"
-            " replicas. These topics keep all messages until then. Delete those that you had deleted before."
+            " replicas. These topics keep all messages until then. They may include topics that you had deleted."
         )
     if disks.suspended_configs:
-        yield (
+        yield Step(
             "Hold no unclean election: it could choose a replica that lacks messages, so the recovered log turns them"
-            " off. When no partition is under-replicated, undo that with `kafka-configs.sh --bootstrap-server HOST:PORT"
-            f" --alter` and each of: {', '.join(map(_config_arguments, disks.suspended_configs))}."
+            " off. Undo that when no partition is under-replicated. BROKER is the HOST:PORT of a broker.",
+            [*map(_config_command, disks.suspended_configs)],
         )
 
 
-def _config_arguments(config: SuspendedConfig) -> str:
+def _more_voters(found: Recovery) -> Step:
+    roles = ""
+    if former := [node for node in found.combined_nodes if node != found.node_id]:
+        roles = (
+            f" A node that had both roles ({listed(former)}) is not formatted: it keeps its directories, and gets the"
+            " controller's role and listener back."
+        )
+    if found.endpoint is not None:
+        tool = f"kafka-metadata-quorum.sh --bootstrap-controller {shlex.quote(found.endpoint)}"
+        return Step(
+            f"For more controllers, format each new one with `{_format_command(found)} --no-initial-controllers`."
+            f"{roles} Start one at a time, and add it when it has caught up. PROPERTIES is its properties file.",
+            [f'{tool} --command-config "$PROPERTIES" add-controller'],
+        )
+    return Step(
+        f"For more controllers, stop all nodes, and node {found.node_id} last. Format each new controller with"
+        f" `{_format_command(found)}`, and copy the __cluster_metadata-0 of node {found.node_id} into its directory:"
+        f" empty controllers can elect each other.{roles} On every node, put all voters in controller.quorum.voters,"
+        f" and run the command below in its metadata.log.dir. Start node {found.node_id} and just enough voters for a"
+        " majority. Start the other nodes when these have elected a leader and caught up.",
+        [f"mv -n __cluster_metadata-0/quorum-state quorum-state{found.saved_mark}"],
+    )
+
+
+def _offsets_text(ranges: Sequence[tuple[int, int]]) -> str:
+    return f"the offsets {_some(f'{first} to {last}' for first, last in ranges)}" if ranges else "no message"
+
+
+def _size_text(size_bytes: int) -> str:
+    """Return a size that is rounded up to whole KiB or MiB."""
+    unit = MIB if size_bytes > MIB else 1024
+    return size_text(size_bytes + -size_bytes % unit)
+
+
+def _config_command(config: SuspendedConfig) -> str:
     entity = f"--entity-name {shlex.quote(config.entity_name)}" if config.entity_name else "--entity-default"
     change = f"--delete-config {UNCLEAN_ELECTION_CONFIG}"
     if config.value is not None:
         change = f"--add-config {UNCLEAN_ELECTION_CONFIG}={config.value}"
-    return f"`--entity-type {config.entity_type} {entity} {change}`"
+    return f'kafka-configs.sh --bootstrap-server "$BROKER" --alter --entity-type {config.entity_type} {entity} {change}'
 
 
 def _migration_steps(found: Recovery) -> Iterator[str]:
     # ZooKeeper-mode controllers do not elect a leader for a partition that has a higher epoch (KAFKA-20488).
     rollback = (
-        f"delete the znodes /controller and /migration, add {found.epoch} to the number in /controller_epoch, remove"
-        " each broker's __cluster_metadata-0, start all brokers in ZooKeeper mode, and migrate again with new"
-        " controllers"
+        f"delete the znodes /controller and /migration, add {found.epoch} to the number in /controller_epoch, move"
+        " each broker's __cluster_metadata-0 out of its log.dirs, start all brokers in ZooKeeper mode, and migrate"
+        " again with new controllers"
     )
     if found.migration_state == "PRE_MIGRATION":
         yield (
             f"Do not start a controller on {found.directory}: it lacks ZooKeeper's metadata, and could overwrite it."
-            f" Instead, {rollback}. The further steps do not apply."
+            f" Instead, {rollback}."
         )
         return
     if found.disks.checked_replicas:  # ZooKeeper's ISRs are not repaired, so its controller must not elect.

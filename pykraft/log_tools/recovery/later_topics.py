@@ -1,6 +1,7 @@
 """Restores the topics and partitions that were created after the recovered log ends, from the brokers' disks.
 
 A broker sets a replica aside that the metadata lacks. A topic that any copy of the log has known was deleted instead.
+Stray copies alone restore no topic, because Kafka also sets the replicas of deleted topics aside.
 """
 
 from __future__ import annotations
@@ -17,7 +18,8 @@ from pykraft.log.batch import Batch
 from pykraft.log.errors import CorruptLogError
 from pykraft.log_tools.playback import KIND
 from pykraft.log_tools.reader import Progress, StoredLog
-from pykraft.log_tools.recovery.replicas import RecoveryError, Replica
+from pykraft.log_tools.recovery.errors import RecoveryError
+from pykraft.log_tools.recovery.survey import Replica
 from pykraft.protocol.record_frame import ApiMessageAndVersion, decode_record
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
@@ -54,9 +56,14 @@ def _topic_ids(batch: Batch) -> Iterator[Uuid]:
 def restoring_records(image: MetadataImage, replicas: Sequence[Replica]) -> list[ApiMessageAndVersion]:
     """Return the records that create what the image lacks of these replicas. Raises RecoveryError."""
     by_name = defaultdict[str, dict[Uuid, list[Replica]]](dict)
-    for each in replicas:
-        if each.topic_id:
-            by_name[each.topic].setdefault(each.topic_id, []).append(each)
+    live = {replica.topic_id: replica.topic for replica in replicas if replica.is_future}
+    live |= {replica.topic_id: replica.topic for replica in replicas if replica.is_current}
+    live.update((topic.id, topic.name) for topic in image.topics_by_id.values())
+    for replica in replicas:
+        if replica.topic_id is not None and replica.topic_id in live:
+            # Kafka shortens a long topic name in the name of a future or stray directory.
+            name = replica.topic if replica.is_current else live[replica.topic_id]
+            by_name[name].setdefault(replica.topic_id, []).append(replica)
     _require_one_name_for_each_id(image, by_name)
     records = []
     for name, by_id in sorted(by_name.items()):

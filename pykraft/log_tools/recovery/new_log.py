@@ -7,11 +7,9 @@ node, so that directories that are recovered from one input can form a quorum to
 
 from __future__ import annotations
 
-import fcntl
 import random
 import shutil
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -24,35 +22,40 @@ from pykraft.log.batch import Batch, ControlRecordType, encode_batches, encode_c
 from pykraft.log.checkpoint import checkpoint_name, iter_checkpoint, verify_checkpoint
 from pykraft.log.epochs import LEADER_EPOCH_MAX, EpochCache
 from pykraft.log.errors import CorruptLogError, LogStateError
-from pykraft.log.files import LOCK_NAME, open_private
+from pykraft.log.files import open_private, replace_file
 from pykraft.log.meta_properties import MetaProperties, read_meta_properties, write_meta_properties
 from pykraft.log.new_directory import new_log_directory, require_new
 from pykraft.log.partition_metadata import check_topic
 from pykraft.log.quorum_state import read_quorum_state, write_quorum_state
 from pykraft.log.segment import segment_name
-from pykraft.log_tools.copies import OTHER_CLUSTER, Copy, compare_with_images, log_directory
-from pykraft.log_tools.errors import DamagedLogError, NotALogError, RecordError, warn_once
-from pykraft.log_tools.locate import Checkpoint, base_offset, with_replicas
-from pykraft.log_tools.origins import is_copy, shown_path
+from pykraft.log_tools.copies import Copy, compare_with_images, log_directory
+from pykraft.log_tools.errors import DamagedLogError, RecordError, warn_once
+from pykraft.log_tools.formatting import some
+from pykraft.log_tools.locate import Checkpoint, base_offset
 from pykraft.log_tools.playback import election_of, voters_of
 from pykraft.log_tools.reader import Place, Progress, StoredLog
-from pykraft.log_tools.recovery.data_directories import data_directories, read_disks
+from pykraft.log_tools.recovery.check import violations
+from pykraft.log_tools.recovery.commands import MARK_FILE, Host, NewLog, hosts, saved_mark
+from pykraft.log_tools.recovery.data_directories import read_disks, require_stopped
+from pykraft.log_tools.recovery.errors import RecoveryError
+from pykraft.log_tools.recovery.inputs import Inputs, without_repetitions
 from pykraft.log_tools.recovery.later_topics import known_topic_ids
-from pykraft.log_tools.recovery.repairs import Report, repairs
-from pykraft.log_tools.recovery.replicas import Disks, RecoveryError
-from pykraft.log_tools.text.source import require_binary
+from pykraft.log_tools.recovery.plan import Plan
+from pykraft.log_tools.recovery.repairs import decide, has_partitions
+from pykraft.log_tools.recovery.report import NAMES_SHOWN_MAX, Report
+from pykraft.log_tools.recovery.survey import Disk
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 from pykraft.protocol.messages.leader_change_message import Voter as ElectingVoter
 from pykraft.protocol.messages.quorum_state_data import QuorumStateData
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
-from pykraft.protocol.record_frame import encode_record
+from pykraft.protocol.record_frame import decode_record, encode_record
 from pykraft.protocol.records.abort_transaction_record import AbortTransactionRecord
 from pykraft.protocol.uuids import Uuid, random_uuid, uuid_to_text
 from pykraft.raft.voter_set import ReplicaKey, VoterNode, VoterSet
 
 EPOCH_STEP: Final = 1000
 """Added to the highest epoch of the inputs, since the lost controllers may have had higher ones."""
-_LEAVING_OUT: Final = f"on a broker, move {METADATA_DIRECTORY} out of the data directory, and still name that"
+_LEAVING_OUT: Final = f"on a broker, move {METADATA_DIRECTORY} out of the data directory, and survey or name that"
 
 
 class ConflictError(RecoveryError):
@@ -65,47 +68,6 @@ class ConflictError(RecoveryError):
             f" ({_LEAVING_OUT})"
         )
         self.copies = copies
-
-
-class Inputs(msgspec.Struct):
-    """What is left of a cluster: copies of its log with their names, and the data directories of its nodes."""
-
-    logs: list[StoredLog] = []
-    names: list[str] = []
-    directories: dict[Path, str] = {}
-    """Each has a meta.properties. The values are the names of the inputs that hold them."""
-    lost_brokers: Sequence[int] = ()
-    """These have no data but what is in `directories`."""
-
-    @classmethod
-    def at(cls, paths: Sequence[Path], opened: Callable[[Path], StoredLog], lost_brokers: Sequence[int]) -> Inputs:
-        """Find the inputs. A path may be a data directory without a metadata log. Raises LogError, OSError."""
-        found = cls(lost_brokers=lost_brokers)
-        named = [(with_replicas(each), str(shown_path(each))) for each in paths]
-        for path, name in named:
-            directories = [*data_directories(path)]
-            if not directories or any(_has_log(each) for each in directories):
-                found._add_log(opened(path), name)
-            found.directories.update((each.resolve(), name) for each in directories)
-        for path, name in () if found.logs else named:
-            if is_copy(path):  # In an archive, a log may have been renamed or put beside its data directory.
-                with suppress(NotALogError):
-                    found._add_log(opened(path), name)
-        if not found.logs:
-            raise NotALogError(f"no input has a {METADATA_DIRECTORY}: also name a node's metadata.log.dir")
-        return found
-
-    def _add_log(self, log: StoredLog, name: str) -> None:
-        require_binary(log.root, "a recovery")
-        self.logs.append(log)
-        self.names.append(name)
-        if ((data := log_directory(log).parent) / "meta.properties").exists():
-            self.directories[data.resolve()] = name
-
-
-def _has_log(directory: Path) -> bool:
-    patterns = f"{METADATA_DIRECTORY}/*[0-9]*", "[0-9]*.log", "[0-9]*.checkpoint"
-    return any(any(directory.glob(each)) for each in patterns)
 
 
 class Identity(msgspec.Struct, frozen=True):
@@ -122,6 +84,7 @@ class Recovery(msgspec.Struct, frozen=True):
     `endpoint` is the voter's address in the log, or None for a static quorum. `open_transaction` is the offset at which
     a transaction begins that the log does not end. `missing_brokers` are registered, and no copy is known to be theirs.
     `combined_nodes` have both roles. `lacking_topics` are only in copies that have, or may have, diverged.
+    `saved_mark` is in the name of each file that the commands of `hosts` save.
     """
 
     directory: str
@@ -143,6 +106,8 @@ class Recovery(msgspec.Struct, frozen=True):
     combined_nodes: list[int]
     lacking_topics: list[str]
     disks: Report
+    saved_mark: str
+    hosts: list[Host]
 
 
 class _Content:
@@ -183,13 +148,15 @@ def recover(inputs: Inputs, target: Path, wanted: Identity, progress: Progress |
     for data, name in inputs.directories.items():
         _check_input(data, data, name, target)
     metas = {data: meta for data in inputs.directories if (meta := read_meta_properties(data))}
-    cluster_id = _cluster_id({str(data): meta for data, meta in metas.items()}, wanted.cluster_id)
+    cluster_ids = {str(data): meta.cluster_id for data, meta in metas.items()}
+    cluster_ids |= {f"{disk.path} of node {disk.node_id}": disk.cluster_id for disk in inputs.surveyed}
+    cluster_id = _cluster_id(cluster_ids, wanted.cluster_id)
     try:
         copies, images = compare_with_images(logs, names, progress)
         if any(each.conflict for each in copies):
             raise ConflictError(copies)
-        if foreign := next((each for each in copies if each.text.endswith(OTHER_CLUSTER)), None):
-            raise RecoveryError(f"{foreign.log} {foreign.text}: name the copies of one cluster")
+        if foreign := next((copy for copy in copies if copy.diverges_within_epoch), None):
+            raise RecoveryError(f"{foreign.log} {foreign.text}: name the copies of one history")
         ranked = sorted(range(len(logs)), key=lambda at: (-copies[at].last_epoch, -copies[at].last_offset))
         log, best = logs[ranked[0]], copies[ranked[0]]
         image, content = images[ranked[0]] or log.image(), _Content(log, progress)
@@ -200,7 +167,7 @@ def recover(inputs: Inputs, target: Path, wanted: Identity, progress: Progress |
         ) from damage
     if best.last_offset < 0 or not image.features:
         raise RecoveryError(f"{best.log} has no cluster to recover: name a whole __cluster_metadata-0 with records")
-    owners = [metas.get(log_directory(logs[at]).parent.resolve()) for at in ranked]
+    owners = [read_meta_properties(log_directory(logs[at]).parent) for at in ranked]
     voter_ids = content.voter_ids or sorted(image.controllers)
     node_id = _node_id(wanted.node_id, owners, voter_ids, image)
     key = ReplicaKey(node_id, random_uuid(random.SystemRandom()))
@@ -213,37 +180,69 @@ def recover(inputs: Inputs, target: Path, wanted: Identity, progress: Progress |
         abort = AbortTransactionRecord(reason="the quorum was recovered")
         image.apply(abort, best.last_offset + 1, epoch)
         values.append(encode_record(abort, 0))
-    disks = read_disks(metas, progress)
-    repaired, report = repairs(image, disks, inputs.lost_brokers, _deleted_topics(image, disks, logs, copies, progress))
-    batches = _new_batches(content, voter, values + repaired, best, epoch)
+    disks = without_repetitions([*inputs.surveyed, *read_disks(metas, progress)])
+    deleted = _deleted_topics(image, disks, logs, copies, progress)
+    plan, report = decide(image, disks, inputs.lost_brokers, deleted)
+    if has_partitions(image):
+        _apply_and_check(image, disks, plan, deleted)
+    batches = b"".join(_new_batches(content, voter, values + plan.records, best, epoch))
     with new_log_directory(target) as directory:
-        _write_log(log, content, directory, b"".join(batches), best.last_offset + 1, epoch)
+        _write_log(log, content, directory, batches, best.last_offset + 1, epoch)
         # Without voters, the file fits any controller.quorum.voters.
         write_quorum_state(directory, QuorumStateData(leader_epoch=epoch), 0 if voter is None else 1)
     write_meta_properties(target, MetaProperties(cluster_id, node_id, key.directory_id))
     unsure = [each for each, copy in zip(images, copies, strict=True) if each and copy.state in ("diverged", "unknown")]
     migration = image.zk_migration_state
+    size_bytes = sum(path.stat().st_size for path in (target / METADATA_DIRECTORY).iterdir())
+    new_log = NewLog(str(target.absolute()), node_id, size_bytes, saved_mark(batches, plan))
+    replace_file(target / f"{MARK_FILE}{new_log.saved_mark}", "")
     return Recovery(
-        str(target), best.log, cluster_id, node_id, uuid_to_text(key.directory_id), int(voter is not None),
-        None if voter is None else str(HostPort(*next(iter(voter.endpoints.values())))),
-        epoch, best.last_offset, best.timestamp_ms, sorted(voter_ids),
-        migration in (ZkMigrationState.PRE_MIGRATION, ZkMigrationState.MIGRATION), copies, open_transaction,
+        directory=str(target),
+        source=best.log,
+        cluster_id=cluster_id,
+        node_id=node_id,
+        directory_id=uuid_to_text(key.directory_id),
+        kraft_version=int(voter is not None),
+        endpoint=None if voter is None else str(HostPort(*next(iter(voter.endpoints.values())))),
+        epoch=epoch,
+        last_offset=best.last_offset,
+        timestamp_ms=best.timestamp_ms,
+        old_voters=sorted(voter_ids),
+        is_migrating=migration in (ZkMigrationState.PRE_MIGRATION, ZkMigrationState.MIGRATION),
+        copies=copies,
+        open_transaction=open_transaction,
         migration_state=migration.name,
         missing_brokers=sorted(image.brokers.keys() - {each.node_id for each in owners if each}),
         combined_nodes=sorted(image.brokers.keys() & {*voter_ids, *image.controllers, node_id}),
         lacking_topics=sorted({name for each in unsure for name in each.topics_by_name} - image.topics_by_name.keys()),
         disks=report,
-    )  # fmt: skip
+        saved_mark=new_log.saved_mark,
+        hosts=hosts(image, disks, plan, new_log, inputs.lost_brokers) if has_partitions(image) else [],
+    )
+
+
+def _apply_and_check(image: MetadataImage, disks: Sequence[Disk], plan: Plan, deleted: set[Uuid]) -> None:
+    """Replay the records as they will be written, and raise RecoveryError unless the plan passes the check."""
+    for value in plan.records:
+        image.apply(decode_record(value).message, image.offset + 1, image.epoch)
+    if found := [*violations(image, disks, plan, deleted)]:
+        raise RecoveryError(
+            f"the planned recovery could lose messages, so nothing was written: {some(found, NAMES_SHOWN_MAX)}. This is"
+            " a bug in pykraft: please report it. To go on, move these replicas out of the log.dirs, and keep them"
+        )
 
 
 def _deleted_topics(
-    image: MetadataImage, disks: Disks, logs: Sequence[StoredLog], copies: Sequence[Copy], progress: Progress | None
+    image: MetadataImage,
+    disks: Sequence[Disk],
+    logs: Sequence[StoredLog],
+    copies: Sequence[Copy],
+    progress: Progress | None,
 ) -> set[Uuid]:
     """Return the ids of the topics on the disks that a copy of the log has had, and that the image lacks."""
-    unknown, found = (
-        {each.topic_id for each in disks.replicas if each.topic_id} - image.topics_by_id.keys(),
-        set[Uuid](),
-    )
+    on_disks = {replica.topic_id for disk in disks for replica in disk.replicas if replica.topic_id}
+    unknown = on_disks - image.topics_by_id.keys()
+    found = set[Uuid]()
     for log, copy in zip(logs, copies, strict=True):
         if found != unknown:
             found |= unknown.intersection(known_topic_ids(log, copy.diverges_at, progress))
@@ -265,17 +264,11 @@ def _check_input(unchanged: Path, data: Path, name: str, target: Path) -> None:
     """Reject a target inside `unchanged`, and a data directory whose node is running."""
     if target.resolve().is_relative_to(unchanged):
         raise RecoveryError(f"{target} is inside {name}, which must not change: name another directory")
-    try:
-        with (data / LOCK_NAME).open("rb") as file:
-            fcntl.lockf(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-    except BlockingIOError:
-        raise RecoveryError(f"a running node has locked {name}: stop all controllers and brokers first") from None
-    except OSError:
-        pass  # A copy has no lock file, and some file systems have no locks.
+    require_stopped(data, name)
 
 
-def _cluster_id(metas: Mapping[str, MetaProperties], given: str | None) -> str:
-    found = {meta.cluster_id: name for name, meta in metas.items() if meta.cluster_id}
+def _cluster_id(by_directory: Mapping[str, str | None], given: str | None) -> str:
+    found = {cluster_id: name for name, cluster_id in by_directory.items() if cluster_id}
     if given is not None:
         found.setdefault(given, "--cluster-id")
     if len(found) > 1:

@@ -1,0 +1,174 @@
+"""Turns a plan into POSIX shell commands for each host; no IO.
+
+Saved files lie at the top of their log directory. That is on the same file system even if the directory is a mount
+point, and Kafka looks only at the directories there (LogManager.loadLogs). It does not start beside a directory of a
+foreign name, loads and may truncate `-stray` directories, removes `-delete` ones, and writes through hard links.
+
+`orders-0/00000000000000000020.log` becomes `00000000000000000020.orders-0.saved-1a2b3c4d.log`, because
+kafka-dump-log.sh needs the offset at the start of the name and the suffix at its end.
+"""
+
+from __future__ import annotations
+
+import shlex
+import zlib
+from collections.abc import Collection, Iterator, Sequence
+from typing import Final, NamedTuple
+
+import msgspec
+
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.log_tools.locate import SAVED_MARK
+from pykraft.log_tools.recovery.plan import Plan
+from pykraft.log_tools.recovery.survey import Disk, Replica
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
+
+MARK_FILE: Final = "recovery"
+"""With the mark, the name of an empty file by which the commands recognise their recovered directory."""
+_LABEL_CHARACTERS: Final = 180
+"""Leaves room for the rest of a saved file's name, which may have 255 bytes."""
+
+_FUNCTIONS: Final = {
+    "fail": 'echo "Stopped: $*" >&2; exit 1',
+    # Hosts often have equal paths, so commands that are pasted on the wrong one must not run.
+    "enter": 'cd "$1"; grep -Eq "^(node|broker).id *= *$NODE[[:space:]]*$" meta.properties'
+    ' || fail "$1 is not of node $NODE"',
+    # The list of finished commands makes it harmless to paste them again.
+    "once": 'if ! grep -qsxF "$*" "steps$MARK"; then "$@"; echo "$*" >>"steps$MARK"; fi',
+    "unused": 'if [ -e "$1" ] || [ -L "$1" ]; then fail "$1 exists in $PWD: repeat the survey and the recovery"; fi',
+    "move": 'unused "$2"; mv "$1" "$2"',
+    "target": 'name=${1##*/}; stem=${name%%.*}; to=./$stem.$2$MARK${name#"$stem"}',
+    "save_copy": 'target "$@"; cp -p "$1" "./partial$MARK"; move "./partial$MARK" "$to"',
+    "save_file": 'target "$@"; if [ -f "$1" ]; then move "$1" "$to"; fi',
+    "save_all": 'for file in "$1"/* "$1"/.[!.]*; do save_file "$file" "$2"; done; rmdir "$1"',
+    "save_log": f"[ ! -e {METADATA_DIRECTORY} ] || save_all {METADATA_DIRECTORY} {METADATA_DIRECTORY}",
+    # Kafka itself has written the checkpoint, whereas root may have formatted the directory.
+    "give": 'own=recovery-point-offset-checkpoint; [ -e $own ] || own=meta.properties; set -- "$1" $(ls -lnL $own);'
+    ' chown -R "$4:$5" "$1"',
+    "add_log": f'cp -R "$RECOVERED/{METADATA_DIRECTORY}" .; give {METADATA_DIRECTORY}',
+}
+"""The bodies of shell functions. Each uses only earlier ones."""
+
+
+class NewLog(NamedTuple):
+    """The recovered directory, and the mark in the names of the files that are saved for it."""
+
+    directory: str
+    node_id: int
+    size_bytes: int
+    saved_mark: str
+
+
+class DiskSpace(msgspec.Struct, frozen=True):
+    """The free space that a directory needs for copies, the new metadata log, and replicas that are fetched again."""
+
+    directory: str
+    needed_bytes: int
+
+
+class Host(msgspec.Struct, frozen=True):
+    """The lines to paste into a shell on a node's host. The operator has to check their `unknown_variables`."""
+
+    node_id: int
+    host: str | None
+    disks: list[DiskSpace]
+    unknown_variables: list[str]
+    commands: list[str]
+
+
+def saved_mark(batches: bytes, plan: Plan) -> str:
+    """Return a mark that tells the files of this recovery from those of any other."""
+    directories = sorted((copy.broker, copy.name) for copy in (*plan.moved, *plan.copied, *plan.renamed))
+    return f"{SAVED_MARK}{zlib.crc32(batches + msgspec.json.encode(directories)):08x}"
+
+
+def hosts(image: MetadataImage, disks: Sequence[Disk], plan: Plan, log: NewLog, lost: Collection[int]) -> list[Host]:
+    """Return the commands for the new controller and for each broker that has data, by node id."""
+    surveyed = {disk.node_id for disk in disks}
+    brokers = {broker for broker in image.brokers if broker in surveyed or broker not in lost}
+    brokers |= {disk.node_id for disk in disks if disk.replicas}
+    in_zookeeper_mode = {broker.id for broker in image.brokers.values() if broker.is_migrating_zk_broker}
+    found = []
+    for node_id in sorted({*brokers, log.node_id}):
+        own = [disk for disk in disks if disk.node_id == node_id]
+        found.append(_host(node_id, own, plan, log, is_kraft_broker=node_id in brokers - in_zookeeper_mode))
+    return found
+
+
+def _host(node_id: int, disks: Sequence[Disk], plan: Plan, log: NewLog, *, is_kraft_broker: bool) -> Host:
+    variables = {"RECOVERED": log.directory}
+    unknown = []
+    needed_bytes = dict.fromkeys((disk.path for disk in disks), 0)
+    checks = [
+        f'[ -r "$RECOVERED/{MARK_FILE}$MARK" ] || fail "$RECOVERED is missing, unreadable or of another recovery"'
+    ]
+    changes = []
+    for number, disk in enumerate(disks, 1):
+        if lines := [*_replica_commands(disk, plan)]:
+            variables[f"LOG_DIR_{number}"] = disk.path
+            checks.append(f'enter "$LOG_DIR_{number}"')
+            changes += [checks[-1], *lines]
+            needed_bytes[disk.path] += sum(_needed_bytes(replica, plan) for replica in disk.replicas)
+    is_controller = node_id == log.node_id
+    if is_kraft_broker or (is_controller and disks):
+        with_log = [*dict.fromkeys(disk.path for disk in disks if disk.has_metadata_log)]
+        variables["METADATA_LOG_DIR"] = next(iter([*with_log, *needed_bytes]), "")
+        if len(with_log) != 1:
+            unknown.append("METADATA_LOG_DIR")
+        checks.append('enter "${METADATA_LOG_DIR:?}"')
+        if changes:
+            changes.append(checks[-1])
+        if is_kraft_broker:  # A node with both roles gets no copy, because Kafka does not start with two logs.
+            changes.append("once save_log")
+        changes.append('give "$RECOVERED"' if is_controller else "once add_log")
+        if disks and not is_controller:
+            needed_bytes[variables["METADATA_LOG_DIR"]] += log.size_bytes
+    elif is_controller:
+        variables["KAFKA_USER"] = "kafka"
+        unknown.append("KAFKA_USER")
+        changes.append('chown -R "$KAFKA_USER" "$RECOVERED"')
+    variables |= {"NODE": str(node_id), "MARK": log.saved_mark}
+    return Host(
+        node_id,
+        host=next((disk.host for disk in disks if disk.host), None),
+        disks=[DiskSpace(*space) for space in needed_bytes.items()],
+        unknown_variables=unknown,
+        commands=_script(variables, [*checks, *changes]) if changes else [],
+    )
+
+
+def _replica_commands(disk: Disk, plan: Plan) -> Iterator[str]:
+    for replica in disk.replicas:
+        directory = f"./{replica.name}"  # A topic's name may begin with a dash.
+        label = _label(replica.name)
+        if replica in plan.moved:
+            yield shlex.join(["once", "save_all", directory, label])
+        for segment in plan.copied.get(replica, ()):
+            yield shlex.join(["once", "save_copy", f"{directory}/{segment.name}", label])
+        for segment in plan.reindexed.get(replica, ()):
+            yield shlex.join(["once", "save_file", f"{directory}/{segment.base_offset:020}.index", label])
+    for replica in disk.replicas:  # Only now is each new name free.
+        if replica in plan.renamed:
+            yield shlex.join(["once", "move", f"./{replica.name}", f"./{plan.renamed[replica]}"])
+
+
+def _label(name: str) -> str:
+    if len(name) <= _LABEL_CHARACTERS:
+        return name
+    return f"{name[:_LABEL_CHARACTERS]}-{zlib.crc32(name.encode()):08x}"
+
+
+def _needed_bytes(replica: Replica, plan: Plan) -> int:
+    return plan.fetched_bytes.get(replica, 0) + sum(segment.size_bytes for segment in plan.copied.get(replica, ()))
+
+
+def _script(variables: dict[str, str], lines: list[str]) -> list[str]:
+    """Return lines that run in a shell of their own, which ends at the first error, with the functions they use."""
+    words = {word for line in lines for word in line.split()}
+    functions: list[str] = []
+    for name, body in reversed(_FUNCTIONS.items()):
+        if name in words:
+            functions.insert(0, f"{name}() {{ {body}; }}")
+            words.update(body.split())
+    assignments = [f"{name}={shlex.quote(value)}" for name, value in variables.items()]
+    return ["sh -eu <<'END'", *assignments, *functions, *lines, "sync", 'echo "Node $NODE is ready."', "END"]

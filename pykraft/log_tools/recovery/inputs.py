@@ -1,0 +1,88 @@
+"""Finds the metadata logs and the disks in the arguments of a recovery: surveys, directories and archives."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from pykraft.log_tools.copies import log_directory
+from pykraft.log_tools.errors import NotALogError
+from pykraft.log_tools.locate import SAVED_MARK, SURVEY_NAME
+from pykraft.log_tools.origins import is_copy, shown_path
+from pykraft.log_tools.reader import StoredLog
+from pykraft.log_tools.recovery.data_directories import data_directories
+from pykraft.log_tools.recovery.errors import RecoveryError
+from pykraft.log_tools.recovery.survey import Disk, Replica
+from pykraft.log_tools.recovery.survey_file import read_survey, unpack
+from pykraft.log_tools.text.source import require_binary
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
+from pykraft.protocol.uuids import Uuid
+
+
+class Inputs(msgspec.Struct):
+    """What is left of a cluster: copies of its log with their names, and the data directories of its nodes."""
+
+    logs: list[StoredLog] = []
+    names: list[str] = []
+    directories: dict[Path, str] = {}
+    """The data directories that are still to be surveyed, each with the name of the input that holds it."""
+    surveyed: list[Disk] = []
+    lost_brokers: Sequence[int] = ()
+    """These have no data but what the inputs show."""
+
+    @classmethod
+    def at(cls, paths: Sequence[Path], opened: Callable[[Path], StoredLog], lost_brokers: Sequence[int]) -> Inputs:
+        """Find the inputs. A path may be a data directory without a metadata log. Raises PykraftError, OSError."""
+        found = cls(lost_brokers=lost_brokers)
+        named = [(unpack(path), str(shown_path(path))) for path in paths]
+        for path, name in named:
+            directories = [path] if (path / SURVEY_NAME).exists() else [*data_directories(path)]
+            for data in directories:
+                if survey := read_survey(data):
+                    found.surveyed += survey.disks
+                else:
+                    found.directories[data.resolve()] = name
+            if not directories or any(map(_has_log, directories)):
+                found._add_log(opened(path), name)
+        for path, name in () if found.logs else named:
+            if is_copy(path):  # In an archive, a log may have been renamed or put beside its data directory.
+                with suppress(NotALogError):
+                    found._add_log(opened(path), name)
+        if not found.logs:
+            raise NotALogError(f"no input has a {METADATA_DIRECTORY}: also name a node's metadata.log.dir")
+        return found
+
+    def _add_log(self, log: StoredLog, name: str) -> None:
+        require_binary(log.root, "a recovery")
+        self.logs.append(log)
+        self.names.append(name)
+        data = log_directory(log).parent
+        if (data / "meta.properties").exists() and not (data / SURVEY_NAME).exists():
+            self.directories[data.resolve()] = name
+
+
+def _has_log(directory: Path) -> bool:
+    patterns = f"{METADATA_DIRECTORY}/*[0-9]*", "[0-9]*.log", "[0-9]*.checkpoint"
+    return any(SAVED_MARK not in path.name for pattern in patterns for path in directory.glob(pattern))
+
+
+def without_repetitions(disks: Sequence[Disk]) -> list[Disk]:
+    """Count a replica once that several inputs show. Raises RecoveryError if they show it in different states."""
+    seen: dict[tuple[int, str, Uuid | None], Replica] = {}
+
+    def is_new(replica: Replica) -> bool:
+        if not replica.segments:
+            return True
+        first = seen.setdefault((replica.broker, replica.name, replica.topic_id), replica)
+        if first is not replica and (first.served, first.end_offset) != (replica.served, replica.end_offset):
+            raise RecoveryError(
+                f"{first.directory} and {replica.directory} are different states of broker {replica.broker}'s"
+                " replica: name only the directories that the broker will start with, or their latest survey"
+            )
+        return first is replica
+
+    return [replace(disk, replicas=tuple(filter(is_new, disk.replicas))) for disk in disks]

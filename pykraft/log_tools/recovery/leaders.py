@@ -1,0 +1,106 @@
+"""Chooses the copy of a partition that leads; no IO.
+
+The aim is the copy that has all acknowledged messages, if there is one. Safety does not depend on this choice: whatever
+the chosen copy lacks is saved.
+
+1. The copy of the latest leader epoch tells which history counts.
+2. A crash may have shortened that copy. The *tip* is the copy that continues it furthest.
+3. The tip may lack its beginning or a part of its middle. A copy that has these leads instead, unless it ends before
+   messages that are known to be acknowledged.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+
+from pykraft.image.model import LeaderRecoveryState, PartitionRegistration
+from pykraft.log_tools.recovery.differences import Lack, joined, served_differences
+from pykraft.log_tools.recovery.retention import Retention
+from pykraft.log_tools.recovery.survey import Replica
+
+
+def choose_leader(
+    state: PartitionRegistration, copies: Sequence[Replica], retentions: Mapping[Replica, Retention]
+) -> Replica:
+    """Return the copy that is to lead. Among equal ones, that is one which the log already allows to lead."""
+    # The winner of an unclean election may never have led. If it has, its own epochs show that.
+    brokers = () if state.leader_recovery_state == LeaderRecoveryState.RECOVERING else (*state.isr, *state.elr)
+    in_sync = {copy for copy in copies if copy.broker in brokers and not copy.is_stray}
+    tip = _tip(state, copies, in_sync)
+    shared = {copy: min(_shared_end(copy, tip), tip.end_offset) for copy in copies} | {tip: tip.end_offset}
+
+    def lacked(copy: Replica) -> list[tuple[int, int]]:
+        """Return the offsets of the tip's history that only other copies have."""
+        return joined(
+            (run.first, min(run.end, shared[holder]))
+            for holder in copies
+            if holder is not copy
+            for _, run, lack in served_differences(holder, copy, retentions[copy])
+            if lack is not Lack.PERHAPS_COMPACTED
+        )
+
+    holes_end = max((end for _, end in lacked(tip)), default=0)
+
+    def rank(copy: Replica) -> tuple[int, ...]:
+        needed_end = max(shared[copy], holes_end)
+        return (
+            -sum(min(end, needed_end) - first for first, end in lacked(copy) if first < needed_end),
+            shared[copy],
+            -copy.end_offset,
+            copy.broker in state.replicas,
+            copy in in_sync,
+            copy.is_current,
+            copy.broker in state.isr,
+            copy.broker == state.leader,
+            -copy.broker,
+        )
+
+    watermarks = [
+        min(copy.high_watermark, shared[copy])
+        for copy in copies
+        if copy.high_watermark is not None and not copy.is_stray
+    ]
+    if watermarks:
+        return max((copy for copy in copies if shared[copy] >= max(watermarks)), key=rank)
+    return max((copy for copy in copies if shared[copy] == tip.end_offset or copy in in_sync), key=rank)
+
+
+def _tip(state: PartitionRegistration, copies: Sequence[Replica], in_sync: Collection[Replica]) -> Replica:
+    def recency(copy: Replica) -> tuple[int, ...]:
+        # A follower in the ISR stores a new epoch only with the first message of that epoch.
+        epoch = max(copy.leader_epoch, state.leader_epoch if copy in in_sync else -1)
+        return epoch, copy.leader_epoch, copy.end_offset, copy.broker == state.leader, -copy.broker
+
+    latest = max(copies, key=recency)
+    # Up to here the epochs of that copy tell the history, even where it has lost the messages.
+    known_end = max(_epoch_starts(latest).values(), default=0)
+    tip = latest
+    while longer := [copy for copy in copies if _continues(copy, tip)]:
+        tip = max(longer, key=lambda copy: (min(_shared_end(copy, latest), known_end), recency(copy)))
+    return tip
+
+
+def _continues(copy: Replica, other: Replica) -> bool:
+    """Return whether `copy` goes on after the end of `other`, in the same history."""
+    if copy.end_offset <= other.end_offset:
+        return False
+    return not other.served or _shared_end(other, copy) >= other.served[-1].end
+
+
+def _shared_end(copy: Replica, other: Replica) -> int:
+    """Return the offset up to which the messages of `copy` fit the epochs of `other`, as in KIP-279."""
+    if not copy.served:
+        return copy.end_offset
+    starts = _epoch_starts(other)
+    for run in reversed(copy.served):
+        is_before_all = all(run.epoch < epoch for epoch in starts)
+        if run.epoch in starts or is_before_all:
+            return min([run.end, *(start for epoch, start in starts.items() if epoch > run.epoch)])
+    return 0
+
+
+def _epoch_starts(copy: Replica) -> dict[int, int]:
+    """Return the first offset of each leader epoch that a copy knows."""
+    of_batches = {run.epoch: run.first for segment in reversed(copy.segments) for run in segment.runs}
+    checkpointed = dict(copy.checkpointed_epochs)
+    return of_batches | checkpointed if copy.has_true_epochs else checkpointed | of_batches

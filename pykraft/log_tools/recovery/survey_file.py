@@ -1,0 +1,154 @@
+"""Writes and reads the file of `pykraft log survey`.
+
+It is a zip archive, whose checksums and final directory reveal a damaged or incomplete copy. The first member is the
+JSON of `Survey`. The others are the node's metadata log, so every log command can read the file.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import zipfile
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from pykraft.common.documents import read_json
+from pykraft.common.formats import check_format_version
+from pykraft.log.files import open_private
+from pykraft.log.meta_properties import FILE_NAME as META_PROPERTIES
+from pykraft.log.meta_properties import MetaProperties, read_meta_properties
+from pykraft.log_tools.errors import NotALogError
+from pykraft.log_tools.locate import CHECKPOINT_NAME, SEGMENT_NAME, SURVEY_NAME, with_replicas
+from pykraft.log_tools.reader import Progress
+from pykraft.log_tools.recovery.data_directories import data_directories, read_disks, require_stopped
+from pykraft.log_tools.recovery.errors import RecoveryError
+from pykraft.log_tools.recovery.survey import RETENTION_SETTINGS, Disk
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
+
+FORMAT_VERSION: Final = 1
+_FIRST_NAME_POSITION: Final = 30
+"""Where a zip archive has the name of its first member."""
+
+
+class Survey(msgspec.Struct, frozen=True):
+    """The disks of one node. `files` has the size of each further member of the archive."""
+
+    format: int
+    disks: list[Disk]
+    files: dict[str, int]
+
+
+class _Versioned(msgspec.Struct):
+    format: object = None
+
+
+def write_survey(paths: Sequence[Path], target: Path, settings: Mapping[str, str], progress: Progress | None) -> Survey:
+    """Survey one stopped node, whose properties are `settings`, into a new file. Raises PykraftError, OSError."""
+    if os.path.lexists(target):
+        raise RecoveryError(f"{target} exists: name a new file")
+    metas = _directories_of_one_node(paths, target)
+    files = _metadata_files([*metas])
+    retention = {key: settings[key] for key in RETENTION_SETTINGS if key in settings}
+    with open(target, "xb", opener=open_private) as file:
+        try:
+            host = socket.gethostname()
+            disks = [replace(disk, host=host, settings=retention) for disk in read_disks(metas, progress)]
+            survey = Survey(FORMAT_VERSION, disks, {name: path.stat().st_size for name, path in files.items()})
+            with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED, compresslevel=1, strict_timestamps=False) as archive:
+                archive.writestr(SURVEY_NAME, msgspec.json.encode(survey))
+                for name, path in files.items():
+                    archive.write(path, name)
+            for data in metas:  # A supervisor may have started the node meanwhile.
+                require_stopped(data, str(data))
+            file.flush()
+            os.fsync(file.fileno())
+        except BaseException:
+            target.unlink()
+            raise
+    return survey
+
+
+def _directories_of_one_node(paths: Sequence[Path], target: Path) -> dict[Path, MetaProperties]:
+    metas = {}
+    for path in paths:
+        os.listdir(path)  # Says why a directory cannot be read.
+        found = [*data_directories(path.resolve())]
+        if not found:
+            raise RecoveryError(f"{path} has no {META_PROPERTIES}: name the node's log.dirs and its metadata.log.dir")
+        for data in found:
+            if target.resolve().is_relative_to(data):
+                raise RecoveryError(f"{target} is inside {data}, which must not change: name a file elsewhere")
+            require_stopped(data, str(data))
+            meta = read_meta_properties(data)
+            if meta is None or meta.node_id is None:
+                raise RecoveryError(f"{data / META_PROPERTIES} has no node.id: restore that file")
+            metas[data] = meta
+    if len({meta.node_id for meta in metas.values()}) > 1:
+        owners = ", ".join(f"{data} is of node {meta.node_id}" for data, meta in metas.items())
+        raise RecoveryError(f"{owners}: write one survey for each node")
+    return metas
+
+
+def _metadata_files(directories: Sequence[Path]) -> dict[str, Path]:
+    """Return the files of the node's metadata log by their names in the archive."""
+    files: dict[str, Path] = {}
+    for data in directories:
+        log = data / METADATA_DIRECTORY
+        names = sorted(os.listdir(log)) if log.is_dir() else []
+        wanted = [name for name in names if SEGMENT_NAME.fullmatch(name) or CHECKPOINT_NAME.fullmatch(name)]
+        if not wanted:
+            continue
+        if files:
+            raise RecoveryError(
+                f"{files[META_PROPERTIES].parent} and {data} both have a {METADATA_DIRECTORY}: name only the"
+                " directories that the node last ran with"
+            )
+        if "quorum-state" in names:
+            wanted.append("quorum-state")
+        files[META_PROPERTIES] = data / META_PROPERTIES
+        files |= {f"{METADATA_DIRECTORY}/{name}": log / name for name in wanted}
+    return files
+
+
+def unpack(path: Path) -> Path:
+    """Return a directory's path, or a private copy of an archive or a survey. Raises PykraftError, OSError."""
+    try:
+        found = with_replicas(path)
+    except NotALogError as error:
+        if _begins_as_survey(path) and error.__cause__ is not None and not isinstance(error.__cause__, OSError):
+            raise _incomplete(path) from error
+        raise
+    is_compressed_survey = found != path and _begins_as_survey(found)
+    return unpack(found) if is_compressed_survey else found
+
+
+def read_survey(directory: Path) -> Survey | None:
+    """Return the survey in a result of `unpack`, or None if that is no survey. Raises PykraftError, OSError."""
+
+    def decode(data: bytes) -> Survey:
+        check_format_version(msgspec.json.decode(data, type=_Versioned).format, FORMAT_VERSION, str(directory))
+        return msgspec.json.decode(data, type=Survey)
+
+    if not (directory / SURVEY_NAME).exists():
+        return None
+    survey = read_json(directory / SURVEY_NAME, "a survey", decode)
+    for name, size_bytes in survey.files.items():
+        if not (directory / name).is_file() or (directory / name).stat().st_size != size_bytes:
+            raise _incomplete(directory)
+    return survey
+
+
+def _begins_as_survey(path: Path) -> bool:
+    if not path.is_file():
+        return False
+    with path.open("rb") as file:
+        file.seek(_FIRST_NAME_POSITION)
+        return file.read(len(SURVEY_NAME)) == SURVEY_NAME.encode()
+
+
+def _incomplete(path: Path) -> RecoveryError:
+    return RecoveryError(f"the survey {path} is cut short or damaged: copy it again, or repeat `pykraft log survey`")

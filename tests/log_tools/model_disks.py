@@ -1,0 +1,89 @@
+"""The files of the model cluster's brokers: random damage, and what Kafka loads. No code of the recovery is used."""
+
+import re
+import shutil
+from functools import cache
+
+from pykraft.log.batch import encode_batch
+from pykraft.protocol.uuids import uuid_from_text
+from tests.log_tools.model_cluster import Replica
+
+_VALUE = re.compile(rb"<(\d+) (\d+) (\d+)>")
+
+
+@cache
+def batch_of(offset, epoch, serial):
+    value = b"<%d %d %d>" % (offset, epoch, serial)
+    return encode_batch([value], base_offset=offset, leader_epoch=epoch, timestamp_ms=0)
+
+
+def _intact(data):
+    found = (tuple(map(int, numbers)) for numbers in _VALUE.findall(data))
+    return [numbers for numbers in found if batch_of(*numbers) in data]
+
+
+def messages_in(files):
+    """Return the offset of each intact message in some files, wherever it stands."""
+    return {(epoch, serial): offset for file in files for offset, epoch, serial in _intact(file.read_bytes())}
+
+
+def damage(draw, directory):
+    """Remove, empty or cut any file of a replica, or remove all files of its first segments."""
+    if not (files := sorted(directory.iterdir())):
+        return
+    file = draw.choice(files + sorted(directory.glob("*.log")))
+    match draw.randrange(4):
+        case 0:
+            file.unlink()
+        case 1:
+            file.write_bytes(b"")
+        case 2:
+            file.write_bytes(file.read_bytes()[: draw.randrange(file.stat().st_size + 1)])
+        case 3:
+            for earlier in files:
+                if earlier.stem.isdecimal() and earlier.stem < file.stem:
+                    earlier.unlink()
+
+
+def partial_copy(draw, data, target):
+    """Copy a data directory without parts of some replicas, and return the names of these."""
+    shutil.copytree(data, target)
+    incomplete = [directory for directory in sorted(target.glob("?-*")) if draw.random() < 0.4]
+    for directory in incomplete:
+        if draw.random() < 0.15:
+            shutil.rmtree(directory)
+        else:
+            damage(draw, directory)
+    return {directory.name for directory in incomplete}
+
+
+def _checkpoint(directory, kind):
+    topic, number = directory.name.partition(".")[0].split("-")
+    found = re.search(rf"\n{topic} {number} (\d+)", (directory.parent / f"{kind}-offset-checkpoint").read_text())
+    return int(found[1]) if found else 0
+
+
+def key_of(directory):
+    """Return the topic id and the number of a partition's directory, or None if it has no topic id."""
+    file = directory / "partition.metadata"
+    found = file.exists() and re.search(r"topic_id: (\S{22})", file.read_text())
+    return (uuid_from_text(found[1]), int(directory.name[2])) if found else None
+
+
+def load(directory):
+    """Return the replica that Kafka makes of a directory. None stands for each missing message."""
+    is_clean = (directory.parent / ".kafka_cleanshutdown").exists()
+    segments = {int(file.stem): file for file in sorted(directory.glob("*.log"))}
+    unflushed = max((base for base in segments if base <= _checkpoint(directory, "recovery-point")), default=0)
+    messages = []
+    for base, file in segments.items():
+        messages += [None] * (base - len(messages))
+        data = file.read_bytes()
+        for offset, epoch, serial in _intact(data):
+            if data.startswith(batch := batch_of(offset, epoch, serial)):
+                messages.append((epoch, serial))
+                data = data.removeprefix(batch)
+        if data and not is_clean and base >= unflushed and file.with_suffix(".index").exists():
+            break
+    start = max(_checkpoint(directory, "log-start"), min(segments, default=0))
+    return Replica(directory.name[0], [None] * start + messages[start:], start)
