@@ -1,0 +1,292 @@
+"""Which copy of a partition leads after `log recover`, what is saved, and what the pasted commands do."""
+
+import json
+import shutil
+import time
+from pathlib import Path
+
+import pytest
+
+import pykraft
+from pykraft.log.batch import encode_batch
+from pykraft.log.meta_properties import MetaProperties, write_meta_properties
+from pykraft.log_tools.recovery import new_log, repairs
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
+from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
+from tests.log_tools.disks import FUTURE, STRAY, write_offsets, write_replica, write_segment
+from tests.log_tools.logs import Log, change, config, register, topic, topic_id
+from tests.log_tools.recovery_operator import host_commands, in_shell, log_command, output_of, paste, saved_segments
+
+WHOLE = {0: [0] * 10, 10: [0] * 10, 20: [0] * 5}
+"""The epoch of each message, by segment. None stands for a message that compaction has removed."""
+TAIL = {20: [0] * 5}
+DISKS = {1: Path("broker's $HOME"), 2: Path("b2"), 9: Path("c")}
+HOUR_MS = 3_600_000
+
+
+@pytest.fixture(autouse=True)
+def log(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    for node, disk in DISKS.items():
+        disk.mkdir()
+        write_meta_properties(disk, MetaProperties("MkU3OEVBNTcwNTJENDM2Qg", node, b"%16d" % node))
+    log = Log(DISKS[9] / METADATA_DIRECTORY, ())
+    log.add(FeatureLevelRecord("metadata.version", 25))
+    for node in (1, 2):
+        log.add(register(node, log_dirs=[b"%16d" % node]))
+        write_offsets(DISKS[node] / "recovery-point-offset-checkpoint", {})
+    log.add(*topic("a", [1, 2]))
+    shutil.copytree(log.path, DISKS[1] / METADATA_DIRECTORY)
+    return log
+
+
+def replica(node, segments, suffix="", epochs=((0, 0),), name="a"):
+    """Write a copy, in which the message at offset N is 30 - N hours old."""
+    directory = write_replica(DISKS[node], f"{name[: 253 - len(suffix)]}-0{suffix}", topic_id(name), [], epochs)
+    for file in directory.glob("0*"):
+        file.unlink()
+    first_ms = int(time.time() * 1000) - 30 * HOUR_MS
+    for base, own in segments.items():
+        batches = [
+            encode_batch([b"x"], base_offset=offset, leader_epoch=epoch, timestamp_ms=first_ms + offset * HOUR_MS)
+            for offset, epoch in enumerate(own, base)
+            if epoch is not None
+        ]
+        write_segment(directory, base, batches)
+    return directory
+
+
+def checkpoint(node, kind, offset):
+    write_offsets(DISKS[node] / f"{kind}-offset-checkpoint", {("a", 0): offset})
+
+
+def recover(*inputs):
+    """Return the JSON, and the brokers that may lead."""
+    found = json.loads(output_of("recover", *(inputs or DISKS.values()), "--to=new", "--node-id=9", "--json"))
+    state = pykraft.open_log("new").image().partition(topic_id("a"), 0)
+    return found, {*state.isr, *state.elr}
+
+
+def saved(found):
+    return [
+        (copy["broker"], "moved" if copy["is_moved"] else "copied", copy["offsets"]) for copy in found["saved_replicas"]
+    ]
+
+
+def steps(found):
+    return "\n".join(found["steps"])
+
+
+def files():
+    return {path: path.read_bytes() for disk in DISKS.values() for path in disk.rglob("*") if path.is_file()}
+
+
+@pytest.mark.parametrize(("policy", "segments"), [("delete", TAIL), ("compact", TAIL), ("compact", WHOLE | {10: []})])
+def test_a_missing_file_proves_no_deletion(policy, segments, log):
+    log.add(config(2, "a", "cleanup.policy", policy))
+    replica(1, segments)
+    whole = replica(2, WHOLE)
+    found, electable = recover()
+    assert (electable, found["deletions"]) == ({2}, [])
+    assert saved(found) == [(1, "moved", [])]
+    new_files = [*whole.glob("*.log"), *Path("new", METADATA_DIRECTORY).iterdir()]
+    assert found["hosts"][0]["disks"][0]["needed_bytes"] == sum(file.stat().st_size for file in new_files)
+
+
+@pytest.mark.parametrize("other", [None, {0: [0] * 5}])
+def test_a_stray_copy_that_is_the_best_leads(other, log):
+    log.add(change("a", 0, isr=[1]))
+    replica(1, WHOLE, STRAY)
+    if other:
+        replica(2, other)
+    found, electable = recover()
+    assert (electable, found["lost_partitions"]) == ({1}, [])
+    assert found["renamed_replicas"][0]["offsets"] == [[0, 24]]
+    paste(steps(found))
+    assert len([*DISKS[1].glob("a-0/*.log")]) == 3
+
+
+def test_a_stray_copy_counts_only_by_its_own_epochs_and_with_a_live_id(log):
+    log.add(change("a", 0, leader=2), change("a", 0, isr=[1], leader=1))
+    replica(1, WHOLE, STRAY)
+    replica(2, {0: [0, 0, 1]}, epochs=[(0, 0), (1, 2)])
+    unknown = replica(1, WHOLE, STRAY, name="unknown")
+    found, electable = recover()
+    assert (electable, saved(found), found["restored_topics"]) == ({2}, [(1, "copied", [[2, 24]])], [])
+    paste(steps(found))
+    assert [copy["directory"] for copy in found["stray_replicas"]] == [str(unknown.resolve(strict=True))]
+
+
+def test_a_future_copy_that_missed_a_truncation_leads_before_a_diverged_replica():
+    replica(1, {0: [0, 0]}, epochs=[(0, 0), (2, 5)])
+    replica(1, {0: [0] * 7}, FUTURE)
+    diverged = replica(2, {0: [0, 0, 0], 3: [1, 1]}, epochs=[(0, 0), (1, 3)]) / f"{3:020}.log"
+    found, electable = recover()
+    assert (electable, saved(found)) == ({1}, [(1, "moved", []), (2, "copied", [[3, 4]])])
+    paste(steps(found))
+    [copy] = saved_segments(DISKS[2], "a-0")
+    assert (copy.read_bytes(), copy.samefile(diverged)) == (diverged.read_bytes(), False)
+
+
+def test_a_diverged_follower_is_moved_if_kafka_could_not_truncate_it():
+    replica(1, {0: [0, 2, 2]}, epochs=[])
+    replica(2, {0: [0, 0]})
+    assert saved(recover()[0]) == [(2, "moved", [[1, 1]])]
+
+
+@pytest.mark.parametrize(("watermark", "leader", "lacked"), [(20, 2, [[20, 24]]), (21, 1, [[0, 19]])])
+def test_a_whole_copy_leads_unless_it_ends_before_acknowledged_messages(watermark, leader, lacked):
+    replica(1, TAIL)
+    replica(2, {0: [0] * 20})
+    checkpoint(1, "replication", watermark)
+    found, electable = recover()
+    assert (electable, saved(found)[0][2]) == ({leader}, lacked)
+
+
+@pytest.mark.parametrize(
+    ("configs", "is_explained"),
+    [
+        ({"retention.ms": 10 * HOUR_MS + 600_000}, True),
+        ({"retention.ms": 12 * HOUR_MS}, False),
+        ({"retention.ms": HOUR_MS, "cleanup.policy": "compact"}, False),
+        ({"retention.bytes": 100}, True),
+        ({"retention.bytes": 1000}, False),
+        ({"remote.storage.enable": "true", "local.retention.ms": HOUR_MS}, True),
+        ({"local.retention.ms": HOUR_MS}, False),
+    ],
+)
+def test_retention_explains_a_missing_beginning(configs, is_explained, log):
+    log.add(*(config(2, "a", key, str(value)) for key, value in configs.items()))
+    replica(1, TAIL)
+    replica(2, WHOLE)
+    found, electable = recover()
+    assert (electable, saved(found)) == (({1, 2}, []) if is_explained else ({2}, [(1, "moved", [])]))
+
+
+@pytest.mark.parametrize(("hours", "electable"), [(9, {1, 2}), (12, {2})])
+def test_a_survey_brings_the_brokers_retention_also_for_segments_that_rolled_elsewhere(hours, electable):
+    replica(1, TAIL)
+    replica(2, {0: [0] * 25})
+    Path("server.properties").write_text(f"log.retention.hours={hours}\n")
+    output_of("survey", DISKS[1], "--config=server.properties", "--to=one")
+    assert recover("one", "b2", "c")[1] == electable
+
+
+@pytest.mark.parametrize(
+    ("cleaned", "is_file_lost", "expected"),
+    [([None] * 9 + [0], False, []), ([], False, [(2, "copied", [])]), ([], True, [(1, "moved", [])])],
+)
+def test_compaction_explains_a_hole_and_in_doubt_it_is_saved(cleaned, is_file_lost, expected):
+    directory = replica(1, WHOLE | {10: cleaned})
+    replica(2, WHOLE)
+    checkpoint(1, "cleaner", 20)
+    if is_file_lost:
+        (directory / f"{10:020}.log").unlink()
+    found, electable = recover()
+    assert (electable, saved(found)) == ({2} if is_file_lost else {1, 2}, expected)
+
+
+def test_an_eligible_leader_wins_over_a_diverged_replica(log):
+    log.add(change("a", 0, leader=2), change("a", 0, leader=-1, isr=[], eligible_leader_replicas=[1]))
+    replica(1, {0: [0, 0, 0]})
+    replica(2, {0: [0, 1, 1, 1]}, epochs=[(0, 0), (1, 1)])
+    assert recover()[1] == {1}
+
+
+def test_the_start_offset_of_an_outdated_replica_is_no_deletion():
+    replica(1, {0: [1] * 9}, epochs=[(1, 0)])
+    replica(2, {0: [0] * 7})
+    checkpoint(2, "log-start", 5)
+    found, _ = recover()
+    assert (found["deletions"], saved(found)) == ([], [(2, "moved", [[5, 6]])])
+
+
+@pytest.mark.parametrize(("has_index", "electable"), [(True, {1, 2}), (False, {2})])
+def test_a_segment_without_an_index_is_validated_after_a_clean_shutdown(has_index, electable):
+    segment = replica(1, WHOLE) / f"{20:020}.log"
+    replica(2, WHOLE)
+    segment.write_bytes(segment.read_bytes()[:-2] + b"??")
+    (DISKS[1] / ".kafka_cleanshutdown").touch()
+    if not has_index:
+        segment.with_suffix(".index").unlink()
+    assert recover()[1] == electable
+
+
+@pytest.mark.parametrize(("segments", "damaged"), [(TAIL, 0), (WHOLE | {10: []}, 1)])
+def test_a_hole_that_no_copy_fills_is_reported(segments, damaged):
+    replica(1, segments)
+    assert len(recover()[0]["damaged_partitions"]) == damaged
+
+
+def test_a_cut_segment_that_kafka_would_trust_loses_its_index():
+    segment = replica(1, WHOLE) / f"{20:020}.log"
+    segment.write_bytes(segment.read_bytes()[:-2])
+    (DISKS[1] / ".kafka_cleanshutdown").touch()
+    paste(steps(recover()[0]))
+    assert (segment.with_suffix(".index").exists(), len(saved_segments(DISKS[1], "a-0"))) == (False, 1)
+
+
+@pytest.mark.parametrize(("second", "leader"), [(WHOLE, 2), ({0: [0]}, 1)])
+def test_among_equals_the_isr_leads_and_no_choice_is_diagnosed_as_a_loss(second, leader, log):
+    log.add(register(3), change("a", 0, replicas=[1, 2, 3], isr=[1, 2, 3], directories=[bytes(16)] * 3))
+    log.add(change("a", 0, isr=[2, 3], leader=3))
+    replica(1, WHOLE, epochs=[(0, 0), (1, 25)])
+    replica(2, second)
+    assert recover(*DISKS.values(), "--lost-broker=3")[1] == {leader}
+    assert "unclean-election" not in [finding.kind for finding in pykraft.open_log("new").diagnose()]
+
+
+def test_a_partition_without_a_replica_can_be_led_from_a_new_disk(log):
+    log.add(change("a", 0, directories=[b"%16d" % 1, b"%16d" % 2]))
+    recover("c", "--lost-broker=1", "--lost-broker=2")
+    log.add(register(1, log_dirs=[b"n" * 16]))
+    state = pykraft.open_log("new").image().partition(topic_id("a"), 0)
+    assert pykraft.open_log("c").image().brokers[state.leader].has_online_directory(state.directory(state.leader))
+
+
+@pytest.mark.parametrize("name", ["-rf", "long" * 62])
+def test_the_commands_work_with_any_topic_name_and_can_be_pasted_twice(name, log):
+    log.add(*topic(name, [1]))
+    replica(1, TAIL, name=name)
+    replica(1, WHOLE, STRAY, name=name)
+    before = files()
+    printed = output_of("recover", *DISKS.values(), "--to=new", "--node-id=9")
+    paste(printed)
+    after = files()
+    assert ({*before.values()} <= {*after.values()}, len([*DISKS[1].glob(f"{name}-0/*.log")])) == (True, 3)
+    paste(printed)
+    assert files() == after
+
+
+@pytest.mark.parametrize("mistake", ["another host", "another recovery", "a file is in the way"])
+def test_the_commands_stop_at_a_mistake(mistake):
+    replica(1, TAIL)
+    replica(2, WHOLE)
+    found, _ = recover()
+    if mistake == "another host":
+        shutil.copy("b2/meta.properties", DISKS[1])
+    elif mistake == "another recovery":
+        shutil.rmtree("new")
+        recover("c")
+    else:
+        (DISKS[1] / f"{20:020}.a-0{found['saved_mark']}.index").write_text("precious")
+    before = files()
+    done = in_shell(host_commands(steps(found))[0])
+    assert (done.returncode, done.stderr[:8], files()) == (1, "Stopped:", before)
+
+
+@pytest.mark.parametrize("forgotten", ["records", "leaders", "moved", "copied", "reindexed", "renamed"])
+def test_nothing_is_written_if_the_check_fails(forgotten, monkeypatch):
+    def decide(*arguments):
+        plan, report = repairs.decide(*arguments)
+        getattr(plan, forgotten).clear()
+        return plan, report
+
+    monkeypatch.setattr(new_log, "decide", decide)
+    replica(1, TAIL)
+    replica(1, WHOLE, FUTURE)
+    segment = replica(2, WHOLE) / f"{20:020}.log"
+    segment.write_bytes(segment.read_bytes()[:-2])
+    (DISKS[2] / ".kafka_cleanshutdown").touch()
+    code, _, error = log_command("recover", *DISKS.values(), "--to=new", "--node-id=9")
+    assert (code, "could lose messages" in error, Path("new").exists()) == (2, True, False)

@@ -1,0 +1,152 @@
+"""`pykraft log survey`: its file, its refusals, and how it reads segments."""
+
+import fcntl
+import gzip
+import json
+import shutil
+import stat
+import subprocess
+import sys
+import zipfile
+from itertools import accumulate, groupby
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from pykraft.log.batch import encode_batch
+from pykraft.log.meta_properties import MetaProperties, write_meta_properties
+from pykraft.log_tools.recovery.segment_reader import read_segment
+from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
+from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
+from tests.log_tools.disks import write_replica, write_segment
+from tests.log_tools.logs import Log, topic, topic_id
+from tests.log_tools.recovery_operator import log_command, output_of
+
+
+@pytest.fixture
+def brokers(tmp_path, monkeypatch):
+    """Broker 1 has the metadata log and one message, and broker 2 two messages."""
+    monkeypatch.chdir(tmp_path)
+    batches = [encode_batch([b"secret"], base_offset=offset, leader_epoch=0, timestamp_ms=1) for offset in (0, 1)]
+    for node in (1, 2):
+        data = write_replica(Path(f"b{node}"), "a-0", topic_id("a"), batches[:node], [(0, 0)]).parent
+        write_meta_properties(data, MetaProperties("MkU3OEVBNTcwNTJENDM2Qg", node))
+    Log(Path("b1", METADATA_DIRECTORY), (1, 2)).add(FeatureLevelRecord("metadata.version", 25), *topic("a", [1, 2]))
+
+
+def recover(*inputs):
+    shutil.rmtree("new", ignore_errors=True)
+    return log_command("recover", *inputs, "--to=new", "--node-id=9", "--json")
+
+
+def members(path):
+    with zipfile.ZipFile(path) as archive:
+        return {name: archive.read(name) for name in archive.namelist()}
+
+
+def test_a_survey_changes_nothing_and_has_no_message_or_password(brokers):
+    def state():
+        return {path: (path.stat().st_mtime_ns, path.stat().st_size) for path in Path("b1").rglob("*")}
+
+    before = state()
+    Path("server.properties").write_text("ssl.key.password=secret\n")
+    found = json.loads(output_of("survey", "b1", "--config=server.properties", "--to=one", "--json"))
+    assert (found["node_id"], found["replicas"], found["has_metadata_log"]) == (1, 1, True)
+    assert (state(), stat.S_IMODE(Path("one").stat().st_mode)) == (before, 0o600)
+    assert b"secret" not in b"".join(members("one").values())
+    assert output_of("image", "one") == output_of("image", "b1")
+
+
+@pytest.mark.parametrize("inputs", ["one two", "one two.gz", "one unpacked", "one two one"])
+def test_surveys_give_the_result_of_their_directories(inputs, brokers):
+    def result(*inputs):
+        found = json.loads(recover(*inputs)[1])
+        segments = [path.read_bytes() for path in Path("new").glob("*/*.log")]
+        return found["checked_replicas"], [host["commands"] for host in found["hosts"]], segments
+
+    expected = result("b1", "b2")
+    for directory, name in (("b1", "one"), ("b2", "two")):
+        output_of("survey", directory, "--to", name)
+        shutil.rmtree(directory)
+    Path("two.gz").write_bytes(gzip.compress(Path("two").read_bytes()))
+    shutil.unpack_archive("two", "unpacked", "zip")
+    assert result(*inputs.split()) == expected
+
+
+@pytest.mark.integration
+def test_a_survey_that_was_cut_short_is_refused(brokers):
+    output_of("survey", "b1", "--to=one")
+    whole = Path("one").read_bytes()
+    for size in (*range(0, len(whole), 17), len(whole) - 1):
+        Path("cut").write_bytes(whole[:size])
+        code, _, error = recover("cut", "b1", "b2")
+        assert (code, Path("new").exists()) == (2, False)
+        assert "cut short" in error or size < 50
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "message"),
+    [
+        (b'"format":1', b'"format":2,"disks":0', "upgrade pykraft"),
+        (b'"name":"a-0"', b'"name":"../a-0"', "is not a survey"),
+        (b'/b1"', b'/b1\\nEND"', "line break"),
+        (b'"files":{', b'"files":{"more":1,', "cut short"),
+        (b"MkU3", b"AAAA", "the cluster ids differ"),
+    ],
+)
+def test_a_survey_that_cannot_be_used_is_refused(old, new, message, brokers):
+    output_of("survey", "b1", "--to=one")
+    with zipfile.ZipFile("changed", "w") as archive:
+        for name, content in members("one").items():
+            archive.writestr(name, content.replace(old, new))
+    code, _, error = recover("changed", "b2")
+    assert (code, message in error) == (2, True), error
+
+
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        ("b1 b2 --to=file", "one survey for each node"),
+        ("b1 --to=b1/file", "must not change"),
+        ("b1 --to=b2/meta.properties", "exists"),
+        ("b1/a-0 --to=file", "has no meta.properties"),
+        ("b1 missing --to=file", "missing"),
+        ("b1 --config=missing --to=file", "missing"),
+        ("b2 --to=file", "leader-epoch-checkpoint"),
+    ],
+)
+def test_a_refused_survey_writes_nothing(words, message, brokers):
+    Path("b2/a-0/leader-epoch-checkpoint").write_text("?")
+    before = sorted(Path().rglob("*"))
+    code, _, error = log_command("survey", *words.split())
+    assert (code, message in error, sorted(Path().rglob("*"))) == (2, True, before)
+
+
+@pytest.mark.integration
+def test_a_running_node_is_not_surveyed(brokers):
+    with Path("b1/.lock").open("w") as file:
+        fcntl.lockf(file, fcntl.LOCK_EX)
+        command = [sys.executable, "-m", "pykraft", "log", "survey", "b1", "--to=one"]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert (done.returncode, "a running node" in done.stderr) == (2, True)
+
+
+@pytest.mark.integration
+@given(
+    epochs=st.lists(st.integers(0, 5), max_size=60).map(sorted), interval=st.integers(1, 9), zeros=st.integers(0, 99)
+)
+def test_the_search_in_a_sparse_index_finds_every_epoch(epochs, interval, zeros, tmp_path_factory):
+    directory = tmp_path_factory.mktemp("segment")
+    batches = [
+        encode_batch([b"x"], base_offset=offset, leader_epoch=epoch, timestamp_ms=1)
+        for offset, epoch in enumerate(epochs)
+    ]
+    write_segment(directory, 0, batches)
+    index = directory / f"{0:020}.index"
+    entries = index.read_bytes()
+    index.write_bytes(b"".join(entries[at : at + 8] for at in range(0, len(entries), 8 * interval)) + bytes(zeros))
+    ends = [*accumulate(len([*run]) for _, run in groupby(epochs))]
+    segment, is_torn = read_segment(index.with_suffix(".log"), lambda _: pytest.fail("read whole"), is_trusted=True)
+    assert (segment.runs, is_torn) == (tuple(zip([0, *ends], ends, sorted({*epochs}), strict=False)), False)
