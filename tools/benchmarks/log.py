@@ -25,6 +25,7 @@ from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatR
 from pykraft.transport import BlockingConnection
 from tools.benchmarks.compare import AS_INSTALLED, Figure, alternating_runs, parser, progress, report, work_folder
 from tools.benchmarks.log_commands import measure_week, run_command, run_kafka_dump, week_options
+from tools.benchmarks.log_recovery import measure_recovery
 from tools.benchmarks.log_sample import NODE_ID, Cluster, write_log
 from tools.benchmarks.start import resident_mb
 
@@ -53,6 +54,7 @@ _APPEND = """
 import json, os, sys, time
 from pathlib import Path
 from pykraft.log import batch, metadata_log
+from tools.benchmarks.log_recovery import measure_recovery
 from tools.benchmarks.log_sample import Cluster, values
 spent = {"crc": 0.0, "encode": 0.0, "fsync": 0.0}
 def timed(module, name, what):
@@ -152,7 +154,7 @@ def alone(folder: Path, args: Any) -> tuple[dict[str, str], bool]:
 def main() -> int:
     """Measure and report."""
     options = parser(__doc__.splitlines()[0])
-    options.add_argument("--part", choices=("week", "partitions"), help="measure on one of the two samples only")
+    options.add_argument("--part", choices=("week", "partitions", "recovery"), help="measure one sample only")
     week_options(options)
     options.add_argument("--partitions", type=int, default=200_000, help="PartitionRecords in the log (200000)")
     options.add_argument("--topic", type=int, default=100, help="partitions of a topic (100)")
@@ -162,12 +164,12 @@ def main() -> int:
     options.add_argument("--heap", type=int, default=1024, metavar="MB", help="heap of Kafka's controller (1024)")
     options.add_argument("--idle", type=float, default=2.0, metavar="S", help="seconds before memory is read (2)")
     args = options.parse_args()
-    if args.only != "pykraft":
+    if args.only != "pykraft" and args.part != "recovery":
         jars.ensure(args.kafka, progress)
     figures: list[Figure] = []
     notes: dict[str, str] = {}
     good = True
-    for name, measure in (("week", measure_week), ("partitions", measure_partitions)):
+    for name, measure in (("week", measure_week), ("recovery", measure_recovery), ("partitions", measure_partitions)):
         if args.part in (None, name):
             more, said, is_met = measure(args)
             figures, notes, good = figures + more, notes | said, good and is_met

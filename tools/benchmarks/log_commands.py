@@ -60,9 +60,9 @@ def week_options(options: argparse.ArgumentParser) -> None:
     option("--cpu", action="store_true", help="compare processor time on the week, for a busy machine")
 
 
-def run_command(command: str, log: Path) -> Cost:
+def run_command(command: str, log: Path, *options: str) -> Cost:
     """Run a `log` command. Raises LabError."""
-    return _run([sys.executable, "-m", "pykraft", "log", command, str(log)])
+    return _run([sys.executable, "-m", "pykraft", "log", command, str(log), *options])
 
 
 def run_kafka_dump(segment: Path, version: str) -> Cost:
