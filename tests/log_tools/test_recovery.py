@@ -108,11 +108,20 @@ def test_a_controller_leads_alone_on_a_dynamic_directory_from_a_snapshot(tmp_pat
 
 
 @pytest.mark.integration
-def test_static_directories_from_one_input_form_a_quorum(tmp_path, capsys):
+@pytest.mark.parametrize("has_run_alone", [False, True])
+def test_static_directories_from_one_input_form_a_quorum(has_run_alone, tmp_path, capsys):
     ports = {node_id: free_port() for node_id in (3000, 3001, 3002)}
     voters = ",".join(f"{node_id}@127.0.0.1:{port}" for node_id, port in ports.items())
-    for node_id in ports:
-        objects(capsys, "recover", "successor", "--to", node_id, "--node-id", node_id)
+    for node_id in [3000] if has_run_alone else ports:
+        [found] = objects(capsys, "recover", "successor", "--to", node_id, "--node-id", node_id)
+    if has_run_alone:
+        alone = {"port": ports[3000], "controller_quorum_voters": voters.partition(",")[0]}
+        with controller(node_id=3000, data_directory=tmp_path / "3000", **alone) as c:
+            set_quota([c.address], "bob")
+        subprocess.run(shlex.split(found["steps"][-1].splitlines()[-1]), cwd="3000", check=True)
+        for node_id in (3001, 3002):
+            shutil.copytree(f"3000/{METADATA_DIRECTORY}", f"{node_id}/{METADATA_DIRECTORY}")
+            write_meta_properties(tmp_path / str(node_id), MetaProperties(CLUSTER_ID, node_id, b"%16d" % node_id))
     assert len({segment(tmp_path / str(node_id)).read_bytes() for node_id in ports}) == 1
     with ExitStack() as stack, ThreadPoolExecutor(3) as threads:
 

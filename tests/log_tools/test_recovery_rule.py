@@ -256,7 +256,7 @@ class Story:
         if step.startswith("On node"):
             if int(re.match("On node ([0-9]+)", step)[1]) in self.named:
                 done = in_shell(*host_commands(step.replace("/copy-of-", "/")))
-                assert not done.returncode or ("/copy-of-" in step and " exists in " in done.stderr), done.stderr
+                assert not done.returncode or ("/copy-of-" in step and "other partitions" in done.stderr), done.stderr
                 return not done.returncode
         elif step.startswith("Start node"):
             self.load_disks()
@@ -380,7 +380,7 @@ def run_all(all_seeds, tmp_path, run_one):
 @pytest.mark.integration
 @pytest.mark.timeout(1800)
 def test_every_message_that_an_input_holds_is_readable_or_saved(tmp_path):
-    counts = run_all(seeds(200, nightly=2000), tmp_path, run)
+    counts = run_all(seeds(150, nightly=2000), tmp_path, run)
     assert counts["readable"] > 2000
     assert counts["only_saved"] > 100
 

@@ -78,7 +78,8 @@ def steps(found):
 
 
 def files():
-    return {path: path.read_bytes() for disk in DISKS.values() for path in disk.rglob("*") if path.is_file()}
+    paths = [path for disk in DISKS.values() for path in disk.rglob("*") if path.stem != "steps"]
+    return {path: path.read_bytes() for path in paths if path.is_file()}
 
 
 @pytest.mark.parametrize(("policy", "segments"), [("delete", TAIL), ("compact", TAIL), ("compact", WHOLE | {10: []})])
@@ -104,6 +105,15 @@ def test_a_stray_copy_that_is_the_best_leads(other, log):
     assert found["renamed_replicas"][0]["offsets"] == [[0, 24]]
     paste(steps(found))
     assert len([*DISKS[1].glob("a-0/*.log")]) == 3
+
+
+def test_a_lagging_replica_does_not_win_by_a_beginning_that_a_stray_copy_lacks(log):
+    log.add(change("a", 0, isr=[1]))
+    replica(1, TAIL, STRAY)
+    replica(2, {0: [0] * 5})
+    checkpoint(2, "replication", 5)
+    found, electable = recover()
+    assert (electable, saved(found)) == ({1}, [(2, "copied", [[0, 4]])])
 
 
 def test_a_stray_copy_counts_only_by_its_own_epochs_and_with_a_live_id(log):
@@ -258,7 +268,7 @@ def test_the_commands_work_with_any_topic_name_and_can_be_pasted_twice(name, log
     assert files() == after
 
 
-@pytest.mark.parametrize("mistake", ["another host", "another recovery", "a file is in the way"])
+@pytest.mark.parametrize("mistake", ["another host", "another recovery", "an unseen replica", "a file is in the way"])
 def test_the_commands_stop_at_a_mistake(mistake):
     replica(1, TAIL)
     replica(2, WHOLE)
@@ -268,6 +278,8 @@ def test_the_commands_stop_at_a_mistake(mistake):
     elif mistake == "another recovery":
         shutil.rmtree("new")
         recover("c")
+    elif mistake == "an unseen replica":
+        replica(1, WHOLE, name="unseen")
     else:
         (DISKS[1] / f"{20:020}.a-0{found['saved_mark']}.index").write_text("precious")
     before = files()

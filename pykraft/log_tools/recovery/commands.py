@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.log_tools.locate import SAVED_MARK
+from pykraft.log_tools.locate import PARTITION_DIRECTORY, SAVED_MARK
 from pykraft.log_tools.recovery.plan import Plan
 from pykraft.log_tools.recovery.survey import Disk, Replica
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
@@ -27,6 +27,7 @@ MARK_FILE: Final = "recovery"
 """With the mark, the name of an empty file by which the commands recognise their recovered directory."""
 _LABEL_CHARACTERS: Final = 180
 """Leaves room for the rest of a saved file's name, which may have 255 bytes."""
+_PARTITION_DIRECTORY: Final = PARTITION_DIRECTORY.pattern.replace("(?:", "(")
 
 _FUNCTIONS: Final = {
     "fail": 'echo "Stopped: $*" >&2; exit 1',
@@ -35,6 +36,9 @@ _FUNCTIONS: Final = {
     ' || fail "$1 is not of node $NODE"',
     # The list of finished commands makes it harmless to paste them again.
     "once": 'if ! grep -qsxF "$*" "steps$MARK"; then "$@"; echo "$*" >>"steps$MARK"; fi',
+    # A replica that the input did not show was not compared, and must not rejoin.
+    "count": f'[ "$(ls -ApL | grep -vx {METADATA_DIRECTORY}/ | grep -cEx \'{_PARTITION_DIRECTORY}/\')" = "$1" ]'
+    ' || fail "$PWD has other partitions than the input: repeat the survey and the recovery"',
     "unused": 'if [ -e "$1" ] || [ -L "$1" ]; then fail "$1 exists in $PWD: repeat the survey and the recovery"; fi',
     "move": 'unused "$2"; mv "$1" "$2"',
     "target": 'name=${1##*/}; stem=${name%%.*}; to=./$stem.$2$MARK${name#"$stem"}',
@@ -104,10 +108,13 @@ def _host(node_id: int, disks: Sequence[Disk], plan: Plan, log: NewLog, *, is_kr
     ]
     changes = []
     for number, disk in enumerate(disks, 1):
-        if lines := [*_replica_commands(disk, plan)]:
+        lines = [*_replica_commands(disk, plan)]
+        enter = f'enter "$LOG_DIR_{number}"'
+        if lines or disk.shows_replicas:
             variables[f"LOG_DIR_{number}"] = disk.path
-            checks.append(f'enter "$LOG_DIR_{number}"')
-            changes += [checks[-1], *lines]
+            checks += [enter, f"once count {disk.partition_directories}"]
+        if lines:
+            changes += [enter, *lines]
             needed_bytes[disk.path] += sum(_needed_bytes(replica, plan) for replica in disk.replicas)
     is_controller = node_id == log.node_id
     if is_kraft_broker or (is_controller and disks):
@@ -133,7 +140,7 @@ def _host(node_id: int, disks: Sequence[Disk], plan: Plan, log: NewLog, *, is_kr
         host=next((disk.host for disk in disks if disk.host), None),
         disks=[DiskSpace(*space) for space in needed_bytes.items()],
         unknown_variables=unknown,
-        commands=_script(variables, [*checks, *changes]) if changes else [],
+        commands=_script(variables, [*checks, *changes]) if changes or disks else [],
     )
 
 

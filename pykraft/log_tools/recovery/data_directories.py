@@ -134,6 +134,7 @@ def _read_disk(data: Path, meta: MetaProperties, node_id: int, meter: _Meter) ->
         directory_id=directory_id,
         has_metadata_log=(data / METADATA_DIRECTORY).is_dir(),
         checkpointed_partitions=len(recovery_points) if (data / _RECOVERY_POINTS).exists() else None,
+        partition_directories=len(replicas),
         settings={},
         replicas=tuple(replicas),
     )

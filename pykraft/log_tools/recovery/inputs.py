@@ -85,4 +85,9 @@ def without_repetitions(disks: Sequence[Disk]) -> list[Disk]:
             )
         return first is replica
 
-    return [replace(disk, replicas=tuple(filter(is_new, disk.replicas))) for disk in disks]
+    merged: dict[tuple[int, str], Disk] = {}
+    for disk in disks:
+        key = disk.node_id, disk.path
+        earlier = merged[key].replicas if key in merged else ()
+        merged[key] = replace(disk, replicas=(*earlier, *filter(is_new, disk.replicas)))
+    return [*merged.values()]

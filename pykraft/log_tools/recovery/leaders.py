@@ -55,14 +55,11 @@ def choose_leader(
             -copy.broker,
         )
 
-    watermarks = [
-        min(copy.high_watermark, shared[copy])
-        for copy in copies
-        if copy.high_watermark is not None and not copy.is_stray
-    ]
-    if watermarks:
-        return max((copy for copy in copies if shared[copy] >= max(watermarks)), key=rank)
-    return max((copy for copy in copies if shared[copy] == tip.end_offset or copy in in_sync), key=rank)
+    acknowledged_end = max(min(copy.high_watermark or 0, shared[copy]) for copy in copies)
+    candidates = [copy for copy in copies if shared[copy] >= acknowledged_end]
+    if tip.high_watermark is None or tip.is_stray:  # Then only the ISR suggests that a shorter copy has enough.
+        candidates = [copy for copy in candidates if shared[copy] == tip.end_offset or copy in in_sync]
+    return max(candidates, key=rank)
 
 
 def _tip(state: PartitionRegistration, copies: Sequence[Replica], in_sync: Collection[Replica]) -> Replica:

@@ -167,6 +167,8 @@ class Disk(msgspec.Struct, frozen=True):
     has_metadata_log: bool
     checkpointed_partitions: int | None
     """The number of entries in the recovery-point-offset-checkpoint, or None without that file."""
+    partition_directories: int
+    """Their number on the disk, which stays when `replicas` drops those that another input shows too."""
     settings: dict[str, str]
     replicas: tuple[Replica, ...]
 
