@@ -105,6 +105,12 @@ def _outcome(before: PartitionRegistration, after: PartitionRegistration) -> str
     return "partition-online" if before.leader == NO_LEADER else "partition-changed"
 
 
+def is_recovery(before: PartitionRegistration, after: PartitionRegistration) -> bool:
+    """Return whether `log recover` has written the change of a partition."""
+    is_one_record = after.partition_epoch == before.partition_epoch + 1
+    return is_one_record and after.leader_epoch >= before.leader_epoch + RECOVERY_EPOCH_STEP
+
+
 def is_unclean(before: PartitionRegistration, after: PartitionRegistration) -> bool:
     """Return whether a partition got a leader that may lack committed messages.
 
@@ -114,7 +120,7 @@ def is_unclean(before: PartitionRegistration, after: PartitionRegistration) -> b
     """
     if after.leader in (before.leader, NO_LEADER) or after.leader in before.isr or after.leader in before.elr:
         return False
-    if after.leader_epoch >= before.leader_epoch + RECOVERY_EPOCH_STEP:
+    if is_recovery(before, after):
         return False
     is_one_record = after.partition_epoch == before.partition_epoch + 1
     return after.leader_recovery_state == LeaderRecoveryState.RECOVERING or (

@@ -15,7 +15,7 @@ from tests.kafka.quorum_cluster import facts_when
 from tests.kafka.recovery_nodes import NODES, recovery_nodes, run_printed
 from tests.log_tools.disks import FUTURE, STRAY, write_epochs
 from tests.log_tools.plain_client import eventually
-from tests.log_tools.recovery_operator import log_command, output_of, paste, saved_segments
+from tests.log_tools.recovery_operator import output_of, paste, saved_segments
 
 LARGE = [b"%100000d" % number for number in range(45)]
 SMALL = [b"%d" % number for number in range(20)]
@@ -146,7 +146,8 @@ def test_damaged_disks_of_nodes_with_both_roles(version, quorum, tmp_path, kafka
         nodes.wait_started(*NODES)
         require_all_messages(nodes)
         run_printed(printed, "kafka-configs.sh", version, BROKER=f"127.0.0.1:{nodes.client.ports[1]}")
-        diagnosis = log_command("diagnose", recovered, "--json")[1]
+        findings = pykraft.open_log(shutil.copytree(recovered, tmp_path / "diagnosed")).diagnose()
+        assert {found.topic for found in findings if found.kind in ("unclean-election", "empty-leader")} <= {"lost"}
 
         return_to_three_voters(nodes, printed)
         nodes.kill(1, 2)
@@ -155,7 +156,6 @@ def test_damaged_disks_of_nodes_with_both_roles(version, quorum, tmp_path, kafka
         nodes.start(1)
         nodes.wait_started(1)
         require_all_messages(nodes)
-        assert "unclean-election" not in diagnosis
 
 
 @pytest.mark.nightly

@@ -246,6 +246,19 @@ def test_among_equals_the_isr_leads_and_no_choice_is_diagnosed_as_a_loss(second,
     assert "unclean-election" not in [finding.kind for finding in pykraft.open_log("new").diagnose()]
 
 
+@pytest.mark.parametrize(("starts", "is_loss"), [(1, False), (2, True)])
+def test_with_elr_only_a_crash_after_the_recovery_is_diagnosed_as_a_loss(starts, is_loss, log):
+    replica(1, WHOLE)
+    recover()
+    image = pykraft.open_log("new").image()
+    log.path, log.offset, log.epoch = Path("new", METADATA_DIRECTORY), image.offset, image.epoch
+    for _ in range(starts):
+        log.add(change("a", 0, leader=-1, isr=[], last_known_elr=[1]))
+        log.add(register(1, epoch=log.offset + 1, log_dirs=[b"%16d" % 1]))
+        log.add(change("a", 0, leader=1, isr=[1], last_known_elr=[], leader_recovery_state=1))
+    assert ("unclean-election" in [finding.kind for finding in pykraft.open_log("new").diagnose()]) == is_loss
+
+
 def test_a_partition_without_a_replica_can_be_led_from_a_new_disk(log):
     log.add(change("a", 0, directories=[b"%16d" % 1, b"%16d" % 2]))
     recover("c", "--lost-broker=1", "--lost-broker=2")

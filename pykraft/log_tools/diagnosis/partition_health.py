@@ -10,7 +10,7 @@ from pykraft.image.fast_forward import PartitionStep
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, BrokerRegistration, PartitionRegistration, TopicImage
 from pykraft.image.partition_tallies import PartitionKey
-from pykraft.log_tools.changes import is_unclean
+from pykraft.log_tools.changes import is_recovery, is_unclean
 from pykraft.log_tools.diagnosis.min_isr import MinIsrSettings
 from pykraft.log_tools.diagnosis.problems import Mark, Repeats, repeated
 from pykraft.protocol.uuids import Uuid
@@ -86,6 +86,8 @@ class PartitionTracker:
         """When each broker last lost a leadership."""
         self._under_replicated: dict[PartitionKey, tuple[int, int]] = {}
         self._conditions: dict[PartitionKey, _Conditions] = {}
+        self._recovered: dict[PartitionKey, tuple[int, PartitionRegistration]] = {}
+        """The offset and the result of a recovery, for each partition that no broker has led since."""
 
     def unhealthy(self, image: MetadataImage) -> Iterator[PartitionHealth]:
         """Yield the partitions that have any condition."""
@@ -153,14 +155,17 @@ class PartitionTracker:
         key, leader = (topic.id, number), state.leader
         old = self._conditions.pop(key, _NONE)
         last_leader, departure, emptied = old[3:]
+        if before is not None and is_recovery(before, state):
+            self._recovered[key] = mark.offset, state
         if before is not None and before.leader != leader:
+            is_recovered_leader = key in self._recovered and self._follow_recovery(key, before.leader, leader, image)
             self.led_until_ms[before.leader] = mark.time_ms
             if before.leader != NO_LEADER:
                 last_leader = before.leader
                 departure = _departure(before, image)
             if leader in _still_empty(emptied, image):
                 self.empty_leaders[key] = _loss(self.empty_leaders.get(key), topic, before, leader, mark)
-            elif is_unclean(before, state):
+            elif is_unclean(before, state) and not is_recovered_leader:
                 self.unclean[key] = _loss(self.unclean.get(key), topic, before, leader, mark)
             if old.offline and departure is not Departure.PLANNED_SHUTDOWN and last_leader != NO_LEADER:
                 began = repeated(self.outages[key].began if key in self.outages else None, old.offline)
@@ -180,6 +185,19 @@ class PartitionTracker:
                 last_leader, departure, emptied,
             )  # fmt: skip
 
+    def _follow_recovery(self, key: PartitionKey, old_leader: int, leader: int, image: MetadataImage) -> bool:
+        """Return whether `leader` is the first to lead after a recovery, which had allowed that.
+
+        With ELR, Kafka marks that election as unclean if the broker had crashed before the recovery.
+        """
+        offset, recovered = self._recovered[key]
+        old = image.brokers.get(old_leader)
+        new = image.brokers.get(leader)
+        has_led = old is not None and old.epoch > offset and not old.fenced
+        if has_led or (new is not None and new.epoch > offset):
+            del self._recovered[key]
+        return not has_led and leader in recovered.isr + recovered.elr + recovered.last_known_elr
+
     def review(self, topics: Iterable[TopicImage], image: MetadataImage, mark: Mark) -> None:
         """Look at the partitions of some topics again, since a setting may have changed."""
         for topic in topics:
@@ -191,6 +209,7 @@ class PartitionTracker:
         for number in topic.partitions:
             for each in (self._under_replicated, self._conditions, self.unclean, self.empty_leaders, self.outages):
                 each.pop((topic.id, number), None)
+            self._recovered.pop((topic.id, number), None)
 
     def lose_directories(
         self, broker: BrokerRegistration, lost: tuple[Uuid, ...], is_all: bool, image: MetadataImage, mark: Mark
