@@ -136,7 +136,8 @@ def logical_records(
         single -= repeated
     else:
         single.update(content for content, own in sends.items() if retried_and_reprocessed(own, stored, habits))
-    return single, any(habits.was_delayed(sends[content][0]) for content in repeated - single)
+    turns = (turn for content in sends.keys() - single for turn in by_turn(sends[content]))
+    return single, any(len(successes(turn)) > 1 and habits.was_delayed(turn[0]) for turn in turns)
 
 
 def repeats_as_a_habit(stored: Counter[int], *, on_purpose: int, like_retries: int) -> bool:

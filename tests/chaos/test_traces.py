@@ -142,6 +142,15 @@ def test_the_copy_of_a_restart_is_no_retry_in_another_partition(s):
     assert [(found.records, found.advice) for found in s.report().findings] == [(1, remedies.IDEMPOTENCE)]
 
 
+def test_a_slow_write_that_is_repeated_beside_a_restart_does_not_pass(s):
+    s.write(*all_but(7))
+    s.write(7, 7, age_s=2)
+    s.recorder.on_restart()
+    s.port += 1
+    s.write(7)
+    assert [check.result for check in s.report().checks if check.kind == "duplicated"] != ["passed"]
+
+
 def test_a_fault_that_passed_while_the_application_was_away_does_not_count(s):
     s.write(*range(COUNT))
     s.meet(f.Isolate(broker=1))

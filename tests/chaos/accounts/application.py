@@ -56,10 +56,11 @@ def write(number, value):
 
 
 def produce():
+    first = time.time_ns()
     for number in count():
         if stopping.wait(0.4 if ODDITY == "slow" else 0.15):
             return
-        write(number, str(number))
+        write(number, str(first + number))
 
 
 def batches():
