@@ -107,7 +107,8 @@ class SimulatedBrokers:
 
     def wait_started(self, node_id: int, timeout_s: float) -> None:
         if node_id in self._brokers:
-            self._brokers[node_id].wait_unfenced(timeout_s)
+            self._brokers[node_id].wait(lambda broker: not broker.fenced or broker.failure is not None, timeout_s)
+            self.check(node_id)
             self._replication.catch_up(node_id, self._brokers.copy(), wait=True)
 
     def stop(self, node_id: int) -> None:

@@ -18,6 +18,8 @@ from tests.waiting import until
 
 IN_VAIN_S = 3
 """How long a procedure watches for something that must not happen."""
+BROKER_START_S = 10
+"""How long a broker gets to ask for a registration that it must not get."""
 
 
 def reaches_state(m, name, timeout_s=TIMEOUT_S):
@@ -58,9 +60,12 @@ def brokers_come_too_early(start, is_guarded):
         m.broker(2).stop()
         m.broker(1).restart("migration", wait=False)
         m.controller.wait(lambda image: 1 in image.brokers, TIMEOUT_S)
-        for mode, settings in [("migration", {"inter_broker_protocol_version": "3.8"}), ("kraft", {})]:
+        for mode, options in [
+            ("migration", {"inter_broker_protocol_version": "3.8", "timeout_s": 10}),
+            ("kraft", {"timeout_s": BROKER_START_S}),
+        ]:
             with pytest.raises((PykraftError, TimeoutError)):
-                m.broker(2).restart(mode, timeout_s=10, **settings)
+                m.broker(2).restart(mode, **options)
             m.broker(2).kill()
             assert m.controller.read(lambda image: (list(image.brokers), list(image.topics_by_name))) == ([1], [])
 

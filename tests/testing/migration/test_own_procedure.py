@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from pykraft.testing import FaultError, kafka_migration, small_zookeeper
+from pykraft.testing import FaultError, SimulatedBrokerError, kafka_migration, small_zookeeper
 from tests.testing.migration import procedures
 from tests.testing.migration.twins import TIMEOUT_S
 
@@ -14,6 +14,7 @@ from tests.testing.migration.twins import TIMEOUT_S
 @pytest.mark.parametrize("procedure", procedures.PROCEDURES)
 def test_a_procedure_with_a_mistake(procedure, like_kafka, monkeypatch):
     monkeypatch.setattr(procedures, "IN_VAIN_S", 0.5)
+    monkeypatch.setattr(procedures, "BROKER_START_S", 1)
     procedure(partial(kafka_migration, simulated=True, like_kafka=like_kafka), not like_kafka)
 
 
@@ -58,3 +59,13 @@ def test_a_wrong_argument_stops_and_erases_nothing(kafka_migration):
         with pytest.raises(FaultError):
             wrong()
     assert controllers.is_running
+
+
+@pytest.mark.kafka_migration(simulated=True)
+def test_a_rejected_broker_raises_once_and_has_stopped_by_then(kafka_migration):
+    kafka_migration.controllers.start()
+    broker = kafka_migration.broker(2)
+    with pytest.raises(SimulatedBrokerError, match="UNSUPPORTED_VERSION"):
+        broker.restart("migration", inter_broker_protocol_version="3.8")
+    assert not broker.is_running
+    broker.kill()
