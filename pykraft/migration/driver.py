@@ -17,7 +17,7 @@ event. Deliberate differences from Kafka, most of which `like_kafka` undoes (see
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from random import Random
 from typing import Any, Final
@@ -85,6 +85,7 @@ class MigrationDriver:
         self._protocol = protocol
         self._leader_id: int | None = None
         self._leader_epoch = -1
+        self._log_epochs: Sequence[tuple[int, int]] = ()
         self._may_lead = False
         self._polls = 0
         self._poll_now = False
@@ -138,6 +139,7 @@ class MigrationDriver:
     def _on_leader(self, event: events.LeaderChanged, image: MetadataImage) -> None:
         """The old term ends here whatever comes next: its job, its claim, its pending changes."""
         self._leader_id, self._leader_epoch = event.leader_id, event.epoch
+        self._log_epochs = event.log_epochs
         self._may_lead = event.leader_id == self._node_id
         self.leadership = self.leadership.with_leader(-1 if event.leader_id is None else event.leader_id, event.epoch)
         if self.state is S.UNINITIALIZED:
@@ -303,7 +305,8 @@ class MigrationDriver:
 
     def _resume(self, image: MetadataImage, other_attempt: str | None) -> None:
         """Continue from the copy in the log. `other_attempt` is the reason why `/migration` does not belong to it."""
-        behind = preconditions.log_behind_zookeeper(image, self.leadership)
+        diverged = preconditions.log_diverged_from_zookeeper(self._log_epochs, self.leadership)
+        behind = diverged or preconditions.log_behind_zookeeper(image, self.leadership)
         if other_attempt and self._differences.as_kafka(Difference.DELETED_MIGRATION):
             self._give_up(other_attempt)
         elif reason := other_attempt or self._guard(Difference.OLDER_LOG, "an outdated metadata log", behind):

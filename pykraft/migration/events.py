@@ -31,10 +31,12 @@ class Poll:
 
 @dataclass(frozen=True, slots=True)
 class LeaderChanged:
-    """The KRaft leader of a new epoch; None when there is none."""
+    """The KRaft leader of a new epoch; None when there is none. `log_epochs` has each epoch of this node's log with
+    its first offset."""
 
     leader_id: int | None
     epoch: int
+    log_epochs: Sequence[tuple[int, int]] = ()
 
 
 @dataclass(frozen=True, slots=True)

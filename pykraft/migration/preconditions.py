@@ -192,6 +192,27 @@ def log_behind_zookeeper(image: MetadataImage, state: ZkMigrationLeadershipState
     )
 
 
+def log_diverged_from_zookeeper(log_epochs: Sequence[tuple[int, int]], state: ZkMigrationLeadershipState) -> str | None:
+    """A new leader's log has every committed record, and so the one that `/migration` names. A backup may lack it.
+
+    `log_epochs` has each epoch of the log with its first offset. The leader has not written ZooKeeper in its own
+    epoch yet. Nothing is known about a record before the log's start.
+    """
+    offset = state.kraft_metadata_offset
+    epoch = state.kraft_metadata_epoch
+    if not log_epochs or not state.initial_migration_complete or epoch <= 0:
+        return None
+    epoch_in_log = max((known for known, first_offset in log_epochs if first_offset <= offset), default=epoch)
+    if epoch_in_log == epoch and epoch < state.kraft_controller_epoch:
+        return None
+    return (
+        f"ZooKeeper was written up to offset {offset} of epoch {epoch}, and the metadata log lacks that record: this"
+        " data directory is older than ZooKeeper, and continuing would undo the later changes, new topics included."
+        " Start with the newest data directory, or roll back. To continue anyway, set kraft_metadata_epoch to 0 in"
+        " /migration"
+    )
+
+
 def _brokers(named: Mapping[int, str]) -> str:
     texts = [f"{id_} ({text})" if text else str(id_) for id_, text in sorted(named.items())]
     return f"broker {some(texts)}"

@@ -200,7 +200,7 @@ class Node:
             writer=self.writer,
             followers=self._followers,
             report_ready=on_ready,
-            on_change=(lambda *_: None) if self.migration is None else self.migration.runner.leader_changed,
+            on_change=self._on_leader_change,
             emit=self._emit,
             differences=differences,
         )
@@ -229,6 +229,10 @@ class Node:
         config = self.services.config
         is_voter = self._quorum.is_voter or config.joins_quorum
         return missing_registration(image, config, self._incarnation_id, self._endpoints, is_voter=is_voter)
+
+    def _on_leader_change(self, leader_id: int | None, epoch: int) -> None:
+        if self.migration is not None:
+            self.migration.runner.leader_changed(leader_id, epoch, self.log.epochs)
 
     def _load(self, delta_from: int | None = None, end_offset: int | None = None) -> MetadataImage:
         image = replay(self.log, delta_from, end_offset=end_offset)

@@ -63,3 +63,12 @@ def test_a_message_has_ten_names_and_counts_the_rest(count, rest):
 def test_a_copy_in_the_log_needs_a_claim_of_any_epoch_in_zookeeper(image, epoch, is_refused):
     image.apply(ZkMigrationStateRecord(zk_migration_state=ZkMigrationState.MIGRATION), image.offset + 1, 1)
     assert (preconditions.left_from_another_attempt(image, EMPTY.with_leader(3000, epoch)) is not None) is is_refused
+
+
+@pytest.mark.parametrize(
+    ("offset", "epoch", "is_lacking"),
+    [(5, 1, False), (19, 2, False), (20, 2, True), (19, 3, True), (20, 4, False), (31, 5, True), (99, 0, False)],
+)
+def test_a_new_leader_has_the_record_that_zookeeper_names(offset, epoch, is_lacking):
+    state = EMPTY.with_leader(3000, 5).with_offset(offset, epoch)
+    assert bool(preconditions.log_diverged_from_zookeeper([(2, 10), (4, 20), (5, 30)], state)) == is_lacking

@@ -7,7 +7,7 @@ image. One job runs at a time. Only the newest leader change and the last timer 
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from random import Random
@@ -156,9 +156,9 @@ class MigrationRunner:
                     self._report_avoided(*each)
                 self._check_outage(image, delta)
 
-    def leader_changed(self, leader_id: int | None, epoch: int) -> None:
-        """Set the leader of the quorum (None: there is none)."""
-        self._leader = events.LeaderChanged(leader_id, epoch)
+    def leader_changed(self, leader_id: int | None, epoch: int, log_epochs: Sequence[tuple[int, int]] = ()) -> None:
+        """Set the leader of the quorum (None: there is none), with the log's epochs and their first offsets."""
+        self._leader = events.LeaderChanged(leader_id, epoch, log_epochs)
         self._leader_set.set()
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:

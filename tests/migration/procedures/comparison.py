@@ -18,7 +18,7 @@ GUARDS = {
     "leftover-migration": ({"BECOME_CONTROLLER", SYNCS, "DUAL_WRITE", "WAIT_FOR_BROKERS"}, {WAITS}),
     "leftover-claim": ({"BECOME_CONTROLLER"}, {"DUAL_WRITE"}),
     "rolled-back": ({SYNCS, "DUAL_WRITE"}, {"BECOME_CONTROLLER"}),
-    "older-log": ({"BECOME_CONTROLLER", SYNCS}, {WAITS}),
+    "older-log": ({"BECOME_CONTROLLER", SYNCS, "DUAL_WRITE"}, {WAITS}),
     "early-finalization": ({"no driver"}, {NONE_RUNS}),
     "changed-migration": ({"BECOME_CONTROLLER", "DUAL_WRITE"}, {"DUAL_WRITE"}),
     "leftover-config": ({SYNCS, "DUAL_WRITE"}, {"DUAL_WRITE"}),

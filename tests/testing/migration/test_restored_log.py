@@ -1,0 +1,41 @@
+"""A controller that starts from a backup must not undo the newer changes in ZooKeeper."""
+
+import json
+import shutil
+
+import pytest
+
+from tests.testing.migration.twins import TIMEOUT_S
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("elections", [0, 1], ids=["backup-of-the-same-epoch", "backup-of-the-epoch-before"])
+@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
+def test_an_older_log_is_refused_until_the_operator_accepts_the_loss(kafka_migration, tmp_path, elections):
+    m, c = kafka_migration, kafka_migration.controller
+    m.advance("dual-write")
+    (directory,) = m.controllers.log_dirs
+    backup = shutil.copytree(directory, tmp_path / "backup")
+    for _ in range(elections):
+        m.controllers.restart()
+    c.create_topic("recent")
+    assert m.zk_diff(timeout_s=TIMEOUT_S) == []
+    m.controllers.stop()
+    for broker in m.brokers:
+        broker.kill()
+    written = json.loads(m.zookeeper.get("/migration"))
+    shutil.rmtree(directory)
+    shutil.copytree(backup, directory)
+
+    c.migration.hold(before="WAIT_FOR_CONTROLLER_QUORUM")
+    m.controllers.start()
+    while (offset := c.read(lambda image: image.offset)) <= written["kraft_metadata_offset"]:
+        c.alter_configs({"retention.ms": offset}, topic="orders")
+    c.migration.go()
+    c.wait_event("kafka_problem_avoided", problem="older-log", timeout_s=TIMEOUT_S)
+    c.migration.wait("WAIT_FOR_CONTROLLER_QUORUM")
+    assert "recent" in m.zookeeper.get_children("/brokers/topics")
+
+    m.zookeeper.set("/migration", json.dumps(written | {"kraft_metadata_epoch": 0}))
+    c.migration.wait("DUAL_WRITE", TIMEOUT_S)
+    assert m.zookeeper.get_children("/brokers/topics") == ["orders"]
