@@ -21,7 +21,8 @@ STEPS_NAMED_MAX: Final = 5
 OUTPUT_KINDS: Final[tuple[Kind, ...]] = ("missing", "repeated")
 _SURVIVED: Final = (
     "SIGKILL did not reach the application's Kafka client, which went on sending requests, as it does behind"
-    " `docker run`: let the command end its predecessor, or restart only by SIGTERM"
+    " `docker run`: let the command end its predecessor, or restart only by SIGTERM. If one of several instances"
+    " had no connection, as a standby, it looks the same"
 )
 
 

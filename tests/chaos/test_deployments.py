@@ -132,6 +132,14 @@ def test_a_kill_that_the_client_survives_gives_no_verdict(tmp_path):
     assert "SIGKILL did not reach" in report["no_verdict"]
 
 
+def test_a_kill_waits_for_a_late_instance_without_a_group(tmp_path):
+    (tmp_path / "kill.toml").write_text(Schedule("", "", 1.0, (Step(0, f.RestartApplication()),)).to_toml())
+    (tmp_path / "running").touch()
+    late = "import os, time; time.sleep(2 if os.environ['PYKRAFT_INSTANCE'] == '1' else 0)" + UNTIL_TOLD
+    code, report = chaos(tmp_path, "--schedule", "kill.toml", "--instances", 2, "--", sys.executable, "-c", late)
+    assert (code, report["no_verdict"]) == (0, None)
+
+
 def test_instances_restart_in_turn_and_one_is_paused_beyond_its_session(tmp_path):
     report = service(tmp_path, "none", 3, Step(0, f.PauseApplication()), instances=2, restarts=2)
     assert report.findings == []

@@ -14,7 +14,7 @@ from functools import partial
 from itertools import cycle
 from typing import Final
 
-from pykraft.broker.broker import clients_of
+from pykraft.broker.broker import SimulatedBroker, clients_of
 from pykraft.chaos import faults as f
 from pykraft.chaos.harms import NoEffect
 from pykraft.chaos.history import History
@@ -60,6 +60,8 @@ class Restarter:
         self._to_pause = cycle(reversed(application.instances))
         self._starting = threading.Lock()
         self._usual_members = 0
+        self._counts_connections = len(application.instances) > 1
+        """Without a group, only connections show that all instances work. After one wait in vain, they do not."""
         self._left_s: float | None = None
         """The time of the last restart or pause, until the application is back from it."""
         self._peers: AbstractSet[str] = frozenset()
@@ -93,6 +95,8 @@ class Restarter:
     def carry_out(self, fault: f.OfApplication, interrupted: threading.Event) -> InjectedFault:
         """Wait for the moment, and return when the instance runs again or the step is skipped. Raises FaultError."""
         self.wait_until_back(interrupted)
+        if self._counts_connections and not self._recorder.session_s:
+            self._counts_connections = self._wait(self._are_all_connected, self._options.start_timeout_s, interrupted)
         if isinstance(fault, f.RestartApplication):
             instance, number = next(self._to_restart), signal.Signals[fault.signal]
         else:
@@ -167,11 +171,17 @@ class Restarter:
         instance.send(signal.SIGCONT)
         return None if has_moved else NoEffect.NO_REBALANCE
 
+    def _are_all_connected(self) -> bool:
+        """Return whether a broker has a working connection for each instance; in the brokers' thread."""
+        return any(len(self._peers_of(broker)) >= len(self._application.instances) for broker in self._brokers)
+
     def _open_peers(self) -> set[str]:
+        return {peer for broker in self._brokers for peer in self._peers_of(broker)}
+
+    def _peers_of(self, broker: SimulatedBroker) -> set[str]:
         """Return the open connections on which a client has worked; in the brokers' thread."""
         return {
             connection.peer
-            for broker in self._brokers
             for connection in clients_of(broker).listener.network.connections
             if connection.peer in self._recorder.heard_s
             and connection.socket.fileno() >= 0
