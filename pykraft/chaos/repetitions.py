@@ -136,7 +136,7 @@ def logical_records(
         single -= repeated
     else:
         single.update(content for content, own in sends.items() if retried_and_reprocessed(own, stored, habits))
-    turns = (turn for content in sends.keys() - single for turn in by_turn(sends[content]))
+    turns = (turn for content in sends.keys() - (single & repeated) for turn in by_turn(sends[content]))
     return single, any(len(successes(turn)) > 1 and habits.was_delayed(turn[0]) for turn in turns)
 
 
