@@ -9,7 +9,7 @@ from typing import Any, Final, Self
 
 from pykraft.chaos.evidence import NO_RESPONSE, PRODUCER_APIS, Evidence
 from pykraft.chaos.faults import STEPS
-from pykraft.chaos.harms import Harm, NoEffect
+from pykraft.chaos.harms import NEW_ASSIGNMENT, Harm, NoEffect
 from pykraft.faults.requests import api_key
 from pykraft.protocol.api import api_name
 
@@ -83,7 +83,7 @@ def _can_cause(fault: Cause, evidence: Evidence) -> bool:
     if fault.name != "on":
         return Harm.DISTURBS_PRODUCERS in fault.harms or evidence.api not in PRODUCER_APIS
     rule, api = fault.options, _api_of(fault)
-    if evidence.harm is Harm.MOVES_PARTITIONS:
+    if evidence.harm in NEW_ASSIGNMENT:
         return api in _MEMBERSHIP_APIS
     if evidence.error is None:
         if evidence.api in PRODUCER_APIS:

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple, TypeAlias
 from pykraft.chaos import remedies
 from pykraft.chaos.commits import GroupCommits
 from pykraft.chaos.evidence import Evidence
-from pykraft.chaos.harms import Harm
+from pykraft.chaos.harms import NEW_ASSIGNMENT, Harm
 from pykraft.chaos.markers import transaction_of
 from pykraft.chaos.ranges import Ranges
 from pykraft.image.model import TopicPartition
@@ -210,12 +210,12 @@ class Consumers:
         """Note that a group without a commit begins at the end. One that has read the partition skips records."""
         key = TopicPartition(bounds.topic_id, name[1])
         self.late_starts.append(LateStart(key, offset, now_s))
-        what = "{records} {were} passed over: the partition had no commit, and a new consumer began at its end"
+        what = "{records} {were} passed over: the partition had no commit, and a consumer began at its end"
         found = Evidence("skipped", what, remedies.EARLIEST, now_s, now_s, client, group)
         for reader, position in self._positions.get(name, {}).items():
             is_of_group = position.topic_id == key.topic_id and self._groups_of(reader, name[0]) == [group]
             if is_of_group and position.first_offset is not None:
-                self._pass(name, bounds, position.first_offset, offset, found, Harm.ENDS_APPLICATION)
+                self._pass(name, bounds, position.first_offset, offset, found, NEW_ASSIGNMENT)
                 position.first_offset = offset
         if group in self.commits:
             self.commits[group].begin_again(key, offset)

@@ -1,8 +1,8 @@
 """Makes a schedule from a seed; no IO.
 
-Four tracks overlap: one broker at a time is down or unreachable; leaders and coordinators move while brokers are
-slow or stale; responses get lost; and groups rebalance. With three replicas and `min.insync.replicas=2`, Kafka promises
-to survive all of it. Records are dropped only from a broker that is in no ISR by then.
+These tracks overlap: one broker at a time is down or unreachable; leaders and coordinators move while brokers are
+slow or stale; requests and responses get lost; and groups rebalance. With three replicas and `min.insync.replicas=2`,
+Kafka promises to survive all of it. Records are dropped only from a broker that is in no ISR by then.
 
 Some steps have another fault for an application with transactions. Those draw no random number, so that they do not
 change what a seed means to other applications.
@@ -28,6 +28,7 @@ _CUT_BYTES_MAX: Final = 16
 """Less than the shortest response, so that a response is always cut short."""
 _AIMED_APIS: Final = ("Produce", "OffsetCommit", "Fetch")
 _REBALANCE_S: Final = 4.0
+_LOST_REQUESTS_S: Final = 1.0
 _HITS_MIN: Final = 3
 _RARE_REQUEST_S: Final = 6.0
 """Longer than the default interval of commits."""
@@ -63,6 +64,7 @@ def seeded_schedule(
     if recreate_topics:
         steps.append(Step(round(random.uniform(0.2, 0.6) * duration_s, 1), f.RecreateTopic(for_s=1.0)))
     steps += _rebalances(random, duration_s)
+    steps += _lost_requests(random, duration_s)
     if instances > 1:
         steps.append(Step(round(random.uniform(0.7, 0.9) * duration_s, 1), f.PauseApplication()))
     description = f"Seed {seed}, for the brokers {', '.join(map(str, ids))}"
@@ -111,6 +113,14 @@ def _rebalances(random: Random, duration_s: float) -> Iterator[Step]:
     at_s = random.uniform(2.0, 6.0)
     while at_s + _REBALANCE_S <= duration_s:
         yield Step(round(at_s, 1), f.Rebalance(for_s=_REBALANCE_S))
+        at_s += random.uniform(14.0, 20.0)
+
+
+def _lost_requests(random: Random, duration_s: float) -> Iterator[Step]:
+    """Yield writes that never arrive. After a lost response, the record is stored even if its producer gives up."""
+    at_s = random.uniform(1.0, 8.0)
+    while at_s + _LOST_REQUESTS_S <= duration_s:
+        yield Step(round(at_s, 1), _rule("Produce", _LOST_REQUESTS_S, close=True))
         at_s += random.uniform(14.0, 20.0)
 
 

@@ -14,7 +14,7 @@ from typing import Final
 
 from pykraft.chaos import remedies
 from pykraft.chaos.evidence import Evidence, Kind
-from pykraft.chaos.harms import Harm
+from pykraft.chaos.harms import NEW_ASSIGNMENT, Harm
 from pykraft.chaos.history import ReadOutput
 from pykraft.chaos.ledger import Handover, Ledger, Occasion
 from pykraft.chaos.tokens import Input
@@ -67,7 +67,7 @@ class Tracer:
         for start in self._ledger.consumers.late_starts:
             if start.key == record.key and record.offset < start.offset <= self._gap_end(record):
                 what = "{records} {were} never processed: the partition had no commit, and a consumer began at its end"
-                return self._evidence("missing", record, what, remedies.EARLIEST, start.time_s, Harm.ENDS_APPLICATION)
+                return self._evidence("missing", record, what, remedies.EARLIEST, start.time_s, NEW_ASSIGNMENT)
         return None
 
     def _write_failed(self, record: Input) -> Evidence | None:

@@ -37,11 +37,14 @@ def test_a_seed_fixes_its_schedule():
     assert seeded_schedule(1).steps != seeded_schedule(2).steps
 
 
-def test_a_seed_keeps_its_meaning_for_an_application_without_transactions_or_a_group():
+def test_a_seed_keeps_the_steps_that_it_had_in_0_3():
+    def is_added(fault):
+        return isinstance(fault, f.Rebalance) or "close" in fault.options
+
     schedules = [seeded_schedule(seed, controllers=3, log_dirs=2, recreate_topics=True) for seed in SEEDS]
     plain = []
     for schedule in schedules:
-        steps = (Step(*step[:2]) for step in schedule.steps if not isinstance(step.fault, f.Rebalance))
+        steps = (Step(*step[:2]) for step in schedule.steps if not is_added(step.fault))
         plain.append(schedule._replace(steps=tuple(steps)).to_toml())
     assert sha256("".join(plain).encode()).hexdigest()[:16] == "8811509decf02d58"
     assert all({"kill_in_commit", "rebalance"} < {fault.name for fault in each.faults} for each in schedules)

@@ -65,7 +65,10 @@ def produce():
 
 def batches():
     while not stopping.is_set():
-        yield client.poll()
+        records = client.poll()
+        for _, _, value in records:
+            note("received", value)
+        yield records
         stopping.wait(0.2)
 
 

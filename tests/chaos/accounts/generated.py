@@ -26,7 +26,8 @@ from pykraft.testing import ChaosReport, cluster
 from pykraft.testing.chaos.application import Application
 from pykraft.testing.chaos.input_template import InputTemplate
 from pykraft.testing.chaos.options import ChaosOptions
-from pykraft.testing.cluster_handle import faults_of
+from pykraft.testing.client_report import client_report
+from pykraft.testing.cluster_handle import described_groups, faults_of
 
 HERE = Path(__file__).parent
 AT_ONCE = 8
@@ -148,6 +149,7 @@ def harm_of(case, options, directory, orders, invoices):
         "duplicated": invoices - account["meant"],
         "abandoned": account["failed"] & (due - invoices),
         "stalled": any(is_dead.values()),
+        "skipped": case.flaw == "begins-at-end" and orders - account["received"],
         "missing": orders - output,
         "repeated": options.exactly_once and any(output[each] > 1 for each in orders),
     }
@@ -182,9 +184,10 @@ def run(case, directory, words, settings=(), **changes):
         finally:
             crash = application.exited and "the application failed"
             report = driver.finish(crash, driver.recorder.now_s() if crash else None, directory)
+        requests = client_report(c.journal.after(0)[-2000:], described_groups(c), is_complete=False)
         topics = [Counter(each.value.decode() for each in c.records(topic)) for topic in ("orders", "invoices")]
     (directory / "history.pickle").write_bytes(pickle.dumps(driver.history))
-    (directory / "report.txt").write_text("\n".join(map(str, [report, *report.faults, *topics, ""])))
+    (directory / "report.txt").write_text("\n".join(map(str, [report, *report.faults, requests, *topics, ""])))
     return Outcome(case, harm_of(case, options, directory, *topics) | ({"crashed"} if crash else set()), report)
 
 
