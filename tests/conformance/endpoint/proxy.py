@@ -1,0 +1,133 @@
+"""A proxy in front of a cluster on this host. It gives clients its own ports, and can have a fault."""
+
+import socket
+import threading
+import time
+from collections import deque
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
+from typing import Any
+
+from pykraft.common.address import HostPort
+from pykraft.conformance.endpoint.messages import walk
+from pykraft.conformance.wire import framed
+from pykraft.protocol.api import ApiKey as K
+from pykraft.protocol.errors import ProtocolError
+from pykraft.protocol.frame import decode_request, decode_response, encode_response
+
+
+@dataclass
+class Call:
+    """A request on its way. `request` is None for an unknown version. A fault may change or set the `response`."""
+
+    link: "Link"
+    frame: bytes
+    key: int
+    version: int
+    request: Any = None
+    response: Any = None
+
+    def encoded_response(self):
+        return encode_response(self.key, self.version, int.from_bytes(self.frame[4:8], signed=True), self.response)
+
+
+def unchanged(_call):
+    pass
+
+
+@dataclass(frozen=True)
+class Fault:
+    """`before` sees a call before the broker does, and `after` before the client. ConnectionError closes the link."""
+
+    before: Any = unchanged
+    after: Any = unchanged
+    latency_s: float = 0
+    reads_once: bool = False
+    """Whether the proxy expects a frame's size in one piece."""
+
+
+class Link:
+    """A client's connection, and its own one to the broker. `ports` has the proxy's port for each of a broker."""
+
+    def __init__(self, client, address, ports, fault):
+        self.ports = ports
+        self.open_calls = deque()
+        self.answered = []
+        self._client = client
+        self._address = address
+        self._fault = fault
+
+    def serve(self):
+        with self._client, suppress(OSError), socket.create_connection(self._address) as self._broker:
+            for side in self._client, self._broker:
+                side.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            responses = threading.Thread(target=self._pump, args=(self._broker, self._on_response), daemon=True)
+            responses.start()
+            self._pump(self._client, self._on_request)
+            responses.join()
+
+    def _pump(self, source, handle):
+        try:
+            with suppress(OSError), source.makefile("rb") as stream:
+                while len(size := stream.read1(4) if self._fault.reads_once else stream.read(4)) == 4:
+                    if len(frame := stream.read(int.from_bytes(size))) == int.from_bytes(size):
+                        handle(frame)
+        finally:
+            for side in self._client, self._broker:
+                with suppress(OSError):
+                    side.shutdown(socket.SHUT_RDWR)
+
+    def _on_request(self, frame):
+        call = Call(self, frame, int.from_bytes(frame[:2]), int.from_bytes(frame[2:4]))
+        with suppress(ProtocolError):
+            call.request = decode_request(frame).body
+        self._fault.before(call)
+        if call.response is not None:
+            self._client.sendall(framed(call.encoded_response()))
+            return
+        if getattr(call.request, "acks", None) != 0:
+            self.open_calls.append(call)
+        self._broker.sendall(framed(call.frame))
+
+    def _on_response(self, frame):
+        time.sleep(self._fault.latency_s)
+        call = self.open_calls[0]
+        is_in_version_0 = call.key == K.API_VERSIONS and any(frame[4:6])
+        if call.request is not None and not is_in_version_0:
+            call.response = decode_response(frame, call.key, call.version).body
+            change(call.response, call.version, "port", lambda port: self.ports.get(port, port))
+            self._fault.after(call)
+            frame = call.encoded_response()
+        self.answered.append(self.open_calls.popleft().key)
+        self._client.sendall(framed(frame))
+
+
+def change(message, version, name, function):
+    """Replace the value of each field with this name, at any depth."""
+    for struct, field, value in list(walk(message, version)):
+        if field.attr == name:
+            setattr(struct, name, function(value))
+
+
+@contextmanager
+def proxied(servers, fault):
+    """Yield the address of a proxy for the brokers at `servers`."""
+
+    def accept(listener, address):
+        while not ended.is_set():
+            with suppress(TimeoutError):
+                link = Link(listener.accept()[0], address, ports, fault)
+                threading.Thread(target=link.serve, daemon=True).start()
+
+    ports = {}
+    ended = threading.Event()
+    with ExitStack() as stack:
+        for address in map(HostPort.parse, servers.split(",")):
+            listener = stack.enter_context(socket.create_server((address.host, 0)))
+            listener.settimeout(0.1)
+            ports[address.port] = listener.getsockname()[1]
+            thread = threading.Thread(target=accept, args=(listener, address))
+            thread.start()
+            stack.callback(thread.join)
+        stack.callback(ended.set)
+        yield f"{address.host}:{ports[address.port]}"
