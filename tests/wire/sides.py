@@ -8,6 +8,7 @@ from itertools import count
 from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.common.address import HostPort
 from pykraft.conformance.endpoint.messages import message
+from pykraft.conformance.endpoint.outcomes import WAITS
 from pykraft.lab.cluster import Lab
 from pykraft.lab.configs import KRAFT_AUTHORIZER
 from pykraft.lab.ports import HOST, free_port
@@ -138,7 +139,7 @@ class Side:
         return self.exchange(message(ApiKey.DESCRIBE_GROUPS, groups=[group_id]), 5).groups[0]
 
     def begin_join(self, request, version):
-        """Send a JoinGroup, and return its response, or None once the group shows that it waits for other members."""
+        """Send a JoinGroup, and return its response, or WAITS once the group shows that it waits for other members."""
 
         def state():
             group = self.describe(request.group_id)
@@ -153,7 +154,7 @@ class Side:
         until(lambda: connection.is_readable or is_waiting(), "the join", deadline_s=DEADLINE_S, poll_s=0.002)
         if not connection.is_readable:
             self._waiting[request.group_id] = connection
-            return None
+            return WAITS
         try:
             return connection.receive()
         finally:

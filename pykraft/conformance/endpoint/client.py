@@ -14,8 +14,14 @@ from pykraft.common.address import HostPort
 from pykraft.conformance.endpoint import routing
 from pykraft.conformance.endpoint.allow_list import AllowList, RefusedError
 from pykraft.conformance.endpoint.apis import APIS, Route
-from pykraft.conformance.endpoint.connection import CLOSED, NO_RESPONSE, Connection, UnreachableError
+from pykraft.conformance.endpoint.connection import Connection, UnreachableError
 from pykraft.conformance.endpoint.messages import GROUP, GROUP_RESOURCE, TRANSACTIONAL_ID, message_in, named, values
+from pykraft.conformance.endpoint.outcomes import (
+    CLOSED,
+    NO_RESPONSE,
+    WAITS,
+    is_response,
+)
 from pykraft.conformance.wire import Sent
 from pykraft.errors import PykraftError
 from pykraft.journal.request import error_names
@@ -93,12 +99,12 @@ class Client:
             return None
         request = message_in(key, version, **fields)
         response = self._retried(request, version) if node is None else self._send(node, request, version)
-        return None if isinstance(response, str) else response
+        return response if is_response(response) else None
 
     def exchange(self, request: Any, version: int) -> Any:
-        """Return the response to a request, or the text of another outcome, once its effect can be seen."""
+        """Return the response to a request, or another outcome, once its effect can be seen."""
         response = self._retried(request, version)
-        if not isinstance(response, str) and not getattr(request, "validate_only", False):
+        if is_response(response) and not getattr(request, "validate_only", False):
             self._settle(request, response)
         if request.API_KEY == K.METADATA and request.allow_auto_topic_creation and K.CREATE_TOPICS not in self.versions:
             self._wait_for_topics(K.METADATA, {each.name: 1 for each in request.topics})
@@ -119,7 +125,7 @@ class Client:
         return next(iter(getattr(self.ask(K.DESCRIBE_GROUPS, 5, groups=[group_id]), "groups", ())), None)
 
     def begin_join(self, request: Any, version: int) -> Any:
-        """Send a JoinGroup, and return its response, or None once the group shows that it waits for other members."""
+        """Send a JoinGroup, and return its response, or WAITS once the group shows that it waits for other members."""
         group_id, response = request.group_id, None
 
         def state() -> Any:
@@ -144,7 +150,7 @@ class Client:
         if response is not None:
             self._joins.pop(group_id).close()
             self._note_member(K.JOIN_GROUP, group_id, response)
-        return response
+        return response or WAITS
 
     def end_join(self, group_id: str) -> Any:
         """Return the response to the JoinGroup that has waited."""

@@ -4,12 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
 from pykraft.broker.storage.record_batch import decode_with_headers, split_batches, with_crc
+from pykraft.conformance.endpoint.allowances import ALLOWANCES, Place
 from pykraft.conformance.endpoint.generator.episodes import AGE_MS
 from pykraft.conformance.endpoint.generator.requests import CONFIGS
 from pykraft.conformance.endpoint.messages import fields_of
+from pykraft.conformance.endpoint.outcomes import (
+    Unanswered,
+)
 from pykraft.conformance.endpoint.trees import Difference, compare, merged
 from pykraft.errors import PykraftError
 from pykraft.log.batch import CONTROL_ATTRIBUTE, HEADER_SIZE, TRANSACTIONAL_ATTRIBUTE, read_header
@@ -18,7 +23,6 @@ from pykraft.protocol.errors import error_name
 from pykraft.protocol.layout import Field
 
 K = ApiKey
-WAITS: Final = "a wait for the other members"
 TOO_MANY: Final = "bytes_beyond_the_limit"
 """The field of the difference that a Fetch returns more batches than its limits allow."""
 _NOT_COMPARED: Final = frozenset({
@@ -43,7 +47,6 @@ _NOT_COMPARED_IN: Final[Mapping[int, Collection[str]]] = {
 _NAMES: Final = ("name", "topic", "group_id", "key", "transactional_id", "resource_name")
 _BESIDE_AN_ERROR: Final = (*_NAMES, "partition_index", "index", "partition", "error_code")
 _TOPIC_CONFIG: Final = 1
-_MAX_TIMESTAMP: Final = -3
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,14 +62,14 @@ class View:
 
     def differences(self, expected: Any, actual: Any) -> Iterator[Difference]:
         """Yield the differences between two responses, or other outcomes, that have the same ids."""
-        for each in compare(self._struct(expected or WAITS), self._struct(actual or WAITS)):
+        for each in compare(self._struct(expected), self._struct(actual)):
             if each.field.endswith(".records"):
                 yield from self._of_records(each)
             else:
                 yield each
 
     def _struct(self, struct: Any, topic: str = "") -> Any:
-        if isinstance(struct, str):
+        if isinstance(struct, Unanswered):
             return struct
         left_out = _NOT_COMPARED_IN.get(self.request.API_KEY, ())
         fields = {
@@ -85,18 +88,12 @@ class View:
             found[key] = (
                 self._records(topic, struct) if is_fetched else self._value(field, getattr(struct, name), topic)
             )
-        if "transactional_id" in found:
-            found = {"name": found.pop("transactional_id"), "producer": found.pop("producer_id"), **found}
-        if self.request.API_KEY == K.DELETE_TOPICS and "name" in found:
-            found = {"name": topic, "error_code": found["error_code"]}
-        elif self.request.API_KEY == K.LEAVE_GROUP and found.get("members") and found["error_code"] == "NONE":
-            found = found["members"][0]  # The error of the only member, where older versions have it.
         found.pop("resource_type", None)
-        if "node_id" in found:
-            found["has_node"] = found.pop("node_id") >= 0
+        if allow := ALLOWANCES.get(self.request.API_KEY):
+            found = allow(found, Place(self.request, topic, partial(self._wanted, topic), topic in self.truncated))
         if found.get("error_code", "NONE") != "NONE":
             return {name: value for name, value in found.items() if name in _BESIDE_AN_ERROR}
-        return self._without_habits(found, topic)
+        return found
 
     def _topic(self, struct: Any) -> str:
         name = getattr(struct, "name", None) or getattr(struct, "topic", None)
@@ -128,31 +125,6 @@ class View:
         if self.request.API_KEY in (K.LIST_GROUPS, K.LIST_TRANSACTIONS, K.DESCRIBE_TRANSACTIONS):
             return any(getattr(entry, each, "").startswith(self.prefix) for each in _NAMES)
         return True
-
-    def _without_habits(self, found: dict[str, Any], topic: str) -> dict[str, Any]:
-        key, dropped = self.request.API_KEY, set[str]()
-        if key == K.DESCRIBE_GROUPS and found.get("group_state", "Stable") != "Stable":
-            dropped = {"protocol_data"}
-            found["members"] = [each | {"member_assignment": b"", "member_metadata": b""} for each in found["members"]]
-        elif key == K.CONSUMER_GROUP_DESCRIBE and "members" in found:
-            shares = (each for member in found["members"] for each in member["target_assignment"]["topic_partitions"])
-            assigned = sorted(f"{each['name']}-{index}" for each in shares for index in each["partitions"])
-            state = (
-                "Stable or Reconciling" if found["group_state"] in ("Stable", "Reconciling") else found["group_state"]
-            )
-            found = {"group_state": state, "assigned_partitions": assigned} | found | {"group_state": state}
-        elif key == K.CREATE_TOPICS and self.request.validate_only:
-            dropped = {"has_topic_id"}
-        elif key == K.FETCH and not self.request.isolation_level:
-            dropped = {"last_stable_offset"}
-        elif key == K.LIST_OFFSETS and "offset" in found:
-            wanted = self._wanted(topic, found["partition_index"])
-            if wanted and wanted.timestamp == _MAX_TIMESTAMP and topic in self.truncated:
-                dropped = {"offset", "timestamp", "leader_epoch"}  # Kafka may name a deleted record.
-            elif found["offset"] < 0:
-                dropped = {"timestamp", "leader_epoch"}
-            found = {"offset": found["offset"]} | found
-        return {name: value for name, value in found.items() if name not in dropped}
 
     def _time(self, time_ms: int) -> int | str:
         return "the broker's time" if AGE_MS / 2 < time_ms - self.now_ms < 10**8 else time_ms

@@ -14,6 +14,14 @@ from pykraft.common import real_time
 from pykraft.common.address import HostPort
 from pykraft.common.blocking import run_blocking
 from pykraft.conformance.endpoint.messages import message
+from pykraft.conformance.endpoint.outcomes import (
+    CLOSED,
+    NO_RESPONSE,
+    SILENT,
+    Kind,
+    Unanswered,
+    is_response,
+)
 from pykraft.conformance.wire import CLIENT_ID, CONNECT_TIMEOUT_S, framed
 from pykraft.errors import PykraftError
 from pykraft.protocol.api import ApiKey, response_class, response_header_version
@@ -23,12 +31,6 @@ from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.protocol.messages.response_header import ResponseHeaderData
 from pykraft.security.client import ClientSecurity
 
-CLOSED: Final = "a closed connection"
-SILENT: Final = "an open connection"
-"""The outcome of a Produce with acks=0 that the broker has accepted."""
-NO_RESPONSE: Final = "no response"
-UNDECODABLE: Final = "a response that cannot be decoded"
-"""A colon and the reason follow."""
 RESPONSE_BYTES_MAX: Final = 100 << 20
 
 
@@ -68,12 +70,12 @@ class Connection:
         self._socket, self._received = None, bytearray()
 
     def exchange(self, request: Any, version: int) -> Any:
-        """Return the response, or the text of another outcome. Raises as `send` does."""
+        """Return the response, or another outcome. Raises as `send` does."""
         self.send(request, version)
         if getattr(request, "acks", None) != 0:
             return self.receive()
         following = self.exchange(message(ApiKey.API_VERSIONS), 0)
-        return following if isinstance(following, str) else SILENT
+        return SILENT if is_response(following) else following
 
     def send(self, request: Any, version: int) -> None:
         """Raises UnreachableError, and what the guard raises."""
@@ -89,7 +91,7 @@ class Connection:
             opened.sendall(frame)
 
     def receive(self) -> Any:
-        """Return the response to the last request, or the text of another outcome."""
+        """Return the response to the last request, or another outcome."""
         if (response := self.poll(self._timeout_s)) is None:
             self.close()
             return NO_RESPONSE
@@ -107,7 +109,7 @@ class Connection:
             return CLOSED
         except ProtocolError as error:
             self.close()
-            return f"{UNDECODABLE}: {error}"
+            return Unanswered(Kind.UNDECODABLE, str(error))
         self._guard.learn(self._request, response)
         return response
 

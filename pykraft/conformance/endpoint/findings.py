@@ -9,8 +9,13 @@ from typing import Any, Final, NamedTuple
 
 from pykraft.conformance.case import Level
 from pykraft.conformance.endpoint.apis import APIS
-from pykraft.conformance.endpoint.comparison import TOO_MANY, WAITS
-from pykraft.conformance.endpoint.connection import CLOSED, SILENT, UNDECODABLE
+from pykraft.conformance.endpoint.comparison import TOO_MANY
+from pykraft.conformance.endpoint.outcomes import (
+    WAITS,
+    WORDS,
+    Kind,
+    kind_of,
+)
 from pykraft.conformance.endpoint.trees import ABSENT, Difference
 from pykraft.protocol.api import ApiKey, api_name
 
@@ -75,9 +80,10 @@ def symptom(key: ApiKey, difference: Difference) -> Symptom:
     if actual == WAITS and expected == {"error_code": "MEMBER_ID_REQUIRED"}:
         field, expected, actual = "error_code", "MEMBER_ID_REQUIRED", _NONE
     scope, name = api_name(key), field.rpartition(".")[2]
+    facts: tuple[str, str]
     if not field:
-        facts = kind_of(expected), kind_of(actual)
-        level, title = _of_outcomes(*facts)
+        facts = kind_of(expected).value, kind_of(actual).value
+        level, title = _of_outcomes(kind_of(expected), kind_of(actual))
     elif name == "error_code":
         facts = expected, actual
         level, title = _of_errors(expected, actual)
@@ -110,11 +116,6 @@ def splits_states(difference: Difference) -> bool:
     return not field or field.rpartition(".")[2] in _OF_THE_STATE
 
 
-def kind_of(outcome: Any) -> str:
-    """Return the kind of an outcome, without its details."""
-    return outcome.partition(":")[0] if isinstance(outcome, str) else "a response"
-
-
 def camel_case(field: str) -> str:
     """Return a field's name as Kafka writes it in JSON."""
     return re.sub(r"_(\w)", lambda found: found[1].upper(), field)
@@ -130,17 +131,17 @@ def _is_a_choice(key: ApiKey, field: str) -> bool:
     return field == "leader" or (is_of_consumers and "assignment" in field)
 
 
-def _of_outcomes(expected: str, actual: str) -> tuple[Level, str]:
-    if (expected, actual) == (CLOSED, SILENT):
+def _of_outcomes(expected: Kind, actual: Kind) -> tuple[Level, str]:
+    if (expected, actual) == (Kind.CLOSED, Kind.SILENT):
         return Level.SHOULD, "{} with acks=0 fails, but the connection stays open"
-    if (expected, actual) == (SILENT, UNDECODABLE):
+    if (expected, actual) == (Kind.SILENT, Kind.UNDECODABLE):
         return Level.MUST, "{} with acks=0 gets a response"
-    if expected == WAITS:
+    if expected is Kind.WAITS:
         return Level.SHOULD, "{} does not wait for the other members"
-    if actual == WAITS:
+    if actual is Kind.WAITS:
         return Level.SHOULD, "{} waits where Kafka responds at once"
-    request = "{} with acks=0" if expected == SILENT else "{}"
-    return Level.KAFKA if expected == CLOSED else Level.MUST, f"{request} gets {actual}"
+    request = "{} with acks=0" if expected is Kind.SILENT else "{}"
+    return Level.KAFKA if expected is Kind.CLOSED else Level.MUST, f"{request} gets {WORDS[actual]}"
 
 
 def _of_errors(expected: str, actual: str) -> tuple[Level, str]:

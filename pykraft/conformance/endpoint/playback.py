@@ -11,10 +11,13 @@ from pykraft.conformance.endpoint.allow_list import RefusedError
 from pykraft.conformance.endpoint.apis import APIS, Route
 from pykraft.conformance.endpoint.client import Client, poll
 from pykraft.conformance.endpoint.comparison import View
-from pykraft.conformance.endpoint.connection import NO_RESPONSE
 from pykraft.conformance.endpoint.findings import TRAILING, Symptom, splits_states, symptom
 from pykraft.conformance.endpoint.generator.episodes import STATE, Step
 from pykraft.conformance.endpoint.messages import GROUP, TOPIC, TRANSACTIONAL_ID, named, values, walk
+from pykraft.conformance.endpoint.outcomes import (
+    NO_RESPONSE,
+    is_response,
+)
 from pykraft.conformance.endpoint.translation import Episode, Translation
 from pykraft.conformance.endpoint.trees import Difference
 from pykraft.journal.request import error_names
@@ -63,7 +66,7 @@ def record_again(episode: Episode, client: Client) -> Episode | None:
 
 def is_rejected(step: Step) -> bool:
     """Return whether every part of a request has failed, so that it has changed nothing."""
-    if isinstance(step.response, str | None):
+    if not is_response(step.response):
         return False
     codes = [value for _, field, value in walk(step.response, step.version) if field.attr.endswith("error_code")]
     if step.request.API_KEY in (K.OFFSET_DELETE, K.LEAVE_GROUP) and codes[0] == ErrorCode.NONE:
@@ -146,7 +149,7 @@ class Playback:
                 first[TRAILING] = Difference(TRAILING, 0, excess, "")
             found = [(symptom(key, each), each) for each in first.values()]
             attempts.append(Compared(position, step._replace(request=request, response=expected), actual, found))
-            return APIS[key].changes or isinstance(actual, str) or all(each.id in self.known for each, _ in found)
+            return APIS[key].changes or not is_response(actual) or all(each.id in self.known for each, _ in found)
 
         if not poll(is_settled, lambda: self.patience_s):
             self.known = {*self.known, *(each.id for each, _ in attempts[-1].differences)}

@@ -10,6 +10,9 @@ from pykraft.conformance.endpoint.client import Client
 from pykraft.conformance.endpoint.discovery import TargetError
 from pykraft.conformance.endpoint.generator.episodes import PARTITIONS
 from pykraft.conformance.endpoint.messages import message_in
+from pykraft.conformance.endpoint.outcomes import (
+    is_response,
+)
 from pykraft.journal.request import error_names
 from pykraft.protocol.api import ApiKey, api_name
 
@@ -34,7 +37,7 @@ def probe_topic(client: Client) -> int:
     version = client.versions[key][-1]
     response = client.exchange(message_in(key, version, topics=[topic], timeout_ms=60_000), version)
     if topic["name"] not in client.topics:
-        outcome = response if isinstance(response, str) else ", ".join(error_names(response)) or "no error"
+        outcome = response if not is_response(response) else ", ".join(error_names(response)) or "no error"
         raise TargetError(
             f"the suite needs topics of its own, but {topic['name']} is not in Metadata after {api_name(key)}"
             f" v{version} got {outcome}: allow the creation of topics that begin with pykraft-"

@@ -9,6 +9,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from pykraft.conformance.endpoint.messages import fields_of
+from pykraft.conformance.endpoint.outcomes import (
+    is_response,
+)
 
 
 def by_leader(request: Any, version: int, leader: Callable[[str | bytes, int], int]) -> dict[int, Any]:
@@ -37,7 +40,7 @@ def by_coordinator(request: Any, version: int, coordinator: Callable[[str], int]
 def joined(responses: Sequence[Any], version: int) -> Any:
     """Return one response with the entries of all, or the first that has failed as a whole."""
     for each in responses:
-        if len(responses) == 1 or isinstance(each, str) or getattr(each, "error_code", False):
+        if len(responses) == 1 or not is_response(each) or getattr(each, "error_code", False):
             return each
     lists = [each.attr for each in fields_of(responses[0].__class__, version) if each.is_array and each.struct]
     return replace(responses[0], **{name: [e for each in responses for e in getattr(each, name)] for name in lists})

@@ -22,6 +22,9 @@ from pykraft.conformance.endpoint.generator.requests import TOPICS
 from pykraft.conformance.endpoint.generator.themes import Theme
 from pykraft.conformance.endpoint.generator.transactions import Transactions
 from pykraft.conformance.endpoint.investigation import Evidence, Investigation
+from pykraft.conformance.endpoint.outcomes import (
+    is_response,
+)
 from pykraft.conformance.endpoint.playback import Compared, Playback
 from pykraft.conformance.endpoint.probes import probe_topic, switched_off, topic_layout
 from pykraft.conformance.endpoint.translation import Episode
@@ -125,7 +128,7 @@ class Search:
     def _count(self, compared: Compared) -> None:
         tally, key, version = self.tally, compared.key, compared.step.version
         tally.compared[key][version] += 1
-        if not isinstance(compared.actual, str | None) and not error_names([compared.actual, compared.step.response]):
+        if is_response(compared.actual) and not error_names([compared.actual, compared.step.response]):
             tally.working |= set() if any(splits_states(each) for _, each in compared.differences) else {key}
         for each, _ in compared.differences:
             tally.sightings[each.id][key, version] += 1

@@ -11,6 +11,9 @@ from pykraft.broker.storage.record_batch import split_batches, with_crc
 from pykraft.conformance.endpoint.client import Client
 from pykraft.conformance.endpoint.generator.episodes import Step
 from pykraft.conformance.endpoint.messages import mapped, role, values
+from pykraft.conformance.endpoint.outcomes import (
+    is_response,
+)
 from pykraft.log.batch import HEADER_SIZE, read_header
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.layout import Field
@@ -41,14 +44,14 @@ class Translation:
 
     def of(self, message: Any, step: Step) -> Any:
         """Return a copy of a step's request or response."""
-        if isinstance(message, str | None):
+        if not is_response(message):
             return message
         return mapped(message, partial(self._value, getattr(step.request, "group_id", None)))
 
     def learn(self, step: Step, actual: Any) -> None:
         """Pair the values in the recorded and in the actual response."""
         recorded, key = step.response, step.request.API_KEY
-        if isinstance(recorded, str | None) or isinstance(actual, str | None):
+        if not is_response(recorded) or not is_response(actual):
             return
         if key in (K.JOIN_GROUP, K.DESCRIBE_GROUPS, K.CONSUMER_GROUP_HEARTBEAT):
             old, new = (dict.fromkeys(values(each, step.version, ["member_id"])) for each in (recorded, actual))

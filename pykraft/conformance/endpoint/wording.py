@@ -8,10 +8,17 @@ from typing import Any, Final
 
 from pykraft.broker.storage.record_batch import decode_records
 from pykraft.conformance.endpoint.comparison import TOO_MANY
-from pykraft.conformance.endpoint.findings import camel_case, kind_of
+from pykraft.conformance.endpoint.findings import camel_case
 from pykraft.conformance.endpoint.generator.batches import CODECS
 from pykraft.conformance.endpoint.investigation import Evidence
 from pykraft.conformance.endpoint.messages import KEYS, fields_of, role, values
+from pykraft.conformance.endpoint.outcomes import (
+    WAITS,
+    WORDS,
+    Kind,
+    Unanswered,
+    is_response,
+)
 from pykraft.conformance.rows import Comparison, text
 from pykraft.journal.request import error_names
 from pykraft.log.batch import COMPRESSION_MASK, read_header
@@ -47,7 +54,7 @@ class Wording:
             member_id
             for each in evidence.sequence
             for message in (each.step.request, each.actual, each.step.response)
-            if not isinstance(message, str | None)
+            if is_response(message)
             for member_id in values(message, each.step.version, ["member_id", "leader"])
             if len(member_id or "") > len("unknown")
         )
@@ -57,7 +64,9 @@ class Wording:
         """Return the difference, expected beside actual."""
         field, expected, actual, where = self._evidence.difference
         if not field:
-            expected, actual = (each if isinstance(each, str) else kind_of(each) for each in (expected, actual))
+            expected, actual = (
+                str(side) if isinstance(side, Unanswered) else WORDS[Kind.RESPONSE] for side in (expected, actual)
+            )
         elif field.endswith("error_code"):
             codes = ErrorCode.__members__
             expected, actual = (f"{codes[each]:d} {each}" if each in codes else each for each in (expected, actual))
@@ -68,7 +77,7 @@ class Wording:
     def explanation(self) -> str | None:
         """Return the reference's message about the error that the target lacks, if it has one."""
         step = self._evidence.sequence[-1].step
-        if isinstance(step.response, str | None) or len(set(error_names(step.response))) != 1:
+        if not is_response(step.response) or len(set(error_names(step.response))) != 1:
             return None
         return next(
             (self._short(each) for each in values(step.response, step.version, ["error_message"]) if each), None
@@ -77,9 +86,9 @@ class Wording:
     def sequence(self) -> Iterator[str]:
         """Yield each request, with what later requests need of the target's response."""
         for each in self._evidence.sequence:
-            step, outcome = each.step, each.actual or "waits"
+            step, outcome = each.step, "waits" if each.actual is WAITS else each.actual
             request = "that has waited" if step.how == "end_join" else self._struct(step.request, step.version)
-            if not isinstance(outcome, str):
+            if is_response(outcome):
                 errors = dict.fromkeys(error_names(outcome))
                 granted = {name: values(outcome, step.version, [name])[:1] for name in _GRANTED if not errors}
                 shown = (f"{camel_case(name)}={found[0]}" for name, found in granted.items() if found)

@@ -3,11 +3,11 @@
 import pytest
 
 from pykraft.broker.storage.record_batch import stamped
-from pykraft.conformance.endpoint.comparison import TOO_MANY, WAITS, View
-from pykraft.conformance.endpoint.connection import CLOSED, NO_RESPONSE, SILENT, UNDECODABLE
+from pykraft.conformance.endpoint.comparison import TOO_MANY, View
 from pykraft.conformance.endpoint.findings import TRAILING, symptom
 from pykraft.conformance.endpoint.generator.batches import batch_of, record
 from pykraft.conformance.endpoint.messages import message
+from pykraft.conformance.endpoint.outcomes import CLOSED, NO_RESPONSE, SILENT, WAITS, WORDS, Kind, Unanswered
 from pykraft.conformance.endpoint.trees import ABSENT, Difference
 from pykraft.faults.fields import Fields
 from pykraft.protocol.api import ApiKey as K
@@ -26,7 +26,7 @@ from pykraft.protocol.api import response_class
         (K.JOIN_GROUP, "", {}, WAITS, "E-GRP-E62AB", "SHOULD"),
         (K.JOIN_GROUP, "", WAITS, {}, "E-GRP-2382E", "SHOULD"),
         (K.JOIN_GROUP, "", {"error_code": "MEMBER_ID_REQUIRED"}, WAITS, "E-GRP-397EE", "KAFKA"),
-        (K.FETCH, "", {}, f"{UNDECODABLE}: too short", "E-REC-1218C", "MUST"),
+        (K.FETCH, "", {}, Unanswered(Kind.UNDECODABLE, "too short"), "E-REC-1218C", "MUST"),
         (K.PRODUCE, "", CLOSED, SILENT, "E-REC-C06FD", "SHOULD"),
         (K.PRODUCE, "", SILENT, CLOSED, "E-REC-E5CFD", "MUST"),
         (K.FETCH, TRAILING, 0, 4, "E-REC-F7101", "SHOULD"),
@@ -36,7 +36,9 @@ from pykraft.protocol.api import response_class
         (K.DESCRIBE_TRANSACTIONS, "transaction_state", "CompleteAbort", "CompleteCommit", "E-TXN-1C402", "MUST"),
     ],
 )
-def test_the_ids_that_users_have_stored_stay(key, field, expected, actual, id_, level):
+def test_the_ids_that_users_have_stored_stay(key, field, expected, actual, id_, level, monkeypatch):
+    for kind in Kind:
+        monkeypatch.setitem(WORDS, kind, "other words")
     assert symptom(key, Difference(field, expected, actual, ""))[:2] == (id_, level)
 
 

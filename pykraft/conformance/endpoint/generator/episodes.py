@@ -11,6 +11,10 @@ from pykraft.common import real_time
 from pykraft.conformance.endpoint.allow_list import RefusedError
 from pykraft.conformance.endpoint.generator.requests import TOPICS, Requests
 from pykraft.conformance.endpoint.messages import message, message_in
+from pykraft.conformance.endpoint.outcomes import (
+    WAITS,
+    is_response,
+)
 from pykraft.log.batch import read_header
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
@@ -38,7 +42,7 @@ class Step(NamedTuple):
 
 
 class Side(Protocol):
-    """The cluster on which an episode is recorded. A text in place of a response says why there is none."""
+    """The cluster on which an episode is recorded."""
 
     @property
     def versions(self) -> Versions: ...
@@ -49,7 +53,7 @@ class Side(Protocol):
         """Return a group as DescribeGroups has it."""
 
     def begin_join(self, request: Any, version: int) -> Any:
-        """Send a JoinGroup, and return its response, or None once it waits for other members."""
+        """Send a JoinGroup, and return its response, or WAITS once it waits for other members."""
 
     def end_join(self, group_id: str) -> Any:
         """Return the response to the JoinGroup that has waited."""
@@ -146,7 +150,7 @@ class Recorder:
         note, self.make.notes = "; ".join(self.make.notes), []
         response = getattr(self.side, how)(request, version)
         self.steps.append(Step(how, request, version, response, note))
-        if not isinstance(response, str | None):
+        if is_response(response):
             self.learn(request, response)
         return response
 
@@ -256,7 +260,7 @@ class Recorder:
             return
         for _ in range(2):
             response = self.send(request, version, "exchange" if is_alone else "begin_join")
-            if response is None:
+            if response is WAITS:
                 self.waiting[group_id] = request, version, others
             if getattr(response, "error_code", 0) != ErrorCode.MEMBER_ID_REQUIRED:
                 return

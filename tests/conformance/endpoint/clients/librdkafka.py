@@ -1,4 +1,4 @@
-"""`librdkafka.py SERVERS NAME` lists, produces, consumes and commits with the client's defaults, and prints each step."""
+"""`librdkafka.py SERVERS NAME` lists, produces, consumes and commits with the defaults, and prints each step."""
 
 import sys
 

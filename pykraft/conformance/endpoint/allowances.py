@@ -1,0 +1,111 @@
+"""By API, the parts of a response in which a target may differ from Kafka.
+
+A rule gets each struct of the API's responses as a dictionary, inner ones first, and returns what is compared of it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, Final, NamedTuple, TypeAlias
+
+from pykraft.protocol.api import ApiKey
+
+K = ApiKey
+MAX_TIMESTAMP: Final = -3
+Compared: TypeAlias = dict[str, Any]
+
+
+class Place(NamedTuple):
+    """Where a struct stands. `wanted` returns the request's entry for a partition of the topic, or None."""
+
+    request: Any
+    topic: str
+    wanted: Callable[[int], Any]
+    is_truncated: bool
+
+
+def _without(found: Compared, *names: str) -> Compared:
+    return {name: value for name, value in found.items() if name not in names}
+
+
+def _metadata(found: Compared, place: Place) -> Compared:
+    """A client that asks only for the brokers ignores any topics."""
+    return _without(found, "topics") if place.request.topics == [] else found
+
+
+def _create_topics(found: Compared, place: Place) -> Compared:
+    """A topic that is only validated needs no id."""
+    return _without(found, "has_topic_id") if place.request.validate_only else found
+
+
+def _delete_topics(found: Compared, place: Place) -> Compared:
+    """A topic may be named by its name, its id or both."""
+    return {"name": place.topic, "error_code": found["error_code"]} if "name" in found else found
+
+
+def _fetch(found: Compared, place: Place) -> Compared:
+    """Only read_committed needs the last stable offset."""
+    return found if place.request.isolation_level else _without(found, "last_stable_offset")
+
+
+def _list_offsets(found: Compared, place: Place) -> Compared:
+    """Without an offset, its details mean nothing. For the largest timestamp, Kafka may name a deleted record."""
+    if "offset" not in found:
+        return found
+    wanted = place.wanted(found["partition_index"])
+    if wanted and wanted.timestamp == MAX_TIMESTAMP and place.is_truncated:
+        return _without(found, "offset", "timestamp", "leader_epoch")
+    offset_first = {"offset": found["offset"]} | found
+    return offset_first if found["offset"] >= 0 else _without(offset_first, "timestamp", "leader_epoch")
+
+
+def _leave_group(found: Compared, _: Place) -> Compared:
+    """The error of the only member may stand where older versions have it."""
+    return dict(found["members"][0]) if found.get("members") and found["error_code"] == "NONE" else found
+
+
+def _describe_groups(found: Compared, _: Place) -> Compared:
+    """During a rebalance, a group may show its old protocol and assignment, or none."""
+    if found.get("group_state", "Stable") == "Stable":
+        return found
+    members = [member | {"member_assignment": b"", "member_metadata": b""} for member in found["members"]]
+    return _without(found, "protocol_data") | {"members": members}
+
+
+def _consumer_group_describe(found: Compared, _: Place) -> Compared:
+    """Members may reach their assignment sooner or later, but together they must get the same partitions."""
+    if "members" not in found:
+        return found
+    shares = (topic for member in found["members"] for topic in member["target_assignment"]["topic_partitions"])
+    assigned = sorted(f"{topic['name']}-{index}" for topic in shares for index in topic["partitions"])
+    is_working = found["group_state"] in ("Stable", "Reconciling")
+    state = "Stable or Reconciling" if is_working else found["group_state"]
+    return {"group_state": state, "assigned_partitions": assigned} | _without(found, "group_state")
+
+
+def _transactions(found: Compared, _: Place) -> Compared:
+    """A transaction is known by its transactional id alone, so that another producer id is a wrong value."""
+    if "transactional_id" not in found:
+        return found
+    names = {"name": found["transactional_id"], "producer": found["producer_id"]}
+    return names | _without(found, "transactional_id", "producer_id")
+
+
+def _find_coordinator(found: Compared, _: Place) -> Compared:
+    """Any broker may be the coordinator."""
+    return _without(found, "node_id") | {"has_node": found["node_id"] >= 0} if "node_id" in found else found
+
+
+ALLOWANCES: Final[Mapping[int, Callable[[Compared, Place], Compared]]] = {
+    K.METADATA: _metadata,
+    K.CREATE_TOPICS: _create_topics,
+    K.DELETE_TOPICS: _delete_topics,
+    K.FETCH: _fetch,
+    K.LIST_OFFSETS: _list_offsets,
+    K.FIND_COORDINATOR: _find_coordinator,
+    K.LEAVE_GROUP: _leave_group,
+    K.DESCRIBE_GROUPS: _describe_groups,
+    K.CONSUMER_GROUP_DESCRIBE: _consumer_group_describe,
+    K.DESCRIBE_TRANSACTIONS: _transactions,
+    K.LIST_TRANSACTIONS: _transactions,
+}

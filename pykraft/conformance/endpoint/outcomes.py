@@ -1,0 +1,59 @@
+"""What a request can get instead of a response."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import Final
+
+from pykraft.protocol.message import Message
+
+
+class Kind(Enum):
+    """The values are hashed into the ids that users store, so they never change. `WORDS` has what is printed."""
+
+    RESPONSE = "a response"
+    CLOSED = "a closed connection"
+    SILENT = "an open connection"
+    NO_RESPONSE = "no response"
+    UNDECODABLE = "a response that cannot be decoded"
+    WAITS = "a wait for the other members"
+
+
+WORDS: Final = {
+    Kind.RESPONSE: "a response",
+    Kind.CLOSED: "a closed connection",
+    Kind.SILENT: "an open connection",
+    Kind.NO_RESPONSE: "no response",
+    Kind.UNDECODABLE: "a response that cannot be decoded",
+    Kind.WAITS: "a wait for the other members",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Unanswered:
+    """The outcome of a request without a valid response."""
+
+    kind: Kind
+    detail: str = field(default="", compare=False)
+
+    def __str__(self) -> str:
+        return f"{WORDS[self.kind]}: {self.detail}" if self.detail else WORDS[self.kind]
+
+
+CLOSED: Final = Unanswered(Kind.CLOSED)
+SILENT: Final = Unanswered(Kind.SILENT)
+"""The broker has accepted a Produce with acks=0."""
+NO_RESPONSE: Final = Unanswered(Kind.NO_RESPONSE)
+WAITS: Final = Unanswered(Kind.WAITS)
+"""A JoinGroup gets its response later."""
+
+
+def is_response(outcome: object) -> bool:
+    """Return whether an outcome is a decoded response."""
+    return isinstance(outcome, Message)
+
+
+def kind_of(outcome: object) -> Kind:
+    """Return the kind of an outcome; anything but `Unanswered` stands for a response."""
+    return outcome.kind if isinstance(outcome, Unanswered) else Kind.RESPONSE
