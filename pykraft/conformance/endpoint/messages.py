@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import cache
 from typing import Any, Final
 
@@ -40,6 +40,25 @@ def message_in(key: ApiKey, version: int, /, **fields: Any) -> Any:
     cls: Any = request_class(key)
     has = {each.attr for each in fields_of(cls, version)}
     return message(key, **{name: value for name, value in fields.items() if name in has})
+
+
+def message_with(key: ApiKey, version: int, by_name: Mapping[str, Any]) -> Any:
+    """Return a request whose fields have these values at any depth, as far as the version has them.
+
+    A list of structs is given as dictionaries, each with the values that differ for its entry.
+    """
+
+    def build(cls: Any, scope: Mapping[str, Any]) -> Any:
+        given = {}
+        for field in (field for field in fields_of(cls, version) if field.attr in scope):
+            value = scope[field.attr]
+            if field.struct is not None and value is not None:
+                given[field.attr] = [build(field.struct, {**scope, **entry}) for entry in value]
+            elif value is not None or version in field.nullable:
+                given[field.attr] = value
+        return cls(**given)
+
+    return build(request_class(key), by_name)
 
 
 @cache

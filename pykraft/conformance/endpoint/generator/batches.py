@@ -48,6 +48,12 @@ def batch_of(
     return struct.pack(">qiibI", header.get("base_offset", 0), length, epoch, header.get("magic", 2), crc) + rest
 
 
+def plain(values: Sequence[bytes], time_ms: int, producer: Sequence[int] = NO_PRODUCER) -> bytes:
+    """Return an uncompressed batch of these values. They have a key, which a topic's cleanup policy may ask for."""
+    body = b"".join(record(offset, value, b"k") for offset, value in enumerate(values))
+    return batch_of(body, len(values), time_ms, producer=producer)
+
+
 def lz4(data: bytes, **options: Any) -> bytes:
     stream = cramjam.lz4.Compressor(**{"content_checksum": False, "block_linked": False} | options)
     stream.compress(data)

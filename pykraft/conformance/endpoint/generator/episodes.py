@@ -9,6 +9,7 @@ from typing import Any, ClassVar, Final, NamedTuple, Protocol, TypeAlias
 
 from pykraft.common import real_time
 from pykraft.conformance.endpoint.allow_list import RefusedError
+from pykraft.conformance.endpoint.generator.defaults import Unusual, without
 from pykraft.conformance.endpoint.generator.requests import TOPICS, Requests
 from pykraft.conformance.endpoint.messages import message, message_in
 from pykraft.conformance.endpoint.outcomes import (
@@ -26,9 +27,17 @@ _Member: TypeAlias = tuple[str, str | None]
 AGE_MS: Final = 5 * 3_600_000
 """How old the records' timestamps are, which tells them from log append times."""
 PARTITIONS: Final = 3
+DEFAULT_REPLICAS_SINCE: Final = 4
 OF_MEMBERS: Final = frozenset({K.JOIN_GROUP, K.SYNC_GROUP, K.HEARTBEAT, K.LEAVE_GROUP, K.OFFSET_COMMIT})
 STATE: Final = "the state"
 """The note of a request that looks at what the request before has changed."""
+
+
+class Need(NamedTuple):
+    """A client that sends a request with its defaults, and the ability, if any, that it lacks if that fails."""
+
+    client: str
+    ability: str | None
 
 
 class Step(NamedTuple):
@@ -39,6 +48,7 @@ class Step(NamedTuple):
     version: int
     response: Any
     note: str = ""
+    need: Need | None = None
 
 
 class Side(Protocol):
@@ -73,6 +83,7 @@ class Recorder:
     def __init__(self, side: Side, offered: Versions, seed: int | str, prefix: str) -> None:
         self.side, self.rng = side, Random(seed)
         self.steps: list[Step] = []
+        self.avoided: set[Unusual] = set()
         self.versions = {
             key: common
             for key, listed in offered.items()
@@ -148,6 +159,7 @@ class Recorder:
 
     def send(self, request: Any, version: int, how: str = "exchange") -> Any:
         note, self.make.notes = "; ".join(self.make.notes), []
+        request = without(self.avoided, request, version)
         response = getattr(self.side, how)(request, version)
         self.steps.append(Step(how, request, version, response, note))
         if is_response(response):

@@ -1,0 +1,119 @@
+"""What real clients send with their default settings, as recorded from them."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from pykraft.conformance.endpoint.messages import mapped, role, walk
+from pykraft.protocol.api import ApiKey
+
+K = ApiKey
+
+
+class Defaults(NamedTuple):
+    """A client's latest version of each API that it uses, and its values by the names of their fields."""
+
+    versions: Mapping[ApiKey, int]
+    values: Mapping[str, object]
+
+    def version(self, key: ApiKey, offered: Sequence[int]) -> int:
+        """Return the version that the client would choose, or else the nearest."""
+        latest = self.versions.get(key, offered[-1])
+        return max((version for version in offered if version <= latest), default=offered[0])
+
+
+_VERSIONS: Final = {
+    #                    Java 4.1, librdkafka 2, kafka-go 0.4
+    K.API_VERSIONS:      (4, 3, 0),
+    K.METADATA:          (13, 13, 6),
+    K.PRODUCE:           (13, 10, 8),
+    K.FETCH:             (18, 16, 10),
+    K.LIST_OFFSETS:      (10, 7, 1),
+    K.FIND_COORDINATOR:  (6, 2, 0),
+    K.JOIN_GROUP:        (9, 5, 1),
+    K.SYNC_GROUP:        (5, 3, 0),
+    K.HEARTBEAT:         (4, 3, 0),
+    K.LEAVE_GROUP:       (5, 1, 0),
+    K.OFFSET_COMMIT:     (9, 9, 2),
+    K.OFFSET_FETCH:      (9, 9, 1),
+}  # fmt: skip
+_SHARED: Final = {
+    "acks": -1,
+    "allow_auto_topic_creation": True,
+    "committed_leader_epoch": 0,
+    "current_leader_epoch": 0,
+    "max_bytes": 50 << 20,
+    "max_wait_ms": 500,
+    "min_bytes": 1,
+    "partition_max_bytes": 1 << 20,
+    "protocol_type": "consumer",
+    "rebalance_timeout_ms": 300_000,
+    "replica_id": -1,
+    "require_stable": True,
+    "session_timeout_ms": 45_000,
+    "timeout_ms": 30_000,
+    "transactional_id": None,
+}
+JAVA: Final = Defaults(
+    {key: row[0] for key, row in _VERSIONS.items()} | {K.INIT_PRODUCER_ID: 5},
+    _SHARED | {"session_epoch": 0, "transaction_timeout_ms": 2**31 - 1},
+)
+LIBRDKAFKA: Final = Defaults(
+    {key: row[1] for key, row in _VERSIONS.items()},
+    _SHARED | {"allow_auto_topic_creation": False, "isolation_level": 1},
+)
+KAFKA_GO: Final = Defaults(
+    {key: row[2] for key, row in _VERSIONS.items()},
+    {
+        **_SHARED,
+        "current_leader_epoch": -1,
+        "log_start_offset": 0,
+        "max_bytes": 1_000_064,
+        "partition_max_bytes": 1_000_064,
+        "rebalance_timeout_ms": 30_000,
+        "session_timeout_ms": 30_000,
+        "timeout_ms": 5000,
+    },
+)
+KAFKA_GO_WAIT_MS: Final = 9000
+"""Only the case of a Fetch that a write wakes waits this long."""
+KAFKA_GO_WRITER_METADATA: Final = 8
+"""Its producer has a connection of its own, on which it asks for all topics in this version."""
+CLIENTS: Final = {"Java's client": JAVA, "librdkafka": LIBRDKAFKA, "kafka-go": KAFKA_GO}
+
+
+class Unusual(NamedTuple):
+    """A valid value that the generator uses, to be quick or to let no timer end, and what clients send instead."""
+
+    field: str
+    value: int
+    usual: int
+
+
+UNUSUAL: Final = (
+    Unusual("max_wait_ms", 0, 500),
+    Unusual("min_bytes", 0, 1),
+    Unusual("max_bytes", 1 << 24, 50 << 20),
+    Unusual("timeout_ms", 60_000, 30_000),
+    Unusual("session_timeout_ms", 120_000, 45_000),
+    Unusual("rebalance_timeout_ms", 120_000, 300_000),
+    Unusual("transaction_timeout_ms", 120_000, 60_000),
+)
+
+
+def unusual_in(request: Any, version: int) -> list[Unusual]:
+    """Return the unusual values that a request has."""
+    sent = [(role(field), value) for _, field, value in walk(request, version)]
+    return [unusual for unusual in UNUSUAL if (unusual.field, unusual.value) in sent]
+
+
+def without(avoided: Collection[Unusual], request: Any, version: int) -> Any:
+    """Return a request with the usual values in place of the `avoided` ones."""
+    usual = {found.field: found.usual for found in unusual_in(request, version) if found in avoided} if avoided else {}
+    return mapped(request, lambda _, field, value: usual.get(role(field), value)) if usual else request
+
+
+def is_current(key: ApiKey, version: int, offered: Sequence[int]) -> bool:
+    """Return whether a version is at least the one that Java's client or librdkafka would choose."""
+    return version >= min(client.version(key, offered) for client in (JAVA, LIBRDKAFKA))
