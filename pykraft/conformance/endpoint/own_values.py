@@ -1,0 +1,188 @@
+"""The fields that cannot equal the reference's. Each must agree with the target's other responses, or has a reason."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping
+from typing import Any, Final, NamedTuple, TypeAlias
+
+from pykraft.common.address import HostPort
+from pykraft.conformance.endpoint.messages import walk
+from pykraft.conformance.endpoint.trees import Difference
+from pykraft.protocol.api import ApiKey
+
+K = ApiKey
+ADDRESS: Final = "address"
+LEADER_OF_MEMBERS: Final = "leader_of_the_members"
+"""These two are the fields of differences that concern several fields of a response."""
+
+
+class Told(NamedTuple):
+    """What a target has said in other responses: Metadata, CreateTopics, and DescribeConfigs of a topic."""
+
+    brokers: Mapping[int, HostPort]
+    cluster_id: str | None
+    topics: Mapping[str, Any]
+    created_ids: Mapping[str, bytes]
+    config_names: Collection[str]
+
+
+_Mismatch: TypeAlias = tuple[str, object, object]
+"""A field, what it should be, and what it is."""
+_Rule: TypeAlias = Callable[[Any, str, Told], _Mismatch | None]
+"""Gets a struct without an error, and the name of one of its fields."""
+
+
+def _address(node: Any, _: str, told: Told) -> _Mismatch | None:
+    """Clients connect to this address, so a proxy must give the same one as in Metadata."""
+    node_id = node.node_id if hasattr(node, "node_id") else node.broker_id
+    address = HostPort(node.host, node.port)
+    if told.brokers.get(node_id) == address or getattr(node, "is_fenced", False):
+        return None
+    if node_id in told.brokers:
+        return ADDRESS, f"{told.brokers[node_id]}, as in Metadata for node {node_id}", str(address)
+    return ADDRESS, "a broker that Metadata lists", f"node {node_id} at {address}"
+
+
+def _all_brokers(response: Any, name: str, told: Told) -> _Mismatch | None:
+    listed = len(response.brokers)
+    return None if listed >= len(told.brokers) else (name, f"{len(told.brokers)}, as in Metadata before", listed)
+
+
+def _broker_or_none(struct: Any, name: str, told: Told) -> _Mismatch | None:
+    node_id = getattr(struct, name)
+    return None if node_id == -1 or node_id in told.brokers else (name, f"one of {list(told.brokers)}", node_id)
+
+
+def _cluster_id(response: Any, name: str, told: Told) -> _Mismatch | None:
+    return None if told.cluster_id in (None, response.cluster_id) else (name, told.cluster_id, response.cluster_id)
+
+
+def _has_leader(partition: Any, name: str, told: Told) -> _Mismatch | None:
+    nodes = getattr(partition, name)
+    if partition.leader_id in told.brokers and partition.leader_id not in nodes:
+        return name, f"a list with the leader, {partition.leader_id}", nodes
+    return _replicas(partition, name, told)
+
+
+def _replicas(partition: Any, name: str, _: Told) -> _Mismatch | None:
+    nodes = getattr(partition, name) or []
+    return None if set(nodes) <= set(partition.replica_nodes) else (name, f"some of {partition.replica_nodes}", nodes)
+
+
+def _replication_factor(created: Any, name: str, told: Told) -> _Mismatch | None:
+    if created.name not in told.topics or created.topic_config_error_code:
+        return None
+    replicas = len(told.topics[created.name].partitions[0].replica_nodes)
+    is_equal = replicas == created.replication_factor
+    return None if is_equal else (name, f"{replicas}, as in Metadata", created.replication_factor)
+
+
+def _new_configs(created: Any, _: str, told: Told) -> _Mismatch | None:
+    """Only the names count, because a controller may have other defaults than the brokers."""
+    absent = sorted(set(told.config_names) - {config.name for config in created.configs or ()})
+    if not absent or created.topic_config_error_code:
+        return None
+    return "config_names", "those that DescribeConfigs has", f"a list without {', '.join(absent)}"
+
+
+def _topic_id(topic: Any, name: str, told: Told) -> _Mismatch | None:
+    created = told.created_ids.get(topic.name, b"")
+    is_other = any(created) and any(topic.topic_id) and created != topic.topic_id
+    return (name, f"{created.hex()}, as in CreateTopics", topic.topic_id.hex()) if is_other else None
+
+
+def _no_message(struct: Any, name: str, _: Told) -> _Mismatch | None:
+    """sarama takes any message for an error."""
+    return (name, "null or empty without an error", struct.error_message) if struct.error_message else None
+
+
+def _no_record_errors(partition: Any, name: str, _: Told) -> _Mismatch | None:
+    return (name, "none without an error", len(partition.record_errors)) if partition.record_errors else None
+
+
+def _interval(response: Any, name: str, _: Told) -> _Mismatch | None:
+    is_lacking = response.member_epoch > 0 and response.heartbeat_interval_ms <= 0
+    return (name, "more than 0", response.heartbeat_interval_ms) if is_lacking else None
+
+
+def _leader_has_members(joined: Any, _: str, __: Told) -> _Mismatch | None:
+    """Only a member that is told that it leads assigns the partitions."""
+    is_leaderless = joined.members and joined.leader not in [member.member_id for member in joined.members]
+    return (LEADER_OF_MEMBERS, "one of the members", joined.leader) if is_leaderless else None
+
+
+_ACLS: Final = "it depends on the target's ACLs"
+_ITS_CLOCK: Final = "it is a time on the target's clock"
+_ITS_COUNT: Final = "implementations count differently, and clients do not read it"
+_ITS_DEFINITION: Final = "it depends on how the target defines and stores its configs"
+_NOT_COMPARED: Final[Mapping[str, _Rule | str]] = {
+    "host": _address,
+    "port": "it is checked with the host",
+    "node_endpoints": "each of them is checked as an address",
+    "current_leader": "its leader id is checked",
+    "brokers": _all_brokers,
+    "cluster_id": _cluster_id,
+    "controller_id": _broker_or_none,
+    "preferred_read_replica": _broker_or_none,
+    "replica_nodes": _has_leader,
+    "isr_nodes": _has_leader,
+    "offline_replicas": _replicas,
+    "eligible_leader_replicas": _replicas,
+    "last_known_elr": _replicas,
+    "replication_factor": _replication_factor,
+    "heartbeat_interval_ms": _interval,
+    "error_message": _no_message,
+    "record_errors": _no_record_errors,
+    "session_id": "a target may decline a fetch session; a case of the connection uses one",
+    "aborted_transactions": "it is compared through the records that a consumer drops",
+    "resource_type": "the resource's name tells the run's topics and groups apart",
+    "throttle_time_ms": "it depends on the target's quotas",
+    "client_host": "behind a proxy, it is the proxy's",
+    "authorized_operations": _ACLS,
+    "topic_authorized_operations": _ACLS,
+    "cluster_authorized_operations": _ACLS,
+    "documentation": _ITS_DEFINITION,
+    "synonyms": _ITS_DEFINITION,
+    "config_type": _ITS_DEFINITION,
+    "is_default": "it selects the configs that are compared",
+    "config_source": "it selects the configs that are compared",
+    "coordinator_epoch": _ITS_COUNT,
+    "group_epoch": _ITS_COUNT,
+    "assignment_epoch": _ITS_COUNT,
+    "transaction_start_time_ms": _ITS_CLOCK,
+    "last_timestamp": _ITS_CLOCK,
+}
+_NOT_COMPARED_IN: Final[Mapping[tuple[int, str], _Rule | str]] = {
+    (K.CREATE_TOPICS, "configs"): _new_configs,
+    (K.CREATE_TOPICS, "topic_config_error_code"): _ACLS,
+    (K.FIND_COORDINATOR, "error_message"): "Kafka itself sends NONE",
+    (K.CONSUMER_GROUP_DESCRIBE, "assignment"): "the heartbeats' responses have it",
+    (K.CONSUMER_GROUP_DESCRIBE, "member_epoch"): "the heartbeats' responses have it",
+    (K.CONSUMER_GROUP_DESCRIBE, "assignor_name"): "a group without members has the target's default",
+    (K.CONSUMER_GROUP_DESCRIBE, "topic_name"): "the topic id beside it is compared",
+    (K.DESCRIBE_PRODUCERS, "producer_epoch"): _ITS_COUNT,
+    (K.DESCRIBE_TRANSACTIONS, "producer_epoch"): _ITS_COUNT,
+    (K.LEAVE_GROUP, "member_id"): "the request has one member, which either of its ids may name",
+    (K.LEAVE_GROUP, "group_instance_id"): "the request has one member, which either of its ids may name",
+}
+_COMPARED_IN_PART: Final[Mapping[tuple[int, str], _Rule]] = {
+    **{(key, "leader_id"): _broker_or_none for key in (K.METADATA, K.DESCRIBE_TOPIC_PARTITIONS, K.PRODUCE, K.FETCH)},
+    (K.METADATA, "topic_id"): _topic_id,
+    (K.DESCRIBE_TOPIC_PARTITIONS, "topic_id"): _topic_id,
+    (K.JOIN_GROUP, "leader"): _leader_has_members,
+}
+
+
+def is_own(key: int, name: str) -> bool:
+    """Return whether a field of an API's response is left out of the comparison with the reference."""
+    return name in _NOT_COMPARED or (key, name) in _NOT_COMPARED_IN
+
+
+def contradictions(response: Any, version: int, told: Told) -> Iterator[Difference]:
+    """Yield the values of a response that do not agree with what the target has told."""
+    for struct, field, _ in walk(response, version):
+        place = response.API_KEY, field.attr
+        rule = _COMPARED_IN_PART.get(place) or _NOT_COMPARED_IN.get(place) or _NOT_COMPARED.get(field.attr)
+        has_error = getattr(struct, "error_code", 0)
+        if callable(rule) and not has_error and (mismatch := rule(struct, field.attr, told)):
+            yield Difference(*mismatch, getattr(struct, "name", None) or "")
