@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any, Final
 
 from pykraft.broker.storage.record_batch import decode_records, with_crc
@@ -27,15 +28,28 @@ from pykraft.protocol.uuids import ZERO_UUID
 
 K = ApiKey
 REQUEST_BYTES_MAX: Final = 1 << 16
+BATCH_BYTES_MAX: Final = 16 << 20
+"""A Produce may be this much larger than other requests."""
 ENTRIES_MAX: Final = 32
 _RANGES: Final = {
     "num_partitions": range(-1, 9), "count": range(9), "replication_factor": range(-1, 4),
     "partition": range(100), "partition_index": range(100), "index": range(100), "key_type": range(2),
-    "replica_id": (-1,), "session_id": (0,), "session_epoch": (-1,), "enable2_pc": (False,),
+    "replica_id": (-1,), "session_epoch": range(-1, 1 << 16), "enable2_pc": (False,),
     "keep_prepared_txn": (False,), "subscribed_topic_regex": (None, ""),
     "resource_type": (TOPIC_RESOURCE, GROUP_RESOURCE),
 }  # fmt: skip
-"""The values that a field may have. A fetch session could displace that of another client."""
+"""The values that a field may have."""
+_LISTINGS: Final[Mapping[int, tuple[str, str]]] = {
+    K.METADATA: ("topics", "name"),
+    K.LIST_GROUPS: ("groups", "group_id"),
+    K.LIST_TRANSACTIONS: ("transaction_states", "transactional_id"),
+}
+"""The list in a response that may have the names of others, and the field with the name."""
+
+
+def is_listing(request: Any) -> bool:
+    """Return whether the response to a request may name what belongs to others."""
+    return request.API_KEY in _LISTINGS and not getattr(request, "topics", None)
 
 
 class RefusedError(PykraftError):
@@ -52,6 +66,7 @@ class AllowList:
         self.topic_names: dict[bytes, str] = {}
         self.producers: dict[int, tuple[str | None, int]] = {}
         """The transactional id and the latest epoch of each producer id that the target has issued."""
+        self._sessions = {0}
         self._covered: set[tuple[str, int, int, str]] = set()
 
     def check(self, request: Any, version: int) -> None:
@@ -80,14 +95,23 @@ class AllowList:
             self.producers[response.producer_id] = request.transactional_id, response.producer_epoch
         elif key == K.ADD_OFFSETS_TO_TXN and not response.error_code:
             self._covered.add(_coverage(request))
+        elif key == K.FETCH:
+            self._sessions.add(response.session_id)
+
+    def drop_others(self, listing: Any) -> None:
+        """Remove from a listing what does not belong to this run."""
+        entries, name = _LISTINGS[listing.API_KEY]
+        own = [entry for entry in getattr(listing, entries) if (getattr(entry, name) or "").startswith(self.prefix)]
+        setattr(listing, entries, own)
 
     def _problem(self, request: Any, version: int) -> str | None:
         key = request.API_KEY
         if key not in APIS or version not in APIS[key].versions:
             return "the API or its version is not on the list"
+        bytes_max = REQUEST_BYTES_MAX + (BATCH_BYTES_MAX if key == K.PRODUCE else 0)
         try:
-            if len(request.encode(version)) > REQUEST_BYTES_MAX:
-                return f"it has more than {REQUEST_BYTES_MAX} bytes"
+            if len(request.encode(version)) > bytes_max:
+                return f"it has more than {bytes_max} bytes"
         except ProtocolError as error:
             return str(error)
         for kind, name in named(request, version):
@@ -107,6 +131,8 @@ class AllowList:
         if name == "producer_id":
             [epoch] = values(request, version, ["producer_epoch"])
             return (request.API_KEY, value, epoch) == (K.INIT_PRODUCER_ID, -1, -1) or self._was_issued(value, epoch)
+        if name == "session_id":
+            return value in self._sessions
         if name == "records":
             return _is_well_formed(value) and self._may_write(request.transactional_id, value)
         return name not in _RANGES or value in _RANGES[name]

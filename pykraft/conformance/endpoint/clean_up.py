@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
 from pykraft.conformance.endpoint.allow_list import RefusedError
 from pykraft.conformance.endpoint.client import Client
 from pykraft.conformance.endpoint.connection import UnreachableError
-from pykraft.conformance.endpoint.messages import GROUP, GROUP_RESOURCE, TOPIC
+from pykraft.conformance.endpoint.generator.defaults import JAVA
+from pykraft.conformance.endpoint.messages import GROUP, GROUP_RESOURCE, TOPIC, message_with
 from pykraft.journal.request import error_names
 from pykraft.protocol.api import ApiKey
 
@@ -21,6 +23,8 @@ _DELETE: Final = 1
 def clean_up(client: Client) -> set[str]:
     """Remove what a client has made and close it. Return the kinds of things that may be left, such as `topics`."""
     client.is_stoppable = False
+    with suppress(UnreachableError):
+        _close_fetch_sessions(client)
     left = set()
     for kind, remove in (
         ("open transactions", _end_transactions),
@@ -34,6 +38,14 @@ def clean_up(client: Client) -> set[str]:
             left.add(kind)
     client.close()
     return left
+
+
+def _close_fetch_sessions(client: Client) -> None:
+    """A broker has room for only so many, which other clients need."""
+    for connection in client.opened:
+        for session_id, version in list(connection.fetch_sessions.items()):
+            last = {**JAVA.values, "session_id": session_id, "session_epoch": -1}
+            connection.exchange(message_with(K.FETCH, version, last), version)
 
 
 def _is_gone(response: Any) -> bool:

@@ -9,6 +9,8 @@ from itertools import count
 from threading import Event
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from pykraft.common import real_time
 from pykraft.common.address import HostPort
 from pykraft.conformance.endpoint import routing
@@ -22,6 +24,7 @@ from pykraft.conformance.endpoint.outcomes import (
     WAITS,
     is_response,
 )
+from pykraft.conformance.endpoint.own_values import Told
 from pykraft.conformance.wire import Sent
 from pykraft.errors import PykraftError
 from pykraft.journal.request import error_names
@@ -55,6 +58,9 @@ class Endpoint:
     timeout_s: float
     security: ClientSecurity | None = None
     controller_id: int = -1
+    cluster_id: str | None = None
+    config_names: Collection[str] = ()
+    """Some common configs that DescribeConfigs gives for a topic."""
     stop: Event = field(default_factory=Event)
     in_vain: set[str] = field(default_factory=set)
     """What a client has waited for until the timeout."""
@@ -77,8 +83,11 @@ class Client:
         """The bytes after the end of the last response of each API and version."""
         self.is_stoppable = True
         """Whether a request raises StoppedError once the run is ending."""
-        self.group_wait_s = endpoint.timeout_s
-        """The response timeout of JoinGroup and SyncGroup."""
+        self.group_wait_s = 2 * endpoint.timeout_s
+        """The response timeout of JoinGroup and SyncGroup, for which clients wait longer too."""
+        self.opened: list[Connection] = []
+        self._created_ids: dict[str, bytes] = {}
+        self._deleted: set[str] = set()
         self._first = next(iter(endpoint.brokers))
         self._connections: dict[int, Connection] = {}
         self._coordinators: dict[tuple[str, str], int] = {}
@@ -89,9 +98,14 @@ class Client:
     def versions(self) -> Mapping[ApiKey, Sequence[int]]:
         return self.endpoint.versions
 
+    @property
+    def told(self) -> Told:
+        endpoint = self.endpoint
+        return Told(endpoint.brokers, endpoint.cluster_id, self.topics, self._created_ids, endpoint.config_names)
+
     def close(self) -> None:
-        for each in (*self._connections.values(), *self._joins.values()):
-            each.close()
+        for connection in self.opened:
+            connection.close()
 
     def ask(self, key: ApiKey, /, at_most: int = 99, node: int | None = None, **fields: Any) -> Any:
         """Send a request that is not compared, in its latest version. Return None if there is no response."""
@@ -104,9 +118,12 @@ class Client:
     def exchange(self, request: Any, version: int) -> Any:
         """Return the response to a request, or another outcome, once its effect can be seen."""
         response = self._retried(request, version)
+        if request.API_KEY == K.CREATE_TOPICS and is_response(response):
+            self._outwait_deletions(request, version, response)
         if is_response(response) and not getattr(request, "validate_only", False):
             self._settle(request, response)
-        if request.API_KEY == K.METADATA and request.allow_auto_topic_creation and K.CREATE_TOPICS not in self.versions:
+        may_create = request.API_KEY == K.METADATA and request.topics and request.allow_auto_topic_creation
+        if may_create and K.CREATE_TOPICS not in self.versions:
             self._wait_for_topics(K.METADATA, {each.name: 1 for each in request.topics})
             return self._retried(request, version)
         return response
@@ -142,7 +159,7 @@ class Client:
         if group_id in self._joins:
             raise RefusedError(f"another JoinGroup waits in {group_id}")
         before = state()
-        connection = self._joins[group_id] = self._connect(self._coordinator(GROUP, group_id))
+        connection = self._joins[group_id] = self.connection_to(self._coordinator(GROUP, group_id))
         connection.send(request, version)
         self.is_stoppable = False  # The clean-up finds the new member only after the group has taken the join.
         self.wait("a join", is_taken)
@@ -172,13 +189,15 @@ class Client:
 
     # -- routes --------------------------------------------------------------------------------------------------
 
-    def _connect(self, node: int) -> Connection:
+    def connection_to(self, node: int) -> Connection:
+        """Return a new connection, which is opened by its first request."""
         endpoint, number = self.endpoint, next(self._numbers)
 
         def record(frame: bytes, is_request: bool) -> None:
             self.traffic.append(Sent(real_time.monotonic() - self._begun_s, number, is_request, frame))
 
-        return Connection(self._address(node), self.allowed, endpoint.timeout_s, endpoint.security, record)
+        self.opened.append(Connection(self._address(node), self.allowed, endpoint.timeout_s, endpoint.security, record))
+        return self.opened[-1]
 
     def _address(self, node: int) -> HostPort:
         return self.endpoint.brokers.get(node, self.endpoint.brokers[self._first])
@@ -187,7 +206,7 @@ class Client:
         if self.endpoint.stop.is_set() and self.is_stoppable:
             raise StoppedError
         if node not in self._connections:
-            self._connections[node] = self._connect(node)
+            self._connections[node] = self.connection_to(node)
         key, connection = request.API_KEY, self._connections[node]
         if key in (K.JOIN_GROUP, K.SYNC_GROUP):
             connection.send(request, version)
@@ -269,15 +288,33 @@ class Client:
         listed = response.topics if response else ()
         return {each.name: each for each in listed if each.name in names and each.partitions and not each.error_code}
 
+    def _outwait_deletions(self, request: Any, version: int, response: Any) -> None:
+        """Create again the topics that are still marked for deletion, as in ZooKeeper mode, and amend the response."""
+
+        def is_over() -> bool:
+            existing = {topic.name for topic in response.topics if topic.error_code == ErrorCode.TOPIC_ALREADY_EXISTS}
+            marked = [topic for topic in request.topics if topic.name in existing & self._deleted]
+            if marked and is_response(again := self._retried(replace(request, topics=marked), version)):
+                results = {topic.name: topic for topic in again.topics}
+                response.topics = [results.get(topic.name, topic) for topic in response.topics]
+            return not marked
+
+        self.wait("the end of a deletion", is_over)
+
     def _settle(self, request: Any, response: Any) -> None:
         key = request.API_KEY
         if key == K.CREATE_TOPICS:
-            self._wait_for_topics(key, {each.name: 1 for each in response.topics if not each.error_code})
+            created = {topic.name: topic.topic_id for topic in response.topics if not topic.error_code}
+            self._created_ids |= created
+            self._deleted -= created.keys()
+            self._wait_for_topics(key, dict.fromkeys(created, 1))
         elif key == K.CREATE_PARTITIONS:
             grown = {each.name for each in response.results if not each.error_code}
             self._wait_for_topics(key, {each.name: each.count for each in request.topics if each.name in grown})
         elif key == K.DELETE_TOPICS:
-            self._wait_for_topics(key, {each.name: 0 for each in response.responses if not each.error_code})
+            deleted = {topic.name for topic in response.responses if not topic.error_code}
+            self._deleted |= deleted
+            self._wait_for_topics(key, dict.fromkeys(deleted, 0))
         elif key in (K.END_TXN, K.INIT_PRODUCER_ID) and request.transactional_id:
             self.wait("the markers", lambda: not self.transaction_state(request.transactional_id).startswith("Prepare"))
         elif key == K.INCREMENTAL_ALTER_CONFIGS and not error_names(response):

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import socket
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Final, Protocol
+from itertools import pairwise
+from typing import Any, Final, NamedTuple
 
 import trio
 
@@ -13,6 +15,7 @@ from pykraft import transport
 from pykraft.common import real_time
 from pykraft.common.address import HostPort
 from pykraft.common.blocking import run_blocking
+from pykraft.conformance.endpoint.allow_list import AllowList, is_listing
 from pykraft.conformance.endpoint.messages import message
 from pykraft.conformance.endpoint.outcomes import (
     CLOSED,
@@ -24,26 +27,27 @@ from pykraft.conformance.endpoint.outcomes import (
 )
 from pykraft.conformance.wire import CLIENT_ID, CONNECT_TIMEOUT_S, framed
 from pykraft.errors import PykraftError
-from pykraft.protocol.api import ApiKey, response_class, response_header_version
-from pykraft.protocol.errors import ProtocolError
-from pykraft.protocol.frame import decode_response, encode_request
+from pykraft.protocol.api import ApiKey, request_class, response_class, response_header_version
+from pykraft.protocol.errors import ErrorCode, ProtocolError
+from pykraft.protocol.frame import decode_response, encode_request, encode_response
 from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.protocol.messages.response_header import ResponseHeaderData
 from pykraft.security.client import ClientSecurity
 
 RESPONSE_BYTES_MAX: Final = 100 << 20
+_CUTS: Final = (2, 7, 15)
+"""A frame in pieces is cut in its size, its version and its client id."""
+_PIECE_PAUSE_S: Final = 0.05
 
 
 class UnreachableError(PykraftError):
     """No connection to a broker can be opened, or a new one gets no response."""
 
 
-class Guard(Protocol):
-    """Sees each request before it is sent, and may raise; and then its response."""
-
-    def check(self, request: Any, version: int) -> None: ...
-
-    def learn(self, request: Any, response: Any) -> None: ...
+class _InFlight(NamedTuple):
+    request: Any
+    version: int
+    correlation_id: int
 
 
 class Connection:
@@ -53,7 +57,7 @@ class Connection:
     """
 
     def __init__(
-        self, address: HostPort, guard: Guard, timeout_s: float, security: ClientSecurity | None = None,
+        self, address: HostPort, guard: AllowList, timeout_s: float, security: ClientSecurity | None = None,
         record: Callable[[bytes, bool], None] = lambda _frame, _is_request: None,
     ) -> None:  # fmt: skip
         self._address, self._guard, self._security, self._record = address, guard, security, record
@@ -61,6 +65,11 @@ class Connection:
         self._socket: socket.socket | None = None
         self._received = bytearray()
         self._correlation_id = 0
+        self._in_flight = deque[_InFlight]()
+        self.session_ms = 0
+        """The lifetime of the SASL session, or 0 if none expires."""
+        self.fetch_sessions: dict[int, int] = {}
+        """The version of Fetch with which each session was opened."""
         self.trailing_bytes = 0
         """The number of bytes after the end of the last response, which most clients ignore."""
 
@@ -68,6 +77,7 @@ class Connection:
         if self._socket is not None:
             self._socket.close()
         self._socket, self._received = None, bytearray()
+        self._in_flight.clear()
 
     def exchange(self, request: Any, version: int) -> Any:
         """Return the response, or another outcome. Raises as `send` does."""
@@ -77,21 +87,30 @@ class Connection:
         following = self.exchange(message(ApiKey.API_VERSIONS), 0)
         return SILENT if is_response(following) else following
 
-    def send(self, request: Any, version: int) -> None:
-        """Raises UnreachableError, and what the guard raises."""
+    def send(self, request: Any, version: int, *, in_pieces: bool = False) -> None:
+        """Raises UnreachableError, RefusedError. A version from the future gets the body of the latest one."""
         self._guard.check(request, version)
+        self._write(request, version, _CUTS if in_pieces else ())
+
+    def _write(self, request: Any, version: int, cuts: tuple[int, ...] = ()) -> None:
         opened = self._socket or self._open()
-        self._request, self._version, self._correlation_id = request, version, self._correlation_id + 1
-        header = RequestHeaderData(request.API_KEY, version, self._correlation_id, CLIENT_ID)
-        frame = framed(encode_request(header, request))
+        self._correlation_id += 1
+        known = min(version, request_class(request.API_KEY).MAX_VERSION)
+        if getattr(request, "acks", None) != 0:
+            self._in_flight.append(_InFlight(request, known, self._correlation_id))
+        data = encode_request(RequestHeaderData(request.API_KEY, known, self._correlation_id, CLIENT_ID), request)
+        frame = framed(data[:2] + version.to_bytes(2) + data[4:])
         self._record(frame, True)
         self.trailing_bytes = 0
         with suppress(OSError):  # `receive` notices it.
             opened.settimeout(self._timeout_s)
-            opened.sendall(frame)
+            for begin, end in pairwise((0, *cuts, len(frame))):
+                if begin:
+                    real_time.sleep(_PIECE_PAUSE_S)
+                opened.sendall(frame[begin:end])
 
     def receive(self) -> Any:
-        """Return the response to the last request, or another outcome."""
+        """Return the response to the oldest request in flight, or another outcome."""
         if (response := self.poll(self._timeout_s)) is None:
             self.close()
             return NO_RESPONSE
@@ -100,7 +119,7 @@ class Connection:
     def poll(self, timeout_s: float) -> Any:
         """Like `receive`, but return None if the response takes longer."""
         try:
-            response = self._decode(self._frame(real_time.monotonic() + timeout_s))
+            return self._take(self._frame(real_time.monotonic() + timeout_s))
         except TimeoutError:
             return None
         except OSError:
@@ -110,7 +129,23 @@ class Connection:
         except ProtocolError as error:
             self.close()
             return Unanswered(Kind.UNDECODABLE, str(error))
-        self._guard.learn(self._request, response)
+
+    def _take(self, frame: bytes) -> Any:
+        """Return the response in a frame, and record it. A listing keeps only the run's own entries."""
+        may_be_listing = any(is_listing(sent.request) for sent in self._in_flight)
+        request, version, correlation_id = sent = self._in_flight.popleft()
+        try:
+            response = self._decode(frame, sent)
+        except ProtocolError:
+            self._record(framed(frame[:4] if may_be_listing else frame), False)
+            raise
+        if is_listing(request):
+            self._guard.drop_others(response)
+            frame = encode_response(request.API_KEY, version, correlation_id, response)
+        self._record(framed(frame), False)
+        self._guard.learn(request, response)
+        if request.API_KEY == ApiKey.FETCH and response.session_id:
+            self.fetch_sessions[response.session_id] = version
         return response
 
     def _frame(self, deadline_s: float) -> bytes:
@@ -126,13 +161,17 @@ class Connection:
                 raise ConnectionResetError
             data += more
         self._received = data[end:]
-        self._record(bytes(data[:end]), False)
         return bytes(data[4:end])
 
-    def _decode(self, frame: bytes) -> Any:
-        if int.from_bytes(frame[:4]) != self._correlation_id:
+    def _decode(self, frame: bytes, sent: _InFlight) -> Any:
+        correlation_id = int.from_bytes(frame[:4])
+        if any(later.correlation_id == correlation_id for later in self._in_flight):
+            raise ProtocolError("it belongs to a later request, but responses must keep the order of their requests")
+        if correlation_id != sent.correlation_id:
             raise ProtocolError("its correlation id belongs to no request that expects a response")
-        key, version = self._request.API_KEY, self._version
+        key = sent.request.API_KEY
+        is_too_new = key == ApiKey.API_VERSIONS and int.from_bytes(frame[4:6]) == ErrorCode.UNSUPPORTED_VERSION
+        version = 0 if is_too_new else sent.version
         try:
             return decode_response(frame, key, version).body
         except ProtocolError:
@@ -141,24 +180,49 @@ class Connection:
         self.trailing_bytes = len(frame) - end
         return response
 
-    def _open(self) -> socket.socket:
+    def _open(self, *, logs_in: bool = True) -> socket.socket:
         host, security = self._address.host, self._security
         try:
             self._socket = socket.create_connection(self._address, CONNECT_TIMEOUT_S)
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if security is not None and security.context is not None:
                 self._socket = security.context.wrap_socket(self._socket, server_hostname=host)
-            if security is not None and security.log_in is not None:
-                run_blocking(_log_in, self._socket, security, host)
+            if logs_in and security is not None and security.log_in is not None:
+                self.log_in()
         except OSError as error:
             self.close()
             raise UnreachableError(f"cannot connect to {self._address}: {error.strerror or error}") from error
         return self._socket
 
+    def log_in(self) -> None:
+        """Authenticate on the open connection, also a second time. Raises OSError."""
+        assert self._socket is not None
+        assert self._security is not None
+        self.session_ms = run_blocking(_log_in, self._socket, self._security, self._address.host)
 
-async def _log_in(opened: socket.socket, security: ClientSecurity, host: str) -> None:
+    def open_with_bare_tokens(self) -> None:
+        """Connect, and authenticate as clients did before SaslAuthenticate. Raises OSError, UnreachableError."""
+        assert self._security is not None
+        assert self._security.log_in is not None
+        opened = self._open(logs_in=False)
+        self._write(message(ApiKey.SASL_HANDSHAKE, mechanism=self._security.mechanism), 0)
+        if not is_response(chosen := self.receive()) or chosen.error_code:
+            raise ConnectionError(f"SaslHandshake gets {chosen}")
+        tokens = self._security.log_in(self._address.host, opened.getpeername()[0])
+        token = next(tokens)
+        try:
+            while True:
+                opened.sendall(framed(token))
+                token = tokens.send(self._frame(real_time.monotonic() + self._timeout_s))
+        except StopIteration:
+            return
+        except ProtocolError as error:
+            raise ConnectionError(f"a token cannot be read: {error}") from error
+
+
+async def _log_in(opened: socket.socket, security: ClientSecurity, host: str) -> int:
     connection = transport.Connection(_BlockingStream(opened), host, CLIENT_ID)
-    await transport.log_in(connection, security, host, opened.getpeername()[0])
+    return await transport.log_in(connection, security, host, opened.getpeername()[0])
 
 
 class _BlockingStream(trio.abc.Stream):

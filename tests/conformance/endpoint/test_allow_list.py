@@ -40,7 +40,8 @@ REFUSED = {
     "another's producer id": produce(producer=(8, 0, 0)),
     "a later epoch": produce(transactional_id="own-tx", attributes=16, producer=(7, 3, 0)),
     "a control batch": produce(attributes=32),
-    "a large request": produce(records=batch_of(record(0, bytes(70_000)), 1, 0)),
+    "a large request": produce(records=batch_of(record(0, bytes(17 << 20)), 1, 0)),
+    "a large request without records": (message(K.DELETE_GROUPS, groups_names=["own-" + "g" * 30_000] * 3), 2),
     "another's topic": (message(K.DELETE_TOPICS, topic_names=["own-t", "orders"]), 5),
     "another's topic id": (message(K.DELETE_TOPICS, topics=[{"topic_id": b"\1" * 16}]), 6),
     "a topic that Metadata would create": (message(K.METADATA, topics=[{"name": "orders"}]), 1),
@@ -51,7 +52,7 @@ REFUSED = {
     "many partitions": (message(K.CREATE_TOPICS, topics=[{"name": "own-t", "num_partitions": 9}]), 7),
     "a long list": (message(K.DELETE_GROUPS, groups_names=["own-g"] * 33), 2),
     "a follower's fetch": (message(K.FETCH, replica_id=1), 12),
-    "a fetch session": (message(K.FETCH, session_id=5), 12),
+    "another's fetch session": (message(K.FETCH, session_id=5), 12),
     **{
         key.name: (message(key), 1)
         for key in (K.WRITE_TXN_MARKERS, K.DELETE_ACLS, K.ALTER_CLIENT_QUOTAS, K.UPDATE_FEATURES, K.ELECT_LEADERS)
