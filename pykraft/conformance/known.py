@@ -44,11 +44,12 @@ class KnownFailures:
         listed = {} if rewrite and not path.exists() else _read(path)
         return cls(listed, is_strict=not rewrite, accepts_new_failures=rewrite)
 
-    def apply(self, result: Result) -> None:
-        """Change the verdict of a known failure, and of a listed case that passes."""
-        is_listed = result.id in self.listed
+    def apply(self, result: Result, wider_ids: Collection[str] = ()) -> None:
+        """Change the verdict of a known failure, and of a listed case that passes. A wider id covers the case too."""
+        notes = [self.listed[id_] for id_ in (result.id, *wider_ids) if id_ in self.listed]
+        is_listed = bool(notes)
         if result.verdict is Verdict.FAIL and (is_listed or self.accepts_new_failures):
-            result.verdict, result.reason = Verdict.KNOWN, self.listed.get(result.id) or None
+            result.verdict, result.reason = Verdict.KNOWN, next(filter(None, notes), None)
         elif result.verdict is Verdict.PASS and is_listed and self.is_strict:
             result.verdict = Verdict.FAIL
             result.reason = "the case passes, but is a known failure: remove it from the list, or use --rewrite-known"

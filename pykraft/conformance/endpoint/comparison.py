@@ -15,6 +15,7 @@ from pykraft.conformance.endpoint.messages import fields_of
 from pykraft.conformance.endpoint.outcomes import (
     Unanswered,
 )
+from pykraft.conformance.endpoint.own_values import is_own
 from pykraft.conformance.endpoint.trees import Difference, compare, merged
 from pykraft.errors import PykraftError
 from pykraft.log.batch import CONTROL_ATTRIBUTE, HEADER_SIZE, TRANSACTIONAL_ATTRIBUTE, read_header
@@ -25,25 +26,6 @@ from pykraft.protocol.layout import Field
 K = ApiKey
 TOO_MANY: Final = "bytes_beyond_the_limit"
 """The field of the difference that a Fetch returns more batches than its limits allow."""
-_NOT_COMPARED: Final = frozenset({
-    # The cluster's own layout and settings.
-    "brokers", "cluster_id", "controller_id", "host", "port", "client_host", "node_endpoints", "current_leader",
-    "replica_nodes", "isr_nodes", "offline_replicas", "eligible_leader_replicas", "last_known_elr", "throttle_time_ms",
-    "replication_factor", "preferred_read_replica", "heartbeat_interval_ms", "authorized_operations",
-    "topic_authorized_operations", "cluster_authorized_operations",
-    # Words for people, and counters that clients do not read.
-    "error_message", "record_errors", "documentation", "synonyms", "config_type", "is_default", "config_source",
-    "coordinator_epoch", "group_epoch", "assignment_epoch", "transaction_start_time_ms", "last_timestamp",
-    # Compared through the records that a consumer drops.
-    "aborted_transactions",
-})  # fmt: skip
-_NOT_COMPARED_IN: Final[Mapping[int, Collection[str]]] = {
-    K.CREATE_TOPICS: ("configs", "topic_config_error_code"),
-    K.CONSUMER_GROUP_DESCRIBE: ("assignment", "assignor_name", "member_epoch", "topic_name"),
-    K.DESCRIBE_PRODUCERS: ("producer_epoch",),
-    K.DESCRIBE_TRANSACTIONS: ("producer_epoch",),
-    K.LEAVE_GROUP: ("member_id", "group_instance_id"),
-}
 _NAMES: Final = ("name", "topic", "group_id", "key", "transactional_id", "resource_name")
 _BESIDE_AN_ERROR: Final = (*_NAMES, "partition_index", "index", "partition", "error_code")
 _TOPIC_CONFIG: Final = 1
@@ -68,14 +50,20 @@ class View:
             else:
                 yield each
 
+    def looked_up(self, difference: Difference) -> int | None:
+        """Return the timestamp in the request for a wrong offset of ListOffsets, and None for any other difference."""
+        if self.request.API_KEY != K.LIST_OFFSETS or not difference.field.endswith(".offset"):
+            return None
+        _, topic, index = difference.where.split("/")
+        return int(self._wanted(topic, int(index)).timestamp)
+
     def _struct(self, struct: Any, topic: str = "") -> Any:
         if isinstance(struct, Unanswered):
             return struct
-        left_out = _NOT_COMPARED_IN.get(self.request.API_KEY, ())
         fields = {
             each.attr: each
             for each in fields_of(struct.__class__, self.version)
-            if each.attr not in _NOT_COMPARED and each.attr not in left_out
+            if not is_own(self.request.API_KEY, each.attr)
         }
         found: dict[str, Any] = {}
         if fields.pop("topic_id", None):
@@ -88,7 +76,6 @@ class View:
             found[key] = (
                 self._records(topic, struct) if is_fetched else self._value(field, getattr(struct, name), topic)
             )
-        found.pop("resource_type", None)
         if allow := ALLOWANCES.get(self.request.API_KEY):
             found = allow(found, Place(self.request, topic, partial(self._wanted, topic), topic in self.truncated))
         if found.get("error_code", "NONE") != "NONE":
@@ -118,11 +105,11 @@ class View:
         return "" if value is None else value
 
     def _is_compared(self, entry: Any) -> bool:
-        """Leave out what belongs to others or to the cluster itself, and the configs that no request has set."""
+        """Leave out the internal topics of a transaction, and the configs that no request has set."""
         if hasattr(entry, "read_only"):
             is_set = entry.config_source == _TOPIC_CONFIG if self.version else not entry.is_default
             return is_set and entry.name in dict(CONFIGS)
-        if self.request.API_KEY in (K.LIST_GROUPS, K.LIST_TRANSACTIONS, K.DESCRIBE_TRANSACTIONS):
+        if self.request.API_KEY == K.DESCRIBE_TRANSACTIONS:
             return any(getattr(entry, each, "").startswith(self.prefix) for each in _NAMES)
         return True
 
@@ -179,4 +166,4 @@ class View:
             yield next(compare(*pairs[0], field, f"{where}/offset {pairs[0][0]['offset']}"))
         elif len(actual) > len(expected):
             limit = min(self.request.max_bytes, self.request.topics[0].partitions[0].partition_max_bytes)
-            yield Difference(f"{field}.{TOO_MANY if limit < 1 << 20 else 'offset'}", offsets[0], offsets[1], where)
+            yield Difference(f"{field}.{TOO_MANY if limit < 1_000_000 else 'offset'}", offsets[0], offsets[1], where)

@@ -49,9 +49,12 @@ class Target:
     endpoint: Endpoint
     listed: NodeApiVersions
     features: Mapping[str, int]
-    cluster_id: str | None
     settings: dict[str, str] = field(default_factory=dict)
     switched_off: dict[ApiKey, str] = field(default_factory=dict)
+    denied: set[str] = field(default_factory=set)
+    """The groups whose requests the target's ACLs deny."""
+    replication_factor: int = -1
+    """That of the run's topics; -1 is the cluster's own."""
 
     @property
     def nearest_release(self) -> Release:
@@ -126,7 +129,8 @@ def _target(client: Client, address: HostPort) -> Target:
         )
     endpoint.brokers = dict(sorted((each.node_id, HostPort(each.host, each.port)) for each in found.brokers))
     endpoint.controller_id = found.controller_id
-    return Target(address, endpoint, listed, features, found.cluster_id)
+    endpoint.cluster_id = found.cluster_id
+    return Target(address, endpoint, listed, features)
 
 
 def _settings(client: Client) -> dict[str, str]:

@@ -10,12 +10,14 @@ from typing import Any, Final, NamedTuple
 from pykraft.conformance.case import Level
 from pykraft.conformance.endpoint.apis import APIS
 from pykraft.conformance.endpoint.comparison import TOO_MANY
+from pykraft.conformance.endpoint.generator.defaults import Unusual
 from pykraft.conformance.endpoint.outcomes import (
     WAITS,
     WORDS,
     Kind,
     kind_of,
 )
+from pykraft.conformance.endpoint.own_values import ADDRESS, LEADER_OF_MEMBERS
 from pykraft.conformance.endpoint.trees import ABSENT, Difference
 from pykraft.protocol.api import ApiKey, api_name
 
@@ -41,19 +43,34 @@ _SHARED_CHECKS: Final = ("INVALID_CONFIG", "INVALID_PRODUCER_ID_MAPPING")
 """Like a wrong error code, the lack of these checks usually has one cause for all APIs of a group."""
 _LISTED_AND_DESCRIBED: Final = ("group_state", "protocol_type", "transaction_state")
 _ESSENTIAL: Final = {
-    K.METADATA: "topics partitions leader_id",
-    K.PRODUCE: "responses partition_responses base_offset",
-    K.FETCH: "responses partitions high_watermark last_stable_offset records offset type key value headers",
+    K.METADATA: f"topics partitions leader_id brokers topic_id {ADDRESS}",
+    K.DESCRIBE_CLUSTER: ADDRESS,
+    K.DESCRIBE_CONFIGS: "error_message",
+    K.PRODUCE: f"responses partition_responses base_offset {ADDRESS}",
+    K.FETCH: "responses partitions high_watermark last_stable_offset records offset type key value headers"
+    f" preferred_read_replica {ADDRESS}",
     K.LIST_OFFSETS: "topics partitions offset",
     K.DELETE_RECORDS: "low_watermark",
-    K.FIND_COORDINATOR: "coordinators has_node",
+    K.FIND_COORDINATOR: f"coordinators has_node {ADDRESS}",
     K.OFFSET_FETCH: "groups committed_offset metadata",
-    K.JOIN_GROUP: "members metadata protocol_name",
+    K.JOIN_GROUP: f"members metadata protocol_name {LEADER_OF_MEMBERS}",
     K.SYNC_GROUP: "assignment",
     K.INIT_PRODUCER_ID: "producer_epoch",
     K.END_TXN: "producer_epoch",
 }
 """The fields of level MUST."""
+_NEEDED_BY_CLIENTS: Final = frozenset({
+    "topics", "partitions", "member_id", "generation_id", "skip_assignment", "producer_id", "protocol_type",
+    "protocol_name",
+})  # fmt: skip
+"""In the plain situation of a client with its defaults, these are of level MUST too, unless they are left empty."""
+_ONLY_REPORTED: Final = frozenset({"base_offset", "last_stable_offset", "high_watermark", "error_message"})
+"""A client passes a wrong value of these on to its application, and goes on working."""
+_LOOK_UPS: Final = {
+    -1: ("latest", "for the latest offset"),
+    -2: ("earliest", "for the earliest offset"),
+    -3: ("largest", "for the largest timestamp"),
+}
 _OF_THE_STATE: Final = frozenset({
     "base_offset", "low_watermark", "generation_id", "leader", "members",
     "group_state", "assigned_partitions", "topic_partitions", "topics", "partitions", "configs", "value",
@@ -62,11 +79,28 @@ _OF_THE_STATE: Final = frozenset({
 
 
 class Symptom(NamedTuple):
-    """What all differences of one cause share. In the `title`, `{}` stands for the API."""
+    """What all differences of one cause share. In the `title`, `{}` stands for the API.
+
+    `wider_ids` are those of the symptoms that this one is a part of. Selecting or accepting one covers its parts.
+    """
 
     id: str
     level: Level
     title: str
+    wider_ids: tuple[str, ...] = ()
+
+    def part(self, key: str, words: str) -> Symptom:
+        """Return a finer symptom. `key` is hashed into its id, so it never changes."""
+        finer = _id(self.id.rpartition("-")[0], self.id, key)
+        return Symptom(finer, self.level, f"{self.title} {words}", (*self.wider_ids, self.id))
+
+    def only_with(self, unusual: Unusual) -> Symptom:
+        """Return the part that needs an unusual value."""
+        return self.part(unusual.field, f"only with {camel_case(unusual.field)}={unusual.value}")
+
+    def of_look_up(self, timestamp: int | None) -> Symptom:
+        """Return the part for a timestamp of ListOffsets, if there is one."""
+        return self if timestamp is None else self.part(*_LOOK_UPS.get(timestamp, ("time", "for a time")))
 
     def title_for(self, keys: Iterable[int]) -> str:
         """Return the title with the names of some APIs."""
@@ -74,8 +108,8 @@ class Symptom(NamedTuple):
         return self.title.replace("{}", f"{', '.join(others)} or {last}" if others else last, 1)
 
 
-def symptom(key: ApiKey, difference: Difference) -> Symptom:
-    """Classify a difference in a response of an API."""
+def symptom(key: ApiKey, difference: Difference, *, is_usual: bool = False) -> Symptom:
+    """Classify a difference in a response of an API. `is_usual` says that a client with its defaults needs that."""
     field, expected, actual, _ = difference
     if actual == WAITS and expected == {"error_code": "MEMBER_ID_REQUIRED"}:
         field, expected, actual = "error_code", "MEMBER_ID_REQUIRED", _NONE
@@ -87,19 +121,31 @@ def symptom(key: ApiKey, difference: Difference) -> Symptom:
     elif name == "error_code":
         facts = expected, actual
         level, title = _of_errors(expected, actual)
+        if is_usual and actual != _NONE:
+            level = Level.MUST
         if _NONE not in facts or expected in _SHARED_CHECKS:
             scope = ""
     else:
         facts = name, ""
-        level = Level.MUST if name in _ESSENTIAL.get(key, "").split() else Level.SHOULD
+        is_needed = is_usual and name in _NEEDED_BY_CLIENTS and expected != ABSENT and actual != ""
+        level = Level.MUST if is_needed or name in _ESSENTIAL.get(key, "").split() else Level.SHOULD
         scope = "" if name in _LISTED_AND_DESCRIBED else scope
         if _is_opposite_end(difference):
             level, facts = Level.MUST, (name, "the opposite")
         elif _is_a_choice(key, field) or "Assigning" in (expected, actual):
             level, facts = Level.KAFKA, (name, "a choice")
         title = _of_values(field, expected, actual)
-    digest = hashlib.sha256(" ".join([scope, *facts]).encode()).hexdigest()
-    return Symptom(f"{APIS[key].group}-{digest[:5].upper()}", level, title)
+    return Symptom(_id(APIS[key].group, scope, *facts), level, title)
+
+
+def _id(group: str, *facts: str) -> str:
+    return f"{group}-{hashlib.sha256(' '.join(facts).encode()).hexdigest()[:5].upper()}"
+
+
+def stops_clients(difference: Difference) -> bool:
+    """Return whether a difference of level MUST stops a client. kafka-go reads up to the high watermark."""
+    name = difference.field.rpartition(".")[2]
+    return name not in _ONLY_REPORTED or (name == "high_watermark" and difference.actual < difference.expected)
 
 
 def splits_states(difference: Difference) -> bool:
@@ -159,6 +205,8 @@ def _of_values(field: str, expected: Any, actual: Any) -> str:
     name = camel_case(field.rpartition(".")[2])
     if field == TRAILING:
         return "{} has bytes after the end of its response"
+    if field == ADDRESS:
+        return "{} gives another address for a broker than Metadata did"
     if field.endswith(TOO_MANY):
         return "{} returns more batches than its byte limits allow"
     if ".records." in field:

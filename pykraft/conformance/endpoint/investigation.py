@@ -10,6 +10,7 @@ from pykraft.conformance.case import Level
 from pykraft.conformance.endpoint.client import SHORT_WAIT_S
 from pykraft.conformance.endpoint.clusters import Clusters
 from pykraft.conformance.endpoint.findings import Symptom
+from pykraft.conformance.endpoint.generator.defaults import Unusual, unusual_in, without
 from pykraft.conformance.endpoint.generator.episodes import Step
 from pykraft.conformance.endpoint.playback import Compared, Playback, record_again
 from pykraft.conformance.endpoint.shrinking import shrunk
@@ -26,7 +27,10 @@ _PAUSE_S: Final = 0.1
 
 
 class Evidence(NamedTuple):
-    """Requests of which the last shows a difference. `like` is another release that responds as the target does."""
+    """Requests of which the last shows a difference.
+
+    `like` is another release that responds as the target does. `unusual` is a value without which the target is right.
+    """
 
     symptom: Symptom
     difference: Difference
@@ -35,6 +39,7 @@ class Evidence(NamedTuple):
     topic_names: Mapping[bytes, str]
     traffic: Sequence[Sent]
     like: Release | None = None
+    unusual: Unusual | None = None
 
     @property
     def level(self) -> Level:
@@ -55,9 +60,25 @@ class Investigation:
         steps = shrunk(whole, lambda each: real_time.monotonic() < deadline_s and self._evidence(each) is not None)
         for each in [steps] if steps is whole else [steps, whole]:
             if evidence := self._evidence(each, is_patient=True):
+                if unusual := self._unusual_behind(each):
+                    evidence = evidence._replace(symptom=evidence.symptom.only_with(unusual), unusual=unusual)
                 others = (other for other in OTHER_RELEASES if other != self._clusters.release)
                 return evidence._replace(like=next((other for other in others if self._agrees(each, other)), None))
         return None
+
+    def _unusual_behind(self, steps: Sequence[Step]) -> Unusual | None:
+        """Return an unusual value without which the difference does not show."""
+
+        def is_gone_without(avoided: Sequence[Unusual]) -> bool:
+            usual = [step._replace(request=without(avoided, step.request, step.version)) for step in steps]
+            return self._evidence(usual) is None and self._evidence(usual, is_patient=True) is None
+
+        present = [
+            *dict.fromkeys(found for step in reversed(steps) for found in unusual_in(step.request, step.version))
+        ]
+        if not present or not is_gone_without(present):
+            return None
+        return next((present[n] for n in range(len(present) - 1) if is_gone_without(present[: n + 1])), present[-1])
 
     def _recorded(self, steps: Sequence[Step], release: Release | None, *, is_patient: bool) -> Episode | None:
         with self._clusters.client(self._clusters.reference(release)) as client:

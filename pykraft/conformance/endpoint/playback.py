@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from pykraft.common import real_time
+from pykraft.conformance.case import Level
 from pykraft.conformance.endpoint.allow_list import RefusedError
 from pykraft.conformance.endpoint.apis import APIS, Route
 from pykraft.conformance.endpoint.client import Client, poll
@@ -18,6 +19,7 @@ from pykraft.conformance.endpoint.outcomes import (
     NO_RESPONSE,
     is_response,
 )
+from pykraft.conformance.endpoint.own_values import contradictions
 from pykraft.conformance.endpoint.translation import Episode, Translation
 from pykraft.conformance.endpoint.trees import Difference
 from pykraft.journal.request import error_names
@@ -135,6 +137,14 @@ class Playback:
         key, allowed, attempts = ApiKey(request.API_KEY), self.client.allowed, []
         view = View(request, step.version, allowed.prefix, self.episode.now_ms, allowed.topic_names, self._truncated)
 
+        def classified(difference: Difference) -> Symptom:
+            is_usual = step.need is not None and step.need.ability is not None
+            return symptom(key, difference, is_usual=is_usual).of_look_up(view.looked_up(difference))
+
+        def weight(difference: Difference) -> tuple[bool, bool]:
+            """What a client needs must not hide behind a harmless difference beside it."""
+            return step.need is not None and classified(difference).level is Level.MUST, splits_states(difference)
+
         def is_settled() -> bool:
             actual = _send(self.client, step, request)
             translation.learn(step, actual)
@@ -143,11 +153,15 @@ class Playback:
             for each in view.differences(expected, actual):
                 if not any(name in each.where for name in self._diverged):
                     place = "".join(each.where.split("/")[:2]) if key not in (K.JOIN_GROUP, K.LEAVE_GROUP) else ""
-                    if place not in first or (splits_states(each) and not splits_states(first[place])):
+                    if place not in first or weight(each) > weight(first[place]):
                         first[place] = each  # The other fields of the same thing mostly follow from this one.
             if excess := self.client.trailing_bytes.get((key, step.version)):
                 first[TRAILING] = Difference(TRAILING, 0, excess, "")
-            found = [(symptom(key, each), each) for each in first.values()]
+            if is_response(actual):
+                for own in contradictions(actual, step.version, self.client.told):
+                    if own.where not in self._diverged:
+                        first.setdefault(own.field, own)
+            found = [(classified(difference), difference) for difference in first.values()]
             attempts.append(Compared(position, step._replace(request=request, response=expected), actual, found))
             return APIS[key].changes or not is_response(actual) or all(each.id in self.known for each, _ in found)
 

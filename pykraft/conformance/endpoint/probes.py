@@ -2,63 +2,91 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection
+from contextlib import suppress
 from typing import Any, Final
 
 from pykraft.conformance.endpoint.apis import APIS
 from pykraft.conformance.endpoint.client import Client
-from pykraft.conformance.endpoint.discovery import TargetError
-from pykraft.conformance.endpoint.generator.episodes import PARTITIONS
-from pykraft.conformance.endpoint.messages import message_in
+from pykraft.conformance.endpoint.discovery import Target, TargetError
+from pykraft.conformance.endpoint.generator.episodes import DEFAULT_REPLICAS_SINCE, PARTITIONS
+from pykraft.conformance.endpoint.messages import TOPIC_RESOURCE, message_in
 from pykraft.conformance.endpoint.outcomes import (
     is_response,
 )
 from pykraft.journal.request import error_names
 from pykraft.protocol.api import ApiKey, api_name
+from pykraft.protocol.errors import ErrorCode
 
 K = ApiKey
-_DEFAULT_REPLICAS_SINCE: Final = 4
-_SWITCHED_OFF: Final = ("UNSUPPORTED_VERSION", "AUTHORIZATION_FAILED")
+_COMMON_CONFIGS: Final = (
+    "cleanup.policy", "compression.type", "max.message.bytes", "min.insync.replicas", "retention.bytes", "retention.ms",
+    "segment.bytes",
+)  # fmt: skip
+_DENIALS: Final = (
+    ErrorCode.GROUP_AUTHORIZATION_FAILED,
+    ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+    ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
+)
 _COORDINATOR_ATTEMPTS: Final = 3
 """A new cluster may need longer than one timeout to create its internal topics."""
 
 
-def topic_layout(versions: Mapping[ApiKey, Any]) -> dict[str, int]:
-    """Return the size of an episode's topics. They have the cluster's own replication factor if possible."""
-    has_default = versions.get(K.CREATE_TOPICS, [0])[-1] >= _DEFAULT_REPLICAS_SINCE
-    return {"num_partitions": PARTITIONS, "replication_factor": -1 if has_default else 1}
+def probe_topics(client: Client, target: Target) -> None:
+    """Find out how the target creates a topic: with its own replication factor, or else with 1. Raises TargetError."""
+    topic = None
+    if client.versions.get(K.CREATE_TOPICS, [0])[-1] >= DEFAULT_REPLICAS_SINCE:
+        with suppress(TargetError):
+            topic = create_topic(client, -1)
+    if topic is None:
+        target.replication_factor = 1
+        topic = create_topic(client, 1)
+    target.settings["num.partitions"] = str(len(topic.partitions))
+    resource = {"resource_type": TOPIC_RESOURCE, "resource_name": topic.name, "configuration_keys": None}
+    results = getattr(client.ask(K.DESCRIBE_CONFIGS, resources=[resource]), "results", ())
+    described = {config.name for result in results for config in result.configs}
+    target.endpoint.config_names = described.intersection(_COMMON_CONFIGS)
 
 
-def probe_topic(client: Client) -> int:
-    """Create a topic, and return the number of its partitions. Raises TargetError."""
-    topic: dict[str, Any] = {"name": f"{client.allowed.prefix}probe"}
+def create_topic(client: Client, replication_factor: int) -> Any:
+    """Create a topic, and return its metadata. Raises TargetError."""
+    topic: dict[str, Any] = {"name": f"{client.allowed.prefix}probe{replication_factor}"}
     key = K.CREATE_TOPICS if K.CREATE_TOPICS in client.versions else K.METADATA
-    topic |= topic_layout(client.versions) if key is K.CREATE_TOPICS else {}
+    if key is K.CREATE_TOPICS:
+        topic |= {"num_partitions": PARTITIONS, "replication_factor": replication_factor}
     version = client.versions[key][-1]
-    response = client.exchange(message_in(key, version, topics=[topic], timeout_ms=60_000), version)
+    response = client.exchange(message_in(key, version, topics=[topic], timeout_ms=30_000), version)
     if topic["name"] not in client.topics:
         outcome = response if not is_response(response) else ", ".join(error_names(response)) or "no error"
         raise TargetError(
             f"the suite needs topics of its own, but {topic['name']} is not in Metadata after {api_name(key)}"
             f" v{version} got {outcome}: allow the creation of topics that begin with pykraft-"
         )
-    return len(client.topics[topic["name"]].partitions)
+    return client.topics[topic["name"]]
 
 
-def switched_off(client: Client) -> dict[ApiKey, str]:
-    """Return the listed APIs that a cluster's settings or ACLs keep from being used, each with the reason."""
-    name, found = f"{client.allowed.prefix}probe", dict[ApiKey, str]()
-    for key_type in range(2 if K.END_TXN in client.versions else 1):
+def probe_coordinators(client: Client, target: Target, groups: Collection[str]) -> None:
+    """Note the listed APIs of some groups that the target's settings or ACLs keep from being used."""
+    name = f"{client.allowed.prefix}probe"
+    probes: list[tuple[set[str], ApiKey, dict[str, Any]]] = [
+        ({"E-OFF", "E-GRP"}, K.HEARTBEAT, {"group_id": name, "member_id": "m"}),
+        ({"E-CON"}, K.CONSUMER_GROUP_HEARTBEAT, {"group_id": name, "member_id": "m", "member_epoch": 1}),
+        ({"E-TXN"}, K.INIT_PRODUCER_ID, {"transactional_id": name, "transaction_timeout_ms": 60_000}),
+    ]
+    for concerned, key, fields in probes:
+        is_of_transactions = key is K.INIT_PRODUCER_ID
+        if concerned.isdisjoint(groups) or (is_of_transactions and K.END_TXN not in client.versions):
+            continue
         for _ in range(_COORDINATOR_ATTEMPTS):
             client.endpoint.in_vain.discard(api_name(K.FIND_COORDINATOR))
-            client.ask(K.FIND_COORDINATOR, key=name, coordinator_keys=[name], key_type=key_type)
-    probes: list[tuple[str, ApiKey, dict[str, Any]]] = [
-        ("E-OFF E-GRP", K.HEARTBEAT, {"group_id": name, "member_id": "m"}),
-        ("E-CON", K.CONSUMER_GROUP_HEARTBEAT, {"group_id": name, "member_id": "m", "member_epoch": 1}),
-        ("E-TXN", K.INIT_PRODUCER_ID, {"transactional_id": name, "transaction_timeout_ms": 60_000}),
-    ]
-    for groups, key, fields in probes:
-        for error in (each for each in error_names(client.ask(key, **fields)) if each.endswith(_SWITCHED_OFF)):
-            keys = (each for each, api in APIS.items() if api.group in groups and each is not K.INIT_PRODUCER_ID)
-            found |= dict.fromkeys(keys, f"{api_name(key)} gets {error}")
-    return found
+            found = client.ask(K.FIND_COORDINATOR, key=name, coordinator_keys=[name], key_type=int(is_of_transactions))
+        errors = error_names(client.ask(key, **fields) if key in client.versions else found)
+        # Kafka 3 lists the APIs of KIP-848 but responds with UNSUPPORTED_VERSION, which is no denial.
+        for code in (code for code in (ErrorCode.UNSUPPORTED_VERSION, *_DENIALS) if code.name in errors):
+            keys = {own for own in client.versions if own in APIS and APIS[own].group in concerned} - {
+                K.INIT_PRODUCER_ID
+            }
+            asked = key if key in client.versions else K.FIND_COORDINATOR
+            target.switched_off |= dict.fromkeys(keys, f"{api_name(asked)} gets {code.name}")
+            if code in _DENIALS:
+                target.denied |= {APIS[own].group for own in keys}

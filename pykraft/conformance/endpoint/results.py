@@ -11,9 +11,14 @@ from itertools import chain
 from typing import Any, Final
 
 from pykraft.conformance.case import Level
-from pykraft.conformance.endpoint.apis import APIS, GROUPS
+from pykraft.conformance.endpoint.abilities import ABILITIES
+from pykraft.conformance.endpoint.apis import APIS, CONNECTION_GROUP, GROUPS
 from pykraft.conformance.endpoint.clusters import Clusters
+from pykraft.conformance.endpoint.connection_cases import ConnectionCase
+from pykraft.conformance.endpoint.findings import stops_clients
+from pykraft.conformance.endpoint.generator.defaults import is_current
 from pykraft.conformance.endpoint.search import Tally
+from pykraft.conformance.endpoint.trial import FailedError, Tried
 from pykraft.conformance.endpoint.wording import Wording, version_ranges
 from pykraft.conformance.report import Ability, Coverage, Result, Verdict, exchanges
 from pykraft.conformance.runner import PASSED_BYTES_MAX, UNREACHABLE
@@ -22,23 +27,6 @@ from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ProtocolError
 
 K = ApiKey
-ABILITIES: Final[Mapping[str, tuple[Sequence[ApiKey], Sequence[ApiKey]]]] = {
-    "describe topics": ([K.METADATA], [K.DESCRIBE_CLUSTER, K.DESCRIBE_TOPIC_PARTITIONS]),
-    "manage topics": ([K.CREATE_TOPICS, K.DELETE_TOPICS], [K.CREATE_PARTITIONS]),
-    "change topic configs": ([K.DESCRIBE_CONFIGS, K.INCREMENTAL_ALTER_CONFIGS], [K.ALTER_CONFIGS]),
-    "store records": ([K.PRODUCE], []),
-    "serve records": ([K.FETCH], []),
-    "look up offsets": ([K.LIST_OFFSETS], [K.OFFSET_FOR_LEADER_EPOCH]),
-    "delete records": ([K.DELETE_RECORDS], []),
-    "keep committed offsets": ([K.OFFSET_COMMIT, K.OFFSET_FETCH], [K.FIND_COORDINATOR, K.OFFSET_DELETE]),
-    "run classic groups": ([K.JOIN_GROUP, K.SYNC_GROUP, K.HEARTBEAT], [K.LEAVE_GROUP]),
-    "run KIP-848 groups": ([K.CONSUMER_GROUP_HEARTBEAT], [K.CONSUMER_GROUP_DESCRIBE]),
-    "manage groups": ([K.DESCRIBE_GROUPS, K.LIST_GROUPS], [K.DELETE_GROUPS]),
-    "give out producer ids": ([K.INIT_PRODUCER_ID], [K.DESCRIBE_PRODUCERS]),
-    "run transactions": ([K.ADD_PARTITIONS_TO_TXN, K.END_TXN], [K.DESCRIBE_TRANSACTIONS, K.LIST_TRANSACTIONS]),
-    "commit offsets in transactions": ([K.ADD_OFFSETS_TO_TXN, K.TXN_OFFSET_COMMIT], []),
-}
-"""For each ability, the APIs that all have to work, and those of its details."""
 NOT_IN_THE_SUITE: Final = "not part of the suite"
 NOT_OFFERED: Final = "not offered by the target"
 _FAULTY: Final = (Verdict.FAIL, Verdict.WARN, Verdict.KNOWN)
@@ -49,13 +37,47 @@ class Results:
 
     def __init__(self, tally: Tally, clusters: Clusters, *, is_strict: bool) -> None:
         self._tally, self._target, self._clusters, self._is_strict = tally, clusters.target, clusters, is_strict
+        self._fixed: dict[ConnectionCase, Result] = {}
 
     def cases(self) -> list[Result]:
-        """Return the cases in the order of their groups."""
+        """Return the cases in the order in which a maintainer would work them down."""
         found = [self._cause(id_) for id_ in sorted(self._tally.causes)]
         faulty = {key for each in found if each.verdict in _FAULTY for key in self._apis(each.id)}
         found += [self._api(key) for key in APIS if key not in faulty]
-        return sorted(found, key=lambda each: list(GROUPS).index(each.group))
+        found += self._fixed.values()
+        return sorted(found, key=lambda case: (*self._urgency(case), list(GROUPS).index(case.group)))
+
+    def _urgency(self, case: Result) -> tuple[bool, ...]:
+        """First what stops clients with their defaults, then what they meet; last what only old versions show."""
+        offered = self._target.endpoint.versions
+        sightings = self._tally.sightings.get(case.id, ())
+        is_old = bool(sightings) and not any(is_current(key, version, offered[key]) for key, version in sightings)
+        return case.cause is None, not self._broken_by(case), case.id not in self._tally.needs, is_old
+
+    def _broken_by(self, case: Result) -> set[str]:
+        """Return the abilities that a client with its defaults lacks because of a case."""
+        if case.level != Level.MUST or case.verdict not in _FAULTY:
+            return set()
+        if case.id in self._tally.causes and stops_clients(self._tally.causes[case.id].difference):
+            return {need.ability for need in self._tally.needs.get(case.id, ()) if need.ability}
+        return {name for fixed in self._fixed if fixed.id == case.id for name in fixed.breaks}
+
+    def add_fixed(self, case: ConnectionCase, tried: Tried) -> None:
+        """Take the outcome of a case of the connection."""
+        title = f"{case.subject} works"
+        if isinstance(failure := tried.problem, FailedError):
+            title = f"{case.subject} fails"
+            verdict = Verdict.FAIL if failure.level is Level.MUST or self._is_strict else Verdict.WARN
+            result = self._result(case.id, failure.level, title, verdict, cause=title, rows=[failure.row])
+            result.expected = failure.row.expected
+            result.got = failure.row.actual
+            result.sequence = list(tried.sequence)
+            result.wire = exchanges(tried.traffic, PASSED_BYTES_MAX)
+        elif tried.problem is not None:
+            result = self._result(case.id, Level.MUST, title, Verdict.SKIP, reason=str(tried.problem))
+        else:
+            result = self._result(case.id, Level.MUST, title, Verdict.PASS)
+        self._fixed[case] = result
 
     def outage(self, error: Exception) -> Result:
         """Return the failure of a target that has ended during the run."""
@@ -68,11 +90,19 @@ class Results:
         for name, (needed, details) in ABILITIES.items():
             keys = {*needed, *details}
             own = [each for each in cases if keys & set(self._apis(each.id)) or each.id in map(_id_of, keys)]
+            of_connection = {fixed.id for fixed in self._fixed if not keys.isdisjoint(fixed.needs)}
+            stopping = [case for case in cases if name in self._broken_by(case)]
+            if own:
+                own = [case for case in cases if case in own or case in stopping or case.id in of_connection]
             ids, departures = [each.id for each in own], [each.id for each in own if each.verdict in _FAULTY]
             lacking = [key for key in needed if key not in self._tally.working]
             if not own:
                 continue
-            if not lacking:
+            if stopping:
+                yield Ability(
+                    name, False, f"{stopping[0].id} stops {self._clients(stopping[0].id, name) or 'clients'}", ids
+                )
+            elif not lacking:
                 yield Ability(name, True, ", ".join(departures), ids, departures)
             elif missing := [api_name(key) for key in lacking if key not in self._target.listed]:
                 yield Ability(name, False, f"{missing[0]} is missing", ids)
@@ -94,7 +124,13 @@ class Results:
             offered = range(listed[key][0], min(listed[key][1], 99) + 1) if key in listed else ()
             others = [each for each in offered if each not in compared]
             why = self._why_not(ApiKey(key)) if key in APIS else NOT_IN_THE_SUITE
+            if key in (K.API_VERSIONS, K.SASL_HANDSHAKE, K.SASL_AUTHENTICATE):
+                why = f"only the fixed cases of {CONNECTION_GROUP} test it"
             yield Coverage(name, sum(compared.values()), sorted(compared), others, why)
+
+    def _clients(self, id_: str, ability: str | None = None) -> str:
+        needs = self._tally.needs.get(id_, ())
+        return ", ".join(sorted({need.client for need in needs if ability in (None, need.ability)}))
 
     def _apis(self, id_: str) -> list[ApiKey]:
         return sorted({key for key, _ in self._tally.sightings.get(id_, ())})
@@ -129,11 +165,14 @@ class Results:
             verdict = Verdict.SKIP
             reason = f"Kafka {evidence.like} responds as the target does" if evidence.like else "only Kafka's habit"
         versions = {key: version_ranges(each for own, each in sightings if own is key) for key in self._apis(id_)}
+        seen = [f"{api_name(key)} v{ranges}" for key, ranges in versions.items()]
+        if clients := self._clients(id_):
+            seen.append(f"with the defaults of {clients}")
         row = wording.row()
         return self._result(
             id_, level, title, verdict, expected=row.expected, got=row.actual, rows=[row], reason=reason,
             cause=None if level is Level.KAFKA else title, sequence=list(wording.sequence()),
-            seen="; ".join(f"{api_name(key)} v{each}" for key, each in versions.items()),
+            seen="; ".join(seen),
             wire=exchanges(evidence.traffic, PASSED_BYTES_MAX),
         )  # fmt: skip
 

@@ -7,26 +7,29 @@ rounds have found, so the order in which they end changes nothing.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from concurrent.futures import Executor
 from dataclasses import dataclass, field
 from typing import Final
 
 from pykraft.conformance.case import Level
-from pykraft.conformance.endpoint.apis import TRANSACTIONS_V2_SINCE
+from pykraft.conformance.endpoint.apis import APIS, FOR_ALL_GROUPS, GROUPS, TRANSACTIONS_V2_SINCE
 from pykraft.conformance.endpoint.clusters import Clusters
 from pykraft.conformance.endpoint.discovery import ASSIGNMENT_INTERVAL
 from pykraft.conformance.endpoint.findings import Symptom, splits_states
 from pykraft.conformance.endpoint.generator.consumer_groups import ConsumerGroups
+from pykraft.conformance.endpoint.generator.defaults import CLIENTS, UNUSUAL, Unusual
+from pykraft.conformance.endpoint.generator.episodes import PARTITIONS, Need
 from pykraft.conformance.endpoint.generator.requests import TOPICS
 from pykraft.conformance.endpoint.generator.themes import Theme
 from pykraft.conformance.endpoint.generator.transactions import Transactions
+from pykraft.conformance.endpoint.generator.usual import Activity
 from pykraft.conformance.endpoint.investigation import Evidence, Investigation
 from pykraft.conformance.endpoint.outcomes import (
     is_response,
 )
 from pykraft.conformance.endpoint.playback import Compared, Playback
-from pykraft.conformance.endpoint.probes import probe_topic, switched_off, topic_layout
+from pykraft.conformance.endpoint.probes import probe_coordinators, probe_topics
 from pykraft.conformance.endpoint.translation import Episode
 from pykraft.controller.configs.release_definitions import broker_definitions
 from pykraft.image.metadata_version import TRANSACTION_VERSION
@@ -36,6 +39,8 @@ from pykraft.protocol.api import ApiKey
 K = ApiKey
 ROUNDS: Final = (2, 4, 5, 5)
 """The number of episodes of each theme in the rounds of one seed."""
+PATIENT_ROUND: Final = 1
+"""In this round, one episode of each theme lets its fetches wait as a consumer does. That is too slow for all."""
 WORKERS: Final = 10
 ATTEMPTS_MAX: Final = 3
 """How many sightings of a difference are followed up in a round before it counts as not repeated."""
@@ -51,6 +56,8 @@ class Tally:
     working: set[ApiKey] = field(default_factory=set)
     """The APIs of which a request has succeeded on both sides."""
     sightings: dict[str, Counter[tuple[ApiKey, int]]] = field(default_factory=lambda: defaultdict(Counter))
+    needs: dict[str, set[Need]] = field(default_factory=lambda: defaultdict(set))
+    """The clients that meet each cause with their defaults."""
     causes: dict[str, Evidence] = field(default_factory=dict)
     seeds: dict[str, int] = field(default_factory=dict)
     """The seed that has shown each cause."""
@@ -61,10 +68,13 @@ class Tally:
 
 
 class Search:
-    """Searches a target for differences with some `themes`. Only the causes that are `wanted` are followed up."""
+    """Searches a target for differences with some `themes`.
+
+    Only the causes that are `wanted`, by their id and their wider ids, are followed up.
+    """
 
     def __init__(
-        self, clusters: Clusters, themes: Sequence[Theme], wanted: Callable[[str], bool], patience_s: float,
+        self, clusters: Clusters, themes: Sequence[Theme], wanted: Callable[..., bool], patience_s: float,
         show: Callable[[str], None],
     ) -> None:  # fmt: skip
         self.tally = Tally()
@@ -74,13 +84,18 @@ class Search:
         self._patience_s, self._show = patience_s, show
         self._known: set[str] = set()
         self._accepted: set[tuple[int, str]] = set()
+        self._avoided: set[Unusual] = set()
+        """The unusual values that have failed. Later episodes do without them, so that they hide nothing."""
 
-    def prepare(self) -> None:
+    def prepare(self, skipped: Collection[str]) -> None:
         """Try out the target and start the reference. Raises TargetError, UnreachableError, ConfigError."""
         clusters, target = self._clusters, self._clusters.target
+        unsent = {key for key, api in APIS.items() if api.group in skipped} - FOR_ALL_GROUPS
+        target.switched_off = dict.fromkeys(unsent, "its group is skipped")
+        target.endpoint.versions = {key: own for key, own in target.endpoint.versions.items() if key not in unsent}
         with clusters.client(target.endpoint) as client:
-            target.settings["num.partitions"] = str(probe_topic(client))
-            target.switched_off = switched_off(client)
+            probe_topics(client, target)
+            probe_coordinators(client, target, GROUPS.keys() - skipped)
         for key, versions in target.endpoint.versions.items():
             common = [each for each in versions if each in clusters.reference().versions.get(key, ())]
             if not common:
@@ -90,8 +105,7 @@ class Search:
 
     def run_round(self, pool: Executor, seed: int, number: int) -> None:
         """Run one of the ROUNDS of a seed. Raises UnreachableError."""
-        themes = [each for each in self._themes if self.offered.keys() >= set(each.needs)]
-        plans = [(each, f"{seed}-{number}-{at}") for at in range(ROUNDS[number]) for each in themes]
+        plans = list(self._plans(seed, number))
         stage, played = f"seed {seed}, round {number + 1} of {len(ROUNDS)}", []
         for done, each in enumerate(pool.map(lambda plan: self._episode(*plan), plans), 1):
             self._show(f"{stage}: episode {done} of {len(plans)}")
@@ -106,17 +120,15 @@ class Search:
                     new[symptom.id].append((episode._replace(steps=steps), symptom))
         for done, (id_, evidence) in enumerate(zip(new, pool.map(self._follow_up, new.values()), strict=True), 1):
             self._show(f"{stage}: shortening difference {done} of {len(new)}")
+            episode, symptom = new[id_][0]
             if evidence is not None:
-                self.tally.causes[id_], self.tally.seeds[id_] = evidence, seed
-                self.tally.unrepeated.pop(id_, None)
-            elif self._wanted(id_):
-                episode, symptom = new[id_][0]
+                self._note_cause(id_, evidence, seed)
+            elif not self._may_be_wanted(symptom):
+                self._known.add(id_)
                 if symptom.level is not Level.KAFKA:
-                    self.tally.unrepeated[id_] = symptom.title_for([episode.steps[-1].request.API_KEY])
-                continue
-            elif new[id_][0][1].level is not Level.KAFKA:
-                self.tally.unselected.add(id_)
-            self._known.add(id_)
+                    self.tally.unselected.add(id_)
+            elif symptom.level is not Level.KAFKA:
+                self.tally.unrepeated[id_] = symptom.title_for([episode.steps[-1].request.API_KEY])
         self._accepted |= {
             (compared.key, difference.expected)
             for _, sequence in played
@@ -125,6 +137,38 @@ class Search:
             if symptom.id in self._known and difference.actual == "NONE"
         }
 
+    def _plans(self, seed: int, number: int) -> Iterator[tuple[Theme, str, set[Unusual]]]:
+        """Yield the theme, the seed and the avoided values of each episode. A run begins with the usual ones."""
+        themes = [theme for theme in self._themes if self.offered.keys() >= set(theme.needs)]
+        usual = [theme for theme in themes if issubclass(theme.recorder, Activity)]
+        if not self.tally.generated:
+            yield from ((theme, client, set()) for theme in usual for client in CLIENTS)
+        for position in range(ROUNDS[number]):
+            is_patient = (number, position) == (PATIENT_ROUND, 0)
+            avoided = self._avoided | {unusual for unusual in UNUSUAL if is_patient and unusual.field == "max_wait_ms"}
+            yield from ((theme, f"{seed}-{number}-{position}", avoided) for theme in themes if theme not in usual)
+
+    def _note_cause(self, sighted_id: str, evidence: Evidence, seed: int) -> None:
+        tally = self.tally
+        symptom = evidence.symptom
+        tally.unrepeated.pop(sighted_id, None)
+        if evidence.sequence[-1].step.need is None:
+            tally.needs.pop(sighted_id, None)
+        if evidence.unusual is None:
+            self._known.add(sighted_id)
+        else:
+            self._avoided.add(evidence.unusual)
+            tally.sightings[symptom.id] = tally.sightings.pop(sighted_id)
+        if self._wanted(symptom.id, *symptom.wider_ids):
+            tally.causes[symptom.id] = evidence
+            tally.seeds[symptom.id] = seed
+        elif evidence.level is not Level.KAFKA:
+            tally.unselected.add(symptom.id)
+
+    def _may_be_wanted(self, symptom: Symptom) -> bool:
+        """Only the investigation shows whether a difference needs an unusual value."""
+        return any(self._wanted(form.id, *form.wider_ids) for form in (symptom, *map(symptom.only_with, UNUSUAL)))
+
     def _count(self, compared: Compared) -> None:
         tally, key, version = self.tally, compared.key, compared.step.version
         tally.compared[key][version] += 1
@@ -132,16 +176,23 @@ class Search:
             tally.working |= set() if any(splits_states(each) for _, each in compared.differences) else {key}
         for each, _ in compared.differences:
             tally.sightings[each.id][key, version] += 1
+            if compared.step.need is not None:
+                tally.needs[each.id].add(compared.step.need)
 
     def _follow_up(self, sightings: Sequence[tuple[Episode, Symptom]]) -> Evidence | None:
-        for episode, symptom in sorted(sightings, key=lambda each: len(each[0].steps))[:ATTEMPTS_MAX]:
-            if self._wanted(symptom.id) and (
+        def usual_and_short(sighting: tuple[Episode, Symptom]) -> tuple[bool, bool, int]:
+            steps = sighting[0].steps
+            need = steps[-1].need
+            return need is None, need is None or need.ability is None, len(steps)
+
+        for episode, symptom in sorted(sightings, key=usual_and_short)[:ATTEMPTS_MAX]:
+            if self._may_be_wanted(symptom) and (
                 evidence := Investigation(self._clusters, episode, symptom, self._patience_s).run()
             ):
                 return evidence
         return None
 
-    def _episode(self, theme: Theme, seed: str) -> tuple[Episode, list[Compared]]:
+    def _episode(self, theme: Theme, seed: str, avoided: set[Unusual]) -> tuple[Episode, list[Compared]]:
         clusters, target, offered = self._clusters, self._clusters.target, dict(self.offered)
         if theme.recorder is Transactions and target.features.get(TRANSACTION_VERSION, 0) < 2:
             for key in offered.keys() & TRANSACTIONS_V2_SINCE:
@@ -150,7 +201,10 @@ class Search:
         too_new = [name for name in TOPICS["strict"][0] if "timestamp" in name and f"log.{name}" not in defined]
         with clusters.client(clusters.reference()) as client:
             recorder = theme.recorder(client, offered, seed, client.allowed.prefix)
-            recorder.create_topics(topic_layout(offered), too_new)
+            recorder.avoided |= avoided
+            recorder.create_topics(
+                {"num_partitions": PARTITIONS, "replication_factor": target.replication_factor}, too_new
+            )
             if isinstance(recorder, ConsumerGroups) and target.settings.get(ASSIGNMENT_INTERVAL, "0") != "0":
                 recorder.assign_at_once()
             recorder.generate()

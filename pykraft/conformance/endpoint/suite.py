@@ -13,21 +13,25 @@ from itertools import count
 from pykraft.common import real_time
 from pykraft.conformance import report
 from pykraft.conformance.causes import causes
-from pykraft.conformance.endpoint.apis import APIS, GROUPS
+from pykraft.conformance.endpoint.apis import APIS, CONNECTION_GROUP, GROUPS
 from pykraft.conformance.endpoint.clusters import Clusters
 from pykraft.conformance.endpoint.connection import UnreachableError
+from pykraft.conformance.endpoint.connection_cases import CASES, ConnectionCase
 from pykraft.conformance.endpoint.discovery import Target, TargetError
 from pykraft.conformance.endpoint.findings import ID
 from pykraft.conformance.endpoint.generator.themes import THEMES, Theme
 from pykraft.conformance.endpoint.results import Results
 from pykraft.conformance.endpoint.search import ROUNDS, WORKERS, Search
 from pykraft.conformance.endpoint.terminal import report_lines
+from pykraft.conformance.endpoint.trial import SkippedError, Tried, try_case
 from pykraft.conformance.known import KnownFailures
+from pykraft.conformance.report import Result
 from pykraft.conformance.runner import SelectionError
 from pykraft.conformance.suite import SUITE_ERROR, Output, exit_code
 from pykraft.conformance.terminal import Status
 from pykraft.controller.releases import Release
 from pykraft.journal.text import utc
+from pykraft.protocol.api import api_name
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,9 +67,9 @@ class Plan:
         useful = (each for each in THEMES if not self.groups.isdisjoint(each.groups.split()))
         return [each for each in useful if not each.groups.startswith(tuple(self.skipped))]
 
-    def includes(self, id_: str) -> bool:
-        """Return whether a case is selected."""
-        names = {id_, id_.rpartition("-")[0]}
+    def includes(self, id_: str, *wider_ids: str) -> bool:
+        """Return whether a case is selected, also as a part of wider ones."""
+        names = {id_, *wider_ids, id_.rpartition("-")[0]}
         return (not self.cases or not names.isdisjoint(self.cases)) and names.isdisjoint(self.skipped)
 
 
@@ -115,6 +119,7 @@ class _Run:
         self._clusters, self._plan, self._arguments, self._status = clusters, plan, arguments, Status(sys.stderr)
         self._search = Search(clusters, plan.themes, plan.includes, plan.patience_s, self._status.show)
         self._results = Results(self._search.tally, clusters, is_strict=plan.is_strict)
+        self._tried: set[str] = set()
         self._has_settings = bool(clusters.target.settings)
         self._began_ms, self._begun_s = real_time.time_ms(), real_time.monotonic()
 
@@ -123,7 +128,7 @@ class _Run:
         with ThreadPoolExecutor(WORKERS, "pykraft endpoint") as pool:
             try:
                 self._status.show("trying out topics and coordinators")
-                pool.submit(self._search.prepare).result()
+                pool.submit(self._search.prepare, self._plan.skipped).result()
                 self._run_rounds(pool)
             except UnreachableError as error:
                 self.outage = error
@@ -140,31 +145,46 @@ class _Run:
         for seed in [plan.seed] if plan.duration_s is None else count(plan.seed):
             for number in range(len(ROUNDS)):
                 self._search.run_round(pool, seed, number)
+                if (seed, number) == (plan.seed, 0):
+                    self._run_fixed_cases(pool)
                 is_late = plan.duration_s is not None and real_time.monotonic() - self._begun_s >= plan.duration_s
-                if is_late or (plan.cases and self._search.tally.causes.keys() >= set(plan.cases)):
+                if is_late or not plan.themes or (plan.cases and self._search.tally.causes.keys() >= set(plan.cases)):
                     return
+
+    def _run_fixed_cases(self, pool: Executor) -> None:
+        tally = self._search.tally
+        usable = self._search.offered.keys() - (tally.compared.keys() - tally.working)
+
+        def run(case: ConnectionCase) -> Tried:
+            if lacking := [api_name(key) for key in case.needs if key not in usable]:
+                return Tried(SkippedError(f"it needs a working {lacking[0]}"))
+            return try_case(self._clusters, case.run)
+
+        self._status.show("trying the cases of the connection")
+        selected = [case for case in CASES if self._plan.includes(case.id)]
+        for case, tried in zip(selected, pool.map(run, selected), strict=True):
+            self._results.add_fixed(case, tried)
+            if not isinstance(tried.problem, SkippedError):
+                self._tried.add(case.id)
 
     @property
     def compared_groups(self) -> set[str]:
         """The groups with a compared request. One that the target denies does not count, even if a part got through."""
-        return {APIS[key].group for key in self._search.tally.compared} - self._denied_groups
+        groups = {APIS[key].group for key in self._search.tally.compared} - self._clusters.target.denied
+        return groups | {CONNECTION_GROUP} if self._tried else groups
 
     @property
     def offered_groups(self) -> set[str]:
         """The groups for whose episodes the target has the APIs, whether or not it lets the run use them."""
         usable = (each for each in self._plan.themes if self._search.offered.keys() >= set(each.needs))
         own = {api.group for key, api in APIS.items() if key in self._search.offered}
-        return {each.groups.split()[0] for each in usable} & own | self._denied_groups
-
-    @property
-    def _denied_groups(self) -> set[str]:
-        # Kafka 3 lists the APIs of KIP-848 but responds with UNSUPPORTED_VERSION, which is no denial.
-        reasons = self._clusters.target.switched_off
-        return {api.group for key, api in APIS.items() if reasons.get(key, "").endswith("AUTHORIZATION_FAILED")}
+        return {each.groups.split()[0] for each in usable} & own | self._clusters.target.denied
 
     def has_looked_for(self, id_: str) -> bool:
         """Return whether a whole run has compared the group of a selected cause."""
         is_whole = self.outage is None and not self.is_interrupted
+        if any(case.id == id_ for case in CASES):
+            return is_whole and id_ in self._tried
         return is_whole and self._plan.includes(id_) and id_.rpartition("-")[0] in self.compared_groups
 
     def _command(self, *words: str) -> str:
@@ -173,10 +193,10 @@ class _Run:
 
     def report(self, known: KnownFailures) -> report.Report:
         plan, target, tally = self._plan, self._clusters.target, self._search.tally
-        cases = [each for each in self._results.cases() if plan.includes(each.id)]
-        for each in (each for each in cases if each.id in tally.causes):
-            each.rerun = self._command("--seed", str(tally.seeds[each.id]), "--case", each.id)
-            known.apply(each)
+        cases = [each for each in self._results.cases() if each.id in tally.causes or plan.includes(each.id)]
+        for each in (each for each in cases if each.rows):
+            each.rerun = self._command("--seed", str(tally.seeds.get(each.id, plan.seed)), "--case", each.id)
+            known.apply(each, tally.causes[each.id].symptom.wider_ids if each.id in tally.causes else ())
             if each.verdict is report.Verdict.KNOWN:
                 each.reason = each.reason or each.title
         if self.outage is not None:
@@ -184,7 +204,8 @@ class _Run:
         words = ["--seed", str(plan.seed), *([] if plan.duration_s is None else ["--duration", f"{plan.duration_s:g}"])]
         words += (word for each in plan.cases for word in ("--case", each))
         facts = report.Target(
-            "endpoint", None, str(target.address), target.cluster_id, None, str(self._clusters.release), None,
+            "endpoint", None, str(target.address), target.endpoint.cluster_id, None,
+            str(self._clusters.release), None,
             dict(target.listed),
         )  # fmt: skip
         options = {
@@ -195,10 +216,10 @@ class _Run:
             suite=report.SUITE, time=utc(self._began_ms), command=self._command(*words), target=facts, options=options,
             seconds=round(real_time.monotonic() - self._begun_s, 3), summary=report.summary(cases), groups=GROUPS,
             cases=cases, abilities=list(self._results.abilities(cases)), causes=causes(cases),
-            coverage=list(self._results.coverage()), notes=list(self._notes(known)),
+            coverage=list(self._results.coverage()), notes=list(self._notes(known, cases)),
         )  # fmt: skip
 
-    def _notes(self, known: KnownFailures) -> Iterator[str]:
+    def _notes(self, known: KnownFailures, cases: Sequence[Result]) -> Iterator[str]:
         tally, clusters = self._search.tally, self._clusters
         if self.is_interrupted:
             yield "The run was interrupted, so it may have missed differences."
@@ -213,7 +234,12 @@ class _Run:
             yield f"This difference did not repeat, and is not counted: {title}."
         if others := ", ".join(sorted(tally.unselected)):
             yield f"These differences were seen, but --case or --skip leaves them out: {others}."
-        if gone := sorted(each for each in known.listed if self.has_looked_for(each) and each not in tally.causes):
+        seen = {case.id for case in cases if case.rows}
+        for listed in sorted(known.listed):
+            if parts := sorted(id_ for id_, cause in tally.causes.items() if listed in cause.symptom.wider_ids):
+                seen.add(listed)
+                yield f"The known failure {listed} covers {', '.join(parts)}. --rewrite-known lists these finer ids."
+        if gone := sorted(id_ for id_ in known.listed.keys() - seen if self.has_looked_for(id_)):
             yield f"These known failures were not seen, and --rewrite-known removes them: {', '.join(gone)}."
         if clusters.left:
             yield f"The target may still have {' and '.join(sorted(clusters.left))} named {clusters.prefix}*."

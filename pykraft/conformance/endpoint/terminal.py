@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from pykraft.conformance.case import Level
+from pykraft.conformance.endpoint.apis import CONNECTION_GROUP
 from pykraft.conformance.endpoint.results import NOT_IN_THE_SUITE
 from pykraft.conformance.endpoint.wording import version_ranges
 from pykraft.conformance.report import Report, Result, Verdict
@@ -105,3 +106,10 @@ def _coverage(report: Report, *, verbose: bool) -> Iterator[Line]:
         is_brief = why == NOT_IN_THE_SUITE and not verbose
         listed = f"{_counted(len(names), 'other API')}, which -v lists" if is_brief else ", ".join(names)
         yield from _labelled("Not compared: ", f"{listed} ({why})")
+    of_connection = [case for case in report.cases if case.group == CONNECTION_GROUP]
+    if of_connection:
+        passed = sum(case.verdict is Verdict.PASS for case in of_connection)
+        yield [(f"The connection: {passed} of {_counted(len(of_connection), 'case')} passed", "")]
+    for case in of_connection:
+        if case.verdict is Verdict.SKIP:
+            yield from _labelled("Not tested: ", f"{case.id} {case.title} ({case.reason})")

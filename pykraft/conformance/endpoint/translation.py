@@ -46,7 +46,11 @@ class Translation:
         """Return a copy of a step's request or response."""
         if not is_response(message):
             return message
-        return mapped(message, partial(self._value, getattr(step.request, "group_id", None)))
+        translated = mapped(message, partial(self._value, getattr(step.request, "group_id", None)))
+        has_no_epochs = any(topic.partitions[0].leader_epoch < 0 for topic in self._client.topics.values())
+        if step.need is not None and has_no_epochs:  # A real client states an epoch only if it was told one.
+            return mapped(translated, lambda _, field, value: -1 if field.attr == "current_leader_epoch" else value)
+        return translated
 
     def learn(self, step: Step, actual: Any) -> None:
         """Pair the values in the recorded and in the actual response."""

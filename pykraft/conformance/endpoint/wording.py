@@ -1,4 +1,4 @@
-"""Requests and values as short texts, without the run's prefix and without what has its default."""
+"""Requests and values as short texts, without the run's prefix."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pykraft.conformance.endpoint.comparison import TOO_MANY
 from pykraft.conformance.endpoint.findings import camel_case
 from pykraft.conformance.endpoint.generator.batches import CODECS
 from pykraft.conformance.endpoint.investigation import Evidence
-from pykraft.conformance.endpoint.messages import KEYS, fields_of, role, values
+from pykraft.conformance.endpoint.messages import KEYS, fields_of, role, values, walk
 from pykraft.conformance.endpoint.outcomes import (
     WAITS,
     WORDS,
@@ -23,7 +23,7 @@ from pykraft.conformance.rows import Comparison, text
 from pykraft.journal.request import error_names
 from pykraft.log.batch import COMPRESSION_MASK, read_header
 from pykraft.protocol.api import api_name
-from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.errors import ErrorCode, error_name
 from pykraft.protocol.layout import Field
 from pykraft.ui.elements import shortened
 
@@ -77,23 +77,29 @@ class Wording:
     def explanation(self) -> str | None:
         """Return the reference's message about the error that the target lacks, if it has one."""
         step = self._evidence.sequence[-1].step
-        if not is_response(step.response) or len(set(error_names(step.response))) != 1:
+        difference = self._evidence.difference
+        if not is_response(step.response) or not difference.field.endswith("error_code"):
             return None
-        return next(
-            (self._short(each) for each in values(step.response, step.version, ["error_message"]) if each), None
-        )
+        path = difference.where.replace("/", " ")
+        for struct, field, message in walk(step.response, step.version):
+            if field.attr == "error_message" and message and error_name(struct.error_code) == difference.expected:
+                names = (getattr(struct, key, None) for key in KEYS)
+                if all(name in path for name in names if isinstance(name, str)):
+                    return self._short(message)
+        return None
 
     def sequence(self) -> Iterator[str]:
-        """Yield each request, with what later requests need of the target's response."""
+        """Yield each request, the last one whole, with what later requests need of the target's response."""
         for each in self._evidence.sequence:
             step, outcome = each.step, "waits" if each.actual is WAITS else each.actual
-            request = "that has waited" if step.how == "end_join" else self._struct(step.request, step.version)
+            is_last = each is self._evidence.sequence[-1]
+            request = "that has waited" if step.how == "end_join" else self._struct(step.request, step.version, is_last)
             if is_response(outcome):
                 errors = dict.fromkeys(error_names(outcome))
                 granted = {name: values(outcome, step.version, [name])[:1] for name in _GRANTED if not errors}
                 shown = (f"{camel_case(name)}={found[0]}" for name, found in granted.items() if found)
                 outcome = " ".join([*errors, *shown])
-            is_told = outcome and each is not self._evidence.sequence[-1]
+            is_told = outcome and not is_last
             yield self._short(f"{api_name(each.key)} v{step.version} {request}{f' → {outcome}' if is_told else ''}")
 
     def _short(self, words: str) -> str:
@@ -110,23 +116,31 @@ class Wording:
             return f'"{value.decode()}"' if value.isalnum() and len(value) < _TEXT_MAX else f"({len(value)} bytes)"
         return "null" if value is None else text(value) or '""'
 
-    def _struct(self, struct: Any, version: int) -> str:
+    def _is_telling(self, field: Field, value: Any) -> bool:
+        """Return whether a value is worth its room in a request that only prepares the last one."""
+        name = role(field)
+        if self._evidence.unusual is not None and name == self._evidence.unusual.field:
+            return True
+        is_idle = (name.endswith("max_bytes") and value >= 1 << 20) or (name == "topic_id" and not any(value))
+        is_idle |= value is None and name in ("transactional_id", "member_id", "name", "assignments")
+        is_set = name in _ALWAYS or not field.is_default(value) or (name == "producer_epoch" and value >= 0)
+        return is_set and not is_idle and name not in _NEVER
+
+    def _struct(self, struct: Any, version: int, is_whole: bool) -> str:
         found = []
         for field in fields_of(struct.__class__, version):
             name, value = role(field), getattr(struct, field.attr)
-            is_idle = (name.endswith("max_bytes") and value >= 1 << 20) or (name == "topic_id" and not any(value))
-            is_idle |= value is None and name in ("transactional_id", "member_id", "name", "assignments")
-            if name not in _NEVER and not is_idle and (name in _ALWAYS or not field.is_default(value) or (
-                name == "producer_epoch" and value >= 0
-            )):  # fmt: skip
+            if (is_whole and version not in field.tagged) or self._is_telling(field, value):
                 is_list = field.is_array and value is not None
-                shown = ", ".join(self._value(field, each, version) for each in (value if is_list else [value]))
+                shown = ", ".join(
+                    self._value(field, each, version, is_whole) for each in (value if is_list else [value])
+                )
                 found.append(f"{camel_case(name)}={f'[{shown}]' if is_list else shown}")
         return " ".join(found)
 
-    def _value(self, field: Field, value: Any, version: int) -> str:
+    def _value(self, field: Field, value: Any, version: int, is_whole: bool) -> str:
         if field.struct is not None and value is not None:
-            return "{" + self._struct(value, version) + "}"
+            return "{" + self._struct(value, version, is_whole) + "}"
         if field.kind == "records":
             return _batch(value)
         if field.attr == "topic_id":

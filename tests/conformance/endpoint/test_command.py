@@ -62,7 +62,7 @@ def test_a_difference_that_does_not_repeat_is_only_a_note(tmp_path):
 def test_a_target_that_ends_during_the_run_fails(tmp_path, monkeypatch):
     prepare = Search.prepare
     with cluster(1) as target:
-        monkeypatch.setattr(Search, "prepare", lambda self: (prepare(self), target.broker(1).kill()))
+        monkeypatch.setattr(Search, "prepare", lambda *given: (prepare(*given), target.broker(1).kill()))
         code, report = run(tmp_path, target.bootstrap_servers, *QUICK, "--case", "E-TOP")
     assert (code, [each.title for each in report.causes]) == (1, [UNREACHABLE])
 

@@ -151,7 +151,8 @@ class ConsumerGroups(Recorder):
         member_id, instance_id, epoch = self.identity(self.members())
         version = self.version_with_epoch(K.OFFSET_COMMIT)
         offsets = [{"partition_index": self.rng.randrange(3), "committed_offset": next(self.numbers)}]
-        if self.described[self.group] is not None or epoch < 0 or member_id:
+        is_possible = self.described[self.group] is not None or epoch < 0 or member_id
+        if is_possible and K.OFFSET_COMMIT in self.versions:
             self.ask(
                 K.OFFSET_COMMIT, version, group_id=self.group, member_id=member_id, group_instance_id=instance_id,
                 generation_id_or_member_epoch=epoch, topics=[self.topic(version, 10, partitions=offsets)],

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import ClassVar, Final, NamedTuple
 
+from pykraft.conformance.endpoint.generator import usual
 from pykraft.conformance.endpoint.generator.consumer_groups import ConsumerGroups
 from pykraft.conformance.endpoint.generator.episodes import PARTITIONS, Recorder
 from pykraft.conformance.endpoint.generator.requests import CONFIGS, TOPICS
@@ -95,6 +96,11 @@ class Theme(NamedTuple):
 
 
 THEMES: Final = (
+    Theme(usual.Joining, "E-GRP E-OFF", [K.FIND_COORDINATOR, K.JOIN_GROUP]),
+    Theme(usual.Listing, "E-TOP", [K.METADATA]),
+    Theme(usual.Producing, "E-REC E-TXN", [K.PRODUCE]),
+    Theme(usual.Consuming, "E-REC", [K.PRODUCE]),
+    Theme(usual.Committing, "E-OFF", [K.FIND_COORDINATOR, K.OFFSET_COMMIT]),
     Theme(ClassicGroups, "E-GRP E-OFF", [K.FIND_COORDINATOR, K.JOIN_GROUP]),
     Theme(Topics, "E-TOP", [K.METADATA]),
     Theme(Records, "E-REC E-TXN", [K.PRODUCE]),

@@ -1,0 +1,154 @@
+"""Fixed cases for what no single response shows: negotiation, order, sizes, waits, sessions and authentication."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple
+
+from pykraft.client.api_versions import NodeApiVersions
+from pykraft.conformance.case import Level
+from pykraft.conformance.endpoint import abilities
+from pykraft.conformance.endpoint.allow_list import BATCH_BYTES_MAX
+from pykraft.conformance.endpoint.apis import APIS, CONNECTION_GROUP
+from pykraft.conformance.endpoint.generator.defaults import CLIENTS, KAFKA_GO, KAFKA_GO_WAIT_MS
+from pykraft.conformance.endpoint.own_values import contradictions
+from pykraft.conformance.endpoint.trial import FailedError, SkippedError, Trial, require
+from pykraft.protocol.api import ApiKey, request_class
+from pykraft.protocol.errors import ErrorCode
+
+K = ApiKey
+_IN_FLIGHT: Final = 5
+"""Java's default."""
+_USUAL_BATCH_BYTES_MAX: Final = 1_000_000
+"""librdkafka's default, for a target that does not tell its limit."""
+_BATCH_OVERHEAD_MAX: Final = 80
+_SESSIONS_SINCE: Final = 7
+_EARLY_S: Final = 0.2
+
+
+def _negotiates(t: Trial, version: int) -> None:
+    listed = NodeApiVersions.of(t.response(t.send(K.API_VERSIONS, 0)))
+    is_offered = listed.supports(K.API_VERSIONS, version)
+    response = t.response(t.send(K.API_VERSIONS, version), *([] if is_offered else [ErrorCode.UNSUPPORTED_VERSION]))
+    if response.error_code:
+        t.response(t.send(K.API_VERSIONS, 0))
+        return
+    again = NodeApiVersions.of(response)
+    for key in APIS:
+        require(f"the versions of API {key:d}, as in v0", listed.get(key), again.get(key))
+
+
+def current_clients_negotiate(t: Trial) -> None:
+    for client in CLIENTS.values():
+        _negotiates(t, client.versions[K.API_VERSIONS])
+
+
+def a_newer_client_negotiates(t: Trial) -> None:
+    offered = t.target.listed.get(K.API_VERSIONS, (0, 0))[1]
+    _negotiates(t, min(99, max(offered, request_class(K.API_VERSIONS).MAX_VERSION) + 1))
+
+
+def responses_keep_their_order(t: Trial) -> None:
+    t.create_topic()
+    for key in [t.send(key) for key in (K.FETCH, K.API_VERSIONS, K.METADATA, K.API_VERSIONS)]:
+        t.response(key)
+
+
+def writes_keep_their_order(t: Trial) -> None:
+    t.create_topic()
+    sent = [t.send_record(b"%d" % number) for number in range(_IN_FLIGHT)]
+    offsets = [offset for key in sent for offset in t.values(t.response(key), "base_offset")]
+    require("the offsets", sorted(offsets), offsets)
+
+
+def a_frame_may_come_in_pieces(t: Trial) -> None:
+    t.response(t.send(K.API_VERSIONS, 0, in_pieces=True))
+
+
+def a_batch_may_reach_the_limit(t: Trial) -> None:
+    limit = min(BATCH_BYTES_MAX, int(t.target.settings.get("message.max.bytes", _USUAL_BATCH_BYTES_MAX)))
+    value = bytes(max(0, limit - _BATCH_OVERHEAD_MAX))
+    t.create_topic()
+    t.response(t.send_record(value))
+    require("the sizes of the fetched values", [len(value)], [*map(len, t.fetch_until_records())])
+
+
+def a_fetch_waits_until_a_write(t: Trial) -> None:
+    t.create_topic()
+    version = KAFKA_GO.version(K.FETCH, t.client.versions[K.FETCH])
+    t.send(K.FETCH, version, max_wait_ms=KAFKA_GO_WAIT_MS)
+    if t.responds_within(K.FETCH, _EARLY_S):
+        raise FailedError("a Fetch without records", "a wait", "a response at once", Level.SHOULD)
+    t.write_elsewhere(b"news")
+    if not t.responds_within(K.FETCH, KAFKA_GO_WAIT_MS / 2000):
+        t.response(K.FETCH, extra_s=KAFKA_GO_WAIT_MS / 2000)
+        raise FailedError("a Fetch after a write", "a response at once", "a wait to the end", Level.SHOULD)
+
+
+def a_fetch_session_is_kept(t: Trial) -> None:
+    if t.client.versions[K.FETCH][-1] < _SESSIONS_SINCE:
+        raise SkippedError("the target's Fetch has no sessions")
+    t.create_topic()
+    if not (session_id := t.response(t.send(K.FETCH, session_epoch=0)).session_id):
+        return  # A target may decline.
+    t.write_elsewhere(b"first")
+    require("the values of an unchanged partition", [b"first"], t.fetch_until_records(session_id, topics=[]))
+    t.write_elsewhere(b"second")
+    require("the last value from offset 1", [b"second"], t.fetch_until_records(session_id, fetch_offset=1)[-1:])
+
+
+def a_new_leader_has_its_address(t: Trial) -> None:
+    if len(t.target.endpoint.brokers) < 2:
+        raise SkippedError("the target has one broker")
+    t.create_topic(connect_to_leader=False)
+    for key in t.send_record(b"astray"), t.send(K.FETCH):
+        response = t.response(key, *ErrorCode)
+        for difference in contradictions(response, t.version(key), t.client.told):
+            require(difference.field, difference.expected, difference.actual)
+
+
+def a_session_can_be_renewed(t: Trial) -> None:
+    t.response(t.send(K.API_VERSIONS, 0))
+    if not t.connection.session_ms:
+        raise SkippedError("the target has no SASL sessions that expire")
+    t.authenticate("SaslHandshake v1 and SaslAuthenticate, a second time", t.connection.log_in)
+
+
+def the_first_handshake_version_works(t: Trial) -> None:
+    security = t.target.endpoint.security
+    has_password = security is not None and security.log_in and security.mechanism.startswith(("PLAIN", "SCRAM"))
+    if not has_password or not t.target.listed.supports(K.SASL_HANDSHAKE, 0):
+        raise SkippedError("it needs PLAIN or SCRAM, and SaslHandshake v0")
+    t.authenticate("SaslHandshake v0, and tokens without a request header", t.connection.open_with_bare_tokens)
+
+
+class ConnectionCase(NamedTuple):
+    """`number` is part of the id. A client with its defaults lacks the abilities in `breaks` if the case fails."""
+
+    number: int
+    subject: str
+    run: Callable[[Trial], None]
+    needs: Sequence[ApiKey] = ()
+    breaks: Sequence[str] = ()
+
+    @property
+    def id(self) -> str:
+        return f"{CONNECTION_GROUP}-{self.number:05X}"
+
+
+_RECORDS: Final = (K.PRODUCE, K.FETCH)
+_STORING: Final = (abilities.STORE_RECORDS,)
+_SERVING: Final = (abilities.SERVE_RECORDS,)
+CASES: Final = (
+    ConnectionCase(1, "Version negotiation by current clients", current_clients_negotiate, (), (*abilities.ABILITIES,)),
+    ConnectionCase(2, "Version negotiation by a newer client", a_newer_client_negotiates),
+    ConnectionCase(3, "Sending requests behind an open one", responses_keep_their_order, (K.FETCH,)),
+    ConnectionCase(4, "Having five writes in flight", writes_keep_their_order, (K.PRODUCE,), _STORING),
+    ConnectionCase(5, "A frame that arrives in pieces", a_frame_may_come_in_pieces),
+    ConnectionCase(6, "A record as large as the target's limit", a_batch_may_reach_the_limit, _RECORDS),
+    ConnectionCase(7, "A Fetch that waits until a write wakes it", a_fetch_waits_until_a_write, _RECORDS, _SERVING),
+    ConnectionCase(8, "A fetch session", a_fetch_session_is_kept, _RECORDS, _SERVING),
+    ConnectionCase(9, "Naming the leader to a client at another broker", a_new_leader_has_its_address, _RECORDS),
+    ConnectionCase(10, "Re-authentication (KIP-368)", a_session_can_be_renewed),
+    ConnectionCase(11, "Authentication after SaslHandshake v0", the_first_handshake_version_works),
+)
