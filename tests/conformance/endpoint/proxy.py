@@ -56,6 +56,8 @@ class Link:
         self._client = client
         self._address = address
         self._fault = fault
+        self._is_bare = False
+        """Whether the next frames are the token of PLAIN and its response, which have no header."""
 
     def serve(self):
         with self._client, suppress(OSError), socket.create_connection(self._address) as self._broker:
@@ -78,6 +80,9 @@ class Link:
                     side.shutdown(socket.SHUT_RDWR)
 
     def _on_request(self, frame):
+        if self._is_bare:
+            self._broker.sendall(framed(frame))
+            return
         call = Call(self, frame, int.from_bytes(frame[:2]), int.from_bytes(frame[2:4]))
         with suppress(ProtocolError):
             call.request = decode_request(frame).body
@@ -91,7 +96,12 @@ class Link:
 
     def _on_response(self, frame):
         time.sleep(self._fault.latency_s)
+        if self._is_bare:
+            self._is_bare = False
+            self._client.sendall(framed(frame))
+            return
         call = self.open_calls[0]
+        self._is_bare = (call.key, call.version) == (K.SASL_HANDSHAKE, 0)
         is_in_version_0 = call.key == K.API_VERSIONS and any(frame[4:6])
         if call.request is not None and not is_in_version_0:
             call.response = decode_response(frame, call.key, call.version).body

@@ -1,8 +1,12 @@
 """Apache Kafka with the settings of its sample server.properties, instead of the lab's."""
 
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 
-from tests.wire.sides import SETTINGS, kafka_cluster
+from pykraft.conformance.endpoint.messages import message
+from pykraft.lab.cluster import Lab
+from pykraft.lab.configs import properties_text
+from pykraft.protocol.api import ApiKey
+from tests.wire.sides import CLUSTER_ID, CONTROLLER_ID, SETTINGS, Side, kafka_cluster
 
 SAMPLE = dict.fromkeys(SETTINGS) | {
     "num.network.threads": 3,
@@ -21,3 +25,42 @@ def sample_kafka(directory, brokers, release):
     """Yield the address of a broker."""
     with kafka_cluster(directory, brokers, release, SAMPLE) as (nodes, _):
         yield nodes[0].address
+
+
+@contextmanager
+def with_zookeeper(directory, release):
+    """Yield the addresses of two brokers in ZooKeeper mode."""
+    with Lab(directory, release) as lab:
+        zookeeper = lab.zookeeper().address
+        yield ",".join(lab.zk_broker(node_id, zookeeper).address for node_id in (1, 2))
+
+
+@contextmanager
+def with_sasl_and_acls(directory, release):
+    """Yield the addresses of three brokers. The user in `client.properties` has only the ACLs that the manual names."""
+    module = "org.apache.kafka.common.security.plain.PlainLoginModule required"
+    client = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN"}
+    client["sasl.jaas.config"] = f'{module} username="tester" password="secret";'
+    (directory / "client.properties").write_text(properties_text(client))
+    common = {"allow.everyone.if.no.acl.found": "false", "broker.session.timeout.ms": 600_000}
+    of_brokers = common | {
+        "sasl.enabled.mechanisms": "PLAIN",
+        "listener.name.sasl_plaintext.plain.sasl.jaas.config": f'{module} user_tester="secret";',
+        "connections.max.reauth.ms": 3_600_000,
+    }
+    allow = {"principal": "User:tester", "host": "*", "permission_type": 3}
+    own_names = allow | {"resource_name": "pykraft-", "resource_pattern_type": 4, "operation": 2}
+    settings = allow | {
+        "resource_type": 4,
+        "resource_name": "kafka-cluster",
+        "resource_pattern_type": 3,
+        "operation": 10,
+    }
+    acls = [settings, *(own_names | {"resource_type": kind} for kind in (2, 3, 5))]
+    with Lab(directory, release, sasl=True) as lab:
+        voters = f"{CONTROLLER_ID}@{lab.kraft_controller(CONTROLLER_ID, CLUSTER_ID, extra=common).address}"
+        brokers = [lab.kraft_broker(1, CLUSTER_ID, voters, extra=of_brokers)]
+        with closing(Side(brokers[0].address, is_kafka=True)) as side:
+            side.exchange(message(ApiKey.CREATE_ACLS, creations=acls), 3)
+        brokers += [lab.kraft_broker(node_id, CLUSTER_ID, voters, extra=of_brokers) for node_id in (2, 3)]
+        yield ",".join(f"127.0.0.1:{broker.sasl_port}" for broker in brokers)

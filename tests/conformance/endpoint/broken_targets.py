@@ -1,0 +1,154 @@
+"""Draws a faulty proxy from a seed, and compares the suite's verdict with what a real client can do there.
+
+`python -m tests.conformance.endpoint.broken_targets DIRECTORY $(seq 0 99)` does so for many seeds.
+"""
+
+import socket
+import sys
+from concurrent.futures import ProcessPoolExecutor
+from contextlib import redirect_stderr, redirect_stdout, suppress
+from functools import partial
+from multiprocessing import get_context
+from pathlib import Path
+from random import Random
+from typing import NamedTuple
+from unittest.mock import patch
+
+from pykraft.cli.main import main
+from pykraft.conformance.endpoint import search
+from pykraft.conformance.endpoint.messages import fields_of
+from pykraft.conformance.report import load
+from pykraft.faults.requests import api_key
+from pykraft.protocol.api import request_class, response_class
+from pykraft.protocol.errors import ErrorCode, ProtocolError
+from pykraft.protocol.frame import decode_request, encode_request
+from tests.conformance.endpoint import real_clients
+from tests.conformance.endpoint.proxy import Fault, change, proxied
+from tests.conformance.endpoint.real_clients import CLIENTS, Use, leaves
+
+AT_ONCE = 6
+STEP_TIMEOUT_S = 30
+NEEDED = {
+    "list": {"describe topics"},
+    "produce": {"store records"},
+    "consume": {"store records", "serve records", "look up offsets", "run classic groups", "keep committed offsets"},
+    "commit": {"run classic groups", "keep committed offsets"},
+}
+"""A report must not claim all of these abilities if a client fails at that step."""
+
+
+def paths(cls, version, path=""):
+    for field in fields_of(cls, version):
+        if field.attr != "host" and (field.is_array or field.struct is None):  # No client may leave this host.
+            yield path + field.attr
+        if field.struct is not None:
+            yield from paths(field.struct, version, f"{path}{field.attr}.")
+
+
+def changed(field, value, unused_port):
+    if value is None or field.is_array:
+        return value and value[:-1]
+    if field.attr == "port":
+        return unused_port
+    if field.attr.endswith("error_code"):
+        return ErrorCode.INVALID_REQUEST
+    if field.kind == "uuid":
+        return value[::-1]
+    if isinstance(value, bool | str):
+        return not value if isinstance(value, bool) else value + "x"
+    return value + 7 if isinstance(value, int) else b""
+
+
+class Draw(NamedTuple):
+    """`how` is `closes` or `rejects` for the requests with a `use`, or the side in which `use.path` is changed."""
+
+    client: str
+    how: str
+    use: Use
+
+    @classmethod
+    def of(cls, seed):
+        random = Random(seed)
+        client = CLIENTS[seed % len(CLIENTS)]
+        use = random.choice([use for name, use in real_clients.recorded() if name == client])
+        how = random.choice(["closes", "rejects", "request", "response", "response", "response"])
+        if how in ("closes", "rejects"):
+            return cls(client, how, use)
+        message = (request_class if how == "request" else response_class)(api_key(use.api))
+        return cls(
+            client, how, use._replace(path=random.choice([*paths(message, int(use.version))] or ["-"]), kind="-")
+        )
+
+    def fault(self, unused_port):
+        def mutate(call, message):
+            if (call.key, call.version) == (api_key(self.use.api), int(self.use.version)):
+                for path, struct, field in list(leaves(message, call.version)):
+                    if path == self.use.path:
+                        setattr(struct, field.attr, changed(field, getattr(struct, field.attr), unused_port))
+
+        def before(call):
+            if self.how == "closes" and self.use in real_clients.uses(call):
+                raise ConnectionError
+            if self.how == "request" and call.request is not None:
+                mutate(call, call.request)
+                with suppress(ProtocolError):  # The value was the largest of its type.
+                    call.frame = encode_request(decode_request(call.frame).header, call.request)
+
+        def after(call):
+            if self.how == "rejects" and self.use in real_clients.uses(call):
+                change(call.response, call.version, "error_code", lambda _: ErrorCode.INVALID_REQUEST)
+            if self.how == "response":
+                mutate(call, call.response)
+
+        return Fault(before, after)
+
+
+class Verdict(NamedTuple):
+    """`step` is where the client has failed. The suite runs only if it has."""
+
+    draw: Draw
+    step: str | None
+    code: int | None = None
+    is_claimed: bool = False
+
+
+def verdict(draw, directory, command):
+    """Try the beginning of the default run first: what that denies, the whole run denies too."""
+
+    def run(*words):
+        options = ["--bootstrap-server", address, "--report", str(path), *words]
+        with (directory / "output.txt").open("a") as output, redirect_stdout(output), redirect_stderr(output):
+            code = main(["conformance", "endpoint", *options])
+        abilities = load(path).abilities if path.exists() else []
+        return code, [ability.works for ability in abilities if ability.name in NEEDED[step]]
+
+    directory.mkdir(exist_ok=True)
+    path = directory / "report.json"
+    with real_clients.patient_cluster() as c, socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        c.create_topic("orders", 2)
+        with proxied(c.bootstrap_servers, draw.fault(unused.getsockname()[1])) as address:
+            if (step := real_clients.failed_step(command, address, "orders", STEP_TIMEOUT_S)) is None:
+                return Verdict(draw, None)
+            with patch.object(search, "ROUNDS", (0,)):
+                code, works = run("--duration", "0")
+            if works and (code != 1 or False not in works):
+                code, works = run()
+    return Verdict(draw, step, code, bool(works) and all(works))
+
+
+def _of_seed(directory, commands, seed):
+    draw = Draw.of(seed)
+    return verdict(draw, directory / str(seed), commands[draw.client])
+
+
+def verdicts(directory, seeds):
+    commands = {client: real_clients.command_of(client, directory) for client in CLIENTS}
+    with ProcessPoolExecutor(AT_ONCE, get_context("spawn")) as pool:
+        yield from pool.map(partial(_of_seed, directory, commands), seeds)
+
+
+if __name__ == "__main__":
+    for seed, found in zip(sys.argv[2:], verdicts(Path(sys.argv[1]).absolute(), map(int, sys.argv[2:])), strict=True):
+        sys.stdout.write(" ".join(map(str, [seed, *found.draw[:2], *found.draw.use, *found[1:], "\n"])))
+        sys.stdout.flush()

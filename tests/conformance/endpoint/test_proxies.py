@@ -1,0 +1,151 @@
+"""Faults that proxies and brokers have had in public, and what the report says of them."""
+
+from contextlib import closing
+
+import pytest
+
+from pykraft.common.address import HostPort
+from pykraft.conformance.endpoint import search
+from pykraft.conformance.endpoint.client import Client
+from pykraft.conformance.endpoint.discovery import discover
+from pykraft.conformance.endpoint.messages import message, values
+from pykraft.lab.configs import properties_text
+from pykraft.protocol.api import ApiKey as K
+from pykraft.protocol.api import response_class
+from pykraft.protocol.errors import ErrorCode as E
+from tests.conformance.endpoint.proxy import Fault, change, proxied
+from tests.conformance.endpoint.real_clients import patient_cluster
+from tests.conformance.endpoint.runs import SHORT, run
+
+pytestmark = pytest.mark.integration
+QUICK = ("--settle-time", "0.1")
+
+
+def closes(key, when):
+    def before(call):
+        if call.key == key and when(call):
+            raise ConnectionError
+
+    return Fault(before)
+
+
+def writes(key, name, function, when=lambda _: True):
+    return Fault(
+        after=lambda call: call.key == key and when(call) and change(call.response, call.version, name, function)
+    )
+
+
+def names_the_brokers_port(key):
+    def after(call):
+        if call.key == key:
+            of_brokers = {own: port for port, own in call.link.ports.items()}
+            change(call.response, call.version, "port", lambda own: of_brokers.get(own, own))
+
+    return Fault(after=after)
+
+
+def overtakes(call):
+    if call.key == K.API_VERSIONS and call.link.open_calls:
+        call.response = response_class(call.key)()
+
+
+def sent(call, name):
+    return values(call.request, call.version, [name])
+
+
+FAULTS = {
+    "a waiting fetch": (closes(K.FETCH, lambda call: call.request.max_wait_ms), "E-REC", "serve records"),
+    "a fetch session": (closes(K.FETCH, lambda call: call.request.session_epoch > 0), "E-NET-00008", None),
+    "all topics": (closes(K.METADATA, lambda call: call.request.topics is None), "E-TOP-685DB", "describe topics"),
+    "a large record": (closes(K.PRODUCE, lambda call: len(call.frame) > 1 << 19), "E-NET-00006", None),
+    "overtaking": (Fault(overtakes), "E-NET-00003", None),
+    "pieces": (Fault(reads_once=True), "E-NET-00005", None),
+    "a newer client": (closes(K.API_VERSIONS, lambda call: call.version > 4), "E-NET-00002", None),
+    "a second login": (closes(K.SASL_HANDSHAKE, lambda call: call.key in call.link.answered), "E-NET-0000A", None),
+    "the first handshake": (closes(K.SASL_HANDSHAKE, lambda call: call.version == 0), "E-NET-0000B", None),
+    "a coordinator's address": (names_the_brokers_port(K.FIND_COORDINATOR), "E-OFF-34D84", "keep committed offsets"),
+    "a new leader's address": (names_the_brokers_port(K.PRODUCE), "E-NET-00009", None),
+    "four configs": (writes(K.CREATE_TOPICS, "configs", lambda configs: configs and configs[:4]), "E-TOP-09046", None),
+    "a message": (writes(K.DESCRIBE_CONFIGS, "error_message", lambda text: text or "NONE"), "E-TOP-3DB32", None),
+    "default replicas": (closes(K.CREATE_TOPICS, lambda call: -1 in sent(call, "replication_factor")), "E-TOP", None),
+}
+"""Each with the case or the group that finds it, and an ability that the report must deny."""
+
+
+@pytest.fixture(scope="module")
+def secured():
+    with patient_cluster(2, security="sasl_plaintext", connections_max_reauth_ms=600_000) as c:
+        c.create_topic("of-another-team")
+        yield c
+
+
+@pytest.fixture
+def run_with(secured, tmp_path):
+    def run_with(fault, *words):
+        (config := tmp_path / "client.properties").write_text(properties_text(secured.client_settings("java")))
+        with proxied(secured.bootstrap_servers, fault or Fault()) as address:
+            address = address if fault else secured.bootstrap_servers
+            return run(tmp_path, address, "--command-config", config, "--strict", *QUICK, *words)
+
+    return run_with
+
+
+def test_pykraft_passes_each_case_of_the_connection(run_with):
+    code, report = run_with(None, "--case", "E-NET")
+    assert (code, {case.verdict for case in report.cases}) == (0, {"pass"})
+
+
+@pytest.mark.parametrize("name", FAULTS)
+def test_a_fault_is_one_cause(run_with, monkeypatch, name):
+    fault, selected, denied = FAULTS[name]
+    if name != "a message":
+        monkeypatch.setattr(search, "ROUNDS", (0,))
+    code, report = run_with(fault, *SHORT, "--case", selected)
+    assert (code, len(report.causes)) == (1, 1)
+    assert denied is None or [ability.works for ability in report.abilities if ability.name == denied] == [False]
+
+
+def test_a_listing_shows_nothing_of_others(run_with, monkeypatch, tmp_path):
+    monkeypatch.setattr(search, "ROUNDS", (0,))
+    fault = writes(K.METADATA, "is_internal", lambda _: True, lambda call: call.request.topics is None)
+    _, report = run_with(fault, *SHORT, "--case", "E-TOP")
+    assert "topics=null" in report.cases[0].sequence[-1]
+    written = (tmp_path / "report.json").read_text()
+    assert b"plain".hex() in written
+    assert not any(form in written for form in ("another-team", b"another-team".hex()))
+
+
+def test_an_unusual_value_hides_nothing_and_a_released_id_covers_its_parts(run_with, monkeypatch, tmp_path):
+    def after(call):
+        if call.key == K.FETCH and not call.request.max_wait_ms:
+            call.response.responses = []
+        elif call.key == K.FETCH:
+            change(call.response, call.version, "error_code", lambda code: 0 if code == E.OFFSET_OUT_OF_RANGE else code)
+        elif call.key == K.LIST_OFFSETS and set(sent(call, "timestamp")) == {-1}:
+            change(call.response, call.version, "offset", lambda offset: min(offset, 1))
+
+    monkeypatch.setattr(search, "ROUNDS", (1, 4, 2, 0))
+    (known := tmp_path / "known.txt").write_text("E-REC-8C34F\nE-REC-DFE14\n")
+    _, report = run_with(Fault(after=after), "--case", "E-REC", "--skip", "E-TXN", "--known-failures", known)
+    first, *others = (case for case in report.cases if case.cause)
+    assert (first.title, first.verdict) == ("ListOffsets has another value in offset for the latest offset", "known")
+    assert {(case.title, case.verdict) for case in others} == {
+        ("Fetch lacks an entry in responses only with maxWaitMs=0", "known"),
+        ("Fetch succeeds where Kafka returns OFFSET_OUT_OF_RANGE", "fail"),
+    }
+    assert all("maxWaitMs=" in case.sequence[-1] for case in others)
+    assert any(f"E-REC-8C34F covers {first.id}" in note for note in report.notes)
+    assert [ability.works for ability in report.abilities if ability.name == "serve records"] == [True]
+
+
+def test_a_topic_that_is_still_marked_for_deletion_is_waited_for():
+    create = message(
+        K.CREATE_TOPICS, topics=[{"name": "own-t", "num_partitions": 1, "replication_factor": 1}], timeout_ms=60_000
+    )
+    with patient_cluster() as c:
+        target = discover([HostPort.parse(c.bootstrap_servers)], 60)
+        with closing(Client(target.endpoint, "own-")) as client:
+            client.exchange(create, 7)
+            client.exchange(message(K.DELETE_TOPICS, topic_names=["own-t"], timeout_ms=60_000), 5)
+            c.on("CreateTopics", error="TOPIC_ALREADY_EXISTS", times=2)
+            assert [client.exchange(create, 7).topics[0].error_code for _ in "12"] == [0, E.TOPIC_ALREADY_EXISTS]

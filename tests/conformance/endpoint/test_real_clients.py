@@ -1,0 +1,64 @@
+"""The suite sends what real clients send, and fails a target with which they cannot work."""
+
+import shutil
+
+import pytest
+
+from pykraft.conformance.endpoint import search
+from tests.conformance.endpoint import real_clients
+from tests.conformance.endpoint.broken_targets import Draw, verdict, verdicts
+from tests.conformance.endpoint.proxy import Fault, proxied
+from tests.conformance.endpoint.real_clients import Use
+from tests.conformance.endpoint.runs import SHORT, run
+from tests.profile import seeds
+
+LEFT_OUT = {"GetTelemetrySubscriptions", "PushTelemetry"}
+"""Clients use these only if a broker has a plug-in for their metrics. The manual lists them."""
+needs_go = pytest.mark.skipif(not shutil.which("go"), reason="needs go")
+
+
+@pytest.mark.integration
+def test_every_run_sends_each_field_and_value_of_the_recorded_clients(tmp_path, monkeypatch):
+    monkeypatch.setattr(search, "ROUNDS", (0,))
+    sent = set()
+    with real_clients.patient_cluster() as c:
+        c.create_topic("of-another-team")
+        with proxied(c.bootstrap_servers, Fault(lambda call: sent.update(real_clients.uses(call)))) as address:
+            code, _ = run(tmp_path, address, *SHORT, "--strict", "--skip", "E-CON")
+    assert code == 0
+    assert [row for row in real_clients.recorded() if row[1] not in sent and row[1].api not in LEFT_OUT] == []
+    assert not any(use.api.startswith("ConsumerGroup") for use in sent), "a skipped group is not even probed"
+
+
+@pytest.mark.oracle
+@pytest.mark.parametrize(
+    "client", ["librdkafka", "java", pytest.param("kafka-go", marks=[pytest.mark.nightly, needs_go])]
+)
+def test_the_recording_has_each_api_and_field_of_a_client(tmp_path, client):
+    known = {(use.api, use.path) for name, use in real_clients.recorded() if name == client}
+    assert {(use.api, use.path) for use in real_clients.record(client, tmp_path)} - known == set()
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("how", "use"),
+    [
+        ("rejects", Use("Produce", "10", "topic_data.partition_data.records", "large")),
+        ("response", Use("OffsetFetch", "9", "groups.topics.partitions.committed_offset", "-")),
+        ("request", Use("OffsetCommit", "9", "topics.partitions.committed_offset", "-")),
+    ],
+)
+def test_a_target_that_stops_librdkafka_fails(tmp_path, how, use):
+    found = verdict(Draw("librdkafka", how, use), tmp_path, real_clients.command_of("librdkafka", tmp_path))
+    assert (found.code, found.is_claimed) == (1, False), found
+
+
+@pytest.mark.nightly
+@pytest.mark.oracle
+@pytest.mark.timeout(3600)
+@needs_go
+def test_generated_targets_that_stop_a_client_fail(tmp_path):
+    broken = [found for found in verdicts(tmp_path, seeds(90, nightly=90)) if found.step]
+    failed = [found for found in broken if found.code]
+    assert len(failed) >= 0.95 * len(broken) > 0, set(broken) - set(failed)
+    assert [found for found in failed if found.is_claimed] == []
