@@ -67,7 +67,7 @@ class Script:
         self._node.process.wait_for(lambda: value in self.metrics().get(name, ()), f"{name} at {value}", TIMEOUT_S)
 
 
-@pytest.mark.parametrize("version", chosen("3.9.1", nightly=["3.7.2", "4.4.0"]))
+@pytest.mark.parametrize("version", chosen("3.9.1", nightly=["3.7.2", "4.1.2", "4.4.0"]))
 def test_the_controller_looks_and_ends_like_kafkas(tmp_path, launcher, agent, version):
     jars.ensure(version)
     with Lab(tmp_path, version) as lab:

@@ -18,12 +18,14 @@ final class Gauges {
     private static final String SERVER = "kafka.server";
     private static final String YAMMER_TYPE = "KafkaController";
 
+    private final boolean hasOnlyDoubles;
     private final Map<String, Object> values = new ConcurrentHashMap<>();
     private final Metrics metrics = new Metrics(
         new MetricConfig(), Collections.singletonList(new JmxReporter()), Time.SYSTEM, new KafkaMetricsContext(SERVER));
 
     /** Registers both MBeans of the type app-info. Kafka's class for that is not in the same package in all releases. */
     Gauges(int nodeId, Properties build) {
+        hasOnlyDoubles = build.getProperty("version").matches("([37]|[48]\\.0)\\..*"); // Before 4.1, Confluent's 8.1.
         addAppInfo(nodeId, "version", "Version", build.getProperty("version"));
         addAppInfo(nodeId, "commit-id", "CommitId", build.getProperty("commitId"));
         addAppInfo(nodeId, "start-time-ms", "StartTimeMs", System.currentTimeMillis());
@@ -58,14 +60,15 @@ final class Gauges {
     }
 
     /** Returns a value in the class that Kafka's gauge has, to which a Java agent may cast it. */
-    private static Object typed(String type, String name, String text) {
+    private Object typed(String type, String name, String text) {
         if (name.equals("current-state")) {
             return text;
         }
-        if (!type.equals(YAMMER_TYPE)) {
+        boolean isMeasured = name.matches(".*-(rate|avg|total)");
+        if (!type.equals(YAMMER_TYPE) && (hasOnlyDoubles || isMeasured)) {
             return text.equals("nan") ? Double.NaN : Double.parseDouble(text);
         }
-        if (name.endsWith("Count") || name.endsWith("State")) {
+        if (name.endsWith("Count") || name.endsWith("State") || name.startsWith("current-")) {
             return Integer.valueOf(text);
         }
         return Long.valueOf(text);
