@@ -7,10 +7,10 @@ import pytest
 from pykraft.chaos import faults as f
 from pykraft.chaos.schedule import Schedule, Step
 from tests.chaos.accounts.generated import FLAWS, Case, outcomes, run
+from tests.chaos.wire import PATIENT
 from tests.profile import seeds
 
 pytestmark = [pytest.mark.integration, pytest.mark.expiry]
-PATIENT = {"broker_session_timeout_ms": 600_000, "replica_lag_time_max_ms": 600_000}
 NEED_A_RESTART = ("commits-first", "commits-by-timer", "begins-at-end", "repeats")
 PROVOCATIONS = [
     (shape, flaw, restarts)

@@ -11,8 +11,7 @@ from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestDat
 from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.testing import ChaosError, cluster
 from pykraft.transport import BlockingConnection
-from tests.chaos.test_faults import PATIENT
-from tests.chaos.wire import TIMEOUT_S, connect, directories, metadata, produce
+from tests.chaos.wire import PATIENT, TIMEOUT_S, connect, directories, metadata, produce
 
 pytestmark = pytest.mark.integration
 IN_VAIN_S = 0.5

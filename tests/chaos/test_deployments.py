@@ -14,8 +14,7 @@ from pykraft.chaos.schedule import Schedule, Step
 from pykraft.testing import FaultError, cluster
 from pykraft.testing.records import partition_of
 from tests.chaos.accounts.generated import HERE, Case, run
-from tests.chaos.test_faults import PATIENT
-from tests.chaos.wire import until
+from tests.chaos.wire import PATIENT, until
 
 pytestmark = [pytest.mark.integration, pytest.mark.expiry]
 CLASSIC = {"heartbeat.interval.ms": 200}

@@ -15,11 +15,21 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.testing import FaultError, SimulatedBroker, async_cluster, cluster
 from pykraft.testing.chaos.effects import FaultEffects
-from tests.chaos.wire import commit, connect, coordinator, directories, fetch, metadata, produce, send, state, until
+from tests.chaos.wire import (
+    PATIENT,
+    commit,
+    connect,
+    coordinator,
+    directories,
+    fetch,
+    metadata,
+    produce,
+    send,
+    state,
+    until,
+)
 
 pytestmark = pytest.mark.integration
-PATIENT = {"broker_session_timeout_ms": 600_000, "replica_lag_time_max_ms": 600_000}
-"""Nothing expires by itself, however slow the machine is."""
 
 
 @pytest.fixture

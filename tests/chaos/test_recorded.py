@@ -11,10 +11,10 @@ from pykraft.cli.main import main
 from pykraft.testing import cluster
 from pykraft.testing.chaos.schedule_runner import ScheduleRunner
 from pykraft.testing.cluster_handle import faults_of
+from tests.chaos.wire import PATIENT
 from tests.log_tools.samples import DATA
 
 INCIDENT = DATA / "incident/follower"
-PATIENT = {"broker_session_timeout_ms": 600_000, "replica_lag_time_max_ms": 600_000}
 WAIT_S = 60
 
 

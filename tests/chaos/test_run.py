@@ -14,10 +14,9 @@ from pykraft.chaos.schedule import Schedule, Step, load_schedule
 from pykraft.testing import ChaosError, FaultError, WaitTimeoutError, async_cluster, cluster
 from pykraft.testing.chaos.run import ChaosDriver
 from pykraft.testing.chaos.schedule_runner import ScheduleRunner
-from tests.chaos.wire import commit, coordinator, fetch, produce, produce_request_of, send, until
+from tests.chaos.wire import PATIENT, commit, coordinator, fetch, produce, produce_request_of, send, until
 
 pytestmark = pytest.mark.integration
-PATIENT = {"broker_session_timeout_ms": 600_000, "replica_lag_time_max_ms": 600_000}
 CALM = Schedule("calm", "", 0.0, ())
 
 

@@ -16,7 +16,7 @@ from pykraft.chaos.tokens import Input, Tally, Tokens
 from pykraft.chaos.verdict import verdict
 from pykraft.image.model import TopicPartition
 from pykraft.log.batch import read_header
-from tests.chaos.test_verdicts import ID, SILENCE, Wire, injected
+from tests.chaos.constructed import ID, SILENCE, Wire, injected
 
 TOKENS = Tokens(20_000_000)
 ORDERS = TopicPartition(b"o" * 16, 0)

@@ -12,6 +12,8 @@ from pykraft.transport import BlockingConnection
 from tests import waiting
 
 TIMEOUT_S = 60
+PATIENT = {"broker_session_timeout_ms": 600_000, "replica_lag_time_max_ms": 600_000}
+"""Nothing expires by itself, however slow the machine is."""
 
 
 def until(condition):
