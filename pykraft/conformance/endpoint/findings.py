@@ -39,6 +39,11 @@ _ALIKE: Final = (
     {"UNKNOWN_MEMBER_ID", "ILLEGAL_GENERATION"},
 )
 """Errors that clients handle in the same way."""
+_AS_GOOD: Final = (
+    ("MEMBER_ID_REQUIRED", _NONE),
+    ("INVALID_CONFIG", "UNKNOWN_TOPIC_OR_PARTITION"),
+)
+"""Kafka's error and another outcome. For a wrong config of an absent topic, ZooKeeper mode reports the topic."""
 _SHARED_CHECKS: Final = ("INVALID_CONFIG", "INVALID_PRODUCER_ID_MAPPING")
 """Like a wrong error code, the lack of these checks usually has one cause for all APIs of a group."""
 _LISTED_AND_DESCRIBED: Final = ("group_state", "protocol_type", "transaction_state")
@@ -195,7 +200,7 @@ def _of_errors(expected: str, actual: str) -> tuple[Level, str]:
         is_cautious = actual == "GROUP_SUBSCRIBED_TO_TOPIC"  # Kafka learns of a subscription only after the rebalance.
         return Level.SHOULD if is_cautious else Level.MUST, f"{{}} gets {actual} where Kafka succeeds"
     title = f"{{}} {'succeeds' if actual == _NONE else f'gets {actual}'} where Kafka returns {expected}"
-    is_optional = expected == "UNKNOWN_SERVER_ERROR" or (expected, actual) == ("MEMBER_ID_REQUIRED", _NONE)
+    is_optional = expected == "UNKNOWN_SERVER_ERROR" or (expected, actual) in _AS_GOOD
     if is_optional or any({expected, actual} <= each for each in _ALIKE):
         return Level.KAFKA, title
     return Level.MUST if expected in _PROTECTIVE and actual not in _PROTECTIVE else Level.SHOULD, title

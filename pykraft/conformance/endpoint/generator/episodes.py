@@ -90,6 +90,7 @@ class Recorder:
             if (common := [each for each in listed if each in side.versions.get(key, ())])
         }
         self.make = self.requests(self.rng, prefix, real_time.time_ms() - AGE_MS, self.topic_names)
+        self.make.is_before_3_8 = K.DESCRIBE_TOPIC_PARTITIONS not in side.versions
         self.pick, self.vary = self.make.pick, self.make.vary
         self.generations: dict[str, int] = {}
         self.leaders: dict[str, str] = {}

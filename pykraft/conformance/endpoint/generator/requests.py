@@ -84,6 +84,7 @@ class Requests:
         self.groups = [f"{prefix}group-{each}" for each in (0, 0, 0, 1)]
         self.notes: list[str] = []
         self.mistakes = 0
+        self.is_before_3_8 = False
         self.current: dict[str, Any] = {}
         self.chosen_topic, self.chosen_partition, self.chosen_value = "", 0, ""
 
@@ -257,6 +258,10 @@ class Requests:
 
     delete_groups__groups_names = find_coordinator__coordinator_keys = describe_groups__groups
     find_coordinator__key = any__group_id
+
+    def offset_commit__committed_metadata(self, _: type) -> Any:
+        """Before 3.7.1, Kafka leaves a commit pending that it has rejected for its size. The reference does not."""
+        return self.vary(self.values["committed_metadata"][0]) if self.is_before_3_8 else ...
 
     def offset_fetch__member_id(self, _: type) -> Any:
         return None
