@@ -49,9 +49,24 @@ def by_urgency(found: Sequence[Cause], results: Sequence[Result]) -> dict[str, l
 
 def advice(cause: Cause, command: str) -> str | None:
     """Return what the user of `command` can do about a cause without changing the target, if anything."""
-    if cause.title == "CreateTopics is missing" and "--bootstrap-server" not in command:
+    if cause.title == _missing_title("CreateTopics") and "--bootstrap-server" not in command:
         return "if a broker offers it, give --bootstrap-server"
     return None
+
+
+def missing_apis(results: Sequence[Result]) -> list[str]:
+    """Return the APIs and versions that the cases lacked, in the order of their causes."""
+    apis = {_missing_title(api): api for result in results for api in _missing(result)}
+    return [apis[cause.title] for cause in causes(results) if cause.kind is CauseKind.MISSING]
+
+
+def _missing(result: Result) -> Sequence[str]:
+    stored = _STORED_MISSING.fullmatch(result.reason or "")
+    return result.missing or (stored.groups() if stored else ())
+
+
+def _missing_title(api: str) -> str:
+    return f"{api} is missing"
 
 
 def _shared_title(kind: CauseKind, key: str, cases: Sequence[Result]) -> str:
@@ -66,9 +81,8 @@ def _shared_title(kind: CauseKind, key: str, cases: Sequence[Result]) -> str:
 def _keys(result: Result) -> Iterator[tuple[CauseKind, str]]:
     if result.verdict not in _WITH_CAUSE:
         return
-    stored = _STORED_MISSING.fullmatch(result.reason or "")
-    for name in result.missing or (stored.groups() if stored else ()):
-        yield CauseKind.MISSING, f"{name} is missing"
+    for api in _missing(result):
+        yield CauseKind.MISSING, _missing_title(api)
     if result.cause is not None:
         yield CauseKind.FAULT, result.cause
     elif result.verdict in _FAILED and not result.missing:

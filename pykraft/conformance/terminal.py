@@ -12,7 +12,7 @@ from pykraft.common import real_time
 from pykraft.common.terminal import one_line, show_status
 from pykraft.conformance.abilities import without_combined
 from pykraft.conformance.case import Case, Group, Level
-from pykraft.conformance.causes import MISSING, WARNINGS, WRONG, advice, by_urgency
+from pykraft.conformance.causes import MISSING, WARNINGS, WRONG, advice, by_urgency, missing_apis
 from pykraft.conformance.report import Cause, CauseKind, Report, Result, Target, Verdict, differences, reason
 from pykraft.conformance.rows import table
 from pykraft.conformance.runner import Watcher
@@ -169,6 +169,14 @@ def _most_urgent_first(report: Report) -> list[Cause]:
     return [cause for causes in by_urgency(report.causes, report.cases).values() for cause in causes]
 
 
+def _with_the_same_cases(causes: Iterable[Cause]) -> Iterable[list[Cause]]:
+    """Group the causes of one kind that have the same cases, such as all APIs that only one case needs."""
+    groups: dict[tuple[str, ...], list[Cause]] = {}
+    for cause in causes:
+        groups.setdefault((cause.kind, *cause.cases), []).append(cause)
+    return groups.values()
+
+
 def _groups(report: Report, *, verbose: bool) -> Iterator[Line]:
     for group, found in groupby(report.cases, key=lambda each: each.group):
         results = list(found)
@@ -187,11 +195,12 @@ def _failures(report: Report, again: Callable[[str], str], *, verbose: bool) -> 
         if verbose:
             yield from ([(f"{_INDENT}{line}", "")] for line in text_lines(result.wire))
 
-    for position, cause in enumerate(_most_urgent_first(report)):
+    for position, causes in enumerate(_with_the_same_cases(_most_urgent_first(report))):
+        cause = causes[0]
         if position:
             yield []
         failed = [left[id_] for id_ in cause.cases if id_ in left]
-        yield [(cause.title, "title")]
+        yield from ([(line, "title")] for line in _wrapped([alike.title for alike in causes]))
         if cause.cases != [each.id for each in failed[:1]]:
             yield from ([(f"  {line}", "quiet")] for line in _wrapped(cause.cases))
         is_alike = cause.kind is CauseKind.FAULT or all(each.step for each in failed)
@@ -207,15 +216,15 @@ def _failures(report: Report, again: Callable[[str], str], *, verbose: bool) -> 
 def _summary(report: Report) -> Iterator[Line]:
     if report.causes:  # The top of a long report has scrolled away by now.
         yield [("Fix first: ", "title"), (_most_urgent_first(report)[0].title, "")]
-    missing = [each.title.removesuffix(" is missing") for each in report.causes if each.kind is CauseKind.MISSING]
-    for number, line in enumerate(_wrapped(missing)):
+    for number, line in enumerate(_wrapped(missing_apis(report.cases))):
         yield [(f"{'' if number else 'Missing:':<11}", "title"), (line, "")]
     skipped = [each for each in report.cases if each.verdict is Verdict.SKIP]
     reasons = Counter("needs a missing API" if each.missing else reason(each) for each in skipped)
     shown = [f"{why}: {count}" for why, count in reasons.most_common(REASONS_MAX)]
     shown += ["…"] * (len(reasons) > REASONS_MAX)
     why = f" ({'; '.join(shown)})" if shown else ""
-    yield [(f"{len(report.cases)} cases: ", ""), *_counts(report.cases), (f"{why}   {report.seconds:.0f} s", "")]
+    noun = "case" if len(report.cases) == 1 else "cases"
+    yield [(f"{len(report.cases)} {noun}: ", ""), *_counts(report.cases), (f"{why}   {report.seconds:.0f} s", "")]
 
 
 def _counts(results: Sequence[Result]) -> Line:

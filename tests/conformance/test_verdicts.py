@@ -11,10 +11,10 @@ from pykraft.common.user_files import UserFileError
 from pykraft.conformance.abilities import ABILITIES, abilities
 from pykraft.conformance.case import FailedError, Level, expect, expect_errors, one_of, require
 from pykraft.conformance.catalog import all_groups
-from pykraft.conformance.causes import causes
+from pykraft.conformance.causes import advice, causes, missing_apis
 from pykraft.conformance.report import Verdict, differences, load, result
 from pykraft.conformance.rows import plain
-from pykraft.conformance.terminal import details
+from pykraft.conformance.terminal import details, report_lines
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.alter_partition_response import PartitionData
 from pykraft.protocol.messages.alter_user_scram_credentials_request import ScramCredentialUpsertion
@@ -80,6 +80,25 @@ def test_pages_of_such_a_report_are_an_error_without_a_traceback(not_hex, tmp_pa
     [error] = capsys.readouterr().err.splitlines()
     assert re.search(r"report\.json.*\.hex", error)
     assert not (tmp_path / "pages").exists()
+
+
+def test_advice_and_missing_apis_survive_a_rewording(monkeypatch):
+    monkeypatch.setattr("pykraft.conformance.causes._missing_title", "no {} here".format)
+    results = [result(CASES["C-ENV-01"], Verdict.SKIP, missing=["CreateTopics"])]
+    [cause] = causes(results)
+    assert cause.title == "no CreateTopics here"
+    assert "--bootstrap-server" in advice(cause, "pykraft conformance controller")
+    assert missing_apis(results) == ["CreateTopics"]
+
+
+def test_causes_with_the_same_cases_are_printed_together():
+    results = [result(CASES["C-ENV-01"], Verdict.SKIP, missing=["Envelope", "Vote"])]
+    stored = load(Path(__file__).parents[1] / "data/released/9c3c5b1/report.json")
+    report = msgspec.structs.replace(stored, groups={"C-ENV": "Envelope"}, cases=results, causes=causes(results))
+    lines = ["".join(text for text, _ in line) for line in report_lines(report, str)]
+    assert lines.count("  C-ENV-01") == 1
+    assert lines[lines.index("  C-ENV-01") - 1] == "Envelope is missing, Vote is missing"
+    assert lines[-1].startswith("1 case: 1 skipped")
 
 
 def test_one_wrong_error_is_one_cause_and_each_missing_validation_its_own():
