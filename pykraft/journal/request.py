@@ -138,6 +138,14 @@ def is_at_broker(request: Request) -> bool:
     return request.sent.is_incoming and request.node_id is not None and request.sent.broker_id == request.node_id
 
 
+def has_succeeded(request: Request) -> bool:
+    """Whether the request has a response that can be decoded and has no error."""
+    try:
+        return request.answer is not None and not request.errors
+    except ProtocolError:
+        return False
+
+
 def outcome(request: Request) -> str:
     """`ok`, the errors in the response, or why there is none."""
     if request.answer is None:

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from pykraft.journal.parties import Parties
-from pykraft.journal.request import Request, is_at_broker, outcome
+from pykraft.journal.request import Request, has_succeeded, is_at_broker, outcome
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.jsonconv import to_json
@@ -39,7 +39,7 @@ def line_parts(request: Request) -> list[tuple[str, str]]:
             who, place = Parties().of(request), f" at {who}"
         elif not request.sent.is_incoming:
             who = Parties().of(request)
-        tone = "warn" if request.answer is None else "good" if result == "ok" else "bad"
+        tone = "warn" if request.answer is None else "good" if has_succeeded(request) else "bad"
         parts += [(f" {who:10} {arrow} ", ""), (api, "title"), (f" v{request.version}{place}: ", ""), (result, tone)]
     except ProtocolError as error:
         problem = f"{len(request.sent.frame)} bytes that are not a request: {error}"

@@ -10,6 +10,7 @@ from pkgutil import iter_modules
 from typing import Any, Final, TypeVar
 
 import pykraft.scenarios
+from pykraft.client.zk_reader import broker_addresses
 from pykraft.common import real_time
 from pykraft.common.address import HostPort
 from pykraft.common.blocking import run_blocking
@@ -124,6 +125,10 @@ class ScenarioRun:
     def topics(self) -> list[str]:
         """Return the names of the topics in ZooKeeper."""
         return self._in_zookeeper(lambda port: get_children(port, paths.BROKER_TOPICS)) or []
+
+    def broker_addresses(self) -> dict[int, str]:
+        """Return the endpoints of the brokers that are registered in ZooKeeper."""
+        return self._in_zookeeper(broker_addresses)
 
     def _in_zookeeper(self, request: Callable[[ZooKeeperPort], Awaitable[T]]) -> T:
         async def send() -> T:

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from itertools import count
-
+from pykraft.migration.preconditions import brokers_not_registered
 from pykraft.scenarios.scenario import TIMEOUT_S, Scenario, ScenarioRun
 
 
 def run(stage: ScenarioRun) -> None:
     with stage.controller() as c, stage.brokers((0,)):
         # The reason names both brokers until the driver's first poll after the registration of broker 0.
-        reasons = (str(c.wait_event("migration_waiting", TIMEOUT_S, count=nth)["reason"]) for nth in count(1))
-        reason = next(each for each in reasons if each.startswith("broker 1 "))
-        stage.tell("controller", f"waits: {reason}")
+        c.wait(lambda image: 0 in image.brokers, TIMEOUT_S)
+        in_zookeeper = stage.broker_addresses()
+        reason = c.read(lambda image: brokers_not_registered(image, in_zookeeper))
+        stage.event(c, "migration_waiting", "waits: {reason}", reason=reason)
         with stage.brokers((1,)):
             stage.migrated(c)
 

@@ -14,7 +14,7 @@ import msgspec
 from pykraft.faults.options import description
 from pykraft.journal.request import Request
 from pykraft.journal.text import record_offsets
-from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.ui.address import ClusterAddress, ConversationAddress, LinkError
 from pykraft.ui.elements import Element, Node, e, shortened
 from pykraft.ui.frame_table import frame_tables
@@ -336,5 +336,8 @@ def _select(name: str, all_of_them: str, counts: Counter[str], chosen: str) -> E
 
 def rule_text(line: Line) -> str:
     """Return the rule that rejects such a request with the same error; without an error, the rule holds it."""
-    error = next((each for each in line.text.split(", ") if each in ErrorCode.__members__), None)
+    try:
+        error = next((name for name in line.request.errors if name in ErrorCode.__members__), None)
+    except ProtocolError:
+        error = None
     return f"c.{description('on', line.api, broker=line.request.broker, error=error, hold=error is None)}"

@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from pykraft.journal.parties import Parties
-from pykraft.journal.request import Request, is_at_broker, outcome
+from pykraft.journal.request import Request, has_succeeded, is_at_broker, outcome
 from pykraft.journal.subjects import Subjects
 from pykraft.journal.text import record_offsets
 from pykraft.log_tools.formatting import clock
@@ -60,7 +60,7 @@ class LineReader:
             api, text = request.api, outcome(request)
         except ProtocolError as error:
             return Line(request, who, UNREADABLE, "", str(error), "error")
-        result = NO_RESPONSE if request.answer is None else "ok" if text == "ok" else "error"
+        result = NO_RESPONSE if request.answer is None else "ok" if has_succeeded(request) else "error"
         if result == "ok" and api == "BrokerHeartbeat":
             with suppress(ProtocolError):
                 if request.response.is_fenced and not request.message.want_fence:
