@@ -115,7 +115,23 @@ nav:
       - Protocol messages: messages.md
   - Reference:
       - Commands: reference/commands.md
-      - Python API: reference/python.md
+      - Python API:
+          - Overview: reference/python.md
+          - reference/python/fixtures.md
+          - reference/python/handle.md
+          - reference/python/controller.md
+          - reference/python/quorum.md
+          - reference/python/cluster.md
+          - reference/python/replay.md
+          - reference/python/migration.md
+          - reference/python/broker.md
+          - reference/python/zookeeper.md
+          - reference/python/lab.md
+          - reference/python/rules.md
+          - reference/python/async.md
+          - reference/python/errors.md
+          - reference/python/library.md
+          - reference/python/protocol.md
       - APIs and settings: supported.md
       - Events: events.md
       - Limits: limits.md
@@ -127,6 +143,8 @@ nav:
       - Architecture: internals/architecture.md
       - Design decisions: internals/decisions.md
       - State machines: internals/states.md
+      - Simulation: internals/simulation.md
+      - Compatibility tests: internals/compatibility.md
       - Codec: internals/codec.md
       - Internal limits: internals/limits.md
       - KIP-866 fixes: internals/kip-866.md

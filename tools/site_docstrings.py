@@ -16,7 +16,12 @@ class Examples(griffe.Extension):
     def on_instance(self, *, obj: griffe.Object, **rest: Any) -> None:
         """Called by griffe."""
         if obj.docstring is not None:
-            obj.docstring.value = _EXAMPLE.sub(_as_code, obj.docstring.value)
+            obj.docstring.value = with_code_blocks(obj.docstring.value)
+
+
+def with_code_blocks(docstring: str) -> str:
+    """Return a docstring as Markdown."""
+    return _EXAMPLE.sub(_as_code, docstring)
 
 
 def _as_code(found: re.Match[str]) -> str:

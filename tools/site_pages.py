@@ -6,13 +6,16 @@ Called by mkdocs, see mkdocs.yml.
 from __future__ import annotations
 
 import argparse
+import inspect
 import json
 import os
 import posixpath
 import re
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
+from _pytest.fixtures import getfixturemarker
 from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
@@ -22,35 +25,129 @@ import pykraft.testing
 from pykraft.cli.completion import load_all, subparsers
 from pykraft.cli.main import COMMANDS, make_parser
 from pykraft.protocol import api, fields, layout, message
+from pykraft.testing import pytest_plugin
+from tools.site_docstrings import with_code_blocks
 
 ROOT: Final = Path(__file__).parents[1]
 BESIDE_THE_CODE: Final = ("README.md", "CONTRIBUTING.md", "CHANGELOG.md")
 _RETURNED_BY_LAB: Final = ("admin.ToolResult", "clients.Accounts", "process.EventProcess")
 """The classes of results whose members are public, although their names and constructors are not."""
-PUBLIC_MODULES: Final = {
-    "pykraft.testing": pykraft.testing.__all__,
-    "pykraft.testing.fake_zookeeper": ["Fault", "FaultKind", "On"],
-    "pykraft": [name for name in pykraft.__all__ if name != "__version__"],
-    "pykraft.journal.file": ["read_journal"],
-    "pykraft.lab": [
-        "cluster.Lab", "nodes.Node", "nodes.PykraftNode", "nodes.ZooKeeperNode", "process.Process", "quorum.Quorum",
-        "admin.AdminShell", "clients.Workload", "jars.ensure", *_RETURNED_BY_LAB,
-    ],
-    **{module.__name__: module.__all__ for module in (api, message, fields, layout)},
-}  # fmt: skip
-"""The names that docs/stability.md calls public, by the module or package that has them."""
+
+
+class PythonPage(NamedTuple):
+    """A page of the Python reference, and the full names of what it describes."""
+
+    title: str
+    summary: str
+    names: list[str]
+
+
+def _testing(names: str) -> list[str]:
+    return [f"pykraft.testing.{name}" for name in names.split()]
+
+
+_OF_LAB: Final = (
+    "cluster.Lab", "nodes.Node", "nodes.PykraftNode", "nodes.ZooKeeperNode", "process.Process", "quorum.Quorum",
+    "admin.AdminShell", "clients.Workload", "jars.ensure", *_RETURNED_BY_LAB,
+)  # fmt: skip
+PYTHON_PAGES: Final = {
+    "handle": PythonPage(
+        "Common members",
+        "The set-up calls, rules and waits that every controller, quorum, cluster and replay has.",
+        _testing("Handle MigrationControl BrokerProperties Mark"),
+    ),
+    "controller": PythonPage(
+        "Controller",
+        "The handle of `kraft_controller`. It also has the [common members][pykraft.testing.Handle].",
+        _testing("controller Controller serve_controller"),
+    ),
+    "quorum": PythonPage(
+        "Quorum",
+        "The handle of `kraft_quorum`. It also has the [common members][pykraft.testing.Handle].",
+        _testing("quorum Quorum"),
+    ),
+    "cluster": PythonPage(
+        "Cluster",
+        "The handle of `kraft_cluster`. It also has the [common members][pykraft.testing.Handle] and those of a"
+        " [quorum][pykraft.testing.Quorum].",
+        _testing("cluster Cluster Record InjectedFault ChaosRun ChaosReport Finding"),
+    ),
+    "replay": PythonPage(
+        "Replay",
+        "The handle of `kraft_replay`. It also has the [common members][pykraft.testing.Handle] and those of a"
+        " [controller][pykraft.testing.Controller].",
+        _testing("replay Replay EXAMPLE_LOG"),
+    ),
+    "migration": PythonPage(
+        "Migration",
+        "The handle of `kafka_migration`, with its brokers and controllers.",
+        _testing("kafka_migration KafkaMigration MigratingBroker MigratingControllers"),
+    ),
+    "broker": PythonPage(
+        "Broker",
+        "The handle of a simulated broker, and of an in-memory broker of a cluster.",
+        _testing("simulated_brokers SimulatedBroker StartBrokers"),
+    ),
+    "zookeeper": PythonPage(
+        "In-memory ZooKeeper",
+        "A ZooKeeper without Java, and its faults.",
+        _testing("small_zookeeper FakeZooKeeper fake_zookeeper.Fault fake_zookeeper.FaultKind fake_zookeeper.On"),
+    ),
+    "lab": PythonPage(
+        "Real Kafka",
+        "The handle of `kafka_cluster`, and `pykraft.lab`. The members of `ToolResult`, `Accounts` and `EventProcess`"
+        " are public, but the names of these classes may change.",
+        [*_testing("kafka_cluster KafkaCluster"), *(f"pykraft.lab.{name}" for name in _OF_LAB)],
+    ),
+    "rules": PythonPage(
+        "Rules and requests",
+        "Fault rules, and the requests that rules and journals return.",
+        [
+            *_testing("Rule RequestRule CrashRule DiskRule ZooKeeperRule Rules Request Journal ErrorCode"),
+            "pykraft.journal.file.read_journal",
+        ],
+    ),
+    "async": PythonPage(
+        "Asynchronous handles",
+        "The members of a class such as `AsyncCluster` are described at the blocking class, `Cluster`.",
+        [f"pykraft.testing.{name}" for name in pykraft.testing.__all__ if name.lower().startswith("async")]
+        + _testing("in_thread"),
+    ),
+    "errors": PythonPage(
+        "Errors",
+        "The exceptions of `pykraft.testing`.",
+        [f"pykraft.testing.{name}" for name in pykraft.testing.__all__ if name.endswith("Error")],
+    ),
+    "library": PythonPage(
+        "Logs and images",
+        "The names in `pykraft`. `pykraft.testing.MetadataImage` is the same class as `pykraft.MetadataImage`.",
+        [f"pykraft.{name}" for name in pykraft.__all__ if name != "__version__"],
+    ),
+    "protocol": PythonPage(
+        "Protocol",
+        "The modules of `pykraft.protocol` that encode, decode and describe messages.",
+        [f"{module.__name__}.{name}" for module in (api, message, fields, layout) for name in module.__all__],
+    ),
+}
+"""The names that docs/stability.md calls public, by the file name of their page."""
 _PYTHON_INTRODUCTION: Final = """# Python API
 
-This page describes the public functions and classes by module. The [pytest fixtures](../testing.md#fixtures)
-return the classes of `pykraft.testing`. [Protocol messages](../messages.md) explains the classes of Kafka's requests,
-responses and records. Some classes also show internal members: [stability](../stability.md) says which are public.
+These pages describe the public functions and classes. Import them from `pykraft.testing`, unless a heading names
+another module. [Protocol messages](../messages.md) explains the classes of Kafka's requests, responses and records.
+Some classes also show internal members: [stability](../stability.md) says which are public.
 
-The members of a class such as `AsyncCluster` are described at the blocking class, `Cluster`. The lab's methods return
-`ToolResult`, `Accounts` and `EventProcess`: their members are public, but their names may change."""
+| page | content |
+|---|---|
+| [Fixtures and marks](python/fixtures.md) | What the pytest plugin provides. |"""
+_FIXTURES_INTRODUCTION: Final = """# Fixtures and marks
+
+pytest finds these fixtures as soon as pykraft is installed. A mark with the name of a fixture gives it its options.
+[Test with a controller](../../testing.md#fixtures) has examples."""
 _COMMANDS_INTRODUCTION: Final = """# Commands
 
 This page has the `--help` of every command. [Choose a tool](../choosing.md) says which command fits which task."""
 _LINK: Final = re.compile(r"\[([^\]]*)\]\((?!\w+:|#)([^)#]*)(#[^)]*)?\)")
+_FUNCTION: Final = re.compile(r"`?(pykraft\.testing\.[a-z_]+)`?")
 _CODE: Final = re.compile(r"<code>[^<]*</code>")
 _OPTION: Final = re.compile(r"(?<![\w-])--[a-z][a-z-]*")
 _LONG_NAME: Final = re.compile(r"<code>\w{30,}")
@@ -91,31 +188,56 @@ def reference() -> dict[str, str]:
     os.environ["COLUMNS"] = "82"  # as wide as the site shows it
     parser = make_parser(COMMANDS)
     load_all(parser)
+    rows = [f"| [{page.title}](python/{name}.md) | {page.summary} |" for name, page in PYTHON_PAGES.items()]
     return {
         "commands": "\n\n".join([_COMMANDS_INTRODUCTION, *map(_help, dict.fromkeys([parser, *subparsers(parser)]))]),
-        "python": "\n\n".join([_PYTHON_INTRODUCTION, *map(_module, PUBLIC_MODULES)]),
+        "python": "\n".join([_PYTHON_INTRODUCTION, *rows]),
+        "python/fixtures": "\n\n".join([_FIXTURES_INTRODUCTION, *_fixtures()]),
+        **{f"python/{name}": _python_page(page) for name, page in PYTHON_PAGES.items()},
     }
 
 
-def _module(module: str) -> str:
-    """Return a section with the public names of a module: functions before classes, and the asynchronous ones last."""
-    names = sorted(PUBLIC_MODULES[module], key=lambda name: (name.lower().startswith("async"), name[0].isupper()))
-    return "\n\n".join([f"## `{module}`", *(_entry(module, name) for name in names)])
+def _fixtures() -> Iterator[str]:
+    """Yield the paragraphs of a section for each fixture of the pytest plugin."""
+    described = {name.rpartition(".")[2]: name for page in reversed(PYTHON_PAGES.values()) for name in page.names}
+    for name, fixture in vars(pytest_plugin).items():
+        definition = getfixturemarker(fixture)
+        if definition is None or name.startswith("_"):
+            continue
+        function = inspect.unwrap(fixture)
+        facts = [f"- Scope: {definition.scope}"]
+        classes = re.findall(r"\w+", function.__annotations__["return"])
+        facts += [f"- Class: [`{word}`][{described[word]}]" for word in classes if word in described]
+        if name in pytest_plugin.MARKS:
+            facts.append(f"- Options of `@pytest.mark.{name}(…)`: {pytest_plugin.MARKS[name]}")
+        text = "\n\n".join([f"## `{name}`", with_code_blocks(inspect.getdoc(function) or ""), "\n".join(facts)])
+        yield _FUNCTION.sub(r"[`\1`][\1]", text)
 
 
-def _entry(module: str, name: str) -> str:
-    """Return the instruction for mkdocstrings to describe a name. Only public constructors are shown."""
-    is_of_lab = module == "pykraft.lab" and name not in _RETURNED_BY_LAB
-    is_constructed = is_of_lab or name in ("SimulatedBroker", "FakeZooKeeper", "Fault")
+def _python_page(page: PythonPage) -> str:
+    return "\n\n".join([f"# {page.title}", page.summary, *map(_entry, page.names)])
+
+
+def _entry(path: str) -> str:
+    """Return the instruction for mkdocstrings to describe a name. Only public constructors are shown.
+
+    A class links to a base class that is described too, instead of repeating its members.
+    """
+    module, _, name = path.rpartition(".")
+    is_of_testing = module == "pykraft.testing"
+    is_of_lab = module.startswith("pykraft.lab.") and not path.endswith(_RETURNED_BY_LAB)
+    bases = getattr(getattr(pykraft.testing, name), "__bases__", ()) if is_of_testing else ()
+    has_described_base = any(base.__name__ in pykraft.testing.__all__ for base in bases)
     options = {
-        "heading_level": 3,
-        "show_root_full_path": "." in name,
+        "show_root_full_path": not is_of_testing,
         "show_if_no_docstring": not name.startswith("Async") and name not in ("ErrorCode", "ApiKey"),  # Too many.
         "show_attribute_values": False,
+        "show_bases": has_described_base,
+        "inherited_members": not has_described_base,
         "filters": ["!^_"],
-        "merge_init_into_class": is_constructed,
+        "merge_init_into_class": is_of_lab or name in ("SimulatedBroker", "FakeZooKeeper", "Fault"),
     }
-    return f"::: {module}.{name}\n    options: {json.dumps(options)}"
+    return f"::: {path}\n    options: {json.dumps(options)}"
 
 
 def _help(parser: argparse.ArgumentParser) -> str:

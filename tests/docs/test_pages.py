@@ -311,7 +311,8 @@ def test_every_dependency_and_extra_is_explained() -> None:
     assert re.findall(r"^\| \[([\w-]+)\]\(https", ALL["docs/install.md"], re.MULTILINE) == wanted
     extras = list(project["optional-dependencies"])
     assert re.findall(r"^\| `(\w+)` \|", ALL["docs/install.md"], re.MULTILINE) == extras
-    assert [extra for extra in extras if f"`{extra}`" not in ALL["README.md"]] == []
+    with_packages = [extra for extra in extras if project["optional-dependencies"][extra]]
+    assert [extra for extra in with_packages if f"`{extra}`" not in ALL["README.md"]] == []
 
 
 def test_the_modules_of_the_architecture_exist() -> None:

@@ -8,6 +8,8 @@ import sys
 import pytest
 from playwright.sync_api import sync_playwright
 
+import pykraft.testing
+from pykraft.testing.pytest_plugin import MARKS
 from tests.docs.checkout import ROOT
 from tools.diagrams import MACHINES
 from tools.screenshots import browser_path, launched
@@ -42,9 +44,15 @@ def test_the_site_is_complete_and_loads_nothing_from_elsewhere(site):
         assert loaded, name
         assert [each for each in loaded if _ELSEWHERE.search(each)] == [], name
     assert "--anonymise" in pages["reference/commands.html"]
-    assert "broker_session_timeout_ms=1000" in pages["reference/python.html"]
-    for name in "open_log", "testing.Record.value", "lab.cluster.Lab.zk_broker", "journal.file.read_journal":
-        assert f'id="pykraft.{name}"' in pages["reference/python.html"], name
+    assert "broker_session_timeout_ms=1000" in pages["reference/python/controller.html"]
+    reference = "".join(text for name, text in pages.items() if name.startswith("reference/python/"))
+    exported = [name if name in pykraft.__all__ else f"testing.{name}" for name in pykraft.testing.__all__]
+    for name in "open_log", "testing.Record.value", "lab.cluster.Lab.zk_broker", "journal.file.read_journal", *exported:
+        assert reference.count(f'id="pykraft.{name}"') == 1, name
+    assert 'id="pykraft.testing.Handle.create_topic"' in pages["reference/python/handle.html"]
+    assert 'id="pykraft.testing.Quorum.create_topic"' not in pages["reference/python/quorum.html"]
+    for mark in MARKS:
+        assert f"@pytest.mark.{mark}(" in pages["reference/python/fixtures.html"], mark
     assert "broker_refused" in pages["events.html"]
     assert len(re.findall(r'<div class="diagram default"><svg', pages["internals/states.html"])) == len(MACHINES)
     assert "orders" in (site / "search/search_index.json").read_text("utf-8")
