@@ -48,3 +48,19 @@ jobs:
         with:
           path: .nightly
           key: nightly-${{ matrix.tiers }}-${{ github.run_id }}-${{ github.run_attempt }}
+
+  # This test needs root, so the jobs above skip it.
+  image:
+    name: container image
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - run: |
+          sudo apt-get -q update
+          sudo apt-get -qy --no-install-recommends install buildah debootstrap debian-archive-keyring iproute2
+      - run: tools/setup fast
+      - run: sudo PYKRAFT_PROFILE=nightly .venv/bin/python -m pytest -rs tests/test_container_image.py

@@ -52,8 +52,8 @@ jobs:
       - uses: actions/checkout@v4
       - run: docker build --file Containerfile .
 
-  all:
-    name: all, with real Kafka
+  kafka:
+    name: with real Kafka
     runs-on: ubuntu-latest
     timeout-minutes: 90
     steps:
@@ -73,4 +73,10 @@ jobs:
           key: jars-${{ hashFiles('pykraft/lab/jars.py', 'tests/kafka/*.py') }}
           restore-keys: jars-
       - uses: ./.github/actions/system-packages
-      - run: tools/test
+      - run: tools/test suite
+      - run: tools/test suite --cluster --jobs 1 --together 9
+        if: ${{ !cancelled() }}
+      - run: tools/test oracle
+        if: ${{ !cancelled() }}
+      - run: tools/test kafka
+        if: ${{ !cancelled() }}
