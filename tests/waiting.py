@@ -6,6 +6,8 @@ import time
 from collections.abc import Callable
 from typing import Final
 
+import trio
+
 POLL_S: Final = 0.1
 
 
@@ -22,3 +24,10 @@ def until(
     while not condition():
         assert time.monotonic() < end, f"not within {deadline_s:.0f} s: {what}; {why()}".removesuffix("; ")
         time.sleep(poll_s)
+
+
+async def async_until(condition: Callable[[], bool], *, deadline_s: float) -> None:
+    """Let other tasks run until the condition holds, or fail after `deadline_s`."""
+    with trio.fail_after(deadline_s):
+        while not condition():  # noqa: ASYNC110  many things can make it true
+            await trio.sleep(0.01)

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.command import PYKRAFT
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration
@@ -30,7 +31,7 @@ def test_the_command_ends_and_leaves_no_node_running(name, tmp_path):
 def test_a_cluster_does_not_wait_for_brokers_that_cannot_register(tmp_path):
     plan, journal = tmp_path / "plan.toml", tmp_path / "journal"
     plan.write_text('[[on]]\napi = "BrokerRegistration"\nhold = true\ntimes = inf\n')
-    command = [sys.executable, "-m", "pykraft", *COMMANDS["cluster"].split(), "--faults", plan, "--journal", journal]
+    command = [*PYKRAFT, *COMMANDS["cluster"].split(), "--faults", plan, "--journal", journal]
     with subprocess.Popen(command) as process:
         try:
             until(

@@ -19,13 +19,14 @@ from pykraft.cli.main import main
 from pykraft.journal.file import read_journal
 from pykraft.testing.http.brokers import BROKERS
 from tests.clients.factories import Clients
+from tests.command import PYKRAFT
 from tests.log_tools.samples import CONTROLLER_DATA
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
 WAIT_S = 60
-COMMAND = [sys.executable, "-m", "pykraft", "cluster", "--port", "0"]
+COMMAND = [*PYKRAFT, "cluster", "--port", "0"]
 
 
 @contextmanager

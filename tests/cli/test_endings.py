@@ -11,12 +11,12 @@ from typing import Final
 
 import pytest
 
+from tests.command import PYKRAFT
 from tests.log_tools.samples import CONTROLLER_DATA
 
 pytestmark = pytest.mark.integration
 
 TIMEOUT_S: Final = 60
-PYKRAFT: Final = (sys.executable, "-m", "pykraft")
 
 
 def heed_interrupts() -> None:

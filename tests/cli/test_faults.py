@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import signal
 import subprocess
@@ -12,8 +13,7 @@ from pathlib import Path
 import pytest
 
 from pykraft.cli import main
-
-PYKRAFT = (sys.executable, "-m", "pykraft")
+from tests.command import PYKRAFT
 
 
 @pytest.fixture
@@ -57,7 +57,7 @@ def test_rules_from_the_command_line(control: list[str], capsys: pytest.CaptureF
         ("add onn Fetch", "'onn' is not a known kind of rule: did you mean 'on'?"),
         ("add on Fetch drop", "'drop' is not NAME=VALUE"),
         ("add on Fetch change=1 change.error_code=2", "change.error_code: change has a value already"),
-        ("list", "no control interface at 127.0.0.1:1: [Errno 111] Connection refused"),
+        ("list", f"no control interface at 127.0.0.1:1: [Errno {errno.ECONNREFUSED}] Connection refused"),
     ],
 )
 def test_what_is_wrong_is_said(words: str, message: str, capsys: pytest.CaptureFixture[str]) -> None:

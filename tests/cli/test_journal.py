@@ -6,7 +6,6 @@ import json
 import re
 import signal
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -17,10 +16,10 @@ import pytest
 import pykraft.testing
 from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.cli.main import main
+from tests.command import PYKRAFT
 from tests.log_tools.samples import DATA
 from tests.waiting import until
 
-PYKRAFT: Final = (sys.executable, "-m", "pykraft")
 TIMEOUT_S: Final = 30
 
 

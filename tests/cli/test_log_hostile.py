@@ -239,6 +239,7 @@ def test_images_that_are_none(tmp_path: Path, content: str) -> None:
 
 
 @pytest.mark.integration
+@pytest.mark.skipif(sys.platform == "darwin", reason="macOS refuses a file name that is not UTF-8")
 def test_names_that_no_terminal_can_show(tmp_path: Path) -> None:
     """The name of a file may be no UTF-8, and the locale may have no letters beyond ASCII."""
     path = os.fsencode(tmp_path) + b"/\xff"

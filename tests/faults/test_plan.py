@@ -5,7 +5,6 @@ from __future__ import annotations
 import inspect
 import signal
 import subprocess
-import sys
 from contextlib import suppress
 from pathlib import Path
 
@@ -25,6 +24,7 @@ from pykraft.protocol.messages.fetch_response import FetchResponseData
 from pykraft.protocol.uuids import METADATA_TOPIC_ID
 from pykraft.testing import Controller
 from pykraft.transport import BlockingConnection
+from tests.command import PYKRAFT
 from tests.faults.heartbeats import REFUSED, TIMEOUT_S, USUAL, c, connect, heartbeat
 
 __all__ = ["c"]
@@ -207,9 +207,7 @@ api = "Fetch"
 hold = true
 """
     command = [
-        sys.executable,
-        "-m",
-        "pykraft",
+        *PYKRAFT,
         "controller",
         "--listen",
         "127.0.0.1:0",
@@ -238,7 +236,7 @@ at = "reply"
 api = "BrokerHeartbeat"
 before = true
 """
-    command = [sys.executable, "-m", "pykraft", "controller", "--listen", "127.0.0.1:0", "--data", str(tmp_path / "d")]
+    command = [*PYKRAFT, "controller", "--listen", "127.0.0.1:0", "--data", str(tmp_path / "d")]
     with subprocess.Popen(
         [*command, "--faults", str(plan(tmp_path, text))], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
     ) as process:
@@ -281,7 +279,7 @@ before = true
 def test_a_proxy_with_a_plan(c: Controller, tmp_path: Path) -> None:
     path = plan(tmp_path, "[[on]]\napi = 'BrokerHeartbeat'\nerror = 'NOT_CONTROLLER'")
     options = ["--listen", "127.0.0.1:0", "--to", c.address, "--faults", str(path), "--json"]
-    with subprocess.Popen([sys.executable, "-m", "pykraft", "record", *options], stdout=subprocess.PIPE) as process:
+    with subprocess.Popen([*PYKRAFT, "record", *options], stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         host, _, port = msgspec.json.decode(process.stdout.readline())["routes"][0]["listen"].rpartition(":")
         with BlockingConnection(host, int(port), "2", TIMEOUT_S) as connection:

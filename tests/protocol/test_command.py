@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 
 from pykraft.cli import protocol
 from pykraft.cli.main import main
+from tests.command import PYKRAFT
 from tests.profile import NIGHTLY
 
 WIRE = Path(__file__).parent.parent / "data" / "wire" / "zk-broker-3.9.1.jsonl"
@@ -176,7 +177,7 @@ def test_any_line_whatever_gets_an_answer(action: str, line: bytes) -> None:
 @pytest.mark.integration
 def test_a_closed_output_ends_it_quietly() -> None:
     process = subprocess.Popen(
-        [sys.executable, "-m", "pykraft", "protocol", "decode"],
+        [*PYKRAFT, "protocol", "decode"],
         stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE)  # fmt: skip
     assert process.stdin is not None
     assert process.stdout is not None

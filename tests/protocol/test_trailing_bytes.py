@@ -2,7 +2,6 @@
 
 import json
 import subprocess
-import sys
 
 import pytest
 
@@ -12,6 +11,7 @@ from pykraft.protocol.messages.request_header import RequestHeaderData
 from pykraft.protocol.messages.sasl_authenticate_request import SaslAuthenticateRequestData
 from pykraft.testing import controller, simulated_brokers
 from pykraft.transport import BlockingConnection
+from tests.command import PYKRAFT
 
 API_VERSIONS = bytes.fromhex("0012000000000005ffff")
 
@@ -35,5 +35,5 @@ def test_the_journal_blanks_them_in_a_request_with_secrets():
 @pytest.mark.integration
 def test_the_command_reports_their_number():
     line = json.dumps({"direction": "request", "hex": (API_VERSIONS + b"!!").hex()})
-    command = [sys.executable, "-m", "pykraft", "protocol", "frame"]
+    command = [*PYKRAFT, "protocol", "frame"]
     assert json.loads(subprocess.check_output(command, input=line, text=True))["rest"] == 2

@@ -5,12 +5,13 @@ from __future__ import annotations
 import json
 import signal
 import subprocess
-import sys
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
 import trio
+
+from tests.command import PYKRAFT
 
 READY_S = 20.0
 
@@ -22,7 +23,7 @@ class ControllerProcess:
         self.log_path = directory / "stderr.txt"
         self._log = self.log_path.open("ab")
         self.process = subprocess.Popen(
-            [sys.executable, "-m", "pykraft", "controller", "--data", str(directory / "data"), *arguments],
+            [*PYKRAFT, "controller", "--data", str(directory / "data"), *arguments],
             stdout=subprocess.PIPE,
             stderr=self._log,
             cwd=directory,

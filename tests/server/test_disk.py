@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from pykraft.log.metadata_log import MetadataLog
+from tests.command import PYKRAFT
 
 FILE_BYTES_MAX = 16_384
 DEADLINE_S = 30
@@ -18,9 +19,7 @@ DEADLINE_S = 30
 
 def command(data: Path) -> list[str]:
     return [
-        sys.executable,
-        "-m",
-        "pykraft",
+        *PYKRAFT,
         "controller",
         "--data",
         str(data),
@@ -32,6 +31,7 @@ def command(data: Path) -> list[str]:
 
 
 @pytest.mark.integration
+@pytest.mark.skipif(sys.platform != "linux", reason="needs prlimit")
 def test_a_full_disk_stops_the_controller_cleanly_and_loses_nothing(tmp_path: Path) -> None:
     ended = subprocess.run(
         ["prlimit", f"--fsize={FILE_BYTES_MAX}", *command(tmp_path)],

@@ -3,6 +3,7 @@
 import shutil
 import socket
 from contextlib import ExitStack, asynccontextmanager, closing
+from functools import partial
 from pathlib import Path
 from random import Random
 
@@ -23,9 +24,11 @@ from pykraft.server.settings import NodeSettings, parse_initial_controllers
 from pykraft.server.storage import StorageError
 from tests.log_tools.samples import CONTROLLER_DATA
 from tests.server.client import connected, register
+from tests.waiting import async_until
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
 DEADLINE_S = 30
+until = partial(async_until, deadline_s=DEADLINE_S)
 FORMATTED = Path(__file__).parents[1] / "data/log"
 SERVERS = "--override=controller.quorum.bootstrap.servers="
 AUTO_JOIN = "--override=controller.quorum.auto.join.enable=true"
@@ -107,12 +110,6 @@ async def cluster(folder, addresses):
     async with trio.open_nursery() as nursery:
         yield start
         nursery.cancel_scope.cancel()
-
-
-async def until(condition):
-    with trio.fail_after(DEADLINE_S):
-        while not condition():  # noqa: ASYNC110  many things can make it true
-            await trio.sleep(0.02)
 
 
 def voters(run):

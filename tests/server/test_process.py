@@ -23,6 +23,7 @@ from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRe
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 from pykraft.server.node import Node
 from pykraft.server.storage import replay
+from tests.command import PYKRAFT
 from tests.server.client import Client, connected, fetch, registration
 from tests.server.process import ControllerProcess
 
@@ -139,7 +140,7 @@ async def test_connections_leave_descriptors_for_the_log(tmp_path: Path) -> None
 @pytest.mark.integration
 def test_nobody_has_to_read_stderr(tmp_path: Path) -> None:
     with subprocess.Popen(
-        [sys.executable, "-m", "pykraft", "controller", "--data", str(tmp_path), *LISTEN],
+        [*PYKRAFT, "controller", "--data", str(tmp_path), *LISTEN],
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
     ) as process:
@@ -259,7 +260,7 @@ def test_a_properties_file(tmp_path: Path) -> None:
         "controller.listener.names=CONTROLLER\nnum.partitions=4\nadvertised.listeners=CONTROLLER://kafka-1:19093\n"
     )
     with subprocess.Popen(
-        [sys.executable, "-m", "pykraft", "controller", str(properties)],
+        [*PYKRAFT, "controller", str(properties)],
         stdout=subprocess.PIPE,
         stderr=subprocess.DEVNULL,
     ) as process:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -35,21 +35,14 @@ from pykraft.server.storage import replay
 from pykraft.testing import serve_controller
 from tests.server.client import Client, connected, fetch, register
 from tests.server.writer_harness import Harness, config, configs, writes
+from tests.waiting import async_until
 
 BYTES_KEY = "metadata_log_max_record_bytes_between_snapshots"
 INTERVAL_KEY = "metadata_log_max_snapshot_interval_ms"
 DEADLINE_S = 10
+until = partial(async_until, deadline_s=DEADLINE_S)
 LARGE = "x" * 50
 """A config value that is large enough for a snapshot to be due."""
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    """Let other tasks run until the condition holds."""
-    with trio.fail_after(DEADLINE_S):
-        while True:
-            if condition():
-                return
-            await trio.sleep(0.01)
 
 
 def has_snapshot(log: MetadataLog, offset: int) -> bool:

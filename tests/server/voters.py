@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -13,9 +13,11 @@ from pykraft.server.node import Node
 from pykraft.server.quorum.driver import QuorumDriver
 from pykraft.testing import serve_controller
 from tests.timeouts import FAILOVER
+from tests.waiting import async_until
 
 CLUSTER: Final = "MkU3OEVBNTcwNTJENDM2Qg"
 DEADLINE_S: Final = 20
+until = partial(async_until, deadline_s=DEADLINE_S)
 QUICK: Final[dict[str, Any]] = {"cluster_id": CLUSTER, **FAILOVER}
 DIRECTORIES: Final = {node_id: bytes([node_id]) * 16 for node_id in range(1, 8)}
 
@@ -42,9 +44,3 @@ def is_voter(node: Node) -> bool:
     quorum = node.services.quorum
     assert isinstance(quorum, QuorumDriver)
     return quorum.is_voter
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    with trio.fail_after(DEADLINE_S):
-        while not condition():  # noqa: ASYNC110  many things can make it true
-            await trio.sleep(0.01)

@@ -2,6 +2,7 @@
 
 import logging
 import socket
+import sys
 import threading
 from contextlib import closing
 from pathlib import Path
@@ -126,6 +127,7 @@ def test_clients_get_the_advertised_port_and_followers_do_without():
 
 
 @slow
+@pytest.mark.skipif(sys.platform == "darwin", reason="macOS has no loopback address 127.0.0.2")
 def test_followers_do_not_need_the_advertised_host():
     with socket.socket() as deaf, cluster(2, advertised_host="127.0.0.2") as c:
         deaf.bind(("127.0.0.2", c.broker(1).port))  # It does not listen, so it refuses connections.

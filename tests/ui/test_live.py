@@ -20,6 +20,7 @@ from pykraft.testing import Quorum
 from pykraft.ui import beside
 from pykraft.ui.cluster_page import ClusterPage
 from pykraft.ui.live import LivePages
+from tests.command import PYKRAFT
 from tests.ui.conftest import Open
 from tests.waiting import until
 
@@ -121,7 +122,7 @@ def test_a_page_that_hangs_does_not_hold_the_controller(monkeypatch: pytest.Monk
 @pytest.mark.parametrize(("host", "has_token"), [("127.0.0.1", False), ("0.0.0.0", True)])
 def test_others_need_the_token(host: str, has_token: bool, tmp_path: Path) -> None:
     words = ("controller", "--listen", "127.0.0.1:0", "--data", str(tmp_path), "--ui", f"{host}:0")
-    with subprocess.Popen([sys.executable, "-m", "pykraft", *words], stdout=subprocess.PIPE) as process:
+    with subprocess.Popen([*PYKRAFT, *words], stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         try:
             link = json.loads(process.stdout.readline())["ui"].replace("0.0.0.0", "127.0.0.1")

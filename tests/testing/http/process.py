@@ -5,12 +5,12 @@ from __future__ import annotations
 import json
 import signal
 import subprocess
-import sys
 from contextlib import contextmanager
 from http.client import HTTPConnection
 
 from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.common.address import HostPort
+from tests.command import PYKRAFT
 
 TIMEOUT_S = 60
 
@@ -60,7 +60,7 @@ class Remote:
 def remote(directory, *options, exit_code=0):
     """Run the command until the end of the block."""
     words = ["controller", "--listen", "127.0.0.1:0", "--control", "127.0.0.1:0", "--data", str(directory), *options]
-    with subprocess.Popen([sys.executable, "-m", "pykraft", *words], stdout=subprocess.PIPE) as process:
+    with subprocess.Popen([*PYKRAFT, *words], stdout=subprocess.PIPE) as process:
         try:
             yield Remote(process)
         finally:

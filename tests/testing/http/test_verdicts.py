@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import signal
 import subprocess
-import sys
 from contextlib import suppress
 from http.client import HTTPException
 
 import pytest
 
+from tests.command import PYKRAFT
 from tests.testing.http.process import TIMEOUT_S, remote
 
 pytestmark = pytest.mark.integration
@@ -135,6 +135,6 @@ def test_rules_and_waits_span_the_failures_of_a_quorum(tmp_path):
     ],
 )
 def test_a_quorum_that_cannot_work_is_refused(words, message, tmp_path):
-    command = [sys.executable, "-m", "pykraft", "controller", "--data", str(tmp_path), *words.split()]
+    command = [*PYKRAFT, "controller", "--data", str(tmp_path), *words.split()]
     done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
     assert (done.returncode, message in done.stderr) == (2, True), done.stderr
