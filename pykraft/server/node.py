@@ -42,10 +42,10 @@ from pykraft.server.events import Emit, with_ready
 from pykraft.server.gated_disk import gated_disk
 from pykraft.server.gauges import Gauges
 from pykraft.server.maintenance import run_maintenance
-from pykraft.server.migration.problem_reports import reporting_differences
 from pykraft.server.network.connection_limits import ConnectionLimits, ListenError
 from pykraft.server.network.listener import BoundListener, bind
 from pykraft.server.network.listener_security import ListenerSecurity
+from pykraft.server.problem_reports import reporting_differences
 from pykraft.server.quorum.driver import QuorumDriver
 from pykraft.server.quorum.formation import Membership, Origin, open_membership
 from pykraft.server.quorum.leader_watch import watch_leader

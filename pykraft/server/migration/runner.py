@@ -37,7 +37,7 @@ from pykraft.server.migration.broker_channels import BrokerChannels
 from pykraft.server.migration.copy_source import CopySource
 from pykraft.server.migration.fenced_writes import FencedError, MigrationZooKeeper
 from pykraft.server.migration.jobs import copy_metadata, reconcile
-from pykraft.server.migration.problem_reports import reporting_differences
+from pykraft.server.problem_reports import reporting_differences
 from pykraft.server.scheduler import Scheduling
 from pykraft.server.services import MetadataWriter
 from pykraft.zookeeper import paths
