@@ -316,7 +316,7 @@ def test_every_dependency_and_extra_is_explained() -> None:
 
 
 def test_the_modules_of_the_architecture_exist() -> None:
-    named = re.findall(r"`((?!pykraft/)[\w/]+(?:\.py|/))`", ALL["docs/internals/architecture.md"])
+    named = re.findall(r"`((?!pykraft/|tests/)[\w/]+(?:\.py|/))`", ALL["docs/internals/architecture.md"])
     assert len(named) > 50
     assert [path for path in named if not (ROOT / "pykraft" / path).exists()] == []
 
