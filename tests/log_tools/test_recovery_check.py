@@ -66,7 +66,7 @@ def random_cluster(draw):
     for broker in BROKERS:
         suffixes = [suffix for suffix, chance in (("", 0.9), (FUTURE, 0.2), (STRAY, 0.2)) if draw.random() < chance]
         replicas = tuple(random_replica(draw, broker, suffix) for suffix in suffixes)
-        disks.append(Disk("/data", None, END, None, broker, bytes(16), False, 0, len(replicas), {}, replicas))
+        disks.append(Disk("/data", None, END, None, broker, bytes(16), False, 0, len(replicas), 0, {}, replicas))
     return image, disks
 
 

@@ -256,7 +256,7 @@ class Story:
         if step.startswith("On node"):
             if int(re.match("On node ([0-9]+)", step)[1]) in self.named:
                 done = in_shell(*host_commands(step.replace("/copy-of-", "/")))
-                assert not done.returncode or ("/copy-of-" in step and "other partitions" in done.stderr), done.stderr
+                assert not done.returncode or ("/copy-of-" in step and "than the input" in done.stderr), done.stderr
                 return not done.returncode
         elif step.startswith("Start node"):
             self.load_disks()
@@ -329,7 +329,7 @@ class Story:
         is_followed = all(map(self.follow, found["steps"]))
         assert contents <= self.file_contents(), "a step has deleted or changed a file"
         if not is_followed:
-            return Counter(["a hidden directory stops the commands"])
+            return Counter(["a hidden directory or end stops the commands"])
         self.start_in_any_order(BROKERS)
         for _ in range(2):
             c.replicate()

@@ -300,6 +300,25 @@ def test_the_commands_stop_at_a_mistake(mistake):
     assert (done.returncode, done.stderr[:8], files()) == (1, "Stopped:", before)
 
 
+@pytest.mark.parametrize(
+    ("base_offset", "messages", "is_void"),
+    [(20, 6, True), (20, 4, True), (25, 5, True), (25, 0, False)],
+    ids=["appended", "truncated", "a new segment", "an empty segment"],
+)
+def test_the_commands_stop_if_a_replica_ends_elsewhere_than_in_its_survey(base_offset, messages, is_void, monkeypatch):
+    monkeypatch.setenv("BLOCK_SIZE", "human-readable")
+    directory = replica(1, WHOLE)
+    replica(1, {2**40: [0] * 20}, STRAY, name="other")
+    replica(2, WHOLE)
+    found, _ = recover()
+    offsets = range(base_offset, base_offset + messages)
+    batches = [encode_batch([b"x"], base_offset=offset, leader_epoch=0, timestamp_ms=1) for offset in offsets]
+    write_segment(directory, base_offset, batches)
+    before = files()
+    done = in_shell(host_commands(steps(found))[0])
+    assert [bool(done.returncode), "other messages" in done.stderr, files() == before] == [is_void] * 3
+
+
 @pytest.mark.parametrize("forgotten", ["records", "leaders", "moved", "copied", "reindexed", "renamed"])
 def test_nothing_is_written_if_the_check_fails(forgotten, monkeypatch):
     def decide(*arguments):

@@ -36,9 +36,17 @@ _FUNCTIONS: Final = {
     ' || fail "$1 is not of node $NODE"',
     # The list of finished commands makes it harmless to paste them again.
     "once": 'if ! grep -qsxF "$*" "steps$MARK"; then "$@"; echo "$*" >>"steps$MARK"; fi',
+    "list_replicas": f"ls -ApL | grep -vx {METADATA_DIRECTORY}/ | grep -Ex '{_PARTITION_DIRECTORY}/'",
     # A replica that the input did not show was not compared, and must not rejoin.
-    "count": f'[ "$(ls -ApL | grep -vx {METADATA_DIRECTORY}/ | grep -cEx \'{_PARTITION_DIRECTORY}/\')" = "$1" ]'
+    "count": '[ "$( list_replicas | grep -c /)" = "$1" ]'
     ' || fail "$PWD has other partitions than the input: repeat the survey and the recovery"',
+    # Computes survey.ends_checksum. The environment could change the order and the units of `ls`.
+    "sum_ends": 'list_replicas | xargs env -i PATH="$PATH" ls -lnL -- | awk \'/^total|:$/ { n++ }'
+    " $5 > 0 && length($NF) == 24 && $NF ~ /^[0-9]+[.]log$/ { ends[n] = substr($NF, 12, 9) + $5 }"
+    ' END { for (n in ends) sum += ends[n]; printf "%.0f", sum }\'',
+    # Kafka would truncate the messages that a follower has got since its survey.
+    "check_ends": '[ "$( sum_ends )" = "$1" ]'
+    ' || fail "$PWD has other messages than the input: repeat the survey and the recovery"',
     "unused": 'if [ -e "$1" ] || [ -L "$1" ]; then fail "$1 exists in $PWD: repeat the survey and the recovery"; fi',
     "move": 'unused "$2"; mv "$1" "$2"',
     "target": 'name=${1##*/}; stem=${name%%.*}; to=./$stem.$2$MARK${name#"$stem"}',
@@ -112,7 +120,7 @@ def _host(node_id: int, disks: Sequence[Disk], plan: Plan, log: NewLog, *, is_kr
         enter = f'enter "$LOG_DIR_{number}"'
         if lines or disk.shows_replicas:
             variables[f"LOG_DIR_{number}"] = disk.path
-            checks += [enter, f"once count {disk.partition_directories}"]
+            checks += [enter, f"once count {disk.partition_directories}", f"once check_ends {disk.ends_checksum}"]
         if lines:
             changes += [enter, *lines]
             needed_bytes[disk.path] += sum(_needed_bytes(replica, plan) for replica in disk.replicas)

@@ -25,7 +25,7 @@ from pykraft.log_tools.origins import shown_path
 from pykraft.log_tools.reader import Progress
 from pykraft.log_tools.recovery.errors import RecoveryError
 from pykraft.log_tools.recovery.segment_reader import read_segment
-from pykraft.log_tools.recovery.survey import Disk, Replica, Segment
+from pykraft.log_tools.recovery.survey import Disk, Replica, Segment, ends_checksum
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.uuids import Uuid, uuid_from_text
 
@@ -135,6 +135,7 @@ def _read_disk(data: Path, meta: MetaProperties, node_id: int, meter: _Meter) ->
         has_metadata_log=(data / METADATA_DIRECTORY).is_dir(),
         checkpointed_partitions=len(recovery_points) if (data / _RECOVERY_POINTS).exists() else None,
         partition_directories=len(replicas),
+        ends_checksum=ends_checksum(replicas),
         settings={},
         replicas=tuple(replicas),
     )

@@ -6,6 +6,7 @@ A message is identified by its offset and leader epoch: an epoch has one leader,
 from __future__ import annotations
 
 from bisect import bisect_right
+from collections.abc import Iterable
 from functools import cached_property
 from typing import Annotated, Final, NamedTuple
 
@@ -154,6 +155,18 @@ class Replica(msgspec.Struct, frozen=True, eq=False, dict=True):
         )
 
 
+def ends_checksum(replicas: Iterable[Replica]) -> int:
+    """Return a number that changes when a replica grows or is truncated, and that a shell can compute from `ls`.
+
+    It adds up the size and the last nine digits of the base offset of each replica's last segment that is not empty.
+    """
+    checksum = 0
+    for replica in replicas:
+        if filled := [segment for segment in replica.segments if segment.size_bytes and segment.name.endswith(".log")]:
+            checksum += filled[-1].base_offset % 10**9 + filled[-1].size_bytes
+    return checksum
+
+
 class Disk(msgspec.Struct, frozen=True):
     """A directory with a meta.properties: one of a node's log.dirs, or its metadata.log.dir."""
 
@@ -169,6 +182,8 @@ class Disk(msgspec.Struct, frozen=True):
     """The number of entries in the recovery-point-offset-checkpoint, or None without that file."""
     partition_directories: int
     """Their number on the disk, which stays when `replicas` drops those that another input shows too."""
+    ends_checksum: int
+    """That of all these directories."""
     settings: dict[str, str]
     replicas: tuple[Replica, ...]
 
