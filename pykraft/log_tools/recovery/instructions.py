@@ -261,7 +261,8 @@ def _migration_steps(found: Recovery) -> Iterator[str]:
         yield (
             "Back up ZooKeeper, and keep the controller's ZooKeeper settings. If kraft_metadata_offset in the znode"
             f" /migration is above {found.last_offset}, the controller will undo later changes of configs, ACLs and"
-            " quotas: repeat them from the backup after the last step."
+            " quotas: repeat them from the backup after the last step. pykraft's controller then waits until you set"
+            " kraft_metadata_epoch to 0 in /migration."
         )
         return
     yield (

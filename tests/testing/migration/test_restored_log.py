@@ -5,6 +5,10 @@ import shutil
 
 import pytest
 
+from pykraft.log.batch import encode_batch
+from pykraft.log.meta_properties import MetaProperties, write_meta_properties
+from tests.log_tools.disks import write_replica
+from tests.log_tools.recovery_operator import output_of
 from tests.testing.migration.twins import TIMEOUT_S
 
 
@@ -39,3 +43,35 @@ def test_an_older_log_is_refused_until_the_operator_accepts_the_loss(kafka_migra
     m.zookeeper.set("/migration", json.dumps(written | {"kraft_metadata_epoch": 0}))
     c.migration.wait("DUAL_WRITE", TIMEOUT_S)
     assert m.zookeeper.get_children("/brokers/topics") == ["orders"]
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("is_older", [False, True])
+@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
+def test_dual_write_goes_on_after_the_steps_of_a_recovery(kafka_migration, tmp_path, is_older):
+    m, c = kafka_migration, kafka_migration.controller
+    m.advance("dual-write")
+    (directory,) = m.controllers.log_dirs
+    older = shutil.copytree(directory, tmp_path / "older")
+    c.create_topic("recent")
+    assert m.zk_diff(timeout_s=TIMEOUT_S) == []
+    orders = c.read(lambda image: image.topics_by_name["orders"])
+    batch = encode_batch([b"x"], base_offset=0, leader_epoch=0, timestamp_ms=1)
+    disks = {node: tmp_path / f"disk-{node}" for node in c.read(lambda image: list(image.brokers))}
+    for node, disk in disks.items():
+        write_replica(disk, "orders-0", orders.id, [batch], [(0, 0)])
+        write_meta_properties(disk, MetaProperties(c.cluster_id, node))
+    m.controllers.stop()
+    for broker in m.brokers:
+        broker.kill()
+    newest = shutil.move(directory, tmp_path / "newest")
+
+    printed = output_of("recover", older if is_older else newest, *disks.values(), "--to", directory)
+    m.controllers.start()
+    if is_older:
+        c.wait_event("kafka_problem_avoided", problem="older-log", timeout_s=TIMEOUT_S)
+        assert "set kraft_metadata_epoch to 0 in /migration" in printed
+        written = json.loads(m.zookeeper.get("/migration"))
+        m.zookeeper.set("/migration", json.dumps(written | {"kraft_metadata_epoch": 0}))
+    c.migration.wait("DUAL_WRITE", TIMEOUT_S)
+    assert ("recent" in m.zookeeper.get_children("/brokers/topics")) != is_older
