@@ -30,7 +30,7 @@ from pykraft.testing.fake_zookeeper import FakeZooKeeper
 from pykraft.zookeeper.port import Create
 from tools.surface.endpoint import failing_run
 from tools.surface.samples import DATA, TREE, in_memory_zookeeper, rehearsal_arguments, run, started
-from tools.surface.stored import CLUSTER_ID, PROPERTIES, create_topic
+from tools.surface.stored import CLUSTER_ID, PROPERTIES, create_topic, write_survey
 
 RELEASES = sorted(path.name for path in (DATA / "released").iterdir())
 every_release = pytest.mark.parametrize("stored", RELEASES, indirect=True)
@@ -247,6 +247,16 @@ def test_controllers_continue_on_their_directories(stored, start, name):
     with start(data_directory=stored / name) as handle:
         assert handle.cluster_id == CLUSTER_ID
         handle.read(lambda image: assert_is_the_sample_cluster(image, "broker"))
+
+
+@since_0_4_0
+def test_a_recovery_from_a_survey(stored, monkeypatch):
+    monkeypatch.chdir(stored)
+    if not Path("broker.survey").exists():  # 0.4.0 has no surveys, so its directory is surveyed now.
+        write_survey()
+    [found] = run("log", "recover", "broker.survey", "--node-id", 1, "--to", "new", "--json").documents()
+    assert (found["checked_replicas"], found["saved_replicas"]) == (2, [])
+    assert_is_the_sample_cluster(pykraft.open_log("new").image(), "broker")
 
 
 @since_0_2_0

@@ -91,6 +91,7 @@ def _on_files(zookeeper: str, directory: Path) -> Iterator[Command]:
         "MkU3OEVBNTcwNTJENDM2Qg",
     )
     yield "log stats", INCIDENT / "follower"
+    yield "log survey", RECORDED_LOG, "--to", directory / "node.survey"
     yield "log dump", SEGMENT
     yield "log edit", "--anonymise", RECORDED_LOG, directory / "edited"
     yield "log explain", 75, RECORDED_LOG

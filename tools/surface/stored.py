@@ -8,10 +8,12 @@ from __future__ import annotations
 import gzip
 import json
 import os
+import shutil
 import socket
 import time
 from contextlib import chdir
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from types import SimpleNamespace
 from typing import Any, Final
 from unittest.mock import patch
@@ -73,6 +75,8 @@ def main() -> None:
         if "pykraft conformance endpoint" in commands.listing():
             _endpoint_report()
             _schedule_with_restarts()
+        if "pykraft log survey" in commands.listing():
+            write_survey()
         for lock in Path().rglob(".lock"):
             lock.unlink()
 
@@ -199,6 +203,25 @@ def _logs_of_a_quorum() -> None:
         create_topic(q.leader.address)
         _must("log", "fetch", "--bootstrap-controller", q.address, "--to", "fetched")
     _must("log", "recover", "data", "--to", "recovered")
+
+
+def write_survey() -> None:
+    """Store the survey of broker 7, with the log of `data` and one message in each partition of `orders`."""
+    from pykraft import open_log
+    from pykraft.log.batch import encode_batch
+    from pykraft.protocol.uuids import uuid_to_text
+
+    topic_id = uuid_to_text(open_log("data").image().topics_by_name["orders"].id)
+    with TemporaryDirectory() as name, patch("socket.gethostname", return_value="host"):
+        disk = shutil.copytree("data", Path(name, "broker"))
+        identity = f"cluster.id={CLUSTER_ID}\nnode.id=7\ndirectory.id={uuid_to_text(b'd' * 16)}"
+        (disk / "meta.properties").write_text(f"version=1\n{identity}\n")
+        for replica in (disk / "orders-0", disk / "orders-1"):
+            replica.mkdir()
+            (replica / "partition.metadata").write_text(f"version: 0\ntopic_id: {topic_id}")
+            (replica / "leader-epoch-checkpoint").write_text("0\n1\n0 0\n")
+            (replica / f"{0:020}.log").write_bytes(encode_batch([b"x"], base_offset=0, leader_epoch=0, timestamp_ms=1))
+        _must("log", "survey", disk, "--to", "broker.survey")
 
 
 def _schedules_and_text() -> None:
