@@ -65,6 +65,8 @@ class Tally:
     """The titles of the differences that did not repeat."""
     unselected: set[str] = field(default_factory=set)
     """The ids of the differences that were not followed up, without those of level KAFKA."""
+    undecided: set[str] = field(default_factory=set)
+    """The wider and finer ids under which those differences may be known failures."""
 
 
 class Search:
@@ -126,7 +128,7 @@ class Search:
             elif not self._may_be_wanted(symptom):
                 self._known.add(id_)
                 if symptom.level is not Level.KAFKA:
-                    self.tally.unselected.add(id_)
+                    self._note_unselected(symptom)
             elif symptom.level is not Level.KAFKA:
                 self.tally.unrepeated[id_] = symptom.title_for([episode.steps[-1].request.API_KEY])
         self._accepted |= {
@@ -163,7 +165,13 @@ class Search:
             tally.causes[symptom.id] = evidence
             tally.seeds[symptom.id] = seed
         elif evidence.level is not Level.KAFKA:
-            tally.unselected.add(symptom.id)
+            self._note_unselected(symptom)
+
+    def _note_unselected(self, symptom: Symptom) -> None:
+        self.tally.unselected.add(symptom.id)
+        self.tally.undecided.update(
+            [symptom.id], symptom.wider_ids, (symptom.only_with(unusual).id for unusual in UNUSUAL)
+        )
 
     def _may_be_wanted(self, symptom: Symptom) -> bool:
         """Only the investigation shows whether a difference needs an unusual value."""

@@ -102,7 +102,8 @@ def run_endpoint(target: Target, plan: Plan, output: Output, arguments: Sequence
         known.listed = {id_: note for id_, note in known.listed.items() if not run.has_looked_for(id_)}
         known.write(output.known_failures, made.cases)
     code, missed = exit_code(made), plan.groups - run.compared_groups
-    if not plan.cases and missed != plan.groups:
+    has_compared_requests = bool(plan.groups - missed - {CONNECTION_GROUP})
+    if not plan.cases and has_compared_requests:
         missed &= run.offered_groups
     if not code and missed:
         raise TargetError(
@@ -185,7 +186,8 @@ class _Run:
         is_whole = self.outage is None and not self.is_interrupted
         if any(case.id == id_ for case in CASES):
             return is_whole and id_ in self._tried
-        return is_whole and self._plan.includes(id_) and id_.rpartition("-")[0] in self.compared_groups
+        is_selected = self._plan.includes(id_) and id_ not in self._search.tally.undecided
+        return is_whole and is_selected and id_.rpartition("-")[0] in self.compared_groups
 
     def _command(self, *words: str) -> str:
         skips = (word for each in self._plan.skipped for word in ("--skip", each))

@@ -1,13 +1,16 @@
 """Faults that proxies and brokers have had in public, and what the report says of them."""
 
+import time
 from contextlib import closing
 
 import pytest
 
 from pykraft.common.address import HostPort
-from pykraft.conformance.endpoint import search
+from pykraft.conformance.case import Level
+from pykraft.conformance.endpoint import connection, search
 from pykraft.conformance.endpoint.client import Client
 from pykraft.conformance.endpoint.discovery import discover
+from pykraft.conformance.endpoint.findings import Symptom
 from pykraft.conformance.endpoint.messages import message, values
 from pykraft.lab.configs import properties_text
 from pykraft.protocol.api import ApiKey as K
@@ -49,6 +52,12 @@ def overtakes(call):
         call.response = response_class(call.key)()
 
 
+def holds_a_fetch(call):
+    """Keep it open for a client that is slow to send the next request. One that is overtaken does not wait for it."""
+    if call.key == K.FETCH:
+        time.sleep(10)
+
+
 def sent(call, name):
     return values(call.request, call.version, [name])
 
@@ -58,7 +67,7 @@ FAULTS = {
     "a fetch session": (closes(K.FETCH, lambda call: call.request.session_epoch > 0), "E-NET-00008", None),
     "all topics": (closes(K.METADATA, lambda call: call.request.topics is None), "E-TOP-685DB", "describe topics"),
     "a large record": (closes(K.PRODUCE, lambda call: len(call.frame) > 1 << 19), "E-NET-00006", None),
-    "overtaking": (Fault(overtakes), "E-NET-00003", None),
+    "overtaking": (Fault(overtakes, holds_a_fetch), "E-NET-00003", None),
     "pieces": (Fault(reads_once=True), "E-NET-00005", None),
     "a newer client": (closes(K.API_VERSIONS, lambda call: call.version > 4), "E-NET-00002", None),
     "a second login": (closes(K.SASL_HANDSHAKE, lambda call: call.key in call.link.answered), "E-NET-0000A", None),
@@ -98,6 +107,7 @@ def test_pykraft_passes_each_case_of_the_connection(run_with):
 @pytest.mark.parametrize("name", FAULTS)
 def test_a_fault_is_one_cause(run_with, monkeypatch, name):
     fault, selected, denied = FAULTS[name]
+    monkeypatch.setattr(connection, "_PIECE_PAUSE_S", 1.5)  # On a busy host, the proxy would read the pieces at once.
     if name != "a message":
         monkeypatch.setattr(search, "ROUNDS", (0,))
     code, report = run_with(fault, *SHORT, "--case", selected)
@@ -136,6 +146,26 @@ def test_an_unusual_value_hides_nothing_and_a_released_id_covers_its_parts(run_w
     assert all("maxWaitMs=" in case.sequence[-1] for case in others)
     assert any(f"E-REC-8C34F covers {first.id}" in note for note in report.notes)
     assert [ability.works for ability in report.abilities if ability.name == "serve records"] == [True]
+
+
+@pytest.mark.parametrize("is_part_listed", [False, True])
+def test_a_rewrite_keeps_a_known_failure_whose_part_or_whole_is_skipped(
+    run_with, monkeypatch, tmp_path, is_part_listed
+):
+    whole = Symptom("E-REC-8C34F", Level.MUST, "ListOffsets has another value in offset")
+    part = whole.of_look_up(-2)
+    listed, skipped = (part, whole) if is_part_listed else (whole, part)
+    fault = writes(K.LIST_OFFSETS, "offset", lambda _: 1, lambda call: set(sent(call, "timestamp")) == {-2})
+    monkeypatch.setattr(search, "ROUNDS", (0,))
+    (known := tmp_path / "known.txt").write_text(f"{listed.id}\nE-REC-00000\n")
+    run_with(fault, *SHORT, "--case", "E-REC", "--skip", skipped.id, "--known-failures", known, "--rewrite-known")
+    assert known.read_text().splitlines()[1:] == [listed.id]
+
+
+def test_the_cases_of_the_connection_do_not_hide_that_nothing_was_compared(run_with, capsys):
+    fault = writes(K.CONSUMER_GROUP_HEARTBEAT, "error_code", lambda _: E.UNSUPPORTED_VERSION)
+    code, _ = run_with(fault, *SHORT, *(f"--skip=E-{group}" for group in ("TOP", "REC", "OFF", "GRP", "TXN")))
+    assert (code, "nothing of E-CON could be compared" in capsys.readouterr().err) == (2, True)
 
 
 def test_a_topic_that_is_still_marked_for_deletion_is_waited_for():
