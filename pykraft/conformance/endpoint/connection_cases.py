@@ -58,7 +58,8 @@ def writes_keep_their_order(t: Trial) -> None:
     t.create_topic()
     sent = [t.send_record(b"%d" % number) for number in range(_IN_FLIGHT)]
     offsets = [offset for key in sent for offset in t.values(t.response(key), "base_offset")]
-    require("the offsets", sorted(offsets), offsets)
+    if sorted(set(offsets)) != offsets or len(offsets) != _IN_FLIGHT:
+        raise FailedError("the offsets", f"{_IN_FLIGHT} ascending ones", offsets)
 
 
 def a_frame_may_come_in_pieces(t: Trial) -> None:
@@ -83,6 +84,7 @@ def a_fetch_waits_until_a_write(t: Trial) -> None:
     if not t.responds_within(K.FETCH, KAFKA_GO_WAIT_MS / 2000):
         t.response(K.FETCH, extra_s=KAFKA_GO_WAIT_MS / 2000)
         raise FailedError("a Fetch after a write", "a response at once", "a wait to the end", Level.SHOULD)
+    require("the fetched values", [b"news"], t.fetch_until_records())
 
 
 def a_fetch_session_is_kept(t: Trial) -> None:
@@ -137,13 +139,12 @@ class ConnectionCase(NamedTuple):
 
 
 _RECORDS: Final = (K.PRODUCE, K.FETCH)
-_STORING: Final = (abilities.STORE_RECORDS,)
 _SERVING: Final = (abilities.SERVE_RECORDS,)
 CASES: Final = (
     ConnectionCase(1, "Version negotiation by current clients", current_clients_negotiate, (), (*abilities.ABILITIES,)),
     ConnectionCase(2, "Version negotiation by a newer client", a_newer_client_negotiates),
     ConnectionCase(3, "Sending requests behind an open one", responses_keep_their_order, (K.FETCH,)),
-    ConnectionCase(4, "Having five writes in flight", writes_keep_their_order, (K.PRODUCE,), _STORING),
+    ConnectionCase(4, "Having five writes in flight", writes_keep_their_order, (K.PRODUCE,)),
     ConnectionCase(5, "A frame that arrives in pieces", a_frame_may_come_in_pieces),
     ConnectionCase(6, "A record as large as the target's limit", a_batch_may_reach_the_limit, _RECORDS),
     ConnectionCase(7, "A Fetch that waits until a write wakes it", a_fetch_waits_until_a_write, _RECORDS, _SERVING),
