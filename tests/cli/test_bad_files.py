@@ -145,6 +145,8 @@ READERS = [
 WRITTEN = {"--report", "--junit", "--junit-xml", "--html", "--export", "--svg", "--parquet"}
 WRITTEN_BY = {
     "log edit target",
+    "log edit --pseudonyms",
+    "lab launcher file",
     "log fetch --to",
     "log recover --to",
     "log survey --to",
@@ -154,6 +156,7 @@ WRITTEN_BY = {
     "lab migrate --data",
     "conformance broker --data",
 }
+TAKES_ANY_BYTES = {"chaos --input-file"}
 READ_AFTER_CONNECTING = {"zk diff --data"}
 """`migration finalize --data` reads the same directory with the same function."""
 
@@ -176,7 +179,7 @@ def test_every_argument_that_names_a_file_has_a_reader_here():
             is_command = reader.line.startswith(f"{name.rpartition(' ')[0]} ")
             if is_command and "BAD" in str(options.get(action.dest)):
                 covered.add(name)
-    assert arguments.keys() - covered - {"migration back plan"} == WRITTEN_BY | READ_AFTER_CONNECTING
+    assert arguments.keys() - covered - {"migration back plan"} == WRITTEN_BY | TAKES_ANY_BYTES | READ_AFTER_CONNECTING
 
 
 def problem(run, code, stdout, stderr):

@@ -130,7 +130,7 @@ def test_a_bare_group_lists_its_commands(name: str, capsys) -> None:
         ("diagnose x", "invalid choice: 'diagnose'; did you mean 'log diagnose'?"),
         ("dump", "did you mean 'log dump' or 'zk dump'?"),
         ("log veiw x", "invalid choice: 'veiw'; did you mean 'view'?"),
-        ("lab xyz", "invalid choice: 'xyz'; choose from migrate, up, down"),
+        ("lab xyz", "invalid choice: 'xyz'; choose from migrate, up, down, launcher"),
         ("lab up --mode kraf", "did you mean 'kraft'?"),
         ("--verison", "did you mean --version?"),
         ("log image x --untill=3", "pykraft log image: error: unrecognized arguments: --untill; did you mean --until?"),
