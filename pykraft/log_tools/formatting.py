@@ -15,7 +15,11 @@ from pykraft.image.model import Acl, BrokerRegistration, ConfigResource, QuotaEn
 
 BAD: Final = "bad"
 WARN: Final = "warn"
-TONES: Final = {"fenced": BAD, "controlled shutdown": WARN, "not registered": BAD}
+UNFENCED: Final = "unfenced"
+FENCED: Final = "fenced"
+CONTROLLED_SHUTDOWN: Final = "controlled shutdown"
+NOT_REGISTERED: Final = "not registered"
+TONES: Final = {FENCED: BAD, CONTROLLED_SHUTDOWN: WARN, NOT_REGISTERED: BAD}
 """By the state of a broker."""
 HOUR_MS: Final = 3_600_000
 DAY_MS: Final = 24 * HOUR_MS
@@ -69,10 +73,10 @@ def brokers_text(ids: Sequence[int]) -> str:
 def broker_state(broker: BrokerRegistration | None) -> str:
     """Kafka's word for the state that the log gives a broker."""
     if broker is None:
-        return "not registered"
+        return NOT_REGISTERED
     if broker.fenced:
-        return "fenced"
-    return "controlled shutdown" if broker.in_controlled_shutdown else "unfenced"
+        return FENCED
+    return CONTROLLED_SHUTDOWN if broker.in_controlled_shutdown else UNFENCED
 
 
 def feature_text(name: str, level: int | None) -> str | None:

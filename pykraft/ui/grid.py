@@ -18,7 +18,12 @@ from pykraft.image.model import NO_LEADER, BrokerRegistration, PartitionRegistra
 from pykraft.log_tools.changes import target_replicas
 from pykraft.log_tools.diagnosis.broker_health import Event
 from pykraft.log_tools.diagnosis.health import HealthTracker
-from pykraft.log_tools.formatting import TONES, broker_state, counted
+from pykraft.log_tools.formatting import (
+    TONES,
+    UNFENCED,
+    broker_state,
+    counted,
+)
 from pykraft.ui.address import ClusterAddress as Address
 from pykraft.ui.elements import Element, Node, e
 
@@ -73,7 +78,7 @@ def grid(cluster: Cluster, address: Address, kept: Kept) -> Iterator[Node]:
     troubled = [each.state for each in health.partitions.unhealthy(image)]
     lagging = {key for each in troubled for key in each.replicas if key not in each.isr + each.adding_replicas}
     calm = state.keys() - lagging - {key for key, event in health.brokers.events if event is Event.FLAPPING}
-    brokers = tuple(sorted(state, key=lambda key: (state[key] == "unfenced", key in calm, key)))
+    brokers = tuple(sorted(state, key=lambda key: (state[key] == UNFENCED, key in calm, key)))
     is_narrow = len(brokers) > WIDE_BROKERS_MAX
     width = max(CELL_WIDTH_MIN, min(CELL_WIDTH_MAX, COLUMNS_WIDTH // max(1, len(brokers)) - (3 if is_narrow else 18)))
 
@@ -171,7 +176,7 @@ def _broker(head: _Head, address: Address) -> Iterator[Element]:
                 str(key),
                 href=link,
                 aria_label=title,
-                class_=TONES.get(state, "warn" * (state != "unfenced" or not head.is_calm)),
+                class_=TONES.get(state, "warn" * (state != UNFENCED or not head.is_calm)),
             )
         ]
     yield e("th", *parts, scope="col", title=title, class_="changed" if head.is_changed else None)

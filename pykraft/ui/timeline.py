@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from pykraft.log_tools.formatting import CONTROLLED_SHUTDOWN, FENCED, UNFENCED
 from pykraft.log_tools.keyframes import History
 from pykraft.ui.elements import Element, e
 from pykraft.ui.lanes import Span, axis, lane, percent
@@ -18,18 +19,18 @@ SHUT_DOWN: Final = "shut down"
 STOPPED: Final = "stopped, or lost its session"
 """Fenced while the broker led nothing, which Kafka records alike in both cases."""
 _LEGEND: Final = {
-    "calm": "unfenced",
+    "calm": UNFENCED,
     "pale": "starting",
     "warn": "stopped, or fenced while it led nothing",
     "bad": "lost its session",
 }
 _TONES: Final = {
-    "fenced": "bad",
+    FENCED: "bad",
     STOPPED: "warn",
     SHUT_DOWN: "warn",
-    "controlled shutdown": "warn",
+    CONTROLLED_SHUTDOWN: "warn",
     STARTING: "pale",
-    "unfenced": "calm",
+    UNFENCED: "calm",
 }
 """By the state of a broker, the worst first."""
 
@@ -43,8 +44,8 @@ def timeline(history: History, tracks: Tracks, size: int) -> Element:
     brokers = sorted(
         ((key, _with_shutdowns(tracks, key)) for key in states),
         key=lambda pair: (
-            states[pair[0]] in ("unfenced", ""),
-            -sum(span.text == "fenced" for span in pair[1]),
+            states[pair[0]] in (UNFENCED, ""),
+            -sum(span.text == FENCED for span in pair[1]),
             -len(pair[1]),
             pair[0],
         ),
@@ -67,9 +68,9 @@ def _with_shutdowns(tracks: Tracks, key: int) -> list[Span]:
     spans = tracks.brokers[key][:]
     texts = ["", *(span.text for span in spans), ""]
     for at, (start, text) in enumerate(spans):
-        if text == "fenced" and texts[at] == "controlled shutdown":
+        if text == FENCED and texts[at] == CONTROLLED_SHUTDOWN:
             spans[at] = Span(start, SHUT_DOWN)
-        elif text == "fenced" and (key, start) in tracks.unclear_stops and texts[at + 2] != "unfenced":
+        elif text == FENCED and (key, start) in tracks.unclear_stops and texts[at + 2] != UNFENCED:
             spans[at] = Span(start, STOPPED)
     return spans
 

@@ -13,7 +13,7 @@ from pykraft.log_tools.diagnosis.min_isr import MIN_ISR, MinIsr, highest_level
 from pykraft.log_tools.diagnosis.partition_health import Departure, PartitionHealth
 from pykraft.log_tools.diagnosis.problems import Explanation, Mark, Problem, Subject
 from pykraft.log_tools.diagnosis.risks import THROTTLE_RATES, THROTTLED_REPLICAS, allows_unclean_elections
-from pykraft.log_tools.formatting import broker_state, brokers_text, counted, duration, listed
+from pykraft.log_tools.formatting import UNFENCED, broker_state, brokers_text, counted, duration, listed
 
 _UNCLEAN_ELECTION: Final = "`kafka-leader-election --election-type unclean`"
 _AFTER_A_LOSS: Final = "Check consumers for offset resets, and produce the lost messages again."
@@ -122,7 +122,7 @@ class _Builder:
             return "still starting", "Let {who} finish starting."
         if broker.fenced:
             return "fenced", "Start {who}."
-        if broker_state(broker) != "unfenced":
+        if broker_state(broker) != UNFENCED:
             return "in controlled shutdown", "Start {who} after the shutdown."
         if key in state.replicas and not broker.has_online_directory(state.directory(key)):
             return (
