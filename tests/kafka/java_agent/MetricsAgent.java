@@ -16,6 +16,7 @@ public class MetricsAgent {
         "kafka.controller:type=KafkaController,*", "kafka.server:type=raft*,*", "kafka.server:type=app-info,*");
 
     public static void premain(String file) {
+        org.slf4j.LoggerFactory.getLogger("agent"); // log4j 2 drops lines while another thread configures it.
         Thread thread = new Thread(() -> {
             while (true) {
                 try {
