@@ -44,8 +44,8 @@ REMEDIES = {
     "gives-up": (remedies.RETRY,),
     "resends": (remedies.AWAIT_SEND,),
     "stops": (remedies.RETRY, remedies.KEEP_SENDING),
-    "commits-first": (remedies.COMMIT_LAST,),
-    "commits-by-timer": (remedies.COMMIT_LAST,),
+    "commits-first": (remedies.COMMIT_LAST, remedies.END_IN_TIME),
+    "commits-by-timer": (remedies.COMMIT_LAST, remedies.END_IN_TIME),  # Both begin with the same advice.
     "dies": ("keep polling",),
     "drops": (remedies.SEARCH_LOG,),
     "drops-on-revoke": (remedies.FINISH_ON_REVOKE,),
