@@ -25,7 +25,7 @@ final class Gauges {
 
     /** Registers both MBeans of the type app-info. Kafka's class for that is not in the same package in all releases. */
     Gauges(int nodeId, Properties build) {
-        hasOnlyDoubles = build.getProperty("version").matches("([37]|[48]\\.0)\\..*"); // Before 4.1, Confluent's 8.1.
+        hasOnlyDoubles = build.getProperty("version").matches("([37]|[48]\\.[0-2])\\..*"); // Before 4.3, Confluent's 8.3.
         addAppInfo(nodeId, "version", "Version", build.getProperty("version"));
         addAppInfo(nodeId, "commit-id", "CommitId", build.getProperty("commitId"));
         addAppInfo(nodeId, "start-time-ms", "StartTimeMs", System.currentTimeMillis());
