@@ -242,7 +242,9 @@ class Requests:
         return []
 
     def list_offsets__timestamp(self, _: type) -> Any:
-        special = [-1, -2] if self.chosen_topic.endswith("stamped") or self.version < 7 else [-1, -2, -3]
+        """For the largest timestamp, older releases name the last record of a compressed batch."""
+        has_largest = self.version >= 7 and not self.is_before_3_8 and not self.chosen_topic.endswith("stamped")
+        special = [-1, -2, -3] if has_largest else [-1, -2]
         return self.vary([*special, 0, self.now_ms + self.rng.randrange(1400), self.now_ms + 10**8])
 
     # -- groups --------------------------------------------------------------------------------------------------
