@@ -75,6 +75,14 @@ class SimulatedLog:
     def end_offset(self) -> int:
         return self._disk.end_offset
 
+    @property
+    def epochs(self) -> list[tuple[int, int]]:
+        """Each leader epoch with the offset of its first record."""
+        first_offsets: dict[int, int] = {}
+        for offset in range(self.end_offset):
+            first_offsets.setdefault(self._disk.records[offset].epoch, offset)
+        return list(first_offsets.items())
+
     def iter_batches(self, position: int = 0, *, progress: object = None, skip_no_ops: bool = False) -> Iterator[Batch]:
         """The whole batches from an offset on."""
         for offset in range(position, self.end_offset):
