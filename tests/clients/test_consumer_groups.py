@@ -211,6 +211,7 @@ def test_a_group_survives_its_coordinator(target, clients, group, topic, consume
     assert after == before
     produce(clients, topic, b"a", b"b", b"c", b"d")
     eventually(lambda: sorted(value for each in consumers for value in each.values), [b"a", b"b", b"c", b"d"])
+    consumers[0].commit()  # librdkafka leaves the group only if it has found the new coordinator.
     consumers[0].close()
     eventually(lambda: shares(*consumers[1:]), ([2, 2], 4))
 
