@@ -41,5 +41,8 @@ def _wait(brokers: list[Node]) -> None:
     for node in brokers:
         node.process.wait_port(node.port)
     # A fault plan may keep a broker from ever starting.
-    poll(lambda: all(node.process.has_logged(STARTED) for node in brokers), FIRST_METADATA_TIMEOUT_S)
+    poll(
+        lambda: all(node.process.has_logged(STARTED) or not node.is_running for node in brokers),
+        FIRST_METADATA_TIMEOUT_S,
+    )
     wait_usable(dict(enumerate(brokers)), FIRST_METADATA_TIMEOUT_S)
