@@ -75,7 +75,20 @@ EVENTS: Final[Mapping[str, Event]] = {
     "served": Event("only a replay: brokers can read the whole log, up to this offset", ("end_offset",)),
     "change": Event(
         "only a replay: a change was released; the fields are those of `log history --json`",
-        ("kind", "text", "tone", "topic", "partition", "broker", "config", "old", "new", "offset", "timestamp_ms"),
+        (
+            "kind",
+            "text",
+            "tone",
+            "topic",
+            "partition",
+            "broker",
+            "config",
+            "old",
+            "new",
+            "is_broker_default",
+            "offset",
+            "timestamp_ms",
+        ),
     ),
 }
 """All that a controller reports, by name."""
