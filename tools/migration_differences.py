@@ -11,7 +11,7 @@ from collections import defaultdict
 from pathlib import Path
 from typing import Final
 
-from pykraft.migration.differences import Difference
+from pykraft.controller.migration_differences import Difference
 from tools import page_parts
 from tools.page_parts import table
 

@@ -9,11 +9,11 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, TypeAlias
 
+from pykraft.controller.migration_differences import Difference
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ResourceType
 from pykraft.migration import client_entities
-from pykraft.migration.differences import Difference
 from pykraft.migration.preconditions import some
 from pykraft.migration.propagator import gets_requests
 from pykraft.protocol.uuids import Uuid

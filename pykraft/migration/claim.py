@@ -17,7 +17,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from pykraft.migration.differences import OWN_WAY, Difference, Differences
+from pykraft.controller.migration_differences import OWN_WAY, Difference, Differences
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.errors import RequestFailedError, ZkCode

@@ -2,7 +2,7 @@
 
 Source: KRaftMigrationDriver.java (Kafka 3.9), states and transitions as there. `step` takes an event and the
 committed image, and returns effects. ZooKeeper work runs elsewhere, one job at a time, and its result comes back as an
-event. Deliberate differences from Kafka, most of which `like_kafka` undoes (see `differences`):
+event. Deliberate differences from Kafka, most of which `like_kafka` undoes (see `Difference`):
 
 * In DUAL_WRITE brokers are sent changes at once, not after ZooKeeper was written: however long ZooKeeper is away,
   partitions get their leaders. A broker that reads a topic's config from ZooKeeper before it is there is corrected by
@@ -22,11 +22,11 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any, Final
 
+from pykraft.controller.migration_differences import OWN_WAY, Difference, Differences
 from pykraft.image.delta import KEYED, MetadataDelta, TopicDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration import effects, events, preconditions
-from pykraft.migration.differences import OWN_WAY, Difference, Differences
 from pykraft.migration.operations import ZkOperation, ZkOperationType
 from pykraft.migration.states import EMPTY, MigrationDriverState, Trigger, next_state
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords

@@ -13,8 +13,8 @@ from typing import Final
 
 import msgspec
 
+from pykraft.controller.migration_differences import OWN_WAY, Difference, Differences
 from pykraft.errors import PykraftError
-from pykraft.migration.differences import OWN_WAY, Difference, Differences
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.acls import CREATOR_ALL_WORLD_READ

@@ -13,10 +13,10 @@ from enum import IntEnum
 from functools import cache
 from typing import TypeAlias
 
+from pykraft.controller.migration_differences import OWN_WAY, Difference, Differences
 from pykraft.image.delta import MetadataDelta, TopicDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import BrokerRegistration, PartitionRegistration, TopicImage
-from pykraft.migration.differences import OWN_WAY, Difference, Differences
 from pykraft.protocol.messages.leader_and_isr_request import (
     LeaderAndIsrLiveLeader,
     LeaderAndIsrPartitionState,

@@ -17,6 +17,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from pykraft.controller.migration_differences import OWN_WAY, Difference, Differences
 from pykraft.image.delta import MetadataDelta, TopicDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import (
@@ -30,7 +31,6 @@ from pykraft.image.model import (
     TopicImage,
 )
 from pykraft.migration import client_entities
-from pykraft.migration.differences import OWN_WAY, Difference, Differences
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.operations import ZkOperationType as Type
 from pykraft.migration.zk_contents import (

@@ -16,10 +16,10 @@ from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.election import balance_partition_leaders, elect_unclean_leaders
 from pykraft.controller.errors import ApiError
 from pykraft.controller.fencing import fence_stale_broker, replace_silent_leaders
+from pykraft.controller.migration_differences import OWN_WAY, Difference, Differences
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.controller.tokens import sweep_expired_tokens
 from pykraft.image.model import ZkMigrationState
-from pykraft.migration.differences import OWN_WAY, Difference, Differences
 from pykraft.server.clock import monotonic_ms
 from pykraft.server.writer import Writer
 

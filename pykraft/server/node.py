@@ -19,6 +19,7 @@ from pykraft.controller.authorizer import Authorizer
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.configs.unsupported import drop_unsupported_configs
 from pykraft.controller.controller_registration import missing_registration
+from pykraft.controller.migration_differences import ReproducedError
 from pykraft.controller.mutation_quotas import ControllerMutationQuotas
 from pykraft.errors import require_extra
 from pykraft.gate import Gate
@@ -26,7 +27,6 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ControllerRegistration, Endpoint
 from pykraft.log.metadata_log import MetadataLog
 from pykraft.log.quorum_state import read_quorum_state
-from pykraft.migration.differences import ReproducedError
 from pykraft.protocol.uuids import Uuid, random_uuid
 from pykraft.raft.config import QuorumConfig
 from pykraft.raft.events import LeaderChanged

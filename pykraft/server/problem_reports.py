@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 
 from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.migration.differences import Difference, Differences
+from pykraft.controller.migration_differences import Difference, Differences
 from pykraft.server.events import Emit
 
 log = logging.getLogger(__name__)

@@ -5,13 +5,13 @@ import trio
 
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.heartbeats import SessionStarted
+from pykraft.controller.migration_differences import Difference, Differences, ReproducedError
 from pykraft.controller.result import ControllerResult
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
 from pykraft.lab.cluster import Lab
 from pykraft.lab.jars import DEFAULT_VERSION
 from pykraft.migration.avoided_problems import wrongly_replayed
-from pykraft.migration.differences import Difference, Differences, ReproducedError
 from pykraft.migration.states import EMPTY, MigrationDriverState
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord

@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from pykraft.client.zk_reader import read_contents
+from pykraft.controller.migration_differences import Difference, Differences, ReproducedError
 from pykraft.migration import driver, effects, events
-from pykraft.migration.differences import Difference, Differences, ReproducedError
 from pykraft.migration.operations import count_by_type, repair
 from pykraft.migration.propagator import Propagator, RequestType
 from pykraft.migration.states import MigrationDriverState

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from pykraft.controller.errors import ApiError
-from pykraft.migration.differences import Difference, ReproducedError
+from pykraft.controller.migration_differences import Difference, ReproducedError
 from pykraft.migration.operations import UnrepairableError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord

@@ -6,8 +6,8 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
+from pykraft.controller.migration_differences import Differences
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.migration.differences import Differences
 from pykraft.migration.propagator import Propagator
 from pykraft.protocol.messages import leader_and_isr_response as led
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord

@@ -36,7 +36,9 @@ def _abilities() -> list[str]:
 
 def _avoided_problems() -> list[str]:
     """Return the names that the event `kafka_problem_avoided` can have."""
-    differences = find("pykraft.migration.differences:Difference") or ()
+    differences = (
+        find("pykraft.controller.migration_differences:Difference", "pykraft.migration.differences:Difference") or ()
+    )
     return [difference.label for difference in differences if difference.value.consequence]
 
 

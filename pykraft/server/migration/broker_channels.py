@@ -21,12 +21,12 @@ from typing import Final, Protocol, TypeAlias, TypeVar
 
 import trio
 
+from pykraft.controller.migration_differences import Difference
 from pykraft.gate import Gate
 from pykraft.image.delta import MetadataDelta, TopicDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import BrokerRegistration, Endpoint
 from pykraft.migration.avoided_problems import Replica
-from pykraft.migration.differences import Difference
 from pykraft.migration.propagator import (
     LEADER_AND_ISR_VERSION,
     STOP_REPLICA_VERSION,

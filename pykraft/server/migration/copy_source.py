@@ -6,7 +6,7 @@ Source: KRaftMigrationDriver.areZkBrokersReadyForMigration (Kafka 3.9).
 from __future__ import annotations
 
 from pykraft.client.zk_reader import Assigned, read_assigned
-from pykraft.migration.differences import Difference, Differences
+from pykraft.controller.migration_differences import Difference, Differences
 from pykraft.migration.zk_contents import PasswordEncoder
 from pykraft.server.migration.jobs import check_copy
 from pykraft.server.migration.skipped_znodes import is_skipped_by_kafka, without_znodes

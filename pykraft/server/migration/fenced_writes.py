@@ -12,8 +12,8 @@ from itertools import chain
 from typing import Final
 
 from pykraft.client.zk_reader import state_from
+from pykraft.controller.migration_differences import OWN_WAY, Difference, Differences, ReproducedError
 from pykraft.migration.claim import AlreadyClaimed, ClaimRefusal, claim_result, plan_claim, refuse_if_rolled_back
-from pykraft.migration.differences import OWN_WAY, Difference, Differences, ReproducedError
 from pykraft.migration.operations import (
     Applied,
     LostClaim,

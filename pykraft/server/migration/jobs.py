@@ -18,11 +18,11 @@ import trio
 
 from pykraft.client.zk_reader import children, read_others, read_topics, topic_names
 from pykraft.controller.errors import ApiError
+from pykraft.controller.migration_differences import Difference, Differences
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.controller.transactions import abort_transaction
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
-from pykraft.migration.differences import Difference, Differences
 from pykraft.migration.effects import Reconcile
 from pykraft.migration.operations import ZkOperation, count_by_type
 from pykraft.migration.preconditions import RESTORE_TOPIC_ID

@@ -18,6 +18,7 @@ import trio
 from pykraft.client.zk_reader import broker_addresses, children, scram_users
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.errors import ApiError
+from pykraft.controller.migration_differences import OWN_WAY, Difference, ReproducedError
 from pykraft.gate import Gate
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
@@ -25,7 +26,6 @@ from pykraft.image.model import ZkMigrationState
 from pykraft.migration import effects, events
 from pykraft.migration.avoided_problems import AvoidedProblems, named_topics, recreated_at_once
 from pykraft.migration.claim import ClaimRefusal
-from pykraft.migration.differences import OWN_WAY, Difference, ReproducedError
 from pykraft.migration.driver import REJECTIONS, MigrationDriver
 from pykraft.migration.operations import UnrepairableError, count_by_type
 from pykraft.migration.propagator import gets_requests

@@ -13,10 +13,10 @@ import trio
 
 from pykraft import transport
 from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.controller.migration_differences import OWN_WAY, Difference, Differences
 from pykraft.gate import is_killed
 from pykraft.log.meta_properties import read_meta_properties
 from pykraft.log.metadata_log import MetadataLog
-from pykraft.migration.differences import OWN_WAY, Difference, Differences
 from pykraft.migration.passwords import password_encoder
 from pykraft.migration.propagator import Propagator
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords

@@ -15,12 +15,12 @@ import trio
 from pykraft.controller.activation import ActivationError, EarlyFinalizationError
 from pykraft.controller.controller_registration import own_registration
 from pykraft.controller.errors import ApiError
+from pykraft.controller.migration_differences import OWN_WAY, Difference, Differences
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import Endpoint, ZkMigrationState
 from pykraft.log.errors import LogError
 from pykraft.log.metadata_log import MetadataLog
-from pykraft.migration.differences import OWN_WAY, Difference, Differences
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.uuids import Uuid
 from pykraft.raft.events import LeaderChanged

@@ -6,7 +6,7 @@ only the story, its outcomes and the log, and none of pykraft's migration code.
 
 from copy import deepcopy
 
-from pykraft.migration.differences import Difference
+from pykraft.controller.migration_differences import Difference
 from pykraft.zookeeper import paths
 
 UNKNOWN, INCREMENTAL, FULL = range(3)

@@ -12,7 +12,7 @@ import pytest
 from pykraft.cli.controller_quorum import quorum_of
 from pykraft.cli.controller_settings import configure
 from pykraft.cli.main import parse
-from pykraft.migration.differences import Differences
+from pykraft.controller.migration_differences import Differences
 from pykraft.migration.operations import repair
 from pykraft.protocol.messages.create_delegation_token_request import CreateDelegationTokenRequestData
 from pykraft.testing import kafka_migration, quorum
