@@ -37,7 +37,9 @@ def _abilities() -> list[str]:
 def _avoided_problems() -> list[str]:
     """Return the names that the event `kafka_problem_avoided` can have."""
     differences = (
-        find("pykraft.controller.migration_differences:Difference", "pykraft.migration.differences:Difference") or ()
+        find("pykraft.controller.migration_differences:Difference")
+        or find("pykraft.migration.differences:Difference")
+        or ()
     )
     return [difference.label for difference in differences if difference.value.consequence]
 
