@@ -62,6 +62,8 @@ class Recorder:
         """These two are the longest timeouts that clients have stated."""
         self.heard_s: dict[str, float] = {}
         """The arrival of the last request of each connection, by its peer, and of each member, by its id."""
+        self.first_records_s: dict[str, float] = {}
+        """By its peer, the time at which a connection first wrote to a topic or fetched from one."""
         self._input = written
         self._starts = Starts()
         self._authenticated: set[tuple[int, str]] = set()
@@ -178,6 +180,7 @@ class Recorder:
             for data in topic.partition_data:
                 if named is None or len(data.records or b"") < HEADER_SIZE:
                     continue
+                self.first_records_s.setdefault(exchange.peer, self._epoch_s + exchange.arrived_s)
                 key = TopicPartition(named[1], data.index)
                 if (writes := self.ledger.writes.get(key)) is None:
                     writes = self.ledger.writes[key] = PartitionWrites(
@@ -240,6 +243,7 @@ class Recorder:
         for place in offsets | results:
             if (named := self._topic(exchange, *place[:2])) is None:
                 continue
+            self.first_records_s.setdefault(exchange.peer, self._epoch_s + exchange.arrived_s)
             fetched = Fetched(
                 client, exchange.broker.broker_id, now_s, offsets.get(place), arrived_s=exchange.arrived_s,
                 is_read_committed=request.isolation_level == _READ_COMMITTED,

@@ -35,6 +35,18 @@ while os.path.exists("running"):
     time.sleep(0.05)
 os._exit(0)
 """
+LATE_BESIDE_IDLE_CLIENTS = """
+import os, time, confluent_kafka
+settings = {"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"]}
+if os.environ["PYKRAFT_INSTANCE"] == "1":
+    time.sleep(2)
+else:  # These connections only ask for a producer id, as the bootstrap connection of Java's producer may.
+    idle = [confluent_kafka.Producer(settings | {"enable.idempotence": True}) for _ in range(4)]
+producer = confluent_kafka.Producer(settings)
+while True:
+    producer.produce("late-orders", os.urandom(8))
+    time.sleep(0.05)
+"""
 
 
 @pytest.fixture(scope="module")
@@ -133,9 +145,8 @@ def test_a_kill_that_the_client_survives_gives_no_verdict(tmp_path):
 
 def test_a_kill_waits_for_a_late_instance_without_a_group(tmp_path):
     (tmp_path / "kill.toml").write_text(Schedule("", "", 1.0, (Step(0, f.RestartApplication()),)).to_toml())
-    (tmp_path / "running").touch()
-    late = "import os, time; time.sleep(2 if os.environ['PYKRAFT_INSTANCE'] == '1' else 0)" + UNTIL_TOLD
-    code, report = chaos(tmp_path, "--schedule", "kill.toml", "--instances", 2, "--", sys.executable, "-c", late)
+    options = ("--topic", "late-orders:1", "--schedule", "kill.toml", "--instances", 2)
+    code, report = chaos(tmp_path, *options, "--", sys.executable, "-c", LATE_BESIDE_IDLE_CLIENTS)
     assert (code, report["no_verdict"]) == (0, None)
 
 

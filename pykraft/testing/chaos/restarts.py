@@ -172,8 +172,18 @@ class Restarter:
         return None if has_moved else NoEffect.NO_REBALANCE
 
     def _are_all_connected(self) -> bool:
-        """Return whether a broker has a working connection for each instance; in the brokers' thread."""
-        return any(len(self._peers_of(broker)) >= len(self._application.instances) for broker in self._brokers)
+        """Return whether a broker has a busy connection for each instance; in the brokers' thread."""
+        return any(len(self._busy_peers_of(broker)) >= len(self._application.instances) for broker in self._brokers)
+
+    def _busy_peers_of(self, broker: SimulatedBroker) -> set[str]:
+        """Return the connections that produce or fetch side by side.
+
+        One client can have further connections to a broker: for its bootstrap, or one that it has just replaced.
+        """
+        first_records_s = self._recorder.first_records_s
+        peers = self._peers_of(broker) & first_records_s.keys()
+        newest_s = max((first_records_s[peer] for peer in peers), default=0.0)
+        return {peer for peer in peers if self._recorder.heard_s[peer] >= newest_s}
 
     def _open_peers(self) -> set[str]:
         return {peer for broker in self._brokers for peer in self._peers_of(broker)}
