@@ -325,7 +325,7 @@ class Consumers:
         """Yield the offsets that a commit or a reset has passed, with their topic id. `ends` has each partition's last
         high watermark."""
         for topic_id, found in self._passed:
-            if found.harm is Harm.ENDS_APPLICATION and found.group not in self.commits:
+            if found.harm == NEW_ASSIGNMENT and found.group not in self.commits:
                 continue  # A group that never commits means to begin at the end.
             if (records := min(found.records, ends.get((topic_id, found.partition or 0), 0) - found.start)) > 0:
                 yield topic_id, found._replace(records=records)

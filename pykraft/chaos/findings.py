@@ -82,7 +82,7 @@ def _merge(flaw: Sequence[Finding]) -> Finding:
         first,
         what="; ".join(parts),
         records=sum(finding.records for finding in flaw if finding.kind == first.kind),
-        tokens=sorted(token for finding in flaw for token in finding.tokens)[:TOKENS_SHOWN_MAX],
+        tokens=[token for finding in flaw for token in finding.tokens][:TOKENS_SHOWN_MAX],
     )
 
 

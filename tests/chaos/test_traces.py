@@ -16,7 +16,7 @@ from pykraft.chaos.tokens import Input, Tally, Tokens
 from pykraft.chaos.verdict import verdict
 from pykraft.image.model import TopicPartition
 from pykraft.log.batch import read_header
-from tests.chaos.constructed import ID, SILENCE, Wire, injected
+from tests.chaos.constructed import ID, KEY, NAME, SILENCE, Wire, injected
 
 TOKENS = Tokens(20_000_000)
 ORDERS = TopicPartition(b"o" * 16, 0)
@@ -116,6 +116,29 @@ def test_records_behind_a_start_at_the_end_need_another_reset_policy(s):
     s.write(*all_but(3, 4, 5))
     s.ledger.consumers.on_start_at_end(("orders", 0), BOUNDS, "c", "g", 6, s.now_s)
     assert {found.advice for found in s.report().findings} == {remedies.EARLIEST}
+
+
+@pytest.mark.parametrize(("commits", "skipped"), [((), []), ((10,), [(3, 4)])])
+def test_only_a_group_that_commits_skips_records_by_a_start_at_the_end(monkeypatch, commits, skipped):
+    wire = Wire(monkeypatch)
+    wire.fill(10)
+    wire.commit()
+    wire.fetch(0, 3)
+    wire.ledger.consumers.on_start_at_end(NAME, wire.recorder.bounds(KEY), "c", "g", 7, wire.now_s)
+    wire.fetch(7, 10)
+    wire.commit(*commits)
+    wire.recorder.close({"t": ID})
+    assert [(found.start, found.records) for found in wire.ledger.skipped()] == skipped
+
+
+def test_the_text_names_the_tokens_of_the_records_and_the_cause_that_it_shows(s):
+    s.write(*all_but(2, 12, 13, 14))
+    for committed in (3, 15):
+        s.now_s += 1
+        s.meet(RESTART)
+        s.hand_over(Occasion.RESTART, committed=committed, fetched=committed)
+    [flaw] = merged(s.report().findings)
+    assert (flaw.offsets, flaw.tokens) == ([(12, 14)], [TOKENS.text(number) for number in (12, 13, 14)])
 
 
 def test_a_record_that_was_never_fetched_gets_no_guess(s):
