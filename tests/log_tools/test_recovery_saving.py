@@ -8,11 +8,13 @@ from pathlib import Path
 import pytest
 
 import pykraft
+from pykraft.image.model import ZkMigrationState
 from pykraft.log.batch import encode_batch
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.log_tools.recovery import new_log, repairs
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
+from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 from tests.log_tools.disks import FUTURE, STRAY, write_offsets, write_replica, write_segment
 from tests.log_tools.logs import Log, change, config, register, topic, topic_id
 from tests.log_tools.recovery_operator import host_commands, in_shell, log_command, output_of, paste, saved_segments
@@ -317,6 +319,100 @@ def test_the_commands_stop_if_a_replica_ends_elsewhere_than_in_its_survey(base_o
     before = files()
     done = in_shell(host_commands(steps(found))[0])
     assert [bool(done.returncode), "other messages" in done.stderr, files() == before] == [is_void] * 3
+
+
+@pytest.mark.parametrize("place", ["new", "tmp/new"])
+def test_the_commands_stop_if_the_recovered_directory_is_in_a_log_directory(place):
+    replica(1, TAIL)
+    replica(2, WHOLE)
+    found, _ = recover()
+    inside = shutil.copytree("new", DISKS[2] / place).resolve()
+    before = files()
+    done = in_shell(host_commands(steps(found))[1].replace(str(Path("new").resolve()), str(inside)))
+    assert (done.returncode, done.stderr[:8], files()) == (1, "Stopped:", before)
+
+
+@pytest.mark.parametrize("obstacle", ["a link", "a subdirectory"])
+def test_the_commands_go_on_once_a_directory_that_they_cannot_remove_is_gone(obstacle):
+    directory = replica(1, TAIL)
+    replica(2, WHOLE)
+    if obstacle == "a link":
+        directory.symlink_to(directory.rename("elsewhere").resolve())
+    else:
+        (directory / "backup").mkdir()
+    commands = host_commands(steps(recover()[0]))[0]
+    assert in_shell(commands).returncode == 1
+    directory.rename("out of the way")
+    paste(commands)
+    assert len(saved_segments(DISKS[1], "a-0")) == 1
+
+
+def test_a_segment_that_has_grown_since_an_interrupted_recovery_is_saved_again():
+    replica(1, {0: [0, 1]}, epochs=[(0, 0), (1, 1)])
+    for epochs in ([0, 0], [0, 0, 0]):
+        shutil.rmtree(DISKS[2] / "a-0", ignore_errors=True)
+        shutil.rmtree("new", ignore_errors=True)
+        segment = replica(2, {0: epochs}) / f"{0:020}.log"
+        commands = host_commands(steps(recover()[0]))[1]
+        in_shell(commands.replace("\nonce save_log\n", "\nexit 1\n"))
+        assert segment.read_bytes() in [file.read_bytes() for file in saved_segments(DISKS[2], "a-0")]
+
+
+@pytest.mark.parametrize("order", ["earlier later", "later earlier", "earlier b2"])
+def test_an_earlier_survey_cannot_add_a_replica_that_is_gone(order):
+    replica(1, {0: [0] * 5})
+    gone = replica(2, WHOLE)
+    output_of("survey", DISKS[2], "--to=earlier")
+    shutil.rmtree(gone)
+    output_of("survey", DISKS[2], "--to=later")
+    code, _, error = log_command("recover", DISKS[1], "c", *order.split(), "--to=new", "--node-id=9")
+    assert (code, "different states" in error) == (2, True)
+
+
+def test_a_recovery_can_be_repeated_after_one_host_has_pasted_its_commands():
+    replica(1, TAIL)
+    replica(1, WHOLE, STRAY)
+    replica(2, {0: [0] * 5})
+    first, second, _ = host_commands(steps(recover()[0]))
+    paste(first)
+    shutil.rmtree(DISKS[2] / "a-0")
+    replica(2, {0: [0] * 30})
+    assert in_shell(second).returncode == 1
+    shutil.rmtree("new")
+    found, electable = recover()
+    paste(steps(found))
+    assert (electable, len(saved_segments(DISKS[1], "a-0"))) == ({2}, 1)
+
+
+def test_a_copy_that_kafka_is_about_to_remove_is_named_and_can_be_made_to_count(caplog):
+    doomed = replica(1, WHOLE, STRAY.replace("-stray", "-delete"))
+    output_of("survey", DISKS[1], "--to=one")
+    assert doomed.name in caplog.text
+    doomed.rename(DISKS[1] / f"a-0{STRAY}")
+    assert recover()[0]["renamed_replicas"][0]["offsets"] == [[0, 24]]
+
+
+@pytest.mark.parametrize("name", ["a\nEND\ntouch escaped", "tab\t"])
+def test_an_unprintable_path_stays_on_its_line_and_stops_the_commands(name):
+    replica(1, TAIL)
+    replica(2, WHOLE)
+    output_of("survey", DISKS[2].rename(name), "--to=two")
+    found = json.loads(output_of("recover", DISKS[1], "two", "c", "--to", f"new{name}", "--node-id=9", "--json"))
+    for host in found["hosts"]:
+        assert all(line.isprintable() for line in host["commands"])
+        assert in_shell("\n".join(host["commands"])).returncode == 1
+
+
+def test_a_broker_in_zookeeper_mode_saves_its_replica_and_gets_no_metadata_log(log):
+    log.add(ZkMigrationStateRecord(ZkMigrationState.MIGRATION), register(2, epoch=20, is_migrating_zk_broker=True))
+    (DISKS[2] / "meta.properties").write_text("version=0\nbroker.id=2\ncluster.id=MkU3OEVBNTcwNTJENDM2Qg\n")
+    replica(1, WHOLE)
+    replica(2, TAIL)
+    output_of("survey", DISKS[2], "--to=two")
+    found, electable = recover(DISKS[1], "two", "c")
+    paste(steps(found))
+    assert (found["is_migrating"], electable, len(saved_segments(DISKS[2], "a-0"))) == (True, {1}, 1)
+    assert not (DISKS[2] / METADATA_DIRECTORY).exists()
 
 
 @pytest.mark.parametrize("forgotten", ["records", "leaders", "moved", "copied", "reindexed", "renamed"])

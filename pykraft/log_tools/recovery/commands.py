@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from pykraft.common.terminal import one_line
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.locate import PARTITION_DIRECTORY, SAVED_MARK
 from pykraft.log_tools.recovery.plan import Plan
@@ -36,6 +37,8 @@ _FUNCTIONS: Final = {
     ' || fail "$1 is not of node $NODE"',
     # The list of finished commands makes it harmless to paste them again.
     "once": 'if ! grep -qsxF "$*" "steps$MARK"; then "$@"; echo "$*" >>"steps$MARK"; fi',
+    # Kafka does not start beside a foreign directory, or takes it for a partition and removes it.
+    "check_recovered": 'case $(cd "$RECOVERED"; pwd -P)/ in "$(pwd -P)"/*) fail "move $RECOVERED out of $PWD";; esac',
     "list_replicas": f"ls -ApL | grep -vx {METADATA_DIRECTORY}/ | grep -Ex '{_PARTITION_DIRECTORY}/'",
     # A replica that the input did not show was not compared, and must not rejoin.
     "count": '[ "$( list_replicas | grep -c /)" = "$1" ]'
@@ -47,12 +50,14 @@ _FUNCTIONS: Final = {
     # Kafka would truncate the messages that a follower has got since its survey.
     "check_ends": '[ "$( sum_ends )" = "$1" ]'
     ' || fail "$PWD has other messages than the input: repeat the survey and the recovery"',
-    "unused": 'if [ -e "$1" ] || [ -L "$1" ]; then fail "$1 exists in $PWD: repeat the survey and the recovery"; fi',
+    "unused": 'if [ -e "$1" ] || [ -L "$1" ]; then fail "$1 is in the way in $PWD: if the node has run since its'
+    ' survey, repeat the survey and the recovery; otherwise move it elsewhere"; fi',
     "move": 'unused "$2"; mv "$1" "$2"',
     "target": 'name=${1##*/}; stem=${name%%.*}; to=./$stem.$2$MARK${name#"$stem"}',
     "save_copy": 'target "$@"; cp -p "$1" "./partial$MARK"; move "./partial$MARK" "$to"',
     "save_file": 'target "$@"; if [ -f "$1" ]; then move "$1" "$to"; fi',
-    "save_all": 'for file in "$1"/* "$1"/.[!.]*; do save_file "$file" "$2"; done; rmdir "$1"',
+    "save_all": 'for file in "$1"/* "$1"/.[!.]*; do save_file "$file" "$2"; done;'
+    ' [ ! -e "$1" ] || rmdir "$1" || fail "the files of $1 are saved: move the rest of it out of $PWD"',
     "save_log": f"[ ! -e {METADATA_DIRECTORY} ] || save_all {METADATA_DIRECTORY} {METADATA_DIRECTORY}",
     # Kafka itself has written the checkpoint, whereas root may have formatted the directory.
     "give": 'own=recovery-point-offset-checkpoint; [ -e $own ] || own=meta.properties; set -- "$1" $(ls -lnL $own);'
@@ -90,7 +95,11 @@ class Host(msgspec.Struct, frozen=True):
 
 def saved_mark(batches: bytes, plan: Plan) -> str:
     """Return a mark that tells the files of this recovery from those of any other."""
-    directories = sorted((copy.broker, copy.name) for copy in (*plan.moved, *plan.copied, *plan.renamed))
+    # The commands skip what was done under their mark, so a copy that has changed since needs another one.
+    directories = sorted(
+        (copy.broker, copy.name, [(segment.name, segment.size_bytes) for segment in copy.segments])
+        for copy in (*plan.moved, *plan.copied, *plan.reindexed, *plan.renamed)
+    )
     return f"{SAVED_MARK}{zlib.crc32(batches + msgspec.json.encode(directories)):08x}"
 
 
@@ -108,7 +117,7 @@ def hosts(image: MetadataImage, disks: Sequence[Disk], plan: Plan, log: NewLog, 
 
 
 def _host(node_id: int, disks: Sequence[Disk], plan: Plan, log: NewLog, *, is_kraft_broker: bool) -> Host:
-    variables = {"RECOVERED": log.directory}
+    variables = {"RECOVERED": one_line(log.directory)}
     unknown = []
     needed_bytes = dict.fromkeys((disk.path for disk in disks), 0)
     checks = [
@@ -120,7 +129,8 @@ def _host(node_id: int, disks: Sequence[Disk], plan: Plan, log: NewLog, *, is_kr
         enter = f'enter "$LOG_DIR_{number}"'
         if lines or disk.shows_replicas:
             variables[f"LOG_DIR_{number}"] = disk.path
-            checks += [enter, f"once count {disk.partition_directories}", f"once check_ends {disk.ends_checksum}"]
+            checks += [enter, "check_recovered"]
+            checks += [f"once count {disk.partition_directories}", f"once check_ends {disk.ends_checksum}"]
         if lines:
             changes += [enter, *lines]
             needed_bytes[disk.path] += sum(_needed_bytes(replica, plan) for replica in disk.replicas)

@@ -12,6 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from pykraft.common import real_time
+from pykraft.common.terminal import one_line
 from pykraft.image.model import DIRECTORY_UNASSIGNED
 from pykraft.log.epochs import FILE_NAME as EPOCHS
 from pykraft.log.epochs import read_epochs
@@ -20,10 +21,13 @@ from pykraft.log.files import LOCK_NAME, read_state_file
 from pykraft.log.meta_properties import FILE_NAME as META_PROPERTIES
 from pykraft.log.meta_properties import MetaProperties
 from pykraft.log.partition_metadata import FILE_NAME as PARTITION_METADATA
+from pykraft.log_tools.errors import warn_once
+from pykraft.log_tools.formatting import some
 from pykraft.log_tools.locate import PARTITION_DIRECTORY, SEARCHED_DIRECTORIES_MAX, TOPIC_ID_LINE
 from pykraft.log_tools.origins import shown_path
 from pykraft.log_tools.reader import Progress
 from pykraft.log_tools.recovery.errors import RecoveryError
+from pykraft.log_tools.recovery.report import NAMES_SHOWN_MAX
 from pykraft.log_tools.recovery.segment_reader import read_segment
 from pykraft.log_tools.recovery.survey import Disk, Replica, Segment, ends_checksum
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
@@ -98,8 +102,18 @@ def _segment_bytes(data: Path) -> int:
     )
 
 
+def _warn_of_deleted(data: Path, shown: str) -> None:
+    if names := sorted(path.name for path in data.glob("*-delete") if any(path.glob("*.log"))):
+        warn_once(
+            f"{shown} has copies that do not count, because Kafka removes them at its start:"
+            f" {some(names, NAMES_SHOWN_MAX)}. If one may have the last copy of messages that you need, change its"
+            " ending from -delete to -stray, and run this command again"
+        )
+
+
 def _read_disk(data: Path, meta: MetaProperties, node_id: int, meter: _Meter) -> Disk:
-    shown = str(shown_path(data))
+    shown = one_line(str(shown_path(data)))  # It goes into JSON, and into a line of the pasted commands.
+    _warn_of_deleted(data, shown)
     directory_id = meta.directory_id or DIRECTORY_UNASSIGNED
     is_clean = (data / ".kafka_cleanshutdown").exists()
     recovery_points = _offsets(data / _RECOVERY_POINTS)

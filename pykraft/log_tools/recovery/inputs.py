@@ -71,7 +71,7 @@ def _has_log(directory: Path) -> bool:
 
 
 def without_repetitions(disks: Sequence[Disk]) -> list[Disk]:
-    """Count a replica once that several inputs show. Raises RecoveryError if they show it in different states."""
+    """Count a disk or a replica once that several inputs show. Raises RecoveryError if their states differ."""
     seen: dict[tuple[int, str, Uuid | None], Replica] = {}
 
     def is_new(replica: Replica) -> bool:
@@ -85,9 +85,16 @@ def without_repetitions(disks: Sequence[Disk]) -> list[Disk]:
             )
         return first is replica
 
-    merged: dict[tuple[int, str], Disk] = {}
+    by_path: dict[tuple[int, str], Disk] = {}
     for disk in disks:
-        key = disk.node_id, disk.path
-        earlier = merged[key].replicas if key in merged else ()
-        merged[key] = replace(disk, replicas=(*earlier, *filter(is_new, disk.replicas)))
-    return [*merged.values()]
+        other = by_path.get((disk.node_id, disk.path), disk)
+        if _state(other) != _state(disk):
+            raise RecoveryError(
+                f"the inputs have different states of {disk.path} on node {disk.node_id}: name only its latest survey"
+            )
+        by_path[disk.node_id, disk.path] = disk
+    return [replace(disk, replicas=tuple(filter(is_new, disk.replicas))) for disk in by_path.values()]
+
+
+def _state(disk: Disk) -> list[tuple[object, ...]]:
+    return [(replica.name, replica.topic_id, replica.served, replica.end_offset) for replica in disk.replicas]

@@ -133,9 +133,10 @@ def steps(found: Recovery) -> Iterator[Step]:
             " ISR can become leader, and the others then delete their messages."
         )
     yield Step(
-        f"Copy {found.directory} to the host of each node below. Paste the node's commands there, as root or as the"
-        " user that runs Kafka. Correct the paths in their first lines if they differ on that host. The commands"
-        " delete and overwrite nothing. After an error, remove its cause and paste them again."
+        f"Copy {found.directory} to the host of each node below, outside its log.dirs. Paste the node's commands there,"
+        " as root or as the user that runs Kafka. Correct the paths in their first lines if they differ on that host."
+        " The commands delete and overwrite nothing. After an error, remove its cause and paste them again. If you"
+        " have to repeat the recovery, also survey again each node on which you have pasted commands."
     )
     for host in found.hosts:
         yield Step(" ".join(_host_sentences(found, host)), host.commands)
@@ -164,6 +165,9 @@ def _host_sentences(found: Recovery, host: Host) -> Iterator[str]:
         yield "If the input was a copy or an archive, replace its paths with those of the node's own directories."
     for name in host.unknown_variables:
         yield f"Check or fill in {name}, which the inputs do not tell."
+    is_lost = host.node_id in found.disks.lost_brokers and host.node_id != found.node_id
+    if is_lost and "METADATA_LOG_DIR" in host.unknown_variables:
+        yield "If the metadata.log.dir was on the lost disk, first format its replacement as a later step describes."
 
 
 def _quorum_setting(found: Recovery) -> str:
