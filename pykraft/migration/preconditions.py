@@ -186,9 +186,9 @@ def log_behind_zookeeper(image: MetadataImage, state: ZkMigrationLeadershipState
     if (image.epoch, image.offset) >= (state.kraft_metadata_epoch, state.kraft_metadata_offset):
         return None
     return (
-        f"the metadata log ends at offset {image.offset} of epoch {image.epoch}, ZooKeeper was written up to offset"
-        f" {state.kraft_metadata_offset} of epoch {state.kraft_metadata_epoch}: this data directory is older than"
-        " ZooKeeper; start with the newest data directory, or wait until this controller has caught up"
+        f"ZooKeeper was written up to offset {state.kraft_metadata_offset} of epoch {state.kraft_metadata_epoch}, and"
+        " the metadata log has not reached that. If this lasts, the data directory is older than ZooKeeper: start with"
+        " the newest data directory, or roll back"
     )
 
 

@@ -72,3 +72,10 @@ def test_a_copy_in_the_log_needs_a_claim_of_any_epoch_in_zookeeper(image, epoch,
 def test_a_new_leader_has_the_record_that_zookeeper_names(offset, epoch, is_lacking):
     state = EMPTY.with_leader(3000, 5).with_offset(offset, epoch)
     assert bool(preconditions.log_diverged_from_zookeeper([(2, 10), (4, 20), (5, 30)], state)) == is_lacking
+
+
+def test_an_older_log_waits_for_the_same_reason_while_it_grows(image):
+    state = EMPTY.with_offset(1000, 4)
+    reason = preconditions.log_behind_zookeeper(image, state)
+    image.apply(ZkMigrationStateRecord(zk_migration_state=ZkMigrationState.MIGRATION), image.offset + 1, 1)
+    assert preconditions.log_behind_zookeeper(image, state) == reason is not None
