@@ -18,4 +18,8 @@ END_IN_TIME: Final = (
 )
 REWIND: Final = "commit the offsets in the transaction, and after an abort seek back to the committed ones"
 ATOMIC_RESULT: Final = "store the result and the offset in one transaction, or make the write idempotent"
+GO_ON: Final = (
+    "unless the service holds them back on purpose, it has stopped: keep polling and committing after errors, and end"
+    " the process when its consumer thread dies"
+)
 SEARCH_LOG: Final = "the requests do not show why the service went on without a result: look for the tokens in its log"

@@ -10,7 +10,7 @@ import math
 from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from pykraft.chaos import remedies
 from pykraft.chaos.evidence import Evidence, Kind
@@ -27,6 +27,15 @@ _HARMS: Final = {
     Occasion.END_OF_RUN: Harm.NONE,
 }
 _NEVER_WRITTEN: Final = "{records} {were} fetched, and no result was written"
+
+
+class _Reason(NamedTuple):
+    """Why a fetched record has no result. `when` ends the finding's sentence."""
+
+    when: str
+    remedy: str
+    time_s: float
+    harm: Harm
 
 
 class Tracer:
@@ -96,36 +105,53 @@ class Tracer:
     def _fetched_and_never_written(self, records: Sequence[Input]) -> Iterator[Evidence]:
         """Example: a client commits by a timer, and the service is killed while it works on a committed record.
 
-        A service that drops records at any time also drops one at a handover now and then. So a handover explains only
+        A service that drops records at any time also drops one at a handover now and then. So a reason explains only
         a gap that is longer than all gaps without one.
         """
-        handovers = {record: self._handover_with(record) for record in records}
+        reasons = {record: self._stopped(record) or self._handed_over(record) for record in records}
         gaps = Counter((record.key, self._gap_end(record)) for record in records)
-        unexplained = Counter((record.key, self._gap_end(record)) for record in records if handovers[record] is None)
+        unexplained = Counter((record.key, self._gap_end(record)) for record in records if reasons[record] is None)
         usual_gap = max(unexplained.values(), default=0)
-        for record, handover in handovers.items():
-            if handover is None or gaps[record.key, self._gap_end(record)] <= usual_gap:
+        for record, reason in reasons.items():
+            if reason is None or gaps[record.key, self._gap_end(record)] <= usual_gap:
                 yield self._evidence("missing", record, _NEVER_WRITTEN, remedies.SEARCH_LOG, record.time_s, Harm.NONE)
             else:
-                when, remedy = _explain(handover)
-                harm = _HARMS[handover.occasion]
-                yield self._evidence("missing", record, f"{_NEVER_WRITTEN} {when}", remedy, handover.time_s, harm)
+                what = f"{_NEVER_WRITTEN} {reason.when}"
+                yield self._evidence("missing", record, what, reason.remedy, reason.time_s, reason.harm)
 
-    def _handover_with(self, record: Input) -> Handover | None:
-        """Return the handover at which a record was in hand: it was fetched, and nothing up to the commit has arrived.
+    def _stopped(self, record: Input) -> _Reason | None:
+        """Example: a service's thread dies before its first commit, and its client goes on fetching."""
+        if self._gap_end(record) < math.inf or record.offset < self._ledger.offered.get(record.key, 0):
+            return None
+        return _Reason("and no offset committed from there on", remedies.GO_ON, record.time_s, Harm.NONE)
+
+    def _handed_over(self, record: Input) -> _Reason | None:
+        """Example: a service empties its queue at a revocation. If it is killed next, either may have dropped a record.
+
+        A rebalance that follows the end of a process is no reason of its own.
+        """
+        fitting = [handover for handover in self._ledger.handovers if self._was_in_hand(record, handover)]
+        if not fitting:
+            return None
+        first = _reason_at(fitting[0])
+        ending = next((handover for handover in fitting if handover.occasion is not Occasion.REBALANCE), None)
+        if ending is None or ending is fitting[0]:
+            return first
+        last = _reason_at(ending)
+        return _Reason(f"{first.when}, or {last.when}", f"{first.remedy}; and {last.remedy}", first.time_s, Harm.NONE)
+
+    def _was_in_hand(self, record: Input, handover: Handover) -> bool:
+        """Return whether a record had been fetched at a handover, and nothing up to the commit has arrived.
 
         A process that has ended takes only committed records with it. A living one may commit dropped records later.
+        A service that keeps its offsets elsewhere may have committed all that it has fetched.
         """
-        fitting = []
-        for handover in self._ledger.handovers:
-            fetched = handover.fetched.get(record.key, 0)
-            if handover.occasion is Occasion.REBALANCE:
-                fits = record.offset < fetched and handover.offered.get(record.key, 0) <= self._gap_end(record)
-            else:
-                fits = record.offset < handover.offered.get(record.key, fetched) <= self._gap_end(record)
-            if fits:
-                fitting.append(handover)
-        return min(fitting, key=lambda handover: handover.occasion is Occasion.REBALANCE, default=None)
+        fetched = handover.fetched.get(record.key, 0)
+        if handover.occasion is Occasion.REBALANCE:
+            return record.offset < fetched and handover.offered.get(record.key, 0) <= self._gap_end(record)
+        commits_to_kafka = bool(self._ledger.offered)
+        resumed_at = handover.offered.get(record.key, 0) if commits_to_kafka else fetched
+        return record.offset < resumed_at <= self._gap_end(record)
 
     def repeated(self, records: Sequence[Input]) -> Iterator[Evidence]:
         """Yield the evidence for repeated inputs. A handover explains one that was fetched and not committed."""
@@ -179,10 +205,14 @@ class Tracer:
         )
 
 
-def _explain(handover: Handover) -> tuple[str, str]:
+def _reason_at(handover: Handover) -> _Reason:
     """Return the words for the moment of a handover, and the remedy against dropping work there."""
+    when = "before the application ended"
+    remedy = remedies.COMMIT_LAST
     if handover.occasion is Occasion.REBALANCE:
-        return "when the group rebalanced", remedies.FINISH_ON_REVOKE
-    if handover.killed_after_s is not None:
-        return f"before the application was killed, {handover.killed_after_s:g} s after SIGTERM", remedies.END_IN_TIME
-    return "before the application ended", remedies.COMMIT_LAST
+        when = "when the group rebalanced"
+        remedy = remedies.FINISH_ON_REVOKE
+    elif handover.killed_after_s is not None:
+        when = f"before the application was killed, {handover.killed_after_s:g} s after SIGTERM"
+        remedy = remedies.END_IN_TIME
+    return _Reason(when, remedy, handover.time_s, _HARMS[handover.occasion])

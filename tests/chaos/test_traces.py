@@ -25,8 +25,17 @@ BOUNDS = Bounds(ORDERS.topic_id, 0, COUNT, COUNT)
 RESTART = f.RestartApplication()
 
 
+class CaughtUp:
+    """The end of a run in which the requests show no stall."""
+
+    has_caught_up = True
+
+    def evidence(self, **_):
+        return []
+
+
 class Service(Wire):
-    """Turns `COUNT` orders into records of `t`, and has committed them all by the end."""
+    """Turns `COUNT` orders into records of `t`. By default it has committed them all by the end."""
 
     def __init__(self, monkeypatch):
         self.written = WrittenInput("orders", TOKENS, [Input(n, ORDERS, n, 1000.0) for n in range(COUNT)])
@@ -41,14 +50,16 @@ class Service(Wire):
         self.faults.append(injected(fault, began_s=self.now_s))
 
     def hand_over(self, occasion, *, committed, fetched, killed_after_s=None):
-        offsets = ({ORDERS: offset} for offset in (committed, committed, fetched))
+        offsets = ({ORDERS: offset} if offset else {} for offset in (committed, committed, fetched))
         self.ledger.handovers.append(Handover(occasion, self.now_s + 0.001, *offsets, killed_after_s))
 
-    def report(self, fetched=COUNT, **options):
+    def report(self, fetched=COUNT, committed=COUNT, **options):
         sent = read_header(encode_batch([(None, b"")] * fetched, 0))
         self.ledger.consumers.on_join("c", "g", ["orders"], 1, self.now_s)
         self.ledger.consumers.on_fetch(("orders", 0), BOUNDS, Fetched("c", 1, self.now_s, 0, [sent]))
-        self.ledger.consumers.on_commit(("orders", 0), BOUNDS, "c", "g", COUNT, self.now_s)
+        if committed:
+            self.ledger.consumers.on_commit(("orders", 0), BOUNDS, "c", "g", committed, self.now_s)
+            self.ledger.offered[ORDERS] = committed
         self.recorder.close({"t": ID, "orders": ORDERS.topic_id})
         copies = Counter(TOKENS.numbers_in(b" ".join(batch for log in self.leaders for batch in log)))
         output = ReadOutput(self.written, "t", Tally(copies, may_hide_repeats=False))
@@ -56,6 +67,7 @@ class Service(Wire):
         history = History(
             ledger=self.ledger, schedule="s", input=self.written, output=output, faults=self.faults, **times, **options
         )
+        history.catch_up = CaughtUp() if committed < COUNT else None
         report = verdict(history)
         assert verdict(pickle.loads(pickle.dumps(history))) == report
         return report
@@ -110,6 +122,37 @@ def test_a_restart_is_not_blamed_for_a_gap_like_all_others(s):
     s.meet(RESTART)
     s.hand_over(Occasion.RESTART, committed=10, fetched=12)
     assert [(found.records, found.fault) for found in s.report().findings] == [(3, None)]
+
+
+@pytest.mark.parametrize("committed", [0, 10])
+def test_a_service_that_stopped_before_its_commit_is_not_told_to_commit_later(s, committed):
+    s.write(*range(12))
+    s.meet(f.Rebalance())
+    s.hand_over(Occasion.REBALANCE, committed=committed, fetched=15)
+    s.hand_over(Occasion.END_OF_RUN, committed=committed, fetched=COUNT)
+    [found] = s.report(committed=committed).findings
+    assert (found.offsets, found.fault, found.advice) == ([(12, 19)], None, remedies.GO_ON)
+
+
+@pytest.mark.parametrize("is_rebalance_first", [True, False])
+def test_records_in_hand_at_a_rebalance_and_then_at_a_restart_get_both_remedies(s, is_rebalance_first):
+    s.write(*all_but(8, 9))
+    events = [(f.Rebalance(), Occasion.REBALANCE), (RESTART, Occasion.RESTART)]
+    for fault, occasion in events if is_rebalance_first else reversed(events):
+        s.now_s += 1
+        s.meet(fault)
+        s.hand_over(occasion, committed=10, fetched=12)
+    [found] = s.report().findings
+    assert remedies.COMMIT_LAST in found.advice
+    assert (remedies.FINISH_ON_REVOKE in found.advice, found.fault is None) == (is_rebalance_first, is_rebalance_first)
+
+
+@pytest.mark.parametrize(("committed", "remedy"), [(COUNT, remedies.SEARCH_LOG), (0, remedies.COMMIT_LAST)])
+def test_a_restart_before_the_first_commit_explains_only_a_service_with_offsets_of_its_own(s, committed, remedy):
+    s.write(*all_but(0, 1))
+    s.meet(RESTART)
+    s.hand_over(Occasion.RESTART, committed=0, fetched=2)
+    assert [found.advice for found in s.report(committed=committed).findings] == [remedy]
 
 
 def test_records_behind_a_start_at_the_end_need_another_reset_policy(s):
