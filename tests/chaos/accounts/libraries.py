@@ -123,8 +123,9 @@ class Aiokafka:
         return [(m.partition, m.offset, m.value.decode()) for each in batches.values() for m in each]
 
     def commit(self, offsets):
-        places = {self.kafka.TopicPartition("orders", partition): each for partition, each in offsets.items()}
-        return self.succeeds(self.reader.commit(places))
+        """aiokafka refuses a whole commit that names a partition of another instance."""
+        own = {place: offsets[place.partition] for place in self.reader.assignment() if place.partition in offsets}
+        return bool(own) and self.succeeds(self.reader.commit(own))
 
     def close(self):
         for each in filter(None, (self.writer, self.reader)):
