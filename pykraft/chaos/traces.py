@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from bisect import bisect_left
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from pykraft.chaos import remedies
@@ -110,35 +110,37 @@ class Tracer:
         """
         reasons = {record: self._stopped(record) or self._handed_over(record) for record in records}
         gaps = Counter((record.key, self._gap_end(record)) for record in records)
-        unexplained = Counter((record.key, self._gap_end(record)) for record in records if reasons[record] is None)
+        unexplained = Counter((record.key, self._gap_end(record)) for record in records if not reasons[record])
         usual_gap = max(unexplained.values(), default=0)
-        for record, reason in reasons.items():
-            if reason is None or gaps[record.key, self._gap_end(record)] <= usual_gap:
-                yield self._evidence("missing", record, _NEVER_WRITTEN, remedies.SEARCH_LOG, record.time_s, Harm.NONE)
-            else:
+        explained = {
+            record: possible
+            for record, possible in reasons.items()
+            if possible and gaps[record.key, self._gap_end(record)] > usual_gap
+        }
+        proven = {possible[0].remedy for possible in explained.values() if len(possible) == 1}
+        for record in records:
+            if record in explained:
+                reason = _chosen(explained[record], proven)
                 what = f"{_NEVER_WRITTEN} {reason.when}"
                 yield self._evidence("missing", record, what, reason.remedy, reason.time_s, reason.harm)
+            else:
+                yield self._evidence("missing", record, _NEVER_WRITTEN, remedies.SEARCH_LOG, record.time_s, Harm.NONE)
 
-    def _stopped(self, record: Input) -> _Reason | None:
+    def _stopped(self, record: Input) -> list[_Reason]:
         """Example: a service's thread dies before its first commit, and its client goes on fetching."""
         if self._gap_end(record) < math.inf or record.offset < self._ledger.offered.get(record.key, 0):
-            return None
-        return _Reason("and no offset committed from there on", remedies.GO_ON, record.time_s, Harm.NONE)
+            return []
+        return [_Reason("and no offset committed from there on", remedies.GO_ON, record.time_s, Harm.NONE)]
 
-    def _handed_over(self, record: Input) -> _Reason | None:
+    def _handed_over(self, record: Input) -> list[_Reason]:
         """Example: a service empties its queue at a revocation. If it is killed next, either may have dropped a record.
 
         A rebalance that follows the end of a process is no reason of its own.
         """
         fitting = [handover for handover in self._ledger.handovers if self._was_in_hand(record, handover)]
-        if not fitting:
-            return None
-        first = _reason_at(fitting[0])
-        ending = next((handover for handover in fitting if handover.occasion is not Occasion.REBALANCE), None)
-        if ending is None or ending is fitting[0]:
-            return first
-        last = _reason_at(ending)
-        return _Reason(f"{first.when}, or {last.when}", f"{first.remedy}; and {last.remedy}", first.time_s, Harm.NONE)
+        endings = [handover for handover in fitting if handover.occasion is not Occasion.REBALANCE]
+        earlier_rebalance = [handover for handover in fitting[:1] if handover.occasion is Occasion.REBALANCE]
+        return [_reason_at(handover) for handover in (*earlier_rebalance, *endings[:1])]
 
     def _was_in_hand(self, record: Input, handover: Handover) -> bool:
         """Return whether a record had been fetched at a handover, and nothing up to the commit has arrived.
@@ -216,3 +218,13 @@ def _reason_at(handover: Handover) -> _Reason:
         when = f"before the application was killed, {handover.killed_after_s:g} s after SIGTERM"
         remedy = remedies.END_IN_TIME
     return _Reason(when, remedy, handover.time_s, _HARMS[handover.occasion])
+
+
+def _chosen(possible: Sequence[_Reason], proven: Container[str]) -> _Reason:
+    """Return the reason whose remedy other records need anyway, or else all reasons as one, without a cause."""
+    for reason in possible:
+        if reason.remedy in proven:
+            return reason
+    when = ", or ".join(reason.when for reason in possible)
+    remedy = "; and ".join(reason.remedy for reason in possible)
+    return _Reason(when, remedy, possible[0].time_s, Harm.NONE)

@@ -147,6 +147,19 @@ def test_records_in_hand_at_a_rebalance_and_then_at_a_restart_get_both_remedies(
     assert (remedies.FINISH_ON_REVOKE in found.advice, found.fault is None) == (is_rebalance_first, is_rebalance_first)
 
 
+def test_a_flaw_that_other_records_prove_settles_the_choice_between_two_reasons(s):
+    s.write(*all_but(8, 9, 14))
+    for fault, occasion, committed in (
+        (f.Rebalance(), Occasion.REBALANCE, 10),
+        (RESTART, Occasion.RESTART, 10),
+        (RESTART, Occasion.RESTART, 15),
+    ):
+        s.now_s += 1
+        s.meet(fault)
+        s.hand_over(occasion, committed=committed, fetched=committed)
+    assert [(flaw.records, flaw.advice) for flaw in merged(s.report().findings)] == [(3, remedies.COMMIT_LAST)]
+
+
 @pytest.mark.parametrize(("committed", "remedy"), [(COUNT, remedies.SEARCH_LOG), (0, remedies.COMMIT_LAST)])
 def test_a_restart_before_the_first_commit_explains_only_a_service_with_offsets_of_its_own(s, committed, remedy):
     s.write(*all_but(0, 1))
