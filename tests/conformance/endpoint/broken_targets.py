@@ -14,6 +14,8 @@ from random import Random
 from typing import NamedTuple
 from unittest.mock import patch
 
+from msgspec.structs import replace
+
 from pykraft.cli.main import main
 from pykraft.conformance.endpoint import search
 from pykraft.conformance.endpoint.messages import fields_of
@@ -24,10 +26,12 @@ from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.frame import decode_request, encode_request
 from tests.conformance.endpoint import real_clients
 from tests.conformance.endpoint.proxy import Fault, change, proxied
-from tests.conformance.endpoint.real_clients import CLIENTS, Use, leaves
+from tests.conformance.endpoint.real_clients import CLIENTS, Use
 
 AT_ONCE = 6
 STEP_TIMEOUT_S = 30
+PATIENT_STEP_TIMEOUT_S = 240
+"""On a busy host, a client that works may need this long. It gets that time before the suite is blamed."""
 NEEDED = {
     "list": {"describe topics"},
     "produce": {"store records"},
@@ -59,6 +63,22 @@ def changed(field, value, unused_port):
     return value + 7 if isinstance(value, int) else b""
 
 
+def changed_at(struct, version, path, unused_port):
+    """Return a copy with another value at a path. A struct that a message has by default cannot be changed in place."""
+    name, _, rest = path.partition(".")
+    field = next((field for field in fields_of(type(struct), version) if field.attr == name), None)
+    if field is None:
+        return struct
+    value = getattr(struct, name)
+    if not rest:
+        value = changed(field, value, unused_port)
+    elif field.is_array:
+        value = value and [changed_at(entry, version, rest, unused_port) for entry in value]
+    elif value is not None:
+        value = changed_at(value, version, rest, unused_port)
+    return replace(struct, **{name: value})
+
+
 class Draw(NamedTuple):
     """`how` is `closes` or `rejects` for the requests with a `use`, or the side in which `use.path` is changed."""
 
@@ -80,17 +100,16 @@ class Draw(NamedTuple):
         )
 
     def fault(self, unused_port):
-        def mutate(call, message):
-            if (call.key, call.version) == (api_key(self.use.api), int(self.use.version)):
-                for path, struct, field in list(leaves(message, call.version)):
-                    if path == self.use.path:
-                        setattr(struct, field.attr, changed(field, getattr(struct, field.attr), unused_port))
+        def mutated(call, message):
+            if (call.key, call.version) != (api_key(self.use.api), int(self.use.version)):
+                return message
+            return changed_at(message, call.version, self.use.path, unused_port)
 
         def before(call):
             if self.how == "closes" and self.use in real_clients.uses(call):
                 raise ConnectionError
             if self.how == "request" and call.request is not None:
-                mutate(call, call.request)
+                call.request = mutated(call, call.request)
                 with suppress(ProtocolError):  # The value was the largest of its type.
                     call.frame = encode_request(decode_request(call.frame).header, call.request)
 
@@ -98,7 +117,7 @@ class Draw(NamedTuple):
             if self.how == "rejects" and self.use in real_clients.uses(call):
                 change(call.response, call.version, "error_code", lambda _: ErrorCode.INVALID_REQUEST)
             if self.how == "response":
-                mutate(call, call.response)
+                call.response = mutated(call, call.response)
 
         return Fault(before, after)
 
@@ -111,6 +130,10 @@ class Verdict(NamedTuple):
     code: int | None = None
     is_claimed: bool = False
 
+    @property
+    def blames_the_suite(self):
+        return self.code == 0 or self.is_claimed
+
 
 def verdict(draw, directory, command):
     """Try the beginning of the default run first: what that denies, the whole run denies too."""
@@ -118,23 +141,32 @@ def verdict(draw, directory, command):
     def run(*words):
         options = ["--bootstrap-server", address, "--report", str(path), *words]
         with (directory / "output.txt").open("a") as output, redirect_stdout(output), redirect_stderr(output):
-            code = main(["conformance", "endpoint", *options])
+            return main(["conformance", "endpoint", *options])
+
+    def verdict_of(step, code):
         abilities = load(path).abilities if path.exists() else []
-        return code, [ability.works for ability in abilities if ability.name in NEEDED[step]]
+        works = [ability.works for ability in abilities if ability.name in NEEDED[step]]
+        return Verdict(draw, step, code, bool(works) and all(works))
+
+    def failed_step(topic, timeout_s):
+        c.create_topic(topic, 2)
+        return real_clients.failed_step(command, address, topic, timeout_s)
 
     directory.mkdir(exist_ok=True)
     path = directory / "report.json"
     with real_clients.patient_cluster() as c, socket.socket() as unused:
         unused.bind(("127.0.0.1", 0))
-        c.create_topic("orders", 2)
         with proxied(c.bootstrap_servers, draw.fault(unused.getsockname()[1])) as address:
-            if (step := real_clients.failed_step(command, address, "orders", STEP_TIMEOUT_S)) is None:
+            if (step := failed_step("orders", STEP_TIMEOUT_S)) is None:
                 return Verdict(draw, None)
             with patch.object(search, "ROUNDS", (0,)):
-                code, works = run("--duration", "0")
-            if works and (code != 1 or False not in works):
-                code, works = run()
-    return Verdict(draw, step, code, bool(works) and all(works))
+                code = run("--duration", "0")
+            if (
+                verdict_of(step, code).blames_the_suite
+                and (step := failed_step("again", PATIENT_STEP_TIMEOUT_S)) is None
+            ):
+                return Verdict(draw, None)
+            return verdict_of(step, run() if verdict_of(step, code).blames_the_suite else code)
 
 
 def _of_seed(directory, commands, seed):

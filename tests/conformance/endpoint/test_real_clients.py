@@ -5,9 +5,13 @@ import shutil
 import pytest
 
 from pykraft.conformance.endpoint import search
+from pykraft.faults.fields import Fields
+from pykraft.protocol.api import ApiKey as K
+from pykraft.protocol.api import response_class
+from pykraft.protocol.frame import decode_response
 from tests.conformance.endpoint import real_clients
 from tests.conformance.endpoint.broken_targets import Draw, verdict, verdicts
-from tests.conformance.endpoint.proxy import Fault, proxied
+from tests.conformance.endpoint.proxy import Call, Fault, proxied
 from tests.conformance.endpoint.real_clients import Use
 from tests.conformance.endpoint.runs import SHORT, run
 from tests.profile import seeds
@@ -41,6 +45,15 @@ def test_the_recording_has_each_api_and_field_of_a_client(tmp_path, client):
     assert [(api, path) for api, path in used - known if not path.startswith("forgotten_topics_data.")] == []
 
 
+def test_a_drawn_fault_changes_a_field_that_the_response_has_by_default():
+    response = Fields(response_class(K.FETCH), {"responses": [{"partitions": [{}]}]}).new()
+    call = Call(None, b"", K.FETCH, 16, response=response)
+    use = Use("Fetch", "16", "responses.partitions.current_leader.leader_id", "-")
+    Draw("librdkafka", "response", use).fault(unused_port=1).after(call)
+    [topic] = decode_response(call.encoded_response(), K.FETCH, 16).body.responses
+    assert topic.partitions[0].current_leader.leader_id != -1
+
+
 @pytest.mark.integration
 @pytest.mark.parametrize(
     ("how", "use"),
@@ -60,7 +73,8 @@ def test_a_target_that_stops_librdkafka_fails(tmp_path, how, use):
 @pytest.mark.timeout(3600)
 @needs_go
 def test_generated_targets_that_stop_a_client_fail(tmp_path):
-    broken = [found for found in verdicts(tmp_path, seeds(90, nightly=90)) if found.step]
+    broken = [found for found in verdicts(tmp_path, seeds(120, nightly=120)) if found.step]
     failed = [found for found in broken if found.code]
-    assert len(failed) >= 0.95 * len(broken) > 0, set(broken) - set(failed)
+    assert len(broken) >= 40
+    assert len(failed) >= 0.95 * len(broken), set(broken) - set(failed)
     assert [found for found in failed if found.is_claimed] == []
