@@ -18,12 +18,7 @@ from pykraft.conformance.endpoint.allow_list import AllowList, RefusedError
 from pykraft.conformance.endpoint.apis import APIS, Route
 from pykraft.conformance.endpoint.connection import Connection, UnreachableError
 from pykraft.conformance.endpoint.messages import GROUP, GROUP_RESOURCE, TRANSACTIONAL_ID, message_in, named, values
-from pykraft.conformance.endpoint.outcomes import (
-    CLOSED,
-    NO_RESPONSE,
-    WAITS,
-    is_response,
-)
+from pykraft.conformance.endpoint.outcomes import CLOSED, NO_RESPONSE, WAITS, is_response
 from pykraft.conformance.endpoint.own_values import Told
 from pykraft.conformance.wire import Sent
 from pykraft.errors import PykraftError

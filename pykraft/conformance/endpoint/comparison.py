@@ -12,9 +12,7 @@ from pykraft.conformance.endpoint.allowances import ALLOWANCES, Place
 from pykraft.conformance.endpoint.generator.episodes import AGE_MS
 from pykraft.conformance.endpoint.generator.requests import CONFIGS
 from pykraft.conformance.endpoint.messages import fields_of
-from pykraft.conformance.endpoint.outcomes import (
-    Unanswered,
-)
+from pykraft.conformance.endpoint.outcomes import Unanswered
 from pykraft.conformance.endpoint.own_values import is_own
 from pykraft.conformance.endpoint.trees import Difference, compare, merged
 from pykraft.errors import PykraftError

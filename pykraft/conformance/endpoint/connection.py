@@ -17,14 +17,7 @@ from pykraft.common.address import HostPort
 from pykraft.common.blocking import run_blocking
 from pykraft.conformance.endpoint.allow_list import AllowList, is_listing
 from pykraft.conformance.endpoint.messages import message
-from pykraft.conformance.endpoint.outcomes import (
-    CLOSED,
-    NO_RESPONSE,
-    SILENT,
-    Kind,
-    Unanswered,
-    is_response,
-)
+from pykraft.conformance.endpoint.outcomes import CLOSED, NO_RESPONSE, SILENT, Kind, Unanswered, is_response
 from pykraft.conformance.wire import CLIENT_ID, CONNECT_TIMEOUT_S, framed
 from pykraft.errors import PykraftError
 from pykraft.protocol.api import ApiKey, request_class, response_class, response_header_version

@@ -10,7 +10,7 @@ from pykraft.conformance.case import Level
 from pykraft.conformance.endpoint import abilities
 from pykraft.conformance.endpoint.allow_list import BATCH_BYTES_MAX
 from pykraft.conformance.endpoint.apis import APIS, CONNECTION_GROUP
-from pykraft.conformance.endpoint.generator.defaults import CLIENTS, KAFKA_GO, KAFKA_GO_WAIT_MS
+from pykraft.conformance.endpoint.generator.defaults import CLIENTS, KAFKA_GO, KAFKA_GO_WAIT_MS, MetBy
 from pykraft.conformance.endpoint.own_values import contradictions
 from pykraft.conformance.endpoint.trial import FailedError, SkippedError, Trial, require
 from pykraft.protocol.api import ApiKey, request_class
@@ -103,10 +103,12 @@ def a_new_leader_has_its_address(t: Trial) -> None:
     if len(t.target.endpoint.brokers) < 2:
         raise SkippedError("the target has one broker")
     t.create_topic(connect_to_leader=False)
-    for key in t.send_record(b"astray"), t.send(K.FETCH):
-        response = t.response(key, *ErrorCode)
-        for difference in contradictions(response, t.version(key), t.client.told):
+    responses = [t.response(key, *ErrorCode) for key in (t.send_record(b"astray"), t.send(K.FETCH))]
+    for response in responses:
+        for difference in contradictions(response, t.version(response.API_KEY), t.client.told):
             require(difference.field, difference.expected, difference.actual)
+    if not any(response.node_endpoints for response in responses):
+        raise SkippedError("the target's responses do not have the leader's address of KIP-951")
 
 
 def a_session_can_be_renewed(t: Trial) -> None:
@@ -132,6 +134,7 @@ class ConnectionCase(NamedTuple):
     run: Callable[[Trial], None]
     needs: Sequence[ApiKey] = ()
     breaks: Sequence[str] = ()
+    met_by: MetBy = MetBy.DEFAULTS
 
     @property
     def id(self) -> str:
@@ -142,14 +145,18 @@ _RECORDS: Final = (K.PRODUCE, K.FETCH)
 _SERVING: Final = (abilities.SERVE_RECORDS,)
 CASES: Final = (
     ConnectionCase(1, "Version negotiation by current clients", current_clients_negotiate, (), (*abilities.ABILITIES,)),
-    ConnectionCase(2, "Version negotiation by a newer client", a_newer_client_negotiates),
+    ConnectionCase(2, "Version negotiation by a newer client", a_newer_client_negotiates, met_by=MetBy.OTHER_USES),
     ConnectionCase(3, "Sending requests behind an open one", responses_keep_their_order, (K.FETCH,)),
     ConnectionCase(4, "Having five writes in flight", writes_keep_their_order, (K.PRODUCE,)),
     ConnectionCase(5, "A frame that arrives in pieces", a_frame_may_come_in_pieces),
-    ConnectionCase(6, "A record as large as the target's limit", a_batch_may_reach_the_limit, _RECORDS),
+    ConnectionCase(
+        6, "A record as large as the target's limit", a_batch_may_reach_the_limit, _RECORDS, met_by=MetBy.OTHER_USES
+    ),
     ConnectionCase(7, "A Fetch that waits until a write wakes it", a_fetch_waits_until_a_write, _RECORDS, _SERVING),
     ConnectionCase(8, "A fetch session", a_fetch_session_is_kept, _RECORDS, _SERVING),
     ConnectionCase(9, "Naming the leader to a client at another broker", a_new_leader_has_its_address, _RECORDS),
     ConnectionCase(10, "Re-authentication (KIP-368)", a_session_can_be_renewed),
-    ConnectionCase(11, "Authentication after SaslHandshake v0", the_first_handshake_version_works),
+    ConnectionCase(
+        11, "Authentication after SaslHandshake v0", the_first_handshake_version_works, met_by=MetBy.OLD_VERSIONS
+    ),
 )

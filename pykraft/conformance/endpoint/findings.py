@@ -11,12 +11,7 @@ from pykraft.conformance.case import Level
 from pykraft.conformance.endpoint.apis import APIS
 from pykraft.conformance.endpoint.comparison import TOO_MANY
 from pykraft.conformance.endpoint.generator.defaults import Unusual
-from pykraft.conformance.endpoint.outcomes import (
-    WAITS,
-    WORDS,
-    Kind,
-    kind_of,
-)
+from pykraft.conformance.endpoint.outcomes import WAITS, WORDS, Kind, kind_of
 from pykraft.conformance.endpoint.own_values import ADDRESS, LEADER_OF_MEMBERS
 from pykraft.conformance.endpoint.trees import ABSENT, Difference
 from pykraft.protocol.api import ApiKey, api_name

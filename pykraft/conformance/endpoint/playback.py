@@ -15,10 +15,7 @@ from pykraft.conformance.endpoint.comparison import View
 from pykraft.conformance.endpoint.findings import TRAILING, Symptom, splits_states, symptom
 from pykraft.conformance.endpoint.generator.episodes import STATE, Step
 from pykraft.conformance.endpoint.messages import GROUP, TOPIC, TRANSACTIONAL_ID, named, values, walk
-from pykraft.conformance.endpoint.outcomes import (
-    NO_RESPONSE,
-    is_response,
-)
+from pykraft.conformance.endpoint.outcomes import NO_RESPONSE, is_response
 from pykraft.conformance.endpoint.own_values import contradictions
 from pykraft.conformance.endpoint.translation import Episode, Translation
 from pykraft.conformance.endpoint.trees import Difference

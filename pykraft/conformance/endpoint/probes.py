@@ -11,9 +11,7 @@ from pykraft.conformance.endpoint.client import Client
 from pykraft.conformance.endpoint.discovery import Target, TargetError
 from pykraft.conformance.endpoint.generator.episodes import DEFAULT_REPLICAS_SINCE, PARTITIONS
 from pykraft.conformance.endpoint.messages import TOPIC_RESOURCE, message_in
-from pykraft.conformance.endpoint.outcomes import (
-    is_response,
-)
+from pykraft.conformance.endpoint.outcomes import is_response
 from pykraft.journal.request import error_names
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode

@@ -16,7 +16,7 @@ from pykraft.conformance.endpoint.apis import APIS, CONNECTION_GROUP, GROUPS
 from pykraft.conformance.endpoint.clusters import Clusters
 from pykraft.conformance.endpoint.connection_cases import ConnectionCase
 from pykraft.conformance.endpoint.findings import stops_clients
-from pykraft.conformance.endpoint.generator.defaults import is_current
+from pykraft.conformance.endpoint.generator.defaults import MetBy, is_current
 from pykraft.conformance.endpoint.search import Tally
 from pykraft.conformance.endpoint.trial import FailedError, Tried
 from pykraft.conformance.endpoint.wording import Wording, version_ranges
@@ -47,12 +47,20 @@ class Results:
         found += self._fixed.values()
         return sorted(found, key=lambda case: (*self._urgency(case), list(GROUPS).index(case.group)))
 
-    def _urgency(self, case: Result) -> tuple[bool, ...]:
+    def _urgency(self, case: Result) -> tuple[bool, bool, MetBy]:
         """First what stops clients with their defaults, then what they meet; last what only old versions show."""
+        return case.cause is None, not self._broken_by(case), self._met_by(case)
+
+    def _met_by(self, case: Result) -> MetBy:
+        for fixed in self._fixed:
+            if fixed.id == case.id and case.cause is not None:
+                return fixed.met_by
+        if case.id in self._tally.needs:
+            return MetBy.DEFAULTS
         offered = self._target.endpoint.versions
         sightings = self._tally.sightings.get(case.id, ())
         is_old = bool(sightings) and not any(is_current(key, version, offered[key]) for key, version in sightings)
-        return case.cause is None, not self._broken_by(case), case.id not in self._tally.needs, is_old
+        return MetBy.OLD_VERSIONS if is_old else MetBy.OTHER_USES
 
     def _broken_by(self, case: Result) -> set[str]:
         """Return the abilities that a client with its defaults lacks because of a case."""
@@ -102,6 +110,8 @@ class Results:
                 yield Ability(
                     name, False, f"{stopping[0].id} stops {self._clients(stopping[0].id, name) or 'clients'}", ids
                 )
+            elif unselected := self._unselected_in_the_way(name):
+                yield Ability(name, None, f"{unselected[0]} may stop clients, but is not selected", ids)
             elif not lacking:
                 yield Ability(name, True, ", ".join(departures), ids, departures)
             elif missing := [api_name(key) for key in lacking if key not in self._target.listed]:
@@ -112,6 +122,11 @@ class Results:
                 yield Ability(
                     name, None, self._why_not(lacking[0]) or "no valid request had the expected response", ids
                 )
+
+    def _unselected_in_the_way(self, ability: str) -> list[str]:
+        """Return the differences that were not followed up, in requests that clients need for an ability."""
+        grave = (id_ for id_, level in self._tally.unselected.items() if level is Level.MUST)
+        return sorted(id_ for id_ in grave if self._clients(id_, ability))
 
     def coverage(self) -> Iterator[Coverage]:
         """Yield each API of the suite, and then the target's other ones."""

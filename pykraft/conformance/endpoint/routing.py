@@ -9,9 +9,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from pykraft.conformance.endpoint.messages import fields_of
-from pykraft.conformance.endpoint.outcomes import (
-    is_response,
-)
+from pykraft.conformance.endpoint.outcomes import is_response
 
 
 def by_leader(request: Any, version: int, leader: Callable[[str | bytes, int], int]) -> dict[int, Any]:

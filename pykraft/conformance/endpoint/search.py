@@ -25,9 +25,7 @@ from pykraft.conformance.endpoint.generator.themes import Theme
 from pykraft.conformance.endpoint.generator.transactions import Transactions
 from pykraft.conformance.endpoint.generator.usual import Activity
 from pykraft.conformance.endpoint.investigation import Evidence, Investigation
-from pykraft.conformance.endpoint.outcomes import (
-    is_response,
-)
+from pykraft.conformance.endpoint.outcomes import is_response
 from pykraft.conformance.endpoint.playback import Compared, Playback
 from pykraft.conformance.endpoint.probes import probe_coordinators, probe_topics
 from pykraft.conformance.endpoint.translation import Episode
@@ -63,8 +61,8 @@ class Tally:
     """The seed that has shown each cause."""
     unrepeated: dict[str, str] = field(default_factory=dict)
     """The titles of the differences that did not repeat."""
-    unselected: set[str] = field(default_factory=set)
-    """The ids of the differences that were not followed up, without those of level KAFKA."""
+    unselected: dict[str, Level] = field(default_factory=dict)
+    """The levels of the differences that were not followed up, without those of level KAFKA."""
     undecided: set[str] = field(default_factory=set)
     """The wider and finer ids under which those differences may be known failures."""
 
@@ -168,7 +166,7 @@ class Search:
             self._note_unselected(symptom)
 
     def _note_unselected(self, symptom: Symptom) -> None:
-        self.tally.unselected.add(symptom.id)
+        self.tally.unselected[symptom.id] = symptom.level
         self.tally.undecided.update(
             [symptom.id], symptom.wider_ids, (symptom.only_with(unusual).id for unusual in UNUSUAL)
         )

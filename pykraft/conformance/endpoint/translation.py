@@ -11,9 +11,7 @@ from pykraft.broker.storage.record_batch import split_batches, with_crc
 from pykraft.conformance.endpoint.client import Client
 from pykraft.conformance.endpoint.generator.episodes import Step
 from pykraft.conformance.endpoint.messages import mapped, role, values
-from pykraft.conformance.endpoint.outcomes import (
-    is_response,
-)
+from pykraft.conformance.endpoint.outcomes import is_response
 from pykraft.log.batch import HEADER_SIZE, read_header
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.layout import Field

@@ -12,13 +12,7 @@ from pykraft.conformance.endpoint.findings import camel_case
 from pykraft.conformance.endpoint.generator.batches import CODECS
 from pykraft.conformance.endpoint.investigation import Evidence
 from pykraft.conformance.endpoint.messages import KEYS, fields_of, role, values, walk
-from pykraft.conformance.endpoint.outcomes import (
-    WAITS,
-    WORDS,
-    Kind,
-    Unanswered,
-    is_response,
-)
+from pykraft.conformance.endpoint.outcomes import WAITS, WORDS, Kind, Unanswered, is_response
 from pykraft.conformance.rows import Comparison, text
 from pykraft.journal.request import error_names
 from pykraft.log.batch import COMPRESSION_MASK, read_header

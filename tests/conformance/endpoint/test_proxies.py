@@ -179,3 +179,29 @@ def test_a_topic_that_is_still_marked_for_deletion_is_waited_for():
             client.exchange(message(K.DELETE_TOPICS, topic_names=["own-t"], timeout_ms=60_000), 5)
             c.on("CreateTopics", error="TOPIC_ALREADY_EXISTS", times=2)
             assert [client.exchange(create, 7).topics[0].error_code for _ in "12"] == [0, E.TOPIC_ALREADY_EXISTS]
+
+
+@pytest.mark.parametrize("selection", [(), ("--case", "E-OFF", "--skip", "E-OFF-34D84")])
+def test_a_cause_that_is_not_selected_leaves_its_ability_open(run_with, monkeypatch, selection):
+    monkeypatch.setattr(search, "ROUNDS", (0,))
+    code, report = run_with(names_the_brokers_port(K.FIND_COORDINATOR), *SHORT, "--case", "E-GRP", *selection)
+    [ability] = [ability for ability in report.abilities if ability.name == "run classic groups"]
+    assert (code, ability.works) == (0, None)
+
+
+def test_an_address_that_is_never_given_has_not_passed(run_with):
+    fault = Fault(after=lambda call: change(call.response, call.version, "node_endpoints", lambda _: []))
+    code, report = run_with(fault, "--case", "E-NET-00001", "--case", "E-NET-00009")
+    assert (code, [case.verdict for case in report.cases]) == (0, ["pass", "skip"])
+
+
+def test_the_failures_of_the_connection_are_ordered_by_who_meets_them(run_with):
+    def before(call):
+        is_newer = call.key == K.API_VERSIONS and call.version > 4
+        is_old = call.key == K.SASL_HANDSHAKE and call.version == 0
+        is_second = call.key == K.SASL_HANDSHAKE and call.key in call.link.answered
+        if is_newer or is_old or is_second:
+            raise ConnectionError
+
+    _, report = run_with(Fault(before), "--case", "E-NET")
+    assert [case.id for case in report.cases if case.cause] == ["E-NET-0000A", "E-NET-00002", "E-NET-0000B"]

@@ -3,12 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from enum import IntEnum, auto
 from typing import Any, Final, NamedTuple
 
 from pykraft.conformance.endpoint.messages import mapped, role, walk
 from pykraft.protocol.api import ApiKey
 
 K = ApiKey
+
+
+class MetBy(IntEnum):
+    """The clients that meet a fault, in the order of a report."""
+
+    DEFAULTS = auto()
+    OTHER_USES = auto()
+    OLD_VERSIONS = auto()
 
 
 class Defaults(NamedTuple):

@@ -12,10 +12,7 @@ from pykraft.conformance.endpoint.allow_list import RefusedError
 from pykraft.conformance.endpoint.generator.defaults import Unusual, without
 from pykraft.conformance.endpoint.generator.requests import TOPICS, Requests
 from pykraft.conformance.endpoint.messages import message, message_in
-from pykraft.conformance.endpoint.outcomes import (
-    WAITS,
-    is_response,
-)
+from pykraft.conformance.endpoint.outcomes import WAITS, is_response
 from pykraft.log.batch import read_header
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode

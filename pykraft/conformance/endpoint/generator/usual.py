@@ -127,9 +127,8 @@ class Joining(Activity):
     """Joins a new group, assigns the partitions, commits and leaves."""
 
     def generate(self) -> None:
-        if (
-            not self.hides_new_groups
-        ):  # Whenever any topic is deleted, Kafka 3 removes all empty groups without offsets.
+        if not self.hides_new_groups:
+            # Whenever any topic is deleted, Kafka 3 removes all empty groups without offsets.
             self.call(K.OFFSET_COMMIT)
         self.ability = abilities.RUN_CLASSIC_GROUPS
         self.find_coordinator()
