@@ -98,7 +98,9 @@ def test_a_living_member_gives_up_partitions_and_gets_them_back(c, protocol):
         assert (consumer.memberid(), lost) == (member, [])
 
 
-def test_the_input_has_a_key_headers_and_a_binary_value(c, tmp_path):
+def test_the_input_has_a_key_headers_and_a_binary_value(c, tmp_path, monkeypatch):
+    # Otherwise all four keys may select partitions that the consumer has not fetched yet.
+    monkeypatch.setattr("pykraft.testing.chaos.input_writer.POSITIONING_S", -1)
     (tmp_path / "order.avro").write_bytes(b"\0\0\0\0\1\x1e{id}")
     shape = {"input_key": "{uuid}", "input_headers": {"type": "order"}, "input_file": tmp_path / "order.avro"}
     stored = []
