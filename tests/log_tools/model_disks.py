@@ -40,14 +40,23 @@ def damage(draw, directory):
         case 2:
             file.write_bytes(file.read_bytes()[: draw.randrange(file.stat().st_size + 1)])
         case 3:
-            for earlier in files:
-                if earlier.stem.isdecimal() and earlier.stem < file.stem:
-                    earlier.unlink()
+            _remove_segments_before(file)
+
+
+def _remove_segments_before(file):
+    for earlier in [*file.parent.iterdir()]:
+        if earlier.stem.isdecimal() and earlier.stem < file.stem:
+            earlier.unlink()
 
 
 def partial_copy(draw, data, target):
     """Copy a data directory without parts of some replicas, and return the names of these."""
     shutil.copytree(data, target)
+    if draw.random() < 0.4:  # As if only the files that were written last had been copied.
+        last = {file.parent.name: file for file in sorted(target.glob("?-*/*.log")) if file.stat().st_size}
+        for file in last.values():
+            _remove_segments_before(file)
+        return {name for name, file in last.items() if int(file.stem)}
     incomplete = [directory for directory in sorted(target.glob("?-*")) if draw.random() < 0.4]
     for directory in incomplete:
         if draw.random() < 0.15:
