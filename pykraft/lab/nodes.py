@@ -23,9 +23,9 @@ from pykraft.lab.process import EventProcess, Process
 START_TIMEOUT_S = 120.0
 SRVR_TIMEOUT_S = 2.0
 
-LOST_THREAD = "to-controller-alter-partition-channel-manager]: Error due to"
-"""Logged by a broker whose AlterPartition thread has died: it expands no ISR until it is restarted. Seen with 3.9.1 in
-migration mode, when a broker became the ZooKeeper controller again."""
+LOST_THREAD = "-channel-manager]: Error due to"
+"""Logged by a broker that has lost one of its threads for requests to the controller. Until it is restarted, it expands
+no ISR or gets no producer ids. Seen with 3.9.1 in migration mode, when the controller moved back to ZooKeeper."""
 
 
 class Mode(StrEnum):

@@ -44,8 +44,10 @@ def state_of(pid: int) -> str:
     return listed.strip()[:1] or "-"
 
 
-def test_what_a_broker_logged_before_its_restart_does_not_count(tmp_path: Path) -> None:
-    line = f"ERROR [zk-broker-1-{LOST_THREAD} (kafka.server.NodeToControllerRequestThread)"
+@pytest.mark.parametrize("channel", ["alter-partition", "forwarding"])
+def test_what_a_broker_logged_before_its_restart_does_not_count(tmp_path: Path, channel: str) -> None:
+    thread = f"zk-broker-1-to-controller-{channel}-channel-manager"
+    line = f"ERROR [{thread}]: Error due to (kafka.server.NodeToControllerRequestThread)"
     first = f"if not os.path.exists('once'): open('once', 'w'); print({line!r})"
     code = f"import os, time\n{first}\nprint('up')\ntime.sleep(600)"
     process = Process("broker", python(code), tmp_path).start()

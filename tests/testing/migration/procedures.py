@@ -26,10 +26,11 @@ def reaches_state(m, name, timeout_s=TIMEOUT_S):
     return twins.happens(m.controller.wait, lambda image: image.zk_migration_state.name == name, timeout_s)
 
 
-def assert_write(m, topic, *, succeeds):
+def assert_write(m, topic, *, succeeds, with_producer_id=True):
     with suppress(FaultError):  # Simulated brokers serve no clients.
         timeout_ms = 1000 * (TIMEOUT_S if succeeds else IN_VAIN_S)
-        settings = {"message.timeout.ms": timeout_ms, "enable.idempotence": succeeds, "log_level": 0}
+        is_idempotent = succeeds and with_producer_id
+        settings = {"message.timeout.ms": timeout_ms, "enable.idempotence": is_idempotent, "log_level": 0}
         producer = Producer({"bootstrap.servers": m.bootstrap_servers, **settings})
         errors = []
         producer.produce(topic, b"x", partition=0, on_delivery=lambda error, _: errors.append(error))
@@ -126,7 +127,8 @@ def elections_before_the_copy(start, is_guarded):
         with suppress(TimeoutError):
             m.zookeeper.wait(lambda _: twins.in_zookeeper(m, "fresh")[0] == 2, TIMEOUT_S if is_guarded else IN_VAIN_S)
         assert twins.in_zookeeper(m, "fresh")[0] == (2 if is_guarded else 1)
-        assert_write(m, "fresh", succeeds=is_guarded)
+        # When the controller moves back to ZooKeeper, a broker can lose the thread that asks for producer ids.
+        assert_write(m, "fresh", succeeds=is_guarded, with_producer_id=False)
 
 
 def migration_znode_without_data(start, is_guarded):
