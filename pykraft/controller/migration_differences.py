@@ -245,7 +245,7 @@ class Difference(Enum):
     REWRITES = Entry(
         "Znodes are written and announced again although their content is right: for a record that changes nothing in"
         " them, and by a new controller. A new controller leaves empty configs in place.",
-        "Only znodes whose meaning differs are written.",
+        "Only znodes whose meaning differs are written, and those of what changes during a reconciliation.",
     )
     STATE_VERSION = Entry(
         "A partition's state is written once for several changes, so its znode version can fall behind the partition"

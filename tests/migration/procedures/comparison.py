@@ -92,10 +92,17 @@ class Comparison:
 
 
 def _rewrites(kafka, pykraft):
-    """A new controller of Kafka writes its epoch into partition states that have not changed."""
-    for path, state in pykraft["znodes"].items():
-        if path.endswith("/state") and path in kafka["znodes"]:
-            state["controller_epoch"] = max(state["controller_epoch"], kafka["znodes"][path]["controller_epoch"])
+    """A new controller of Kafka writes its epoch into partition states that have not changed. One of pykraft writes
+    the assignment of a topic that changes during its reconciliation, which adds the empty maps of a reassignment."""
+    for path, content in pykraft["znodes"].items():
+        if (kafkas := kafka["znodes"].get(path)) is None:
+            continue
+        if path.endswith("/state"):
+            content["controller_epoch"] = max(content["controller_epoch"], kafkas["controller_epoch"])
+        elif path.rpartition("/")[0] == paths.BROKER_TOPICS:
+            for key in ("adding_replicas", "removing_replicas"):
+                if content.get(key) == {}:
+                    kafkas.setdefault(key, {})
 
 
 def _lost_claim(kafka, pykraft):
