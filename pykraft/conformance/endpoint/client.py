@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import closing
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from itertools import count
 from threading import Event
@@ -36,6 +36,8 @@ TRANSIENT: Final = frozenset({
 """The errors after which a client sends the same request again."""
 SHORT_WAIT_S: Final = 0.3
 """The longest wait for something that has not happened within the whole timeout before."""
+_BRIEF_WAIT_S_MIN: Final = 1.0
+_BRIEF_WAIT_FACTOR: Final = 3
 _POLL_S_MAX: Final = 0.2
 _PROBES_MAX: Final = 3
 
@@ -61,6 +63,12 @@ class Endpoint:
     """What a client has waited for until the timeout."""
     unanswered: dict[HostPort, list[str]] = field(default_factory=dict)
     """The requests that each broker has left without a response since its last response."""
+    slowest_s: dict[int, float] = field(default_factory=dict)
+    """The longest time that a response of each API has taken."""
+
+    def brief_wait_s(self, key: int) -> float:
+        """Return a time within which a response of an API comes, if it comes at all."""
+        return min(self.timeout_s, _BRIEF_WAIT_S_MIN + _BRIEF_WAIT_FACTOR * self.slowest_s.get(key, 0))
 
 
 class Client:
@@ -81,6 +89,7 @@ class Client:
         self.group_wait_s = 2 * endpoint.timeout_s
         """The response timeout of JoinGroup and SyncGroup, for which clients wait longer too."""
         self.opened: list[Connection] = []
+        self._doubted: int | None = None
         self._created_ids: dict[str, bytes] = {}
         self._deleted: set[str] = set()
         self._first = next(iter(endpoint.brokers))
@@ -101,6 +110,15 @@ class Client:
     def close(self) -> None:
         for connection in self.opened:
             connection.close()
+
+    @contextmanager
+    def doubting(self, key: int | None) -> Iterator[None]:
+        """Wait only briefly for the responses of an API, unless they wait for a group's other members."""
+        self._doubted = key
+        try:
+            yield
+        finally:
+            self._doubted = None
 
     def ask(self, key: ApiKey, /, at_most: int = 99, node: int | None = None, **fields: Any) -> Any:
         """Send a request that is not compared, in its latest version. Return None if there is no response."""
@@ -207,7 +225,7 @@ class Client:
             connection.send(request, version)
             response = self._group_response(connection)
         else:
-            response = connection.exchange(request, version)
+            response = self._timed_exchange(connection, request, version)
         if key in (K.JOIN_GROUP, K.CONSUMER_GROUP_HEARTBEAT):
             self._note_member(key, request.group_id, response)
         self.trailing_bytes[key, version] = connection.trailing_bytes
@@ -217,6 +235,13 @@ class Client:
                 self._require_alive(node)
         else:
             self.endpoint.unanswered.pop(self._address(node), None)
+        return response
+
+    def _timed_exchange(self, connection: Connection, request: Any, version: int) -> Any:
+        endpoint, key, begun_s = self.endpoint, request.API_KEY, real_time.monotonic()
+        response = connection.exchange(request, version, endpoint.brief_wait_s(key) if key == self._doubted else None)
+        if response is not NO_RESPONSE:
+            endpoint.slowest_s[key] = max(endpoint.slowest_s.get(key, 0), real_time.monotonic() - begun_s)
         return response
 
     def _require_alive(self, node: int) -> None:

@@ -72,12 +72,12 @@ class Connection:
         self._socket, self._received = None, bytearray()
         self._in_flight.clear()
 
-    def exchange(self, request: Any, version: int) -> Any:
+    def exchange(self, request: Any, version: int, timeout_s: float | None = None) -> Any:
         """Return the response, or another outcome. Raises as `send` does."""
         self.send(request, version)
         if getattr(request, "acks", None) != 0:
-            return self.receive()
-        following = self.exchange(message(ApiKey.API_VERSIONS), 0)
+            return self.receive(timeout_s)
+        following = self.exchange(message(ApiKey.API_VERSIONS), 0, timeout_s)
         return SILENT if is_response(following) else following
 
     def send(self, request: Any, version: int, *, in_pieces: bool = False) -> None:
@@ -102,9 +102,9 @@ class Connection:
                     real_time.sleep(_PIECE_PAUSE_S)
                 opened.sendall(frame[begin:end])
 
-    def receive(self) -> Any:
+    def receive(self, timeout_s: float | None = None) -> Any:
         """Return the response to the oldest request in flight, or another outcome."""
-        if (response := self.poll(self._timeout_s)) is None:
+        if (response := self.poll(timeout_s or self._timeout_s)) is None:
             self.close()
             return NO_RESPONSE
         return response

@@ -186,6 +186,8 @@ def _of_outcomes(expected: Kind, actual: Kind) -> tuple[Level, str]:
         return Level.SHOULD, "{} does not wait for the other members"
     if actual is Kind.WAITS:
         return Level.SHOULD, "{} waits where Kafka responds at once"
+    if (expected, actual) == (Kind.SILENT, Kind.NO_RESPONSE):
+        return Level.MUST, "{} with acks=0 leaves the next request without a response"
     request = "{} with acks=0" if expected is Kind.SILENT else "{}"
     return Level.KAFKA if expected is Kind.CLOSED else Level.MUST, f"{request} gets {WORDS[actual]}"
 

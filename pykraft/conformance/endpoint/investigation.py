@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from pykraft.common import real_time
@@ -12,6 +12,7 @@ from pykraft.conformance.endpoint.clusters import Clusters
 from pykraft.conformance.endpoint.findings import Symptom
 from pykraft.conformance.endpoint.generator.defaults import Unusual, unusual_in, without
 from pykraft.conformance.endpoint.generator.episodes import Step
+from pykraft.conformance.endpoint.outcomes import NO_RESPONSE
 from pykraft.conformance.endpoint.playback import Compared, Playback, record_again
 from pykraft.conformance.endpoint.shrinking import shrunk
 from pykraft.conformance.endpoint.translation import Episode
@@ -47,10 +48,13 @@ class Evidence(NamedTuple):
 
 
 class Investigation:
-    """Follows up the difference in the last step of an episode."""
+    """Follows up the difference in the last step of an episode. `known` has the ids of those that were seen before."""
 
-    def __init__(self, clusters: Clusters, episode: Episode, symptom: Symptom, patience_s: float) -> None:
+    def __init__(
+        self, clusters: Clusters, episode: Episode, symptom: Symptom, patience_s: float, known: Collection[str]
+    ) -> None:
         self._clusters, self._episode, self._symptom, self._patience_s = clusters, episode, symptom, patience_s
+        self._known = {*known, symptom.id}
 
     def run(self) -> Evidence | None:
         """Return the evidence, or None if the difference does not repeat when the target is given time."""
@@ -62,6 +66,8 @@ class Investigation:
             if evidence := self._evidence(each, is_patient=True):
                 if unusual := self._unusual_behind(each):
                     evidence = evidence._replace(symptom=evidence.symptom.only_with(unusual), unusual=unusual)
+                if evidence.difference.actual is NO_RESPONSE:  # Every release responds.
+                    return evidence
                 others = (other for other in OTHER_RELEASES if other != self._clusters.release)
                 return evidence._replace(like=next((other for other in others if self._agrees(each, other)), None))
         return None
@@ -91,7 +97,10 @@ class Investigation:
         if episode is None or not all(map(_has_no_new_error, steps, episode.steps)):
             return None
         with self._clusters.client(self._clusters.target.endpoint, episode.prefix) as client:
-            sequence = list(Playback(episode, client, self._patience_s * is_patient, _PAUSE_S * is_patient))
+            if is_patient:
+                sequence = list(Playback(episode, client, self._patience_s, _PAUSE_S))
+            else:
+                sequence = list(Playback(episode, client, known=self._known))
             if sequence and sequence[-1].position == len(steps) - 1:
                 for symptom, difference in sequence[-1].differences:
                     if symptom.id == self._symptom.id:

@@ -77,8 +77,9 @@ def is_rejected(step: Step) -> bool:
 class Playback:
     """Compares a cluster's responses with the recorded ones, and goes on after a difference.
 
-    A read is repeated for `patience_s` while it has a difference that is not `known`, by id. `accepted` has the APIs
-    and errors of requests that the cluster is known not to reject; they are left out to keep the states alike.
+    A read is repeated for `patience_s` while it has a difference that is not `known`, by id, and a response whose
+    absence is known gets only a brief wait. `accepted` has the APIs and errors of requests that the cluster is known
+    not to reject; they are left out to keep the states alike.
     """
 
     episode: Episode
@@ -133,6 +134,7 @@ class Playback:
     def _compare(self, translation: Translation, position: int, step: Step, request: Any) -> Compared:
         key, allowed, attempts = ApiKey(request.API_KEY), self.client.allowed, []
         view = View(request, step.version, allowed.prefix, self.episode.now_ms, allowed.topic_names, self._truncated)
+        absence = symptom(key, Difference("", step.response, NO_RESPONSE, ""))
 
         def classified(difference: Difference) -> Symptom:
             is_usual = step.need is not None and step.need.ability is not None
@@ -143,7 +145,8 @@ class Playback:
             return step.need is not None and classified(difference).level is Level.MUST, splits_states(difference)
 
         def is_settled() -> bool:
-            actual = _send(self.client, step, request)
+            with self.client.doubting(key if absence.id in self.known else None):
+                actual = _send(self.client, step, request)
             translation.learn(step, actual)
             expected = translation.of(step.response, step)
             first: dict[str, Difference] = {}
@@ -162,6 +165,6 @@ class Playback:
             attempts.append(Compared(position, step._replace(request=request, response=expected), actual, found))
             return APIS[key].changes or not is_response(actual) or all(each.id in self.known for each, _ in found)
 
-        if not poll(is_settled, lambda: self.patience_s):
+        if not poll(is_settled, lambda: self.patience_s) or attempts[-1].actual is NO_RESPONSE:
             self.known = {*self.known, *(each.id for each, _ in attempts[-1].differences)}
         return attempts[-1]

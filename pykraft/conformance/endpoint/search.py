@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Sequence
-from concurrent.futures import Executor
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -29,6 +28,7 @@ from pykraft.conformance.endpoint.outcomes import is_response
 from pykraft.conformance.endpoint.playback import Compared, Playback
 from pykraft.conformance.endpoint.probes import probe_coordinators, probe_topics
 from pykraft.conformance.endpoint.translation import Episode
+from pykraft.conformance.endpoint.workers import Workers
 from pykraft.controller.configs.release_definitions import broker_definitions
 from pykraft.image.metadata_version import TRANSACTION_VERSION
 from pykraft.journal.request import error_names
@@ -74,14 +74,13 @@ class Search:
     """
 
     def __init__(
-        self, clusters: Clusters, themes: Sequence[Theme], wanted: Callable[..., bool], patience_s: float,
-        show: Callable[[str], None],
-    ) -> None:  # fmt: skip
+        self, clusters: Clusters, themes: Sequence[Theme], wanted: Callable[..., bool], patience_s: float
+    ) -> None:
         self.tally = Tally()
         self.offered: dict[ApiKey, Sequence[int]] = {}
         """The versions that both the target and the reference serve."""
         self._clusters, self._themes, self._wanted = clusters, themes, wanted
-        self._patience_s, self._show = patience_s, show
+        self._patience_s = patience_s
         self._known: set[str] = set()
         self._accepted: set[tuple[int, str]] = set()
         self._avoided: set[Unusual] = set()
@@ -103,13 +102,11 @@ class Search:
             elif key not in target.switched_off:
                 self.offered[key] = common
 
-    def run_round(self, pool: Executor, seed: int, number: int) -> None:
+    def run_round(self, workers: Workers, seed: int, number: int) -> None:
         """Run one of the ROUNDS of a seed. Raises UnreachableError."""
         plans = list(self._plans(seed, number))
-        stage, played = f"seed {seed}, round {number + 1} of {len(ROUNDS)}", []
-        for done, each in enumerate(pool.map(lambda plan: self._episode(*plan), plans), 1):
-            self._show(f"{stage}: episode {done} of {len(plans)}")
-            played.append(each)
+        stage = f"seed {seed}, round {number + 1} of {len(ROUNDS)}"
+        played = list(workers.map(lambda plan: self._episode(*plan), plans, stage + ": episode {number} of {count}"))
         new: dict[str, list[tuple[Episode, Symptom]]] = defaultdict(list)
         for episode, sequence in played:
             self.tally.generated += len(episode.steps)
@@ -118,8 +115,8 @@ class Search:
                 for symptom in (each for each, _ in compared.differences if each.id not in self._known):
                     steps = [episode.steps[each.position] for each in sequence[: at + 1]]
                     new[symptom.id].append((episode._replace(steps=steps), symptom))
-        for done, (id_, evidence) in enumerate(zip(new, pool.map(self._follow_up, new.values()), strict=True), 1):
-            self._show(f"{stage}: shortening difference {done} of {len(new)}")
+        followed_up = workers.map(self._follow_up, new.values(), stage + ": shortening difference {number} of {count}")
+        for id_, evidence in zip(new, followed_up, strict=True):
             episode, symptom = new[id_][0]
             if evidence is not None:
                 self._note_cause(id_, evidence, seed)
@@ -193,7 +190,7 @@ class Search:
 
         for episode, symptom in sorted(sightings, key=usual_and_short)[:ATTEMPTS_MAX]:
             if self._may_be_wanted(symptom) and (
-                evidence := Investigation(self._clusters, episode, symptom, self._patience_s).run()
+                evidence := Investigation(self._clusters, episode, symptom, self._patience_s, self._known.copy()).run()
             ):
                 return evidence
         return None

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 import sys
 from collections.abc import Collection, Iterator, Sequence
-from concurrent.futures import Executor, ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, redirect_stdout
 from dataclasses import dataclass
 from itertools import count
@@ -24,6 +24,7 @@ from pykraft.conformance.endpoint.results import Results
 from pykraft.conformance.endpoint.search import ROUNDS, WORKERS, Search
 from pykraft.conformance.endpoint.terminal import report_lines
 from pykraft.conformance.endpoint.trial import SkippedError, Tried, try_case
+from pykraft.conformance.endpoint.workers import Workers
 from pykraft.conformance.known import KnownFailures
 from pykraft.conformance.report import Result
 from pykraft.conformance.runner import SelectionError
@@ -118,7 +119,7 @@ class _Run:
         self.is_interrupted = False
         self.outage: UnreachableError | None = None
         self._clusters, self._plan, self._arguments, self._status = clusters, plan, arguments, Status(sys.stderr)
-        self._search = Search(clusters, plan.themes, plan.includes, plan.patience_s, self._status.show)
+        self._search = Search(clusters, plan.themes, plan.includes, plan.patience_s)
         self._results = Results(self._search.tally, clusters, is_strict=plan.is_strict)
         self._tried: set[str] = set()
         self._has_settings = bool(clusters.target.settings)
@@ -127,10 +128,10 @@ class _Run:
     def search(self) -> None:
         """Only the pool's threads send requests, so Ctrl-C cuts off neither a request nor a clean-up."""
         with ThreadPoolExecutor(WORKERS, "pykraft endpoint") as pool:
+            workers = Workers(pool, self._status.show)
             try:
-                self._status.show("trying out topics and coordinators")
-                pool.submit(self._search.prepare, self._plan.skipped).result()
-                self._run_rounds(pool)
+                list(workers.map(self._search.prepare, [self._plan.skipped], "trying out topics and coordinators"))
+                self._run_rounds(workers)
             except UnreachableError as error:
                 self.outage = error
             except KeyboardInterrupt:
@@ -141,18 +142,18 @@ class _Run:
                 self._clusters.target.endpoint.stop.set()
                 self._status.clear()
 
-    def _run_rounds(self, pool: Executor) -> None:
+    def _run_rounds(self, workers: Workers) -> None:
         plan = self._plan
         for seed in [plan.seed] if plan.duration_s is None else count(plan.seed):
             for number in range(len(ROUNDS)):
-                self._search.run_round(pool, seed, number)
+                self._search.run_round(workers, seed, number)
                 if (seed, number) == (plan.seed, 0):
-                    self._run_fixed_cases(pool)
+                    self._run_fixed_cases(workers)
                 is_late = plan.duration_s is not None and real_time.monotonic() - self._begun_s >= plan.duration_s
                 if is_late or not plan.themes or (plan.cases and self._search.tally.causes.keys() >= set(plan.cases)):
                     return
 
-    def _run_fixed_cases(self, pool: Executor) -> None:
+    def _run_fixed_cases(self, workers: Workers) -> None:
         tally = self._search.tally
         usable = self._search.offered.keys() - (tally.compared.keys() - tally.working)
 
@@ -161,9 +162,9 @@ class _Run:
                 return Tried(SkippedError(f"it needs a working {lacking[0]}"))
             return try_case(self._clusters, case.run)
 
-        self._status.show("trying the cases of the connection")
         selected = [case for case in CASES if self._plan.includes(case.id)]
-        for case, tried in zip(selected, pool.map(run, selected), strict=True):
+        outcomes = workers.map(run, selected, "the connection: case {number} of {count}")
+        for case, tried in zip(selected, outcomes, strict=True):
             self._results.add_fixed(case, tried)
             if not isinstance(tried.problem, SkippedError):
                 self._tried.add(case.id)

@@ -1,0 +1,32 @@
+"""Works on several things side by side, and keeps showing which one the run waits for."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator
+from concurrent.futures import Executor, wait
+from typing import Final, NamedTuple, TypeVar
+
+_Item = TypeVar("_Item")
+_Result = TypeVar("_Result")
+_REPEAT_S: Final = 1.0
+
+
+class Workers(NamedTuple):
+    """A pool of threads, and a function that shows a status."""
+
+    pool: Executor
+    show: Callable[[str], None]
+
+    def map(self, work: Callable[[_Item], _Result], items: Collection[_Item], status: str) -> Iterator[_Result]:
+        """Yield the results in order. `status` may have the fields `{number}` and `{count}`."""
+        futures = [self.pool.submit(work, item) for item in items]
+        try:
+            for number, future in enumerate(futures, 1):
+                is_done = False
+                while not is_done:
+                    self.show(status.format(number=number, count=len(futures)))
+                    is_done = bool(wait([future], _REPEAT_S).done)
+                yield future.result()
+        finally:
+            for future in futures:
+                future.cancel()
