@@ -35,6 +35,8 @@ LOGS_SHOWN_MAX: Final = 10
 _SNAPSHOT_ID: Final = re.compile(r"(\d{20})-(\d{10})")
 _OTHER_REPLICA_FILE: Final = re.compile(r"\d{20}\.(index|timeindex|log\.swap)")
 _TIME_INDEX_ENTRY_BYTES: Final = 12
+_FIRST_NAME_POSITION: Final = 30
+"""Where a zip archive has the name of its first member."""
 _STATE_FILES: Final = frozenset(
     {META_PROPERTIES, PARTITION_METADATA, "quorum-state", "leader-epoch-checkpoint", BOOTSTRAP_NAME}
     # A recovery needs these to tell where a broker's replicas begin and end.
@@ -104,6 +106,15 @@ def with_replicas(path: Path) -> Path:
     if archive := _archive_of(path):  # As a directory, an archive counts once under any name.
         path = archive.resolve() / path.relative_to(archive)
     return _on_disk(path, Wanted(_is_of_a_replica, _is_partition_name))
+
+
+def begins_as_survey(path: Path) -> bool:
+    """Return whether a path is a file of `log survey`, which may be incomplete. Raises OSError."""
+    return path.is_file() and _is_survey(_head(path))
+
+
+def _is_survey(head: bytes) -> bool:
+    return head.startswith(SURVEY_NAME.encode(), _FIRST_NAME_POSITION)
 
 
 def _archive_of(path: Path) -> Path | None:
@@ -196,7 +207,7 @@ def _is_wanted(name: PurePosixPath, head: bytes) -> bool:
 def _is_of_a_replica(name: PurePosixPath, head: bytes) -> bool:
     if name.suffix == ".timeindex" and head.endswith(bytes(_TIME_INDEX_ENTRY_BYTES)):
         return False  # It is preallocated: 10 MiB that tell nothing.
-    return _is_wanted(name, head) or bool(_OTHER_REPLICA_FILE.fullmatch(name.name))
+    return _is_wanted(name, head) or _is_survey(head) or bool(_OTHER_REPLICA_FILE.fullmatch(name.name))
 
 
 def _is_partition_name(name: PurePosixPath) -> bool:

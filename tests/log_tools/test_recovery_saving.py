@@ -321,6 +321,34 @@ def test_the_commands_stop_if_a_replica_ends_elsewhere_than_in_its_survey(base_o
     assert [bool(done.returncode), "other messages" in done.stderr, files() == before] == [is_void] * 3
 
 
+@pytest.mark.parametrize("host", [0, 1, 2])
+@pytest.mark.parametrize("is_cut", [True, False], ids=["cut", "missing"])
+def test_the_commands_stop_if_the_copy_of_the_recovered_log_is_incomplete(host, is_cut):
+    """The new ISRs are at the end of the log. Without them, the broker whose replica is moved would lead, empty."""
+    replica(1, TAIL)
+    replica(2, WHOLE)
+    found, _ = recover()
+    segment = Path("new", METADATA_DIRECTORY, f"{0:020}.log")
+    if is_cut:
+        segment.write_bytes(segment.read_bytes()[:-1])
+    else:
+        segment.unlink()
+    before = files()
+    done = in_shell(host_commands(steps(found))[host])
+    assert (done.returncode, "copy it again" in done.stderr, files()) == (1, True, before)
+
+
+def test_equal_replicas_in_two_log_directories_are_not_taken_for_one(log):
+    """Only one of them would be moved, and the other would rejoin without its beginning."""
+    log.add(register(2, epoch=20, log_dirs=[b"%16d" % 2, b"s" * 16]))
+    replica(1, WHOLE)
+    replica(2, TAIL)
+    second = shutil.copytree(DISKS[2], Path("second"))
+    write_meta_properties(second, MetaProperties("MkU3OEVBNTcwNTJENDM2Qg", 2, b"s" * 16))
+    code, _, error = log_command("recover", *DISKS.values(), second, "--to=new", "--node-id=9")
+    assert (code, "second/a-0" in error, "move one" in error) == (2, True, True)
+
+
 @pytest.mark.parametrize("place", ["new", "tmp/new"])
 def test_the_commands_stop_if_the_recovered_directory_is_in_a_log_directory(place):
     replica(1, TAIL)

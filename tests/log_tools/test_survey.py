@@ -75,6 +75,23 @@ def test_surveys_give_the_result_of_their_directories(inputs, brokers):
     assert result(*inputs.split()) == expected
 
 
+@pytest.mark.parametrize("kind", [None, "gztar", "zip"])
+@pytest.mark.parametrize("beside", ["a survey", "a data directory", "a metadata log"])
+def test_the_surveys_in_a_directory_or_an_archive_count(kind, beside, brokers):
+    Path("all/hosts").mkdir(parents=True)
+    output_of("survey", "b2", "--to=all/hosts/two")
+    if beside == "a data directory":
+        shutil.copytree("b1", "all/b1")
+    else:
+        if beside == "a metadata log":
+            shutil.move(Path("b1", METADATA_DIRECTORY), "all")
+        output_of("survey", "b1", "--to=all/one")
+    code, printed, error = recover(shutil.make_archive("all", kind, "all") if kind else "all")
+    assert code == 0, error
+    found = json.loads(printed)
+    assert (found["checked_replicas"], found["repaired_partitions"][0]["leader"]) == (2, 2)
+
+
 @pytest.mark.integration
 def test_a_survey_that_was_cut_short_is_refused(brokers):
     output_of("survey", "b1", "--to=one")

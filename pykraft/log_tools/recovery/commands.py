@@ -37,6 +37,9 @@ _FUNCTIONS: Final = {
     ' || fail "$1 is not of node $NODE"',
     # The list of finished commands makes it harmless to paste them again.
     "once": 'if ! grep -qsxF "$*" "steps$MARK"; then "$@"; echo "$*" >>"steps$MARK"; fi',
+    # The new ISRs are at the end of the log, and a node starts on a log that lacks its end.
+    "check_size": f'[ $(cat "$RECOVERED/{METADATA_DIRECTORY}"/* | wc -c) -ge "$1" ]'
+    ' || fail "$RECOVERED is incomplete or unreadable: copy it again"',
     # Kafka does not start beside a foreign directory, or takes it for a partition and removes it.
     "check_recovered": 'case $(cd "$RECOVERED"; pwd -P)/ in "$(pwd -P)"/*) fail "move $RECOVERED out of $PWD";; esac',
     "list_replicas": f"ls -ApL | grep -vx {METADATA_DIRECTORY}/ | grep -Ex '{_PARTITION_DIRECTORY}/'",
@@ -121,7 +124,8 @@ def _host(node_id: int, disks: Sequence[Disk], plan: Plan, log: NewLog, *, is_kr
     unknown = []
     needed_bytes = dict.fromkeys((disk.path for disk in disks), 0)
     checks = [
-        f'[ -r "$RECOVERED/{MARK_FILE}$MARK" ] || fail "$RECOVERED is missing, unreadable or of another recovery"'
+        f'[ -r "$RECOVERED/{MARK_FILE}$MARK" ] || fail "$RECOVERED is missing, unreadable or of another recovery"',
+        f"check_size {log.size_bytes}",
     ]
     changes = []
     for number, disk in enumerate(disks, 1):

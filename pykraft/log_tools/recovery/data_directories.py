@@ -40,11 +40,16 @@ _RECOVERY_POINTS: Final = "recovery-point-offset-checkpoint"
 
 def data_directories(top: Path) -> Iterator[Path]:
     """Yield the directories with a meta.properties in or below `top`."""
+    return (directory for directory, names in searched_directories(top) if META_PROPERTIES in names)
+
+
+def searched_directories(top: Path) -> Iterator[tuple[Path, list[str]]]:
+    """Yield `top` and the directories below it with the names of their files, but none inside a data directory."""
     for _, (directory, below, names) in zip(range(SEARCHED_DIRECTORIES_MAX), os.walk(top), strict=False):
         below.sort()
         if META_PROPERTIES in names:
             below.clear()
-            yield Path(directory)
+        yield Path(directory), names
 
 
 def require_stopped(data: Path, name: str) -> None:

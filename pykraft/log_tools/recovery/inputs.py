@@ -9,15 +9,16 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
+from pykraft.image.model import DIRECTORY_UNASSIGNED
 from pykraft.log_tools.copies import log_directory
 from pykraft.log_tools.errors import NotALogError
 from pykraft.log_tools.locate import SAVED_MARK, SURVEY_NAME
 from pykraft.log_tools.origins import is_copy, shown_path
 from pykraft.log_tools.reader import StoredLog
-from pykraft.log_tools.recovery.data_directories import data_directories
+from pykraft.log_tools.recovery.data_directories import data_directories, searched_directories
 from pykraft.log_tools.recovery.errors import RecoveryError
 from pykraft.log_tools.recovery.survey import Disk, Replica
-from pykraft.log_tools.recovery.survey_file import read_survey, unpack
+from pykraft.log_tools.recovery.survey_file import read_survey, surveys_below, unpack
 from pykraft.log_tools.text.source import require_binary
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.uuids import Uuid
@@ -36,9 +37,11 @@ class Inputs(msgspec.Struct):
 
     @classmethod
     def at(cls, paths: Sequence[Path], opened: Callable[[Path], StoredLog], lost_brokers: Sequence[int]) -> Inputs:
-        """Find the inputs. A path may be a data directory without a metadata log. Raises PykraftError, OSError."""
+        """Find the inputs. A path may hold surveys, or no metadata log. Raises PykraftError, OSError."""
         found = cls(lost_brokers=lost_brokers)
         named = [(unpack(path), str(shown_path(path))) for path in paths]
+        held = {path: [*surveys_below(path)] for path, _ in named}
+        named += [(unpack(file), str(shown_path(file))) for files in held.values() for file in files]
         for path, name in named:
             directories = [path] if (path / SURVEY_NAME).exists() else [*data_directories(path)]
             for data in directories:
@@ -46,6 +49,8 @@ class Inputs(msgspec.Struct):
                     found.surveyed += survey.disks
                 else:
                     found.directories[data.resolve()] = name
+            if held.get(path) and not directories:
+                directories = [directory for directory, _ in searched_directories(path)]
             if not directories or any(map(_has_log, directories)):
                 found._add_log(opened(path), name)
         for path, name in () if found.logs else named:
@@ -82,6 +87,11 @@ def without_repetitions(disks: Sequence[Disk]) -> list[Disk]:
             raise RecoveryError(
                 f"{first.directory} and {replica.directory} are different states of broker {replica.broker}'s"
                 " replica: name only the directories that the broker will start with, or their latest survey"
+            )
+        if len({first.directory_id, replica.directory_id} - {DIRECTORY_UNASSIGNED}) > 1:
+            raise RecoveryError(
+                f"broker {replica.broker} has {first.directory} and {replica.directory} on two disks: move one of them"
+                " out of the log.dirs, and survey again"
             )
         return first is replica
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import socket
 import zipfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -21,17 +21,20 @@ from pykraft.common.formats import check_format_version
 from pykraft.log.files import open_private
 from pykraft.log.meta_properties import FILE_NAME as META_PROPERTIES
 from pykraft.log.meta_properties import MetaProperties, read_meta_properties
-from pykraft.log_tools.errors import NotALogError
-from pykraft.log_tools.locate import CHECKPOINT_NAME, SEGMENT_NAME, SURVEY_NAME, with_replicas
+from pykraft.log_tools.errors import NotALogError, warn_once
+from pykraft.log_tools.locate import CHECKPOINT_NAME, SEGMENT_NAME, SURVEY_NAME, begins_as_survey, with_replicas
 from pykraft.log_tools.reader import Progress
-from pykraft.log_tools.recovery.data_directories import data_directories, read_disks, require_stopped
+from pykraft.log_tools.recovery.data_directories import (
+    data_directories,
+    read_disks,
+    require_stopped,
+    searched_directories,
+)
 from pykraft.log_tools.recovery.errors import RecoveryError
 from pykraft.log_tools.recovery.survey import RETENTION_SETTINGS, Disk
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 
 FORMAT_VERSION: Final = 1
-_FIRST_NAME_POSITION: Final = 30
-"""Where a zip archive has the name of its first member."""
 
 
 class Survey(msgspec.Struct, frozen=True):
@@ -119,10 +122,10 @@ def unpack(path: Path) -> Path:
     try:
         found = with_replicas(path)
     except NotALogError as error:
-        if _begins_as_survey(path) and error.__cause__ is not None and not isinstance(error.__cause__, OSError):
+        if begins_as_survey(path) and error.__cause__ is not None and not isinstance(error.__cause__, OSError):
             raise _incomplete(path) from error
         raise
-    is_compressed_survey = found != path and _begins_as_survey(found)
+    is_compressed_survey = found != path and begins_as_survey(found)
     return unpack(found) if is_compressed_survey else found
 
 
@@ -142,12 +145,15 @@ def read_survey(directory: Path) -> Survey | None:
     return survey
 
 
-def _begins_as_survey(path: Path) -> bool:
-    if not path.is_file():
-        return False
-    with path.open("rb") as file:
-        file.seek(_FIRST_NAME_POSITION)
-        return file.read(len(SURVEY_NAME)) == SURVEY_NAME.encode()
+def surveys_below(top: Path) -> Iterator[Path]:
+    """Yield the survey files in or below a directory. A data directory has none."""
+    for directory, names in searched_directories(top):
+        for name in () if META_PROPERTIES in names else sorted(names):
+            try:
+                if begins_as_survey(directory / name):
+                    yield directory / name
+            except OSError as error:  # Only its owner can read a survey.
+                warn_once(f"{directory / name} is left out: {error.strerror}")
 
 
 def _incomplete(path: Path) -> RecoveryError:
