@@ -40,6 +40,11 @@ _BRIEF_WAIT_S_MIN: Final = 1.0
 _BRIEF_WAIT_FACTOR: Final = 3
 _POLL_S_MAX: Final = 0.2
 _PROBES_MAX: Final = 3
+_WHILE_MARKED: Final = {
+    K.CREATE_TOPICS: ("topics", ErrorCode.TOPIC_ALREADY_EXISTS),
+    K.CREATE_PARTITIONS: ("results", ErrorCode.INVALID_TOPIC_EXCEPTION),
+}
+"""The list in a response, and its error for a topic that has left Metadata but is still marked for deletion."""
 
 
 class StoppedError(PykraftError):
@@ -131,7 +136,7 @@ class Client:
     def exchange(self, request: Any, version: int) -> Any:
         """Return the response to a request, or another outcome, once its effect can be seen."""
         response = self._retried(request, version)
-        if request.API_KEY == K.CREATE_TOPICS and is_response(response):
+        if request.API_KEY in _WHILE_MARKED and is_response(response):
             self._outwait_deletions(request, version, response)
         if is_response(response) and not getattr(request, "validate_only", False):
             self._settle(request, response)
@@ -309,14 +314,15 @@ class Client:
         return {each.name: each for each in listed if each.name in names and each.partitions and not each.error_code}
 
     def _outwait_deletions(self, request: Any, version: int, response: Any) -> None:
-        """Create again the topics that are still marked for deletion, as in ZooKeeper mode, and amend the response."""
+        """Ask again for the topics that are still marked for deletion, as in ZooKeeper mode, and amend the response."""
+        entries, error = _WHILE_MARKED[request.API_KEY]
 
         def is_over() -> bool:
-            existing = {topic.name for topic in response.topics if topic.error_code == ErrorCode.TOPIC_ALREADY_EXISTS}
-            marked = [topic for topic in request.topics if topic.name in existing & self._deleted]
+            rejected = {topic.name for topic in getattr(response, entries) if topic.error_code == error}
+            marked = [topic for topic in request.topics if topic.name in rejected & self._deleted]
             if marked and is_response(again := self._retried(replace(request, topics=marked), version)):
-                results = {topic.name: topic for topic in again.topics}
-                response.topics = [results.get(topic.name, topic) for topic in response.topics]
+                results = {topic.name: topic for topic in getattr(again, entries)}
+                setattr(response, entries, [results.get(topic.name, topic) for topic in getattr(response, entries)])
             return not marked
 
         self.wait("the end of a deletion", is_over)

@@ -200,8 +200,8 @@ class _Run:
         for each in (each for each in cases if each.rows):
             each.rerun = self._command("--seed", str(tally.seeds.get(each.id, plan.seed)), "--case", each.id)
             known.apply(each, tally.causes[each.id].symptom.wider_ids if each.id in tally.causes else ())
-            if each.verdict is report.Verdict.KNOWN:
-                each.reason = each.reason or each.title
+            if each.verdict is report.Verdict.KNOWN and each.title.startswith(each.reason or ""):
+                each.reason = each.title  # A user's note stays, but the title of the whole gives way to the part's.
         if self.outage is not None:
             cases.insert(0, self._results.outage(self.outage))
         words = ["--seed", str(plan.seed), *([] if plan.duration_s is None else ["--duration", f"{plan.duration_s:g}"])]

@@ -135,7 +135,9 @@ def test_an_unusual_value_hides_nothing_and_a_released_id_covers_its_parts(run_w
             change(call.response, call.version, "offset", lambda offset: min(offset, 1))
 
     monkeypatch.setattr(search, "ROUNDS", (1, 4, 2, 0))
-    (known := tmp_path / "known.txt").write_text("E-REC-8C34F\nE-REC-DFE14\n")
+    (known := tmp_path / "known.txt").write_text(
+        "E-REC-8C34F # ListOffsets has another value in offset\nE-REC-DFE14 # ours\n"
+    )
     _, report = run_with(Fault(after=after), "--case", "E-REC", "--skip", "E-TXN", "--known-failures", known)
     first, *others = (case for case in report.cases if case.cause)
     assert (first.title, first.verdict) == ("ListOffsets has another value in offset for the latest offset", "known")
@@ -143,6 +145,7 @@ def test_an_unusual_value_hides_nothing_and_a_released_id_covers_its_parts(run_w
         ("Fetch lacks an entry in responses only with maxWaitMs=0", "known"),
         ("Fetch succeeds where Kafka returns OFFSET_OUT_OF_RANGE", "fail"),
     }
+    assert [case.reason for case in report.cases if case.verdict == "known"] == [first.title, "ours"]
     assert all("maxWaitMs=" in case.sequence[-1] for case in others)
     assert any(f"E-REC-8C34F covers {first.id}" in note for note in report.notes)
     assert [ability.works for ability in report.abilities if ability.name == "serve records"] == [True]
@@ -172,12 +175,15 @@ def test_a_topic_that_is_still_marked_for_deletion_is_waited_for():
     create = message(
         K.CREATE_TOPICS, topics=[{"name": "own-t", "num_partitions": 1, "replication_factor": 1}], timeout_ms=60_000
     )
+    grow = message(K.CREATE_PARTITIONS, topics=[{"name": "own-t", "count": 2, "assignments": None}], timeout_ms=60_000)
     with patient_cluster() as c:
         target = discover([HostPort.parse(c.bootstrap_servers)], 60)
         with closing(Client(target.endpoint, "own-")) as client:
             client.exchange(create, 7)
             client.exchange(message(K.DELETE_TOPICS, topic_names=["own-t"], timeout_ms=60_000), 5)
             c.on("CreateTopics", error="TOPIC_ALREADY_EXISTS", times=2)
+            c.on("CreatePartitions", error="INVALID_TOPIC_EXCEPTION", times=2)
+            assert client.exchange(grow, 3).results[0].error_code == E.UNKNOWN_TOPIC_OR_PARTITION
             assert [client.exchange(create, 7).topics[0].error_code for _ in "12"] == [0, E.TOPIC_ALREADY_EXISTS]
 
 
