@@ -5,7 +5,7 @@ from __future__ import annotations
 import secrets
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from pykraft.client.api_versions import NodeApiVersions
@@ -96,6 +96,17 @@ def discover(addresses: Sequence[HostPort], timeout_s: float, security: ClientSe
             endpoint.versions = {K.API_VERSIONS: [0]} | {key: each for key, each in common.items() if each}
         target.settings = _settings(client)
     return target
+
+
+def require_no_new_broker(target: Target) -> None:
+    """Raise TargetError if the bootstrap address lists a further broker by now, since all about it would look wrong."""
+    bootstrap = replace(target.endpoint, brokers={-1: target.address})
+    with closing(Client(bootstrap, new_prefix())) as client:
+        listed = getattr(client.ask(K.METADATA, topics=[]), "brokers", ())
+    if joined := {each.node_id for each in listed} - target.endpoint.brokers.keys():
+        raise TargetError(
+            f"broker {min(joined)} has joined the target during the run: run again once all brokers have started"
+        )
 
 
 def _fail(address: HostPort) -> Any:

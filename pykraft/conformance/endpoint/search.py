@@ -14,7 +14,7 @@ from typing import Final
 from pykraft.conformance.case import Level
 from pykraft.conformance.endpoint.apis import APIS, FOR_ALL_GROUPS, GROUPS, TRANSACTIONS_V2_SINCE
 from pykraft.conformance.endpoint.clusters import Clusters
-from pykraft.conformance.endpoint.discovery import ASSIGNMENT_INTERVAL
+from pykraft.conformance.endpoint.discovery import ASSIGNMENT_INTERVAL, require_no_new_broker
 from pykraft.conformance.endpoint.findings import Symptom, splits_states
 from pykraft.conformance.endpoint.generator.consumer_groups import ConsumerGroups
 from pykraft.conformance.endpoint.generator.defaults import CLIENTS, UNUSUAL, Unusual
@@ -103,7 +103,7 @@ class Search:
                 self.offered[key] = common
 
     def run_round(self, workers: Workers, seed: int, number: int) -> None:
-        """Run one of the ROUNDS of a seed. Raises UnreachableError."""
+        """Run one of the ROUNDS of a seed. Raises TargetError, UnreachableError."""
         plans = list(self._plans(seed, number))
         stage = f"seed {seed}, round {number + 1} of {len(ROUNDS)}"
         played = list(workers.map(lambda plan: self._episode(*plan), plans, stage + ": episode {number} of {count}"))
@@ -115,6 +115,8 @@ class Search:
                 for symptom in (each for each, _ in compared.differences if each.id not in self._known):
                     steps = [episode.steps[each.position] for each in sequence[: at + 1]]
                     new[symptom.id].append((episode._replace(steps=steps), symptom))
+        if new:
+            list(workers.map(require_no_new_broker, [self._clusters.target], stage + ": listing the brokers"))
         followed_up = workers.map(self._follow_up, new.values(), stage + ": shortening difference {number} of {count}")
         for id_, evidence in zip(new, followed_up, strict=True):
             episode, symptom = new[id_][0]

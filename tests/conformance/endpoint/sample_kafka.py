@@ -5,8 +5,9 @@ from contextlib import closing, contextmanager
 from pykraft.conformance.endpoint.messages import message
 from pykraft.lab.cluster import Lab
 from pykraft.lab.configs import properties_text
+from pykraft.lab.readiness import wait_usable
 from pykraft.protocol.api import ApiKey
-from tests.wire.sides import CLUSTER_ID, CONTROLLER_ID, SETTINGS, Side, kafka_cluster
+from tests.wire.sides import CLUSTER_ID, CONTROLLER_ID, DEADLINE_S, SETTINGS, Side, kafka_cluster
 
 SAMPLE = dict.fromkeys(SETTINGS) | {
     "num.network.threads": 3,
@@ -24,6 +25,7 @@ SAMPLE = dict.fromkeys(SETTINGS) | {
 def sample_kafka(directory, brokers, release):
     """Yield the address of a broker."""
     with kafka_cluster(directory, brokers, release, SAMPLE) as (nodes, _):
+        wait_usable(dict(enumerate(nodes, 1)), DEADLINE_S)
         yield nodes[0].address
 
 
@@ -32,7 +34,9 @@ def with_zookeeper(directory, release):
     """Yield the addresses of two brokers in ZooKeeper mode."""
     with Lab(directory, release) as lab:
         zookeeper = lab.zookeeper().address
-        yield ",".join(lab.zk_broker(node_id, zookeeper).address for node_id in (1, 2))
+        brokers = {node_id: lab.zk_broker(node_id, zookeeper) for node_id in (1, 2)}
+        wait_usable(brokers, DEADLINE_S)
+        yield ",".join(broker.address for broker in brokers.values())
 
 
 @contextmanager
@@ -63,4 +67,5 @@ def with_sasl_and_acls(directory, release):
         with closing(Side(brokers[0].address, is_kafka=True)) as side:
             side.exchange(message(ApiKey.CREATE_ACLS, creations=acls), 3)
         brokers += [lab.kraft_broker(node_id, CLUSTER_ID, voters, extra=of_brokers) for node_id in (2, 3)]
+        wait_usable(dict(enumerate(brokers, 1)), DEADLINE_S)
         yield ",".join(f"127.0.0.1:{broker.sasl_port}" for broker in brokers)

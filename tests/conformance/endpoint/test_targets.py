@@ -4,6 +4,7 @@ from contextlib import closing
 
 import pytest
 
+from pykraft.cli.main import main
 from pykraft.conformance.endpoint.messages import message
 from pykraft.conformance.endpoint.search import Search
 from pykraft.conformance.runner import UNREACHABLE
@@ -55,6 +56,17 @@ def test_a_target_that_only_closes_connections_has_ended(tmp_path, monkeypatch):
         code, report = run(tmp_path, target.bootstrap_servers, *RECORDS)
     assert (code, [each.title for each in report.causes]) == (1, [UNREACHABLE])
     assert "CreateTopics v7" in report.cases[0].reason
+
+
+def test_a_target_that_gains_a_broker_gets_no_verdict(capsys):
+    def keep_first(_request, response):
+        response.brokers = response.brokers[:1]
+
+    with cluster(2) as target:
+        target.on("Metadata", change=keep_first, times=1)
+        words = "--bootstrap-server", target.bootstrap_servers, *QUICK, "--case", "E-TOP"
+        assert main(["conformance", "endpoint", *words]) == 2
+    assert "has joined the target during the run" in capsys.readouterr().err
 
 
 def test_a_selected_group_that_is_denied_does_not_pass_and_keeps_its_known_failures(tmp_path, capsys):
