@@ -1,6 +1,8 @@
 """Targets that lack an API, deny a request, damage a response or stop responding."""
 
 from contextlib import closing
+from copy import copy
+from itertools import count
 
 import pytest
 
@@ -59,14 +61,18 @@ def test_a_target_that_only_closes_connections_has_ended(tmp_path, monkeypatch):
 
 
 def test_a_target_that_gains_a_broker_gets_no_verdict(capsys):
-    def keep_first(_request, response):
-        response.brokers = response.brokers[:1]
+    numbers = count()
 
-    with cluster(2) as target:
-        target.on("Metadata", change=keep_first, times=1)
+    def add_broker(_request, response):
+        if next(numbers):
+            response.brokers = [*response.brokers, copy(response.brokers[0])]
+            response.brokers[-1].node_id = 2
+
+    with cluster(1) as target:
+        target.on("Metadata", change=add_broker, times=None)
         words = "--bootstrap-server", target.bootstrap_servers, *QUICK, "--case", "E-TOP"
         assert main(["conformance", "endpoint", *words]) == 2
-    assert "has joined the target during the run" in capsys.readouterr().err
+    assert "broker 2 has joined the target during the run" in capsys.readouterr().err
 
 
 def test_a_selected_group_that_is_denied_does_not_pass_and_keeps_its_known_failures(tmp_path, capsys):
