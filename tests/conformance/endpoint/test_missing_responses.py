@@ -44,10 +44,10 @@ def test_only_one_repetition_of_a_missing_response_takes_the_timeout(stalls_afte
 
     monkeypatch.setattr(Connection, "poll", noting_poll)
     monkeypatch.setattr(Status, "show", lambda _, status: statuses.append(status))
-    monkeypatch.setattr(search, "ROUNDS", (2, 2))
+    monkeypatch.setattr(search, "ROUNDS", (2, 2, 0, 0))
     code, report = run(tmp_path, stalls_after_acks_0, *RECORDS, "--timeout", TIMEOUT_S)
-    assert [status for status in timed_out if "round 1 of 2: episode" not in status] == [
-        shortening := "seed 0, round 1 of 2: shortening difference 1 of 1"
+    assert [status for status in timed_out if "round 1 of 4: episode" not in status] == [
+        shortening := "seed 0, round 1 of 4: shortening difference 1 of 1"
     ]
     assert Counter(statuses)[shortening] > 2
     [cause] = (case for case in report.cases if case.cause)
