@@ -26,6 +26,12 @@ from hypothesis import given, strategies
 @given(strategies.uuids())
 def test_property(value): print("drawn", value)
 """
+CATCHES_THE_INTERRUPT = """#!/bin/sh
+for word; do case $word in --record=*) record=${word#*=};; esac; done
+fail() { echo '["fast", "a::x", "failed", 1, 2, "", 1]' >"$record"; exit 1; }
+trap fail INT
+while :; do sleep 1; done
+"""
 
 
 @pytest.fixture
@@ -92,6 +98,14 @@ def test_a_job_that_outlasts_the_budget_has_not_run_and_lets_the_others_go_first
     assert run(plan(entries, history), history, 1, time.monotonic() + 1) == []
     assert list(status(entries, history))[-2:] == ["    1 in endless", "    1 in short"]
     assert names(plan(entries, history)) == [["short"], ["endless"]]
+
+
+def test_a_test_that_fails_because_it_catches_the_interrupt_has_not_run(history, monkeypatch, tmp_path):
+    (instead_of_pytest := tmp_path / "python").write_text(CATCHES_THE_INTERRUPT)
+    instead_of_pytest.chmod(0o700)
+    monkeypatch.setattr(sys, "executable", str(instead_of_pytest))
+    assert run(plan([Entry("fast", "a::x")], history), history, 1, time.monotonic() + 1) == []
+    assert history["a::x"].outcome == "not run"
 
 
 def test_a_command_that_hangs_fails_before_the_budget_is_used_up(history, monkeypatch):

@@ -8,7 +8,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from tests import results
@@ -32,28 +32,29 @@ def run_job(job, history, seed, commit_id, timeout_s):
         record.touch()
         selection.write_text(json.dumps([each.name for each in job.entries]))
         options = () if job.entries[0].command else (f"--record={record}", f"--selection={selection}")
-        try:
-            if job.entries[0].command and timeout_s > COMMAND_S_MAX:
-                code = _run([sys.executable, *command], variables, COMMAND_S_MAX, late_code=1)
-            else:
-                code = _run([sys.executable, *command, *options], variables, timeout_s)
-        finally:
-            found = {each.name: each for each in results.read(record)}
-            if code is not None:
-                text = " ".join([*map("=".join, variables.items()), ".venv/bin/python", shlex.join(command)])
-                found |= _unreported(job, found, code, text, begun_s)
-            history.save(_last_runs(job, found, history, seed, commit_id, begun_s))
+        may_hang = bool(job.entries[0].command) and timeout_s > COMMAND_S_MAX
+        with _running([sys.executable, *command, *options], variables) as process:
+            try:
+                code = process.wait(COMMAND_S_MAX if may_hang else timeout_s)
+            except subprocess.TimeoutExpired:
+                code = 1 if may_hang else None
+            finally:
+                # This comes before the interrupt, since a test that catches it fails for that alone.
+                found = {each.name: each for each in results.read(record)}
+                if code is not None:
+                    text = " ".join([*map("=".join, variables.items()), ".venv/bin/python", shlex.join(command)])
+                    found |= _unreported(job, found, code, text, begun_s)
+                history.save(_last_runs(job, found, history, seed, commit_id, begun_s))
     return list(found.values())
 
 
-def _run(command, variables, timeout_s, late_code=None):
-    """Return the exit code, or `late_code` if the time was over first."""
+@contextmanager
+def _running(command, variables):
+    """Yield a process, and interrupt it afterwards if it still runs."""
     environment = os.environ | variables
     with subprocess.Popen(command, cwd=HOME, env=environment, stdin=subprocess.DEVNULL, process_group=0) as process:
         try:
-            return process.wait(timeout_s)
-        except subprocess.TimeoutExpired:
-            return late_code
+            yield process
         finally:
             for number in (signal.SIGINT, signal.SIGKILL):
                 if process.poll() is None:
