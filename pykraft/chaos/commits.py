@@ -19,6 +19,7 @@ STEPS_KEPT_MAX: Final = 64
 STEPS_BEHIND_MAX: Final = 2
 """A group that commits after a number of records may be this many of its usual steps behind: one commit may fail."""
 _ADVICE: Final = "keep polling and committing after errors, and end the process when its consumer thread dies"
+_OWN_PARTITIONS: Final = "commit only the offsets of partitions that the consumer still owns"
 
 
 @dataclass(slots=True)
@@ -28,6 +29,8 @@ class _Committed:
     topic: str
     offset: int
     steps: deque[int] = field(default_factory=lambda: deque(maxlen=STEPS_KEPT_MAX))
+    moved_back_from: int | None = None
+    """The offset before a commit of a lower one, unless the group has advanced since."""
 
 
 class Lag(NamedTuple):
@@ -76,7 +79,10 @@ class GroupCommits:
         """Note an accepted commit for an expected partition, and return whether it is an advance."""
         known = self._partitions[key]
         step, known.offset = offset - known.offset, offset
-        if step > 0:
+        if step < 0:
+            known.moved_back_from = offset - step
+        elif step > 0:
+            known.moved_back_from = None
             known.steps.append(step)
             self._interval_s = max(self._interval_s, now_s - self._moved_s)
             self._moved_s, self.failed_s = now_s, None
@@ -106,8 +112,12 @@ class GroupCommits:
             return
         times = self.failed_s or self._moved_s, self.failed_s or self._moved_s + max(1, self._interval_s)
         for each in lags:
-            what = f"its commits stopped at offset {each.offset}, with {{records}} still to do after the healing"
+            if (before := self._partitions[each.key].moved_back_from) is None:
+                event, advice = f"its commits stopped at offset {each.offset}", _ADVICE
+            else:
+                event, advice = f"a commit moved its offset back from {before} to {each.offset}", _OWN_PARTITIONS
+            what = f"{event}, with {{records}} still to do after the healing"
             yield Evidence(
-                "stalled", what, _ADVICE, *times, self.client, self.name, each.topic, each.key.partition,
+                "stalled", what, advice, *times, self.client, self.name, each.topic, each.key.partition,
                 records=each.records, api="OffsetCommit",
             )  # fmt: skip

@@ -204,6 +204,15 @@ def test_a_group_that_fetches_everything_is_known_by_its_commits(w, commits, fou
     assert w.stalls(is_output_complete=True) == []
 
 
+@pytest.mark.parametrize(("commits", "is_blamed"), [((1, 2, 40, 3), True), ((1, 2, 40, 3, 4), False)])
+def test_a_commit_that_moves_the_offset_back_is_blamed_unless_the_group_went_on(w, commits, is_blamed):
+    w.fill(40)
+    w.fetch(0, 40)
+    w.commit(*commits)
+    [stall] = w.stalls()
+    assert ("back from 40 to 3" in stall.what, "still owns" in stall.advice) == (is_blamed, is_blamed)
+
+
 def test_a_group_whose_commits_all_fail_has_stalled_unless_they_took_effect(w):
     w.fill(40)
     w.fetch(0, 40)
