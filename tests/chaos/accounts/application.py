@@ -112,6 +112,8 @@ def serve():
             done[partition], uncommitted = offset + 1, uncommitted + 1
         is_due = uncommitted >= (20 if ODDITY == "rare-commits" else 1) and time.monotonic() >= first_commit_s
         if commits_last and is_due and client.commit(done):
+            for partition, offset in done.items():
+                note("committed", f"{partition}:{offset}")
             done, uncommitted = {}, 0
 
 

@@ -78,11 +78,12 @@ class Case(NamedTuple):
 
 
 class Outcome(NamedTuple):
-    """`harm` has the kinds that the account shows."""
+    """`harm` has the kinds that the account shows, and `possible` those that it leaves open."""
 
     case: Case
     harm: set
     report: ChaosReport
+    possible: set
 
     @property
     def found(self):
@@ -92,7 +93,8 @@ class Outcome(NamedTuple):
     def mistakes(self):
         """Findings without such harm, and harm that passed in a run without a finding."""
         passed = set() if self.found else {each.kind for each in self.report.checks if each.result == "passed"}
-        return [*(f"false {each}" for each in self.found - self.harm), *(f"passed {e}" for e in self.harm & passed)]
+        false = self.found - self.harm - self.possible
+        return [*(f"false {each}" for each in false), *(f"passed {each}" for each in self.harm & passed)]
 
     @property
     def lacks_remedy(self):
@@ -156,6 +158,22 @@ def harm_of(case, options, directory, orders, invoices):
     return {kind for kind, each in harm.items() if each}
 
 
+def possible_harm(case, directory, invoices):
+    """Return the kinds of harm that the application may have done, although its account cannot prove them."""
+    events = [line.split() for line in (directory / "account.log").read_text().splitlines()]
+    acknowledged = Counter(value for event, value in events if event == "acknowledged")
+    commits = defaultdict(list)
+    for partition, offset in (value.split(":") for event, value in events if event == "committed"):
+        commits[partition].append(int(offset))
+    possible = {
+        # The further copy is that of a retry, or that of a send whose result a kill has hidden.
+        "duplicated": case.flaw in ("acks-1", "no-idempotence") and invoices - acknowledged,
+        # An instance has committed its old offset of a partition that had moved.
+        "stalled": any(offsets[-1] < max(offsets) for offsets in commits.values()),
+    }
+    return {kind for kind, each in possible.items() if each}
+
+
 def run(case, directory, words, settings=(), **changes):
     """Return the outcome of a case. `settings` are the cluster's, and `changes` are options of the run."""
     is_service, is_consumer = case.shape != "producer", case.shape == "consumer"
@@ -188,7 +206,9 @@ def run(case, directory, words, settings=(), **changes):
         topics = [Counter(each.value.decode() for each in c.records(topic)) for topic in ("orders", "invoices")]
     (directory / "history.pickle").write_bytes(pickle.dumps(driver.history))
     (directory / "report.txt").write_text("\n".join(map(str, [report, *report.faults, requests, *topics, ""])))
-    return Outcome(case, harm_of(case, options, directory, *topics) | ({"crashed"} if crash else set()), report)
+    orders, invoices = topics
+    harm = harm_of(case, options, directory, orders, invoices) | ({"crashed"} if crash else set())
+    return Outcome(case, harm, report, possible_harm(case, directory, invoices))
 
 
 def outcomes(directory, seeds):
