@@ -16,6 +16,8 @@ import tomllib
 from pathlib import Path
 from typing import Final
 
+from tools.dependency_groups import group_requirements
+
 HOME: Final = Path(__file__).parents[1]
 KINDS: Final = ("lowest", "newest")
 PARALLEL: Final = ("--numprocesses", "auto", "--maxprocesses", "4", "--dist", "worksteal")
@@ -30,7 +32,7 @@ def requirements(kind: str) -> list[str]:
     content = tomllib.loads((HOME / "pyproject.toml").read_text())
     project = content["project"]
     used = [*project["dependencies"], *(each for extra in project["optional-dependencies"].values() for each in extra)]
-    tools = [each for each in content["dependency-groups"]["dev"] if not each.startswith(LINTERS)]
+    tools = [tool for tool in group_requirements("dev") if not tool.startswith(LINTERS)]
     if kind == "lowest":
         used = [each.replace(">=", "==") for each in (*used, *(each for each in tools if each.startswith("pytest>=")))]
     return list(dict.fromkeys([*used, *tools]))
