@@ -13,6 +13,7 @@ from pykraft.config.values import split_list, trim
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, SYNONYMS
 from pykraft.controller.secrets import HIDDEN
 from pykraft.migration.preconditions import some
+from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.effective_config import ZOOKEEPER_SESSION_TIMEOUT
 from pykraft.migration_tools.findings import Finding, blocker, warning
 from pykraft.migration_tools.logins import (
@@ -179,10 +180,10 @@ class BrokerSettings:
         carry = carry_of(key)
         if lacking:
             report = warning if carry is Carry.ADVISED else blocker
-            yield report("brokers-differ", key, problem, f"set the controllers' value in {some(lacking)}")
+            yield report(Code.BROKERS_DIFFER, key, problem, f"set the controllers' value in {some(lacking)}")
         elif carry is Carry.EQUAL:
             remedy = "in KRaft mode, the value in the controllers' files decides"
-            yield warning("brokers-differ", key, problem, remedy if has_controllers else f"choose one: {remedy}")
+            yield warning(Code.BROKERS_DIFFER, key, problem, remedy if has_controllers else f"choose one: {remedy}")
 
 
 def carry_of(key: str) -> Carry:
@@ -219,7 +220,7 @@ def _missing(key: str, value: str, files: list[str]) -> Finding:
     if value == HIDDEN:
         remedy = "copy it from a broker's file: agents do not pass on values that may be secret"
     return report(
-        "controller-setting", key, f"is {_shown(key, value)} on the brokers, and not set in {some(files)}", remedy
+        Code.CONTROLLER_SETTING, key, f"is {_shown(key, value)} on the brokers, and not set in {some(files)}", remedy
     )
 
 
@@ -236,10 +237,10 @@ def _other_values(key: str, wanted: str | None, values: Mapping[str, str | None]
     shown = some([f"{_shown(key, value)} in {name}" for name, value in others.items()])
     problem = f"is {_shown(key, wanted)} on the brokers, but {shown}"
     if any(any(placeholders(value or "")) for value in (wanted, *others.values())):
-        yield warning("controller-value", key, problem, "make sure that the config provider gives the same value")
+        yield warning(Code.CONTROLLER_VALUE, key, problem, "make sure that the config provider gives the same value")
     else:
         report = blocker if carry_of(key) is Carry.EQUAL or key == PROVIDERS else warning
-        yield report("controller-value", key, problem, "give the controllers the brokers' value: theirs will decide")
+        yield report(Code.CONTROLLER_VALUE, key, problem, "give the controllers the brokers' value: theirs will decide")
 
 
 def check_plugins(controllers: Mapping[str, KafkaConfig]) -> Iterator[Finding]:
@@ -247,7 +248,7 @@ def check_plugins(controllers: Mapping[str, KafkaConfig]) -> Iterator[Finding]:
     classes = {key: config.shown(key) for config in controllers.values() for key in plugin_keys(config)}
     for key, setting in classes.items():
         yield warning(
-            "plugin",
+            Code.PLUGIN,
             key,
             f"names a class that the controllers load ({setting})",
             "put its jar, and any file that it reads, on every controller. pykraft's own controller cannot run it",

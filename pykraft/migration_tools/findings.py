@@ -11,6 +11,7 @@ from urllib.parse import quote
 import msgspec
 
 from pykraft.migration.preconditions import some
+from pykraft.migration_tools.codes import Code
 
 ID_NAMES_MAX: Final = 3
 """Names that an id spells out. An id of more names has the first name, the count of the others, and a hash of all."""
@@ -28,7 +29,7 @@ class Finding(msgspec.Struct, frozen=True):
     """A precondition that does not hold. `code` names the check, `subject` a znode, a file or a broker. `id` is the
     same in every run that finds the same thing, and accepts the finding in a plan."""
 
-    code: str
+    code: Code
     severity: Severity
     subject: str
     problem: str
@@ -50,19 +51,19 @@ def finding_id(code: str, *names: str) -> str:
     return f"{code}:{','.join(words)}" if words else code
 
 
-def blocker(code: str, subject: str | Sequence[str], problem: str, remedy: str, *, about: str = "") -> Finding:
+def blocker(code: Code, subject: str | Sequence[str], problem: str, remedy: str, *, about: str = "") -> Finding:
     """Return a finding that prevents a migration. `subject` is one name or several. `about`, such as the key of a
     setting, tells apart the ids of findings with the same code and subject."""
     return _finding(Severity.BLOCKER, code, subject, problem, remedy, about)
 
 
-def warning(code: str, subject: str | Sequence[str], problem: str, remedy: str, *, about: str = "") -> Finding:
+def warning(code: Code, subject: str | Sequence[str], problem: str, remedy: str, *, about: str = "") -> Finding:
     """Return a finding that the operator should check. The arguments are those of `blocker`."""
     return _finding(Severity.WARNING, code, subject, problem, remedy, about)
 
 
 def _finding(
-    severity: Severity, code: str, subject: str | Sequence[str], problem: str, remedy: str, about: str
+    severity: Severity, code: Code, subject: str | Sequence[str], problem: str, remedy: str, about: str
 ) -> Finding:
     names = [subject] if isinstance(subject, str) else list(subject)
     id_ = finding_id(code, *names)
@@ -87,7 +88,7 @@ class Acceptances:
         self._has_matched.update(dict.fromkeys(matches, True))
         return bool(matches)
 
-    def accepted_names(self, code: str, names: Iterable[str]) -> set[str]:
+    def accepted_names(self, code: Code, names: Iterable[str]) -> set[str]:
         """Return the names for which a finding of this code is accepted, one by one or together."""
         found = {*names}
         left = {name for name in found if not self.accepts(finding_id(code, name))}
@@ -105,7 +106,7 @@ class Acceptances:
         """Return a warning for each accepted id that has matched nothing so far."""
         return [
             warning(
-                "unmatched-accept",
+                Code.UNMATCHED_ACCEPT,
                 id_,
                 "is accepted, but no finding has this id",
                 "check its spelling, or remove it if the cause is gone",

@@ -21,6 +21,7 @@ from pykraft.migration.passwords import password_encoder
 from pykraft.migration.preconditions import ASSIGN_TOPIC_IDS, RESTORE_TOPIC_ID, some
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords, is_password_config
 from pykraft.migration_tools.broker_rights import is_cluster_resource
+from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.effective_config import LiveSettings
 from pykraft.migration_tools.findings import Finding, blocker, warning
 from pykraft.migration_tools.preflight_copy import Fate, copy_failures, fate, left_behind
@@ -133,8 +134,8 @@ def check_zookeeper(
     failures += (error for error in kafka_failures(tree, values) if error.path not in reported)
     findings = [
         *_access(survey),
-        *_znode_errors("broken-znode", broken),
-        *_znode_errors("copy-fails", failures),
+        *_znode_errors(Code.BROKEN_ZNODE, broken),
+        *_znode_errors(Code.COPY_FAILS, failures),
         *unchecked,
         *_readable_secrets(facts.secrets),
         *_cluster(tree, values),
@@ -159,7 +160,7 @@ def _passwords(controller: Mapping[str, str] | None, secrets: list[str]) -> tupl
         reason = str(error)
     return PlainPasswords(), [
         warning(
-            "secrets-not-checked",
+            Code.SECRETS_NOT_CHECKED,
             sorted({secret.partition(": ")[0] for secret in secrets}),
             f"has encrypted secrets, and the preflight cannot tell whether the controllers can decode them ({reason})",
             f"run `pykraft migration preflight --zookeeper … --properties FILE` with a file that has the {SECRET} of"
@@ -171,7 +172,7 @@ def _passwords(controller: Mapping[str, str] | None, secrets: list[str]) -> tupl
 def _readable_secrets(secrets: list[str]) -> Iterator[Finding]:
     if secrets:
         yield warning(
-            "secrets-in-log",
+            Code.SECRETS_IN_LOG,
             sorted({secret.partition(": ")[0] for secret in secrets}),
             "has encrypted configs, which KRaft stores as plain text in __cluster_metadata-0 on every controller and"
             " every broker",
@@ -188,14 +189,14 @@ def stalled_topics(facts: SurveyedCluster, static_min_isr: int) -> Iterator[Find
     replicas = sorted(facts.replicas.items())
     if single := [topic for topic, count in replicas if count == 1]:
         yield warning(
-            "no-spare-replica",
+            Code.NO_SPARE_REPLICA,
             single,
             "has a partition with one replica: its producers and consumers stand still whenever that broker restarts",
             "add a replica (kafka-reassign-partitions), or migrate at a time when its clients can wait",
         )
     if few := [topic for topic, count in replicas if 1 < count <= facts.min_isr.get(topic, default)]:
         yield warning(
-            "no-spare-replica",
+            Code.NO_SPARE_REPLICA,
             few,
             f"has no more replicas than {MIN_ISR}: producers with acks=all have to wait whenever one of its brokers"
             " restarts",
@@ -246,7 +247,7 @@ def _note_min_isr(facts: SurveyedCluster, topic: str, config: Mapping[str, str])
 def _access(survey: Survey) -> Iterator[Finding]:
     for path, code in sorted(survey.refused.items()):
         yield blocker(
-            "zookeeper-no-auth",
+            Code.ZOOKEEPER_NO_AUTH,
             path,
             f"cannot be read: ZooKeeper responds with {code.name}",
             "give the controllers the brokers' ZooKeeper credentials, or remove the znode's ACL"
@@ -259,7 +260,7 @@ def _access(survey: Survey) -> Iterator[Finding]:
     ]  # fmt: skip
     if closed:
         yield blocker(
-            "zookeeper-acl",
+            Code.ZOOKEEPER_ACL,
             sorted(closed),
             "can be changed only by an authenticated ZooKeeper client",
             "give the brokers' java.security.auth.login.config and zookeeper.set.acl to the controllers, and to this"
@@ -268,10 +269,10 @@ def _access(survey: Survey) -> Iterator[Finding]:
         )
 
 
-def _znode_errors(code: str, errors: list[ZnodeError]) -> Iterator[Finding]:
+def _znode_errors(code: Code, errors: list[ZnodeError]) -> Iterator[Finding]:
     for error in errors[:_BROKEN_MAX]:
         yield blocker(
-            "null-migration" if error.path == paths.MIGRATION else code, error.path, error.reason, error.remedy
+            Code.NULL_MIGRATION if error.path == paths.MIGRATION else code, error.path, error.reason, error.remedy
         )
     if more := [error.path for error in errors[_BROKEN_MAX:]]:
         yield blocker(code, more, "cannot be copied either", "fix the znodes above and run the preflight again")
@@ -280,21 +281,21 @@ def _znode_errors(code: str, errors: list[ZnodeError]) -> Iterator[Finding]:
 def _cluster(tree: TreeDump, values: Mapping[str, object]) -> Iterator[Finding]:
     if paths.CLUSTER_ID not in tree:
         yield blocker(
-            "no-cluster-id",
+            Code.NO_CLUSTER_ID,
             paths.CLUSTER_ID,
             "does not exist: no broker was ever started on this ZooKeeper",
             "check the address and the chroot: they must match the brokers' zookeeper.connect",
         )
     elif isinstance(cluster_id := values.get(paths.CLUSTER_ID), str) and not _is_uuid(cluster_id):
         yield warning(
-            "old-cluster-id",
+            Code.OLD_CLUSTER_ID,
             paths.CLUSTER_ID,
             f"holds {cluster_id!r}, which is not a base64 UUID",
             "kafka-storage rejects this id: write the meta.properties of Apache Kafka's controllers by hand",
         )
     if not any(path.startswith(paths.BROKER_IDS + "/") for path in tree):
         yield blocker(
-            "no-brokers",
+            Code.NO_BROKERS,
             paths.BROKER_IDS,
             "has no children: no broker is running on this ZooKeeper",
             "start the brokers, and check the chroot of the address",
@@ -311,7 +312,7 @@ def _is_uuid(text: str) -> bool:
 def _controller(tree: TreeDump, values: Mapping[str, object]) -> Iterator[Finding]:
     if paths.CONTROLLER_EPOCH not in tree:
         yield blocker(
-            "no-controller-epoch",
+            Code.NO_CONTROLLER_EPOCH,
             paths.CONTROLLER_EPOCH,
             "does not exist: no ZooKeeper controller was ever elected",
             "start the brokers in ZooKeeper mode and wait until one of them is the controller",
@@ -321,14 +322,14 @@ def _controller(tree: TreeDump, values: Mapping[str, object]) -> Iterator[Findin
     done = isinstance(migration, Migration) and migration.kraft_metadata_offset > 0
     if paths.CONTROLLER not in tree:
         yield blocker(
-            "no-controller",
+            Code.NO_CONTROLLER,
             paths.CONTROLLER,
             "does not exist: no broker is the ZooKeeper controller",
             "wait for the controller election; if no broker is elected, check the brokers' logs",
         )
     elif held and isinstance(controller, Controller):
         yield blocker(
-            "kraft-controller",
+            Code.KRAFT_CONTROLLER,
             paths.CONTROLLER,
             f"is held by KRaft controller {controller.broker_id} (epoch {controller.kraft_controller_epoch}): a"
             " migration is in progress, or was only partly rolled back",
@@ -337,7 +338,7 @@ def _controller(tree: TreeDump, values: Mapping[str, object]) -> Iterator[Findin
         )
     if done and isinstance(migration, Migration):
         yield blocker(
-            "stale-migration",
+            Code.STALE_MIGRATION,
             paths.MIGRATION,
             f"says that controller {migration.kraft_controller_id} has copied this ZooKeeper already (up to offset"
             f" {migration.kraft_metadata_offset})",
@@ -351,7 +352,7 @@ def _topics(values: Mapping[str, object], brokers: Mapping[int, BrokerRegistrati
     yield from _topic_ids(topics)
     if METADATA_TOPIC in topics:
         yield blocker(
-            "reserved-topic",
+            Code.RESERVED_TOPIC,
             METADATA_TOPIC,
             "is a topic in ZooKeeper, and a broker in migration mode takes its directory for the metadata log",
             "copy its messages to another topic if you need them, and delete it",
@@ -373,7 +374,7 @@ def _topics(values: Mapping[str, object], brokers: Mapping[int, BrokerRegistrati
                 leaderless.append(partition)
     for broker, partitions in sorted(missing.items()):
         yield blocker(
-            "broker-with-replicas-missing",
+            Code.BROKER_WITH_REPLICAS_MISSING,
             f"broker {broker}",
             f"is not registered in ZooKeeper and has {len(partitions)} replicas ({some(partitions)}); the migration"
             " waits for it",
@@ -382,7 +383,7 @@ def _topics(values: Mapping[str, object], brokers: Mapping[int, BrokerRegistrati
     yield from _reassignments(values, moving)
     if stateless:
         yield blocker(
-            "partition-without-state",
+            Code.PARTITION_WITHOUT_STATE,
             stateless,
             "has no partition state znode: the partition never had a leader",
             "start the brokers with its replicas, and check the log of the ZooKeeper-mode controller, which creates the"
@@ -390,7 +391,7 @@ def _topics(values: Mapping[str, object], brokers: Mapping[int, BrokerRegistrati
         )
     if leaderless:
         yield warning(
-            "partition-offline",
+            Code.PARTITION_OFFLINE,
             leaderless,
             "has no leader",
             "start the brokers in its ISR; the migration does not change its state",
@@ -401,7 +402,7 @@ def _topic_ids(topics: Mapping[str, TopicAssignment]) -> Iterator[Finding]:
     without = sorted(name for name, topic in topics.items() if topic.topic_id is None)
     if without:
         yield blocker(
-            "topic-without-id",
+            Code.TOPIC_WITHOUT_ID,
             without,
             "has no topic_id in ZooKeeper",
             ASSIGN_TOPIC_IDS,
@@ -410,7 +411,7 @@ def _topic_ids(topics: Mapping[str, TopicAssignment]) -> Iterator[Finding]:
     wrong = sorted(name for name, topic_id in ids.items() if not _is_uuid(topic_id))
     if wrong:
         yield blocker(
-            "topic-id-broken",
+            Code.TOPIC_ID_BROKEN,
             wrong,
             "has a topic_id that is not a UUID",
             RESTORE_TOPIC_ID,
@@ -419,7 +420,7 @@ def _topic_ids(topics: Mapping[str, TopicAssignment]) -> Iterator[Finding]:
         if count > 1:
             names = sorted(name for name, held in ids.items() if held == topic_id)
             yield blocker(
-                "topic-id-twice",
+                Code.TOPIC_ID_TWICE,
                 names,
                 f"have the same topic_id {topic_id}",
                 f"for each of them, {RESTORE_TOPIC_ID}",
@@ -429,7 +430,7 @@ def _topic_ids(topics: Mapping[str, TopicAssignment]) -> Iterator[Finding]:
 def _reassignments(values: Mapping[str, object], moving: list[str]) -> Iterator[Finding]:
     if moving or paths.REASSIGN_PARTITIONS in values:
         yield blocker(
-            "reassignment",
+            Code.REASSIGNMENT,
             moving or paths.REASSIGN_PARTITIONS,
             "is being reassigned",
             "wait until `kafka-reassign-partitions --list` is empty, or cancel the reassignments",
@@ -439,7 +440,7 @@ def _reassignments(values: Mapping[str, object], moving: list[str]) -> Iterator[
 def _deletions(deleted: list[str]) -> Iterator[Finding]:
     if deleted:
         yield warning(
-            "pending-deletion",
+            Code.PENDING_DELETION,
             deleted,
             "is marked for deletion and still exists; the migration skips the topic and"
             " removes it from ZooKeeper, but its replicas on brokers that are down stay on their disks",
@@ -451,7 +452,7 @@ def _large_znodes(tree: TreeDump) -> Iterator[Finding]:
     sizes = {path: len(node.data) for path, node in tree.items() if node.data and len(node.data) > LARGE_ZNODE_BYTES}
     if sizes:
         yield warning(
-            "large-znode",
+            Code.LARGE_ZNODE,
             sorted(sizes, key=sizes.__getitem__, reverse=True),
             f"holds up to {max(sizes.values())} bytes, and by default a controller cannot write a znode of more than"
             f" {JUTE_MAXBUFFER_BYTES} bytes back to ZooKeeper",

@@ -13,6 +13,7 @@ from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig
 from pykraft.config.listeners import SecurityProtocol
 from pykraft.migration_tools.broker_rights import has_cluster_action, principal_at
+from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import Finding, blocker, warning
 from pykraft.migration_tools.logins import (
     ANONYMOUS,
@@ -43,7 +44,7 @@ class _Problem(NamedTuple):
     """A finding without its subject. The files with the same problem share one finding."""
 
     report: Callable[..., Finding]
-    code: str
+    code: Code
     text: str
     remedy: str
     about: str = ""
@@ -106,26 +107,26 @@ def _no_login(connection: Connection, *, has_jaas_file: bool) -> Iterator[_Probl
         remedy = f"set {connection.jaas_key}"
         if has_jaas_file:
             remedy += ", or make sure that the node's JVM has a JAAS file whose KafkaServer section has that login"
-        yield _Problem(warning if has_jaas_file else blocker, "no-login", problem, remedy, connection.jaas_key)
+        yield _Problem(warning if has_jaas_file else blocker, Code.NO_LOGIN, problem, remedy, connection.jaas_key)
 
 
 def _listener(controller: KafkaConfig, *, has_jaas_file: bool) -> Iterator[_Problem]:
     server = Connection.to_controllers(controller)
     if server.protocol.has_tls and not server.has_store(KEY_STORE):
-        yield _Problem(blocker, "no-key-store", f"has no key for {server.listener}", "set ssl.keystore.*")
+        yield _Problem(blocker, Code.NO_KEY_STORE, f"has no key for {server.listener}", "set ssl.keystore.*")
     for mechanism in _mechanisms(controller, server.listener) if server.protocol.has_sasl else ():
         yield from _no_login(server._replace(mechanism=mechanism), has_jaas_file=has_jaas_file)
     if server.mechanism.startswith("SCRAM"):
         yield _Problem(
             blocker,
-            "scram-at-controllers",
+            Code.SCRAM_AT_CONTROLLERS,
             f"has {CONTROLLER_MECHANISM}={server.mechanism}, but controllers get SCRAM users only with the copy",
             "use PLAIN, GSSAPI or TLS certificates on the controller listener",
         )
     if controller.is_set(AUTHORIZER) and ANONYMOUS in super_users(controller) and _admits_anonymous(server):
         yield _Problem(
             warning,
-            "anonymous-super-user",
+            Code.ANONYMOUS_SUPER_USER,
             f"has {ANONYMOUS} in {SUPER_USERS}: whoever reaches the controller's port administers the cluster",
             "close that port to all but the cluster's nodes, or give the controller listener SASL or TLS client"
             " authentication",
@@ -143,7 +144,7 @@ def _node_to_controller(node: KafkaConfig, controller: KafkaConfig, *, has_jaas_
     if own.protocol is not server.protocol:
         yield _Problem(
             blocker,
-            "controller-protocol",
+            Code.CONTROLLER_PROTOCOL,
             f"uses {own.protocol.name} for {own.listener}, and the controllers use {server.protocol.name}",
             f"make the two {PROTOCOL_MAP} agree, or give the controllers' listener a name that no broker uses",
         )
@@ -159,7 +160,7 @@ def _client_to_controller(client: KafkaConfig, controller: KafkaConfig) -> Itera
     else:
         yield _Problem(
             blocker,
-            "controller-protocol",
+            Code.CONTROLLER_PROTOCOL,
             f"gives pykraft {own.protocol.name}, and the controllers use {server.protocol.name}",
             f"set {CLIENT} in the plan to a client's file with security.protocol={server.protocol.name} and a login",
         )
@@ -183,29 +184,29 @@ def _to_controller(own: Connection, server: Connection) -> Iterator[_Problem]:
         )
     who = principal or _UNKNOWN_PRINCIPAL
     if is_certain:
-        yield _Problem(blocker, "cluster-action", f"is {who} at the controllers, without ClusterAction", remedy, who)
+        yield _Problem(blocker, Code.CLUSTER_ACTION, f"is {who} at the controllers, without ClusterAction", remedy, who)
     else:
         problem = f"is {who} at the controllers, and needs ClusterAction there before any ACL is copied"
-        yield _Problem(warning, "cluster-action", problem, f"unless it is a super user, {remedy}", principal or "")
+        yield _Problem(warning, Code.CLUSTER_ACTION, problem, f"unless it is a super user, {remedy}", principal or "")
 
 
 def _handshake(own: Connection, server: Connection, servers: str) -> Iterator[_Problem]:
     where = f"the {servers}' listener {server.listener}"
     if own.protocol.has_sasl and own.mechanism not in _mechanisms(server.config, server.listener):
         remedy = f"use a mechanism of the {servers}' {ENABLED_MECHANISMS}"
-        yield _Problem(blocker, "login-rejected", f"uses {own.mechanism}, which {where} has not", remedy, servers)
+        yield _Problem(blocker, Code.LOGIN_REJECTED, f"uses {own.mechanism}, which {where} has not", remedy, servers)
     elif server.accepts(own) is False:
         remedy = (
             f"add user_{own.user} with that password to the {servers}' {server._replace(mechanism='PLAIN').jaas_key}"
         )
-        yield _Problem(blocker, "login-rejected", f"logs in as {own.user}, which {where} rejects", remedy, servers)
+        yield _Problem(blocker, Code.LOGIN_REJECTED, f"logs in as {own.user}, which {where} rejects", remedy, servers)
     if not own.protocol.has_tls:
         return
     if server.client_auth == "required" and not own.has_store(KEY_STORE):
-        yield _Problem(blocker, "no-key-store", f"has no certificate for {where}", "set ssl.keystore.*", servers)
+        yield _Problem(blocker, Code.NO_KEY_STORE, f"has no certificate for {where}", "set ssl.keystore.*", servers)
     if server.has_store(TRUST_STORE) and not own.has_store(TRUST_STORE):
         remedy = "set ssl.truststore.*, unless the default trust store has the issuer of their certificates"
-        yield _Problem(blocker, "no-trust-store", f"has no trust store for {where}", remedy, servers)
+        yield _Problem(blocker, Code.NO_TRUST_STORE, f"has no trust store for {where}", remedy, servers)
 
 
 def _controller_to_broker(controller: KafkaConfig, broker: KafkaConfig) -> Iterator[_Problem]:
@@ -239,10 +240,12 @@ def _rights_at_broker(
     )
     if is_allowed is False:
         problem = f"is {principal} at the brokers, which deny it ClusterAction"
-        yield _Problem(blocker, "cluster-action-at-brokers", problem, remedy)
+        yield _Problem(blocker, Code.CLUSTER_ACTION_AT_BROKERS, problem, remedy)
     elif is_allowed is None:
         problem = f"is {principal or _UNKNOWN_PRINCIPAL} at the brokers, and may lack ClusterAction there"
-        yield _Problem(warning, "cluster-action-at-brokers", problem, f"unless it has that right: {remedy}", "unknown")
+        yield _Problem(
+            warning, Code.CLUSTER_ACTION_AT_BROKERS, problem, f"unless it has that right: {remedy}", "unknown"
+        )
 
 
 def _further_super_users(controller: KafkaConfig, broker: KafkaConfig) -> Iterator[_Problem]:
@@ -252,7 +255,7 @@ def _further_super_users(controller: KafkaConfig, broker: KafkaConfig) -> Iterat
     if names := [each.listener for each in _own_listeners(broker) if _admits_anonymous(each)]:
         yield _Problem(
             blocker,
-            "anonymous-clients",
+            Code.ANONYMOUS_CLIENTS,
             f"has {ANONYMOUS} in {SUPER_USERS}, unlike the brokers: every client of {', '.join(names)} could create and"
             " delete topics and ACLs",
             "give the controller listener a login, and remove that super user",
@@ -266,7 +269,7 @@ def _principal_builders(controller: KafkaConfig, broker: KafkaConfig) -> Iterato
         if key.endswith(f".{PRINCIPAL_BUILDER}") and broker[key] != own:
             yield _Problem(
                 warning,
-                "principal-builder",
+                Code.PRINCIPAL_BUILDER,
                 f"must read the principals that the brokers forward from {broker.shown(key)}",
                 f"set {PRINCIPAL_BUILDER} of the controllers to that class, unless it serializes as theirs does",
                 key,

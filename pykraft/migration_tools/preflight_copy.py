@@ -14,6 +14,7 @@ from pykraft.image.model import ResourceType as ConfigType
 from pykraft.migration.unwritable import require_encodable
 from pykraft.migration.zk_contents import PasswordEncoder, ZkContents, ZkTopic, decode_passwords
 from pykraft.migration.zk_records import Records, config_records, other_records, topic_records
+from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import Finding, blocker, warning
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.acl_znodes import AclResource, PermissionType, ResourceType
@@ -112,7 +113,7 @@ def left_behind(unread: Mapping[str, object], consumer_groups: list[str]) -> Ite
         if isinstance(value, list):
             denies = any(entry.permission_type is PermissionType.DENY for entry in value)
             yield blocker(
-                "acl-left-behind",
+                Code.ACL_LEFT_BEHIND,
                 path,
                 "has ACLs that are not copied, because the resource has a / in its name or an unknown"
                 f" type: clients would {'gain access that is denied' if denies else 'lose access that is allowed'}"
@@ -126,21 +127,21 @@ def left_behind(unread: Mapping[str, object], consumer_groups: list[str]) -> Ite
             others.append(path)
     if configs:
         yield warning(
-            "config-left-behind",
+            Code.CONFIG_LEFT_BEHIND,
             configs,
             "has the configs of a topic that does not exist; they are not copied",
             "save them with `pykraft zk dump --path /config/topics` if you still need them",
         )
     if others:
         yield warning(
-            "znode-left-behind",
+            Code.ZNODE_LEFT_BEHIND,
             others,
             "has data that is not Kafka's; it is not copied, and is lost when the topic or entity above it is deleted",
             "save it with `pykraft zk dump`, and move the tool that reads it off ZooKeeper",
         )
     if consumer_groups:
         yield warning(
-            "consumers-left-behind",
+            Code.CONSUMERS_LEFT_BEHIND,
             [f"{paths.CONSUMERS}/{group}" for group in consumer_groups],
             "belongs to a consumer group that keeps its offsets in ZooKeeper; they are not copied",
             "if the group is still in use, have it commit its offsets to Kafka before the migration",

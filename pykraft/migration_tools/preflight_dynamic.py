@@ -18,6 +18,7 @@ from pykraft.config.providers import placeholders
 from pykraft.controller.configs.broker_definitions import applicable_dynamic_configs
 from pykraft.controller.secrets import HIDDEN
 from pykraft.migration.preconditions import some
+from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.effective_config import EffectiveConfig, LiveSettings
 from pykraft.migration_tools.findings import Finding, blocker, warning
 from pykraft.migration_tools.logins import JAAS, KEY_STORE, TRUST_STORE
@@ -42,7 +43,7 @@ def check_dynamic_configs(brokers: Mapping[str, EffectiveConfig], live: LiveSett
     """Yield the findings about the dynamic configs in `live`. `brokers` are those whose files are known, by name."""
     if limits := sorted(key for key in live.cluster_wide if key.startswith(_NODE_LIMITS)):
         yield warning(
-            "cluster-wide-config",
+            Code.CLUSTER_WIDE_CONFIG,
             limits,
             "is a cluster-wide dynamic config, which will apply to the controllers too",
             "make sure that the value suits them, and that they have the jars of metric reporters",
@@ -60,7 +61,7 @@ def check_restarts(brokers: Mapping[str, EffectiveConfig]) -> Iterator[Finding]:
         keys = sorted(key for key in (*broker.own, *broker.undecoded) if _is_needed_at_start(broker, key))
         if lacking := [key for key in keys if _is_credential(key) and _in_file(broker.file, key) is None]:
             yield blocker(
-                "dynamic-only",
+                Code.DYNAMIC_ONLY,
                 name,
                 f"lacks {some(lacking)}, which the broker reads from ZooKeeper at its start: in KRaft mode it opens its"
                 " listeners before it has any dynamic config",
@@ -74,14 +75,14 @@ def check_restarts(brokers: Mapping[str, EffectiveConfig]) -> Iterator[Finding]:
             f"is a dynamic config with another value than in {some(names)}. In KRaft mode a broker starts its listeners"
             " with the file's value: it fails, or serves clients differently"
         )
-        yield blocker("dynamic-differs", key, problem, _INTO_FILE)
+        yield blocker(Code.DYNAMIC_DIFFERS, key, problem, _INTO_FILE)
     for key, names in unchecked.items():
         problem = f"is a dynamic config that cannot be compared with the value in {some(names)}"
-        yield warning("dynamic-at-start", key, problem, "make them equal: a KRaft broker starts with the file's")
+        yield warning(Code.DYNAMIC_AT_START, key, problem, "make them equal: a KRaft broker starts with the file's")
     yield from _hidden_protocols(brokers)
     if late := [name for name, broker in brokers.items() if not _has_meaning(broker, _RECOVERY_THREADS)]:
         problem = f"is a dynamic config with another value than in {some(late)}, with which KRaft brokers recover logs"
-        yield warning("dynamic-differs", _RECOVERY_THREADS, problem, _INTO_FILE)
+        yield warning(Code.DYNAMIC_DIFFERS, _RECOVERY_THREADS, problem, _INTO_FILE)
 
 
 def with_controller_protocols(broker: EffectiveConfig) -> KafkaConfig:
@@ -97,7 +98,7 @@ def _hidden_protocols(brokers: Mapping[str, EffectiveConfig]) -> Iterator[Findin
     if hidden:
         entries = _entries(next(iter(hidden.values())))
         yield blocker(
-            "dynamic-hides",
+            Code.DYNAMIC_HIDES,
             PROTOCOL_MAP,
             f"is a dynamic config without {entries}, and replaces the line in {some(list(hidden))}: the broker would"
             " not start in migration mode",
@@ -131,7 +132,7 @@ def _without_files(given: set[str], live: LiveSettings) -> Iterator[Finding]:
         if key == PROTOCOL_MAP:
             remedy += ". The dynamic config also needs the controllers' listener before the first restart"
         problem = f"is a dynamic config of broker {some(ids)}, which a KRaft broker does not have when it starts"
-        yield warning("dynamic-at-start", key, problem, remedy)
+        yield warning(Code.DYNAMIC_AT_START, key, problem, remedy)
 
 
 def _elections(brokers: Mapping[str, EffectiveConfig], live: LiveSettings) -> Iterator[Finding]:
@@ -143,7 +144,7 @@ def _elections(brokers: Mapping[str, EffectiveConfig], live: LiveSettings) -> It
             continue
         report = blocker if key == UNCLEAN_ELECTION and len(values) == 1 else warning
         yield report(
-            "per-broker-config",
+            Code.PER_BROKER_CONFIG,
             key,
             f"is a dynamic config of broker {some(owners)}, which KRaft controllers do not read",
             "set it for all brokers (kafka-configs --entity-default) or for the topics",

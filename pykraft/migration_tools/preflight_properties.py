@@ -29,6 +29,7 @@ from pykraft.image.metadata_version import (
     metadata_version_from_text,
 )
 from pykraft.migration.preconditions import contents_without_record, some
+from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.controller_settings import BROKER_SESSION_TIMEOUT, BrokerSettings, check_plugins
 from pykraft.migration_tools.effective_config import EffectiveConfig, to_carry_over
 from pykraft.migration_tools.findings import Finding, Severity, blocker, warning
@@ -50,7 +51,7 @@ T = TypeVar("T")
 
 REMOVED_AUTHORIZER: Final = "kafka.security.auth.SimpleAclAuthorizer"
 _NO_START: Final = "correct it: Kafka does not start"
-_ABOUT_A_KEY: Final = ("controller-setting", "controller-value", "brokers-differ", "not-the-same")
+_ABOUT_A_KEY: Final = (Code.CONTROLLER_SETTING, Code.CONTROLLER_VALUE, Code.BROKERS_DIFFER, Code.NOT_THE_SAME)
 _RELEASE: Final = re.compile(r"(\d+)\.(\d+)")
 
 
@@ -85,7 +86,9 @@ def check_properties(
     found: list[Finding] = []
     for name, properties in files.items():
         if isinstance(properties, Properties) and (problem := properties.encoding_problem()):
-            found.append(warning("encoding", name, problem, "save the node's file as UTF-8 without a byte-order mark"))
+            found.append(
+                warning(Code.ENCODING, name, problem, "save the node's file as UTF-8 without a byte-order mark")
+            )
         found += _check_file(_File(name, configs[name], facts, connect))
     found += _together(configs, layers, facts, client)
     return [
@@ -98,7 +101,7 @@ def _is_harmless(finding: Finding, files: Mapping[str, KafkaConfig], facts: Surv
     """Whether a finding is about a setting that has no effect in the cluster as it is."""
     if finding.code not in _ABOUT_A_KEY or not facts.cluster_id:
         return False
-    if finding.subject == SECRET and finding.code == "not-the-same" and facts.secrets:
+    if finding.subject == SECRET and finding.code == Code.NOT_THE_SAME and facts.secrets:
         users = {name: config for name, config in files.items() if _secrets_for(config, facts)}
         return len(set(_each(users, _secret).values())) <= 1
     if finding.subject.startswith("password.encoder."):
@@ -129,10 +132,12 @@ def _check_file(file: _File) -> list[Finding]:
         except UnknownValueError as error:
             unknown.add(error.key)
         except ConfigError as error:
-            found.append(blocker("invalid-setting", file.name, f"has {error}", _NO_START, about=_first_key(str(error))))
+            found.append(
+                blocker(Code.INVALID_SETTING, file.name, f"has {error}", _NO_START, about=_first_key(str(error)))
+            )
     if unknown:
         problem = f"takes {', '.join(sorted(unknown))} from a config provider: the preflight cannot tell the value"
-        found.append(warning("unknown-value", file.name, problem, "to have it checked, pass a copy with the value"))
+        found.append(warning(Code.UNKNOWN_VALUE, file.name, problem, "to have it checked, pass a copy with the value"))
     return list(dict.fromkeys(found))
 
 
@@ -149,7 +154,7 @@ def _role(config: KafkaConfig) -> str:
 def _roles(file: _File) -> Iterator[Finding]:
     if (role := _role(file.config)) not in _CHECKS:
         yield blocker(
-            "combined-node",
+            Code.COMBINED_NODE,
             file.name,
             f"process.roles={role}: a node cannot be broker and controller in a migration",
             "run dedicated controllers, with process.roles=controller",
@@ -180,7 +185,7 @@ def _chroot(file: _File) -> Iterator[Finding]:
     chroots = [text.partition("/")[2].strip("/") for text in (given, file.connect)]
     if given and chroots[0] != chroots[1]:
         yield blocker(
-            "chroot",
+            Code.CHROOT,
             file.name,
             f"zookeeper.connect={given} has the chroot /{chroots[0]}, ZooKeeper was read at /{chroots[1]}",
             "use the same chroot everywhere",
@@ -190,7 +195,7 @@ def _chroot(file: _File) -> Iterator[Finding]:
 def _zk_broker_flag(file: _File) -> Iterator[Finding]:
     if not file.config.boolean(MIGRATION_FLAG):
         yield blocker(
-            "migration-flag",
+            Code.MIGRATION_FLAG,
             file.name,
             f"{MIGRATION_FLAG} is not true: the broker does not join the migration",
             f"set it to true with {CONTROLLER_LISTENERS} and {VOTERS}, and restart the broker when the controllers run",
@@ -201,25 +206,25 @@ def _zk_broker(file: _File) -> Iterator[Finding]:
     name, config, facts, _ = file
     if not config.is_set("zookeeper.connect"):
         yield blocker(
-            "zookeeper-connect", name, "has no zookeeper.connect", "keep it until the broker is in KRaft mode"
+            Code.ZOOKEEPER_CONNECT, name, "has no zookeeper.connect", "keep it until the broker is in KRaft mode"
         )
     if (secrets := _secrets_for(config, facts)) and not config.is_set(SECRET):
         yield blocker(
-            "password-encoder",
+            Code.PASSWORD_ENCODER,
             name,
             f"has no {SECRET}, and ZooKeeper holds secrets ({some(secrets)})",
             "set it to the secret that encrypted those values",
         )
     if config.is_set("control.plane.listener.name"):
         yield warning(
-            "control-plane-listener",
+            Code.CONTROL_PLANE_LISTENER,
             name,
             f"{config.shown('control.plane.listener.name')} is not supported in KRaft mode",
             "remove it when the broker moves to KRaft mode, as `pykraft migration run` does",
         )
     if config.get("control.plane.listener.name", "").upper() in config.controller_listener_names:
         yield warning(
-            "control-plane-name",
+            Code.CONTROL_PLANE_NAME,
             name,
             "has a control plane listener with the name of the controllers' listener: older brokers do not start so in"
             " migration mode (KAFKA-17788), and in KRaft mode the broker loses that listener",
@@ -228,7 +233,7 @@ def _zk_broker(file: _File) -> Iterator[Finding]:
     separate = config.get("authorizer.zookeeper.url")
     if separate is not None and config.is_set("authorizer.class.name") and separate != config.get("zookeeper.connect"):
         yield blocker(
-            "acls-elsewhere",
+            Code.ACLS_ELSEWHERE,
             name,
             "has its ACLs at authorizer.zookeeper.url, and the migration copies only those at zookeeper.connect",
             "create the ACLs there, and remove the setting",
@@ -240,7 +245,7 @@ def _broker_id(file: _File) -> Iterator[Finding]:
     number = node_id_of(config)
     if number is None or number < 0:
         yield blocker(
-            "generated-broker-id",
+            Code.GENERATED_BROKER_ID,
             name,
             "has no broker.id: a broker with a generated id cannot migrate",
             "set broker.id to the id in the broker's meta.properties",
@@ -248,7 +253,7 @@ def _broker_id(file: _File) -> Iterator[Finding]:
         return
     if config.integer("broker.id", number) != number:
         yield blocker(
-            "broker-id",
+            Code.BROKER_ID,
             name,
             f"{config.shown('broker.id')} and {config.shown('node.id')} differ",
             "set both to the broker's id, or only broker.id",
@@ -256,7 +261,7 @@ def _broker_id(file: _File) -> Iterator[Finding]:
     limit = config.integer("reserved.broker.max.id", RESERVED_BROKER_MAX_ID)
     if number > limit and config.boolean("broker.id.generation.enable", default=True):
         yield blocker(
-            "broker-id",
+            Code.BROKER_ID,
             name,
             f"broker.id={number} is above reserved.broker.max.id={limit}",
             f"set reserved.broker.max.id={number} or broker.id.generation.enable=false",
@@ -271,11 +276,11 @@ def _quorum(file: _File) -> Iterator[Finding]:
         raise
     except ConfigError as error:
         remedy = f"write {VOTERS} as ID@HOST:PORT,… and {BOOTSTRAP_SERVERS} as HOST:PORT,…"
-        yield blocker("quorum-voters", name, f"has {error}", remedy)
+        yield blocker(Code.QUORUM_VOTERS, name, f"has {error}", remedy)
         return
     if not has_controllers:
         yield blocker(
-            "quorum-voters",
+            Code.QUORUM_VOTERS,
             name,
             f"names no controllers: neither {VOTERS} nor {BOOTSTRAP_SERVERS} is set",
             f"set {VOTERS}=ID@HOST:PORT,… of the controllers",
@@ -286,7 +291,7 @@ def _listener_names(file: _File) -> Iterator[Finding]:
     name, config, _, _ = file
     if not config.is_set(CONTROLLER_LISTENERS):
         yield blocker(
-            "controller-listener-names",
+            Code.CONTROLLER_LISTENER_NAMES,
             name,
             f"{CONTROLLER_LISTENERS} is not set",
             "set it to the name of the controllers' listener, such as CONTROLLER",
@@ -299,7 +304,7 @@ def _controller_listeners_of_broker(file: _File) -> Iterator[Finding]:
         is_own = listener in config.listeners or listener in _advertised_if_known(config)
         if is_own and listener != config.get("control.plane.listener.name", "").upper():
             yield blocker(
-                "controller-listener-names",
+                Code.CONTROLLER_LISTENER_NAMES,
                 name,
                 f"{listener}, a listener of the controllers, is in listeners too",
                 "brokers have no controller listener: remove it from listeners and advertised.listeners",
@@ -314,7 +319,7 @@ def _controller_protocols_of_broker(file: _File) -> Iterator[Finding]:
     for listener in file.config.controller_listener_names:
         if listener not in file.config.protocol_map and listener not in SecurityProtocol.__members__:
             yield blocker(
-                "listener-protocol-map",
+                Code.LISTENER_PROTOCOL_MAP,
                 file.name,
                 f"listener.security.protocol.map has no {listener}",
                 f"add {listener}:PLAINTEXT, or the security protocol of the controller listener",
@@ -326,7 +331,7 @@ def _inter_broker_listener_of_broker(file: _File) -> Iterator[Finding]:
     own = {*file.config.listeners, *file.config.advertised_listeners}
     if own and inter_broker not in own:
         yield blocker(
-            "inter-broker-listener",
+            Code.INTER_BROKER_LISTENER,
             file.name,
             f"the inter-broker listener {inter_broker} is not in listeners",
             "set inter.broker.listener.name to one of the listeners",
@@ -338,7 +343,7 @@ def _version(file: _File) -> Iterator[Finding]:
     text = config.get(IBP, "")
     if not text:
         yield warning(
-            "inter-broker-protocol",
+            Code.INTER_BROKER_PROTOCOL,
             name,
             f"{IBP} is not set: its default depends on the installed release",
             "set it to the controllers' metadata.version, so that it cannot change at a restart",
@@ -347,18 +352,18 @@ def _version(file: _File) -> Iterator[Finding]:
     version = parse_version(text)
     if version is None:
         yield blocker(
-            "inter-broker-protocol", name, f"{IBP}={text} is not a known version", "use a release such as 3.9"
+            Code.INTER_BROKER_PROTOCOL, name, f"{IBP}={text} is not a known version", "use a release such as 3.9"
         )
     elif version < MetadataVersion.IBP_3_4_IV0:
         yield blocker(
-            "inter-broker-protocol",
+            Code.INTER_BROKER_PROTOCOL,
             name,
             f"{IBP}={text}: a migration needs 3.4-IV0 or later",
             "upgrade the brokers to 3.6 or later, then raise the setting on all brokers",
         )
     elif version < MetadataVersion.IBP_3_6_IV1:
         yield warning(
-            "inter-broker-protocol",
+            Code.INTER_BROKER_PROTOCOL,
             name,
             f"{IBP}={text}: below 3.6-IV1 the copy is not a transaction, and Kafka's controllers of 3.8.1 and 3.9 do"
             " not begin it",
@@ -367,11 +372,11 @@ def _version(file: _File) -> Iterator[Finding]:
         )
     if version is not None and (lost := contents_without_record(version, facts.scram_users, facts.tokens)):
         problem, _, remedy = lost.partition(": ")
-        yield blocker("no-record", name, f"{IBP}={text}: {problem}", remedy)
+        yield blocker(Code.NO_RECORD, name, f"{IBP}={text}: {problem}", remedy)
     directories = config.log_directories if version is None or version < MetadataVersion.IBP_3_7_IV2 else ()
     if len(directories) > 1:
         yield blocker(
-            "several-log-dirs",
+            Code.SEVERAL_LOG_DIRS,
             name,
             f"has {len(directories)} log directories, and {IBP}={text} has no directory ids",
             f"raise {IBP} to 3.7-IV2 or later on all brokers, or migrate with one directory",
@@ -396,28 +401,28 @@ def _zk_authorizer(file: _File) -> Iterator[Finding]:
     version = parse_version(config.known.get(IBP, ""))
     if authorizer and version is not None and version < MetadataVersion.IBP_3_6_IV0:
         yield warning(
-            "authorizer",
+            Code.AUTHORIZER,
             name,
             "has an authorizer, with which brokers of 3.4 and 3.5.0 do not start in migration mode",
             "upgrade the brokers to 3.5.1 or later first",
         )
     if authorizer == STANDARD_AUTHORIZER:
         yield blocker(
-            "authorizer",
+            Code.AUTHORIZER,
             name,
             "StandardAuthorizer does not work in ZooKeeper mode",
             f"use {ACL_AUTHORIZER} until the broker moves to KRaft mode",
         )
     elif authorizer == REMOVED_AUTHORIZER:
         yield blocker(
-            "authorizer",
+            Code.AUTHORIZER,
             name,
             "SimpleAclAuthorizer was removed from Kafka",
             f"use {ACL_AUTHORIZER}, which reads the same ACLs",
         )
     elif authorizer not in ("", ACL_AUTHORIZER):
         yield warning(
-            "authorizer",
+            Code.AUTHORIZER,
             name,
             f"authorizer.class.name={authorizer} is a custom authorizer",
             "make sure that the authorizer supports KRaft mode and does not store its ACLs in ZooKeeper",
@@ -428,28 +433,28 @@ def _kraft_broker(file: _File) -> Iterator[Finding]:
     name, config, facts, _ = file
     if not facts.is_migrated:
         yield blocker(
-            "kraft-mode-too-early",
+            Code.KRAFT_MODE_TOO_EARLY,
             name,
             "is in KRaft mode (process.roles=broker) before ZooKeeper's metadata was copied",
             f"run the broker in ZooKeeper mode with {MIGRATION_FLAG}=true until the copy is done",
         )
     left = [key for key in ("zookeeper.connect", MIGRATION_FLAG, "control.plane.listener.name") if config.is_set(key)]
     if left:
-        yield blocker("zookeeper-left", name, f"has {', '.join(left)} in KRaft mode", "remove these settings")
+        yield blocker(Code.ZOOKEEPER_LEFT, name, f"has {', '.join(left)} in KRaft mode", "remove these settings")
     if config.get("authorizer.class.name") == ACL_AUTHORIZER:
-        yield blocker("authorizer", name, "AclAuthorizer does not work in KRaft mode", f"use {STANDARD_AUTHORIZER}")
+        yield blocker(Code.AUTHORIZER, name, "AclAuthorizer does not work in KRaft mode", f"use {STANDARD_AUTHORIZER}")
 
 
 def _node_id(file: _File) -> Iterator[Finding]:
     if node_id_of(file.config) is None:
         wanted = "the former broker.id" if _role(file.config) == "broker" else "an id that no broker has"
-        yield blocker("node-id", file.name, "has no node.id", f"set it to {wanted}")
+        yield blocker(Code.NODE_ID, file.name, "has no node.id", f"set it to {wanted}")
 
 
 def _controller_flag(file: _File) -> Iterator[Finding]:
     if not file.config.boolean(MIGRATION_FLAG):
         yield blocker(
-            "migration-flag",
+            Code.MIGRATION_FLAG,
             file.name,
             f"{MIGRATION_FLAG} is not true: a controller that was first started without it has"
             " a log that can never migrate",
@@ -460,10 +465,10 @@ def _controller_flag(file: _File) -> Iterator[Finding]:
 def _controller(file: _File) -> Iterator[Finding]:
     name, config, facts, _ = file
     if not config.is_set("zookeeper.connect"):
-        yield blocker("zookeeper-connect", name, "has no zookeeper.connect", "set it to the brokers' value")
+        yield blocker(Code.ZOOKEEPER_CONNECT, name, "has no zookeeper.connect", "set it to the brokers' value")
     if facts.secrets and not config.is_set(SECRET):
         yield blocker(
-            "password-encoder",
+            Code.PASSWORD_ENCODER,
             name,
             f"has no {SECRET}, and ZooKeeper holds secrets ({some(facts.secrets)}): they would be copied encrypted",
             "copy the brokers' password.encoder.* settings",
@@ -472,14 +477,14 @@ def _controller(file: _File) -> Iterator[Finding]:
         config.first_key("delegation.token.secret.key", "delegation.token.master.key")
     ):
         yield blocker(
-            "delegation-tokens",
+            Code.DELEGATION_TOKENS,
             name,
             "has no delegation.token.secret.key, and ZooKeeper holds delegation tokens",
             "set it to the brokers' value",
         )
     if config.get("authorizer.class.name") == ACL_AUTHORIZER:
         yield blocker(
-            "authorizer", name, "AclAuthorizer: requests would not be authorized", f"use {STANDARD_AUTHORIZER}"
+            Code.AUTHORIZER, name, "AclAuthorizer: requests would not be authorized", f"use {STANDARD_AUTHORIZER}"
         )
 
 
@@ -491,7 +496,7 @@ def _rejected_by_kafka(file: _File) -> Iterator[Finding]:
     problems = [*dict.fromkeys([*invalid_values(config, keys, release), *out_of_range(config, keys, release)])]
     if not config.is_set("listeners"):
         yield warning(
-            "no-listeners", name, "has no listeners, without which only pykraft's controller starts", "set it"
+            Code.NO_LISTENERS, name, "has no listeners, without which only pykraft's controller starts", "set it"
         )
     elif any(
         each.host == "0.0.0.0" for own, each in config.listeners.items() if own not in config.advertised_listeners
@@ -499,7 +504,7 @@ def _rejected_by_kafka(file: _File) -> Iterator[Finding]:
         problems.append("listeners has the host 0.0.0.0, which cannot be advertised; leave the host empty")
     for problem in (*problems, *(text.partition("; pykraft")[0] for text in tolerated(config, release))):
         yield blocker(
-            "rejected-by-kafka", name, f"is rejected by Kafka: {problem}", _NO_START, about=_first_key(problem)
+            Code.REJECTED_BY_KAFKA, name, f"is rejected by Kafka: {problem}", _NO_START, about=_first_key(problem)
         )
 
 
@@ -512,7 +517,7 @@ def _inter_broker_listener_of_controller(file: _File) -> Iterator[Finding]:
     )  # fmt: skip
     if without:
         yield blocker(
-            "inter-broker-listener",
+            Code.INTER_BROKER_LISTENER,
             name,
             f"inter.broker.listener.name is {listener}, which"
             f" broker {some([str(id_) for id_ in without])} has not registered: the controller could not reach it",
@@ -522,7 +527,7 @@ def _inter_broker_listener_of_controller(file: _File) -> Iterator[Finding]:
     protocols = {broker.listener_security_protocol_map.get(listener, here) for broker in facts.brokers.values()}
     if others := sorted(protocols - {here}):
         yield blocker(
-            "inter-broker-security",
+            Code.INTER_BROKER_SECURITY,
             name,
             f"would use {here} for the brokers' listener {listener}, which uses {some(others)}",
             "copy the brokers' listener.security.protocol.map, ssl.* and sasl.* settings",
@@ -566,7 +571,7 @@ def _unused_acls(brokers: Mapping[str, KafkaConfig], controllers: Mapping[str, K
     for name, config in controllers.items():
         if not config.is_set("authorizer.class.name"):
             problem = "ZooKeeper holds ACLs and the controller has no authorizer: requests would not be authorized"
-            yield blocker("authorizer", name, problem, f"use {STANDARD_AUTHORIZER}")
+            yield blocker(Code.AUTHORIZER, name, problem, f"use {STANDARD_AUTHORIZER}")
 
 
 def _together(
@@ -586,7 +591,7 @@ def _together(
     in_zookeeper_mode = {name: broker for name, broker in layers.items() if not roles[name]}
     for finding in BrokerSettings(to_carry_over(in_zookeeper_mode)).check(controllers):
         # Unless ZooKeeper was asked, the controllers' value may be the one that it grants.
-        if facts.granted_ms or (finding.code, finding.subject) != ("controller-value", BROKER_SESSION_TIMEOUT):
+        if facts.granted_ms or (finding.code, finding.subject) != (Code.CONTROLLER_VALUE, BROKER_SESSION_TIMEOUT):
             yield finding
     yield from check_plugins(controllers)
     yield from check_dynamic_configs(layers, facts.live)
@@ -609,12 +614,12 @@ def _together(
             names.setdefault(value, []).append(name)
         if len({parse_version(value) or value if key == IBP else value for value in names}) > 1:
             shown = (f"{'…' if key == SECRET else value} in {', '.join(names[value])}" for value in names)
-            yield blocker("not-the-same", key, f"differs: {some(sorted(shown))}", f"set {wanted}")
+            yield blocker(Code.NOT_THE_SAME, key, f"differs: {some(sorted(shown))}", f"set {wanted}")
     for controller, version in _each(controllers, lambda config: config.get(IBP) or None).items():
         other = [value for value in dict.fromkeys(versions.values()) if parse_version(value) != parse_version(version)]
         if other:
             yield blocker(
-                "metadata-version",
+                Code.METADATA_VERSION,
                 controller,
                 f"{IBP}={version} is the metadata.version, the brokers have {some(other)}",
                 "use the same version everywhere: a broker registers only with a controller at its own version",
@@ -623,7 +628,7 @@ def _together(
     for controller, listener in _each(controllers, lambda config: config.inter_broker_listener_name).items():
         if listeners and listener not in listeners:
             yield blocker(
-                "inter-broker-listener",
+                Code.INTER_BROKER_LISTENER,
                 controller,
                 f"inter.broker.listener.name is {listener}, the brokers have {some(sorted(listeners))}",
                 "set it to the brokers' value: the controller connects to that listener",
@@ -648,10 +653,12 @@ def _ids_together(
     seen: dict[int, str] = {}
     for name, number in ids.items():
         if number in seen:
-            yield blocker("id-clash", name, f"has the same id {number} as {seen[number]}", "give each node its own id")
+            yield blocker(
+                Code.ID_CLASH, name, f"has the same id {number} as {seen[number]}", "give each node its own id"
+            )
         elif name in controllers and number in facts.brokers:
             yield blocker(
-                "id-clash",
+                Code.ID_CLASH,
                 name,
                 f"has the id {number}, with which a broker is registered in ZooKeeper",
                 "give the controller another id: brokers and controllers share one id space",
@@ -661,20 +668,20 @@ def _ids_together(
     for name, voters in _each(files, lambda config: {voter.id for voter in config.voters}).items():
         if clash := sorted(voters & {*facts.brokers, *given}):
             yield blocker(
-                "id-clash",
+                Code.ID_CLASH,
                 name,
                 f"{VOTERS} names {some([str(id_) for id_ in clash])}, the id of a broker",
                 "give the controllers ids that no broker has",
             )
         if name in controllers and name in ids and voters and ids[name] not in voters:
             yield blocker(
-                "quorum-voters", name, f"{VOTERS} does not name the node itself", "add this controller on all nodes"
+                Code.QUORUM_VOTERS, name, f"{VOTERS} does not name the node itself", "add this controller on all nodes"
             )
     unseen = sorted(facts.brokers.keys() - given)
     has_unknown_id = any(config.first_key("node.id", "broker.id") in config.unknown for config in brokers.values())
     if brokers and unseen and not has_unknown_id:
         yield warning(
-            "no-properties",
+            Code.NO_PROPERTIES,
             f"broker {some([str(id_) for id_ in unseen])}",
             "is registered, but its properties were not given",
             "pass its server.properties with --properties; otherwise errors show only when the broker restarts",

@@ -14,6 +14,7 @@ from pykraft.controller.releases import RELEASES, Release
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration.client_entities import SCRAM_CODES, entity_path
 from pykraft.migration.preconditions import some
+from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import Finding, blocker, warning
 from pykraft.migration_tools.preflight import SurveyedCluster
 from pykraft.migration_tools.setting_readers import UNCLEAN_ELECTION, meaning
@@ -124,11 +125,13 @@ def check_releases(
         if seen is not None:
             problem += f". The controllers run {seen}"
         report = blocker if seen is not None and limit in IGNORED else warning
-        yield report("controller-release", limit.name, problem, remedy)
+        yield report(Code.CONTROLLER_RELEASE, limit.name, problem, remedy)
     for limit in OF_BROKERS:
         if oldest is not None and not limit.is_handled(oldest) and limit.users(facts, brokers):
             problem = f"matters if the brokers are older than {limit.since}, which {limit.effect}"
-            yield warning("broker-release", limit.name, problem, f"upgrade the brokers to {limit.since} or later first")
+            yield warning(
+                Code.BROKER_RELEASE, limit.name, problem, f"upgrade the brokers to {limit.since} or later first"
+            )
 
 
 def in_image(image: MetadataImage, controllers_release: Release) -> SurveyedCluster:

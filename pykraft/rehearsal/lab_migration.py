@@ -32,8 +32,8 @@ from pykraft.lab.report import Check, Report, RunStage
 from pykraft.lab.scenario import ALICE, JAVA_TOPIC, LIBRDKAFKA_TOPIC, WORKLOAD_PARTITIONS, Scenario
 from pykraft.lab.view import View
 from pykraft.lab.watch import Status, Watch
+from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.orchestrator.node_properties import Mode as NodeMode
-from pykraft.migration_tools.orchestrator.partitions import NO_SPARE_REPLICA
 from pykraft.migration_tools.orchestrator.runner import ApprovalRequest
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.testing.migration.real_nodes import RealNodes
@@ -143,7 +143,7 @@ class LabMigration:
     def _set_up(self) -> None:
         with self._stage("start ZooKeeper and brokers") as stage:
             self._zookeeper = self.lab.zookeeper()
-            self._stages = Stages(self._start_nodes(), accept=[NO_SPARE_REPLICA], poll_interval_s=STEP_INTERVAL_S)
+            self._stages = Stages(self._start_nodes(), accept=[Code.NO_SPARE_REPLICA], poll_interval_s=STEP_INTERVAL_S)
             self._shell = AdminShell(self.lab.folder, self._bootstrap, version=self.settings.newest).start()
             self.lab.own(self._shell.process)
             self._wait(

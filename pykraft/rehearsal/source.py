@@ -16,6 +16,7 @@ from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import Properties
 from pykraft.controller.secrets import HIDDEN
 from pykraft.migration_tools import zk_survey
+from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.controller_certificates import stored_certificates
 from pykraft.migration_tools.findings import Acceptances, Finding, warning
 from pykraft.migration_tools.orchestrator import znodes
@@ -29,7 +30,7 @@ from pykraft.migration_tools.setting_readers import SECRET
 from pykraft.testing.migration.local_copy import LocalCopy, default_files
 from pykraft.zookeeper.dump import TreeDump, dump_tree
 
-_ABOUT_RUNNING_BROKERS: Final = frozenset({"no-brokers", "no-controller"})
+_ABOUT_RUNNING_BROKERS: Final = frozenset({Code.NO_BROKERS, Code.NO_CONTROLLER})
 """A rehearsal starts its own brokers, so a dump needs no registrations."""
 
 
@@ -106,7 +107,7 @@ def _reports(plan: Plan, tree: TreeDump) -> tuple[Mapping[int, NodeProperties], 
 def _default_settings(missing: list[str], *, has_agents: bool) -> Finding:
     remedy = "copy each node's server.properties to its path in the plan; with `fetch`, a dry run does so"
     return warning(
-        "default-settings",
+        Code.DEFAULT_SETTINGS,
         missing,
         "is missing: all nodes are rehearsed with Kafka's default settings, so a fault in your files is not found",
         "start `pykraft migration agent` on every node" if has_agents else remedy,

@@ -13,9 +13,9 @@ from pykraft.config.kafka_config import listener_prefix
 from pykraft.controller.secrets import HIDDEN
 from pykraft.migration_tools import setting_readers as readers
 from pykraft.migration_tools.behaviour.observation import UNKNOWN_OFFSET, Aspect, EndOffsets, Facts, Observation
+from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import finding_id
 
-CODE: Final = "changed"
 VALUE_CHARS_MAX: Final = 200
 
 EXPECTED_BROKER_CONFIGS: Final = (
@@ -40,7 +40,7 @@ class Difference(msgspec.Struct, frozen=True):
     @property
     def id(self) -> str:
         """The id by which a plan accepts this difference, such as `changed:topic-config:orders:retention.ms`."""
-        id_ = finding_id(f"{CODE}:{self.aspect}", self.subject)
+        id_ = finding_id(f"{Code.CHANGED}:{self.aspect}", self.subject)
         return finding_id(id_, self.key) if self.key else id_
 
     @property

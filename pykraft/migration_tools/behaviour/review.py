@@ -9,11 +9,11 @@ from typing import Final
 from pykraft.common import real_time
 from pykraft.common.terminal import one_line
 from pykraft.migration_tools.behaviour.baseline import Baseline
-from pykraft.migration_tools.behaviour.comparison import CODE, Difference
+from pykraft.migration_tools.behaviour.comparison import Difference
 from pykraft.migration_tools.behaviour.observation import Aspect, Observation
+from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import Acceptances, Finding, Severity, blocker, warning
 
-NOT_COMPARED: Final = "not-compared"
 LISTED_MAX: Final = 10
 """The differences that are listed for each aspect. One more finding counts the rest."""
 
@@ -39,13 +39,17 @@ def difference_findings(differences: Sequence[Difference], baseline: Baseline, *
         cause = "messages may be lost: check the logs of its replicas" if is_offset else f"the baseline is from {since}"
         remedy = f"{cause}. Fix it, roll back, or add its id to `accept` in the plan" if can_stop else cause
         findings.append(
-            Finding(CODE, severity, one_line(difference.name), one_line(difference.change), remedy, difference.id)
+            Finding(
+                Code.CHANGED, severity, one_line(difference.name), one_line(difference.change), remedy, difference.id
+            )
         )
     for aspect, count in counts.items():
         if count > LISTED_MAX:
             problem = f"has {count - LISTED_MAX} more differences"
             remedy = "they are listed once those above are fixed or accepted; this id accepts all, later ones too"
-            findings.append(Finding(CODE, severity, aspect, problem, remedy if can_stop else "", f"{CODE}:{aspect}"))
+            findings.append(
+                Finding(Code.CHANGED, severity, aspect, problem, remedy if can_stop else "", f"{Code.CHANGED}:{aspect}")
+            )
     return findings
 
 
@@ -53,7 +57,7 @@ def wrong_id_findings(observation: Observation) -> list[Finding]:
     """Return a blocker for each topic whose replicas a restart would set aside."""
     return [
         blocker(
-            "wrong-topic-id",
+            Code.WRONG_TOPIC_ID,
             name,
             f"has another id in the cluster's metadata than in {place}, so a restart would set its messages aside",
             "before the copy, or after a rollback: write the id from partition.metadata of a replica into the topic's"
@@ -68,13 +72,13 @@ def policy_findings(observation: Observation) -> list[Finding]:
     if not any(config.get(_ALTER_POLICY) for config in observation.facts.get(Aspect.BROKER_CONFIG, {}).values()):
         return []
     problem = "will also judge the configs of every new topic, which it does not in ZooKeeper mode"
-    return [warning("wider-policy", _ALTER_POLICY, problem, "check that it accepts the topics that clients create")]
+    return [warning(Code.WIDER_POLICY, _ALTER_POLICY, problem, "check that it accepts the topics that clients create")]
 
 
 def gap_findings(observation: Observation) -> list[Finding]:
     """Return a warning for each part of the behaviour that is not compared."""
     return [
-        warning(NOT_COMPARED, name, f"is not compared: {one_line(reason)}", _remedy(reason))
+        warning(Code.NOT_COMPARED, name, f"is not compared: {one_line(reason)}", _remedy(reason))
         for name, reason in observation.gaps.items()
     ]
 
@@ -87,7 +91,7 @@ def _remedy(reason: str) -> str:
 def late_finding() -> Finding:
     """Return the warning about a migration that began without a baseline."""
     return warning(
-        NOT_COMPARED,
+        Code.NOT_COMPARED,
         "earlier-steps",
         "are not compared: the cluster's behaviour was not recorded before the first broker restarted",
         "check the defaults of new topics, policies and authorization yourself; later steps are compared",

@@ -25,6 +25,7 @@ from pykraft.migration_tools.behaviour.comparison import Difference, differences
 from pykraft.migration_tools.behaviour.listener import Listener
 from pykraft.migration_tools.behaviour.observation import Aspect, Observation
 from pykraft.migration_tools.behaviour.observer import Logins, Target, observe
+from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import Acceptances, Finding, Severity
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.migration_tools.orchestrator.state import ClusterState
@@ -38,7 +39,7 @@ from pykraft.zookeeper.port import DataResult, ZooKeeperPort
 CONFIRM_S: Final = 10.0
 """How long a difference has to last. A broker that has just started may lack the latest metadata."""
 CONFIRM_PAUSE_S: Final = 2.0
-UNREACHABLE_ID: Final = f"{review.NOT_COMPARED}:unreachable"
+UNREACHABLE_ID: Final = f"{Code.NOT_COMPARED}:unreachable"
 
 
 class Occasion(Enum):

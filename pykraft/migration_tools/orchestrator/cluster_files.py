@@ -18,6 +18,7 @@ from pykraft.controller.releases import Release
 from pykraft.controller.secrets import HIDDEN
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import MetadataVersion
+from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.controller_settings import BrokerSettings
 from pykraft.migration_tools.effective_config import ONLY_FILES, EffectiveConfig, LiveSettings, to_carry_over
 from pykraft.migration_tools.findings import Finding, Severity, blocker, blockers, warning
@@ -112,7 +113,7 @@ class ClusterFiles:
                 texts[node_id] = {mode: self.text_for(node_id, mode) for mode in Mode}
             except SettingsError as error:
                 name, problem = self._name(node_id), f"cannot be rewritten ({error.__cause__})"
-                found.append(blocker("not-rewritable", name, problem, "write the value itself into the file"))
+                found.append(blocker(Code.NOT_REWRITABLE, name, problem, "write the value itself into the file"))
         if found:
             return found
         migrating = self.in_migration_mode()
@@ -236,7 +237,7 @@ class ClusterFiles:
             owners = brokers_advertising(config, facts) if has_generated_id(config) else []
             if owners and node_id not in owners:
                 problem = f"advertises the addresses of broker {owners[0]}"
-                yield blocker("wrong-file", self._name(node_id), problem, f"copy the file of broker {node_id} there")
+                yield blocker(Code.WRONG_FILE, self._name(node_id), problem, f"copy the file of broker {node_id} there")
 
     def _format_command(self, facts: SurveyedCluster) -> Iterator[Finding]:
         controller, command = self._first_controller, self._plan.controllers.format or ""
@@ -246,26 +247,28 @@ class ClusterFiles:
         is_dynamic = not controller.is_set(VOTERS)
         if is_dynamic and version is not None and version < MetadataVersion.IBP_3_9_IV0:
             problem = f"needs metadata.version 3.9, and the brokers have {IBP}={wanted}"
-            yield blocker("dynamic-quorum", BOOTSTRAP_SERVERS, problem, f"use {VOTERS}, or upgrade the brokers first")
+            yield blocker(
+                Code.DYNAMIC_QUORUM, BOOTSTRAP_SERVERS, problem, f"use {VOTERS}, or upgrade the brokers first"
+            )
         if all(map(self._is_started, self._ids(Kind.CONTROLLER))):
             return
         release = _RELEASE_OPTION.search(command)
         if release is not None and version is not None and parse_version(release[1]) is not version:
             problem = f"has --release-version {release[1]}, and brokers with {IBP}={wanted} could not register"
-            yield blocker("release-version", "format", problem, f"write --release-version {wanted} in the plan")
+            yield blocker(Code.RELEASE_VERSION, "format", problem, f"write --release-version {wanted} in the plan")
         cluster_id = _CLUSTER_ID_OPTION.search(command)
         if cluster_id is not None and facts.cluster_id not in ("", cluster_id[1]):
             problem = f"has the cluster id {cluster_id[1]}, which is not the one in ZooKeeper"
-            yield blocker("cluster-id", "format", problem, f"write --cluster-id={facts.cluster_id} in the plan")
+            yield blocker(Code.CLUSTER_ID, "format", problem, f"write --cluster-id={facts.cluster_id} in the plan")
         if "kafka-storage" not in command:
             return
         yield from self._files_to_format()
         if release is None and wanted and IBP not in controller and not re.search(r"\s-r\b|--release-version", command):
             problem = "has no --release-version, so the controllers get the latest version of their release"
-            yield warning("release-version", "format", problem, f"add --release-version {wanted} in the plan")
+            yield warning(Code.RELEASE_VERSION, "format", problem, f"add --release-version {wanted} in the plan")
         if is_dynamic is not bool(_VOTER_OPTIONS.search(command)):
             yield blocker(
-                "initial-voters",
+                Code.INITIAL_VOTERS,
                 "format",
                 f"names {'no' if is_dynamic else 'the'} voters of a dynamic quorum, and the controllers have"
                 f" {BOOTSTRAP_SERVERS if is_dynamic else VOTERS}",
@@ -277,8 +280,8 @@ class ClusterFiles:
         for node_id in self._ids(Kind.CONTROLLER):
             name, config = self._name(node_id), self._originals[node_id]
             codes = [
-                "rejected-by-kafka",
-                *["zookeeper-connect"] * (config.known.get(MIGRATION_FLAG, "").lower() == "true"),
+                Code.REJECTED_BY_KAFKA,
+                *[Code.ZOOKEEPER_CONNECT] * (config.known.get(MIGRATION_FLAG, "").lower() == "true"),
             ]
             yield from (finding for finding in check_properties({name: config}) if finding.code in codes)
 
@@ -288,7 +291,9 @@ class ClusterFiles:
             return
         for key in dict.fromkeys(key for config in controllers.values() for key in plugin_keys(config)):
             problem = "names a Java class, which pykraft's controller cannot run"
-            yield blocker("not-obeyed", key, problem, "use Kafka's controllers, or remove the setting from all nodes")
+            yield blocker(
+                Code.NOT_OBEYED, key, problem, "use Kafka's controllers, or remove the setting from all nodes"
+            )
 
 
 def brokers_advertising(config: KafkaConfig, facts: SurveyedCluster) -> list[int]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from pykraft.migration.preconditions import some
+from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import finding_id
 from pykraft.migration_tools.orchestrator.following import FENCED
 from pykraft.migration_tools.orchestrator.node_properties import Kind
@@ -19,7 +20,7 @@ def lag_problems(state: ClusterState) -> Iterator[Reason]:
     is_unclaimed = state.status is not None and state.is_dual_write and not has_claimed_zookeeper(state.status)
     if state.status is None or not (lags or is_unclaimed):
         return
-    id_ = finding_id(Wait.NOT_FOLLOWING.value.code, str(state.status.leader_id))
+    id_ = finding_id(Code.NOT_FOLLOWING, str(state.status.leader_id))
     if state.accepts(id_):
         return
     if is_unclaimed:
@@ -40,7 +41,7 @@ def lag_problems(state: ClusterState) -> Iterator[Reason]:
 def rollback_problems(state: ClusterState, node: NodeState) -> Iterator[Reason]:
     """Yield the reasons why a rollback must not stop a node while brokers lag."""
     found = state.following
-    code = Wait.UNREPLICATED.value.code
+    code = Code.UNREPLICATED_MESSAGES
     at_risk = sorted(name for name in found.at_risk if not state.accepts(finding_id(code, name)))
     if at_risk and not state.accepts(id_ := finding_id(code, *at_risk)):
         leaders = listed({found.at_risk[name] for name in at_risk})

@@ -10,6 +10,7 @@ from typing import Final
 
 from pykraft.common.terminal import one_line
 from pykraft.migration.preconditions import some
+from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import finding_id
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.migration_tools.orchestrator.partitions import acceptance_id, under_replicated_id
@@ -69,7 +70,7 @@ def spare_replica_problems(state: ClusterState, brokers: Collection[int]) -> tup
 
 def missing_problems(state: ClusterState) -> tuple[Reason, ...]:
     """Return the reason why ZooKeeper cannot take the place of the metadata log."""
-    if state.is_log_unread and not state.accepts(code := Wait.LOG_UNREADABLE.value.code):
+    if state.is_log_unread and not state.accepts(code := Code.LOG_UNREADABLE):
         return (Wait.LOG_UNREADABLE(error=state.no_leader, id_=code),)
     if not state.missing:
         return ()
@@ -80,12 +81,12 @@ def missing_problems(state: ClusterState) -> tuple[Reason, ...]:
 
 def missing_id(subjects: Iterable[str]) -> str:
     """Return the id that accepts that ZooKeeper lacks the changes of these subjects."""
-    return finding_id(Wait.ZOOKEEPER_LACKS.value.code, *subjects)
+    return finding_id(Code.ZOOKEEPER_LACKS, *subjects)
 
 
 def _failover_problems(state: ClusterState) -> Iterator[Reason]:
     brokers = list(map(str, state.behind))
-    if brokers and not state.accepts(id_ := finding_id(Wait.NO_METADATA.value.code, *brokers)):
+    if brokers and not state.accepts(id_ := finding_id(Code.NO_METADATA, *brokers)):
         yield Wait.NO_METADATA(brokers=some(brokers), id_=id_)
 
 

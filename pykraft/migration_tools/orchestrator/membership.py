@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from pykraft.migration.preconditions import some
+from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import finding_id
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, has_stopped_voter
@@ -58,11 +59,11 @@ def rollback_refusals(state: ClusterState) -> Iterator[Reason]:
     for node in state.nodes:
         directories = status.formatted.get(node.node_id)
         if node.mode is not Mode.ZOOKEEPER and directories:
-            id_ = finding_id(finding_id(Wait.FORMATTED_FOR_KRAFT.value.code, str(node.node_id)), *directories)
+            id_ = finding_id(finding_id(Code.FORMATTED_FOR_KRAFT, str(node.node_id)), *directories)
             if not state.accepts(id_):
                 yield Wait.FORMATTED_FOR_KRAFT(broker=node.node_id, id_=id_)
     for voter, lag in _unplanned_voters(state).items():
-        id_ = finding_id(Wait.VOTER_NOT_STOPPED.value.code, str(voter))
+        id_ = finding_id(Code.VOTER_NOT_IN_PLAN, str(voter))
         if lag <= QUORUM_LAG_MAX and not state.accepts(id_):
             yield Wait.VOTER_NOT_STOPPED(controller=voter, id_=id_)
 

@@ -16,6 +16,7 @@ from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import Properties
 from pykraft.image.metadata_version import MetadataVersion
 from pykraft.log.files import open_private
+from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.effective_config import EffectiveConfig, to_carry_over
 from pykraft.migration_tools.orchestrator.controller_files import Quorum, controller_files
 from pykraft.migration_tools.orchestrator.first_plan import (
@@ -126,7 +127,7 @@ def _require_unshared(request: PlanRequest, brokers: list[Footprint]) -> None:
         directory = request.quorum.log_directory.replace("{id}", str(node_id))
         controller = Footprint(Kind.CONTROLLER, node_id, request.hosts[node_id], [directory], [address])
         for finding in shared(controller, brokers):
-            option = "--log-dir" if finding.code == "shared-directory" else "--voters"
+            option = "--log-dir" if finding.code == Code.SHARED_DIRECTORY else "--voters"
             raise PlanError(f"{finding.subject} {finding.problem}: with {option}, {finding.remedy}")
 
 

@@ -10,16 +10,13 @@ from pykraft.config.kafka_config import KafkaConfig
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, ConfigResource, ResourceType
 from pykraft.migration.zk_contents import PlainPasswords
+from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import Acceptances, finding_id
-from pykraft.migration_tools.orchestrator.waits import Wait
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.ops import get_data_many
 from pykraft.zookeeper.port import DataResult, ZooKeeperPort
 
 MIN_ISR: Final = "min.insync.replicas"
-NO_SPARE_REPLICA: Final = Wait.NO_SPARE_REPLICA.value.code
-REASSIGNMENT: Final = "reassignment"
-BROKER_MISSING: Final = "broker-with-replicas-missing"
 UNKNOWN_MIN_ISR: Final = 2
 """Assumed where a broker's value comes from a config provider."""
 
@@ -63,10 +60,10 @@ def accepted_in_preflight(partitions: Sequence[Partition], acceptances: Acceptan
     moving = [each for each in partitions if each.adding or each.removing]
     found = set[str]()
     for code, group in (
-        ("partition-offline", offline),
-        ("partition-offline", [each for each in offline if each.isr]),
-        ("partition-without-state", [each for each in offline if not each.isr]),
-        (REASSIGNMENT, moving),
+        (Code.PARTITION_OFFLINE, offline),
+        (Code.PARTITION_OFFLINE, [each for each in offline if each.isr]),
+        (Code.PARTITION_WITHOUT_STATE, [each for each in offline if not each.isr]),
+        (Code.REASSIGNMENT, moving),
     ):
         accepted = acceptances.accepted_names(code, map(str, group))
         found.update(
@@ -81,14 +78,16 @@ def accepted_in_preflight(partitions: Sequence[Partition], acceptances: Acceptan
 def accepted_as_gone(partitions: Iterable[Partition], planned: Collection[int], acceptances: Acceptances) -> set[int]:
     """Return the brokers whose absence the operator has accepted. A broker of the plan always has to catch up."""
     others = {broker for each in partitions for broker in each.replicas if broker not in planned}
-    return {each for each in others if acceptances.accepts(finding_id(BROKER_MISSING, f"broker {each}"))}
+    return {
+        each for each in others if acceptances.accepts(finding_id(Code.BROKER_WITH_REPLICAS_MISSING, f"broker {each}"))
+    }
 
 
 def unaccepted(
     found: Mapping[str, set[int]], acceptances: Acceptances, excused: Collection[str] = (), gone: Collection[int] = ()
 ) -> Mapping[str, set[int]]:
     """Return the result of `under_replicated` without excused or accepted partitions, and without `gone` brokers."""
-    code = Wait.UNDER_REPLICATED.value.code
+    code = Code.UNDER_REPLICATED
     left = found.keys() - acceptances.accepted_names(code, found) - {*excused}
     left = {name for name in left if found[name].difference(gone)}
     left -= acceptances.accepted_names(code, left)
@@ -97,21 +96,23 @@ def unaccepted(
 
 def under_replicated_id(names: Iterable[str]) -> str:
     """Return the id that accepts these under-replicated partitions together."""
-    return finding_id(Wait.UNDER_REPLICATED.value.code, *names)
+    return finding_id(Code.UNDER_REPLICATED, *names)
 
 
 def without_spare_replica(partitions: Iterable[Partition], acceptances: Acceptances) -> list[Partition]:
     """Return the partitions that fall below their minimum ISR when any replica stops, except the accepted ones."""
     found = [each for each in partitions if len(each.replicas) <= each.min_isr]
     left = [
-        each for each in found if not acceptances.accepts(finding_id(NO_SPARE_REPLICA, f"{each.topic}:{each.number}"))
+        each
+        for each in found
+        if not acceptances.accepts(finding_id(Code.NO_SPARE_REPLICA, f"{each.topic}:{each.number}"))
     ]
     return [] if left and any(acceptances.accepts(acceptance_id(each)) for each in (found, left)) else left
 
 
 def acceptance_id(partitions: Iterable[Partition]) -> str:
     """Return the id that accepts the topics of these partitions together."""
-    return finding_id(NO_SPARE_REPLICA, *{each.topic for each in partitions})
+    return finding_id(Code.NO_SPARE_REPLICA, *{each.topic for each in partitions})
 
 
 def partitions_in_log(image: MetadataImage, brokers: Mapping[int, KafkaConfig]) -> list[Partition]:

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 from pykraft.common.address import HostPort
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import KafkaConfig
+from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import Finding, blocker, warning
 from pykraft.migration_tools.orchestrator.format_command import deleted_paths, deletes, prepared_directory
 from pykraft.migration_tools.orchestrator.node_properties import Kind
@@ -67,11 +68,11 @@ def shared(controller: Footprint, others: Iterable[Footprint]) -> Iterator[Findi
             relation = "is" if _path(own) == _path(theirs) else "overlaps"
             problem = f"would use {own}, which {relation} the directory {theirs} {place}"
             remedy = "give the controller a directory of its own, neither inside nor around another node's"
-            yield blocker("shared-directory", subject, problem, remedy, about=str(other.node_id))
+            yield blocker(Code.SHARED_DIRECTORY, subject, problem, remedy, about=str(other.node_id))
             break
         for port in sorted({own.port for own in controller.binds for each in other.binds if _collide(own, each)}):
             problem = f"would listen on port {port}, which is a port {place}"
-            yield blocker("shared-port", subject, problem, "give the controller another port", about=str(port))
+            yield blocker(Code.SHARED_PORT, subject, problem, "give the controller another port", about=str(port))
 
 
 def plan_findings(plan: Plan, configs: Mapping[int, KafkaConfig], new: Collection[int]) -> list[Finding]:
@@ -90,12 +91,12 @@ def plan_findings(plan: Plan, configs: Mapping[int, KafkaConfig], new: Collectio
         if prepared is not None and node.directories and _path(prepared) not in map(_path, node.directories):
             problem = f"prepares {prepared}, but the file of {node} has {', '.join(node.directories)}"
             found.append(
-                blocker("format-directory", "format", problem, "name the same directory in both", about=str(node_id))
+                blocker(Code.FORMAT_DIRECTORY, "format", problem, "name the same directory in both", about=str(node_id))
             )
     if new and deletes(template):
         problem = "deletes files without a check on the host, where a link could lead to a broker's data"
         remedy = "write a new plan with `pykraft migration plan`, and take over its `format` with its script"
-        found.append(warning("format-deletes", "format", problem, remedy))
+        found.append(warning(Code.FORMAT_DELETES, "format", problem, remedy))
     return found
 
 

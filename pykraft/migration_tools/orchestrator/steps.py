@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import finding_id
 from pykraft.migration_tools.orchestrator import membership
 from pykraft.migration_tools.orchestrator.advice import advice
@@ -24,7 +25,6 @@ from pykraft.migration_tools.orchestrator.gates import (
     stop_problems,
 )
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
-from pykraft.migration_tools.orchestrator.partitions import REASSIGNMENT
 from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, died, is_down, without_effect
 from pykraft.migration_tools.orchestrator.waits import Reason, Wait
 from pykraft.migration_tools.status import StageName, StageState, may_miss_a_voter, reassigning, stages
@@ -363,7 +363,7 @@ def _unfinished_stages(state: ClusterState, phase: Phase) -> tuple[Reason, ...]:
     if state.status is None:
         return (state.no_leader_reason,)
     wanted = {*phase.done}
-    if (moving := reassigning(state.status)) and state.accepts(finding_id(REASSIGNMENT, *moving)):
+    if (moving := reassigning(state.status)) and state.accepts(finding_id(Code.REASSIGNMENT, *moving)):
         wanted.discard(StageName.REASSIGNMENTS)
     reasons = [
         (Wait.STAGE if stage.state is StageState.WAITING else Wait.BLOCKED_STAGE)(**msgspec.structs.asdict(stage))

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from enum import Enum
-from typing import Final, NamedTuple, Self
+from typing import Final, Literal, NamedTuple, Self
 
 from pykraft.migration.preconditions import some
+from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.links import Link
 from pykraft.migration_tools.next_steps import BEFORE_BROKER_RESTART, BEFORE_FAILOVER
 
@@ -31,7 +32,7 @@ class _Row(NamedTuple):
     text: str
     remedy: str = ""
     passes: bool = False
-    code: str = ""
+    code: Code | Literal[""] = ""
 
 
 class Reason(str):
@@ -127,7 +128,7 @@ class Wait(Enum):
     UNDER_REPLICATED = _Row(
         "under-replicated or offline partitions: {partitions}",
         "start the brokers of their replicas, or reassign the partitions",
-        code="under-replicated",
+        code=Code.UNDER_REPLICATED,
     )
     STUCK_ISR = _Row(
         "the brokers of these replicas run, but the leaders do not add them to the ISR",
@@ -148,14 +149,14 @@ class Wait(Enum):
         "a broker's restart would take {partitions} below min.insync.replicas, which stops producers with acks=all, and"
         " with one replica all clients",
         "add a replica",
-        code="no-spare-replica",
+        code=Code.NO_SPARE_REPLICA,
     )
     NO_METADATA = _Row(
         "broker {brokers} has not received metadata from the ZooKeeper-mode controller yet",
         "if that lasts and /controller still names a broker, delete that znode, so that a new controller sends its"
         " metadata to all brokers",
         passes=True,
-        code="no-metadata",
+        code=Code.NO_METADATA,
     )
 
     # -- brokers that do not follow the KRaft controller -----------------------------------------------------------
@@ -164,18 +165,18 @@ class Wait(Enum):
         "broker {brokers} has not received the latest metadata from controller {controller} yet",
         f"{{symptom}}. If that lasts, {_REPAIR_OR_ROLL_BACK}",
         passes=True,
-        code="not-following",
+        code=Code.NOT_FOLLOWING,
     )
     NOT_FOLLOWING = _Row(
         "broker {brokers} does not follow controller {controller}: {symptom}",
         _REPAIR_OR_ROLL_BACK,
-        code="not-following",
+        code=Code.NOT_FOLLOWING,
     )
     NOT_CLAIMED = _Row(
         "controller {controller} has not taken over in ZooKeeper since its election",
         f"if that lasts, {Link.CONTROLLER_TO_ZOOKEEPER.advice}",
         passes=True,
-        code="not-following",
+        code=Code.NOT_FOLLOWING,
     )
     BEFORE_OUTAGE = _Row(
         "broker {brokers} lags behind the controller, and gets a minute to catch up before {node} stops", passes=True
@@ -185,13 +186,13 @@ class Wait(Enum):
         "if unclean.leader.election.enable is on for these topics, turn it off. If this reason stays, that broker will"
         " truncate the messages as soon as it learns of the next leader, also after a repair: stop the producers, and"
         " copy these partitions' directories on that broker, which kafka-dump-log can read",
-        code="unreplicated-messages",
+        code=Code.UNREPLICATED_MESSAGES,
     )
     LEADERS_UNKNOWN = _Row(
         "not all brokers follow the controller, and broker {brokers} may have acknowledged messages that the leaders in"
         " ZooKeeper lack: {gap}",
         "give the plan a `broker_command_config` with which this host may describe all topics at every broker",
-        code="unreplicated-messages",
+        code=Code.UNREPLICATED_MESSAGES,
     )
 
     # -- the quorum and ZooKeeper ----------------------------------------------------------------------------------
@@ -216,13 +217,13 @@ class Wait(Enum):
         "to keep a value that is in ZooKeeper, first repeat that change through the Admin API. Set missing SCRAM"
         " credentials again in the same way. For what is left, restart the active controller, whose successor writes"
         f" the log's values. {BEFORE_FAILOVER}",
-        code="zookeeper-lacks",
+        code=Code.ZOOKEEPER_LACKS,
     )
     LOG_UNREADABLE = _Row(
         "the metadata log cannot be read, so a rollback may lose changes that ZooKeeper lacks, and the messages of"
         " leaders that it does not know: {error}",
         "start a majority of the controllers; if they run, check their addresses and `command_config`",
-        code="log-unreadable",
+        code=Code.LOG_UNREADABLE,
     )
     FINDING = _Row("{finding}")
     """A blocker of the preflight, whose text has its own remedy and id."""
@@ -247,7 +248,7 @@ class Wait(Enum):
         " mode",
         "in each of its meta.properties, change version=1 to version=0 and node.id= to broker.id=; the broker can keep"
         " running, and keeps its data",
-        code="formatted-for-kraft",
+        code=Code.FORMATTED_FOR_KRAFT,
     )
     REMOVED_WITH_REPLICAS = _Row(
         "broker {broker} is not in the plan and not running, but has replicas of {partitions}",
@@ -269,7 +270,7 @@ class Wait(Enum):
     VOTER_NOT_STOPPED = _Row(
         "controller {controller} is not in the plan, so the rollback would leave it running",
         "put it back into the plan, or stop it for good",
-        code="voter-not-in-plan",
+        code=Code.VOTER_NOT_IN_PLAN,
     )
 
     def __call__(self, *, id_: str = "", **values: object) -> Reason:

@@ -18,8 +18,8 @@ from pykraft.lab.cluster import Lab
 from pykraft.lab.quorum import FIRST_ID
 from pykraft.lab.readiness import FIRST_METADATA_TIMEOUT_S, wait_usable
 from pykraft.lab.security import PROTOCOLS
+from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.orchestrator.node_properties import Kind
-from pykraft.migration_tools.orchestrator.partitions import NO_SPARE_REPLICA
 from pykraft.migration_tools.preflight import SurveyedCluster
 from pykraft.migration_tools.setting_readers import SECRET
 from pykraft.security.zookeeper import ZooKeeperSecurity
@@ -172,7 +172,7 @@ def simulated_migration(directory: Path, layout: Layout) -> Iterator[KafkaMigrat
     ) as nodes:  # fmt: skip
         if dropped := [key for keys in copy.replaced.values() for key in keys if key in layout.settings]:
             raise FaultError(CANNOT_OBEY.format(dropped[0]))
-        stages = Stages(nodes, accept=[NO_SPARE_REPLICA], poll_interval_s=SIMULATED_POLL_INTERVAL_S)
+        stages = Stages(nodes, accept=[Code.NO_SPARE_REPLICA], poll_interval_s=SIMULATED_POLL_INTERVAL_S)
         yield KafkaMigration(stages, layout.zookeeper, None)
         nodes.controllers.check_rules()
 
@@ -213,7 +213,7 @@ def real_migration(directory: Path, layout: Layout, controller: str = "pykraft")
         topics = layout.zookeeper.get_children(paths.BROKER_TOPICS)
         wait_usable(nodes.brokers, FIRST_METADATA_TIMEOUT_S, topics)
         yield KafkaMigration(
-            Stages(nodes, accept=[NO_SPARE_REPLICA], poll_interval_s=REAL_POLL_INTERVAL_S), zookeeper, lab, topics
+            Stages(nodes, accept=[Code.NO_SPARE_REPLICA], poll_interval_s=REAL_POLL_INTERVAL_S), zookeeper, lab, topics
         )
         if threads is not None:
             threads.check_rules()
