@@ -28,18 +28,26 @@ from pykraft.migration_tools.orchestrator.plan import read_plan
 from pykraft.testing import controller, quorum
 from pykraft.testing.fake_zookeeper import FakeZooKeeper
 from pykraft.zookeeper.port import Create
+from tools import releases
 from tools.surface.endpoint import failing_run
-from tools.surface.samples import DATA, TREE, in_memory_zookeeper, rehearsal_arguments, run, started
-from tools.surface.stored import CLUSTER_ID, PROPERTIES, create_topic, write_survey
-
-RELEASES = sorted(path.name for path in (DATA / "released").iterdir())
-every_release = pytest.mark.parametrize("stored", RELEASES, indirect=True)
-since_9c3c5b1 = pytest.mark.parametrize("stored", [name for name in RELEASES if name != "f04b79b"], indirect=True)
-since_0_2_0 = pytest.mark.parametrize("stored", sorted({*RELEASES} - {"f04b79b", "9c3c5b1"}), indirect=True)
-since_0_3_0 = pytest.mark.parametrize("stored", sorted({*RELEASES} - {"f04b79b", "9c3c5b1", "7d269d4d"}), indirect=True)
-since_0_4_0 = pytest.mark.parametrize(
-    "stored", sorted({*RELEASES} - {"f04b79b", "9c3c5b1", "7d269d4d", "241e3955"}), indirect=True
+from tools.surface.samples import (
+    CLUSTER_ID,
+    DATA,
+    TREE,
+    broker_disk,
+    in_memory_zookeeper,
+    rehearsal_arguments,
+    run,
+    started,
 )
+from tools.surface.stored import PROPERTIES, create_topic
+
+
+def since(release):
+    return pytest.mark.parametrize("stored", [later.commit for later in releases.since(release)], indirect=True)
+
+
+every_release = since("0.1.0")
 
 
 @pytest.fixture
@@ -138,7 +146,7 @@ def test_lab_json(stored):
     assert "broker-0" in result.output
 
 
-@since_9c3c5b1
+@since("9c3c5b1")
 def test_journal(stored):
     with (stored / "controller.journal").open("rb") as stream:
         requests = list(read_journal(stream, "sample", on_gap=pytest.fail))
@@ -149,7 +157,7 @@ def test_journal(stored):
 
 
 @pytest.mark.integration
-@since_9c3c5b1
+@since("9c3c5b1")
 def test_fault_plan(stored):
     arguments = ("--cluster-id", CLUSTER_ID, "--faults", stored / "faults.toml", "--control", "127.0.0.1:0")
     with started("controller", "--listen", "127.0.0.1:0", "--data", stored / "new", *arguments) as events:
@@ -161,7 +169,7 @@ def test_fault_plan(stored):
 
 
 @pytest.mark.integration
-@since_9c3c5b1
+@since("9c3c5b1")
 @pytest.mark.parametrize("name", ["report.json", "report.json.gz"])
 def test_conformance_report(stored, name):
     matrix = run("conformance", "matrix", stored / name, "--json")
@@ -172,7 +180,7 @@ def test_conformance_report(stored, name):
 
 
 @pytest.mark.integration
-@since_9c3c5b1
+@since("9c3c5b1")
 def test_known_failures_and_junit_xml(stored):
     """pykraft does not read JUnit XML. CI servers do, and identify a test by its class name."""
 
@@ -197,14 +205,14 @@ def test_known_failures_and_junit_xml(stored):
     assert sorted(tests(stored / "junit.xml").values()) == [False, True]
 
 
-@since_9c3c5b1
+@since("9c3c5b1")
 def test_files_beside_server_properties(stored):
     properties = NodeFile(stored / "server.properties", Kind.BROKER).read()
     assert (properties.before, properties.is_due) == (PROPERTIES, True)
     assert properties.text == PROPERTIES + "zookeeper.metadata.migration.enable=true\n"
 
 
-@since_9c3c5b1
+@since("9c3c5b1")
 def test_znodes_of_a_migration(stored):
     contents = json.loads((stored / "znodes.json").read_text())
     state, owner, report = (
@@ -226,14 +234,14 @@ def test_znodes_of_a_migration(stored):
         assert includes(json.loads(znodes.encode(content)), json.loads(contents[path]))
 
 
-@since_9c3c5b1
+@since("9c3c5b1")
 def test_an_exported_page_needs_no_other_file(stored):
     page = gzip.decompress((stored / "page.html.gz").read_bytes()).decode()
     assert "orders" in page
     assert not re.search(r'<(script|link|img)[^>]* (src|href)="(?!data:)', page)
 
 
-@since_0_2_0
+@since("0.2.0")
 @pytest.mark.parametrize("name", ["fetched", "recovered"])
 def test_fetched_and_recovered_logs(stored, name):
     assert_is_the_sample_cluster(pykraft.open_log(stored / name).image(), "broker")
@@ -241,7 +249,7 @@ def test_fetched_and_recovered_logs(stored, name):
 
 
 @pytest.mark.integration
-@since_0_2_0
+@since("0.2.0")
 @pytest.mark.parametrize(("start", "name"), [(controller, "recovered"), (quorum, "quorum")])
 def test_controllers_continue_on_their_directories(stored, start, name):
     with start(data_directory=stored / name) as handle:
@@ -249,17 +257,17 @@ def test_controllers_continue_on_their_directories(stored, start, name):
         handle.read(lambda image: assert_is_the_sample_cluster(image, "broker"))
 
 
-@since_0_4_0
+@since("0.4.0")
 def test_a_recovery_from_a_survey(stored, monkeypatch):
     monkeypatch.chdir(stored)
     if not Path("broker.survey").exists():  # 0.4.0 has no surveys, so its directory is surveyed now.
-        write_survey()
+        run("log", "survey", broker_disk(Path("data"), Path("broker")), "--to", "broker.survey")
     [found] = run("log", "recover", "broker.survey", "--node-id", 1, "--to", "new", "--json").documents()
     assert (found["checked_replicas"], found["saved_replicas"]) == (2, [])
     assert_is_the_sample_cluster(pykraft.open_log("new").image(), "broker")
 
 
-@since_0_2_0
+@since("0.2.0")
 async def test_baseline_of_a_migration(stored):
     znodes = {path: bytes.fromhex(data) for path, data in json.loads((stored / "baseline.json").read_text()).items()}
     port = FakeZooKeeper().connect()
@@ -270,7 +278,7 @@ async def test_baseline_of_a_migration(stored):
 
 
 @pytest.mark.integration
-@since_0_2_0
+@since("0.2.0")
 def test_a_migration_is_rehearsed_with_generated_files(stored):
     plan = stored / "generated" / "plan.toml"
     generated = KafkaConfig.read(plan.parent / read_plan(plan).controllers.path(3000))
@@ -279,7 +287,7 @@ def test_a_migration_is_rehearsed_with_generated_files(stored):
     assert includes(result.documents(), [{"reached": True}])
 
 
-@since_0_3_0
+@since("0.3.0")
 @pytest.mark.parametrize("origin", ["written", "seeded", "recorded"])
 def test_schedules(stored, origin):
     path = stored / f"schedule-{origin}.toml"
@@ -288,14 +296,14 @@ def test_schedules(stored, origin):
     assert includes(tomllib.loads(load_schedule(path).to_toml()), written)
 
 
-@since_0_3_0
+@since("0.3.0")
 def test_the_text_of_a_dump_is_a_log(stored):
     text, segment = pykraft.open_log(stored / "dump.txt"), pykraft.open_log(next(stored.glob("data/*/*.log")))
     assert_is_the_sample_cluster(text.image(), "broker")
     assert [(each.offset, each.epoch) for each in text] == [(each.offset, each.epoch) for each in segment]
 
 
-@since_0_4_0
+@since("0.4.0")
 def test_a_schedule_with_restarts(stored):
     path = stored / "schedule-restarts.toml"
     written = tomllib.loads(path.read_text())
@@ -303,7 +311,7 @@ def test_a_schedule_with_restarts(stored):
     assert includes(tomllib.loads(load_schedule(path).to_toml()), written)
 
 
-@since_0_4_0
+@since("0.4.0")
 def test_the_report_of_an_endpoint(stored):
     path = stored / "endpoint-report.json"
     written = json.loads(path.read_text())
@@ -313,8 +321,28 @@ def test_the_report_of_an_endpoint(stored):
 
 
 @pytest.mark.integration
-@since_0_4_0
+@since("0.4.0")
 def test_the_known_failures_of_an_endpoint(stored):
     """The listing has the exit code 1 for the same run without the file."""
     with failing_run() as command:
         assert run(*command, "--known-failures", stored / "endpoint-known.txt").code == 0
+
+
+@since("0.5.0")
+def test_a_schedule_with_rebalances(stored):
+    path = stored / "schedule-rebalances.toml"
+    written = tomllib.loads(path.read_text())
+    assert {"rebalance", "pause_application"} <= {step["fault"] for step in written["step"]}
+    assert includes(tomllib.loads(load_schedule(path).to_toml()), written)
+
+
+@since("0.5.0")
+def test_pseudonyms(stored):
+    """pykraft does not read this file. Programs do, so today's lines must have the same keys and kinds."""
+    run("log", "edit", "--anonymise", "--pseudonyms", stored / "again.jsonl", stored / "data", stored / "again")
+    for table, copy in ("pseudonyms.jsonl", "anonymous"), ("again.jsonl", "again"):
+        lines = map(json.loads, (stored / table).read_text().splitlines())
+        pseudonyms = {(line["kind"], line["name"]): line["pseudonym"] for line in lines}
+        image = pykraft.open_log(stored / copy).image()
+        assert list(image.topics_by_name) == [pseudonyms["topic", "orders"]]
+        assert image.brokers[7].listeners[0].host == pseudonyms["host", "broker"]

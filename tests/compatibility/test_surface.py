@@ -1,24 +1,22 @@
 """Today's public surface includes that of every release. The listings are in released/, one directory a release."""
 
+import re
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from pykraft.migration_tools.codes import Code
+from tools.releases import RELEASES, since
 from tools.surface import PARTS, read
 from tools.surface.compare import breaks
 
 ROOT = Path(__file__).parents[2]
-RELEASES = sorted(path for path in (Path(__file__).parent / "released").iterdir() if path.is_dir())
+LISTINGS = Path(__file__).parent / "released"
 
-LACKING = {
-    "f04b79b": ("chaos", "cluster", "endpoint", "words"),
-    "9c3c5b1": ("chaos", "cluster", "endpoint", "words"),
-    "7d269d4d": ("chaos", "endpoint"),
-    "241e3955": ("endpoint",),
-}
-"""The parts of a listing that a release has nothing for."""
+FIRST_RELEASE = {"cluster": "0.2.0", "words": "0.2.0", "chaos": "0.3.0", "endpoint": "0.4.0", "launcher": "0.5.0"}
+"""The parts of a listing that earlier releases have nothing for."""
 
 MOVED_FIELDS = {
     "messages.describe_share_group_offsets_response.DescribeShareGroupOffsetsResponsePartition",
@@ -54,21 +52,19 @@ def test_nothing_released_is_gone_or_narrower(part, tmp_path):
     subprocess.run([sys.executable, "-m", "tools.surface", ROOT, tmp_path, "--part", part], cwd=ROOT, check=True)
     current = read(tmp_path / f"{part}.txt")
     found = []
-    for release in RELEASES:
-        if part in LACKING.get(release.name, ()):
-            continue
-        released = read(release / f"{part}.txt")
+    for release in since(FIRST_RELEASE.get(part, "0.1.0")):
+        released = read(LISTINGS / release.commit / f"{part}.txt")
         assert released
         for name in NOW_NONE.keys() & released:
             for default in NOW_NONE[name]:
                 released[name] = released[name].replace(default, f"{default.partition('=')[0]}=None")
-        accepted = MOVED_FIELDS | NO_BREAKS if release.name == "f04b79b" else set()
-        if (release.name, part) == ("f04b79b", "abbreviations"):  # --control has two meanings: test_programs.py.
+        accepted = MOVED_FIELDS | NO_BREAKS if release.commit == "f04b79b" else set()
+        if (release.commit, part) == ("f04b79b", "abbreviations"):  # --control has two meanings: test_programs.py.
             released["pykraft lab up --controller"] = released["pykraft lab up --controller"].replace(
                 " --control ", " "
             )
         found += [
-            f"{release.name}: {name} {why}" for name, why in breaks(released, current).items() if name not in accepted
+            f"{release.commit}: {name} {why}" for name, why in breaks(released, current).items() if name not in accepted
         ]
     assert not found, "programs written against a release break:\n" + "\n".join(found)
 
@@ -76,6 +72,17 @@ def test_nothing_released_is_gone_or_narrower(part, tmp_path):
 def test_the_exceptions_are_exactly_the_differences_between_the_first_two_releases():
     differences = {}
     for part in ("commands", "messages", "names"):
-        differences |= breaks(*(read(RELEASES[0].with_name(name) / f"{part}.txt") for name in ("f04b79b", "9c3c5b1")))
+        differences |= breaks(*(read(LISTINGS / name / f"{part}.txt") for name in ("f04b79b", "9c3c5b1")))
     assert {name for name, why in differences.items() if why != "is gone"} == MOVED_FIELDS | NO_BREAKS
     assert len(MOVED_FIELDS) == 9
+
+
+@pytest.mark.parametrize("directory", [LISTINGS, ROOT / "tests" / "data" / "released"], ids=["listings", "samples"])
+def test_the_table_has_every_release(directory):
+    assert {path.name for path in directory.iterdir()} == {release.commit for release in RELEASES}
+
+
+def test_every_code_for_accept_is_in_use():
+    """Otherwise a check could move to a new code while the table, and so the listing, keeps the old one."""
+    paths = [path for package in ("migration_tools", "rehearsal") for path in ROOT.glob(f"pykraft/{package}/**/*.py")]
+    assert {name for path in paths for name in re.findall(r"\bCode\.(\w+)", path.read_text())} == {*Code.__members__}

@@ -21,6 +21,7 @@ PARTS: Final = (
     "commands",
     "endpoint",
     "handles",
+    "launcher",
     "messages",
     "names",
     "outputs",

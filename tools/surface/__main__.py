@@ -1,6 +1,6 @@
 """Write the listing of a checkout's public surface.
 
-example: python -m tools.surface . tests/compatibility/released/0.2.0
+example: python -m tools.surface . tests/compatibility/released/COMMIT
 """
 
 from __future__ import annotations

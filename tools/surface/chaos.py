@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import sys
 import tempfile
 from contextlib import chdir
@@ -12,13 +13,15 @@ from xml.etree import ElementTree as ET
 
 from tools.surface import Listing, commands
 from tools.surface.cluster import routes
+from tools.surface.members import find
 from tools.surface.outputs import INCIDENT, printed
 from tools.surface.samples import RECORDED_LOG, SCHEDULE, keys, send, started
 
 VALUES: Final = ("bootstrap_servers", "java_properties", "librdkafka_properties")
 APPLICATION: Final = """
 import json, os, sys, time, confluent_kafka
-json.dump([sys.argv[1:], {k: v for k, v in os.environ.items() if k.startswith("KAFKA_")}], open("given.json", "w"))
+PREFIXES = ("KAFKA_", "PYKRAFT_INSTANCE")
+json.dump([sys.argv[1:], {k: v for k, v in os.environ.items() if k.startswith(PREFIXES)}], open("given.json", "w"))
 producer = confluent_kafka.Producer(dict(line.strip().split("=", 1) for line in open(sys.argv[3])))
 deadline = time.monotonic() + 60
 while len(producer.list_topics("orders", 60).topics["orders"].partitions) < 2 and time.monotonic() < deadline:
@@ -34,7 +37,7 @@ def listing() -> Listing:
     if "pykraft chaos" not in commands.listing():
         return {}
     with tempfile.TemporaryDirectory() as directory, chdir(directory):
-        return _chaos() | _secured_cluster() | _replay() | printed(
+        return _chaos() | _input_placeholders() | _secured_cluster() | _replay() | printed(
             ("log schedule", INCIDENT / "follower", "--from", 100),
             ("log diagnose (risks)", "--risks", RECORDED_LOG),
         )  # fmt: skip
@@ -49,8 +52,19 @@ def _chaos() -> Listing:
     for name, value in zip(VALUES, arguments, strict=True):
         if variables.get(f"KAFKA_{name.upper()}") == value:
             found |= {f"chaos placeholder {{{name}}}": "", f"chaos variable KAFKA_{name.upper()}": ""}
+    if "PYKRAFT_INSTANCE" in variables:
+        found["chaos variable PYKRAFT_INSTANCE"] = f"= {variables['PYKRAFT_INSTANCE']}"
     cases = ET.parse("junit").iter("testcase")
     return found | {f"chaos JUnit case {each.get('classname')} {each.get('name')}": "" for each in cases}
+
+
+def _input_placeholders() -> Listing:
+    """List the form of the token that replaces each placeholder of an input, with 9 for any digit."""
+    if "pykraft chaos --input-key" not in commands.listing():
+        return {}
+    tokens = find("pykraft.chaos.tokens:Tokens")(20_000_000)
+    filled = {name: tokens.fill(name.encode(), 1).decode() for name in ("{id}", "{uuid}")}
+    return {f"chaos input placeholder {name}": "= " + re.sub(r"\d", "9", token) for name, token in filled.items()}
 
 
 def _secured_cluster() -> Listing:

@@ -14,10 +14,12 @@ from typing import Any, Final, get_args, get_type_hints
 from tools.surface import Listing, commands
 from tools.surface.members import find
 from tools.surface.samples import (
+    CLUSTER_ID,
     DATA,
     RECORDED_LOG,
     TIMEOUT_S,
     TREE,
+    broker_disk,
     in_memory_zookeeper,
     keys,
     rehearsal_arguments,
@@ -88,10 +90,12 @@ def _on_files(zookeeper: str, directory: Path) -> Iterator[Command]:
         "--node-id",
         100,
         "--cluster-id",
-        "MkU3OEVBNTcwNTJENDM2Qg",
+        CLUSTER_ID,
     )
     yield "log stats", INCIDENT / "follower"
     yield "log survey", RECORDED_LOG, "--to", directory / "node.survey"
+    if "pykraft log survey" in commands.listing():
+        yield "log recover (repairs)", _damaged_disk(directory), "--node-id", 1, "--to", directory / "repaired"
     yield "log dump", SEGMENT
     yield "log edit", "--anonymise", RECORDED_LOG, directory / "edited"
     yield "log explain", 75, RECORDED_LOG
@@ -110,6 +114,21 @@ def _on_files(zookeeper: str, directory: Path) -> Iterator[Command]:
     yield ("conformance list",)
     yield ("scenario list",)
     yield "scenario run", "wait-for-broker"
+
+
+def _damaged_disk(directory: Path) -> Path:
+    """Write a broker's directory with a replica to rename, one to save, and one with a hole."""
+    from pykraft.log.batch import encode_batch
+
+    disk = broker_disk(DATA / "released" / "a22be249" / "data", directory / "broker")
+    future = (disk / "orders-0").rename(disk / f"orders-0.{'a' * 32}-future")
+    shutil.copytree(future, disk / f"orders-0.{'b' * 32}-future")
+    torn = encode_batch([b"y"], base_offset=1, leader_epoch=0, timestamp_ms=2)[:-3]
+    (disk / "orders-1" / f"{1:020}.log").write_bytes(torn)
+    (disk / "orders-1" / f"{5:020}.log").write_bytes(
+        encode_batch([b"z"], base_offset=5, leader_epoch=0, timestamp_ms=3)
+    )
+    return disk
 
 
 def _plan(zookeeper: str, directory: Path) -> Path:

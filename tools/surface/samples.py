@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import json
 import os
+import shutil
 import socket
 import subprocess
 import sys
@@ -19,6 +20,7 @@ import trio
 DATA: Final = Path(__file__).resolve().parents[2] / "tests" / "data"
 RECORDED_LOG: Final = DATA / "log" / "controller-3.9.1"
 TREE: Final = DATA / "zookeeper" / "zookeeper-before.json"
+CLUSTER_ID: Final = "MkU3OEVBNTcwNTJENDM2Qg"
 TIMEOUT_S: Final = 60.0
 SCHEDULE: Final = """\
 [[step]]
@@ -66,14 +68,20 @@ def run(*words: object) -> Result:
     return Result(code, written.getvalue().decode())
 
 
+def checkout_environment() -> dict[str, str]:
+    """Return the environment in which a child process imports the same pykraft as this one."""
+    import pykraft
+
+    return os.environ | {"PYTHONPATH": str(Path(pykraft.__file__).parents[1]), "PYKRAFT_LOG": "WARNING"}
+
+
 @contextmanager
 def started(*words: object) -> Iterator[Iterator[Any]]:
     """Run `pykraft WORDS` in a process of its own until the end of the block. Yields the JSON lines that it prints."""
-    import pykraft
-
-    environment = os.environ | {"PYTHONPATH": str(Path(pykraft.__file__).parents[1]), "PYKRAFT_LOG": "WARNING"}
     command = [sys.executable, "-P", "-m", "pykraft", *map(str, words)]
-    with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, stdin=subprocess.DEVNULL) as process:
+    with subprocess.Popen(
+        command, env=checkout_environment(), stdout=subprocess.PIPE, stdin=subprocess.DEVNULL
+    ) as process:
         assert process.stdout is not None
         try:
             yield map(json.loads, process.stdout)
@@ -139,6 +147,24 @@ def rehearsal_arguments(dump: Path, directory: Path) -> list[object]:
     kept = {path: node for path, node in tree.items() if not path.startswith(("/kafka-acl", "/delegation_token"))}
     (directory / "dump.json").write_text(json.dumps(kept))
     return ["--dump", directory / "dump.json", "--until", "quorum", "--timeout", TIMEOUT_S]
+
+
+def broker_disk(data: Path, disk: Path) -> Path:
+    """Write the directory of broker 7, with the sample log in `data` and one message in each partition of `orders`."""
+    from pykraft import open_log
+    from pykraft.log.batch import encode_batch
+    from pykraft.protocol.uuids import uuid_to_text
+
+    topic_id = uuid_to_text(open_log(data).image().topics_by_name["orders"].id)
+    shutil.copytree(data, disk)
+    identity = f"cluster.id={CLUSTER_ID}\nnode.id=7\ndirectory.id={uuid_to_text(b'd' * 16)}"
+    (disk / "meta.properties").write_text(f"version=1\n{identity}\n")
+    for replica in (disk / "orders-0", disk / "orders-1"):
+        replica.mkdir()
+        (replica / "partition.metadata").write_text(f"version: 0\ntopic_id: {topic_id}")
+        (replica / "leader-epoch-checkpoint").write_text("0\n1\n0 0\n")
+        (replica / f"{0:020}.log").write_bytes(encode_batch([b"x"], base_offset=0, leader_epoch=0, timestamp_ms=1))
+    return disk
 
 
 def key_paths(document: object, path: str = "") -> Iterator[str]:

@@ -1,6 +1,6 @@
 """Have a checkout write a small sample of every format that it stores, for tests/compatibility/test_stored.py.
 
-example: python -m tools.surface.stored . tests/data/released/0.2.0
+example: python -m tools.surface.stored . tests/data/released/COMMIT
 """
 
 from __future__ import annotations
@@ -8,7 +8,6 @@ from __future__ import annotations
 import gzip
 import json
 import os
-import shutil
 import socket
 import time
 from contextlib import chdir
@@ -23,9 +22,18 @@ import trio
 from tools.surface import checkout_arguments, commands
 from tools.surface.endpoint import failing_run
 from tools.surface.members import find
-from tools.surface.samples import DATA, SCHEDULE, TIMEOUT_S, TREE, in_memory_zookeeper, run, started
+from tools.surface.samples import (
+    CLUSTER_ID,
+    DATA,
+    SCHEDULE,
+    TIMEOUT_S,
+    TREE,
+    broker_disk,
+    in_memory_zookeeper,
+    run,
+    started,
+)
 
-CLUSTER_ID: Final = "MkU3OEVBNTcwNTJENDM2Qg"
 FAULT_PLAN: Final = '[[on]]\napi = "CreateTopics"\nerror = "NOT_CONTROLLER"\n\n[[crash]]\nat = "fsync"\nnth = 1000\n'
 PROPERTIES: Final = "# Zürich\nbroker.id=0\nzookeeper.connect=zk:2181\n"
 RESTARTS: Final = """
@@ -37,6 +45,18 @@ fault = "restart_application"
 at_s = 2
 fault = "restart_application"
 signal = "SIGTERM"
+"""
+REBALANCES: Final = """
+wait_for_application = true
+
+[[step]]
+at_s = 1
+fault = "rebalance"
+for_s = 2
+
+[[step]]
+at_s = 4
+fault = "pause_application"
 """
 BROKER_IDS: Final = (0, 1, 2)
 BROKER_PROPERTIES: Final = """\
@@ -74,9 +94,10 @@ def main() -> None:
             _schedules_and_text()
         if "pykraft conformance endpoint" in commands.listing():
             _endpoint_report()
-            _schedule_with_restarts()
+            _saved_schedule("restarts", SCHEDULE + RESTARTS)
         if "pykraft log survey" in commands.listing():
-            write_survey()
+            _survey_and_pseudonyms()
+            _saved_schedule("rebalances", REBALANCES)
         for lock in Path().rglob(".lock"):
             lock.unlink()
 
@@ -205,23 +226,11 @@ def _logs_of_a_quorum() -> None:
     _must("log", "recover", "data", "--to", "recovered")
 
 
-def write_survey() -> None:
-    """Store the survey of broker 7, with the log of `data` and one message in each partition of `orders`."""
-    from pykraft import open_log
-    from pykraft.log.batch import encode_batch
-    from pykraft.protocol.uuids import uuid_to_text
-
-    topic_id = uuid_to_text(open_log("data").image().topics_by_name["orders"].id)
+def _survey_and_pseudonyms() -> None:
+    """Store the survey of broker 7, and the pseudonyms of an anonymous copy of `data`."""
     with TemporaryDirectory() as name, patch("socket.gethostname", return_value="host"):
-        disk = shutil.copytree("data", Path(name, "broker"))
-        identity = f"cluster.id={CLUSTER_ID}\nnode.id=7\ndirectory.id={uuid_to_text(b'd' * 16)}"
-        (disk / "meta.properties").write_text(f"version=1\n{identity}\n")
-        for replica in (disk / "orders-0", disk / "orders-1"):
-            replica.mkdir()
-            (replica / "partition.metadata").write_text(f"version: 0\ntopic_id: {topic_id}")
-            (replica / "leader-epoch-checkpoint").write_text("0\n1\n0 0\n")
-            (replica / f"{0:020}.log").write_bytes(encode_batch([b"x"], base_offset=0, leader_epoch=0, timestamp_ms=1))
-        _must("log", "survey", disk, "--to", "broker.survey")
+        _must("log", "survey", broker_disk(Path("data"), Path(name, "broker")), "--to", "broker.survey")
+    _must("log", "edit", "--anonymise", "--pseudonyms", "pseudonyms.jsonl", "data", "anonymous")
 
 
 def _schedules_and_text() -> None:
@@ -242,10 +251,10 @@ def _endpoint_report() -> None:
         _must(*command, "--known-failures", "endpoint-known.txt", "--rewrite-known")
 
 
-def _schedule_with_restarts() -> None:
-    """Store a schedule that restarts the application, as the release saves it."""
-    path = Path("schedule-restarts.toml")
-    path.write_text(SCHEDULE + RESTARTS)
+def _saved_schedule(name: str, text: str) -> None:
+    """Store a schedule as the release saves it."""
+    path = Path(f"schedule-{name}.toml")
+    path.write_text(text)
     path.write_text(find("pykraft.chaos.schedule:load_schedule")(path).to_toml())
 
 

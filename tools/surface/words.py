@@ -1,9 +1,8 @@
-"""The values that programs look up: abilities, kinds of findings, problems, preflight checks and schedules."""
+"""The values that programs look up: abilities, kinds of findings, problems, ids for `accept`, cases and schedules."""
 
 from __future__ import annotations
 
-import ast
-from collections.abc import Iterator
+import runpy
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -19,7 +18,9 @@ def listing() -> Listing:
         "chaos finding": find("pykraft.chaos.evidence:KINDS") or (),
         "schedule": (find("pykraft.chaos.schedule:shipped_names") or list)(),
         "avoided problem": _avoided_problems(),
-        "preflight code": _preflight_codes(),
+        "preflight code": _accept_codes(),
+        "compared aspect": find("pykraft.migration_tools.behaviour.observation:Aspect") or (),
+        "connection case": [case.id for case in find("pykraft.conformance.endpoint.connection_cases:CASES") or ()],
     }
     return {f"{kind} {word}": "" for kind, each in words.items() for word in each}
 
@@ -44,12 +45,12 @@ def _avoided_problems() -> list[str]:
     return [difference.label for difference in differences if difference.value.consequence]
 
 
-def _preflight_codes() -> Iterator[str]:
-    """Yield the codes with which the ids of findings begin. No sample has them all, so this reads the source."""
-    package = find("pykraft.migration_tools")
-    for path in Path(package.__file__).parent.rglob("*.py") if package else ():
-        for node in ast.walk(ast.parse(path.read_text())):
-            match node:
-                case ast.Call(function, [ast.Constant(str(code)), _, *_]) if " " not in code:
-                    if any(each in ast.unparse(function) for each in ("blocker", "warning")) and "%" not in code:
-                        yield code
+def _accept_codes() -> list[str]:
+    """Return the codes with which the ids in `accept` begin."""
+    if (table := find("pykraft.migration_tools.codes:Code")) is not None:
+        return list(table)
+    # A release before 0.6.0 has no table. Its codes are those of today's table that its source spells out.
+    table = runpy.run_path(str(Path(__file__).parents[2] / "pykraft" / "migration_tools" / "codes.py"))["Code"]
+    packages = filter(None, map(find, ("pykraft.migration_tools", "pykraft.rehearsal")))
+    source = "".join(path.read_text() for package in packages for path in Path(package.__file__).parent.rglob("*.py"))
+    return [code for code in table if f'"{code}"' in source]

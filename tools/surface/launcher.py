@@ -1,0 +1,116 @@
+"""What a launcher's jar relies on: the module that it starts, its arguments, its stdin and its log lines.
+
+Users keep the jar across upgrades. This module takes the place of the jar of 0.5.0, so it needs no Java.
+"""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+import tempfile
+import threading
+from collections.abc import Iterable, Iterator
+from contextlib import chdir, contextmanager
+from pathlib import Path
+from typing import IO, Final
+from unittest.mock import patch
+
+from tools.surface import Listing, commands
+from tools.surface.outputs import printed
+from tools.surface.samples import CLUSTER_ID, TIMEOUT_S, checkout_environment
+
+MODULE: Final = "pykraft.cli.launched"
+LOG_LINE: Final = re.compile(r"\[[^]]*] [A-Z]+ (?P<message>.*) \((?P<logger>\S+)\)")
+GAUGE: Final = re.compile(r"\S+ (current-state \S+|\S+-(rate|avg|total) (nan|[-+.e\d]+)|\S+ -?\d+)")
+"""The messages whose value the jar can convert."""
+PROPERTIES: Final = """\
+process.roles=controller
+node.id=1
+controller.listener.names=CONTROLLER
+listeners=CONTROLLER://127.0.0.1:{port}
+controller.quorum.voters=1@127.0.0.1:{port}
+log.dirs=overridden
+"""
+
+
+def listing() -> Listing:
+    if "pykraft lab launcher" not in commands.listing():
+        return {}
+    from pykraft.testing import controller
+
+    with tempfile.TemporaryDirectory() as directory, chdir(directory):
+        with controller(data_directory="data", cluster_id=CLUSTER_ID) as formatted:
+            Path("controller.properties").write_text(PROPERTIES.format(port=formatted.address.rpartition(":")[2]))
+        with patch("pykraft.cli.lab.write_launcher"):
+            found = printed(("lab launcher", "pykraft.jar"))
+        return found | _until_shutdown() | _until_jvm_is_killed() | _with_system_property()
+
+
+def _until_shutdown() -> Listing:
+    with _launched(options="--journal 'the journal'") as (process, stdin, gauges):
+        messages = list(_until_loaded(gauges))
+        print(file=stdin, flush=True)
+        messages += gauges
+        code = process.wait()
+    unreadable = sorted({message for message in messages if not GAUGE.fullmatch(message)})
+    return {f"gauge {message.rpartition(' ')[0]}": "" for message in messages} | {
+        "gauges that the jar cannot convert": f"= {unreadable}",
+        f"{MODULE} VERSION FILE --override: exit code after an empty line": f"= {code}",
+        "variable PYKRAFT_OPTS is obeyed": f"= {Path('the journal').exists()}",
+    }
+
+
+def _until_jvm_is_killed() -> Listing:
+    with _launched() as (process, stdin, gauges):
+        list(_until_loaded(gauges))
+        stdin.close()
+        return {f"{MODULE}: exit code after the end of stdin": f"= {process.wait(TIMEOUT_S / 2)}"}
+
+
+def _with_system_property() -> Listing:
+    with _launched(system_properties="zookeeper.client.secure=true\n") as (process, _, gauges):
+        list(gauges)
+        return {f"{MODULE}: exit code if stdin has a system property that is refused": f"= {process.wait()}"}
+
+
+@contextmanager
+def _launched(
+    options: str = "", system_properties: str = ""
+) -> Iterator[tuple[subprocess.Popen[str], IO[str], Iterator[str]]]:
+    """Start the controller as the jar does. Yields its process, its stdin and its messages about gauges."""
+    with subprocess.Popen(
+        [sys.executable, "-P", "-m", MODULE, "3.9.1", "controller.properties", "--override", "log.dirs=data"],
+        env=checkout_environment() | {"PYKRAFT_OPTS": options},
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.PIPE,
+        text=True,
+    ) as process:
+        assert process.stdin is not None
+        assert process.stderr is not None
+        watchdog = threading.Timer(TIMEOUT_S, process.kill)
+        watchdog.start()
+        try:
+            print(f"#A date\njava.version=17\n{system_properties}", file=process.stdin, flush=True)
+            yield process, process.stdin, _gauge_messages(process.stderr)
+        finally:
+            watchdog.cancel()
+            process.kill()
+
+
+def _gauge_messages(lines: Iterable[str]) -> Iterator[str]:
+    for line in lines:
+        parts = LOG_LINE.fullmatch(line.rstrip("\n"))
+        if parts and parts["logger"] == "pykraft.gauges":
+            yield parts["message"]
+        else:
+            print(line, end="", file=sys.stderr)
+
+
+def _until_loaded(messages: Iterable[str]) -> Iterator[str]:
+    for message in messages:
+        yield message
+        if message.startswith("KafkaController ZkMigrationState "):
+            return
+    raise AssertionError(f"{MODULE} has ended without gauges of its metadata")
