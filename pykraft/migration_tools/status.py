@@ -139,6 +139,15 @@ def has_claimed_zookeeper(facts: StatusFacts) -> bool:
     return holder is not None and holder.is_kraft and (holder.kraft_controller_epoch or 0) >= facts.leader_epoch
 
 
+def contradicts(image: MetadataImage, zookeeper: ZooKeeperFacts) -> bool:
+    """Whether only one of the log and ZooKeeper shows a copy. A status then advises to delete a znode or a log."""
+    is_copied = zookeeper.migration is not None and zookeeper.migration.initial_migration_complete
+    if image.zk_migration_state is ZkMigrationState.PRE_MIGRATION:
+        return is_copied
+    is_claimed = zookeeper.controller is not None and zookeeper.controller.is_kraft
+    return image.zk_migration_state is ZkMigrationState.MIGRATION and not (is_copied and is_claimed)
+
+
 def is_written_to_zookeeper(record: Message) -> bool:
     """Whether a record changes something that ZooKeeper holds too."""
     if isinstance(record, ConfigRecord):

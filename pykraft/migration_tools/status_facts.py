@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+import trio
+
 from pykraft.client.metadata_log import LogReader
 from pykraft.client.quorum import QuorumFacts, connected_to_leader
 from pykraft.image.metadata_image import MetadataImage
@@ -12,7 +14,13 @@ from pykraft.image.model import ZkMigrationState
 from pykraft.migration_tools.directory_history import DirectoryHistory
 from pykraft.migration_tools.leader_history import LeaderHistory
 from pykraft.migration_tools.past_registrations import whole_history
-from pykraft.migration_tools.status import DUAL_WRITE_LAG_MAX, StatusFacts, is_written_to_zookeeper
+from pykraft.migration_tools.status import (
+    DUAL_WRITE_LAG_MAX,
+    StatusFacts,
+    ZooKeeperFacts,
+    contradicts,
+    is_written_to_zookeeper,
+)
 from pykraft.migration_tools.zk_survey import zookeeper_facts
 from pykraft.protocol.message import Message
 from pykraft.security.client import ClientSecurity
@@ -21,6 +29,8 @@ from pykraft.zookeeper.port import ZooKeeperPort
 CONTROLLER_TIMEOUT_S: Final = 60.0
 """The limit for all reads from one controller, including its log."""
 BROKER_TIMEOUT_S: Final = 5.0
+READ_AGAIN_AFTER_S: Final = 0.5
+"""The time that a controller gets to record in /migration a copy that it has just committed."""
 
 
 class LeadersLog:
@@ -84,13 +94,20 @@ async def status_facts(
     `expected` and `lag_max` are copied to the result. Only `with_history` are the records before the newest snapshot
     searched for formatted directories. Raises NodeRequestError, ZnodeError, ZooKeeperError.
     """
-    quorum, image = await log.read()
-    if with_history:
-        await log.read_history(image)
-    facts = None
-    if port is not None:
+
+    async def read_both() -> tuple[QuorumFacts, MetadataImage, ZooKeeperFacts | None]:
+        quorum, image = await log.read()
+        if with_history:
+            await log.read_history(image)
+        if port is None:
+            return quorum, image, None
         before_copy = image.zk_migration_state is ZkMigrationState.PRE_MIGRATION
-        facts = await zookeeper_facts(port, before_copy=before_copy, ask_timeout_s=BROKER_TIMEOUT_S)
+        return quorum, image, await zookeeper_facts(port, before_copy=before_copy, ask_timeout_s=BROKER_TIMEOUT_S)
+
+    quorum, image, facts = await read_both()
+    if facts is not None and contradicts(image, facts):  # The migration may have gone on between the two reads.
+        await trio.sleep(READ_AGAIN_AFTER_S)
+        quorum, image, facts = await read_both()
     # ZooKeeper was written while the log was read: what counts is the offset that it has afterwards.
     stored = -1 if facts is None or facts.migration is None else facts.migration.kraft_metadata_offset
     return StatusFacts(
