@@ -47,8 +47,9 @@ _FUNCTIONS: Final = {
     "count": '[ "$( list_replicas | grep -c /)" = "$1" ]'
     ' || fail "$PWD has other partitions than the input: repeat the survey and the recovery"',
     # Computes survey.ends_checksum. The environment could change the order and the units of `ls`.
+    # The awk of BusyBox takes a number with a leading zero for octal, so a 1 is put in front and subtracted.
     "sum_ends": 'list_replicas | xargs env -i PATH="$PATH" ls -lnL -- | awk \'/^total|:$/ { n++ }'
-    " $5 > 0 && length($NF) == 24 && $NF ~ /^[0-9]+[.]log$/ { ends[n] = substr($NF, 12, 9) + $5 }"
+    ' $5 > 0 && length($NF) == 24 && $NF ~ /^[0-9]+[.]log$/ { ends[n] = ("1" substr($NF, 12, 9)) - 1000000000 + $5 }'
     ' END { for (n in ends) sum += ends[n]; printf "%.0f", sum }\'',
     # Kafka would truncate the messages that a follower has got since its survey.
     "check_ends": '[ "$( sum_ends )" = "$1" ]'
