@@ -624,6 +624,14 @@ class Release(NamedTuple):
         """Whether several log directories of a KRaft broker are meant for production (KIP-858)."""
         return self >= (3, 8)
 
+    @property
+    def drops_markers_of_offline_partitions(self) -> bool:
+        """Whether a transaction coordinator takes a partition without a leader for deleted, and sends it no marker.
+
+        Source: KRaftMetadataCache.getPartitionLeaderEndpoint (KAFKA-20734).
+        """
+        return self >= (4, 3)
+
 
 def _metadata_versions(first: MetadataVersion, last: MetadataVersion) -> FeatureRange:
     return FeatureRange(FEATURE_NAME, first.value, last.value)

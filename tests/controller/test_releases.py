@@ -120,6 +120,7 @@ migrates_entity_names                      -    -  yes  yes  yes  yes  yes  yes 
 skips_pending_deletions                    -    -  yes  yes  yes  yes  yes  yes  yes  yes  yes
 deletes_metadata_log_for_migration         -    -    -  yes  yes  yes  yes  yes  yes  yes  yes
 supports_several_log_dirs                  -    -    -    -  yes  yes  yes  yes  yes  yes  yes
+drops_markers_of_offline_partitions        -    -    -    -    -    -    -    -    -  yes  yes
 """
 OTHER_PROPERTIES = {"apis", "features", "metadata_versions", "migration_version_min"}
 """Those that are more than yes or no; test_api_versions.py has the first three of each release."""
