@@ -1,7 +1,7 @@
 """A cluster without sockets or time: pykraft's controller operations decide, and brokers replicate as Kafka's do.
 
 A message is a pair of its leader epoch and a serial number. Its index in a replica's list is its offset. A
-replica on a damaged disk has None for each message that it lacks.
+replica on a damaged disk has None for each message that it lacks. A message with a negative number is eight days old.
 """
 
 from collections import defaultdict
@@ -20,6 +20,10 @@ from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from tests.controller.cluster import Cluster, directory_of
+
+
+def is_old(message):
+    return message[1] < 0
 
 
 @dataclass
@@ -47,7 +51,8 @@ class ModelCluster:
     """`acknowledged` has, by (topic id, partition), the messages that the cluster has not deleted or truncated."""
 
     def __init__(self, draw, broker_ids, *, has_elr, is_unclean):
-        self.draw, self._serials = draw, count()
+        self.draw, self._serials = draw, count(1)
+        self.is_last_week = False
         version = MetadataVersion.IBP_4_1_IV1 if has_elr else MetadataVersion.IBP_3_9_IV0
         self.controller = Cluster(version, unclean_leader_election_enable=str(is_unclean).lower())
         if has_elr:
@@ -155,7 +160,8 @@ class ModelCluster:
         if (leader := self.leader(key)) is None:
             return
         state = self.image.partition(*key)
-        leader.messages.append((state.leader_epoch, next(self._serials)))
+        serial = next(self._serials)
+        leader.messages.append((state.leader_epoch, -serial if self.is_last_week else serial))
         self.history[key].add(leader.messages[-1])
         for node in state.isr:
             if self.draw.random() < fetch_chance:

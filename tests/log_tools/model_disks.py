@@ -2,19 +2,26 @@
 
 import re
 import shutil
+import time
 from functools import cache
 
 from pykraft.log.batch import encode_batch
 from pykraft.protocol.uuids import uuid_from_text
-from tests.log_tools.model_cluster import Replica
+from tests.log_tools.disks import write_epochs
+from tests.log_tools.model_cluster import Replica, is_old
 
-_VALUE = re.compile(rb"<(\d+) (\d+) (\d+)>")
+_VALUE = re.compile(rb"<(\d+) (\d+) (-?\d+)>")
+_NOW_MS = int(time.time() * 1000)
+
+
+def timestamp_of(message):
+    return _NOW_MS - 8 * 86_400_000 * is_old(message)
 
 
 @cache
 def batch_of(offset, epoch, serial):
     value = b"<%d %d %d>" % (offset, epoch, serial)
-    return encode_batch([value], base_offset=offset, leader_epoch=epoch, timestamp_ms=0)
+    return encode_batch([value], base_offset=offset, leader_epoch=epoch, timestamp_ms=timestamp_of((epoch, serial)))
 
 
 def _intact(data):
@@ -47,6 +54,23 @@ def _remove_segments_before(file):
     for earlier in [*file.parent.iterdir()]:
         if earlier.stem.isdecimal() and earlier.stem < file.stem:
             earlier.unlink()
+
+
+def remove_old_segments(directory, acknowledged, *, is_by_hand):
+    """Remove the closed segments that have only old, acknowledged messages, and return whether there were any."""
+    segments = sorted(directory.glob("*.log"))
+    messages = load(directory).messages
+    removable = {None, *filter(is_old, acknowledged)}
+    starts = [file for file in segments[1:] if int(file.stem) <= len(messages)]
+    starts = [file for file in starts if {*messages[: int(file.stem)]} <= removable]
+    if not starts:
+        return False
+    _remove_segments_before(starts[-1])
+    if not is_by_hand:  # Kafka also drops the epochs before the new start.
+        entries = map(str.split, (directory / "leader-epoch-checkpoint").read_text().splitlines()[2:])
+        epoch_by_start = {max(int(start), int(starts[-1].stem)): epoch for epoch, start in entries}
+        write_epochs(directory, [(epoch, start) for start, epoch in epoch_by_start.items()])
+    return True
 
 
 def partial_copy(draw, data, target):

@@ -8,7 +8,7 @@ import pytest
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.recovery.check import violations
 from pykraft.log_tools.recovery.repairs import decide
-from pykraft.log_tools.recovery.survey import Disk, Replica, Run, Segment
+from pykraft.log_tools.recovery.survey import ConfigFile, Disk, Replica, Run, Segment
 from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from tests.log_tools.disks import FUTURE, STRAY
@@ -66,7 +66,11 @@ def random_cluster(draw):
     for broker in BROKERS:
         suffixes = [suffix for suffix, chance in (("", 0.9), (FUTURE, 0.2), (STRAY, 0.2)) if draw.random() < chance]
         replicas = tuple(random_replica(draw, broker, suffix) for suffix in suffixes)
-        disks.append(Disk("/data", None, END, None, broker, bytes(16), False, 0, len(replicas), 0, {}, replicas))
+        settings = {f"log.{key}": value for key, value in configs.items() if draw.random() < 0.3}
+        file = draw.choice((None, *ConfigFile))
+        disks.append(
+            Disk("/data", None, END, None, broker, bytes(16), False, 0, len(replicas), 0, settings, replicas, file)
+        )
     return image, disks
 
 

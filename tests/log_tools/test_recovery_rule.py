@@ -7,6 +7,7 @@ then load what is on the disks. Afterwards:
 - Each message that the inputs showed is saved, or readable from every replica, unless the cluster had deleted it.
 - If only crashes have damaged a partition, all its acknowledged messages that a disk holds are readable.
 - If the copies of a partition have not diverged, and one has all acknowledged messages, these are readable.
+- Retention never hides the newest messages, and costs no broker its replica if the survey had the broker's own file.
 
 The operator knows which brokers are lost, and says so only when the command tells them to. A seed fixes the whole run;
 with -s the test prints how often the command refused.
@@ -18,6 +19,7 @@ import re
 import shutil
 from collections import Counter, defaultdict
 from copy import deepcopy
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 
@@ -31,8 +33,17 @@ from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from tests.controller.cluster import CLUSTER_ID, SESSION_MS, directory_of
 from tests.log_tools.disks import FUTURE, STRAY, write_metadata, write_offsets, write_replica, write_segment
 from tests.log_tools.logs import config
-from tests.log_tools.model_cluster import Broker, ModelCluster
-from tests.log_tools.model_disks import batch_of, damage, key_of, load, messages_in, partial_copy
+from tests.log_tools.model_cluster import Broker, ModelCluster, is_old
+from tests.log_tools.model_disks import (
+    batch_of,
+    damage,
+    key_of,
+    load,
+    messages_in,
+    partial_copy,
+    remove_old_segments,
+    timestamp_of,
+)
 from tests.log_tools.recovery_operator import host_commands, in_shell, log_command
 from tests.profile import seeds
 
@@ -111,8 +122,11 @@ class Story:
                     c.produce(key, 0.8)
             node = draw.choice(BROKERS)
             self.earlier |= {(node, key): deepcopy(replica) for key, replica in c.brokers[node].replicas.items()}
+        self.stop_brokers()
+
+    def stop_brokers(self):
         for node in BROKERS:
-            c.stop(node, is_clean=draw.random() < 0.3)
+            self.c.stop(node, is_clean=self.draw.random() < 0.3)
 
     def save_metadata(self, node, end):
         start = self.draw.choice([0, self.draw.choice([0, *(each for each in self.ends if each <= end)])])
@@ -127,13 +141,17 @@ class Story:
         directory = write_replica(data, f"{replica.topic}-{key[1]}{suffix}", key[0], [], epochs)
         self.keys[int(data.name), directory.name] = key
         batches = [batch_of(offset, *message) for offset, message in enumerate(replica.messages)]
-        bases = sorted({0, *draw.choices(range(size + 1), k=draw.randrange(4))})
+        rolled_by_time = sum(map(is_old, replica.messages))
+        bases = sorted({0, rolled_by_time, *draw.choices(range(size + 1), k=draw.randrange(4))})
         flushed = draw.choice([0, *bases])
         if may_tear and max(flushed, replica.start) < size and draw.random() < 0.3:
             torn = draw.randrange(max(flushed, replica.start), size)
             batches[torn] = batches[torn][: draw.choice((0, 14, 62))].ljust(len(batches[torn]), b"\0")
         for base, end in pairwise([*bases, size]):
             write_segment(directory, base, batches[base:end])
+            if base < end <= rolled_by_time:
+                entry = timestamp_of(replica.messages[base]).to_bytes(8) + bytes(4)
+                (directory / f"{base:020}.timeindex").write_bytes(entry)
         return flushed
 
     def lose_the_quorum(self):
@@ -355,8 +373,96 @@ class Story:
         return counts
 
 
-def run(seed, path, **options):
-    story = Story(seed, path)
+class RetentionStory(Story):
+    """The first messages are eight days old, and some brokers outlive the quorum, take writes and expire segments.
+
+    Where the brokers keep messages for longer, the operator removes old segments by hand. A survey gets the broker's
+    own properties file, a wrong one or none.
+    """
+
+    def __init__(self, seed, path):
+        super().__init__(seed, path)
+        self.c.is_last_week = True
+        self.retention_hours = self.draw.choice((None, None, 168, 720, -1))
+        self.has_expiry = self.retention_hours in (None, 168)
+        kinds = "own", "own", "mounted elsewhere", "none", "another id", "stock with this id"
+        self.files = {node: self.draw.choice(kinds) for node in BROKERS}
+        self.newest = defaultdict(set)  # They were acknowledged with acks=1, beyond the high watermark.
+        self.late_brokers = set()
+        self.freed = defaultdict(set)  # The brokers on which segments were removed by hand, by partition.
+
+    def act(self, key, node):
+        self.c.is_last_week &= self.draw.random() < 0.8
+        super().act(key, node)
+
+    def stop_brokers(self):
+        c, draw = self.c, self.draw
+        c.is_last_week = False
+        for node in draw.sample(BROKERS, len(BROKERS)):
+            c.stop(node, is_clean=draw.random() < 0.3)
+            self.late_brokers |= {node for node in BROKERS if c.brokers[node].runs}
+            for key in c.partitions():
+                if (leader := c.leader(key)) and draw.random() < 0.5:
+                    c.produce(key, 0.8)
+                    self.newest[key].add(leader.messages[-1])
+
+    def damage_the_disks(self):
+        for (node, name), key in self.keys.items():
+            directory = self.path / str(node) / name
+            if self.has_expiry:
+                if node in self.late_brokers and self.draw.random() < 0.8:
+                    remove_old_segments(directory, self.c.acknowledged[key], is_by_hand=False)
+            elif self.draw.random() < 0.3 and remove_old_segments(directory, self.c.acknowledged[key], is_by_hand=True):
+                self.freed[key].add(node)
+        if self.draw.random() < 0.3:
+            super().damage_the_disks()
+
+    def input_of(self, node):
+        own = "" if self.retention_hours is None else f"log.retention.hours={self.retention_hours}\n"
+        stock = "log.dirs=kraft-combined-logs\nlog.retention.hours=168\n"
+        text = {
+            "own": f"node.id={node}\nlog.dirs={self.path / str(node)}\n{own}",
+            "mounted elsewhere": f"node.id={node}\nlog.dirs={self.path / 'unmounted'}\n{own}",
+            "another id": f"node.id=77\n{stock}",
+            "stock with this id": f"node.id={node}\n{stock}",
+        }.get(self.files.get(node))
+        if text is None:
+            return super().input_of(node)
+        (file := self.path / "server.properties").write_text(text)
+        (survey := self.path / f"{node}.survey").unlink(missing_ok=True)
+        code, _, _ = log_command("survey", self.inputs[node], "--config", file, "--to", survey)
+        return self.inputs[node] if code else survey
+
+    def recover(self):
+        found = super().recover()
+        for directory in map(Path, found["damaged_replicas"]):
+            node = int(directory.parent.name.removeprefix("copy-of-"))
+            key = self.keys[node, directory.name]
+            replica = load(directory)
+            is_sound = key not in self.damaged | self.partly_hidden and replica.readable <= self.c.history[key]
+            has_own_file = self.files[node] in ("own", "mounted elsewhere")
+            if self.has_expiry and is_sound and has_own_file and replica.topic not in found["restored_topics"]:
+                assert self.c.brokers[node].replicas[key].start, "a sound replica is moved away"
+        return found
+
+    def shown(self, key, image):
+        is_expiry_stated = self.retention_hours == 168 and "own" in self.files.values()
+        return {message for message in super().shown(key, image) if not (is_expiry_stated and is_old(message))}
+
+    def to_be_readable(self, key, image):
+        if key in self.damaged | self.partly_hidden:
+            return set()
+        copies = [load(directory).readable for directory in self.directories(key, self.named)]
+        held = set().union(*copies)
+        wanted = super().to_be_readable(key, image) | (self.newest[key] & held)
+        if self.freed[key] and held not in copies:
+            return set()
+        is_misled = any(self.files[node] == "stock with this id" for node in self.freed[key])
+        return {message for message in wanted if not (is_old(message) and (self.has_expiry or is_misled))}
+
+
+def run(seed, path, kind=Story, **options):
+    story = kind(seed, path)
     story.live()
     story.lose_the_quorum()
     story.damage_the_disks()
@@ -383,6 +489,13 @@ def test_every_message_that_an_input_holds_is_readable_or_saved(tmp_path):
     counts = run_all(seeds(150, nightly=2000), tmp_path, run)
     assert counts["readable"] > 2000
     assert counts["only_saved"] > 100
+
+
+@pytest.mark.integration
+@pytest.mark.timeout(1800)
+def test_the_newest_messages_are_readable_with_any_retention_and_properties_file(tmp_path):
+    counts = run_all(seeds(80, nightly=500), tmp_path, partial(run, kind=RetentionStory))
+    assert counts["readable"] > 800
 
 
 def spoil(draw, placement):

@@ -3,6 +3,7 @@
 import json
 import shutil
 import time
+import zipfile
 from pathlib import Path
 
 import pytest
@@ -11,9 +12,11 @@ import pykraft
 from pykraft.image.model import ZkMigrationState
 from pykraft.log.batch import encode_batch
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
+from pykraft.log_tools.errors import warn_once
 from pykraft.log_tools.recovery import new_log, repairs
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
+from pykraft.protocol.records.register_broker_record import BrokerFeature
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 from tests.log_tools.disks import FUTURE, STRAY, write_offsets, write_replica, write_segment
 from tests.log_tools.logs import Log, change, config, register, topic, topic_id
@@ -42,12 +45,12 @@ def log(tmp_path, monkeypatch):
     return log
 
 
-def replica(node, segments, suffix="", epochs=((0, 0),), name="a"):
-    """Write a copy, in which the message at offset N is 30 - N hours old."""
+def replica(node, segments, suffix="", epochs=((0, 0),), name="a", hours=30):
+    """Write a copy, in which the message at offset N is `hours` - N hours old."""
     directory = write_replica(DISKS[node], f"{name[: 253 - len(suffix)]}-0{suffix}", topic_id(name), [], epochs)
     for file in directory.glob("0*"):
         file.unlink()
-    first_ms = int(time.time() * 1000) - 30 * HOUR_MS
+    first_ms = int(time.time() * 1000 - hours * HOUR_MS)
     for base, own in segments.items():
         batches = [
             encode_batch([b"x"], base_offset=offset, leader_epoch=epoch, timestamp_ms=first_ms + offset * HOUR_MS)
@@ -182,6 +185,139 @@ def test_a_survey_brings_the_brokers_retention_also_for_segments_that_rolled_els
     Path("server.properties").write_text(f"log.retention.hours={hours}\n")
     output_of("survey", DISKS[1], "--config=server.properties", "--to=one")
     assert recover("one", "b2", "c")[1] == electable
+
+
+TRIMMED = {10: [0] * 10, 20: [0] * 5}
+FIRST_SEGMENT_EXPIRED = 168 + 9.5
+"""The age in hours of offset 0 at which Kafka's default retention removes the offsets 0 to 9."""
+OWN = "node.id=2\nlog.dirs=b2\n"
+WEEK = "log.retention.hours=168\n"
+
+
+def surveyed_with(properties):
+    """Return the inputs of a recovery, among which broker 2 has a survey with these properties."""
+    Path("server.properties").write_text(properties or "")
+    output_of("survey", "b2", "--to=two", *(["--config=server.properties"] if properties else []))
+    return DISKS[1], "two", "c"
+
+
+@pytest.mark.parametrize("stopped", [{0: [0] * 10, 10: [0] * 10}, {0: [0] * 20}], ids=["same rolls", "other rolls"])
+@pytest.mark.parametrize(
+    ("properties", "leader"),
+    [
+        (None, 2),
+        (OWN, 2),
+        ("node.id=77\nlog.retention.hours=720", 2),
+        ("log.retention.hours=720", 2),
+        (f"{OWN}config.providers=env\nlog.retention.ms=${{env:RETENTION}}", 2),
+        (f"{OWN}log.retention.hours=720", 1),
+        (f"{OWN}log.retention.ms=-1", 1),
+        ("node.id=2\nlog.dirs=mounted-elsewhere\nlog.retention.hours=-1", 1),
+    ],
+)
+def test_the_newest_messages_lead_if_retention_could_explain_the_gap(properties, leader, stopped):
+    replica(1, stopped, hours=FIRST_SEGMENT_EXPIRED)
+    replica(2, TRIMMED, hours=FIRST_SEGMENT_EXPIRED)
+    checkpoint(2, "replication", 20)
+    found, electable = recover(*surveyed_with(properties))
+    assert electable == {leader}
+    assert saved(found) == [(1, "copied", [[0, 9]]) if leader == 2 else (2, "moved", [[20, 24]])]
+
+
+def test_the_newest_messages_of_a_restored_topic_lead():
+    replica(1, {0: [0] * 10, 10: [0] * 10}, name="later", hours=FIRST_SEGMENT_EXPIRED)
+    replica(2, TRIMMED, name="later", hours=FIRST_SEGMENT_EXPIRED)
+    assert saved(recover()[0]) == [(1, "copied", [[0, 9]])]
+
+
+@pytest.mark.parametrize("crash", ["before the cleaner's checkpoint", "in a write"])
+def test_the_newest_messages_lead_if_compaction_could_explain_the_gap(crash, log):
+    log.add(config(2, "a", "cleanup.policy", "compact"))
+    replica(1, {0: [0] * 20})
+    last = replica(2, {0: [0] * 5} | TAIL) / f"{20:020}.log"
+    if crash == "in a write":
+        checkpoint(2, "cleaner", 20)
+        last.write_bytes(last.read_bytes()[:-2])
+    found, electable = recover()
+    assert (electable, saved(found)[0]) == ({2}, (1, "copied", [[5, 19]]))
+
+
+@pytest.mark.parametrize(
+    ("properties", "outcome"),
+    [
+        (OWN + WEEK, "expired"),
+        (f"broker.id=-1\nlog.dir=./b2/ \n{WEEK}", "expired"),
+        (OWN, "assumed"),
+        ("node.id=2\nlog.dirs=mounted-elsewhere", "assumed"),
+        (f"node.id=2\nlog.dirs=c\n{WEEK}", "assumed"),
+        (WEEK, "assumed"),
+        (None, "unknown"),
+        (f"node.id=77\nlog.dirs=b2\n{WEEK}", "ignored"),
+        (f"log.dirs=c\n{WEEK}", "ignored"),
+        (f"node.id=2\nlog.dirs=foreign\n{WEEK}", "ignored"),
+        (f"{OWN}log.retention.hours=7d", "ignored"),
+        ("bootstrap.servers=broker:9092", "ignored"),
+    ],
+)
+def test_only_a_setting_in_the_nodes_own_file_excuses_from_saving(properties, outcome, caplog):
+    Path("foreign").mkdir()
+    write_meta_properties(Path("foreign"), MetaProperties("A" * 22, 2))
+    replica(1, WHOLE, hours=FIRST_SEGMENT_EXPIRED)
+    replica(2, TRIMMED, hours=FIRST_SEGMENT_EXPIRED)
+    warn_once.cache_clear()
+    found, electable = recover(*surveyed_with(properties))
+    staying = {"expired": ({1, 2}, []), "assumed": ({1, 2}, [(1, "copied", [])])}
+    assert (electable, saved(found)) == staying.get(outcome, ({1}, [(2, "moved", [])]))
+    assert ("is ignored" in caplog.text) == (outcome == "ignored")
+    assert any("--config" in loss for loss in found["losses"]) == (outcome != "expired")
+
+
+def test_a_file_with_fewer_directories_than_the_node_is_ignored(caplog):
+    Path("server.properties").write_text(OWN)
+    output_of("survey", "b2", shutil.copytree("b2", "second"), "--config=server.properties", "--to=two")
+    assert "is ignored" in caplog.text
+
+
+def test_the_settings_in_a_survey_of_0_5_0_are_not_confirmed():
+    replica(1, WHOLE, hours=FIRST_SEGMENT_EXPIRED)
+    replica(2, TRIMMED, hours=FIRST_SEGMENT_EXPIRED)
+    surveyed_with(OWN + WEEK)
+    with zipfile.ZipFile("two") as new, zipfile.ZipFile("old", "w") as old:
+        for name in new.namelist():
+            old.writestr(name, new.read(name).replace(b',"config_file":"own"', b""))
+    found, electable = recover(DISKS[1], "old", "c")
+    assert (electable, saved(found)) == ({1, 2}, [(1, "copied", [])])
+
+
+@pytest.mark.parametrize(
+    ("name", "level", "is_affected"),
+    [
+        ("__transaction_state", 27, False),
+        ("__transaction_state", 30, True),
+        ("__transaction_state", 999, True),
+        ("b", 30, False),
+    ],
+)
+def test_the_steps_avoid_dropped_transaction_markers_where_a_broker_has_that_bug(name, level, is_affected, log):
+    log.add(*topic(name, [1]), register(3, features=[BrokerFeature("metadata.version", 7, level)]))
+    text = steps(recover()[0])
+    assert ["KAFKA-20734" in text, "find-hanging" in text, "in any order" not in text] == [is_affected] * 3
+
+
+@pytest.mark.skipif(not shutil.which("busybox"), reason="needs busybox")
+@pytest.mark.parametrize("base_offset", [20, 89, 2**40])
+def test_the_commands_need_only_busybox(base_offset, monkeypatch):
+    replica(1, TAIL)
+    replica(1, {base_offset: [1] * 30}, STRAY, epochs=[(1, 20)])
+    checkpoint(1, "replication", base_offset + 30)
+    replica(2, WHOLE)
+    found, _ = recover()
+    (programs := Path("bin").resolve()).mkdir()
+    for name in in_shell("busybox --list").stdout.split():
+        (programs / name).symlink_to(shutil.which("busybox"))
+    monkeypatch.setenv("PATH", str(programs))
+    paste(steps(found))
+    assert all(saved_segments(DISKS[node], "a-0") for node in (1, 2))
 
 
 @pytest.mark.parametrize(

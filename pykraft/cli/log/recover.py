@@ -62,6 +62,7 @@ def run_recover(options: argparse.Namespace) -> int:
     if options.json:
         fields = msgspec.to_builtins(found)
         disks = fields.pop("disks")
+        del fields["cautions"]  # They are in the losses and the steps.
         texts = ["\n".join([step.text, *step.commands]) for step in steps]
         print(msgspec.json.encode(fields | disks | {"losses": losses, "steps": texts}).decode())
         return DONE

@@ -10,7 +10,6 @@ import msgspec
 from pykraft.cli.colour import Painter
 from pykraft.cli.common import DONE, json_option, say
 from pykraft.cli.progress import Bar
-from pykraft.config.properties import Properties
 from pykraft.log_tools.formatting import counted
 from pykraft.log_tools.recovery.survey_file import write_survey
 
@@ -30,7 +29,7 @@ def add_survey(parser: argparse.ArgumentParser) -> None:
         "--config",
         type=Path,
         metavar="FILE",
-        help="the broker's properties file; with its retention settings, a recovery need not save expired messages",
+        help="the broker's own properties file, whose retention settings tell expired segments from lost ones",
     )
     json_option(parser, 'print {"file", "node_id", "directories", "replicas", "has_metadata_log"}')
     parser.set_defaults(func=run_survey)
@@ -38,9 +37,8 @@ def add_survey(parser: argparse.ArgumentParser) -> None:
 
 def run_survey(options: argparse.Namespace) -> int:
     """Write the file, and say what it covers."""
-    settings = {} if options.config is None else dict(Properties.read(options.config))
     with Bar("read") as bar:
-        survey = write_survey(options.directories, options.to, settings, bar)
+        survey = write_survey(options.directories, options.to, options.config, bar)
     node_id = survey.disks[0].node_id
     directories = [disk.path for disk in survey.disks]
     replicas = sum(len(disk.replicas) for disk in survey.disks)

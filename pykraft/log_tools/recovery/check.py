@@ -3,10 +3,12 @@
 This module must not use the code that decides. It reads the surveys, the retention settings, the plan, and the image
 that results from the plan's records. For each partition it verifies:
 
-1. Each message of each copy is served by the leader, or is saved, or its absence is explained.
+1. Each message of each copy is served by the leader, or is saved, or a confirmed setting explains its absence.
 2. Each broker in the ISR or the ELR serves what the leader serves.
 3. Each other replica that stays will do so once it has fetched. A follower fetches nothing before its own end.
 4. Kafka loads exactly the copies that were compared, and as they were surveyed.
+
+In 2 and 3, a gap that only a default or an unconfirmed file explains is allowed if the leader's segment is saved.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from collections.abc import Container, Iterator, Mapping, Sequence
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import PartitionRegistration
 from pykraft.log_tools.recovery.plan import Plan
-from pykraft.log_tools.recovery.retention import Retention, retentions
+from pykraft.log_tools.recovery.retention import Retentions, retentions
 from pykraft.log_tools.recovery.survey import Disk, Replica, Segment
 from pykraft.protocol.uuids import Uuid
 
@@ -46,7 +48,7 @@ class _Partition:
     """The copies of one partition, after the plan was carried out."""
 
     def __init__(
-        self, state: PartitionRegistration, copies: list[Replica], plan: Plan, retention: Mapping[Replica, Retention]
+        self, state: PartitionRegistration, copies: list[Replica], plan: Plan, retention: Mapping[Replica, Retentions]
     ) -> None:
         self._copies = copies
         self._plan = plan
@@ -107,7 +109,8 @@ class _Partition:
                     is_safe = can_truncate
                 else:  # Between cleaned segments, a lost file looks like the cleaner's work.
                     was_cleaned = follower.start_offset <= offset < follower.cleaner_offset and not follower.is_damaged
-                    is_safe = was_cleaned and segment in saved
+                    is_likely_removed = not self._lacks(follower, offset, epoch, leader, segment, may_assume=True)
+                    is_safe = (was_cleaned or is_likely_removed) and segment in saved
                 if not is_safe:
                     yield f"{follower.directory} could lead without offset {offset}"
 
@@ -124,14 +127,16 @@ class _Partition:
             for offset in self._edges[bisect_left(self._edges, first) : bisect_left(self._edges, end)]:
                 yield offset, epoch
 
-    def _lacks(self, replica: Replica, offset: int, epoch: int, holder: Replica, segment: Segment) -> bool:
+    def _lacks(
+        self, replica: Replica, offset: int, epoch: int, holder: Replica, segment: Segment, *, may_assume: bool = False
+    ) -> bool:
         """Return whether `replica` lacks a message from a segment of `holder`, and nothing explains that."""
         own_epoch = _epoch_at(replica, offset)
         if own_epoch == epoch or offset < holder.deleted_before:
             return False
         if own_epoch is not None or not replica.loaded:
             return True
-        retention = self._retention[replica]
+        retention = self._retention[replica].likely if may_assume else self._retention[replica].confirmed
         is_up_to_date = replica.leader_epoch >= holder.last_epoch  # Else its offsets may be of another history.
         if offset >= replica.start_offset:
             around = replica.loaded[bisect_right(replica.loaded, offset, key=lambda own: own.base_offset) - 1]

@@ -44,7 +44,7 @@ def differences(holder: Replica, other: Replica, retention: Retention) -> Iterat
         for run in segment.runs:
             offset = max(run.first, floor)
             while offset < run.end:
-                end, lack = _compare(other, offset, run, may_be_compacted=retention.is_compacted and not is_outdated)
+                end, lack = _compare(other, offset, run, retention, is_outdated=is_outdated)
                 if lack is not None:
                     yield Difference(segment, Run(offset, min(end, run.end), run.epoch), lack)
                 offset = end
@@ -77,6 +77,9 @@ def _removed_before(segment: Segment, other: Replica, retention: Retention, *, i
         if segment.end_offset > other.start_offset:
             # Replicas roll at different offsets, so the messages around the missing ones have to tell their age.
             bounds.append([segment.first_timestamp_ms, other.loaded[0].first_timestamp_ms])
+        has_unknown_age = segment.max_timestamp_ms is None or segment.end_offset > other.start_offset
+        if has_unknown_age and retention.has_benefit_of_doubt:
+            bounds.append([segment.first_timestamp_ms or 0])
         if any(all(time_ms is not None and time_ms < limit_ms for time_ms in times) for times in bounds):
             return other.start_offset
     if is_outdated:
@@ -86,7 +89,9 @@ def _removed_before(segment: Segment, other: Replica, retention: Retention, *, i
     return other.deleted_before
 
 
-def _compare(other: Replica, offset: int, run: Run, *, may_be_compacted: bool) -> tuple[int, Lack | None]:
+def _compare(
+    other: Replica, offset: int, run: Run, retention: Retention, *, is_outdated: bool
+) -> tuple[int, Lack | None]:
     """Return how `other` lacks the message of `run` at `offset`, if it does, after the offset where that may change."""
     if offset >= other.end_offset:
         return run.end, Lack.BEHIND
@@ -96,10 +101,13 @@ def _compare(other: Replica, offset: int, run: Run, *, may_be_compacted: bool) -
     following = other.served[at] if at < len(other.served) else None
     if following is not None and following.first <= offset:
         return following.end, None if following.epoch == run.epoch else Lack.DIVERGED
+    may_be_compacted = retention.is_compacted and not is_outdated
     next_segment = bisect_right(other.loaded, offset, key=lambda own: own.base_offset)
     if following is not None and offset < other.loaded[next_segment - 1].end_offset:
         return following.first, None if may_be_compacted else Lack.HOLE
     end = other.loaded[next_segment].base_offset
-    if may_be_compacted and offset < other.cleaner_offset and not other.is_damaged:
+    if may_be_compacted and retention.has_benefit_of_doubt and not other.is_damaged:
+        return end, Lack.PERHAPS_COMPACTED  # The cleaner writes its checkpoint only after the last segment.
+    if may_be_compacted and offset < other.cleaner_offset and (retention.has_benefit_of_doubt or not other.is_damaged):
         return min(end, other.cleaner_offset), Lack.PERHAPS_COMPACTED
     return end, Lack.HOLE

@@ -25,6 +25,26 @@ class Step(NamedTuple):
     commands: Sequence[str] = ()
 
 
+_ABORT_INTERVAL: Final = "transaction.abort.timed.out.transaction.cleanup.interval.ms"
+_BEFORE_TRANSACTIONS_END: Final = Step(
+    f"Stop all transactional producers, and set {_ABORT_INTERVAL}=1800000 on every broker, or more if starting them"
+    " all can take 30 minutes. If a transaction ends while one of its partitions has no leader, this Kafka release"
+    " writes no marker there, and consumers can then read aborted messages (KAFKA-20734)."
+)
+_BEFORE_PRODUCERS_START: Final = Step(
+    "Start the transactional producers only when the first command below lists no partition, and the second lists no"
+    " transaction for any broker ID. BROKER is the HOST:PORT of a broker. A transaction that was just ending at the"
+    " crash can still be listed. Look up its producer id with `kafka-transactions.sh list`: if its state is"
+    " CompleteAbort, end it with `kafka-transactions.sh abort`. If it is CompleteCommit, an abort hides committed"
+    f" messages, so first read them with read_uncommitted. Then undo the change of {_ABORT_INTERVAL}, which takes a"
+    " rolling restart. Until then, an abandoned transaction can hold up read_committed consumers for that long.",
+    [
+        'kafka-topics.sh --bootstrap-server "$BROKER" --describe --unavailable-partitions',
+        'kafka-transactions.sh --bootstrap-server "$BROKER" find-hanging --broker-id "$ID" --max-transaction-timeout 0',
+    ],
+)
+
+
 def losses(found: Recovery) -> Iterator[str]:
     """Yield what may be lost, what more inputs could save first."""
     when = clock(found.timestamp_ms, with_day=True)
@@ -44,6 +64,12 @@ def losses(found: Recovery) -> Iterator[str]:
     if found.lacking_topics:
         yield f"Topics that those copies have and the recovered log lacks: {_some(found.lacking_topics)}."
     yield from _lost_messages(found.disks)
+    if brokers := found.cautions.assumed_retention:
+        yield (
+            f"The oldest messages of some replicas on {brokers_text(brokers)}. They may simply have expired, but no"
+            " confirmed retention setting shows that, so the steps keep a copy. If a survey lacked the broker's own"
+            " --config, repeat it and the recovery: that can change the leaders, and leave more replicas in place."
+        )
     if found.is_migrating:
         yield "The cluster is migrating, and ZooKeeper may have later changes, which the controller overwrites."
 
@@ -140,9 +166,12 @@ def steps(found: Recovery) -> Iterator[Step]:
     )
     for host in found.hosts:
         yield Step(" ".join(_host_sentences(found, host)), host.commands)
+    if found.cautions.may_drop_markers:
+        yield _BEFORE_TRANSACTIONS_END
+    order = "all at the same time" if found.cautions.may_drop_markers else "in any order"
     yield Step(
         f"Start node {found.node_id}, without formatting it, once the commands have succeeded on every host. Then start"
-        " the brokers that have their data, in any order."
+        f" the brokers that have their data, {order}."
     )
     yield from _steps_on_the_running_cluster(found)
     yield _more_voters(found)
@@ -193,6 +222,8 @@ def _steps_on_the_running_cluster(found: Recovery) -> Iterator[Step]:
             " user that runs Kafka. PROPERTIES is the node's properties file.",
             [f"{_format_command(found)} --ignore-formatted"],
         )
+    if found.cautions.may_drop_markers:
+        yield _BEFORE_PRODUCERS_START
     if disks.restored_topics:
         yield Step(
             f"Set the configs of {_some(disks.restored_topics)} again, and check their numbers of partitions and"

@@ -5,8 +5,10 @@ the chosen copy lacks is saved.
 
 1. The copy of the latest leader epoch tells which history counts.
 2. A crash may have shortened that copy. The *tip* is the copy that continues it furthest.
-3. The tip may lack its beginning or a part of its middle. A copy that has these leads instead, unless it ends before
-   messages that are known to be acknowledged.
+3. The tip may lack its beginning or a part of its middle. If retention or compaction could explain that, it does not
+   count: the tip's newest messages may be acknowledged, whatever a checkpointed high watermark says.
+4. Otherwise a copy that has these parts leads, unless it ends before messages that are known to be acknowledged.
+5. Among copies with equal ends, the most complete one leads.
 """
 
 from __future__ import annotations
@@ -15,12 +17,12 @@ from collections.abc import Collection, Mapping, Sequence
 
 from pykraft.image.model import LeaderRecoveryState, PartitionRegistration
 from pykraft.log_tools.recovery.differences import Lack, joined, served_differences
-from pykraft.log_tools.recovery.retention import Retention
+from pykraft.log_tools.recovery.retention import Retention, Retentions
 from pykraft.log_tools.recovery.survey import Replica
 
 
 def choose_leader(
-    state: PartitionRegistration, copies: Sequence[Replica], retentions: Mapping[Replica, Retention]
+    state: PartitionRegistration, copies: Sequence[Replica], retentions: Mapping[Replica, Retentions]
 ) -> Replica:
     """Return the copy that is to lead. Among equal ones, that is one which the log already allows to lead."""
     # The winner of an unclean election may never have led. If it has, its own epochs show that.
@@ -29,23 +31,25 @@ def choose_leader(
     tip = _tip(state, copies, in_sync)
     shared = {copy: min(_shared_end(copy, tip), tip.end_offset) for copy in copies} | {tip: tip.end_offset}
 
-    def lacked(copy: Replica) -> list[tuple[int, int]]:
+    def lacked(copy: Replica, retention: Retention) -> list[tuple[int, int]]:
         """Return the offsets of the tip's history that only other copies have."""
         return joined(
             (run.first, min(run.end, shared[holder]))
             for holder in copies
             if holder is not copy
-            for _, run, lack in served_differences(holder, copy, retentions[copy])
+            for _, run, lack in served_differences(holder, copy, retention)
             if lack is not Lack.PERHAPS_COMPACTED
         )
 
-    holes_end = max((end for _, end in lacked(tip)), default=0)
+    holes_end = max((end for _, end in lacked(tip, retentions[tip].possible)), default=0)
 
     def rank(copy: Replica) -> tuple[int, ...]:
         needed_end = max(shared[copy], holes_end)
+        unexplained = lacked(copy, retentions[copy].possible)
         return (
-            -sum(min(end, needed_end) - first for first, end in lacked(copy) if first < needed_end),
+            -sum(min(end, needed_end) - first for first, end in unexplained if first < needed_end),
             shared[copy],
+            -sum(end - first for first, end in lacked(copy, retentions[copy].likely)),
             -copy.end_offset,
             copy.broker in state.replicas,
             copy in in_sync,

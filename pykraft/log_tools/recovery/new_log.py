@@ -34,6 +34,7 @@ from pykraft.log_tools.formatting import some
 from pykraft.log_tools.locate import Checkpoint, base_offset
 from pykraft.log_tools.playback import election_of, voters_of
 from pykraft.log_tools.reader import Place, Progress, StoredLog
+from pykraft.log_tools.recovery.cautions import Cautions, cautions
 from pykraft.log_tools.recovery.check import violations
 from pykraft.log_tools.recovery.commands import MARK_FILE, Host, NewLog, hosts, saved_mark
 from pykraft.log_tools.recovery.data_directories import read_disks, require_stopped
@@ -108,6 +109,7 @@ class Recovery(msgspec.Struct, frozen=True):
     disks: Report
     saved_mark: str
     hosts: list[Host]
+    cautions: Cautions
 
 
 class _Content:
@@ -218,6 +220,7 @@ def recover(inputs: Inputs, target: Path, wanted: Identity, progress: Progress |
         disks=report,
         saved_mark=new_log.saved_mark,
         hosts=hosts(image, disks, plan, new_log, inputs.lost_brokers) if has_partitions(image) else [],
+        cautions=cautions(image, disks, plan),
     )
 
 

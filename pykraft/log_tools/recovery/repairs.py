@@ -45,7 +45,7 @@ from pykraft.log_tools.recovery.report import (
     SuspendedConfig,
     UncheckedPartition,
 )
-from pykraft.log_tools.recovery.retention import Retention, retentions
+from pykraft.log_tools.recovery.retention import Retention, Retentions, retentions
 from pykraft.log_tools.recovery.survey import Disk, Replica
 from pykraft.protocol.message import Message
 from pykraft.protocol.record_frame import encode_record
@@ -110,7 +110,7 @@ class _Planner:
         checked = [replica for replica in self._replicas if replica.segments]
         self.report = Report(len(checked), sorted(self._lost), sorted(self._unnamed))
         self._changes = DiskChanges(self.plan, self.report)
-        self._retentions: dict[Replica, Retention] = {}
+        self._retentions: dict[Replica, Retentions] = {}
         self._restored: set[Partition] = set()
         self._undecided: dict[Partition, set[int]] = {}
         """The partitions without a safe leader, each with the brokers whose replicas would decide."""
@@ -161,7 +161,7 @@ class _Planner:
     def repair_partitions(self) -> None:
         image = self._image
         version = image.metadata_version
-        self._retentions = retentions(image, self._disks)
+        self._retentions = retentions(image, self._disks, {*self.report.restored_topics})
         by_id = defaultdict[tuple[Uuid, int], list[Replica]](list)
         unusable = defaultdict[Partition, list[Replica]](list)
         for replica in self._replicas:
@@ -232,7 +232,7 @@ class _Planner:
         self._changes.add_placement(key, leader, placement, state.replicas)
         self._changes.add_unusable(unusable, placement.kept)
         self._note_deletion(key, leader, copies, placement)
-        if _shows_loss(leader, self._retentions[leader]):
+        if _shows_loss(leader, self._retentions[leader].likely):
             self.report.damaged_partitions.append(key)
         if not placement.complete >= {*state.replicas}:
             self._endangered.add(key.topic)

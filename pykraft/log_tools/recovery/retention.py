@@ -1,18 +1,19 @@
 """Looks up the retention settings that apply to a replica; no IO. Source: LogConfig, DynamicBrokerConfig.
 
-Kafka's default of seven days is never assumed, because a broker's properties file may say otherwise.
+A broker's static settings are not in the metadata log. Even its own properties file does not prove that a default
+applies, because `--override` can add settings. So a replica has three retentions, from the certain to the conceivable.
 """
 
 from __future__ import annotations
 
-from collections import ChainMap
-from collections.abc import Iterable
+from collections.abc import Container, Iterable, Mapping
 from typing import Final, NamedTuple
 
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ConfigResource, ResourceType
-from pykraft.log_tools.recovery.survey import Disk, Replica
+from pykraft.log_tools.recovery.survey import CLEANUP_POLICY, ConfigFile, Disk, Replica
 
+_KAFKA_DEFAULTS: Final = {"log.retention.hours": "168"}
 _COARSER_TIMES: Final = {"log.retention.minutes": 60_000, "log.retention.hours": 3_600_000}
 
 
@@ -22,26 +23,85 @@ class Retention(NamedTuple):
     is_compacted: bool
     expired_before_ms: int | None = None
     size_bytes: int | None = None
+    has_benefit_of_doubt: bool = False
+    """A gap counts as explained unless the surveys show that these settings cannot have caused it."""
 
 
-def retentions(image: MetadataImage, disks: Iterable[Disk]) -> dict[Replica, Retention]:
-    """Return the retention of each replica whose topic is in the image, at the time of its survey."""
+class Retentions(NamedTuple):
+    """The retention of one replica, by the strength of the evidence. Each explains all that the previous one does."""
+
+    confirmed: Retention
+    """Stated in the metadata log or in the node's own file. Only this excuses from saving a segment."""
+    likely: Retention
+    """Also by an unconfirmed file, and by Kafka's default where a file is silent. This lets a replica stay."""
+    possible: Retention
+    """Also by Kafka's default without the node's own file. This counts only in the choice of the leader."""
+
+
+def retentions(image: MetadataImage, disks: Iterable[Disk], restored: Container[str] = ()) -> dict[Replica, Retentions]:
+    """Return the retentions of each replica whose topic is in the image, at the time of its survey.
+
+    The `restored` topics have lost their configs, so those in the image did not apply to their replicas.
+    """
     found = {}
     for disk in disks:
-        dynamic = [image.configs.get(ConfigResource(ResourceType.BROKER, name), {}) for name in (str(disk.node_id), "")]
-        of_broker = {**disk.settings, **dynamic[1], **dynamic[0]}
-        defaults = {key.removeprefix("log."): value for key, value in of_broker.items()}
-        for key, unit_ms in _COARSER_TIMES.items():
-            if key in of_broker:
-                defaults.setdefault("retention.ms", str(_number(of_broker[key]) * unit_ms))
+        dynamic: dict[str, str] = {}
+        for name in ("", str(disk.node_id)):
+            dynamic |= image.configs.get(ConfigResource(ResourceType.BROKER, name), {})
         for replica in disk.replicas:
             if replica.topic_id is not None and (topic := image.topics_by_id.get(replica.topic_id)):
-                configs = ChainMap({**image.topic_configs(topic.name)}, defaults)
-                found[replica] = _retention(configs, replica, disk.surveyed_ms)
+                own = _retentions(replica, disk, dynamic, image.topic_configs(topic.name))
+                if topic.name in restored:
+                    own = own._replace(possible=_either(own.possible, _retentions(replica, disk, dynamic, {}).possible))
+                found[replica] = own
     return found
 
 
-def _retention(configs: ChainMap[str, str], replica: Replica, now_ms: int) -> Retention:
+def _retentions(replica: Replica, disk: Disk, dynamic: dict[str, str], of_topic: Mapping[str, str]) -> Retentions:
+    def with_static(settings: dict[str, str]) -> Retention:
+        return _retention({**_topic_defaults(settings | dynamic), **of_topic}, replica, disk.surveyed_ms)
+
+    stated = with_static(disk.settings)
+    has_file = disk.config_file is not None or bool(disk.settings)
+    likely = with_static(_KAFKA_DEFAULTS | disk.settings) if has_file else stated
+    confirmed = stated if disk.config_file is ConfigFile.OWN else _agreed(stated, with_static({}))
+    if disk.config_file in (ConfigFile.OWN, ConfigFile.SAME_ID):
+        return Retentions(confirmed, likely, likely._replace(has_benefit_of_doubt=True))
+    policy = "compact,delete" if replica.cleaner_offset else "delete"
+    by_default = with_static(_KAFKA_DEFAULTS | {CLEANUP_POLICY: policy})
+    return Retentions(confirmed, likely, _either(likely, by_default))
+
+
+def _topic_defaults(of_broker: Mapping[str, str]) -> dict[str, str]:
+    defaults = {key.removeprefix("log."): value for key, value in of_broker.items()}
+    for key, unit_ms in _COARSER_TIMES.items():
+        if key in of_broker:
+            defaults.setdefault("retention.ms", str(_number(of_broker[key]) * unit_ms))
+    return defaults
+
+
+def _agreed(first: Retention, second: Retention) -> Retention:
+    """Return the limits on which two retentions agree."""
+    return Retention(
+        first.is_compacted and second.is_compacted,
+        first.expired_before_ms if first.expired_before_ms == second.expired_before_ms else None,
+        first.size_bytes if first.size_bytes == second.size_bytes else None,
+    )
+
+
+def _either(first: Retention, second: Retention) -> Retention:
+    """Return a retention that explains whatever one of two could explain."""
+    times_ms = [time_ms for time_ms in (first.expired_before_ms, second.expired_before_ms) if time_ms is not None]
+    sizes = [size for size in (first.size_bytes, second.size_bytes) if size is not None]
+    return Retention(
+        first.is_compacted or second.is_compacted,
+        max(times_ms, default=None),
+        min(sizes, default=None),
+        has_benefit_of_doubt=True,
+    )
+
+
+def _retention(configs: Mapping[str, str], replica: Replica, now_ms: int) -> Retention:
     policy = configs.get("cleanup.policy", "compact" if replica.cleaner_offset else "delete")
     if "delete" not in policy:
         return Retention("compact" in policy)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterable
+from enum import StrEnum
 from functools import cached_property
 from typing import Annotated, Final, NamedTuple
 
@@ -14,6 +15,7 @@ import msgspec
 
 from pykraft.protocol.uuids import Uuid
 
+CLEANUP_POLICY: Final = "log.cleanup.policy"
 RETENTION_SETTINGS: Final = (
     "log.retention.ms",
     "log.retention.minutes",
@@ -21,7 +23,7 @@ RETENTION_SETTINGS: Final = (
     "log.retention.bytes",
     "log.local.retention.ms",
     "log.local.retention.bytes",
-    "log.cleanup.policy",
+    CLEANUP_POLICY,
 )
 """All that a survey takes from a broker's properties file."""
 
@@ -167,6 +169,17 @@ def ends_checksum(replicas: Iterable[Replica]) -> int:
     return checksum
 
 
+class ConfigFile(StrEnum):
+    """How far the properties file of a survey is trusted."""
+
+    OWN = "own"
+    """It names the surveyed directories, and nothing in it contradicts them."""
+    SAME_ID = "same-id"
+    """It has the node's id and other paths. A disk may be mounted elsewhere, or a sample file may have that id."""
+    UNCONFIRMED = "unconfirmed"
+    """Nothing ties it to the node, or a config provider supplies a retention setting."""
+
+
 class Disk(msgspec.Struct, frozen=True):
     """A directory with a meta.properties: one of a node's log.dirs, or its metadata.log.dir."""
 
@@ -186,6 +199,8 @@ class Disk(msgspec.Struct, frozen=True):
     """That of all these directories."""
     settings: dict[str, str]
     replicas: tuple[Replica, ...]
+    config_file: ConfigFile | None = None
+    """None without a usable file, and in a survey of 0.5.0, which took `settings` from any file."""
 
     def __post_init__(self) -> None:
         if "\n" in self.path:

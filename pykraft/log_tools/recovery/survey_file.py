@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import socket
 import zipfile
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -31,7 +31,8 @@ from pykraft.log_tools.recovery.data_directories import (
     searched_directories,
 )
 from pykraft.log_tools.recovery.errors import RecoveryError
-from pykraft.log_tools.recovery.survey import RETENTION_SETTINGS, Disk
+from pykraft.log_tools.recovery.node_config import read_node_config
+from pykraft.log_tools.recovery.survey import Disk
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 
 FORMAT_VERSION: Final = 1
@@ -49,17 +50,20 @@ class _Versioned(msgspec.Struct):
     format: object = None
 
 
-def write_survey(paths: Sequence[Path], target: Path, settings: Mapping[str, str], progress: Progress | None) -> Survey:
-    """Survey one stopped node, whose properties are `settings`, into a new file. Raises PykraftError, OSError."""
+def write_survey(paths: Sequence[Path], target: Path, config: Path | None, progress: Progress | None) -> Survey:
+    """Survey one stopped node, whose properties are in `config`, into a new file. Raises PykraftError, OSError."""
     if os.path.lexists(target):
         raise RecoveryError(f"{target} exists: name a new file")
     metas = _directories_of_one_node(paths, target)
     files = _metadata_files([*metas])
-    retention = {key: settings[key] for key in RETENTION_SETTINGS if key in settings}
+    config_file, settings = (None, {}) if config is None else read_node_config(config, metas)
     with open(target, "xb", opener=open_private) as file:
         try:
             host = socket.gethostname()
-            disks = [replace(disk, host=host, settings=retention) for disk in read_disks(metas, progress)]
+            disks = [
+                replace(disk, host=host, settings=settings, config_file=config_file)
+                for disk in read_disks(metas, progress)
+            ]
             survey = Survey(FORMAT_VERSION, disks, {name: path.stat().st_size for name, path in files.items()})
             with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED, compresslevel=1, strict_timestamps=False) as archive:
                 archive.writestr(SURVEY_NAME, msgspec.json.encode(survey))

@@ -1,0 +1,58 @@
+"""Finds what the output of a recovery has to warn of, beyond its report; no IO."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from pykraft.controller.releases import Release
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
+from pykraft.log_tools.recovery.plan import Plan
+from pykraft.log_tools.recovery.retention import retentions
+from pykraft.log_tools.recovery.survey import Disk, Replica
+from pykraft.protocol.uuids import Uuid
+
+
+class Cautions(NamedTuple):
+    """The reasons for further sentences in the output."""
+
+    assumed_retention: list[int]
+    """The brokers whose retention is not confirmed, and might explain a gap for which something is saved."""
+    may_drop_markers: bool
+    """The cluster uses transactions, and a broker runs a release with KAFKA-20734."""
+
+
+def cautions(image: MetadataImage, disks: Sequence[Disk], plan: Plan) -> Cautions:
+    """Return the cautions for a plan, and for the image that results from it."""
+    return Cautions(_assumed_retention(image, disks, plan), _may_drop_markers(image))
+
+
+def _assumed_retention(image: MetadataImage, disks: Sequence[Disk], plan: Plan) -> list[int]:
+    retention = retentions(image, disks)
+    by_partition = defaultdict[tuple[Uuid | None, int], list[Replica]](list)
+    for copy in retention:
+        by_partition[copy.topic_id, copy.partition].append(copy)
+    brokers = set()
+    for copies in by_partition.values():
+        if any(copy in plan.moved or copy in plan.copied for copy in copies):
+            first_offset = min(copy.start_offset for copy in copies)
+            for copy in copies:
+                lacks_beginning = copy.start_offset > max(first_offset, copy.deleted_before)
+                confirmed, _, possible = retention[copy]
+                if lacks_beginning and confirmed != possible._replace(has_benefit_of_doubt=False):
+                    brokers.add(copy.broker)
+    return sorted(brokers)
+
+
+def _may_drop_markers(image: MetadataImage) -> bool:
+    if "__transaction_state" not in image.topics_by_name:
+        return False
+    # The brokers may be newer than the cluster's metadata.version.
+    features = [feature for broker in image.brokers.values() for feature in broker.features]
+    level = max(
+        [image.metadata_version, *(feature.max_version for feature in features if feature.name == FEATURE_NAME)]
+    )
+    newest = max(version for version in MetadataVersion if version <= level)
+    return Release.of_metadata_version(newest).drops_markers_of_offline_partitions
