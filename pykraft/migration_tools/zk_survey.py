@@ -155,6 +155,19 @@ async def zookeeper_facts(port: ZooKeeperPort, *, before_copy: bool, ask_timeout
     )
 
 
+async def registration_facts(port: ZooKeeperPort, broker_id: int, query_timeout_s: float | None) -> ZooKeeperFacts:
+    """Read one broker's registration and no other znode. With a timeout, also query the broker. Raises ZnodeError."""
+    found = await get_data(port, paths.broker_id(broker_id))
+    if found is None:
+        return ZooKeeperFacts()
+    broker = znodes.decode_broker_registration(broker_id, found.data)
+    texts = {broker_id: ", ".join(broker.endpoints)}
+    if query_timeout_s is None:
+        return ZooKeeperFacts(brokers=texts)
+    not_ready, silent = await _query_brokers({broker_id: broker}, query_timeout_s)
+    return ZooKeeperFacts(brokers=texts, not_ready=not_ready, silent=silent)
+
+
 async def read_cluster_id(port: ZooKeeperPort) -> str:
     """The id of the cluster. Raises ZnodeError."""
     found = await get_data(port, paths.CLUSTER_ID)

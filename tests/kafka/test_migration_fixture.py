@@ -167,3 +167,17 @@ def test_the_rollback_in_the_manual_with_real_brokers(tmp_path, way):
     with testing.kafka_migration(tmp_path, topics={"orders": 1}, **WAYS[way], **twins.QUICK) as m:
         example["test_the_documented_rollback"](m)
         procedures.assert_write(m, "orders", succeeds=True)
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("controller", ["pykraft", "kafka"])
+def test_a_tests_own_faults_stop_neither_dual_write_nor_the_rollback(kafka_migration_factory, request, controller):
+    m = kafka_migration_factory(brokers=1, controller=controller, topics={"orders": 1})
+    request.addfinalizer(m.stop)
+    if controller == "pykraft":
+        m.controller.on("UpdateMetadata", broker=1, error="STALE_CONTROLLER_EPOCH", times=None)
+    m.advance("dual-write")
+    assert m.zk_diff(timeout_s=60) == []
+    m.controller.kill()
+    m.rollback()
+    assert m.broker(1).mode == "zookeeper"

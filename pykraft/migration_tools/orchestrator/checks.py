@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -37,9 +37,14 @@ VALUES_SHOWN_MAX: Final = 3
 VALUE_CHARACTERS_MAX: Final = 300
 
 
+async def committed_image(log: LeadersLog) -> MetadataImage:
+    """Return the image of the quorum's leader. Raises NodeRequestError."""
+    return (await log.read())[1]
+
+
 async def missing_writes(
     port: ZooKeeperPort,
-    log: LeadersLog,
+    read_image: Callable[[], Awaitable[MetadataImage]],
     controller: KafkaConfig,
     settle_s: float | None = None,
     acceptances: Acceptances | None = None,
@@ -47,7 +52,7 @@ async def missing_writes(
     """Return the writes that ZooKeeper lacks and that are not accepted, and warnings about what cannot be compared."""
 
     async def read(compare: survey.Compare) -> list[ZkOperation]:
-        found = compare((await log.read())[1])
+        found = compare(await read_image())
         return found if acceptances is None else _unaccepted(found, acceptances)
 
     passwords = password_encoder(controller.known.get(SECRET, "")) or PlainPasswords()

@@ -44,7 +44,7 @@ from pykraft.migration_tools.orchestrator.node_properties import (
 )
 from pykraft.migration_tools.orchestrator.plan import Plan, PlanError
 from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, is_seen
-from pykraft.migration_tools.orchestrator.steps import FORWARD, Phase, changes_left, is_new
+from pykraft.migration_tools.orchestrator.steps import FORWARD, Phase, Step, changes_left, is_new
 from pykraft.migration_tools.preflight import check_zookeeper
 from pykraft.migration_tools.status import StatusFacts
 from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S, LeadersLog, status_facts
@@ -265,7 +265,9 @@ class PlannedCluster:
             blockers, warnings = await check
         is_compared = len(modes) == 1 if forward else self._is_rollback_due(nodes, status)
         if port is not None and is_dual_write and is_compared and modes != {Mode.ZOOKEEPER}:
-            missing, unchecked = await checks.missing_writes(port, self.log, self.controller, None, self.acceptances)
+            missing, unchecked = await checks.missing_writes(
+                port, partial(checks.committed_image, self.log), self.controller, None, self.acceptances
+            )
             warnings += [*unchecked, *map(str, self.files.drift() if forward else ())]
         under_replicated = partitions.unaccepted(
             partitions.under_replicated(self.partitions),
@@ -381,6 +383,10 @@ class PlannedCluster:
         assert self.state is not None
         nodes = Nodes(self.brokers[min(self.plan.brokers.hosts)], controller_addresses(self.controller))
         return await self.behaviour.review(self.port if self.state.zookeeper else None, self.state, nodes, occasion)
+
+    def worded(self, step: Step) -> Step:
+        """Return a step with the reasons that this cluster's user reads. They are written for an operator."""
+        return step
 
     # -- planned changes -------------------------------------------------------------------------------------------
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 import trio
@@ -11,6 +12,7 @@ from msgspec.structs import replace
 from pykraft.client.quorum import NodeRequestError
 from pykraft.common.polling import async_poll
 from pykraft.config.kafka_config import KafkaConfig
+from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration.preconditions import some
 from pykraft.migration_tools.orchestrator import following, rollback_risks
 from pykraft.migration_tools.orchestrator.behaviour_check import advertised_listeners
@@ -92,6 +94,17 @@ class FollowingCheck:
             following=replace(found, at_risk=at_risk, outages=outages),
             under_replicated=rollback_risks.recoverable(state.under_replicated, partitions, found.cut_off),
         )
+
+    async def at_risk_without_quorum(self, state: ClusterState, port: ZooKeeperPort, image: MetadataImage) -> list[str]:
+        """Return the partitions whose messages a rollback would lose, by an image that no controller serves."""
+        listeners = await advertised_listeners(port, state, {})
+        brokers = self._brokers(listeners)
+        views = {}
+        for node in state.nodes:
+            if node.runs and node.node_id in listeners:
+                with suppress(NodeRequestError):
+                    views[node.node_id] = await brokers.view(node.node_id, list(image.topics_by_name))
+        return sorted(await rollback_risks.unreplicated(brokers, image, views, restarting=()))
 
     async def _reports(
         self, brokers: Brokers, status: StatusFacts, nodes: Sequence[NodeState], topics: Sequence[str]

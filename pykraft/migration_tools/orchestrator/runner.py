@@ -242,7 +242,7 @@ class Runner:
                 progress_s = now_s
             counted_s = now_s
             if step.action is Action.REFUSE:
-                self._progress.report("\n".join(step.reasons))
+                self._progress.report("\n".join(self._cluster.worded(step).reasons))
                 return Outcome.REFUSED
             if step.action is Action.WAIT:
                 ready_s, is_fetched, self._is_reviewed = None, False, False
@@ -344,6 +344,7 @@ class Runner:
 
     async def _wait(self, step: Step, waited_s: float, begun_s: float) -> bool:
         """Report a wait, pause after the poll that began at `begun_s`, and return whether the wait may go on."""
+        step = self._cluster.worded(step)
         is_over = waited_s >= self._timeout_s
         reasons = step.all_reasons if is_over or self._stall.seconds >= NORMAL_RESTART_S else list(step.reasons)
         if step.wait_s > self._timeout_s:

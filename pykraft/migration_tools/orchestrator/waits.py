@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from enum import Enum
 from typing import Final, Literal, NamedTuple, Self
 
@@ -36,16 +36,22 @@ class _Row(NamedTuple):
 
 
 class Reason(str):
-    """The text of one reason, with its `kind` and the `advice` that matters once the wait has lasted."""
+    """The text of one reason, with its `kind` and the `advice` that matters once the wait has lasted. `id` accepts the
+    reason, and `values` are those of its placeholders."""
 
-    __slots__ = ("advice", "kind")
+    __slots__ = ("advice", "id", "kind", "values")
 
     kind: Wait
     advice: str
+    id: str
+    values: Mapping[str, object]
 
-    def __new__(cls, text: str, kind: Wait, advice: str) -> Self:
+    def __new__(cls, text: str, kind: Wait, advice: str, id_: str, values: Mapping[str, object]) -> Self:
         reason = super().__new__(cls, text)
-        reason.kind, reason.advice = kind, advice
+        reason.kind = kind
+        reason.advice = advice
+        reason.id = id_
+        reason.values = values
         return reason
 
 
@@ -277,9 +283,13 @@ class Wait(Enum):
         """Return the reason with these values. A kind with a `code` needs the `id_` that accepts this reason."""
         row = self.value
         assert id_.partition(":")[0] == row.code
-        text, way_out = row.text.format(**values), [row.remedy.format(**values)] * bool(row.remedy)
+        return self.worded(row.text, row.remedy, 'write accept = ["{}"] at the top of the plan', id_, values)
+
+    def worded(self, text: str, remedy: str, how_to_accept: str, id_: str, values: Mapping[str, object]) -> Reason:
+        """Return the reason in these words. `how_to_accept` has one placeholder, for the id."""
+        way_out = [remedy.format(**values)] if remedy else []
         if id_:
-            way_out.append(f'to go on regardless, write accept = ["{id_}"] at the top of the plan')
-        if row.passes:
-            return Reason(text, self, "; ".join(way_out))
-        return Reason("\n    ".join([text, *way_out]), self, "")
+            way_out.append(f"to go on regardless, {how_to_accept.format(id_)}")
+        if self.value.passes:
+            return Reason(text.format(**values), self, "; ".join(way_out), id_, values)
+        return Reason("\n    ".join([text.format(**values), *way_out]), self, "", id_, values)

@@ -13,6 +13,7 @@ from pykraft.lab.cluster import Lab, ZooKeeperNode
 from pykraft.lab.errors import LabError
 from pykraft.lab.process import Process
 from pykraft.lab.readiness import LATER_METADATA_TIMEOUT_S, wait_usable
+from pykraft.migration.preconditions import some
 from pykraft.migration_tools.orchestrator.checks import MISSING_SETTLE_S
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.migration_tools.orchestrator.runner import Outcome
@@ -20,8 +21,10 @@ from pykraft.migration_tools.orchestrator.steps import FINALIZED, ROLLBACK_GOAL,
 from pykraft.testing.controller_handle import Controller
 from pykraft.testing.errors import ControllerError, WaitTimeoutError
 from pykraft.testing.migration.controllers_handle import MigratingControllers
+from pykraft.testing.migration.injected_faults import InjectedFaults
 from pykraft.testing.migration.kafka_controllers import KafkaControllers
 from pykraft.testing.migration.layout import kafka_settings, migratable_version
+from pykraft.testing.migration.local_cluster import FixtureCluster
 from pykraft.testing.migration.processes import Processes
 from pykraft.testing.migration.stages import Stages
 from pykraft.testing.migration.thread_controllers import ThreadControllers
@@ -243,6 +246,7 @@ class KafkaMigration:
     def advance(self, stage: Stage, *, accept: Sequence[str] = (), timeout_s: float = STEP_TIMEOUT_S) -> None:
         """Migrate until the end of a stage, with the rolling restarts and health checks of `pykraft migration run`.
 
+        The call does not wait for a broker to get metadata that a rule of the test has kept from it.
         `accept` has the ids of reasons to wait that do not count, as in a plan. Raises FaultError for an unknown stage,
         WaitTimeoutError with the reason if a step takes more than `timeout_s`, and the error of a node that fails.
         """
@@ -259,6 +263,7 @@ class KafkaMigration:
     def rollback(self, *, accept: Sequence[str] = (), timeout_s: float = STEP_TIMEOUT_S) -> None:
         """Return to ZooKeeper mode, as `pykraft migration rollback` does. `advance` then begins a new migration.
 
+        If the controllers are down, ZooKeeper is compared with the log on their disks.
         Raises as `advance` does, and ControllerError if the rollback is refused.
         """
         self._reach(ROLLBACK_GOAL, "the rollback", accept, timeout_s)
@@ -295,9 +300,12 @@ class KafkaMigration:
             log.info("%s", text)
             lines.append(text)
 
-        outcome = self._stages.run(goal, report, timeout_s, [accept] if isinstance(accept, str) else accept).outcome
+        ids = [accept] if isinstance(accept, str) else accept
+        outcome = self._stages.run(goal, report, timeout_s, ids, cluster_class=FixtureCluster).outcome
         if outcome is Outcome.TIMED_OUT:
             shown = "\n".join(lines[-LINES_SHOWN_MAX:-1])
+            if rules := InjectedFaults(self._controllers).fired_rules():
+                shown += f"\nThese rules of the test have fired: {some([repr(rule) for rule in rules])}"
             raise WaitTimeoutError(f"a step of {name} has not ended within {timeout_s:g} s:\n{shown}")
         if outcome is not Outcome.REACHED:
             raise ControllerError(f"{name} is refused: {lines[-1]}")

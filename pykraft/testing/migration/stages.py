@@ -16,41 +16,23 @@ from pykraft.image.model import ZkMigrationState
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration_tools.behaviour.observation import Observation
 from pykraft.migration_tools.behaviour.observer import Target
-from pykraft.migration_tools.findings import Finding
 from pykraft.migration_tools.orchestrator import checks
-from pykraft.migration_tools.orchestrator.behaviour_check import Occasion
 from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
 from pykraft.migration_tools.orchestrator.executor import Executor
 from pykraft.migration_tools.orchestrator.node_properties import Mode, controller_addresses
 from pykraft.migration_tools.orchestrator.runner import Approver, Reporter, Runner, RunResult, approve_all
-from pykraft.migration_tools.orchestrator.state import not_registered
+from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, not_registered
 from pykraft.migration_tools.orchestrator.steps import GOALS
-from pykraft.migration_tools.status import StatusFacts
-from pykraft.migration_tools.status_facts import LeadersLog
+from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S, LeadersLog, status_facts
 from pykraft.migration_tools.tasks import background_tasks
+from pykraft.migration_tools.zk_survey import registration_facts
 from pykraft.testing.errors import ControllerError, WaitTimeoutError
+from pykraft.testing.migration.advice import reason_for_test
+from pykraft.testing.migration.local_cluster import LocalCluster
 from pykraft.testing.migration.nodes import LocalNodes
-from pykraft.testing.migration.simulated_nodes import SimulatedNodes
-from pykraft.testing.zookeeper_access import connected
-from pykraft.zookeeper.port import ZooKeeperPort
 
 T = TypeVar("T")
 WATCH_INTERVAL_S: Final = 0.1
-
-
-class _LocalCluster(PlannedCluster):
-    """A cluster without a preflight, which would validate only the settings that make it local."""
-
-    is_compared = False
-
-    async def _preflight(self, port: ZooKeeperPort, status: StatusFacts | None) -> tuple[list[str], list[str]]:
-        return [], []
-
-    async def _recheck(self, status: StatusFacts | None) -> tuple[list[str], list[str]]:
-        return [], []
-
-    async def review(self, occasion: Occasion) -> list[Finding]:
-        return await super().review(occasion) if self.is_compared else []
 
 
 class Stages:
@@ -80,9 +62,10 @@ class Stages:
         timeout_s: float,
         accept: Sequence[str] = (),
         approver: Approver = approve_all,
+        cluster_class: type[LocalCluster] = LocalCluster,
     ) -> RunResult:
         """Bring the cluster to a key of GOALS, each step within `timeout_s`, with further ids to `accept`. Raises the
-        error of a node that fails after its restart."""
+        error of a node that fails after its restart. The default `cluster_class` has the checks of the command."""
 
         async def run(cluster: PlannedCluster) -> RunResult:
             runner = Runner(
@@ -93,7 +76,7 @@ class Stages:
                 nursery.start_soon(self._watch_restarted)
                 return await runner.run()
 
-        return self._with_cluster(run, accept)
+        return self._with_cluster(run, accept, cluster_class)
 
     def restart(self, node_id: int, mode: Mode, *, is_new: bool = False) -> None:
         """Give one node its file for `mode` and restart it, without checks and without waiting for it. A controller
@@ -106,19 +89,26 @@ class Stages:
 
     def wait_registered(self, node_id: int, timeout_s: float) -> None:
         """Wait until a node has started and is registered in the mode of its file. Raises WaitTimeoutError, or the
-        error of the node."""
+        error of the node. Only the registration is read, since a test may have broken other znodes."""
         self.nodes.group(node_id).wait_started(node_id, timeout_s)
+        node = NodeState(node_id, self.nodes.kind(node_id), self.nodes.mode(node_id))
 
-        async def problem(cluster: PlannedCluster) -> str | None:
+        async def problem(cluster: PlannedCluster, log: LeadersLog) -> str | None:
             self.nodes.group(node_id).check(node_id)
-            state = await cluster.poll(forward=False, acquire_lock=False)
-            return not_registered(state, next(each for each in state.nodes if each.node_id == node_id))
+            try:
+                state = ClusterState(nodes=[node], status=await status_facts(log, None))
+            except NodeRequestError as error:
+                state = ClusterState(nodes=[node], no_leader=str(error))
+            if node.mode is not Mode.KRAFT:
+                query_timeout_s = BROKER_TIMEOUT_S if node.mode is Mode.ZOOKEEPER else None
+                zookeeper = await registration_facts(await cluster.connected(), node_id, query_timeout_s)
+                state = msgspec.structs.replace(state, zookeeper=zookeeper)
+            reason = not_registered(state, node)
+            return None if reason is None else reason_for_test(reason)
 
         async def wait(cluster: PlannedCluster) -> str | None:
-            cluster.following = None
-            return await async_poll(
-                partial(problem, cluster), timeout_s, until=lambda found: found is None, interval_s=WATCH_INTERVAL_S
-            )
+            read = partial(problem, cluster, LeadersLog(controller_addresses(cluster.controller), cluster.security))
+            return await async_poll(read, timeout_s, until=lambda found: found is None, interval_s=WATCH_INTERVAL_S)
 
         if (reason := self._with_cluster(wait)) is not None:
             raise WaitTimeoutError(f"after {timeout_s:g} s, {reason}")
@@ -135,7 +125,9 @@ class Stages:
                 raise ControllerError(f"there is no metadata log to compare ZooKeeper with: {error}") from error
             if state is ZkMigrationState.PRE_MIGRATION:
                 raise ControllerError("the metadata has not been copied yet, so there is nothing to compare")
-            return (await checks.missing_writes(port, leaders_log, controller, settle_s))[0]
+            return (
+                await checks.missing_writes(port, partial(checks.committed_image, leaders_log), controller, settle_s)
+            )[0]
 
         return self._with_cluster(missing)
 
@@ -146,16 +138,16 @@ class Stages:
             for node_id in self.nodes.restarts.copy() - before:
                 self.nodes.group(node_id).check(node_id)
 
-    def _with_cluster(self, use: Callable[[PlannedCluster], Awaitable[T]], accept: Sequence[str] = ()) -> T:
-        nodes = self.nodes
-        plan = msgspec.structs.replace(nodes.plan, accept=(*self._accept, *accept))
-        connect = None if plan.zk_tls_config_file else partial(connected, nodes.zookeeper)
-        cluster = _LocalCluster(plan, nodes.directory, connect, execute=nodes.execute)
+    def _with_cluster(
+        self,
+        use: Callable[[PlannedCluster], Awaitable[T]],
+        accept: Sequence[str] = (),
+        cluster_class: type[LocalCluster] = LocalCluster,
+    ) -> T:
+        cluster = cluster_class(self.nodes, (*self._accept, *accept))
         cluster.is_compared = self._is_compared
         if self._observe is not None:
             cluster.behaviour.observe = self._observe
-        if isinstance(nodes, SimulatedNodes):
-            cluster.following = nodes.replication.following_check()
         cluster.check_files()
 
         async def run() -> T:

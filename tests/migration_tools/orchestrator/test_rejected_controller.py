@@ -1,4 +1,4 @@
-"""Migrations of simulated brokers that reject the controller, and rollbacks that would lose a change."""
+"""The checks of `migration run` for brokers that reject the controller, and for rollbacks that would lose a change."""
 
 import base64
 import logging
@@ -7,8 +7,10 @@ import pytest
 
 from pykraft.migration_tools.orchestrator.node_files import NodeFile
 from pykraft.migration_tools.orchestrator.node_properties import Kind
-from pykraft.testing import WaitTimeoutError, kafka_migration
-from pykraft.testing.migration.handle import stages_of
+from pykraft.migration_tools.orchestrator.runner import Outcome
+from pykraft.migration_tools.orchestrator.steps import ROLLBACK_GOAL
+from pykraft.testing import kafka_migration
+from pykraft.testing.migration.handle import LINES_SHOWN_MAX, stages_of
 from pykraft.zookeeper.acls import WORLD_ALL
 from pykraft.zookeeper.port import ANY_VERSION, Create, SetData
 from pykraft.zookeeper.znodes import encode_config
@@ -31,14 +33,30 @@ def reject(m, apis=("LeaderAndIsr", "UpdateMetadata")):
     return [m.controller.on(api, error="CLUSTER_AUTHORIZATION_FAILED", times=None) for api in apis]
 
 
+def run(m, goal, timeout_s=120, accept=()):
+    """Run the orchestrator as `pykraft migration run` does: it knows neither the test's rules nor the disks."""
+    lines = []
+
+    def report(text):
+        logging.getLogger("pykraft.testing").info("%s", text)
+        lines.append(text)
+
+    return stages_of(m).run(goal, report, timeout_s, accept).outcome, lines
+
+
+def reach(m, goal, accept=()):
+    outcome, lines = run(m, goal, accept=accept)
+    assert outcome is Outcome.REACHED, lines
+
+
 def stops(m, goal, reason):
     """Run until a timeout has this reason, and return its text. On a slow machine an earlier step may time out."""
     errors = []
 
     def has_stopped():
-        with pytest.raises(WaitTimeoutError) as raised:
-            m.rollback(timeout_s=1.5) if goal == "rollback" else m.advance(goal, timeout_s=1.5)
-        errors.append(str(raised.value))
+        outcome, lines = run(m, goal, timeout_s=1.5)
+        assert outcome is Outcome.TIMED_OUT
+        errors.append("\n".join(lines[-LINES_SHOWN_MAX:-1]))
         return reason in errors[-1]
 
     until(has_stopped, reason, lambda: errors[-1], deadline_s=30)
@@ -55,8 +73,8 @@ def write(m, op):
 
 
 def test_a_healthy_migration_is_proven_at_every_step(m, caplog):
-    m.advance("kraft-brokers")
-    m.rollback()
+    reach(m, "kraft-brokers")
+    reach(m, ROLLBACK_GOAL)
     assert "restart broker 1 in KRaft mode" in caplog.text
     assert "not checked" not in caplog.text
 
@@ -66,96 +84,96 @@ def test_dual_write_is_not_reached_and_the_rollback_needs_no_accept(m):
     stops(m, "dual-write", LINK)
     assert "restart the leader" not in stops(m, "kraft-brokers", LINK)
     assert modes(m) == ["migration", "migration"]
-    m.rollback()
+    reach(m, ROLLBACK_GOAL)
     assert modes(m) == ["zookeeper", "zookeeper"]
 
 
 def test_the_id_accepts_it_and_a_repair_ends_it(m):
     rules = reject(m)
     stops(m, "dual-write", 'accept = ["not-following:3000"]')
-    m.advance("dual-write", accept=["not-following:3000"])
+    reach(m, "dual-write", accept=["not-following:3000"])
     for rule in rules:
         rule.remove()
     m.controller.restart()
-    m.advance("kraft-brokers")
+    reach(m, "kraft-brokers")
     assert modes(m) == ["kraft", "kraft"]
 
 
 @pytest.mark.parametrize("apis", [("LeaderAndIsr", "UpdateMetadata"), ("LeaderAndIsr",)], ids="+".join)
 def test_after_a_failover_one_announced_restart_shows_it(m, caplog, apis):
-    m.advance("dual-write")
+    reach(m, "dual-write")
     reject(m, apis)
     m.controller.restart()
     stops(m, "kraft-brokers", LINK)
     assert caplog.text.index("not checked") < caplog.text.index("restart broker 1 in KRaft mode")
     assert modes(m) == ["kraft", "migration"]
     assert all(broker.is_running for broker in m.brokers)
-    m.rollback()
+    reach(m, ROLLBACK_GOAL)
     assert modes(m) == ["zookeeper", "zookeeper"]
 
 
 def test_a_change_after_a_failover_is_a_proof(m, caplog):
-    m.advance("dual-write")
+    reach(m, "dual-write")
     m.controller.restart()
-    m.advance("dual-write")
+    reach(m, "dual-write")
     assert "not checked" in caplog.text
     caplog.clear()
     m.controller.create_topic("news")
-    m.advance("kraft-brokers")
+    reach(m, "kraft-brokers")
     assert "not checked" not in caplog.text
 
 
 def test_a_rollback_stops_the_last_replica_in_sync_only_without_unclean_elections(m, caplog):
-    m.advance("kraft-brokers")
+    reach(m, "kraft-brokers")
     m.controller.alter_configs({"unclean.leader.election.enable": "true"}, topic="orders")
     reject(m)
-    stops(m, "rollback", "unreplicated-messages:orders-0,orders-1")
+    stops(m, ROLLBACK_GOAL, "unreplicated-messages:orders-0,orders-1")
     assert modes(m) == ["migration", "kraft"]
     m.controller.alter_configs({"unclean.leader.election.enable": "false"}, topic="orders")
-    m.rollback()
+    reach(m, ROLLBACK_GOAL)
     assert "may take no writes" in caplog.text
 
 
 def test_the_same_holds_for_a_restart_that_an_interrupted_run_has_left(m):
-    m.advance("kraft-brokers")
+    reach(m, "kraft-brokers")
     m.controller.alter_configs({"unclean.leader.election.enable": "true"}, topic="orders")
     reject(m)
     m.broker(1).restart("migration", wait=False)
     file = NodeFile(stages_of(m).nodes.path(2), Kind.BROKER)
     file.begin(file.read().text)
-    stops(m, "rollback", "unreplicated-messages:orders-0,orders-1")
+    stops(m, ROLLBACK_GOAL, "unreplicated-messages:orders-0,orders-1")
 
 
 def test_a_rollback_does_not_wait_for_brokers_that_the_controller_rejects(m):
-    m.advance("dual-write")
+    reach(m, "dual-write")
     m.controller.on("BrokerHeartbeat", error="CLUSTER_AUTHORIZATION_FAILED", times=None)
     for broker in m.brokers:
         m.controller.fence(broker.broker_id)
     stops(m, "kraft-brokers", "broker-to-controller connection")
-    m.rollback()
+    reach(m, ROLLBACK_GOAL)
     assert modes(m) == ["zookeeper", "zookeeper"]
 
 
 @pytest.mark.parametrize("is_accepted", [False, True])
 def test_a_rollback_needs_the_log(m, is_accepted):
-    m.advance("dual-write")
+    reach(m, "dual-write")
     m.controller.kill()
-    stops(m, "rollback", "log-unreadable")
+    stops(m, ROLLBACK_GOAL, "log-unreadable")
     if not is_accepted:
         m.controller.start()
-    m.rollback(accept=["log-unreadable"] if is_accepted else [])
+    reach(m, ROLLBACK_GOAL, accept=["log-unreadable"] if is_accepted else [])
     assert modes(m) == ["zookeeper", "zookeeper"]
 
 
 def test_a_change_by_another_program_is_shown_and_survives_the_advice(m):
-    m.advance("dual-write")
+    reach(m, "dual-write")
     m.controller.alter_configs({"retention.ms": 3_600_000}, topic="orders")
     assert m.zk_diff() == []
     write(m, SetData("/config/topics/orders", encode_config({"retention.ms": "-1"}), ANY_VERSION))
     text = stops(m, "kraft-brokers", "another program")
     assert text.index('"-1"') < text.index('"3600000"') < text.index("Admin API") < text.index("restart the active")
     m.controller.alter_configs({"retention.ms": -1}, topic="orders")
-    m.advance("kraft-brokers")
+    reach(m, "kraft-brokers")
     assert b'"-1"' in m.zookeeper.get("/config/topics/orders")
 
 
@@ -164,9 +182,9 @@ def test_a_rollback_notices_erased_credentials_although_a_controller_is_down(m):
     key = base64.b64encode(bytes(range(32))).decode()
     credential = f"salt={key},stored_key={key},server_key={key},iterations=4096"
     write(m, Create("/config/users/alice", encode_config({"SCRAM-SHA-256": credential}), acls=WORLD_ALL))
-    m.advance("dual-write")
+    reach(m, "dual-write")
     next(controller for controller in m.controller.controllers.values() if not controller.is_active).kill()
     write(m, SetData("/config/users/alice", encode_config({}), ANY_VERSION))
-    text = stops(m, "rollback", "zookeeper-lacks:users/alice")
+    text = stops(m, ROLLBACK_GOAL, "zookeeper-lacks:users/alice")
     assert "SCRAM-SHA-256" in text
     assert key not in text

@@ -1,0 +1,56 @@
+"""Words the orchestrator's reasons to wait for a test, which has no plan, no shell commands and no firewall. Pure."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from pykraft.migration_tools.orchestrator.steps import Step
+from pykraft.migration_tools.orchestrator.waits import Reason, Wait
+
+_START_CONTROLLERS: Final = "call controllers.start(), or remove the rules that keep the quorum from responding"
+_START_NODE: Final = "start it with broker(id).start() or controllers.start()"
+
+_TEXTS: Final = {
+    Wait.NOT_RUNNING: "{node} is not running{error}",
+    Wait.OLD_MODE: "{node} still runs in {mode} mode",
+    Wait.NOT_STOPPED: "{node} still runs",
+    Wait.NOT_IN_PLAN: "broker {brokers} is registered, but was not started by this migration",
+    Wait.UNSEEN_CONTROLLER: "{sign}, although this migration has stopped its controllers",
+    Wait.LOG_UNREADABLE: "the quorum does not serve its log, and a rollback may lose data: {error}",
+}
+"""The texts that replace an operator's."""
+
+_REMEDIES: Final = {
+    Wait.NOT_RUNNING: _START_NODE,
+    Wait.NO_MAJORITY: _START_CONTROLLERS,
+    Wait.NO_LEADER: _START_CONTROLLERS,
+    Wait.LOG_UNREADABLE: f"if the controllers still have their disks, {_START_CONTROLLERS}",
+    Wait.DIED: "its log says why",
+    Wait.NOT_IN_PLAN: "stop it, and add brokers with add_broker()",
+    Wait.UNDER_REPLICATED: "start the brokers of their replicas, or remove the rules that keep them out of sync",
+    Wait.NOT_FOLLOWING: "controller.restart() sends all metadata again",
+    Wait.UNREPLICATED: "if unclean.leader.election.enable is on for these topics, turn it off",
+    Wait.ZOOKEEPER_LACKS: "let a controller run without holds and rules until zk_diff() is empty",
+    Wait.FINALIZED: 'complete it with advance("finalized")',
+    Wait.FORMATTED_FOR_KRAFT: Wait.FORMATTED_FOR_KRAFT.value.remedy,
+    Wait.STUCK_ISR: "a leader does not repeat a rejected AlterPartition: restart broker {leaders}",
+}
+"""What a test can do. The other kinds have only their text."""
+
+
+def step_for_test(step: Step) -> Step:
+    """Return a step with reasons for a test, and without the guesses about an operator's network."""
+    advice = (reason for reason in step.advice if reason.kind is not Wait.LINK)
+    return replace(step, reasons=tuple(map(reason_for_test, step.reasons)), advice=tuple(map(reason_for_test, advice)))
+
+
+def reason_for_test(reason: Reason) -> Reason:
+    """Return a reason with the remedy for a test."""
+    kind = reason.kind
+    values = {
+        name: reason_for_test(value) if isinstance(value, Reason) else value for name, value in reason.values.items()
+    }
+    text = _TEXTS.get(kind, kind.value.text)
+    return kind.worded(text, _REMEDIES.get(kind, ""), 'pass accept=["{}"]', reason.id, values)

@@ -1,0 +1,81 @@
+"""Tells the trouble that a test has caused with its own rules from trouble that should stop a migration."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import chain
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from pykraft.faults.requests import RequestRule
+from pykraft.faults.rule import Rule
+from pykraft.faults.zookeeper import ZooKeeperRule
+from pykraft.journal.request import Request
+from pykraft.migration_tools.codes import Code
+from pykraft.migration_tools.links import Link
+from pykraft.migration_tools.orchestrator.following_gates import lag_problems
+from pykraft.migration_tools.orchestrator.state import ClusterState
+from pykraft.migration_tools.status import has_claimed_zookeeper
+from pykraft.protocol.api import ApiKey
+from pykraft.testing.controller_handle import thread_of
+from pykraft.testing.migration.nodes import NodeGroup
+from pykraft.testing.migration.thread_controllers import ThreadControllers
+
+_OF_QUORUM: Final = (ApiKey.API_VERSIONS, ApiKey.DESCRIBE_QUORUM, ApiKey.FETCH, ApiKey.FETCH_SNAPSHOT, ApiKey.VOTE)
+"""The APIs that the election of a leader and the reading of its log depend on."""
+
+
+class InjectedFaults:
+    """The faults that a test has injected into its controllers. Apache Kafka's controllers take none."""
+
+    def __init__(self, controllers: NodeGroup) -> None:
+        self._handle = controllers.handle if isinstance(controllers, ThreadControllers) else None
+        self._controllers = [] if self._handle is None else list(self._handle.controllers.values())
+
+    def fired_rules(self) -> list[Rule[Any]]:
+        """Return the rules that have fired and are not removed."""
+        handles = [] if self._handle is None else [self._handle, *self._controllers]
+        return list(dict.fromkeys(rule for handle in handles for rule in handle.rules if rule.applied))
+
+    def may_hide_log(self) -> bool:
+        """Whether a rule may keep the log of running controllers from being read."""
+        return any(isinstance(rule, RequestRule) and rule.match.api in _OF_QUORUM for rule in self._lasting_rules())
+
+    def excuse_lags(self, state: ClusterState, *, forward: bool) -> ClusterState:
+        """Return a state in which no step waits for a broker that a fault has cut off.
+
+        A broker first gets the usual time to catch up, since the fault may be over. A rollback keeps the lags, because
+        they show which messages it would lose.
+        """
+        if state.status is None or (forward and not any(lag_problems(state))):
+            return state
+        if forward and not has_claimed_zookeeper(state.status) and self._blocks_zookeeper():
+            return replace(state, accepts=lambda id_: id_.startswith(Code.NOT_FOLLOWING) or state.accepts(id_))
+        lags = dict(state.following.lags)
+        disturbed = self._disturbed_links() if state.following.cut_off else set()
+        for broker_id in state.following.cut_off:
+            if (broker_id, lags[broker_id].symptom.link) not in disturbed:
+                continue
+            if forward:
+                del lags[broker_id]
+            else:
+                lags[broker_id] = lags[broker_id]._replace(is_beyond_doubt=True)
+        return replace(state, following=replace(state.following, lags=lags))
+
+    def _lasting_rules(self) -> Iterator[Rule[Any]]:
+        return (rule for rule in self.fired_rules() if rule.held or rule.applied != rule.frequency.times)
+
+    def _blocks_zookeeper(self) -> bool:
+        is_paused = any(thread_of(controller).hold.before for controller in self._controllers)
+        return is_paused or any(isinstance(rule, ZooKeeperRule) for rule in self._lasting_rules())
+
+    def _disturbed_links(self) -> set[tuple[int | None, Link]]:
+        """Return each broker with the connections on which a rule has fired. The journal knows of removed rules."""
+        of_rules = (rule.requests for rule in self.fired_rules() if isinstance(rule, RequestRule))
+        journals = (controller.journal for controller in self._controllers)
+        return {(request.broker, _link(request)) for request in chain(*of_rules, *journals) if request.faults}
+
+
+def _link(request: Request) -> Link:
+    return Link.BROKER_TO_CONTROLLER if request.sent.is_incoming else Link.CONTROLLER_TO_BROKER

@@ -1,0 +1,91 @@
+"""The orchestrator's view of local nodes: as an operator has it, and with what only a test's fixture knows."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.migration.preconditions import some
+from pykraft.migration_tools.codes import Code
+from pykraft.migration_tools.findings import Finding
+from pykraft.migration_tools.orchestrator import checks
+from pykraft.migration_tools.orchestrator.behaviour_check import Occasion
+from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
+from pykraft.migration_tools.orchestrator.node_properties import Kind
+from pykraft.migration_tools.orchestrator.state import ClusterState
+from pykraft.migration_tools.orchestrator.steps import Step
+from pykraft.migration_tools.status import StatusFacts
+from pykraft.testing.errors import ControllerError
+from pykraft.testing.migration.advice import step_for_test
+from pykraft.testing.migration.injected_faults import InjectedFaults
+from pykraft.testing.migration.nodes import LocalNodes
+from pykraft.testing.migration.simulated_nodes import SimulatedNodes
+from pykraft.testing.migration.voter_logs import most_advanced_image
+from pykraft.testing.zookeeper_access import connected
+from pykraft.zookeeper.port import ZooKeeperPort
+
+
+class LocalCluster(PlannedCluster):
+    """A cluster without a preflight, which would validate only the settings that make it local."""
+
+    is_compared = False
+
+    def __init__(self, nodes: LocalNodes, accept: Sequence[str]) -> None:
+        connect = None if nodes.plan.zk_tls_config_file else partial(connected, nodes.zookeeper)
+        super().__init__(replace(nodes.plan, accept=tuple(accept)), nodes.directory, connect, execute=nodes.execute)
+        self._local_nodes = nodes
+        if isinstance(nodes, SimulatedNodes):
+            self.following = nodes.replication.following_check()
+
+    async def _preflight(self, port: ZooKeeperPort, status: StatusFacts | None) -> tuple[list[str], list[str]]:
+        return [], []
+
+    async def _recheck(self, status: StatusFacts | None) -> tuple[list[str], list[str]]:
+        return [], []
+
+    async def review(self, occasion: Occasion) -> list[Finding]:
+        return await super().review(occasion) if self.is_compared else []
+
+
+class FixtureCluster(LocalCluster):
+    """The cluster of a test, which a check for real clusters must not stop if it injects a fault on purpose."""
+
+    async def poll(self, *, forward: bool, acquire_lock: bool = True) -> ClusterState:
+        faults = InjectedFaults(self._local_nodes.groups[Kind.CONTROLLER])
+        state = faults.excuse_lags(await super().poll(forward=forward, acquire_lock=acquire_lock), forward=forward)
+        needs_log = state.is_log_unread and not state.accepts(Code.LOG_UNREADABLE)
+        if needs_log and (state.has_no_controller or faults.may_hide_log()):  # Otherwise an election ends the wait.
+            return await self._compared_with_disks(state)
+        return state
+
+    def worded(self, step: Step) -> Step:
+        return step_for_test(step)
+
+    async def _compared_with_disks(self, state: ClusterState) -> ClusterState:
+        """Make a rollback's checks with the log on the controllers' disks."""
+        assert state.zookeeper is not None
+        assert state.zookeeper.migration is not None
+        configs = {node.node_id: self._local_nodes.config(node.node_id) for node in state.controllers}
+        directories = {node_id: Path(config.metadata_log_directory or "") for node_id, config in configs.items()}
+        try:
+            image = most_advanced_image(directories, state.zookeeper.migration.kraft_metadata_offset)
+        except ControllerError as doubt:
+            return replace(state, no_leader=str(doubt))
+
+        async def read_image() -> MetadataImage:
+            return image
+
+        port = await self.connected()
+        if self.following is not None and (at_risk := await self.following.at_risk_without_quorum(state, port, image)):
+            return replace(state, no_leader=f"the leader of {some(at_risk)} has messages that its successor lacks")
+        missing, _ = await checks.missing_writes(port, read_image, self.controller, 0, self.acceptances)
+        return replace(
+            state,
+            is_log_unread=False,
+            missing=list(dict.fromkeys(operation.subject for operation in missing)),
+            missing_values=await checks.both_values(port, missing),
+        )

@@ -1,0 +1,37 @@
+"""Reads the metadata log from the disks of a local migration's controllers, when their quorum cannot serve it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from pykraft.errors import PykraftError
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import ZkMigrationState
+from pykraft.log_tools.recorded import open_log
+from pykraft.migration_tools.orchestrator.waits import listed
+from pykraft.testing.errors import ControllerError
+
+
+def most_advanced_image(directories: Mapping[int, Path], written_offset: int) -> MetadataImage:
+    """Return an image with every committed change, from the directories of all voters.
+
+    A committed record is on a majority of the disks, so it may be lost if a majority is wiped. `written_offset` is the
+    offset up to which ZooKeeper has the log. Raises ControllerError if the disks leave doubt.
+    """
+    images = {}
+    for node_id, directory in directories.items():
+        with suppress(PykraftError, OSError):
+            image = open_log(directory).image()
+            if image.zk_migration_state in (ZkMigrationState.MIGRATION, ZkMigrationState.POST_MIGRATION):
+                images[node_id] = image
+    wiped = directories.keys() - images.keys()
+    if 2 * len(wiped) > len(directories):
+        raise ControllerError(f"the disk of controller {listed(wiped)} has no readable log of this migration")
+    latest = max(images.values(), key=lambda image: (image.epoch, image.offset))
+    if latest.zk_migration_state is ZkMigrationState.POST_MIGRATION:
+        raise ControllerError("the controllers' disks show that the migration is finalized")
+    if latest.offset < written_offset:
+        raise ControllerError(f"the log on the controllers' disks ends before offset {written_offset} in /migration")
+    return latest

@@ -1,0 +1,133 @@
+"""A check for real clusters does not stop a test's own fault, but still stops a loss or a lag without a cause.
+
+The plain cases are among the frozen tests of 0.4.0 in tests/compatibility/frozen.
+"""
+
+import shutil
+
+import pytest
+
+from pykraft.migration_tools.orchestrator.broker_views import BrokerView
+from pykraft.testing import WaitTimeoutError
+from pykraft.testing.migration.simulated_views import SimulatedViews
+
+pytestmark = [pytest.mark.integration, pytest.mark.kafka_migration(simulated=True, topics={"orders": 2})]
+three_controllers = pytest.mark.kafka_migration(simulated=True, topics={"orders": 2}, controllers=3)
+
+
+@pytest.fixture
+def m(kafka_migration):
+    return kafka_migration
+
+
+def assert_rollback_waits(m, id_):
+    with pytest.raises(WaitTimeoutError) as raised:
+        m.rollback(timeout_s=0)
+    assert f'accept=["{id_}' in str(raised.value)
+    assert not any(word in str(raised.value) for word in ("plan", "certificates", "command_config"))
+    assert [broker.mode for broker in m.brokers] == ["migration"] * 2
+
+
+def test_a_rule_counts_after_its_removal(m):
+    m.advance("dual-write")
+    rule = m.controller.on("UpdateMetadata", broker=1, error="STALE_CONTROLLER_EPOCH")
+    m.controller.create_topic("payments", partitions=2, replication_factor=1)
+    rule.wait(60)
+    rule.remove()
+    m.advance("dual-write", timeout_s=30)
+
+
+def test_a_rule_excuses_no_other_broker_and_no_other_connection(m, monkeypatch):
+    async def without_metadata(*_):
+        return BrokerView(has_metadata=False, has_kraft_controller=False, partitions={})
+
+    m.controller.on("UpdateMetadata", broker=1, hold=True)
+    m.controller.on("BrokerHeartbeat", broker=2, delay_s=0.01)
+    m.advance("dual-write")
+    monkeypatch.setattr(SimulatedViews, "view", without_metadata)
+    with pytest.raises(WaitTimeoutError, match=r'(?s)broker 2 .*accept=\["not-following:3000"\].*UpdateMetadata'):
+        m.advance("dual-write", timeout_s=3)
+    m.advance("dual-write", accept=["not-following"])
+
+
+def test_a_paused_driver_does_not_stop_the_finalization(m):
+    m.advance("kraft-brokers")
+    m.controller.migration.hold(before="BECOME_CONTROLLER")
+    m.controller.restart()
+    m.advance("finalized", timeout_s=30)
+
+
+@pytest.mark.parametrize("accepted", ["zookeeper-lacks", "log-unreadable"])
+def test_a_change_that_only_a_dead_controller_has_stops_the_rollback(m, accepted):
+    m.advance("dual-write")
+    m.controller.migration.hold(before="DUAL_WRITE")
+    m.controller.create_topic("payments")
+    m.controller.kill()
+    assert_rollback_waits(m, "zookeeper-lacks:")
+    m.rollback(accept=[accepted])
+    assert "payments" not in m.zookeeper.get_children("/brokers/topics")
+
+
+@three_controllers
+def test_the_most_advanced_voter_counts_until_a_majority_is_wiped(m):
+    m.advance("dual-write")
+    behind = min(node_id for node_id, voter in m.controller.controllers.items() if not voter.is_active)
+    m.controllers[behind].kill()
+    m.controller.migration.hold(before="DUAL_WRITE")
+    m.controller.create_topic("payments")
+    m.controllers.kill()
+    for node_id in {*m.controllers.node_ids} - {behind}:
+        assert_rollback_waits(m, "zookeeper-lacks:")
+        shutil.rmtree(*m.controllers[node_id].log_dirs)
+    assert_rollback_waits(m, "log-unreadable")
+
+
+@three_controllers
+def test_a_rollback_without_a_majority_and_with_one_wiped_disk(m):
+    m.advance("dual-write")
+    offset = m.controller.read(lambda image: image.offset)
+    for voter in m.controller.controllers.values():
+        voter.wait(lambda image: image.offset >= offset, timeout_s=60)
+    leader = m.controller.leader.node_id
+    follower = min({*m.controllers.node_ids} - {leader})
+    m.controllers[follower].kill()
+    m.controllers[leader].kill()
+    shutil.rmtree(*m.controllers[follower].log_dirs)
+    m.rollback(timeout_s=30)
+
+
+def test_a_newly_formatted_disk_leaves_doubt(m):
+    m.advance("dual-write")
+    m.controllers.replace()
+    m.controllers.kill()
+    assert_rollback_waits(m, "log-unreadable")
+
+
+def test_a_rollback_although_a_rule_hides_the_log(m):
+    m.advance("dual-write")
+    m.controller.on("DescribeQuorum", close=True, times=None)
+    m.rollback(timeout_s=30)
+
+
+def test_the_messages_of_a_deposed_leader_stop_the_rollback(m, monkeypatch):
+    async def only_broker_1_has_messages(self, broker_id, leader_epochs):
+        return dict.fromkeys(leader_epochs, 5 if broker_id == 1 else 0)
+
+    m.advance("dual-write")
+    for api in "LeaderAndIsr", "UpdateMetadata", "BrokerHeartbeat":
+        m.controller.on(api, broker=1, hold=True, times=None, optional=True)
+    m.controller.fence(1)
+    assert m.zk_diff(timeout_s=60) == []
+    m.controller.kill()
+    monkeypatch.setattr(SimulatedViews, "end_offsets", only_broker_1_has_messages)
+    assert_rollback_waits(m, "log-unreadable")
+
+
+@pytest.mark.kafka_migration(simulated=True, like_kafka=True, brokers=1)
+def test_a_restart_does_not_read_the_znode_that_the_test_has_emptied(m):
+    """KAFKA-19480."""
+    m.zookeeper.create("/migration", None)
+    m.controllers.restart("migration")
+    m.broker(1).restart("migration")
+    m.zookeeper.delete("/migration")
+    m.controller.migration.wait("DUAL_WRITE", timeout_s=60)
