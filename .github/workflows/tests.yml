@@ -20,7 +20,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.12", "3.13"]
+        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
@@ -53,25 +53,31 @@ jobs:
       - run: docker build --file Containerfile .
 
   kafka:
-    name: with real Kafka
+    name: with real Kafka, Python ${{ matrix.python }}, JDK ${{ matrix.java }}
     runs-on: ubuntu-latest
     timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - {python: "3.11", java: "17"}
+          - {python: "3.15", java: "25"}
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.11"
+          python-version: ${{ matrix.python }}
           cache: pip
           cache-dependency-path: pyproject.toml
       - uses: actions/setup-java@v4
         with:
           distribution: temurin
-          java-version: "17"
+          java-version: ${{ matrix.java }}
       - uses: actions/cache@v4
         with:
           path: .jars
-          key: jars-${{ hashFiles('pykraft/lab/jars.py', 'tests/kafka/*.py') }}
-          restore-keys: jars-
+          key: jdk${{ matrix.java }}-jars-${{ hashFiles('pykraft/lab/jars.py', 'tests/kafka/*.py') }}
+          restore-keys: jdk${{ matrix.java }}-jars-
       - uses: ./.github/actions/system-packages
       - run: tools/test suite
       - run: tools/test suite --cluster --jobs 1 --together 9

@@ -212,6 +212,8 @@ def run_migrate(options: argparse.Namespace) -> int:
     settings = Settings(
         options.release, options.brokers, options.partitions, options.rate, controllers, options.finalize
     )
+    if settings.has_tokens:
+        releases.require_sasl(settings.newest, "the migration of a delegation token")
     view = make_view(json=options.json, svg=options.svg)
     before = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:

@@ -9,7 +9,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Self, TypeVar
 
-from pykraft.lab import jars, tools
+from pykraft.lab import jars, releases, tools
 from pykraft.lab.configs import ZK_AUTHORIZER, NodeConfigs, properties_text
 from pykraft.lab.configs import Config as Config
 from pykraft.lab.jvm import jvm_command
@@ -286,6 +286,9 @@ class Lab:
     def _kafka(
         self, name: str, version: str | None, config: Config, heap_mb: int, jvm_options: tuple[str, ...] = ()
     ) -> Process:
+        is_broker = config.get("process.roles") != "controller"
+        if is_broker and self.security is not None and self.security.protocol.has_sasl:
+            releases.require_sasl(jars.patch_release(version or self.version), "a broker of this secured cluster")
         path = self.folder / name / "server.properties"
         path.write_text(properties_text({"log.dirs": path.with_name("data"), **config}))
         return self._jvm(version, "kafka.Kafka", path, heap_mb, jvm_options)

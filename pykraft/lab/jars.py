@@ -242,7 +242,8 @@ def compile_sources(version: str, folder: Path, libs: str) -> Path:
     if not classes.exists():
         with locked(classes.parent / "lock"):
             if not classes.exists():
-                compile_into(classes, folder, libs)
+                # The classes are kept, and JAVA_HOME may name an older JDK next time.
+                compile_into(classes, folder, libs, "--release", str(programs.JDK_VERSION))
     return classes
 
 

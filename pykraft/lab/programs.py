@@ -49,6 +49,15 @@ def require(needed: Mapping[str, int], without_maven: str = "") -> list[str]:
     raise LabError(". ".join(["; ".join(problems), *advice]))
 
 
+def java_version() -> int | None:
+    """Return the major version of the `java` that the lab runs, or None if that is missing or prints none."""
+    path = find("java")
+    try:
+        return None if path is None else _java_version(Path(path).resolve(), path)
+    except (OSError, subprocess.SubprocessError):
+        return None
+
+
 def _install_command(products: list[str]) -> str:
     if sys.platform == "darwin":
         command, jdk = "brew install", f"openjdk@{JDK_VERSION}"

@@ -1,4 +1,4 @@
-"""The metadata that each Kafka release can migrate from ZooKeeper to KRaft.
+"""The metadata that each Kafka release can migrate from ZooKeeper to KRaft, and the JDK that it needs for SASL.
 
 Sources: KafkaConfig.scala (validateValues), MetadataVersion.java and docs/ops.html of each release.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from pykraft.lab import jars
+from pykraft.lab import jars, programs
 from pykraft.lab.errors import LabError
 
 METADATA_VERSIONS: Final = {
@@ -23,6 +23,11 @@ METADATA_VERSIONS: Final = {
 
 OLDEST_CONTROLLER: Final = "3.6"
 """Apache Kafka's own controllers before it lack metadata transactions and call the migration a preview."""
+
+FIRST_WITHOUT_SECURITY_MANAGER: Final = "3.9.1"
+"""The SASL client of earlier releases calls Subject.getSubject (KAFKA-17078)."""
+JDK_WITHOUT_SECURITY_MANAGER: Final = 24
+"""From this JDK on, that call always fails."""
 
 ACLS, SCRAM, TOKENS = "ACLs", "SCRAM users", "delegation tokens"
 
@@ -49,6 +54,17 @@ def require_migratable(versions: Sequence[str], controllers: Sequence[str]) -> N
             )
         if jars.release(version) not in METADATA_VERSIONS:
             raise LabError(f"Kafka {version} has no ZooKeeper support: use one of {known}")
+
+
+def require_sasl(version: str, purpose: str) -> None:
+    """Raise LabError if this Kafka version cannot log in with SASL on the lab's JDK. `purpose` needs that login."""
+    if _order(version) >= _order(FIRST_WITHOUT_SECURITY_MANAGER):
+        return
+    if (jdk := programs.java_version() or 0) >= JDK_WITHOUT_SECURITY_MANAGER:
+        raise LabError(
+            f"Kafka {version} cannot log in with SASL on JDK {jdk}, which {purpose} needs: set JAVA_HOME to a JDK"
+            f" {programs.JDK_VERSION}, or use Kafka {FIRST_WITHOUT_SECURITY_MANAGER} or later"
+        )
 
 
 def newest(versions: Sequence[str]) -> str:

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from http.client import HTTPException
 from pathlib import Path
 from typing import Any, Final, NamedTuple
+from urllib.error import HTTPError
 from urllib.parse import urlsplit
 from urllib.request import HTTPRedirectHandler, HTTPSHandler, Request, build_opener, url2pathname
 
@@ -157,6 +158,8 @@ class ProviderKeys:
                     data: bytes = response.read(FILE_BYTES_MAX + 1)
                 break
             except (OSError, HTTPException) as error:
+                if isinstance(error, HTTPError):
+                    error.close()  # It holds the connection.
                 if real_time.monotonic() + wait_s > deadline:
                     raise
                 log.warning("%s failed, retrying in %.1f s: %s", self._shown, wait_s, error)

@@ -118,8 +118,9 @@ def test_a_secured_broker_migrates_once_the_fault_plan_is_gone(tmp_path, launche
         Script(broker, agent).start(launcher)
         node.process.wait_log("to BECOME_CONTROLLER state", TIMEOUT_S)
         script.wait("yammer/kafka.controller/MigratingZkBrokerCount", "1")
-        node.stop()
-        assert script.metrics()[MIGRATION_STATE] == ("Integer", PRE_MIGRATION)
+        script.wait(MIGRATION_STATE, PRE_MIGRATION)
+        node.stop()  # Kafka's shutdown hook removes the MBeans of Yammer's gauges, and the agent may still see that.
+        assert script.metrics()["yammer/kafka.controller/ZkMigrationState"] == ("Integer", PRE_MIGRATION)
 
         script.start(launcher, *enable)
         script.wait(MIGRATION_STATE, MIGRATION)

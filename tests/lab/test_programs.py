@@ -4,7 +4,9 @@ import sys
 
 import pytest
 
-from pykraft.lab import jars
+from pykraft.cli.main import main
+from pykraft.lab import jars, releases
+from pykraft.lab.cluster import Lab
 from pykraft.lab.errors import LabError
 
 
@@ -82,3 +84,17 @@ def test_a_wrong_download_is_rejected(name, message, tmp_path, monkeypatch):
     monkeypatch.setenv("PYKRAFT_KAFKA_HOME", str(tmp_path / name))
     with pytest.raises(LabError, match=message):
         jars.patch_release("3.9.1")
+
+
+def test_an_old_release_with_sasl_names_the_jdk_that_it_needs(tmp_path, capsys):
+    install(tmp_path, "java", 'openjdk version "25.0.2"')
+    assert main(["lab", "migrate", "--release", "3.8.1"]) == 2
+    assert "JAVA_HOME to a JDK 17" in capsys.readouterr().err
+    with Lab(tmp_path, security="sasl_plaintext") as lab, pytest.raises(LabError, match="JAVA_HOME to a JDK 17"):
+        lab.zk_broker(1, "127.0.0.1:1", version="3.8.1", start=False)
+
+
+@pytest.mark.parametrize(("version", "jdk"), [("3.8.1", 21), ("3.9.1", 25), ("4.0.2", 25)])
+def test_other_releases_and_jdks_may_use_sasl(tmp_path, version, jdk):
+    install(tmp_path, "java", f'openjdk version "{jdk}.0.2"')
+    releases.require_sasl(version, "a test")

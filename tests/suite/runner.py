@@ -100,6 +100,7 @@ def _command(setup: Setup, names: Sequence[str], folder: Path) -> list[str]:
         "pykraft.next.release": f"{RELEASES[-1].major}.{RELEASES[-1].minor + 1}",
         "pykraft.left.out": HERE / "left_out.txt",
         "java.io.tmpdir": folder,
+        "net.bytebuddy.experimental": "true",  # Otherwise Mockito refuses a JDK that is newer than itself.
     }
     if setup.has_pykrafts_brokers:
         settings |= {

@@ -131,8 +131,9 @@ def test_others_need_the_token(host: str, has_token: bool, tmp_path: Path) -> No
             root, _, token = link.removesuffix("/").rpartition("/")
             assert (len(token) > 40) == has_token
             if has_token:
-                with pytest.raises(urllib.error.HTTPError, match="401"):
+                with pytest.raises(urllib.error.HTTPError, match="401") as refused:
                     urllib.request.urlopen(root)
+                refused.value.close()
         finally:
             process.send_signal(signal.SIGTERM)
     assert process.returncode == 0
