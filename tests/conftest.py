@@ -72,6 +72,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         for tier in ("oracle", "kafka"):
             if tier in item.path.relative_to(Path(__file__).parent).parts[:-1]:
                 item.add_marker(tier)
+        if item.path.parent.name == "frozen":  # Users' tests have none of our marks.
+            item.add_marker("integration")
         if (NIGHTLY or tier_of(item) == "kafka") and item.get_closest_marker("timeout") is None:
             item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S))
         if item.get_closest_marker("nightly") and not NIGHTLY:

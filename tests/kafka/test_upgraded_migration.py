@@ -3,7 +3,6 @@
 import io
 import subprocess
 import sys
-import zipfile
 from pathlib import Path
 
 import pytest
@@ -12,6 +11,8 @@ from pykraft.cli.main import main
 from pykraft.lab.clients import require_whole
 from pykraft.lab.facts import read_tree
 from pykraft.migration_tools.links import Link
+from tools.commits import unpack
+from tools.releases import since
 
 from .orchestrated_cluster import FIRST_CONTROLLER, orchestrated, until
 from .sites.designs import Design
@@ -19,19 +20,18 @@ from .sites.site import running_site
 
 pytestmark = [pytest.mark.nightly, pytest.mark.timeout(1200)]
 
-RELEASED_COMMITS = {"0.3.0": "241e3955", "0.4.0": "a22be249"}
+VERSIONS = [release.version for release in since("0.3.0")]
 
 
 def extract(release, directory):
     """Write the source of a release, and return the command that runs it. A shallow clone fails here."""
-    command = ["git", "archive", "--format=zip", RELEASED_COMMITS[release], "pykraft"]
-    zipfile.ZipFile(io.BytesIO(subprocess.check_output(command, cwd=Path(__file__).parents[2]))).extractall(directory)
+    unpack(since(release)[0].commit, directory, "pykraft")
     python = ["env", f"PYTHONPATH={directory}", sys.executable, "-P"]
     assert str(directory) in subprocess.check_output([*python, "-c", "import pykraft; print(pykraft)"], text=True)
     return [*python, "-m", "pykraft"]
 
 
-@pytest.fixture(params=RELEASED_COMMITS)
+@pytest.fixture(params=VERSIONS)
 def released(request, tmp_path):
     return extract(request.param, tmp_path / "released")
 

@@ -21,6 +21,7 @@ from typing import Any, Final, NamedTuple
 
 from pykraft.lab import jars
 from tools.benchmarks.compare import progress, work_folder
+from tools.commits import unpack
 
 ROOT: Final = Path(__file__).parents[2]
 NOW: Final = "now"
@@ -72,15 +73,6 @@ def _spread(values: Sequence[float]) -> str:
     return f"{statistics.median(values):.4g} ({min(values):.4g}-{max(values):.4g})"
 
 
-def _unpack(commit: str, folder: Path) -> Path:
-    archive = subprocess.run(["git", "archive", commit], cwd=ROOT, stdout=subprocess.PIPE, check=False)
-    if archive.returncode:
-        raise SystemExit(2)  # Git has said why.
-    folder.mkdir()
-    subprocess.run(["tar", "-x"], cwd=folder, input=archive.stdout, check=True)
-    return folder
-
-
 def _measure(tree: Path, benchmark: str, options: Sequence[str]) -> dict[str, float]:
     compileall.compile_dir(tree / "pykraft", quiet=1)
     command = [sys.executable, "-m", f"tools.benchmarks.{benchmark}", "--json", *ALONE[benchmark], *options]
@@ -108,7 +100,7 @@ def main() -> int:
     commits = args.commits.split(",")
     runs: dict[str, dict[str, list[float]]] = {name: defaultdict(list) for name in (*commits, NOW)}
     with work_folder() as folder:
-        trees = {name: _unpack(name, folder / str(number)) for number, name in enumerate(commits)} | {NOW: ROOT}
+        trees = {name: unpack(name, folder / str(number)) for number, name in enumerate(commits)} | {NOW: ROOT}
         for turn in range(1, args.turns + 1):
             for name, tree in trees.items():
                 progress(f"turn {turn} of {args.turns}: {name}")

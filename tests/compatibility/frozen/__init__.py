@@ -1,0 +1,1 @@
+"""Users' tests, one file for each release. They use only its public API, and are never edited."""
