@@ -1,17 +1,40 @@
-"""Examples in docstrings become blocks of code on the site; in Markdown `>>>` would be a quotation."""
+"""Adapts the docstrings and signatures of the Python reference to a reader who does not see the source."""
 
 from __future__ import annotations
 
 import re
+from importlib import import_module
 from typing import Any, Final
 
 import griffe
 
 _EXAMPLE: Final = re.compile(r"(?:^(?:>>>|\.\.\.) ?.*\n?)+", re.MULTILINE)
+_CONTEXT_MANAGERS: Final = {
+    "contextlib.contextmanager": "ContextManager",
+    "contextlib.asynccontextmanager": "AsyncContextManager",
+}
+
+
+class Signatures(griffe.Extension):
+    """Shows a function as its caller sees it: with the values of its defaults, and as a context manager."""
+
+    def on_function_instance(self, *, func: griffe.Function, **rest: Any) -> None:
+        """Called by griffe."""
+        for parameter in func.parameters:
+            if isinstance(parameter.default, griffe.ExprName) and parameter.default.name.isupper():
+                value = getattr(import_module(func.module.path), parameter.default.name, None)
+                if type(value) in (int, float, str):
+                    parameter.default = f"{value:_}" if isinstance(value, int) and value > 9999 else repr(value)
+        for decorator in func.decorators:
+            name = _CONTEXT_MANAGERS.get(decorator.callable_path)
+            if name is not None and isinstance(func.returns, griffe.ExprSubscript):
+                inner = func.returns.slice
+                yielded = inner.elements[0] if isinstance(inner, griffe.ExprTuple) else inner
+                func.returns = griffe.ExprSubscript(name, yielded)
 
 
 class Examples(griffe.Extension):
-    """Changes the docstring of each object that is read."""
+    """Makes blocks of code of the examples in docstrings; in Markdown `>>>` would be a quotation."""
 
     def on_instance(self, *, obj: griffe.Object, **rest: Any) -> None:
         """Called by griffe."""

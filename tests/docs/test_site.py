@@ -51,6 +51,10 @@ def test_the_site_is_complete_and_loads_nothing_from_elsewhere(site):
         assert reference.count(f'id="pykraft.{name}"') == 1, name
     assert 'id="pykraft.testing.Handle.create_topic"' in pages["reference/python/handle.html"]
     assert 'id="pykraft.testing.Quorum.create_topic"' not in pages["reference/python/quorum.html"]
+    cluster = re.sub(r"<[^>]*>", "", reference.partition('id="pykraft.testing.cluster"')[2].partition("</pre>")[0])
+    assert "127.0.0.1" in cluster
+    assert "STORED_BYTES_MAX" not in cluster
+    assert "ContextManager[Cluster]" in cluster
     for mark in MARKS:
         assert f"@pytest.mark.{mark}(" in pages["reference/python/fixtures.html"], mark
     assert "broker_refused" in pages["events.html"]
