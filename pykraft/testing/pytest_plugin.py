@@ -34,6 +34,7 @@ import pytest
 from pykraft.common.host import UnsupportedHostError, require_host, require_posix
 from pykraft.common.terminal import one_line
 from pykraft.testing import avoided_problems
+from pykraft.testing.plain_imports import PlainImports
 
 if TYPE_CHECKING:
     from pykraft.broker.broker import SimulatedBroker
@@ -59,6 +60,13 @@ MARKS: Final = {
 _CLUSTERS: Final = ("kraft_controller", "kraft_quorum", "kraft_cluster")
 """The fixtures that each start a cluster of their own."""
 _REAL_BROKERS: Final = ("kafka_broker", "kafka_cluster")
+
+
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    """This hook runs before the user's conftest.py, which may import pykraft."""
+    finder = PlainImports()
+    finder.install()
+    early_config.add_cleanup(finder.uninstall)
 
 
 def pytest_configure(config: pytest.Config) -> None:

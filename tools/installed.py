@@ -8,17 +8,19 @@ import tomllib
 import venv
 from importlib.metadata import distribution
 from pathlib import Path
+from typing import Any
 
 from packaging.requirements import Requirement
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[1]
 
 
-def run(*command, **options):
+def run(*command: str | Path, **options: Any) -> subprocess.CompletedProcess[str]:
+    """Run a command, and return its exit code and all its output."""
     return subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False, **options)
 
 
-def install(home, *others):
+def install(home: Path, *others: str) -> dict[str, str]:
     """Install the wheel, its dependencies and `others` in a new virtual environment, and return variables that use it.
 
     Nothing is downloaded: the dependencies are links to those of this environment.
@@ -28,7 +30,16 @@ def install(home, *others):
     assert built.returncode == 0, built.stdout
     options = ["--no-index", "--no-deps", "--no-compile", "--disable-pip-version-check"]
     variables = {name: value for name, value in os.environ.items() if not name.startswith("PYTHON")}
-    pip = [sys.executable, "-m", "pip", "--python", home / "bin/python", "install", *options, *home.glob("*.whl")]
+    pip: list[str | Path] = [
+        sys.executable,
+        "-m",
+        "pip",
+        "--python",
+        home / "bin/python",
+        "install",
+        *options,
+        *home.glob("*.whl"),
+    ]
     installed = run(*pip, env=variables)
     assert installed.returncode == 0, installed.stdout
     packages = Path(sysconfig.get_path("purelib", "venv", {"base": str(home)}))
@@ -39,9 +50,9 @@ def install(home, *others):
         if requirement.marker is None or requirement.marker.evaluate({"extra": ""}):
             found = distribution(requirement.name)
             needed += found.requires or []
-            for name in {each.parts[0] for each in found.files} - {"..", "__pycache__"}:
+            for name in {each.parts[0] for each in found.files or ()} - {"..", "__pycache__"}:
                 if not (packages / name).exists():
-                    (packages / name).symlink_to(found.locate_file(name))
+                    (packages / name).symlink_to(str(found.locate_file(name)))
     origin = run(home / "bin/python", "-c", "import pykraft; print(pykraft.__file__)", cwd=home, env=variables)
     assert Path(origin.stdout.strip()).is_relative_to(home), origin.stdout
     return variables | {"PATH": f"{home / 'bin'}{os.pathsep}{variables['PATH']}"}

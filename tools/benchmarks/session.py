@@ -1,0 +1,43 @@
+"""A pytest session with one `kraft_cluster` test, from a freshly installed wheel, beside one with --assert=plain.
+
+The package has the bytecode that pip writes. The sessions write none, so each is the first in its environment.
+"""
+
+from __future__ import annotations
+
+import argparse
+import compileall
+import sys
+import time
+
+from tools.benchmarks.compare import Figure, progress, report, work_folder
+from tools.installed import install, run
+
+OPTIONS = {"pykraft": [], "plain": ["--assert=plain"]}
+
+
+def main() -> int:
+    """Measure and report."""
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("--runs", type=int, default=5, help="runs of each session, alternating (5)")
+    parser.add_argument("--json", action="store_true", help="the figures as JSON on stdout")
+    args = parser.parse_args()
+    figure = Figure("a session with one test", "s", ratio_max=1.25, baseline="plain")
+    with work_folder() as home, work_folder() as project:
+        progress("building and installing the wheel")
+        environment = install(home, "pytest") | {"PYTHONDONTWRITEBYTECODE": "1"}
+        compileall.compile_dir(next(home.glob("lib/*/site-packages/pykraft")), quiet=1)
+        (project / "test_one.py").write_text("def test_one(kraft_cluster): pass\n")
+        for number in range(1, args.runs + 1):
+            for name, options in OPTIONS.items():
+                begun_s = time.monotonic()
+                session = run("python", "-m", "pytest", "-q", *options, cwd=project, env=environment)
+                figure.values[name].append(time.monotonic() - begun_s)
+                if session.returncode:
+                    raise SystemExit(f"the session has failed:\n{session.stdout}")
+                progress(f"run {number} {name:<8} {figure.values[name][-1]:6.3f} s")
+    return report("first pytest session", [figure], as_json=args.json, notes={"baseline": "--assert=plain"})
+
+
+if __name__ == "__main__":
+    sys.exit(main())
