@@ -32,7 +32,11 @@ _REMEDIES: Final = {
     Wait.UNDER_REPLICATED: "start the brokers of their replicas, or remove the rules that keep them out of sync",
     Wait.NOT_FOLLOWING: "controller.restart() sends all metadata again",
     Wait.UNREPLICATED: "if unclean.leader.election.enable is on for these topics, turn it off",
-    Wait.ZOOKEEPER_LACKS: "let a controller run without holds and rules until zk_diff() is empty",
+    Wait.ZOOKEEPER_LACKS: (
+        "let a controller run without holds and rules until zk_diff() is empty. To keep a value that the test has"
+        " written to ZooKeeper, repeat that change through the Admin API. For what is left, restart the active"
+        " controller, whose successor writes the log's values"
+    ),
     Wait.FINALIZED: 'complete it with advance("finalized")',
     Wait.FORMATTED_FOR_KRAFT: Wait.FORMATTED_FOR_KRAFT.value.remedy,
     Wait.STUCK_ISR: "a leader does not repeat a rejected AlterPartition: restart broker {leaders}",
