@@ -195,7 +195,8 @@ def test_first(fs): pass
 def test_later(fs, kafka): pass
 def test_used(fs, kafka):
     admin = AdminClient({"bootstrap.servers": kafka.bootstrap_servers})
-    admin.create_topics([NewTopic("orders", 1, 1)])["orders"].result(3)
+    # The request itself must end: with an open one, confluent-kafka hangs at the exit of Python 3.15.
+    admin.create_topics([NewTopic("orders", 1, 1)], request_timeout=3)["orders"].result()
 """
     _, output = pytest_on(source, tmp_path)
     assert "test_first PASSED" in output, output
