@@ -30,8 +30,8 @@ from pykraft.chaos.harms import (
 from pykraft.controller.releases import Release
 from pykraft.faults.errors import FaultError, unknown
 from pykraft.faults.kinds import ON
+from pykraft.faults.plan import rules_for_validation
 from pykraft.faults.requests import api_key
-from pykraft.faults.rule import Rules
 from pykraft.image.metadata_version import UnknownMetadataVersionError
 
 SECONDS_MAX: Final = 86_400.0
@@ -572,7 +572,7 @@ class On(Lasting, frozen=True, kw_only=True):
     rule: dict[str, Any]
 
     def __post_init__(self) -> None:
-        ON.make(Rules(), self.rule)
+        ON.make(rules_for_validation(), self.rule)
 
     def describe(self, subject: str) -> str:
         rule = {key: value for key, value in self.rule.items() if value is not False and value is not None}

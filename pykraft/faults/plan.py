@@ -44,9 +44,14 @@ def planned_rules(path: Path | None, rules: Rules | None = None) -> Iterator[Rul
 def check_plan(path: Path | None) -> None:
     """Raise as `load_plan` does, for a command that starts other things before it needs the plan."""
     if path is not None:
-        rules = Rules()
-        rules.scope = Scope(frozenset(), set(ApiKey))  # The plan may be for a cluster with brokers.
-        load_plan(path, rules)
+        load_plan(path, rules_for_validation())
+
+
+def rules_for_validation() -> Rules:
+    """Return rules that apply nowhere, and accept whatever a cluster with brokers may accept."""
+    rules = Rules()
+    rules.scope = Scope(frozenset(), set(ApiKey))
+    return rules
 
 
 def load_plan(path: Path, rules: Rules) -> None:

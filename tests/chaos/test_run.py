@@ -1,6 +1,7 @@
 """`Cluster.chaos` and `pykraft chaos`, with single requests as the application."""
 
 import json
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -343,3 +344,13 @@ def test_a_page_that_cannot_be_written_does_not_cost_the_verdict(tmp_path):
     result = chaos(tmp_path, "produce(a, b'a'); os.mkdir('run.html'); sys.exit(3)", "--json", "--html", "run.html")
     assert (result.returncode, json.loads(result.stdout)["findings"][0]["kind"]) == (1, "crashed")
     assert "run.html was not written" in result.stderr
+
+
+@pytest.mark.filterwarnings("ignore:the block ended")
+def test_a_schedule_limits_an_error_to_a_partition(c, tmp_path):
+    c.create_topic("invoices", assignments=[[1], [1]])
+    rule = 'api = "Produce"\ntopic = "invoices"\npartition = 0\nerror = "NOT_ENOUGH_REPLICAS"\ntimes = 3'
+    (tmp_path / "one.toml").write_text(f'duration_s = 600\n[[step]]\nat_s = 0\nfault = "on"\n{rule}')
+    with c.chaos(schedule=tmp_path / "one.toml"):
+        until(lambda: produce(c.broker(1), os.urandom(8), topic="invoices") == "NOT_ENOUGH_REPLICAS")
+        assert produce(c.broker(1), b"a", topic="invoices", partition=1) == produce(c.broker(1), b"b") == "NONE"

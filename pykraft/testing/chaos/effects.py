@@ -19,6 +19,7 @@ from pykraft.controller.errors import ApiError
 from pykraft.controller.releases import Release
 from pykraft.faults.errors import FaultError
 from pykraft.faults.kinds import ON
+from pykraft.faults.plan import rules_for_validation
 from pykraft.faults.requests import api_key
 from pykraft.faults.rule import Rules
 from pykraft.image.model import PartitionRegistration
@@ -188,7 +189,8 @@ class FaultEffects:
             return None if added[0].applied else NoEffect.NO_MATCH
 
         broker = fault.rule.get("broker")
-        return Effect(ON.make(Rules(), fault.rule).description, () if broker is None else (broker,), begin, end)
+        description = ON.make(rules_for_validation(), fault.rule).description
+        return Effect(description, () if broker is None else (broker,), begin, end)
 
     # -- brokers stop and start --------------------------------------------------------------------------------------
 
