@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
+from enum import Enum, auto
 from typing import Final
 
 from pykraft.chaos import consumers
@@ -19,9 +20,19 @@ CATCH_UPS_MAX: Final = 5
 """Consumers that are behind and advance get this many times the patience."""
 
 
+class Phase(Enum):
+    """The clients for which a healed cluster waits. The phases follow each other in this order."""
+
+    PRODUCERS = auto()
+    """Producers have to succeed again and end their transactions."""
+    CONSUMERS = auto()
+    """Consumers have to fetch, and groups to commit, what the partitions held when this phase began."""
+    DECIDED = auto()
+    """Each client has caught up, has stalled, or has run out of time. New output leads back to CONSUMERS."""
+
+
 class CatchUp:
-    """First producers have to succeed again and end their transactions. Then consumers have to fetch, and groups to
-    commit, what the partitions hold by then. Who does not advance for `patience_s` has stalled.
+    """Takes the clients through the phases. A client that does not advance for `patience_s` has stalled.
 
     A reader that was at the end before `first_fault_s` and has not fetched since is done. With an `input_topic`, a
     producer that is silent after the healing has run out of work.
@@ -32,8 +43,10 @@ class CatchUp:
     ) -> None:
         self._ledger, self._healed_s, self._patience_s = ledger, healed_s, patience_s
         self._first_fault_s, self._input_topic = first_fault_s, input_topic
-        self._wanted: dict[PartitionName, Bounds] | None = None
+        self.phase = Phase.PRODUCERS
+        self._wanted: dict[PartitionName, Bounds] = {}
         self._wanted_s = healed_s
+        """These two are the offsets and the time at the end of the phase PRODUCERS."""
         self._failing: list[Evidence] = []
         self._unfetched: list[Behind] = []
         self._uncommitted: dict[str, list[Evidence | Doubt]] = {}
@@ -49,45 +62,62 @@ class CatchUp:
         """Return whether the output has more inputs than before. Then consumers advance, even without a commit."""
         if has_grown := self._outputs is not None and inputs_found > self._outputs:
             self._output_grown_s = now_s
+            if self.phase is Phase.DECIDED:
+                self.phase = Phase.CONSUMERS
         self._outputs = max(inputs_found, self._outputs or 0)
         return has_grown
 
-    def is_over(
+    def advance(
         self,
         now_s: float,
         topic_ids: dict[str, bytes],
         stored: Mapping[str, Mapping[tuple[str, int], int]],
         count_from: Callable[[TopicPartition, int], int],
-    ) -> bool:
-        """Look at the clients, and return whether waiting longer would tell nothing. `stored` has the offsets that
-        the coordinators hold, by group. `count_from` counts a partition's committed records from an offset on."""
-        ledger, healed_s, patience_s = self._ledger, self._healed_s, self._patience_s
+    ) -> Phase:
+        """Look at the clients, and return the phase that they have reached. `stored` has the offsets that the
+        coordinators hold, by group. `count_from` counts a partition's committed records from an offset on."""
+        self._follow_failures(now_s, topic_ids)
+        if self.phase is Phase.PRODUCERS and not self._waits_for_producers(now_s):
+            self.phase = Phase.CONSUMERS
+            self._wanted = self._ledger.read_bounds(topic_ids)
+            self._wanted_s = now_s
+        if self.phase is Phase.CONSUMERS:
+            self._follow_consumers(now_s, self._wanted, stored, count_from)
+            if not self._waits_for_consumers(now_s):
+                self.phase = Phase.DECIDED
+        return self.phase
+
+    def _waits_for_producers(self, now_s: float) -> bool:
+        waited_s = now_s - self._healed_s
+        may_resume = bool(self._silent) and waited_s < RESUME_S
+        return (bool(self._retrying) or may_resume) and waited_s < self._patience_s
+
+    def _waits_for_consumers(self, now_s: float) -> bool:
+        waited_s = now_s - self._wanted_s
+        may_resume = bool(self._progress) and waited_s < RESUME_S
+        is_under_way = bool(self._retrying or self._slow) and waited_s < CATCH_UPS_MAX * self._patience_s
+        return may_resume or is_under_way
+
+    def _follow_failures(self, now_s: float, topic_ids: dict[str, bytes]) -> None:
+        ledger, healed_s = self._ledger, self._healed_s
+        has_input = self._input_topic is not None
         filled = ledger.filled_topics(topic_ids).union(filter(None, [self._input_topic]))
         self._failing = [
-            *ledger.producers.stalled(healed_s, topic_ids), *ledger.consumers.never_fetched(filled),
+            *ledger.producers.stalled(healed_s, topic_ids, has_input=has_input),
+            *ledger.consumers.never_fetched(filled),
             *ledger.left_open(healed_s),
-        ]  # fmt: skip
-        self._silent = [] if self._input_topic else ledger.producers.silent(healed_s)
-        recent = [each for each in self._failing if now_s - max(each.from_s, healed_s) < patience_s]
-        if self._wanted is None:
-            if now_s - healed_s < (patience_s if recent else min(RESUME_S, patience_s) if self._silent else 0):
-                return False
-            self._wanted, self._wanted_s = ledger.read_bounds(topic_ids), now_s
-        self._follow_consumers(now_s, self._wanted, stored, count_from)
-        waited_s = now_s - self._wanted_s
-        if (self._progress and waited_s < RESUME_S) or (
-            (recent or self._slow) and waited_s < CATCH_UPS_MAX * patience_s
-        ):
-            return False
-        self._retrying = recent
-        return True
+        ]
+        self._retrying = [
+            failure for failure in self._failing if now_s - max(failure.from_s, healed_s) < self._patience_s
+        ]
+        self._silent = [] if has_input else ledger.producers.silent(healed_s)
 
     @property
     def _found(self) -> list[Evidence | Doubt]:
         """The verdict on the last look, given the contents of the partitions in the ledger."""
         return [
             *(failing for failing in self._failing if failing not in self._retrying),
-            *self._stalled_consumers(self._wanted or {}),
+            *self._stalled_consumers(self._wanted),
             *(Doubt(("stalled",), f"client {failing.client!r} was still retrying") for failing in self._retrying),
         ]
 
@@ -132,8 +162,8 @@ class CatchUp:
         return not self._slow and not any(isinstance(each, Evidence) for each in self._found)
 
     def evidence(self, *, is_output_complete: bool) -> Iterator[Evidence | Doubt]:
-        """Yield the stalls, the open transactions and the doubts. A complete output clears the only group of all but
-        failed commits."""
+        """Yield the stalls, the open transactions and the doubts. With one group and a complete output, missing
+        commits count as a stall only if a commit has failed."""
         commits, uncommitting = self._ledger.consumers.commits, self._ledger.consumers.without_commits()
         if is_output_complete and len(commits) + len(uncommitting) == 1:
             has_failed = any(each.failed_s for each in commits.values())

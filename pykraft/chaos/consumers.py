@@ -22,7 +22,7 @@ _KEEP_POLLING: Final = "keep polling after errors; if the application does, try 
 _FOLLOWER_RESPONSES: Final = 10
 """A reader without a group follows a partition once this many responses have brought it to the end."""
 _RESTORE_CONSUMER: Final = "-restore-consumer"
-"""The end of the client id with which Kafka Streams reads a changelog until a store is restored, and no further."""
+"""The end of the client id with which Kafka Streams restores a store. Its changelog may be one of the input topics."""
 
 
 class Bounds(NamedTuple):
@@ -108,7 +108,8 @@ class Consumers:
     """The consumers by client id. A Fetch names no group, so a client's groups are those in its other requests.
 
     `commits` has the groups that have tried to commit. `reread` has the topics of the redelivered records.
-    `latest_client` was the last to be sent records.
+    `latest_client` was the last to be sent records. `written` has the topics that the application writes, apart from
+    the input of the run.
     """
 
     def __init__(self) -> None:
@@ -118,6 +119,7 @@ class Consumers:
         self.latest_client = ""
         self.late_starts: list[LateStart] = []
         self.reread: set[str] = set()
+        self.written: set[str] = set()
         self._groups = defaultdict[str, set[str]](set)
         self._joined: dict[str, _Joined] = {}
         self._positions = defaultdict[PartitionName, dict[str, _Position]](dict)
@@ -139,6 +141,22 @@ class Consumers:
     def partitions(self) -> list[PartitionName]:
         """The partitions that have been fetched."""
         return list(self._positions)
+
+    @property
+    def changelogs(self) -> set[str]:
+        """The topics that the application writes, reads and never commits, if it consumes another topic as well.
+
+        A service reads such a topic until it has restored its state, and owes no further progress there.
+        """
+        read = {topic for topic, _ in self._positions}
+        committed = {topic for group in self.commits.values() for topic in group.topics}
+        own = (read & self.written) - committed
+        return own if read - own else set()
+
+    def position(self, name: PartitionName, client: str) -> int | None:
+        """Return the offset at which a client would go on fetching a partition."""
+        known = self._positions.get(name, {}).get(client)
+        return None if known is None else known.offset
 
     def assume_sent(self, topic_id: bytes, partition: int, end: int) -> None:
         """Count the records from before the run as sent."""
@@ -183,11 +201,14 @@ class Consumers:
     def without_commits(self) -> list[str]:
         """Name the groups, and the readers without one, that have been sent records and have committed none."""
         found, committing = set[str](), {each.name: each.client for each in self.committing()}
+        changelogs = self.changelogs
         for (topic, _), positions in self._positions.items():
             for client in (client for client, each in positions.items() if each.has_records):
                 groups = self._groups_of(client, topic)
                 found.update(f"group {each!r}" for each in groups if each not in committing)
-                if not (groups or client in committing.values() or client.endswith(_RESTORE_CONSUMER)):
+                follows = positions[client].times_at_end >= _FOLLOWER_RESPONSES
+                restores = client.endswith(_RESTORE_CONSUMER) or (topic in changelogs and not follows)
+                if not (groups or client in committing.values() or restores):
                     found.add(f"consumer {client!r}")
         return sorted(found)
 
@@ -324,16 +345,20 @@ class Consumers:
     def skipped(self, ends: Mapping[tuple[bytes, int], int]) -> Iterator[tuple[bytes, Evidence]]:
         """Yield the offsets that a commit or a reset has passed, with their topic id. `ends` has each partition's last
         high watermark."""
+        changelogs = self.changelogs
         for topic_id, found in self._passed:
-            if found.harm == NEW_ASSIGNMENT and found.group not in self.commits:
-                continue  # A group that never commits means to begin at the end.
+            if found.harm == NEW_ASSIGNMENT and (found.group not in self.commits or found.topic in changelogs):
+                continue  # A group that never commits the topic means to begin at the end.
             if (records := min(found.records, ends.get((topic_id, found.partition or 0), 0) - found.start)) > 0:
                 yield topic_id, found._replace(records=records)
 
     def behind(self, wanted: Mapping[PartitionName, Bounds], since_s: float) -> Iterator[Behind]:
         """Yield who has not reached the `wanted` ends. A client that read to the end before `since_s` and has not
         fetched again is done."""
+        changelogs = self.changelogs
         for name, bounds in wanted.items():
+            if name[0] in changelogs:
+                continue
             best: dict[str | None, Behind] = {}
             for client, each in self._positions.get(name, {}).items():
                 if (each.fetched_s < since_s and each.was_at_end) or client.endswith(_RESTORE_CONSUMER):

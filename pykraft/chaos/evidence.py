@@ -50,3 +50,5 @@ class Evidence(NamedTuple):
     error: str | None = None
     token: str | None = None
     """The token of an input record, as the application got it."""
+    context: tuple[tuple[float, str], ...] = ()
+    """The time and the description of events nearby, of which none is known to be the cause."""

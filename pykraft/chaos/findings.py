@@ -24,7 +24,8 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
     or `repeated`. `client` is a client id. `offsets` has the first and last offset of each run of the `records`, for at
     most 1,000 runs. `fault` describes the fault that most likely led to it, and `fault_number` is its number. `advice`
     is the setting or habit that prevents it. `at_s` counts from the schedule's start. `tokens` are the first few of the
-    inputs concerned, to look for in the application's log.
+    inputs concerned, to look for in the application's log. `context` has the time and the description of the restarts
+    and rebalances near missing records whose cause the requests do not show.
     """
 
     kind: Kind
@@ -41,6 +42,7 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
     advice: str | None = None
     at_s: float = 0.0
     tokens: list[str] = []
+    context: list[tuple[float, str]] = []
 
 
 def findings_of(evidence: Iterable[Evidence], faults: Sequence[Cause], begun_s: float) -> list[Finding]:
@@ -83,14 +85,24 @@ def _merge(flaw: Sequence[Finding]) -> Finding:
         what="; ".join(parts),
         records=sum(finding.records for finding in flaw if finding.kind == first.kind),
         tokens=[token for finding in flaw for token in finding.tokens][:TOKENS_SHOWN_MAX],
+        context=sorted({event for finding in flaw for event in finding.context}),
     )
 
 
+def context_lines(context: Iterable[tuple[float, str]]) -> list[str]:
+    """Return a line for each kind of event in a finding's context, with its first few times."""
+    times = defaultdict[str, list[str]](list)
+    for at_s, description in context:
+        times[description].append(f"{at_s:.1f} s")
+    return [f"at {_first_few(own)}, {description}" for description, own in times.items()]
+
+
 def _listed(introduction: str, names: Collection[str]) -> str:
-    shown = sorted(names)[:RANGES_SHOWN_MAX]
-    if len(names) > len(shown):
-        shown.append("…")
-    return introduction + ", ".join(shown) if shown else ""
+    return introduction + _first_few(sorted(names)) if names else ""
+
+
+def _first_few(items: Sequence[str]) -> str:
+    return ", ".join([*items[:RANGES_SHOWN_MAX], "…"] if len(items) > RANGES_SHOWN_MAX else items)
 
 
 def _finding(group: Sequence[Evidence], cause: Cause | None, begun_s: float) -> Finding:
@@ -99,12 +111,10 @@ def _finding(group: Sequence[Evidence], cause: Cause | None, begun_s: float) -> 
         if each.start >= 0:
             offsets.add(each.start, each.start + each.records)
     runs, partition = [(start, end - 1) for start, end in offsets], f"{first.topic}-{first.partition}"
-    shown = [str(a) if a == b else f"{a} to {b}" for a, b in runs[:RANGES_SHOWN_MAX]] + ["…"] * (
-        len(runs) > RANGES_SHOWN_MAX
-    )
+    shown = _first_few([str(a) if a == b else f"{a} to {b}" for a, b in runs])
     records = f"{count:,} record{'s' * (count != 1)} of {partition}"
     words: Mapping[str, str] = {
-        "records": records + (f" (offset{'s' * (count != 1)} {', '.join(shown)})" if runs else ""),
+        "records": records + (f" (offset{'s' * (count != 1)} {shown})" if runs else ""),
         "were": "was" if count == 1 else "were",
         "partition": partition,
     }
@@ -119,9 +129,11 @@ def _finding(group: Sequence[Evidence], cause: Cause | None, begun_s: float) -> 
         parts.append(f"tokens: {', '.join(tokens)}")
     if cause is not None:
         parts.append(f"cause: at {cause.began_ms / 1000 - begun_s:.1f} s, {cause.description}")
+    context = sorted({(round(time_s - begun_s, 1), event) for evidence in group for time_s, event in evidence.context})
+    parts += (f"context: {line}" for line in context_lines(context))
     return Finding(
         kind=first.kind, message="; ".join([*parts, *filter(None, [first.advice])]), what=what, client=first.client,
         group=first.group, topic=first.topic, partition=first.partition, records=count, offsets=runs[:RANGES_KEPT_MAX],
         fault=None if cause is None else cause.description, fault_number=None if cause is None else cause.number,
-        advice=first.advice, at_s=round(first.from_s - begun_s, 1), tokens=tokens,
+        advice=first.advice, at_s=round(first.from_s - begun_s, 1), tokens=tokens, context=context,
     )  # fmt: skip

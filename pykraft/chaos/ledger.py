@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass
@@ -30,13 +31,12 @@ class Occasion(Enum):
 class Handover:
     """A moment at which work in hand may be dropped or repeated, with the offsets of the input's partitions then.
 
-    `offered` also has the commits without a response. `killed_after_s` is the grace period if that has run out.
+    `killed_after_s` is the grace period if that has run out.
     """
 
     occasion: Occasion
     time_s: float
     committed: dict[TopicPartition, int]
-    offered: dict[TopicPartition, int]
     fetched: dict[TopicPartition, int]
     killed_after_s: float | None = None
 
@@ -62,7 +62,8 @@ class Ledger:
         self.failed = Counter[int]()
         """These three count by the second: acknowledged and delivered records, and failed batches."""
         self.reauthenticated: set[str] = set()
-        self.offered: dict[TopicPartition, int] = {}
+        self._input_commits = defaultdict[TopicPartition, list[tuple[int, float]]](list)
+        """The offset and the time of each commit that was the highest so far."""
         self.handovers: list[Handover] = []
         self.restarts: list[Handover] = []
         self.absences: list[tuple[float, float]] = []
@@ -73,15 +74,27 @@ class Ledger:
         """Whether the application has done no work since its restart."""
         return bool(self.absences) and self.absences[-1][1] == math.inf
 
+    def on_input_committed(self, key: TopicPartition, offset: int, now_s: float) -> None:
+        """Note an accepted commit in a partition of the input."""
+        commits = self._input_commits[key]
+        if not commits or offset > commits[-1][0]:
+            commits.append((offset, now_s))
+
+    def committed_s(self, key: TopicPartition, offset: int) -> float:
+        """Return the time of the first commit beyond a record of the input; infinity if none was acknowledged."""
+        commits = self._input_commits.get(key, [])
+        index = bisect_right(commits, (offset, math.inf))
+        return commits[index][1] if index < len(commits) else math.inf
+
     def on_handover(
         self, occasion: Occasion, now_s: float, topic_id: bytes, killed_after_s: float | None = None
     ) -> None:
         """Note the offsets of the input topic at a handover."""
-        committed, offered, fetched = (
+        committed, fetched = (
             {key: offset for key, offset in offsets.items() if key.topic_id == topic_id}
-            for offsets in (self.consumers.committed_offsets(), self.offered, self.consumers.sent_offsets())
+            for offsets in (self.consumers.committed_offsets(), self.consumers.sent_offsets())
         )
-        self.handovers.append(Handover(occasion, now_s, committed, offered, fetched, killed_after_s))
+        self.handovers.append(Handover(occasion, now_s, committed, fetched, killed_after_s))
 
     def on_restart(self, open_peers: Container[str]) -> None:
         """Note that the last handover has ended a process. The connections in `open_peers` are those of others."""

@@ -68,6 +68,12 @@ class _Producer:
     def topics(self) -> set[str]:
         return {topic for topic, _ in self.partitions}
 
+    @property
+    def failed_s(self) -> float:
+        """The time of the latest failure that no success has followed."""
+        writes = (attempt.arrived_s for progress in self.partitions.values() for attempt in progress.failures)
+        return max([*writes, *(step.arrived_s for step in self.failed_steps)], default=-math.inf)
+
 
 class Producers:
     """A producer is known by its transactional id, or else by its client id and its producer id.
@@ -80,6 +86,8 @@ class Producers:
         self.longest_pause_s = 0.0
         self._producers: dict[str | tuple[str, int], _Producer] = {}
         self._success_s: dict[tuple[str, str, int], float] = {}
+        self._initialized_s: dict[str, float] = {}
+        """By client id, the time of the last successful InitProducerId."""
 
     @property
     def transactional_ids(self) -> set[str]:
@@ -131,6 +139,8 @@ class Producers:
             producer.failed_steps = []
             if step.api == "EndTxn":
                 producer.success_s = step.ended_s
+            elif step.api == "InitProducerId":
+                self._initialized_s[step.client] = step.arrived_s
         else:
             producer.failed_steps = [each for each in failed if each.api != step.api]
 
@@ -163,9 +173,14 @@ class Producers:
                     pause = f"wrote nothing to {topic}-{partition} for {each.longest_pause_s:.0f} s"
                     yield Doubt(("abandoned",), f"producer {producer.client!r} {pause}, and may have dropped records")
 
-    def stalled(self, healed_s: float, topics: Container[str]) -> Iterator[Evidence]:
-        """Yield the producers that keep failing at an existing topic, or have had no success since a failure."""
+    def stalled(self, healed_s: float, topics: Container[str], *, has_input: bool = False) -> Iterator[Evidence]:
+        """Yield the producers that keep failing at an existing topic, or have had no success since a failure.
+
+        A service that `has_input` may have no work left for the producer that it has started after a failure.
+        """
         for producer in self._producers.values():
+            if has_input and self._initialized_s.get(producer.client, -math.inf) > producer.failed_s:
+                continue
             yield from [*self._failing_writes(producer, healed_s, topics)] or self._failing_step(producer)
 
     def _failing_step(self, producer: _Producer) -> Iterator[Evidence]:

@@ -210,10 +210,15 @@ class Recorder:
                 if records.contents:
                     self._add(key, attempt)
 
+    def _is_input(self, topic: str) -> bool:
+        return self._input is not None and topic == self._input.topic
+
     def _add(self, key: TopicPartition, attempt: Attempt) -> None:
         writes = self.ledger.writes[key]
         self.ledger.attempts += 1
         writes.attempts.append(attempt)
+        if not self._is_input(writes.topic):
+            self.ledger.consumers.written.add(writes.topic)
         if attempt.error is None:
             self.ledger.acknowledged[int(attempt.ended_s)] += len(attempt.records.contents)
         else:
@@ -253,8 +258,10 @@ class Recorder:
                 fetched = fetched._replace(sent=sent, error=result.error_code)
             name = named[0], place[2]
             bounds = self.bounds(TopicPartition(named[1], place[2]))
-            if place in offsets and (group := self._starts.on_fetch(client, *name, offsets[place], exchange.arrived_s)):
-                self.ledger.consumers.on_start_at_end(name, bounds, client, group, offsets[place], now_s)
+            if fetched.offset is not None:
+                position = self.ledger.consumers.position(name, client)
+                if group := self._starts.on_fetch(client, *name, fetched.offset, exchange.arrived_s, position):
+                    self.ledger.consumers.on_start_at_end(name, bounds, client, group, fetched.offset, now_s)
             self.ledger.consumers.on_fetch(name, bounds, fetched)
             if result is not None and self._is_current(exchange):
                 self.ledger.on_return(now_s)
@@ -338,12 +345,6 @@ class Recorder:
         if response is not None:
             self._starts.on_list_offsets(client, request, response, exchange.arrived_s)
 
-    def _offer(self, exchange: Exchange, key: TopicPartition, offset: int) -> None:
-        """Note a commit that may have taken effect. That of a killed process ends only after the restart."""
-        self.ledger.offered[key] = offset
-        if not self._is_current(exchange) and key in self.ledger.restarts[-1].fetched:
-            self.ledger.restarts[-1].offered[key] = offset
-
     def _accepted(
         self, exchange: Exchange, client: str, request: Any, response: Any
     ) -> Iterator[tuple[str, TopicPartition, int]]:
@@ -363,15 +364,12 @@ class Recorder:
                 if (topic.name, topic.topic_id, index) in done:
                     yield named[0], key, offset
                 else:
-                    if response is None and request.API_KEY == ApiKey.OFFSET_COMMIT:
-                        self._offer(exchange, key, offset)
                     group = request.group_id
                     self.ledger.consumers.on_failed_commit(name, self.bounds(key), client, group, offset, self.now_s())
 
-    def _commit(
-        self, exchange: Exchange, client: str, group: str, topic: str, key: TopicPartition, offset: int
-    ) -> None:
-        self._offer(exchange, key, offset)
+    def _commit(self, client: str, group: str, topic: str, key: TopicPartition, offset: int) -> None:
+        if self._is_input(topic):
+            self.ledger.on_input_committed(key, offset, self.now_s())
         if self.ledger.consumers.on_commit(
             (topic, key.partition), self.bounds(key), client, group, offset, self.now_s()
         ):
@@ -379,7 +377,7 @@ class Recorder:
 
     def _on_commit(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
         for each in self._accepted(exchange, client, request, response):
-            self._commit(exchange, client, request.group_id, *each)
+            self._commit(client, request.group_id, *each)
 
     def _on_transactional_commit(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
         codes = response and [each.error_code for topic in response.topics for each in topic.partitions]
@@ -395,7 +393,7 @@ class Recorder:
         offsets = self.ledger.transactions.on_end(request.transactional_id, self.now_s())
         if request.committed:
             for place, offset in offsets.items():
-                self._commit(exchange, client, *place, offset)
+                self._commit(client, *place, offset)
 
     def _on_init_producer(self, exchange: Exchange, client: str, request: Any, response: Any) -> None:
         has_succeeded = self._step(exchange, client, request.transactional_id, response and [response.error_code])

@@ -1,4 +1,4 @@
-"""The remedies for flaws that show in several kinds of finding. Findings with one remedy are printed as one."""
+"""The remedies for an application's flaws. Findings with one remedy are printed as one."""
 
 from typing import Final
 
@@ -7,19 +7,21 @@ IDEMPOTENCE: Final = "use enable.idempotence=true"
 RETRY: Final = "raise retries and delivery.timeout.ms, and handle the error of every send"
 KEEP_SENDING: Final = "retry until delivery.timeout.ms, and replace a producer after a fatal error"
 AWAIT_SEND: Final = "wait for the result of a send, and limit the wait with delivery.timeout.ms"
+LEAVE_RETRIES: Final = "leave retries to the idempotent producer itself"
+ACROSS_EPOCHS: Final = "the client raised its epoch, and no broker recognizes a retry across epochs: use transactions"
+REPORT_BROKER: Final = "the broker should have recognized the sequence number: report this as a fault of pykraft"
 EARLIEST: Final = "use auto.offset.reset=earliest"
 COMMIT_LAST: Final = "commit an offset only after the record's result is stored; auto-commit may not wait for that"
-FINISH_ON_REVOKE: Final = (
-    "when partitions are revoked, store the results of the records in hand, or do not commit their offsets"
-)
-END_IN_TIME: Final = (
-    "commit an offset only after the record's result is stored; if your platform waits longer after SIGTERM, give"
-    " that time as --grace-period"
-)
 REWIND: Final = "commit the offsets in the transaction, and after an abort seek back to the committed ones"
 ATOMIC_RESULT: Final = "store the result and the offset in one transaction, or make the write idempotent"
 GO_ON: Final = (
     "unless the service holds them back on purpose, it has stopped: keep polling and committing after errors, and end"
     " the process when its consumer thread dies"
 )
-SEARCH_LOG: Final = "the requests do not show why the service went on without a result: look for the tokens in its log"
+SEARCH_LOG: Final = (
+    "look for the tokens in the service's log; if it keeps its offsets outside Kafka, save an offset only after the"
+    " record's result is stored"
+)
+RESTART_LOOP: Final = (
+    "if a supervisor restarts the application in production, run it in a loop: sh -c 'until COMMAND; do sleep 1; done'"
+)

@@ -12,7 +12,7 @@ import msgspec
 
 from pykraft.chaos.checks import Check
 from pykraft.chaos.evidence import KINDS
-from pykraft.chaos.findings import Finding, merged
+from pykraft.chaos.findings import Finding, context_lines, merged
 
 SHOWN_OF_A_KIND_MAX: Final = 3
 _UNSEEN: Final = (
@@ -162,6 +162,8 @@ def report_lines(report: ChaosReport) -> Iterator[Line]:
             yield [(f"{kind:<11}", "bad"), (each.what, "")]
             if (fault := times.get(each.fault_number or 0)) is not None:
                 yield [("  cause    ", "quiet"), (f"at {fault.at_s:.1f} s, {fault.description}", "")]
+            for line in context_lines(each.context):
+                yield [("  context  ", "quiet"), (line, "")]
             if each.tokens:
                 yield [("  tokens   ", "quiet"), (", ".join(each.tokens), "")]
             if each.advice:

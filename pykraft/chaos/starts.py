@@ -1,6 +1,7 @@
 """Recognizes a consumer that begins a partition at its end, as with auto.offset.reset=latest; no IO.
 
-Its OffsetFetch finds no commit, its ListOffsets asks for the latest offset, and its next Fetch begins there.
+Its OffsetFetch finds no commit, its ListOffsets asks for the latest offset, and its next Fetch begins there. A
+framework that only queries the watermarks sends the same requests, but lists the earliest offset too.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ class _Search:
     group: str
     listed_s: float | None = None
     latest: int | None = None
+    has_other_offset: bool = False
 
 
 class Starts:
@@ -47,12 +49,14 @@ class Starts:
         """Note the partitions without a commit. `name_of` returns the name of a topic id."""
         for topic in response.topics:
             for old in topic.partitions:
-                self._on_offset((client, topic.name, old.partition_index), request.group_id, old.committed_offset)
+                if not (response.error_code or old.error_code):
+                    self._on_offset((client, topic.name, old.partition_index), request.group_id, old.committed_offset)
         for group in response.groups:
             for named in group.topics:
                 name = named.name or name_of(named.topic_id)
                 for new in named.partitions:
-                    self._on_offset((client, name, new.partition_index), group.group_id, new.committed_offset)
+                    if not (group.error_code or new.error_code):
+                        self._on_offset((client, name, new.partition_index), group.group_id, new.committed_offset)
 
     def _on_offset(self, key: tuple[str, str, int], group: str, offset: int) -> None:
         if offset < 0:
@@ -72,11 +76,16 @@ class Starts:
                     search.listed_s = arrived_s
                     if times.get(name) == _LATEST:
                         search.latest = partition.offset
+                    else:
+                        search.has_other_offset = True
 
-    def on_fetch(self, client: str, topic: str, partition: int, offset: int, arrived_s: float) -> str | None:
-        """Return the group of a client that begins at the end with this Fetch."""
+    def on_fetch(
+        self, client: str, topic: str, partition: int, offset: int, arrived_s: float, position: int | None = None
+    ) -> str | None:
+        """Return the group of a client that begins at the end with this Fetch. Its last one ended at `position`."""
         search = self._searches.get((client, topic, partition))
         if search is None or search.listed_s is None or arrived_s < search.listed_s:
             return None
         del self._searches[client, topic, partition]
-        return search.group if offset == search.latest else None
+        may_go_on = search.has_other_offset and offset == position
+        return search.group if offset == search.latest and not may_go_on else None

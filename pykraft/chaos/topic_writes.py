@@ -194,7 +194,7 @@ def _retried(
     if first is None or len({each.attempt for each in sends}) < 2:
         return
     failed, kept = first.attempt, min(copies, key=lambda each: each.writes is not first.writes)
-    advice = remedies.IDEMPOTENCE if not failed.is_idempotent else "leave retries to the idempotent producer itself"
+    advice = remedies.IDEMPOTENCE if not failed.is_idempotent else remedies.LEAVE_RETRIES
     reason = f"a Produce request got {failed.error}"
     for place in [each for each in copies if each != kept][meant - 1 :]:
         if place.writes is kept.writes:
@@ -267,10 +267,9 @@ def _explain_duplicate(first: BatchSequence, again: BatchSequence) -> tuple[str,
     if first.producer_id < 0 or first.producer_id != again.producer_id:
         return "", None
     if first.epoch != again.epoch:
-        cause = "the client raised its epoch, and no broker recognizes a retry across epochs: use transactions"
-        return f" in producer epoch {again.epoch}, and first in epoch {first.epoch}", cause
-    cause = "the broker should have recognized the sequence number: report this as a fault of pykraft"
-    return f" in the same producer epoch {first.epoch}", cause if first.number == again.number else None
+        return f" in producer epoch {again.epoch}, and first in epoch {first.epoch}", remedies.ACROSS_EPOCHS
+    cause = remedies.REPORT_BROKER if first.number == again.number else None
+    return f" in the same producer epoch {first.epoch}", cause
 
 
 def _times_meant(sends: list[Send]) -> int:

@@ -1,70 +1,72 @@
 """Follows each input that is absent from the output, or repeated there, through a run's history; no IO.
 
 An absent input was never fetched, was fetched and never written, or was written and lost. The rules of `Tracer` stand
-in the order in which they are tried. Where none fits, the evidence names no cause.
+in the order in which they are tried. The requests do not show why a service wrote no result, so that evidence names no
+cause, and only lists the restarts and rebalances nearby.
 """
 
 from __future__ import annotations
 
-import math
-from bisect import bisect_left
-from collections import Counter, defaultdict
-from collections.abc import Container, Iterator, Sequence
-from typing import Final, NamedTuple
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Final
 
 from pykraft.chaos import remedies
+from pykraft.chaos.causes import Cause
 from pykraft.chaos.evidence import Evidence, Kind
 from pykraft.chaos.harms import NEW_ASSIGNMENT, Harm
 from pykraft.chaos.history import ReadOutput
 from pykraft.chaos.ledger import Handover, Ledger, Occasion
 from pykraft.chaos.tokens import Input
 from pykraft.chaos.writes import Attempt, PartitionWrites
-from pykraft.image.model import TopicPartition
 
-_HARMS: Final = {
-    Occasion.RESTART: Harm.ENDS_APPLICATION,
-    Occasion.REBALANCE: Harm.MOVES_PARTITIONS,
-    Occasion.END_OF_RUN: Harm.NONE,
-}
-_NEVER_WRITTEN: Final = "{records} {were} fetched, and no result was written"
-
-
-class _Reason(NamedTuple):
-    """Why a fetched record has no result. `when` ends the finding's sentence."""
-
-    when: str
-    remedy: str
-    time_s: float
-    harm: Harm
+NEARBY_S: Final = 10.0
+"""A restart or a rebalance is listed with a record from its fetch until this long after its commit."""
+_HARMS: Final = {Occasion.RESTART: Harm.ENDS_APPLICATION, Occasion.REBALANCE: Harm.MOVES_PARTITIONS}
 
 
 class Tracer:
     """The traces of one run. `on_the_wire` is the evidence that requests and logs have given."""
 
-    def __init__(self, ledger: Ledger, output: ReadOutput, on_the_wire: Sequence[Evidence]) -> None:
+    def __init__(
+        self, ledger: Ledger, output: ReadOutput, on_the_wire: Sequence[Evidence], faults: Sequence[Cause]
+    ) -> None:
         self._ledger = ledger
         self._output = output
         self._of_attempts = {(e.kind, e.topic, e.until_s): e for e in on_the_wire if e.api == "Produce"}
         self._skipped = [e for e in on_the_wire if e.kind == "skipped" and e.topic == output.input.topic]
-        self._arrived = defaultdict[TopicPartition, list[int]](list)
-        for record in sorted(output.inputs_with(1), key=lambda record: record.offset):
-            self._arrived[record.key].append(record.offset)
+        self._restarts = [fault for fault in faults if fault.took_effect and Harm.ENDS_APPLICATION in fault.harms]
+        self._committed = ledger.consumers.committed_offsets()
+        self._last_arrived = dict(sorted((record.key, record.offset) for record in output.inputs_with(1)))
+        changelogs = ledger.consumers.changelogs - {output.topic}
         self._attempts = defaultdict[int, list[tuple[PartitionWrites, Attempt]]](list)
         for writes in ledger.writes.values():
-            for attempt in writes.attempts:
+            for attempt in () if writes.topic in changelogs else writes.attempts:
                 for number in attempt.tokens:
                     self._attempts[number].append((writes, attempt))
 
+    def is_finished(self, record: Input) -> bool:
+        """Return whether the application is done with an input: it has committed it, and no result is on its way.
+
+        A stored result may wait for its transaction's marker, or for the next stage of the application.
+        """
+        is_on_its_way = any(writes.may_be_delivered(attempt) for writes, attempt in self._attempts[record.number])
+        return self._is_committed(record) and not is_on_its_way
+
     def missing(self, records: Sequence[Input]) -> Iterator[Evidence]:
         """Yield the evidence for each absent input."""
-        rules = self._written_and_lost, self._behind_a_start, self._write_failed, self._aborted, self._never_fetched
-        never_written = []
+        rules = (
+            self._written_and_lost,
+            self._behind_a_start,
+            self._write_failed,
+            self._aborted,
+            self._never_fetched,
+            self._committed_without_result,
+            self._stopped,
+            self._passed_over,
+        )
         for record in records:
-            if (evidence := next(filter(None, (rule(record) for rule in rules)), None)) is None:
-                never_written.append(record)
-            else:
-                yield evidence
-        yield from self._fetched_and_never_written(never_written)
+            yield next(filter(None, (rule(record) for rule in rules)))
 
     def _written_and_lost(self, record: Input) -> Evidence | None:
         """Example: a result is acknowledged with acks=1, the service commits, and the leader's log is truncated."""
@@ -74,7 +76,7 @@ class Tracer:
     def _behind_a_start(self, record: Input) -> Evidence | None:
         """Example: a consumer is killed before its first commit, and the next begins at the end, as most clients do."""
         for start in self._ledger.consumers.late_starts:
-            if start.key == record.key and record.offset < start.offset <= self._gap_end(record):
+            if start.key == record.key and record.offset < start.offset:
                 what = "{records} {were} never processed: the partition had no commit, and a consumer began at its end"
                 return self._evidence("missing", record, what, remedies.EARLIEST, start.time_s, NEW_ASSIGNMENT)
         return None
@@ -102,58 +104,57 @@ class Tracer:
                 return self._following(skipped, "missing", record, what)
         return self._evidence("missing", record, what, None, record.time_s, Harm.NONE)
 
-    def _fetched_and_never_written(self, records: Sequence[Input]) -> Iterator[Evidence]:
-        """Example: a client commits by a timer, and the service is killed while it works on a committed record.
+    def _committed_without_result(self, record: Input) -> Evidence | None:
+        """Example: a client commits by a timer, and the service is killed while it works on a committed record."""
+        if not self._is_committed(record):
+            return None
+        what = f"{{records}} {{were}} fetched and committed, and {self._absence(record)}"
+        evidence = self._evidence("missing", record, what, remedies.COMMIT_LAST, record.time_s, Harm.NONE)
+        return evidence._replace(context=self._context(record))
 
-        A service that drops records at any time also drops one at a handover now and then. So a reason explains only
-        a gap that is longer than all gaps without one.
-        """
-        reasons = {record: self._stopped(record) or self._handed_over(record) for record in records}
-        gaps = Counter((record.key, self._gap_end(record)) for record in records)
-        unexplained = Counter((record.key, self._gap_end(record)) for record in records if not reasons[record])
-        usual_gap = max(unexplained.values(), default=0)
-        explained = {
-            record: possible
-            for record, possible in reasons.items()
-            if possible and gaps[record.key, self._gap_end(record)] > usual_gap
-        }
-        proven = {possible[0].remedy for possible in explained.values() if len(possible) == 1}
-        for record in records:
-            if record in explained:
-                reason = _chosen(explained[record], proven)
-                what = f"{_NEVER_WRITTEN} {reason.when}"
-                yield self._evidence("missing", record, what, reason.remedy, reason.time_s, reason.harm)
-            else:
-                yield self._evidence("missing", record, _NEVER_WRITTEN, remedies.SEARCH_LOG, record.time_s, Harm.NONE)
-
-    def _stopped(self, record: Input) -> list[_Reason]:
+    def _stopped(self, record: Input) -> Evidence | None:
         """Example: a service's thread dies before its first commit, and its client goes on fetching."""
-        if self._gap_end(record) < math.inf or record.offset < self._ledger.offered.get(record.key, 0):
-            return []
-        return [_Reason("and no offset committed from there on", remedies.GO_ON, record.time_s, Harm.NONE)]
+        if record.offset < self._last_arrived.get(record.key, -1):
+            return None
+        what = "{records} {were} fetched, and from there on no result reached the output and no offset was committed"
+        return self._evidence("missing", record, what, remedies.GO_ON, record.time_s, Harm.NONE)
 
-    def _handed_over(self, record: Input) -> list[_Reason]:
-        """Example: a service empties its queue at a revocation. If it is killed next, either may have dropped a record.
+    def _passed_over(self, record: Input) -> Evidence:
+        """Example: a service that keeps its offsets in a database drops a record, and goes on with the next."""
+        what = f"{{records}} {{were}} fetched, and {self._absence(record)}"
+        evidence = self._evidence("missing", record, what, remedies.SEARCH_LOG, record.time_s, Harm.NONE)
+        return evidence._replace(context=self._context(record))
 
-        A rebalance that follows the end of a process is no reason of its own.
-        """
-        fitting = [handover for handover in self._ledger.handovers if self._was_in_hand(record, handover)]
-        endings = [handover for handover in fitting if handover.occasion is not Occasion.REBALANCE]
-        earlier_rebalance = [handover for handover in fitting[:1] if handover.occasion is Occasion.REBALANCE]
-        return [_reason_at(handover) for handover in (*earlier_rebalance, *endings[:1])]
+    def _is_committed(self, record: Input) -> bool:
+        return record.offset < self._committed.get(record.key, 0)
 
-    def _was_in_hand(self, record: Input, handover: Handover) -> bool:
-        """Return whether a record had been fetched at a handover, and nothing up to the commit has arrived.
+    def _absence(self, record: Input) -> str:
+        if self._output.topic is None or self._results(record):
+            return "no result reached the output"
+        return "no write of a result was seen"
 
-        A process that has ended takes only committed records with it. A living one may commit dropped records later.
-        A service that keeps its offsets elsewhere may have committed all that it has fetched.
-        """
-        fetched = handover.fetched.get(record.key, 0)
+    def _context(self, record: Input) -> tuple[tuple[float, str], ...]:
+        """Return the first rebalance and the first end of a process after a record's fetch, if they were nearby."""
+        until_s = self._ledger.committed_s(record.key, record.offset) + NEARBY_S
+        nearby = [
+            handover
+            for handover in self._ledger.handovers
+            if record.offset < handover.fetched.get(record.key, 0)
+            and handover.time_s - (handover.killed_after_s or 0) <= until_s
+        ]
+        rebalances = [handover for handover in nearby if handover.occasion is Occasion.REBALANCE]
+        endings = [handover for handover in nearby if handover.occasion is not Occasion.REBALANCE]
+        return tuple(map(self._event, rebalances[:1] + endings[:1]))
+
+    def _event(self, handover: Handover) -> tuple[float, str]:
         if handover.occasion is Occasion.REBALANCE:
-            return record.offset < fetched and handover.offered.get(record.key, 0) <= self._gap_end(record)
-        commits_to_kafka = bool(self._ledger.offered)
-        resumed_at = handover.offered.get(record.key, 0) if commits_to_kafka else fetched
-        return record.offset < resumed_at <= self._gap_end(record)
+            return handover.time_s, "the group rebalances"
+        if handover.killed_after_s is not None:
+            return handover.time_s, f"the application is killed, {handover.killed_after_s:g} s after SIGTERM"
+        begun = [restart for restart in self._restarts if restart.began_ms / 1000 <= handover.time_s]
+        if handover.occasion is Occasion.RESTART and begun:
+            return begun[-1].began_ms / 1000, begun[-1].description
+        return handover.time_s, "the application ends"
 
     def repeated(self, records: Sequence[Input]) -> Iterator[Evidence]:
         """Yield the evidence for repeated inputs. A handover explains one that was fetched and not committed."""
@@ -181,12 +182,6 @@ class Tracer:
         keys = ((kind, writes.topic, attempt.ended_s) for writes, attempt in self._results(record))
         return next(filter(None, map(self._of_attempts.get, keys)), None)
 
-    def _gap_end(self, record: Input) -> float:
-        """Return the offset of the partition's next input that has arrived."""
-        arrived = self._arrived[record.key]
-        index = bisect_left(arrived, record.offset)
-        return arrived[index] if index < len(arrived) else math.inf
-
     def _evidence(
         self, kind: Kind, record: Input, what: str, remedy: str | None, time_s: float, harm: Harm
     ) -> Evidence:
@@ -205,26 +200,3 @@ class Tracer:
             records=1,
             token=self._output.input.tokens.text(record.number),
         )
-
-
-def _reason_at(handover: Handover) -> _Reason:
-    """Return the words for the moment of a handover, and the remedy against dropping work there."""
-    when = "before the application ended"
-    remedy = remedies.COMMIT_LAST
-    if handover.occasion is Occasion.REBALANCE:
-        when = "when the group rebalanced"
-        remedy = remedies.FINISH_ON_REVOKE
-    elif handover.killed_after_s is not None:
-        when = f"before the application was killed, {handover.killed_after_s:g} s after SIGTERM"
-        remedy = remedies.END_IN_TIME
-    return _Reason(when, remedy, handover.time_s, _HARMS[handover.occasion])
-
-
-def _chosen(possible: Sequence[_Reason], proven: Container[str]) -> _Reason:
-    """Return the reason whose remedy other records need anyway, or else all reasons as one, without a cause."""
-    for reason in possible:
-        if reason.remedy in proven:
-            return reason
-    when = ", or ".join(reason.when for reason in possible)
-    remedy = "; and ".join(reason.remedy for reason in possible)
-    return _Reason(when, remedy, possible[0].time_s, Harm.NONE)

@@ -8,6 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from pykraft.chaos import remedies
 from pykraft.chaos.causes import Cause
 from pykraft.chaos.checks import checks_of
 from pykraft.chaos.evidence import KINDS, Doubt, Evidence, Kind
@@ -115,6 +116,8 @@ def _doubts_of_the_course(history: History) -> Iterator[Doubt]:
         yield Doubt(("stalled",), "an instance did not join its group again", voids_run=True)
     if history.catch_up is None:  # A job may be done early, but a service whose input goes on has given up.
         reason = "the run ended before the application could catch up"
+        if history.crash is not None and "crashed" in history.allowed:
+            reason += f", because {history.crash}; {remedies.RESTART_LOOP}"
         yield Doubt(("stalled", "left_open"), reason, voids_run=history.input is not None)
 
 
@@ -149,7 +152,8 @@ def _observed(history: History) -> Iterator[Evidence | Doubt]:
     if history.output is None:
         yield Doubt(OUTPUT_KINDS, "no output was given" if history.input else "no input and output were given")
     else:
-        tracer = Tracer(ledger, history.output, [item for item in on_the_wire if isinstance(item, Evidence)])
+        evidence = [item for item in on_the_wire if isinstance(item, Evidence)]
+        tracer = Tracer(ledger, history.output, evidence, history.faults)
         yield from _of_the_output(history, history.output, tracer)
     is_output_complete = history.output is not None and history.output.is_complete
     if not is_output_complete:
@@ -158,7 +162,7 @@ def _observed(history: History) -> Iterator[Evidence | Doubt]:
         yield from history.catch_up.evidence(is_output_complete=is_output_complete)
     if history.crash is not None:
         exited_s = history.exited_s or history.ended_s
-        advice = "retry after errors that pass; the application's output has the error"
+        advice = f"see the error in the application's output, and retry if it is temporary; {remedies.RESTART_LOOP}"
         if not any(fault.took_effect and fault.began_ms / 1000 <= exited_s for fault in history.faults):
             advice = "no fault had begun, so check its settings and its input; the application's output has the error"
         yield Evidence("crashed", history.crash, advice, exited_s, exited_s)
@@ -186,16 +190,17 @@ def _of_the_output(history: History, output: ReadOutput, tracer: Tracer) -> Iter
 
 
 def _missing(history: History, output: ReadOutput, tracer: Tracer) -> Iterator[Evidence | Doubt]:
-    """Before it has caught up, an application owes only the inputs whose offsets it has committed."""
+    """Before it has caught up, an application owes only the inputs that it has finished."""
     if output.gone:
         reason = f"{len(output.gone):,} input record(s) without an output are gone from the input topic too"
         yield Doubt(("missing",), reason)
     due = [record for record in output.absent if record.number not in output.gone]
     if history.catch_up is None or not history.catch_up.has_caught_up or output.is_growing:
-        reason = "the application had not caught up with its input; if it is only slow, lower the input rate"
+        reason = "the application had not caught up with its input"
+        if history.exited_s is None:
+            reason += "; if it is only slow, lower the input rate"
         yield Doubt(("missing",), reason, voids_run=True)
-        committed = history.ledger.consumers.committed_offsets()
-        due = [record for record in due if record.offset < committed.get(record.key, 0)]
+        due = [record for record in due if tracer.is_finished(record)]
     yield from tracer.missing(due)
 
 

@@ -191,6 +191,14 @@ class PartitionWrites:
             return bool(self._markers.outcome(attempt.producer_id, attempt.base_offset))
         return bool(self._markers.outcome_at(attempt.producer_id, attempt.arrived_s))
 
+    def may_be_delivered(self, attempt: Attempt) -> bool:
+        """Return whether an attempt is stored, and no marker has aborted it."""
+        if not self.is_in_place(attempt):
+            return False
+        return (
+            attempt.producer_id is None or self._markers.outcome(attempt.producer_id, attempt.base_offset) is not False
+        )
+
     def committed(self) -> Iterator[tuple[int, Fingerprints]]:
         """Yield the base offset and the records of each batch outside open and aborted transactions."""
         for each in self._stored:

@@ -9,6 +9,7 @@ from typing import Final
 from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.storage.committed import committed_batches, count_committed
 from pykraft.broker.storage.record_batch import decode_with_headers
+from pykraft.chaos.markers import contents_of
 from pykraft.common.spelling import nearest
 from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.controller.errors import ApiError
@@ -87,11 +88,32 @@ def write(brokers: ClusterBrokers, topic: str, key: TopicPartition, batch: bytes
 
 def read(brokers: ClusterBrokers, topic: str, timeout_s: float) -> list[Record]:
     """Return the committed records of a topic. Raises FaultError, WaitTimeoutError."""
+    _wait_settled(brokers, topic, timeout_s)
+    return wait_records(brokers, topic, 0, timeout_s)
+
+
+def read_past_open_transactions(brokers: ClusterBrokers, topic: str, timeout_s: float) -> Iterator[Record]:
+    """Yield the committed records of a topic, also those beyond the last stable offset. Raises as `read`."""
+
+    def look() -> list[tuple[int, int, list[bytes]]]:
+        logs = {leader.index: leader.log for leader in brokers.leaders_of(topic)}
+        return [
+            (index, log.start_offset, [*log.batches(log.start_offset, log.high_watermark)])
+            for index, log in logs.items()
+        ]
+
+    _wait_settled(brokers, topic, timeout_s)
+    for index, start, batches in brokers.wait(f"the records of the topic {topic!r}", look, timeout_s):
+        committed = contents_of(batches).due
+        records = (record for batch in batches for record in _decoded(topic, index, batch))
+        yield from (record for record in records if record.offset >= start and record.offset in committed)
+
+
+def _wait_settled(brokers: ClusterBrokers, topic: str, timeout_s: float) -> None:
     if not brokers.wait(f"the records of the topic {topic!r}", lambda: brokers.leaders_of(topic), timeout_s):
         raise FaultError(brokers.call(no_such_topic, brokers, topic))
     with suppress(WaitTimeoutError):  # A fault holds back markers or the high watermark, also for a consumer.
         brokers.wait("the topic", lambda: brokers.require_settled(topic), min(timeout_s, SETTLING_S))
-    return wait_records(brokers, topic, 0, timeout_s)
 
 
 def wait_records(brokers: ClusterBrokers, topic: str, count: int, timeout_s: float) -> list[Record]:

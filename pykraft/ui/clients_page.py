@@ -52,7 +52,11 @@ def _findings(view: ClientsView) -> Iterator[Element]:
 
     def item(finding: FindingView) -> Element:
         fault = faults.get(finding.fault_number or 0)
-        facts = {"Cause": fault and f"at {fault.at_s:.1f} s, {fault.text}", "Remedy": finding.advice}
+        facts = {
+            "Cause": fault and f"at {fault.at_s:.1f} s, {fault.text}",
+            "Context": finding.context,
+            "Remedy": finding.advice,
+        }
         rows = (part for name, fact in facts.items() if fact for part in (e("dt", name), e("dd", e("bdi", fact))))
         return e("li", e("b", finding.kind, class_="bad"), e("div", e("bdi", finding.what), e("dl", *rows)))
 

@@ -56,6 +56,7 @@ class FindingView(NamedTuple):
     advice: str | None
     at_s: float
     fault_number: int | None
+    context: str = ""
 
 
 class ClientsView(NamedTuple):

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 from pykraft.broker.network.connection import Exchange
 from pykraft.broker.storage.record_batch import encode_batch, stamped, with_crc
-from pykraft.chaos.catch_up import CatchUp
+from pykraft.chaos.catch_up import CatchUp, Phase
 from pykraft.chaos.causes import Cause
 from pykraft.chaos.consumers import Fetched
 from pykraft.chaos.recorder import Recorder
@@ -97,7 +97,7 @@ class Wire:
     def stalls(self, meanwhile=lambda: None, stored=(), input_topic="t", is_output_complete=False):
         clients = self.clients = CatchUp(self.ledger, self.now_s + 0.001, 60, 0, input_topic)
         self.recorder.follow_bounds({"t": ID})
-        while not clients.is_over(self.now_s, {"t": ID}, dict(stored), self.recorder.count_from):
+        while clients.advance(self.now_s, {"t": ID}, dict(stored), self.recorder.count_from) is not Phase.DECIDED:
             self.now_s += 20
             meanwhile()
             self.recorder.follow_bounds({"t": ID})

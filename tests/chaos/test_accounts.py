@@ -5,12 +5,15 @@ import shutil
 import pytest
 
 from pykraft.chaos import faults as f
+from pykraft.chaos import remedies
+from pykraft.chaos.findings import merged
 from pykraft.chaos.schedule import Schedule, Step
-from tests.chaos.accounts.generated import FLAWS, Case, outcomes, run
+from tests.chaos.accounts.generated import FLAWS, Case, events_in, outcomes, run
 from tests.chaos.wire import PATIENT
 from tests.profile import seeds
 
 pytestmark = [pytest.mark.integration, pytest.mark.expiry]
+GIVES_UP_IN_KAFKA_GO = 271227419
 NEED_A_RESTART = ("commits-first", "commits-by-timer", "begins-at-end", "repeats")
 PROVOCATIONS = [
     (shape, flaw, restarts)
@@ -42,12 +45,39 @@ def test_the_verdict_agrees_with_the_account(tmp_path, monkeypatch, case):
     assert restarts == [True] * (case.shape != "producer")
 
 
+def service(directory, case, duration_s, *steps):
+    schedule = Schedule("own", "", duration_s, (Step(0, f.Slow(broker=1, delay_s=0.01, for_s=1)), *steps))
+    outcome = run(case, directory / "run", [], PATIENT, seed=None, schedule=schedule, duration_s=None, restarts=0)
+    assert (outcome.mistakes, outcome.report.no_verdict) == ([], None), str(outcome.report)
+    return outcome
+
+
+def test_a_service_that_pauses_its_changelog_has_not_stalled(tmp_path):
+    assert service(tmp_path, Case(0, "confluent", "changelog", "none", "none"), 4).found == set()
+
+
+def test_results_behind_the_transaction_of_a_crashed_instance_count(tmp_path):
+    outcome = service(tmp_path, Case(0, "confluent", "transactions", "crashes", "none", instances=2), 120)
+    committed = [value for event, value in events_in(tmp_path / "run") if event == "acknowledged"]
+    assert outcome.found == {"crashed"}
+    assert outcome.report.figures.inputs_found >= len(committed) > 0
+
+
+@pytest.mark.nightly
+def test_a_killed_pool_of_workers_is_told_to_commit_later(tmp_path):
+    case = Case(0, "confluent", "pool", "commits-by-timer", "none")
+    report = service(tmp_path, case, 7, Step(5, f.RestartApplication())).report
+    [flaw] = merged(report.findings)
+    assert (flaw.kind, flaw.advice) == ("missing", remedies.COMMIT_LAST)
+    assert report.faults[-1].description in dict(flaw.context).values()
+
+
 @pytest.mark.nightly
 @pytest.mark.oracle
 @pytest.mark.timeout(3600)
 @pytest.mark.skipif(not all(map(shutil.which, ("go", "node", "npm"))), reason="needs go, node and npm")
 def test_generated_applications_get_the_verdict_of_their_accounts(tmp_path):
-    results = list(outcomes(tmp_path, seeds(100, nightly=100)))
+    results = list(outcomes(tmp_path, {*seeds(100, nightly=100), GIVES_UP_IN_KAFKA_GO}))
     assert [str(each) for each in results if each.mistakes] == []
     harmed = [each for each in results if each.harm]
     assert sum(bool(each.found) and not each.lacks_remedy for each in harmed) >= 0.95 * len(harmed) > 0

@@ -174,4 +174,4 @@ def test_the_shipped_schedule_finds_records_that_are_dropped_at_a_revocation(tmp
     options = ("--topic", "invoices:3", "--input", "orders", "--output-topic", "invoices", "--schedule", "rebalances")
     command = [sys.executable, HERE / "application.py", "transform", "drops-on-revoke", "none", "confluent"]
     code, report = chaos(tmp_path, *options, "--", *command)
-    assert (code, {finding["advice"] for finding in report["findings"]}) == (1, {remedies.FINISH_ON_REVOKE})
+    assert (code, {finding["advice"] for finding in report["findings"]}) == (1, {remedies.COMMIT_LAST})

@@ -1,8 +1,11 @@
 """The verdict on an idempotent producer's duplicates names their producer epochs, and blames who caused them."""
 
+import re
+
 import pytest
 
 from pykraft.broker.storage.producer_state import ProducerStates
+from pykraft.chaos import remedies
 from pykraft.chaos.schedule import Schedule
 from pykraft.testing import cluster
 from tests.chaos.wire import send
@@ -28,21 +31,23 @@ def findings(retry):
     return run.report.allowed
 
 
+def epochs(finding):
+    return {int(number) for number in re.findall(r"epoch (\d+)", finding.what)}
+
+
 def test_a_retry_in_a_higher_epoch_is_the_clients_doing():
     """librdkafka does so after NOT_ENOUGH_REPLICAS_AFTER_APPEND and OUT_OF_ORDER_SEQUENCE_NUMBER."""
     [found] = findings((7, 1, 0))
-    assert "epoch 1, and first in epoch 0" in found.what
-    assert "pykraft" not in found.advice
+    assert (found.kind, found.advice, epochs(found)) == ("duplicated", remedies.ACROSS_EPOCHS, {0, 1})
 
 
 def test_a_retry_with_a_new_sequence_number_is_the_applications_doing():
     [found] = findings((7, 0, 1))
-    assert "same producer epoch 0" in found.what
-    assert "pykraft" not in found.advice
+    assert (found.kind, found.advice, epochs(found)) == ("duplicated", remedies.LEAVE_RETRIES, {0})
 
 
 def test_only_a_broker_that_misses_a_retry_is_blamed(monkeypatch):
     assert findings((7, 0, 0)) == []
     monkeypatch.setattr(ProducerStates, "check", lambda *_, **__: None)
     [found] = findings((7, 0, 0))
-    assert "pykraft" in found.advice
+    assert (found.kind, found.advice) == ("duplicated", remedies.REPORT_BROKER)

@@ -50,19 +50,18 @@ class Service(Wire):
         self.faults.append(injected(fault, began_s=self.now_s))
 
     def hand_over(self, occasion, *, committed, fetched, killed_after_s=None):
-        offsets = ({ORDERS: offset} if offset else {} for offset in (committed, committed, fetched))
+        offsets = ({ORDERS: offset} if offset else {} for offset in (committed, fetched))
         self.ledger.handovers.append(Handover(occasion, self.now_s + 0.001, *offsets, killed_after_s))
 
-    def report(self, fetched=COUNT, committed=COUNT, **options):
+    def report(self, fetched=COUNT, committed=COUNT, unread=(), **options):
         sent = read_header(encode_batch([(None, b"")] * fetched, 0))
         self.ledger.consumers.on_join("c", "g", ["orders"], 1, self.now_s)
         self.ledger.consumers.on_fetch(("orders", 0), BOUNDS, Fetched("c", 1, self.now_s, 0, [sent]))
         if committed:
             self.ledger.consumers.on_commit(("orders", 0), BOUNDS, "c", "g", committed, self.now_s)
-            self.ledger.offered[ORDERS] = committed
         self.recorder.close({"t": ID, "orders": ORDERS.topic_id})
         copies = Counter(TOKENS.numbers_in(b" ".join(batch for log in self.leaders for batch in log)))
-        output = ReadOutput(self.written, "t", Tally(copies, may_hide_repeats=False))
+        output = ReadOutput(self.written, "t", Tally(copies - Counter(unread), may_hide_repeats=False))
         times = {"begun_s": 1000.0, "ended_s": self.now_s}
         history = History(
             ledger=self.ledger, schedule="s", input=self.written, output=output, faults=self.faults, **times, **options
@@ -101,27 +100,50 @@ def test_a_result_whose_write_failed_needs_retries(s):
     assert [(found.kind, found.advice) for found in s.report().findings] == [("missing", remedies.RETRY)]
 
 
+@pytest.mark.parametrize("absent", [(8, 9), (2, 5, 7)], ids=["a gap", "holes"])
 @pytest.mark.parametrize(
-    ("fault", "occasion", "killed_after_s", "remedy"),
-    [
-        (RESTART, Occasion.RESTART, None, remedies.COMMIT_LAST),
-        (RESTART, Occasion.RESTART, 10, remedies.END_IN_TIME),
-        (f.Rebalance(), Occasion.REBALANCE, None, remedies.FINISH_ON_REVOKE),
-    ],
+    ("occasion", "killed_after_s"), [(Occasion.RESTART, None), (Occasion.RESTART, 10), (Occasion.REBALANCE, None)]
 )
-def test_a_handover_explains_only_the_records_that_were_in_hand(s, fault, occasion, killed_after_s, remedy):
-    s.write(*all_but(2, 8, 9, 15))
-    s.meet(fault)
+def test_a_commit_without_a_result_has_one_remedy_and_no_cause(s, absent, occasion, killed_after_s):
+    s.write(*all_but(*absent))
+    s.meet(RESTART if occasion is Occasion.RESTART else f.Rebalance())
     s.hand_over(occasion, committed=10, fetched=12, killed_after_s=killed_after_s)
-    found = {finding.advice: (finding.offsets, bool(finding.fault)) for finding in s.report().findings}
-    assert found == {remedy: ([(8, 9)], True), remedies.SEARCH_LOG: ([(2, 2), (15, 15)], False)}
+    [found] = s.report().findings
+    assert (found.records, found.advice, found.fault, len(found.context)) == (
+        len(absent),
+        remedies.COMMIT_LAST,
+        None,
+        1,
+    )
 
 
-def test_a_restart_is_not_blamed_for_a_gap_like_all_others(s):
-    s.write(*all_but(2, 9, 15))
-    s.meet(RESTART)
-    s.hand_over(Occasion.RESTART, committed=10, fetched=12)
-    assert [(found.records, found.fault) for found in s.report().findings] == [(3, None)]
+@pytest.mark.parametrize(("fetched", "later_s", "times"), [(12, 1, [2, 3]), (8, 1, []), (12, 20, [])])
+def test_the_context_has_what_happened_from_the_fetch_until_soon_after_the_commit(s, fetched, later_s, times):
+    s.write(*all_but(8))
+    s.now_s = 1001
+    s.ledger.on_input_committed(ORDERS, 9, s.now_s)
+    for fault, occasion in (f.Rebalance(), Occasion.REBALANCE), (RESTART, Occasion.RESTART):
+        s.now_s += later_s
+        s.meet(fault)
+        s.hand_over(occasion, committed=8, fetched=fetched)
+    report = s.report()
+    [found] = report.findings
+    assert [at_s for at_s, _ in found.context] == times
+    assert all(event in str(report) and event in found.message for _, event in found.context)
+    assert (s.faults[-1].description in found.message) == bool(times)
+
+
+def test_a_stored_result_is_not_missing_if_the_run_ends_before_it_reaches_the_output(s):
+    s.write(*all_but(3))
+    assert [found.offsets for found in s.report(unread=[7]).findings] == [[(3, 3)]]
+
+
+def test_a_crash_in_a_fault_suggests_a_restart_loop_even_if_it_is_allowed(s):
+    s.write(*range(COUNT))
+    s.meet(f.PauseApplication())
+    crash = {"crash": "instance 2 exited with code 1", "exited_s": s.now_s + 1}
+    assert remedies.RESTART_LOOP in s.report(**crash).findings[0].advice
+    assert remedies.RESTART_LOOP in s.report(**crash, allowed={"crashed"}).no_verdict
 
 
 @pytest.mark.parametrize("committed", [0, 10])
@@ -134,34 +156,8 @@ def test_a_service_that_stopped_before_its_commit_is_not_told_to_commit_later(s,
     assert (found.offsets, found.fault, found.advice) == ([(12, 19)], None, remedies.GO_ON)
 
 
-@pytest.mark.parametrize("is_rebalance_first", [True, False])
-def test_records_in_hand_at_a_rebalance_and_then_at_a_restart_get_both_remedies(s, is_rebalance_first):
-    s.write(*all_but(8, 9))
-    events = [(f.Rebalance(), Occasion.REBALANCE), (RESTART, Occasion.RESTART)]
-    for fault, occasion in events if is_rebalance_first else reversed(events):
-        s.now_s += 1
-        s.meet(fault)
-        s.hand_over(occasion, committed=10, fetched=12)
-    [found] = s.report().findings
-    assert remedies.COMMIT_LAST in found.advice
-    assert (remedies.FINISH_ON_REVOKE in found.advice, found.fault is None) == (is_rebalance_first, is_rebalance_first)
-
-
-def test_a_flaw_that_other_records_prove_settles_the_choice_between_two_reasons(s):
-    s.write(*all_but(8, 9, 14))
-    for fault, occasion, committed in (
-        (f.Rebalance(), Occasion.REBALANCE, 10),
-        (RESTART, Occasion.RESTART, 10),
-        (RESTART, Occasion.RESTART, 15),
-    ):
-        s.now_s += 1
-        s.meet(fault)
-        s.hand_over(occasion, committed=committed, fetched=committed)
-    assert [(flaw.records, flaw.advice) for flaw in merged(s.report().findings)] == [(3, remedies.COMMIT_LAST)]
-
-
-@pytest.mark.parametrize(("committed", "remedy"), [(COUNT, remedies.SEARCH_LOG), (0, remedies.COMMIT_LAST)])
-def test_a_restart_before_the_first_commit_explains_only_a_service_with_offsets_of_its_own(s, committed, remedy):
+@pytest.mark.parametrize(("committed", "remedy"), [(COUNT, remedies.COMMIT_LAST), (0, remedies.SEARCH_LOG)])
+def test_only_a_service_that_has_committed_a_record_is_told_to_commit_later(s, committed, remedy):
     s.write(*all_but(0, 1))
     s.meet(RESTART)
     s.hand_over(Occasion.RESTART, committed=0, fetched=2)
@@ -169,7 +165,7 @@ def test_a_restart_before_the_first_commit_explains_only_a_service_with_offsets_
 
 
 def test_records_behind_a_start_at_the_end_need_another_reset_policy(s):
-    s.write(*all_but(3, 4, 5))
+    s.write(*all_but(1, 3, 5))
     s.ledger.consumers.on_start_at_end(("orders", 0), BOUNDS, "c", "g", 6, s.now_s)
     assert {found.advice for found in s.report().findings} == {remedies.EARLIEST}
 
@@ -187,14 +183,15 @@ def test_only_a_group_that_commits_skips_records_by_a_start_at_the_end(monkeypat
     assert [(found.start, found.records) for found in wire.ledger.skipped()] == skipped
 
 
-def test_the_text_names_the_tokens_of_the_records_and_the_cause_that_it_shows(s):
+def test_the_text_names_the_first_tokens_and_each_restart_near_the_records(s):
     s.write(*all_but(2, 12, 13, 14))
     for committed in (3, 15):
         s.now_s += 1
         s.meet(RESTART)
         s.hand_over(Occasion.RESTART, committed=committed, fetched=committed)
     [flaw] = merged(s.report().findings)
-    assert (flaw.offsets, flaw.tokens) == ([(12, 14)], [TOKENS.text(number) for number in (12, 13, 14)])
+    assert (flaw.offsets, len(flaw.context)) == ([(2, 2), (12, 14)], 2)
+    assert flaw.tokens == [TOKENS.text(number) for number in (2, 12, 13)]
 
 
 def test_a_record_that_was_never_fetched_gets_no_guess(s):

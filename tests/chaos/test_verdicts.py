@@ -3,6 +3,7 @@
 import pytest
 
 from pykraft.chaos import faults as f
+from pykraft.chaos.consumers import Bounds, Fetched
 from pykraft.chaos.evidence import Doubt
 from pykraft.chaos.findings import findings_of, merged
 from pykraft.chaos.harms import NoEffect
@@ -184,6 +185,42 @@ def test_only_a_successor_clears_a_failed_producer(w):
     assert kinds(w.stalls()) == ["stalled"]
     w.send("c", client="new")
     assert w.stalls() == []
+
+
+def test_the_successor_of_a_failed_producer_need_not_write_once_the_input_is_done(w):
+    w.send("a", "INVALID_PRODUCER_EPOCH", sequence=(7, 0))
+    assert kinds(w.stalls()) == ["stalled"]
+    w.exchange(sent := InitProducerIdRequestData("next"), response_class(sent.API_KEY)())
+    assert w.stalls() == []
+    assert "stalled" in kinds(w.stalls(input_topic=None))
+
+
+def read_orders(w):
+    w.ledger.consumers.on_fetch(("orders", 0), Bounds(b"o" * 16, 0, 0, 0), Fetched("c", 1, w.now_s, 0))
+    w.ledger.consumers.on_commit(("orders", 0), Bounds(b"o" * 16, 0, 0, 0), "c", "g", 0, w.now_s)
+
+
+@pytest.mark.parametrize(
+    ("has_other_input", "commits", "has_stalled"),
+    [(True, (), False), (True, (1, 2), True), (False, (), True)],
+    ids=["changelog", "repartition topic", "only topic"],
+)
+def test_only_a_changelog_need_not_be_read_to_its_end(w, has_other_input, commits, has_stalled):
+    w.fill(40)
+    w.fetch(0, 3)
+    w.commit(*commits)
+    if has_other_input:
+        read_orders(w)
+    assert ("stalled" in kinds(w.stalls(input_topic="orders"))) == has_stalled
+
+
+def test_a_service_whose_state_is_current_skips_nothing_of_its_changelog(w):
+    w.fill(10)
+    w.commit()
+    read_orders(w)
+    w.fetch(0, 3)
+    w.ledger.consumers.on_start_at_end(NAME, w.recorder.bounds(KEY), "c", "g", 10, w.now_s)
+    assert w.writes() + w.ledger.skipped() == []
 
 
 def test_a_silent_producer_is_not_checked(w):

@@ -11,7 +11,7 @@ from pykraft.broker.replication.partition import SimulatedPartition
 from pykraft.broker.storage.record_batch import decode_records
 from pykraft.broker.storage.replica_log import SimulatedLog
 from pykraft.chaos.causes import Cause
-from pykraft.chaos.findings import Finding, merged
+from pykraft.chaos.findings import Finding, context_lines, merged
 from pykraft.chaos.report import FaultRow, blind_spots, check_rows, figure_lines, headline, tone
 from pykraft.chaos.verdict import fault_row, report_so_far
 from pykraft.common import real_time
@@ -82,7 +82,8 @@ def _with_run(view: ClientsView, run: ChaosDriver) -> ClientsView:
 
 def _finding(finding: Finding) -> FindingView:
     tokens = f"; tokens: {', '.join(finding.tokens)}" if finding.tokens else ""
-    return FindingView(finding.kind, finding.what + tokens, finding.advice, finding.at_s, finding.fault_number)
+    context = "; ".join(context_lines(finding.context))
+    return FindingView(finding.kind, finding.what + tokens, finding.advice, finding.at_s, finding.fault_number, context)
 
 
 def _bar(row: FaultRow) -> Bar:

@@ -19,7 +19,7 @@ from typing import Final
 import msgspec
 
 from pykraft.broker.broker import SimulatedBrokerError, clients_of
-from pykraft.chaos.catch_up import CATCH_UPS_MAX, CatchUp
+from pykraft.chaos.catch_up import CATCH_UPS_MAX, CatchUp, Phase
 from pykraft.chaos.causes import Cause
 from pykraft.chaos.faults import Fault, RestartApplication, Seconds, converted
 from pykraft.chaos.history import History
@@ -286,7 +286,7 @@ class ChaosDriver:
         def is_over() -> bool:
             stored = {g.id: {name: each.offset for name, each in own.items()} for g, own in self._brokers.groups()}
             recorder.follow_bounds(self._topic_ids())
-            return clients.is_over(recorder.now_s(), self._topic_ids(), stored, recorder.count_from)
+            return clients.advance(recorder.now_s(), self._topic_ids(), stored, recorder.count_from) is Phase.DECIDED
 
         if self._restarter is not None:
             self._wait_until_back(self._restarter)

@@ -4,7 +4,6 @@ It knows nothing of pykraft. A producer writes invoices, a consumer stores order
 invoice for each order. LIBRARY is `confluent` or `aiokafka`, or a command that drives a client in another language.
 """
 
-import os
 import signal
 import sqlite3
 import sys
@@ -12,26 +11,14 @@ import threading
 import time
 from itertools import count
 
+from account import INSTANCE, die, note, stopping
 from libraries import library
 
 SHAPE, FLAW, ODDITY = sys.argv[1:4]
-ACCOUNT = os.open("account.log", os.O_WRONLY | os.O_APPEND | os.O_CREAT)
 PATIENT_MS, IMPATIENT_MS = 600_000, 1000
 QUEUED = 8
-INSTANCE = os.environ.get("PYKRAFT_INSTANCE", "1")
 dropped = set()
 producers = []
-stopping = threading.Event()
-
-
-def note(event, value):
-    os.write(ACCOUNT, f"{event} {value}\n".encode())
-
-
-def die():
-    """The work ends, and the process lives on."""
-    note("died", INSTANCE)
-    stopping.wait()
 
 
 def send(key, value):
@@ -42,6 +29,7 @@ def send(key, value):
             if FLAW == "stops":
                 die()
             return False
+        note("resent", value)
     note("acknowledged", value)
     return True
 

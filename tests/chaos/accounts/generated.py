@@ -19,6 +19,8 @@ from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
+from confluent_kafka import Producer
+
 from pykraft.chaos import remedies
 from pykraft.lab import jars
 from pykraft.lab.jvm import jvm_command
@@ -38,17 +40,28 @@ FLAWS = {
     "consumer": ("commits-first", "dies", "drops", "repeats", *OF_PYTHON_LIBRARIES),
     "transform": ("commits-first", "dies", "drops", "repeats", "acks-1", "gives-up", *OF_PYTHON_LIBRARIES),
 }
+SERVICES = (
+    ("changelog", "none", "none"),
+    ("changelog", "dies", "none"),
+    ("pool", "none", "none"),
+    ("pool", "commits-by-timer", "none"),
+    ("transactions", "crashes", "none"),
+    ("transactions", "none", "restart-loop"),
+)
+"""The shape, flaw and oddity of each application in services.py."""
+RESTART_LOOP = ["sh", "-c", 'until "$@"; do sleep 1; done', "sh"]
 REMEDIES = {
     "acks-1": (remedies.ACKS_ALL, remedies.IDEMPOTENCE),  # Clients have no idempotence without acks=all.
     "no-idempotence": (remedies.IDEMPOTENCE,),
-    "gives-up": (remedies.RETRY,),
+    "gives-up": (remedies.RETRY, remedies.COMMIT_LAST),  # No broker may have read the failed write.
     "resends": (remedies.AWAIT_SEND,),
     "stops": (remedies.RETRY, remedies.KEEP_SENDING),
-    "commits-first": (remedies.COMMIT_LAST, remedies.END_IN_TIME),
-    "commits-by-timer": (remedies.COMMIT_LAST, remedies.END_IN_TIME),  # Both begin with the same advice.
+    "commits-first": (remedies.COMMIT_LAST,),
+    "commits-by-timer": (remedies.COMMIT_LAST,),
+    "crashes": (remedies.RESTART_LOOP,),
     "dies": ("keep polling",),
-    "drops": (remedies.SEARCH_LOG,),
-    "drops-on-revoke": (remedies.FINISH_ON_REVOKE,),
+    "drops": (remedies.COMMIT_LAST, remedies.SEARCH_LOG),
+    "drops-on-revoke": (remedies.COMMIT_LAST, remedies.SEARCH_LOG),
     "begins-at-end": (remedies.EARLIEST,),
     "repeats": (remedies.ATOMIC_RESULT,),
 }
@@ -74,16 +87,21 @@ class Case(NamedTuple):
         libraries = LIBRARIES[:2] if flaw in OF_PYTHON_LIBRARIES else LIBRARIES
         oddity = random.choice(ODDITIES[shape])
         instances = 1 if shape == "producer" else random.choice((1, 2))
+        if seed % 4 == 0:
+            shape, flaw, oddity = SERVICES[seed // 4 % len(SERVICES)]
+            return cls(seed, "confluent", shape, flaw, oddity, 2 if shape == "transactions" else instances)
         return cls(seed, libraries[seed % len(libraries)], shape, flaw, oddity, instances)
 
 
 class Outcome(NamedTuple):
-    """`harm` has the kinds that the account shows, and `possible` those that it leaves open."""
+    """`harm` has the kinds that the account shows, and `possible` those that it leaves open. `needed` says for
+    each remedy whether the application makes the mistake that the remedy is for."""
 
     case: Case
     harm: set
     report: ChaosReport
     possible: set
+    needed: dict
 
     @property
     def found(self):
@@ -91,10 +109,20 @@ class Outcome(NamedTuple):
 
     @property
     def mistakes(self):
-        """Findings without such harm, and harm that passed in a run without a finding."""
+        """Findings without such harm, false remedies, and harm that passed in a run without a finding."""
         passed = set() if self.found else {each.kind for each in self.report.checks if each.result == "passed"}
         false = self.found - self.harm - self.possible
-        return [*(f"false {each}" for each in false), *(f"passed {each}" for each in self.harm & passed)]
+        return [
+            *(f"false {kind}" for kind in false),
+            *(f"false remedy: {remedy}" for remedy in self.false_remedies),
+            *(f"passed {kind}" for kind in self.harm & passed),
+        ]
+
+    @property
+    def false_remedies(self):
+        """The remedies that the account contradicts. That of a missing record must be one that the account confirms."""
+        advised = (finding for finding in self.report.findings if finding.advice)
+        return {finding.advice for finding in advised if not self.needed.get(finding.advice, finding.kind != "missing")}
 
     @property
     def lacks_remedy(self):
@@ -136,16 +164,40 @@ def rows(directory):
         return [each for (each,) in database.execute("select id from orders")]
 
 
+def events_in(directory):
+    return [line.split() for line in (directory / "account.log").read_text().splitlines()]
+
+
+def needed_remedies(case, directory):
+    events = {event for event, _ in events_in(directory)}
+    goes_on_without_result = bool(events & {"dropped", "failed"})
+    lacks_idempotence = case.library == "kafka-go" or case.flaw in ("acks-1", "no-idempotence", "gives-up", "stops")
+    return {
+        remedies.ACKS_ALL: case.flaw == "acks-1",
+        remedies.IDEMPOTENCE: lacks_idempotence,
+        remedies.RETRY: "failed" in events,
+        remedies.AWAIT_SEND: "resent" in events,
+        remedies.EARLIEST: case.flaw == "begins-at-end",
+        remedies.COMMIT_LAST: goes_on_without_result or case.flaw in ("commits-first", "commits-by-timer"),
+        remedies.SEARCH_LOG: goes_on_without_result,
+        remedies.GO_ON: "died" in events,
+        remedies.KEEP_SENDING: "died" in events,
+        remedies.ATOMIC_RESULT: case.flaw == "repeats",
+    }
+
+
 def harm_of(case, options, directory, orders, invoices):
     """Return the kinds of harm, from the application's account, its database, and the values in the two topics."""
     account = defaultdict(Counter)
     is_dead = {}
-    for event, value in map(str.split, (directory / "account.log").read_text().splitlines()):
+    for event, value in events_in(directory):
         account[event][value] += 1
         if event in ("started", "died"):
             is_dead[value] = event == "died"
     output = Counter(rows(directory)) if case.shape == "consumer" else invoices
     due = Counter({each: count if each == "alive" else 1 for each, count in account["meant"].items()})
+    if case.flaw == "crashes":  # Its successor would process the orders that it has not committed.
+        orders &= account["acknowledged"]
     harm = {
         "lost": account["acknowledged"] - invoices,
         "duplicated": invoices - account["meant"],
@@ -160,7 +212,7 @@ def harm_of(case, options, directory, orders, invoices):
 
 def possible_harm(case, directory, invoices):
     """Return the kinds of harm that the application may have done, although its account cannot prove them."""
-    events = [line.split() for line in (directory / "account.log").read_text().splitlines()]
+    events = events_in(directory)
     acknowledged = Counter(value for event, value in events if event == "acknowledged")
     commits = defaultdict(list)
     for partition, offset in (value.split(":") for event, value in events if event == "committed"):
@@ -174,6 +226,19 @@ def possible_harm(case, directory, invoices):
     return {kind for kind, each in possible.items() if each}
 
 
+def command_of(case, words):
+    script = "application.py" if case.shape in FLAWS else "services.py"
+    supervisor = RESTART_LOOP if case.oddity == "restart-loop" else []
+    return [*supervisor, sys.executable, str(HERE / script), case.shape, case.flaw, case.oddity, *words]
+
+
+def abort_open_transactions(c, case):
+    """Do what the next start of each instance would, so that a consumer gets all committed invoices."""
+    for instance in range(1, case.instances + 1):
+        settings = {"transactional.id": f"billing-{instance}", "log_level": 0}
+        Producer(c.client_settings("librdkafka") | settings).init_transactions(120)
+
+
 def run(case, directory, words, settings=(), **changes):
     """Return the outcome of a case. `settings` are the cluster's, and `changes` are options of the run."""
     is_service, is_consumer = case.shape != "producer", case.shape == "consumer"
@@ -181,17 +246,19 @@ def run(case, directory, words, settings=(), **changes):
         "seed": case.seed, "schedule": None, "duration_s": 12, "allow": (), "recreate_topics": False, "catch_up_s": 45,
         "start_timeout_s": 120, "strict": True, "input": "orders" if is_service else None,
         "template": InputTemplate(), "instances": case.instances,
-        "output_topic": "invoices" if case.shape == "transform" else None, "output_command": None,
+        "output_topic": "invoices" if is_service and not is_consumer else None, "output_command": None,
         "output": partial(rows, directory) if is_consumer else None,
-        "exactly_once": is_consumer or case.flaw == "repeats",
-        "restarts": (1 + case.seed % 2) * (is_service and case.flaw != "dies"), **changes,
+        "exactly_once": is_consumer or case.flaw == "repeats" or case.shape == "transactions",
+        "restarts": (1 + case.seed % 2) * (is_service and case.flaw not in ("dies", "crashes")), **changes,
     })  # fmt: skip
     directory.mkdir()
     in_directory = ["sh", "-c", 'cd "$0" && exec "$@" 2>>errors.log', str(directory)]
-    command = [*in_directory, sys.executable, str(HERE / "application.py"), *case[2:5], *words]
+    command = [*in_directory, *command_of(case, words)]
     with cluster(min_insync_replicas=2, **dict(settings)) as c:
         for topic in ("orders", "invoices"):
             c.create_topic(topic, 3, 3)
+        if case.shape == "changelog":
+            c.create_topic("changelog", 3, 3)
         application = Application(command, {"bootstrap_servers": c.bootstrap_servers}, None, case.instances)
         driver = faults_of(c).chaos_driver(options, application)
         driver.begin()
@@ -203,12 +270,14 @@ def run(case, directory, words, settings=(), **changes):
             crash = application.exited and "the application failed"
             report = driver.finish(crash, driver.recorder.now_s() if crash else None, directory)
         requests = client_report(c.journal.after(0)[-2000:], described_groups(c), is_complete=False)
+        if case.shape == "transactions":
+            abort_open_transactions(c, case)
         topics = [Counter(each.value.decode() for each in c.records(topic)) for topic in ("orders", "invoices")]
     (directory / "history.pickle").write_bytes(pickle.dumps(driver.history))
     (directory / "report.txt").write_text("\n".join(map(str, [report, *report.faults, requests, *topics, ""])))
     orders, invoices = topics
     harm = harm_of(case, options, directory, orders, invoices) | ({"crashed"} if crash else set())
-    return Outcome(case, harm, report, possible_harm(case, directory, invoices))
+    return Outcome(case, harm, report, possible_harm(case, directory, invoices), needed_remedies(case, directory))
 
 
 def outcomes(directory, seeds):

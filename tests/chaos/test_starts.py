@@ -1,0 +1,35 @@
+"""Which requests prove that a consumer has begun at the end of a partition."""
+
+import pytest
+
+from pykraft.chaos.starts import Starts
+from pykraft.faults.fields import Fields
+from pykraft.protocol.api import ApiKey, request_class, response_class
+from pykraft.protocol.errors import ErrorCode
+
+EARLIEST, LATEST, END = -2, -1, 9
+
+
+def about_the_partition(kind, **fields):
+    return Fields(kind, {"topics": [{"name": "t", "partitions": [fields]}]}).new()
+
+
+@pytest.mark.parametrize(
+    ("error", "timestamps", "position", "group"),
+    [
+        (ErrorCode.NONE, [LATEST], END, "g"),
+        (ErrorCode.NONE, [EARLIEST, LATEST], 4, "g"),
+        (ErrorCode.NONE, [EARLIEST, LATEST], END, None),
+        (ErrorCode.UNSTABLE_OFFSET_COMMIT, [LATEST], END, None),
+    ],
+    ids=["a reset", "watermarks and a jump", "only watermarks", "a pending commit"],
+)
+def test_a_start_at_the_end(error, timestamps, position, group):
+    starts = Starts()
+    no_offset = about_the_partition(response_class(ApiKey.OFFSET_FETCH), committed_offset=-1, error_code=error)
+    starts.on_offset_fetch("c", request_class(ApiKey.OFFSET_FETCH)(group_id="g"), no_offset, str)
+    for timestamp in timestamps:
+        request = about_the_partition(request_class(ApiKey.LIST_OFFSETS), timestamp=timestamp)
+        response = about_the_partition(response_class(ApiKey.LIST_OFFSETS), offset=END if timestamp == LATEST else 0)
+        starts.on_list_offsets("c", request, response, 1.0)
+    assert starts.on_fetch("c", "t", 0, END, 2.0, position) == group
