@@ -96,6 +96,8 @@ class Result(msgspec.Struct):
     """The APIs and versions in which that difference was seen."""
     rerun: str | msgspec.UnsetType = msgspec.UNSET
     """The command that finds that difference again."""
+    stops: dict[str, list[str]] | msgspec.UnsetType = msgspec.UNSET
+    """For each ability of an endpoint, and for `connect`, the clients that lack it because of that difference."""
 
 
 class CauseKind(StrEnum):

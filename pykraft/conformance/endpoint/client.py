@@ -20,7 +20,7 @@ from pykraft.conformance.endpoint.connection import Connection, UnreachableError
 from pykraft.conformance.endpoint.messages import GROUP, GROUP_RESOURCE, TRANSACTIONAL_ID, message_in, named, values
 from pykraft.conformance.endpoint.outcomes import CLOSED, NO_RESPONSE, WAITS, is_response
 from pykraft.conformance.endpoint.own_values import Told
-from pykraft.conformance.wire import Sent
+from pykraft.conformance.wire import CLIENT_ID, Sent
 from pykraft.errors import PykraftError
 from pykraft.journal.request import error_names
 from pykraft.protocol.api import ApiKey, api_name
@@ -95,6 +95,7 @@ class Client:
         """The response timeout of JoinGroup and SyncGroup, for which clients wait longer too."""
         self.opened: list[Connection] = []
         self._doubted: int | None = None
+        self._client_id = CLIENT_ID
         self._created_ids: dict[str, bytes] = {}
         self._deleted: set[str] = set()
         self._first = next(iter(endpoint.brokers))
@@ -124,6 +125,15 @@ class Client:
             yield
         finally:
             self._doubted = None
+
+    @contextmanager
+    def sending_as(self, client_id: str) -> Iterator[None]:
+        """Put another client id into the headers of the exchanges in a block."""
+        self._client_id = client_id
+        try:
+            yield
+        finally:
+            self._client_id = CLIENT_ID
 
     def ask(self, key: ApiKey, /, at_most: int = 99, node: int | None = None, **fields: Any) -> Any:
         """Send a request that is not compared, in its latest version. Return None if there is no response."""
@@ -226,6 +236,7 @@ class Client:
         if node not in self._connections:
             self._connections[node] = self.connection_to(node)
         key, connection = request.API_KEY, self._connections[node]
+        connection.client_id = self._client_id
         if key in (K.JOIN_GROUP, K.SYNC_GROUP):
             connection.send(request, version)
             response = self._group_response(connection)

@@ -85,7 +85,7 @@ class View:
         return name or self.topic_names.get(getattr(struct, "topic_id", b""), "")
 
     def _value(self, field: Field, value: Any, topic: str) -> Any:
-        """Null is the same as empty."""
+        """Null is the same as empty here; `nulls` has the exceptions."""
         if field.is_array and field.struct is not None:
             return merged(self._struct(each, topic) for each in value or () if self._is_compared(each))
         if field.is_array:

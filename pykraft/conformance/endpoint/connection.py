@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import socket
 from collections import deque
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
@@ -57,7 +57,10 @@ class Connection:
         self._timeout_s = timeout_s
         self._socket: socket.socket | None = None
         self._received = bytearray()
-        self._correlation_id = 0
+        self.client_id: str | None = CLIENT_ID
+        self.correlation_id = 1
+        """These two are the header of the next request."""
+        self._held: bytearray | None = None
         self._in_flight = deque[_InFlight]()
         self.session_ms = 0
         """The lifetime of the SASL session, or 0 if none expires."""
@@ -65,6 +68,8 @@ class Connection:
         """The version of Fetch with which each session was opened."""
         self.trailing_bytes = 0
         """The number of bytes after the end of the last response, which most clients ignore."""
+        self.was_version_refused = False
+        """Whether the last response began as that to an ApiVersions of an unsupported version."""
 
     def close(self) -> None:
         if self._socket is not None:
@@ -85,22 +90,40 @@ class Connection:
         self._guard.check(request, version)
         self._write(request, version, _CUTS if in_pieces else ())
 
+    @contextmanager
+    def in_one_write(self) -> Iterator[None]:
+        """Send the requests of a block together, so that all are in flight however quickly the broker responds."""
+        held = self._held = bytearray()
+        try:
+            yield
+        finally:
+            self._held = None
+        self._transmit(bytes(held))
+
     def _write(self, request: Any, version: int, cuts: tuple[int, ...] = ()) -> None:
-        opened = self._socket or self._open()
-        self._correlation_id += 1
+        if self._socket is None:
+            self._open()
         known = min(version, request_class(request.API_KEY).MAX_VERSION)
         if getattr(request, "acks", None) != 0:
-            self._in_flight.append(_InFlight(request, known, self._correlation_id))
-        data = encode_request(RequestHeaderData(request.API_KEY, known, self._correlation_id, CLIENT_ID), request)
+            self._in_flight.append(_InFlight(request, known, self.correlation_id))
+        data = encode_request(RequestHeaderData(request.API_KEY, known, self.correlation_id, self.client_id), request)
+        self.correlation_id += 1
         frame = framed(data[:2] + version.to_bytes(2) + data[4:])
         self._record(frame, True)
         self.trailing_bytes = 0
+        if self._held is None:
+            self._transmit(frame, cuts)
+        else:
+            self._held += frame
+
+    def _transmit(self, data: bytes, cuts: tuple[int, ...] = ()) -> None:
+        assert self._socket is not None
         with suppress(OSError):  # `receive` notices it.
-            opened.settimeout(self._timeout_s)
-            for begin, end in pairwise((0, *cuts, len(frame))):
+            self._socket.settimeout(self._timeout_s)
+            for begin, end in pairwise((0, *cuts, len(data))):
                 if begin:
                     real_time.sleep(_PIECE_PAUSE_S)
-                opened.sendall(frame[begin:end])
+                self._socket.sendall(data[begin:end])
 
     def receive(self, timeout_s: float | None = None) -> Any:
         """Return the response to the oldest request in flight, or another outcome."""
@@ -164,6 +187,7 @@ class Connection:
             raise ProtocolError("its correlation id belongs to no request that expects a response")
         key = sent.request.API_KEY
         is_too_new = key == ApiKey.API_VERSIONS and int.from_bytes(frame[4:6]) == ErrorCode.UNSUPPORTED_VERSION
+        self.was_version_refused = is_too_new
         version = 0 if is_too_new else sent.version
         try:
             return decode_response(frame, key, version).body

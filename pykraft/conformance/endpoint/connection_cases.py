@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from itertools import product
 from typing import Final, NamedTuple
 
 from pykraft.client.api_versions import NodeApiVersions
@@ -10,7 +11,7 @@ from pykraft.conformance.case import Level
 from pykraft.conformance.endpoint import abilities
 from pykraft.conformance.endpoint.allow_list import BATCH_BYTES_MAX
 from pykraft.conformance.endpoint.apis import APIS, CONNECTION_GROUP
-from pykraft.conformance.endpoint.generator.defaults import CLIENTS, KAFKA_GO, KAFKA_GO_WAIT_MS, MetBy
+from pykraft.conformance.endpoint.generator.defaults import CLIENTS, JAVA, KAFKA_GO, KAFKA_GO_WAIT_MS, LIBRDKAFKA, MetBy
 from pykraft.conformance.endpoint.own_values import contradictions
 from pykraft.conformance.endpoint.trial import FailedError, SkippedError, Trial, require
 from pykraft.protocol.api import ApiKey, request_class
@@ -26,26 +27,50 @@ _SESSIONS_SINCE: Final = 7
 _EARLY_S: Final = 0.2
 
 
-def _negotiates(t: Trial, version: int) -> None:
-    listed = NodeApiVersions.of(t.response(t.send(K.API_VERSIONS, 0)))
-    is_offered = listed.supports(K.API_VERSIONS, version)
+def _offered_versions(t: Trial, version: int) -> NodeApiVersions:
+    """Negotiate as a client does: begin with its version, and fall back to version 0."""
+    is_offered = version == 0 or t.target.listed.supports(K.API_VERSIONS, version)
     response = t.response(t.send(K.API_VERSIONS, version), *([] if is_offered else [ErrorCode.UNSUPPORTED_VERSION]))
-    if response.error_code:
-        t.response(t.send(K.API_VERSIONS, 0))
-        return
-    again = NodeApiVersions.of(response)
-    for key in APIS:
-        require(f"the versions of API {key:d}, as in v0", listed.get(key), again.get(key))
+    return NodeApiVersions.of(t.response(t.send(K.API_VERSIONS, 0)) if response.error_code else response)
+
+
+def _require_as_in_version_0(t: Trial, offers: Iterable[NodeApiVersions]) -> None:
+    listed = _offered_versions(t, 0)
+    for offered, key in product(offers, APIS):
+        require(f"the versions of API {key:d}, as in v0", listed.get(key), offered.get(key))
 
 
 def current_clients_negotiate(t: Trial) -> None:
+    offers, failures, locked_out = [], [], []
     for client in CLIENTS.values():
-        _negotiates(t, client.versions[K.API_VERSIONS])
+        for client_id in dict.fromkeys([client.producer_client_id, client.consumer_client_id]):
+            begin = len(t.sequence)
+            t.connect_as(client_id, client.first_correlation_id)
+            try:
+                offers.append(_offered_versions(t, client.versions[K.API_VERSIONS]))
+            except FailedError as failure:
+                failures.append((failure, t.sequence[begin:]))
+                # After UNSUPPORTED_VERSION, librdkafka falls back even if it cannot read the rest of the response.
+                if not (client is LIBRDKAFKA and t.connection.was_version_refused):
+                    locked_out.append(client.name)
+                break
+    if failures:
+        first, t.sequence = failures[0]
+        first.locked_out = locked_out
+        raise first
+    _require_as_in_version_0(t, offers)
 
 
 def a_newer_client_negotiates(t: Trial) -> None:
     offered = t.target.listed.get(K.API_VERSIONS, (0, 0))[1]
-    _negotiates(t, min(99, max(offered, request_class(K.API_VERSIONS).MAX_VERSION) + 1))
+    newer = min(99, max(offered, request_class(K.API_VERSIONS).MAX_VERSION) + 1)
+    _require_as_in_version_0(t, [_offered_versions(t, newer)])
+
+
+def a_client_needs_no_id(t: Trial) -> None:
+    t.connect_as(None)
+    t.response(t.send(K.API_VERSIONS, 0))
+    t.response(t.send(K.METADATA), *ErrorCode)
 
 
 def responses_keep_their_order(t: Trial) -> None:
@@ -56,7 +81,10 @@ def responses_keep_their_order(t: Trial) -> None:
 
 def writes_keep_their_order(t: Trial) -> None:
     t.create_topic()
-    sent = [t.send_record(b"%d" % number) for number in range(_IN_FLIGHT)]
+    with t.connection.in_one_write():
+        t.send(K.METADATA)
+        sent = [t.send_record(b"%d" % number) for number in range(_IN_FLIGHT)]
+    t.response(K.METADATA, *ErrorCode)
     offsets = [offset for key in sent for offset in t.values(t.response(key), "base_offset")]
     if sorted(set(offsets)) != offsets or len(offsets) != _IN_FLIGHT:
         raise FailedError("the offsets", f"{_IN_FLIGHT} ascending ones", offsets)
@@ -84,7 +112,7 @@ def a_fetch_waits_until_a_write(t: Trial) -> None:
     if not t.responds_within(K.FETCH, KAFKA_GO_WAIT_MS / 2000):
         t.response(K.FETCH, extra_s=KAFKA_GO_WAIT_MS / 2000)
         raise FailedError("a Fetch after a write", "a response at once", "a wait to the end", Level.SHOULD)
-    require("the fetched values", [b"news"], t.fetch_until_records())
+    require("the fetched values", [b"news"], t.fetch_until_records(version=version))
 
 
 def a_fetch_session_is_kept(t: Trial) -> None:
@@ -127,13 +155,13 @@ def the_first_handshake_version_works(t: Trial) -> None:
 
 
 class ConnectionCase(NamedTuple):
-    """`number` is part of the id. A client with its defaults lacks the abilities in `breaks` if the case fails."""
+    """`number` is part of the id. If the case fails, each client in `stops` lacks the ability beside it."""
 
     number: int
     subject: str
     run: Callable[[Trial], None]
     needs: Sequence[ApiKey] = ()
-    breaks: Sequence[str] = ()
+    stops: Sequence[tuple[str, str]] = ()
     met_by: MetBy = MetBy.DEFAULTS
 
     @property
@@ -142,9 +170,8 @@ class ConnectionCase(NamedTuple):
 
 
 _RECORDS: Final = (K.PRODUCE, K.FETCH)
-_SERVING: Final = (abilities.SERVE_RECORDS,)
 CASES: Final = (
-    ConnectionCase(1, "Version negotiation by current clients", current_clients_negotiate, (), (*abilities.ABILITIES,)),
+    ConnectionCase(1, "Version negotiation by current clients", current_clients_negotiate),
     ConnectionCase(2, "Version negotiation by a newer client", a_newer_client_negotiates, met_by=MetBy.OTHER_USES),
     ConnectionCase(3, "Sending requests behind an open one", responses_keep_their_order, (K.FETCH,)),
     ConnectionCase(4, "Having five writes in flight", writes_keep_their_order, (K.PRODUCE,)),
@@ -152,11 +179,18 @@ CASES: Final = (
     ConnectionCase(
         6, "A record as large as the target's limit", a_batch_may_reach_the_limit, _RECORDS, met_by=MetBy.OTHER_USES
     ),
-    ConnectionCase(7, "A Fetch that waits until a write wakes it", a_fetch_waits_until_a_write, _RECORDS, _SERVING),
-    ConnectionCase(8, "A fetch session", a_fetch_session_is_kept, _RECORDS, _SERVING),
+    ConnectionCase(
+        7,
+        "A Fetch that waits until a write wakes it",
+        a_fetch_waits_until_a_write,
+        _RECORDS,
+        ((KAFKA_GO.name, abilities.SERVE_RECORDS),),
+    ),
+    ConnectionCase(8, "A fetch session", a_fetch_session_is_kept, _RECORDS, ((JAVA.name, abilities.SERVE_RECORDS),)),
     ConnectionCase(9, "Naming the leader to a client at another broker", a_new_leader_has_its_address, _RECORDS),
     ConnectionCase(10, "Re-authentication (KIP-368)", a_session_can_be_renewed),
     ConnectionCase(
         11, "Authentication after SaslHandshake v0", the_first_handshake_version_works, met_by=MetBy.OLD_VERSIONS
     ),
+    ConnectionCase(12, "A request with a null client id", a_client_needs_no_id, met_by=MetBy.OTHER_USES),
 )

@@ -11,6 +11,7 @@ from pykraft.conformance.case import Level
 from pykraft.conformance.endpoint.apis import APIS
 from pykraft.conformance.endpoint.comparison import TOO_MANY
 from pykraft.conformance.endpoint.generator.defaults import Unusual
+from pykraft.conformance.endpoint.nulls import rejecting_client
 from pykraft.conformance.endpoint.outcomes import WAITS, WORDS, Kind, kind_of
 from pykraft.conformance.endpoint.own_values import ADDRESS, LEADER_OF_MEMBERS
 from pykraft.conformance.endpoint.trees import ABSENT, Difference
@@ -118,6 +119,9 @@ def symptom(key: ApiKey, difference: Difference, *, is_usual: bool = False) -> S
     if not field:
         facts = kind_of(expected).value, kind_of(actual).value
         level, title = _of_outcomes(kind_of(expected), kind_of(actual))
+    elif client := rejecting_client(difference):
+        facts = "a null", ""
+        level, title = Level.MUST, f"{{}} has null in {camel_case(name)}, which {client} rejects"
     elif name == "error_code":
         facts = expected, actual
         level, title = _of_errors(expected, actual)
@@ -144,6 +148,8 @@ def _id(group: str, *facts: str) -> str:
 
 def stops_clients(difference: Difference) -> bool:
     """Return whether a difference of level MUST stops a client. kafka-go reads up to the high watermark."""
+    if rejecting_client(difference):  # librdkafka gets its records after several attempts.
+        return False
     name = difference.field.rpartition(".")[2]
     return name not in _ONLY_REPORTED or (name == "high_watermark" and difference.actual < difference.expected)
 

@@ -12,6 +12,7 @@ from pykraft.conformance.endpoint.clusters import Clusters
 from pykraft.conformance.endpoint.findings import Symptom
 from pykraft.conformance.endpoint.generator.defaults import Unusual, unusual_in, without
 from pykraft.conformance.endpoint.generator.episodes import Step
+from pykraft.conformance.endpoint.nulls import rejecting_client
 from pykraft.conformance.endpoint.outcomes import NO_RESPONSE
 from pykraft.conformance.endpoint.playback import Compared, Playback, record_again
 from pykraft.conformance.endpoint.shrinking import shrunk
@@ -66,8 +67,8 @@ class Investigation:
             if evidence := self._evidence(each, is_patient=True):
                 if unusual := self._unusual_behind(each):
                     evidence = evidence._replace(symptom=evidence.symptom.only_with(unusual), unusual=unusual)
-                if evidence.difference.actual is NO_RESPONSE:  # Every release responds.
-                    return evidence
+                if evidence.difference.actual is NO_RESPONSE or rejecting_client(evidence.difference):
+                    return evidence  # No release does that.
                 others = (other for other in OTHER_RELEASES if other != self._clusters.release)
                 return evidence._replace(like=next((other for other in others if self._agrees(each, other)), None))
         return None
@@ -123,7 +124,9 @@ class Investigation:
             return False
         with self._clusters.client(target, episode.prefix) as client:
             sequence = list(Playback(episode, client, 0, _PAUSE_S))
-        is_alike = bool(sequence) and sequence[-1].position == len(steps) - 1 and not sequence[-1].differences
+        if not sequence or sequence[-1].position != len(steps) - 1:
+            return False
+        is_alike = all(rejecting_client(difference) for _, difference in sequence[-1].differences)  # Its own cause.
         return is_alike and self._evidence(fitting) is not None  # Else only the versions have made the difference.
 
 

@@ -15,10 +15,12 @@ from pykraft.conformance.endpoint.comparison import View
 from pykraft.conformance.endpoint.findings import TRAILING, Symptom, splits_states, symptom
 from pykraft.conformance.endpoint.generator.episodes import STATE, Step
 from pykraft.conformance.endpoint.messages import GROUP, TOPIC, TRANSACTIONAL_ID, named, values, walk
+from pykraft.conformance.endpoint.nulls import rejected_nulls
 from pykraft.conformance.endpoint.outcomes import NO_RESPONSE, is_response
 from pykraft.conformance.endpoint.own_values import contradictions
 from pykraft.conformance.endpoint.translation import Episode, Translation
 from pykraft.conformance.endpoint.trees import Difference
+from pykraft.conformance.wire import CLIENT_ID
 from pykraft.journal.request import error_names
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
@@ -44,7 +46,8 @@ def _send(client: Client, step: Step, request: Any) -> Any:
         raise RefusedError("the cluster does not offer this version")
     if step.how == "end_join":
         return client.end_join(request.group_id)
-    return getattr(client, step.how)(request, step.version)
+    with client.sending_as(CLIENT_ID if step.need is None else step.need.client_id):
+        return getattr(client, step.how)(request, step.version)
 
 
 def record_again(episode: Episode, client: Client) -> Episode | None:
@@ -161,6 +164,8 @@ class Playback:
                 for own in contradictions(actual, step.version, self.client.told):
                     if own.where not in self._diverged:
                         first.setdefault(own.field, own)
+                for null in rejected_nulls(actual, step.version):
+                    first.setdefault("a null", null)
             found = [(classified(difference), difference) for difference in first.values()]
             attempts.append(Compared(position, step._replace(request=request, response=expected), actual, found))
             return APIS[key].changes or not is_response(actual) or all(each.id in self.known for each, _ in found)

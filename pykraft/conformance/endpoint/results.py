@@ -5,18 +5,18 @@ Each cause is a case. So is each API without a cause: it has passed, or was skip
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain
 from typing import Any, Final
 
 from pykraft.conformance.case import Level
-from pykraft.conformance.endpoint.abilities import ABILITIES
+from pykraft.conformance.endpoint.abilities import ABILITIES, CONNECT
 from pykraft.conformance.endpoint.apis import APIS, CONNECTION_GROUP, GROUPS
 from pykraft.conformance.endpoint.clusters import Clusters
 from pykraft.conformance.endpoint.connection_cases import ConnectionCase
 from pykraft.conformance.endpoint.findings import stops_clients
-from pykraft.conformance.endpoint.generator.defaults import MetBy, is_current
+from pykraft.conformance.endpoint.generator.defaults import CLIENTS, MetBy, is_current
 from pykraft.conformance.endpoint.search import Tally
 from pykraft.conformance.endpoint.trial import FailedError, Tried
 from pykraft.conformance.endpoint.wording import Wording, version_ranges
@@ -49,26 +49,32 @@ class Results:
 
     def _urgency(self, case: Result) -> tuple[bool, bool, MetBy]:
         """First what stops clients with their defaults, then what they meet; last what only old versions show."""
-        return case.cause is None, not self._broken_by(case), self._met_by(case)
+        stopped = chain.from_iterable((case.stops or {}).values())
+        return case.cause is None, CLIENTS.keys().isdisjoint(stopped), self._met_by(case)
 
     def _met_by(self, case: Result) -> MetBy:
         for fixed in self._fixed:
             if fixed.id == case.id and case.cause is not None:
                 return fixed.met_by
-        if case.id in self._tally.needs:
+        if self._clients(case.id):
             return MetBy.DEFAULTS
         offered = self._target.endpoint.versions
         sightings = self._tally.sightings.get(case.id, ())
         is_old = bool(sightings) and not any(is_current(key, version, offered[key]) for key, version in sightings)
         return MetBy.OLD_VERSIONS if is_old else MetBy.OTHER_USES
 
-    def _broken_by(self, case: Result) -> set[str]:
-        """Return the abilities that a client with its defaults lacks because of a case."""
-        if case.level != Level.MUST or case.verdict not in _FAULTY:
-            return set()
-        if case.id in self._tally.causes and stops_clients(self._tally.causes[case.id].difference):
-            return {need.ability for need in self._tally.needs.get(case.id, ()) if need.ability}
-        return {name for fixed in self._fixed if fixed.id == case.id for name in fixed.breaks}
+    def _stops(self, id_: str) -> dict[str, list[str]]:
+        """Return by ability the clients that a cause stops. A compression type is named only if it is needed."""
+        evidence = self._tally.causes[id_]
+        if evidence.level is not Level.MUST or not stops_clients(evidence.difference):
+            return {}
+        needs = self._tally.needs.get(id_, ())
+        always = {(need.client, need.ability) for need in needs if need.compression is None}
+        return _by_ability(
+            (need.client if (need.client, need.ability) in always else need.sender, need.ability)
+            for need in needs
+            if need.ability
+        )
 
     def add_fixed(self, case: ConnectionCase, tried: Tried) -> None:
         """Take the outcome of a case of the connection."""
@@ -80,6 +86,8 @@ class Results:
             result.expected = failure.row.expected
             result.got = failure.row.actual
             result.sequence = list(tried.sequence)
+            stopped = [*case.stops, *((client, CONNECT) for client in failure.locked_out)]
+            result.stops = _by_ability(stopped if failure.level is Level.MUST else ())
             result.wire = exchanges(tried.traffic, PASSED_BYTES_MAX)
         elif tried.problem is not None:
             result = self._result(case.id, Level.MUST, title, Verdict.SKIP, reason=str(tried.problem))
@@ -94,26 +102,31 @@ class Results:
         return self._result("E-TOP-DOWN", Level.MUST, UNREACHABLE, Verdict.FAIL, cause=UNREACHABLE, reason=reason)
 
     def abilities(self, cases: Sequence[Result]) -> Iterator[Ability]:
-        """Yield the abilities whose APIs are among the cases."""
+        """Yield the abilities whose APIs are among the cases. An ability that only some clients lack works."""
         for name, (needed, details) in ABILITIES.items():
             keys = {*needed, *details}
             own = [each for each in cases if keys & set(self._apis(each.id)) or each.id in map(_id_of, keys)]
             of_connection = {fixed.id for fixed in self._fixed if not keys.isdisjoint(fixed.needs)}
-            stopping = [case for case in cases if name in self._broken_by(case)]
+            stopping = {case.id: case.stops[name] for case in cases if case.stops and name in case.stops}
             if own:
-                own = [case for case in cases if case in own or case in stopping or case.id in of_connection]
+                own = [case for case in cases if case in own or case.id in stopping or case.id in of_connection]
             ids, departures = [each.id for each in own], [each.id for each in own if each.verdict in _FAULTY]
             lacking = [key for key in needed if key not in self._tally.working]
             if not own:
                 continue
-            if stopping:
-                yield Ability(
-                    name, False, f"{stopping[0].id} stops {self._clients(stopping[0].id, name) or 'clients'}", ids
-                )
+            words = {id_: f"{id_} stops {', '.join(clients)}" for id_, clients in stopping.items()}
+            if self._serves_no_client(name, set(chain.from_iterable(stopping.values()))):
+                yield Ability(name, False, "; ".join(words.values()), ids)
             elif unselected := self._unselected_in_the_way(name):
                 yield Ability(name, None, f"{unselected[0]} may stop clients, but is not selected", ids)
             elif not lacking:
-                yield Ability(name, True, ", ".join(departures), ids, departures)
+                yield Ability(
+                    name,
+                    True,
+                    ("; " if words else ", ").join(words.get(id_, id_) for id_ in departures),
+                    ids,
+                    departures,
+                )
             elif missing := [api_name(key) for key in lacking if key not in self._target.listed]:
                 yield Ability(name, False, f"{missing[0]} is missing", ids)
             elif any(each.level == Level.MUST and lacking[0] in self._apis(each.id) for each in own):
@@ -122,6 +135,11 @@ class Results:
                 yield Ability(
                     name, None, self._why_not(lacking[0]) or "no valid request had the expected response", ids
                 )
+
+    def _serves_no_client(self, ability: str, stopped: set[str]) -> bool:
+        """Return whether a client with its defaults is stopped, and no other has shown that an ability works."""
+        untried = {need.client for need in self._tally.untried if need.ability == ability and not need.compression}
+        return not stopped.isdisjoint(CLIENTS) and stopped | untried >= CLIENTS.keys()
 
     def _unselected_in_the_way(self, ability: str) -> list[str]:
         """Return the differences that were not followed up, in requests that clients need for an ability."""
@@ -144,7 +162,7 @@ class Results:
             yield Coverage(name, sum(compared.values()), sorted(compared), others, why)
 
     def _clients(self, id_: str, ability: str | None = None) -> str:
-        needs = self._tally.needs.get(id_, ())
+        needs = (need for need in self._tally.needs.get(id_, ()) if need.compression is None)
         return ", ".join(sorted({need.client for need in needs if ability in (None, need.ability)}))
 
     def _apis(self, id_: str) -> list[ApiKey]:
@@ -187,9 +205,16 @@ class Results:
         return self._result(
             id_, level, title, verdict, expected=row.expected, got=row.actual, rows=[row], reason=reason,
             cause=None if level is Level.KAFKA else title, sequence=list(wording.sequence()),
-            seen="; ".join(seen),
+            seen="; ".join(seen), stops=self._stops(id_),
             wire=exchanges(evidence.traffic, PASSED_BYTES_MAX),
         )  # fmt: skip
+
+
+def _by_ability(stopped: Iterable[tuple[str, str]]) -> dict[str, list[str]]:
+    clients: dict[str, list[str]] = {}
+    for client, ability in sorted(set(stopped)):
+        clients.setdefault(ability, []).append(client)
+    return clients
 
 
 def _id_of(key: ApiKey) -> str:

@@ -56,6 +56,8 @@ class Tally:
     sightings: dict[str, Counter[tuple[ApiKey, int]]] = field(default_factory=lambda: defaultdict(Counter))
     needs: dict[str, set[Need]] = field(default_factory=lambda: defaultdict(set))
     """The clients that meet each cause with their defaults."""
+    untried: set[Need] = field(default_factory=set)
+    """The needs with a request that was left out after a difference."""
     causes: dict[str, Evidence] = field(default_factory=dict)
     seeds: dict[str, int] = field(default_factory=dict)
     """The seed that has shown each cause."""
@@ -110,6 +112,10 @@ class Search:
         new: dict[str, list[tuple[Episode, Symptom]]] = defaultdict(list)
         for episode, sequence in played:
             self.tally.generated += len(episode.steps)
+            tried = {compared.position for compared in sequence}
+            self.tally.untried.update(
+                step.need for at, step in enumerate(episode.steps) if step.need and at not in tried
+            )
             for at, compared in enumerate(sequence):
                 self._count(compared)
                 for symptom in (each for each, _ in compared.differences if each.id not in self._known):
@@ -185,10 +191,10 @@ class Search:
                 tally.needs[each.id].add(compared.step.need)
 
     def _follow_up(self, sightings: Sequence[tuple[Episode, Symptom]]) -> Evidence | None:
-        def usual_and_short(sighting: tuple[Episode, Symptom]) -> tuple[bool, bool, int]:
+        def usual_and_short(sighting: tuple[Episode, Symptom]) -> tuple[bool, bool, bool, int]:
             steps = sighting[0].steps
             need = steps[-1].need
-            return need is None, need is None or need.ability is None, len(steps)
+            return need is None, need is None or need.ability is None, bool(need and need.compression), len(steps)
 
         for episode, symptom in sorted(sightings, key=usual_and_short)[:ATTEMPTS_MAX]:
             if self._may_be_wanted(symptom) and (

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Sequence
 from itertools import count
 from typing import Any, Final, NamedTuple
@@ -15,7 +16,6 @@ from pykraft.conformance.endpoint.client import Client
 from pykraft.conformance.endpoint.clusters import Clusters
 from pykraft.conformance.endpoint.discovery import Target, TargetError
 from pykraft.conformance.endpoint.findings import camel_case
-from pykraft.conformance.endpoint.generator import batches
 from pykraft.conformance.endpoint.generator.defaults import JAVA
 from pykraft.conformance.endpoint.messages import message_with, values
 from pykraft.conformance.endpoint.outcomes import NO_RESPONSE, is_response
@@ -43,11 +43,12 @@ class SkippedError(Exception):
 
 
 class FailedError(Exception):
-    """The target has failed a case."""
+    """The target has failed a case. `locked_out` has the clients that cannot connect for that reason."""
 
     def __init__(self, subject: str, expected: object, actual: object, level: Level = Level.MUST) -> None:
         self.row = Comparison(subject, str(expected), str(actual))
         self.level = level
+        self.locked_out: list[str] = []
 
 
 def require(subject: str, expected: object, actual: object) -> None:
@@ -66,6 +67,14 @@ class Trial:
         self.connection = client.connection_to(next(iter(target.endpoint.brokers)))
         self._topic: dict[str, object] = {}
         self._session_epochs = count(1)
+
+    def connect_as(self, client_id: str | None, first_correlation_id: int = 1) -> None:
+        """Go on with a new connection, whose requests have this header."""
+        self.connection.close()
+        self.connection = self.client.connection_to(next(iter(self.target.endpoint.brokers)))
+        self.connection.client_id = client_id
+        self.connection.correlation_id = first_correlation_id
+        self.sequence.append(f"connect with clientId={json.dumps(client_id)} correlationId={first_correlation_id}")
 
     def create_topic(self, *, connect_to_leader: bool = True) -> None:
         try:
@@ -99,12 +108,12 @@ class Trial:
         return key
 
     def send_record(self, value: bytes) -> ApiKey:
-        return self.send(K.PRODUCE, records=batches.plain([value], real_time.time_ms()))
+        return self.send(K.PRODUCE, records=JAVA.encoding.batch([value], real_time.time_ms()))
 
     def write_elsewhere(self, value: bytes) -> None:
         """Write a record over another connection."""
         version = self.version(K.PRODUCE)
-        fields = _VALUES | self._topic | {"records": batches.plain([value], real_time.time_ms())}
+        fields = _VALUES | self._topic | {"records": JAVA.encoding.batch([value], real_time.time_ms())}
         response = self.client.exchange(message_with(K.PRODUCE, version, fields), version)
         if not is_response(response) or error_names(response):
             raise SkippedError("its Produce has failed")

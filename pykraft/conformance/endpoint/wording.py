@@ -12,6 +12,7 @@ from pykraft.conformance.endpoint.findings import camel_case
 from pykraft.conformance.endpoint.generator.batches import CODECS
 from pykraft.conformance.endpoint.investigation import Evidence
 from pykraft.conformance.endpoint.messages import KEYS, fields_of, role, values, walk
+from pykraft.conformance.endpoint.nulls import rejecting_client
 from pykraft.conformance.endpoint.outcomes import WAITS, WORDS, Kind, Unanswered, is_response
 from pykraft.conformance.rows import Comparison, text
 from pykraft.journal.request import error_names
@@ -69,9 +70,11 @@ class Wording:
         return Comparison(name.rstrip("."), expected, actual, part=self._short(where).strip("/"))
 
     def explanation(self) -> str | None:
-        """Return the reference's message about the error that the target lacks, if it has one."""
+        """Return why a null is a fault, or the reference's message about the error that the target lacks."""
         step = self._evidence.sequence[-1].step
         difference = self._evidence.difference
+        if rejecting_client(difference):
+            return "the schema allows null here, but Kafka never sends it"
         if not is_response(step.response) or not difference.field.endswith("error_code"):
             return None
         path = difference.where.replace("/", " ")
@@ -88,6 +91,8 @@ class Wording:
             step, outcome = each.step, "waits" if each.actual is WAITS else each.actual
             is_last = each is self._evidence.sequence[-1]
             request = "that has waited" if step.how == "end_join" else self._struct(step.request, step.version, is_last)
+            if is_last and step.need is not None:
+                request = f'clientId="{step.need.client_id}" {request}'
             if is_response(outcome):
                 errors = dict.fromkeys(error_names(outcome))
                 granted = {name: values(outcome, step.version, [name])[:1] for name in _GRANTED if not errors}
@@ -154,6 +159,7 @@ def _batch(batch: bytes) -> str:
         f"{len(records)} record{'s' * (len(records) > 1)}": True,
         list(CODECS)[header.attributes & COMPRESSION_MASK]: header.attributes & COMPRESSION_MASK,
         f"{len(batch)} bytes": True,
+        f"partitionLeaderEpoch {header.leader_epoch}": header.leader_epoch != -1,
         "a null key": any(each.key is None for each in records),
         f"time {first_ms} {' '.join(f'{each.timestamp_ms - first_ms:+d}' for each in records)}": True,
         f"producer {header.producer_id} epoch {header.producer_epoch} sequence {header.base_sequence}": (

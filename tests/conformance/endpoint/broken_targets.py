@@ -27,6 +27,7 @@ from pykraft.protocol.frame import decode_request, encode_request
 from tests.conformance.endpoint import real_clients
 from tests.conformance.endpoint.proxy import Fault, change, proxied
 from tests.conformance.endpoint.real_clients import CLIENTS, Use
+from tests.conformance.endpoint.runs import stopped_clients
 
 AT_ONCE = 6
 STEP_TIMEOUT_S = 30
@@ -38,7 +39,8 @@ NEEDED = {
     "consume": {"store records", "serve records", "look up offsets", "run classic groups", "keep committed offsets"},
     "commit": {"run classic groups", "keep committed offsets"},
 }
-"""A report must not claim all of these abilities if a client fails at that step."""
+"""A report must not claim all of these abilities for a client that fails at that step."""
+NAMES = {"java": "Java's client"}
 
 
 def paths(cls, version, path=""):
@@ -144,9 +146,12 @@ def verdict(draw, directory, command):
             return main(["conformance", "endpoint", *options])
 
     def verdict_of(step, code):
-        abilities = load(path).abilities if path.exists() else []
-        works = [ability.works for ability in abilities if ability.name in NEEDED[step]]
-        return Verdict(draw, step, code, bool(works) and all(works))
+        if not path.exists():
+            return Verdict(draw, step, code)
+        report = load(path)
+        works = [ability.works for ability in report.abilities if ability.name in NEEDED[step]]
+        is_named = NAMES.get(draw.client, draw.client) in stopped_clients(report, "connect", *NEEDED[step])
+        return Verdict(draw, step, code, bool(works) and all(works) and not is_named)
 
     def failed_step(topic, timeout_s):
         c.create_topic(topic, 2)

@@ -4,6 +4,7 @@
 """
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -11,10 +12,12 @@ import threading
 from pathlib import Path
 from typing import NamedTuple
 
-from pykraft.conformance.endpoint.messages import fields_of
+from pykraft.conformance.endpoint.messages import fields_of, values
 from pykraft.lab import jars
 from pykraft.lab.jvm import jvm_command
+from pykraft.log.batch import COMPRESSION_MASK, HEADER_SIZE, read_header
 from pykraft.protocol.api import api_name
+from pykraft.protocol.frame import decode_request_header
 from pykraft.testing import cluster
 from tests.conformance.endpoint.proxy import Fault, proxied
 
@@ -62,13 +65,36 @@ def kind_of(field, value):
     return "some" if (any(value) if field.kind == "uuid" else value) else "empty"
 
 
+def kind_of_client_id(client_id):
+    if not client_id:
+        return "null" if client_id is None else "empty"
+    return "word" if re.fullmatch(r"[\w-]+", client_id) else "text"
+
+
+def framing_of(batch):
+    """Return a batch's compression type, with the options in the header of the compressed data."""
+    data = bytes(batch[HEADER_SIZE:])
+    framings = (
+        "none",
+        f"gzip-{data[3:10].hex()}",
+        "snappy-xerial" if data.startswith(b"\x82SNAPPY") else "snappy-raw",
+        f"lz4-{data[4:6].hex()}",
+        "zstd-sized" if data[4] & 0xE0 else "zstd-stream",
+    )
+    return framings[read_header(batch).attributes & COMPRESSION_MASK]
+
+
 def uses(call):
     if call.request is None:
         return set()
     head = api_name(call.key), str(call.version)
     fields = leaves(call.request, call.version)
+    batches = [batch for batch in values(call.request, call.version, ["records"]) if batch]
     return {
         Use(*head, "-", "-"),
+        Use(*head, "header.client_id", kind_of_client_id(decode_request_header(call.frame)[0].client_id)),
+        *(Use(*head, "batch.leader_epoch", str(read_header(batch).leader_epoch)) for batch in batches),
+        *(Use(*head, "batch.framing", framing_of(batch)) for batch in batches),
         *(Use(*head, path, kind_of(f, getattr(struct, f.attr))) for path, struct, f in fields),
     }
 

@@ -16,3 +16,7 @@ def run(directory, address, *arguments):
 
 def compared(report):
     return {each.api for each in report.coverage if each.requests}
+
+
+def stopped_clients(report, *abilities):
+    return {client for case in report.cases if case.stops for name in abilities for client in case.stops.get(name, ())}

@@ -7,6 +7,7 @@ from pykraft.conformance.endpoint.comparison import TOO_MANY, View
 from pykraft.conformance.endpoint.findings import TRAILING, symptom
 from pykraft.conformance.endpoint.generator.batches import batch_of, record
 from pykraft.conformance.endpoint.messages import message
+from pykraft.conformance.endpoint.nulls import rejected_nulls
 from pykraft.conformance.endpoint.outcomes import CLOSED, NO_RESPONSE, SILENT, WAITS, WORDS, Kind, Unanswered
 from pykraft.conformance.endpoint.trees import ABSENT, Difference
 from pykraft.faults.fields import Fields
@@ -55,3 +56,18 @@ def fetched(*sizes, value=b"v"):
 def test_records_may_be_batched_otherwise_and_be_fewer_but_not_none(actual, fields):
     view = View(message(K.FETCH, topics=[{"topic": "t", "partitions": [{}]}]), 12, "", 0, {})
     assert [each.field.rpartition(".")[2] for each in view.differences(fetched(3), actual)] == fields
+
+
+@pytest.mark.parametrize(
+    ("key", "version", "topics", "partition", "is_failure"),
+    [
+        (K.FETCH, 12, "responses", {"records": None, "error_code": 1}, True),
+        (K.FETCH, 12, "responses", {"records": b"", "aborted_transactions": None}, False),
+        (K.OFFSET_FETCH, 7, "topics", {"metadata": None}, False),
+        (K.DESCRIBE_TOPIC_PARTITIONS, 0, "topics", {"eligible_leader_replicas": [], "last_known_elr": None}, True),
+        (K.DESCRIBE_TOPIC_PARTITIONS, 0, "topics", {"eligible_leader_replicas": None, "last_known_elr": []}, True),
+    ],
+)
+def test_null_fails_only_where_a_client_rejects_it(key, version, topics, partition, is_failure):
+    response = Fields(response_class(key), {topics: [{"partitions": [partition]}]}).new()
+    assert [symptom(key, null).level for null in rejected_nulls(response, version)] == ["MUST"] * is_failure

@@ -4,6 +4,7 @@ import time
 from contextlib import closing
 
 import pytest
+from confluent_kafka import Producer
 
 from pykraft.common.address import HostPort
 from pykraft.conformance.case import Level
@@ -17,8 +18,8 @@ from pykraft.protocol.api import ApiKey as K
 from pykraft.protocol.api import response_class
 from pykraft.protocol.errors import ErrorCode as E
 from tests.conformance.endpoint.proxy import Fault, change, proxied
-from tests.conformance.endpoint.real_clients import patient_cluster
-from tests.conformance.endpoint.runs import SHORT, run
+from tests.conformance.endpoint.real_clients import patient_cluster, uses
+from tests.conformance.endpoint.runs import SHORT, run, stopped_clients
 
 pytestmark = pytest.mark.integration
 QUICK = ("--settle-time", "0.1")
@@ -62,7 +63,19 @@ def sent(call, name):
     return values(call.request, call.version, [name])
 
 
+def has(path, kind):
+    return lambda call: any((use.path, use.kind) == (path, kind) for use in uses(call))
+
+
+def is_behind(key):
+    return lambda call: any(earlier.key == key for earlier in [*call.link.open_calls])
+
+
 FAULTS = {
+    "null records": (writes(K.FETCH, "records", lambda records: records or None), "E-REC", None),
+    "writes in flight": (closes(K.PRODUCE, is_behind(K.PRODUCE)), "E-NET-00004", None),
+    "a write behind another request": (closes(K.PRODUCE, is_behind(K.METADATA)), "E-NET-00004", None),
+    "a null client id": (closes(K.METADATA, has("header.client_id", "null")), "E-NET-0000C", None),
     "a waiting fetch": (closes(K.FETCH, lambda call: call.request.max_wait_ms), "E-REC", "serve records"),
     "a fetch session": (closes(K.FETCH, lambda call: call.request.session_epoch > 0), "E-NET-00008", None),
     "all topics": (closes(K.METADATA, lambda call: call.request.topics is None), "E-TOP-685DB", "describe topics"),
@@ -113,6 +126,37 @@ def test_a_fault_is_one_cause(run_with, monkeypatch, name):
     code, report = run_with(fault, *SHORT, "--case", selected)
     assert (code, len(report.causes)) == (1, 1)
     assert denied is None or [ability.works for ability in report.abilities if ability.name == denied] == [False]
+
+
+OF_ONE_CLIENT = {
+    "a batch's epoch": (closes(K.PRODUCE, has("batch.leader_epoch", "0")), "store records", "librdkafka"),
+    "raw snappy": (closes(K.PRODUCE, has("batch.framing", "snappy-raw")), "store records", "librdkafka with snappy"),
+    "an empty client id": (closes(K.PRODUCE, has("header.client_id", "empty")), "store records", "kafka-go"),
+}
+
+
+@pytest.mark.parametrize("name", OF_ONE_CLIENT)
+def test_a_fault_that_stops_one_client_fails_and_leaves_the_abilities(run_with, monkeypatch, capsys, name):
+    fault, ability, client = OF_ONE_CLIENT[name]
+    monkeypatch.setattr(search, "ROUNDS", (0,))
+    code, report = run_with(fault, *SHORT, "--case", "E-REC", "--skip", "E-TXN")
+    assert (code, [case.level for case in report.cases if case.cause]) == (1, [Level.MUST])
+    assert stopped_clients(report, ability) == {client}
+    [listed] = [listed for listed in report.abilities if listed.name == ability]
+    assert (listed.works, client in listed.reason, listed.reason in capsys.readouterr().out) == (True, True, True)
+
+
+def test_a_client_that_cannot_connect_to_librdkafkas_mock_leaves_the_abilities(tmp_path, monkeypatch, capsys):
+    """The mock's response to a newer ApiVersions is malformed. Java's client gives up, and librdkafka falls back."""
+    monkeypatch.setattr(search, "ROUNDS", (0,))
+    mock = Producer({"test.mock.num.brokers": 1, "log_level": 0})
+    [broker] = mock.list_topics(timeout=60).brokers.values()
+    skipped = (f"--skip=E-{group}" for group in ("OFF", "GRP", "CON", "TXN"))
+    cases = ("--case", "E-NET-00001", "--case", "E-REC", *skipped)
+    code, report = run(tmp_path, f"{broker.host}:{broker.port}", *SHORT, *QUICK, *cases)
+    assert [ability.works for ability in report.abilities if ability.name == "store records"] == [True]
+    assert (code, stopped_clients(report, "connect")) == (1, {"Java's client"})
+    assert any("E-NET-00001" in line and "Java's client" in line for line in capsys.readouterr().out.splitlines())
 
 
 def test_a_listing_shows_nothing_of_others(run_with, monkeypatch, tmp_path):

@@ -59,6 +59,7 @@ def test_a_drawn_fault_changes_a_field_that_the_response_has_by_default():
     ("how", "use"),
     [
         ("rejects", Use("Produce", "10", "topic_data.partition_data.records", "large")),
+        ("rejects", Use("Produce", "10", "batch.leader_epoch", "0")),
         ("response", Use("OffsetFetch", "9", "groups.topics.partitions.committed_offset", "-")),
         ("request", Use("OffsetCommit", "9", "topics.partitions.committed_offset", "-")),
     ],

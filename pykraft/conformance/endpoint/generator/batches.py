@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import gzip
 import struct
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from random import Random
 from typing import Any, Final, NamedTuple
 
@@ -48,10 +48,27 @@ def batch_of(
     return struct.pack(">qiibI", header.get("base_offset", 0), length, epoch, header.get("magic", 2), crc) + rest
 
 
-def plain(values: Sequence[bytes], time_ms: int, producer: Sequence[int] = NO_PRODUCER) -> bytes:
-    """Return an uncompressed batch of these values. They have a key, which a topic's cleanup policy may ask for."""
-    body = b"".join(record(offset, value, b"k") for offset, value in enumerate(values))
-    return batch_of(body, len(values), time_ms, producer=producer)
+class Encoding(NamedTuple):
+    """How a producer writes batches: their partitionLeaderEpoch, and its function for each compression type."""
+
+    leader_epoch: int
+    framings: Mapping[str, Callable[[bytes], bytes]]
+
+    def batch(
+        self,
+        values: Sequence[bytes],
+        time_ms: int,
+        producer: Sequence[int] = NO_PRODUCER,
+        compression: str | None = None,
+    ) -> bytes:
+        """Return a batch of these values. They have a key, which a topic's cleanup policy may ask for."""
+        body = b"".join(record(offset, value, b"k") for offset, value in enumerate(values))
+        if compression is not None:
+            body = self.framings[compression](body)
+        attributes, _ = CODECS[compression or "none"]
+        return batch_of(
+            body, len(values), time_ms, attributes=attributes, producer=producer, leader_epoch=self.leader_epoch
+        )
 
 
 def lz4(data: bytes, **options: Any) -> bytes:
@@ -60,15 +77,16 @@ def lz4(data: bytes, **options: Any) -> bytes:
     return bytes(stream.finish())
 
 
-def _xerial(data: bytes) -> bytes:
-    blocks = (bytes(cramjam.snappy.compress_raw(each)) for each in (data[:9], data[9:]) if each)
+def xerial(pieces: Iterable[bytes]) -> bytes:
+    """Return the stream of snappy-java, with a block for each piece."""
+    blocks = (bytes(cramjam.snappy.compress_raw(piece)) for piece in pieces if piece)
     return b"\x82SNAPPY\0\0\0\0\1\0\0\0\1" + b"".join(len(each).to_bytes(4) + each for each in blocks)
 
 
 CODECS: Final[Mapping[str, tuple[int, Callable[[bytes], bytes]]]] = {
     "none": (0, bytes),
     "gzip": (1, lambda data: gzip.compress(data, mtime=0)),
-    "snappy": (2, _xerial),
+    "snappy": (2, lambda data: xerial([data[:9], data[9:]])),
     "lz4": (3, lz4),
     "zstd": (4, lambda data: bytes(cramjam.zstd.compress(data))),
 }

@@ -6,6 +6,8 @@ from collections.abc import Collection, Mapping, Sequence
 from enum import IntEnum, auto
 from typing import Any, Final, NamedTuple
 
+from pykraft.conformance.endpoint.generator import encodings
+from pykraft.conformance.endpoint.generator.batches import Encoding
 from pykraft.conformance.endpoint.messages import mapped, role, walk
 from pykraft.protocol.api import ApiKey
 
@@ -23,8 +25,13 @@ class MetBy(IntEnum):
 class Defaults(NamedTuple):
     """A client's latest version of each API that it uses, and its values by the names of their fields."""
 
+    name: str
     versions: Mapping[ApiKey, int]
     values: Mapping[str, object]
+    encoding: Encoding
+    producer_client_id: str
+    consumer_client_id: str
+    first_correlation_id: int = 1
 
     def version(self, key: ApiKey, offered: Sequence[int]) -> int:
         """Return the version that the client would choose, or else the nearest."""
@@ -65,14 +72,24 @@ _SHARED: Final = {
     "transactional_id": None,
 }
 JAVA: Final = Defaults(
+    "Java's client",
     {key: row[0] for key, row in _VERSIONS.items()} | {K.INIT_PRODUCER_ID: 5},
     _SHARED | {"session_epoch": 0, "transaction_timeout_ms": 2**31 - 1},
+    encodings.JAVA,
+    producer_client_id="producer-1",
+    consumer_client_id="consumer-pykraft-1",
+    first_correlation_id=0,
 )
 LIBRDKAFKA: Final = Defaults(
+    "librdkafka",
     {key: row[1] for key, row in _VERSIONS.items()},
     _SHARED | {"allow_auto_topic_creation": False, "isolation_level": 1},
+    encodings.LIBRDKAFKA,
+    producer_client_id="rdkafka",
+    consumer_client_id="rdkafka",
 )
 KAFKA_GO: Final = Defaults(
+    "kafka-go",
     {key: row[2] for key, row in _VERSIONS.items()},
     {
         **_SHARED,
@@ -84,12 +101,15 @@ KAFKA_GO: Final = Defaults(
         "session_timeout_ms": 30_000,
         "timeout_ms": 5000,
     },
+    encodings.KAFKA_GO,
+    producer_client_id="",
+    consumer_client_id="pykraft@localhost (github.com/segmentio/kafka-go)",
 )
 KAFKA_GO_WAIT_MS: Final = 9000
 """Only the case of a Fetch that a write wakes waits this long."""
 KAFKA_GO_WRITER_METADATA: Final = 8
 """Its producer has a connection of its own, on which it asks for all topics in this version."""
-CLIENTS: Final = {"Java's client": JAVA, "librdkafka": LIBRDKAFKA, "kafka-go": KAFKA_GO}
+CLIENTS: Final = {client.name: client for client in (JAVA, LIBRDKAFKA, KAFKA_GO)}
 
 
 class Unusual(NamedTuple):

@@ -31,10 +31,20 @@ STATE: Final = "the state"
 
 
 class Need(NamedTuple):
-    """A client that sends a request with its defaults, and the ability, if any, that it lacks if that fails."""
+    """A client that sends a request with its defaults, and the ability, if any, that it lacks if that fails.
+
+    `compression` is the one setting in which the client may leave its defaults.
+    """
 
     client: str
     ability: str | None
+    client_id: str
+    compression: str | None = None
+
+    @property
+    def sender(self) -> str:
+        """The client's name in a report."""
+        return self.client if self.compression is None else f"{self.client} with {self.compression}"
 
 
 class Step(NamedTuple):

@@ -99,6 +99,7 @@ THEMES: Final = (
     Theme(usual.Joining, "E-GRP E-OFF", [K.FIND_COORDINATOR, K.JOIN_GROUP]),
     Theme(usual.Listing, "E-TOP", [K.METADATA]),
     Theme(usual.Producing, "E-REC E-TXN", [K.PRODUCE]),
+    Theme(usual.Compressing, "E-REC", [K.PRODUCE]),
     Theme(usual.Consuming, "E-REC", [K.PRODUCE]),
     Theme(usual.Committing, "E-OFF", [K.FIND_COORDINATOR, K.OFFSET_COMMIT]),
     Theme(ClassicGroups, "E-GRP E-OFF", [K.FIND_COORDINATOR, K.JOIN_GROUP]),

@@ -12,6 +12,7 @@ from pykraft.conformance.endpoint import abilities
 from pykraft.conformance.endpoint.generator import batches
 from pykraft.conformance.endpoint.generator.defaults import CLIENTS, KAFKA_GO, KAFKA_GO_WRITER_METADATA, UNUSUAL
 from pykraft.conformance.endpoint.generator.episodes import DEFAULT_REPLICAS_SINCE, Need, Recorder, Side, Versions
+from pykraft.conformance.endpoint.generator.requests import ZSTD_SINCE
 from pykraft.conformance.endpoint.messages import message_with
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
@@ -40,6 +41,7 @@ class Activity(Recorder):
         self.topic = f"{prefix}plain"
         self.group = f"{prefix}group"
         self.ability: str | None = None
+        self.compression: str | None = None
 
     def call(self, key: ApiKey, /, version: int | None = None, **values: object) -> Any:
         """Send a request as the client does, and return its response; None if the API is not offered."""
@@ -51,7 +53,9 @@ class Activity(Recorder):
         partitions = [{"partition": index, "partition_index": index} for index in _PARTITIONS]
         subjects = {**names, "group_id": self.group, "topics": [{}], "partitions": partitions}
         response = self.send(message_with(key, version, {**self.defaults.values, **subjects, **values}), version)
-        self.steps[-1] = self.steps[-1]._replace(need=Need(self.client, self.ability))
+        is_of_producer = key is K.PRODUCE or self.ability == abilities.STORE_RECORDS
+        client_id = self.defaults.producer_client_id if is_of_producer else self.defaults.consumer_client_id
+        self.steps[-1] = self.steps[-1]._replace(need=Need(self.client, self.ability, client_id, self.compression))
         return response
 
     def find_leaders(self) -> None:
@@ -62,7 +66,7 @@ class Activity(Recorder):
         self.call(K.FIND_COORDINATOR, key=self.group, coordinator_keys=[self.group])
 
     def produce(self, index: int, values: Sequence[bytes], producer: Sequence[int] = batches.NO_PRODUCER) -> None:
-        records = batches.plain(values, self.make.now_ms, producer)
+        records = self.defaults.encoding.batch(values, self.make.now_ms, producer, self.compression)
         self.call(K.PRODUCE, topic_data=[{}], partition_data=[{}], index=index, records=records)
 
     def fetch_offsets(self) -> None:
@@ -95,6 +99,20 @@ class Producing(Activity):
             self.produce(index, [value], producer)
         self.ability = abilities.SERVE_RECORDS
         self.call(K.FETCH)
+
+
+class Compressing(Activity):
+    """Writes a batch with each compression type in the client's framing, and reads it."""
+
+    def generate(self) -> None:
+        knows_zstd = self.defaults.version(K.PRODUCE, self.versions[K.PRODUCE]) >= ZSTD_SINCE
+        compressions = [name for name in self.defaults.encoding.framings if name != "zstd" or knows_zstd]
+        for offset, compression in enumerate(compressions):
+            self.compression = compression
+            self.ability = abilities.STORE_RECORDS
+            self.produce(0, [bytes(_LARGE_BYTES)])
+            self.ability = abilities.SERVE_RECORDS
+            self.call(K.FETCH, partitions=[{}], fetch_offset=offset)
 
 
 class Consuming(Activity):

@@ -1,4 +1,7 @@
-"""`librdkafka.py SERVERS NAME` lists, produces, consumes and commits with the defaults, and prints each step."""
+"""`librdkafka.py SERVERS NAME` lists, produces, consumes and commits with the defaults, and prints each step.
+
+At last it writes a record with each compression type.
+"""
 
 import sys
 
@@ -39,3 +42,8 @@ assert [place.offset for place in consumer.committed([TopicPartition(name, 0), T
 done("commit")
 consumer.poll(3.5)  # Until a heartbeat.
 consumer.close()
+
+for compression in "gzip", "snappy", "lz4", "zstd":
+    producer = Producer(common | {"compression.type": compression})
+    producer.produce(name, bytes(100_000))
+    producer.flush()

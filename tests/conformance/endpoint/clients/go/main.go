@@ -1,4 +1,5 @@
 // Lists, produces, consumes and commits with the defaults of kafka-go, and prints each step.
+// At last it writes a record with each compression type.
 package main
 
 import (
@@ -53,4 +54,10 @@ func main() {
 	fmt.Println("commit")
 	time.Sleep(3500 * time.Millisecond) // Until a heartbeat.
 	reader.Close()
+
+	for _, compression := range []kafka.Compression{kafka.Gzip, kafka.Snappy, kafka.Lz4, kafka.Zstd} {
+		writer = kafka.NewWriter(kafka.WriterConfig{Brokers: []string{servers}, Topic: name, BatchSize: 1})
+		writer.Compression = compression
+		require(writer.WriteMessages(always, kafka.Message{Value: make([]byte, 100_000)}) == nil)
+	}
 }

@@ -10,7 +10,7 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** Lists, produces, consumes and commits with the client's defaults, and prints each step. */
+/** Lists, produces, consumes and commits with the client's defaults, and prints each step. At last it compresses. */
 public class Usual {
     public static void main(String[] arguments) throws Exception {
         String name = arguments[1];
@@ -33,6 +33,12 @@ public class Usual {
             var first = new TopicPartition(name, 0);
             done("commit", consumer.committed(Set.of(first)).get(first).offset() == 2);
             consumer.poll(Duration.ofMillis(3500)); // Until a heartbeat.
+        }
+        for (String compression : List.of("gzip", "snappy", "lz4", "zstd")) {
+            settings = Map.of("bootstrap.servers", arguments[0], "compression.type", compression);
+            try (var producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer())) {
+                producer.send(new ProducerRecord<>(name, "x".repeat(100_000))).get();
+            }
         }
     }
 

@@ -1,0 +1,31 @@
+"""The fields in which the schema allows null, Kafka never sends it, and a real client rejects it.
+
+In all other fields, null counts as empty.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+from pykraft.conformance.endpoint.generator.defaults import JAVA, LIBRDKAFKA
+from pykraft.conformance.endpoint.messages import walk
+from pykraft.conformance.endpoint.trees import Difference
+
+_REJECTED_BY: Final = {
+    "records": LIBRDKAFKA.name,  # In Fetch.
+    "eligible_leader_replicas": JAVA.name,  # Admin.describeTopics fails for these two of DescribeTopicPartitions.
+    "last_known_elr": JAVA.name,
+}
+
+
+def rejected_nulls(response: Any, version: int) -> Iterator[Difference]:
+    """Yield the nulls of a response that a client rejects, also those beside an error."""
+    for _, field, value in walk(response, version):
+        if value is None and field.attr in _REJECTED_BY:
+            yield Difference(field.attr, "empty", None, "")
+
+
+def rejecting_client(difference: Difference) -> str | None:
+    """Return the client that rejects a null, and None for any other difference."""
+    return _REJECTED_BY.get(difference.field) if difference.actual is None else None
