@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Container, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any, Final
 
@@ -19,6 +19,7 @@ from pykraft.chaos.ledger import Ledger, Occasion
 from pykraft.chaos.markers import Contents, contents_of, transaction_of
 from pykraft.chaos.producers import Step
 from pykraft.chaos.ranges import Ranges
+from pykraft.chaos.redeliveries import Redeliveries
 from pykraft.chaos.signal_trap import Moment
 from pykraft.chaos.starts import Starts
 from pykraft.chaos.writes import Attempt, BatchSequence, PartitionWrites
@@ -66,6 +67,7 @@ class Recorder:
         """By its peer, the time at which a connection first wrote to a topic or fetched from one."""
         self._input = written
         self._starts = Starts()
+        self._redeliveries = Redeliveries()
         self._authenticated: set[tuple[int, str]] = set()
         self._incarnations: dict[tuple[int, str], int] = {}
         """By broker and peer, the number of restarts before a connection was opened."""
@@ -199,8 +201,8 @@ class Recorder:
                     sequence=BatchSequence(header.producer_id, header.producer_epoch, header.base_sequence),
                     incarnation=self._incarnation(exchange),
                 )  # fmt: skip
-                if self._input is not None:
-                    attempt.tokens = tuple(set(self._input.tokens.numbers_in(records_of(header, bytes(data.records)))))
+                attempt.tokens = self._tokens_in([bytes(data.records)])
+                attempt.may_be_reprocessed = self._redeliveries.may_explain(named[0], attempt.tokens, now_s)
                 if (result := results.get((topic.name, topic.topic_id, data.index))) is None:
                     attempt.error = NO_RESPONSE if request.acks else None
                 elif result.error_code:
@@ -209,6 +211,14 @@ class Recorder:
                     attempt.base_offset = result.base_offset
                 if records.contents:
                     self._add(key, attempt)
+
+    def _tokens_in(self, batches: Iterable[bytes]) -> tuple[int, ...]:
+        tokens: set[int] = set()
+        if self._input is not None:
+            with suppress(ApiError, ValueError):  # A fault has damaged the batch.
+                for batch in batches:
+                    tokens.update(self._input.tokens.numbers_in(records_of(read_header(batch), batch)))
+        return tuple(tokens)
 
     def _is_input(self, topic: str) -> bool:
         return self._input is not None and topic == self._input.topic
@@ -262,7 +272,12 @@ class Recorder:
                 position = self.ledger.consumers.position(name, client)
                 if group := self._starts.on_fetch(client, *name, fetched.offset, exchange.arrived_s, position):
                     self.ledger.consumers.on_start_at_end(name, bounds, client, group, fetched.offset, now_s)
+            redelivered = self.ledger.consumers.records_redelivered
             self.ledger.consumers.on_fetch(name, bounds, fetched)
+            if result is not None and fetched.sent:
+                tokens = self._tokens_in(split_batches(bytes(result.records)))
+                has_repeats = self.ledger.consumers.records_redelivered > redelivered
+                self._redeliveries.on_fetch(named[0], tokens, now_s, has_repeats=has_repeats)
             if result is not None and self._is_current(exchange):
                 self.ledger.on_return(now_s)
                 if fetched.sent:

@@ -178,7 +178,13 @@ def _is_resent(first: Send, second: Send) -> bool:
 
 def _retried(
     sends: list[Send], copies: list[_Place], meant: int, order: Callable[[PartitionWrites], _Order]
-) -> Iterator[Evidence]:
+) -> Iterator[Evidence | Doubt]:
+    # Most clients keep the timestamp in a retry. With a new one, the application may have processed its input again.
+    has_new_timestamps = len({send.made_s for send in sends}) > 1
+    if has_new_timestamps and any(send.attempt.may_be_reprocessed for send in sends):
+        if len(copies) > meant:
+            yield _RETRY_OR_REPROCESSING
+        return
     if len(successes(sends)) > meant:
         what = "{records} {were} stored again, because the application sent again what its producer still had"
         advice = remedies.AWAIT_SEND

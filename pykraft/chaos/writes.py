@@ -75,6 +75,8 @@ class Attempt:
     sequence: BatchSequence = _NO_SEQUENCE
     incarnation: int = 0
     tokens: tuple[int, ...] = ()
+    may_be_reprocessed: bool = False
+    """Whether the input of one of its records may have been delivered twice."""
 
     def made_s(self, position: int) -> float:
         """Return the time at which the application gave a record to its producer, as far as that is known."""

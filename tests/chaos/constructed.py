@@ -23,7 +23,9 @@ from tests.chaos.wire import produce_request_of
 
 ID = b"i" * 16
 NAME, KEY = ("t", 0), TopicPartition(ID, 0)
-IMAGE = SimpleNamespace(topics_by_name={"t": SimpleNamespace(name="t", id=ID)})
+IMAGE = SimpleNamespace(
+    topics_by_name={"t": SimpleNamespace(name="t", id=ID), "orders": SimpleNamespace(name="orders", id=b"o" * 16)}
+)
 BROKER = SimpleNamespace(broker_id=1, metadata_log=SimpleNamespace(image=IMAGE))
 SILENCE = "no response"
 

@@ -5,7 +5,7 @@ from collections import Counter
 
 import pytest
 
-from pykraft.broker.storage.record_batch import encode_batch
+from pykraft.broker.storage.record_batch import encode_batch, stamped
 from pykraft.chaos import faults as f
 from pykraft.chaos import remedies
 from pykraft.chaos.consumers import Bounds, Fetched
@@ -14,8 +14,10 @@ from pykraft.chaos.history import History, ReadOutput, WrittenInput
 from pykraft.chaos.ledger import Handover, Occasion
 from pykraft.chaos.tokens import Input, Tally, Tokens
 from pykraft.chaos.verdict import verdict
+from pykraft.faults.fields import Fields
 from pykraft.image.model import TopicPartition
 from pykraft.log.batch import read_header
+from pykraft.protocol.api import ApiKey, request_class, response_class
 from tests.chaos.constructed import ID, KEY, NAME, SILENCE, Wire, injected
 
 TOKENS = Tokens(20_000_000)
@@ -45,6 +47,13 @@ class Service(Wire):
     def write(self, *numbers, **options):
         for number in numbers:
             self.send(TOKENS.text(number), **options)
+
+    def deliver(self, number):
+        records = stamped(encode_batch([(None, TOKENS.text(number).encode())], 0), number, 0)
+        response = Fields(
+            response_class(ApiKey.FETCH), {"responses": [{"topic": "orders", "partitions": [{"records": records}]}]}
+        )
+        self.exchange(request_class(ApiKey.FETCH)(), response.new(), "c", 12)
 
     def meet(self, fault):
         self.faults.append(injected(fault, began_s=self.now_s))
@@ -216,6 +225,27 @@ def test_the_copy_of_a_restart_is_no_retry_in_another_partition(s):
     s.port += 1
     s.write(7, to=1)
     assert [(found.records, found.advice) for found in s.report().findings] == [(1, remedies.IDEMPOTENCE)]
+
+
+@pytest.mark.parametrize(
+    ("delivered", "value", "keeps_timestamp", "result"),
+    [
+        ((7, 7), TOKENS.text(7), False, "not_checked"),
+        ((7, 7), "no token", False, "not_checked"),
+        ((7, 7), TOKENS.text(7), True, "failed"),
+        ((6, 6, 7), TOKENS.text(7), False, "failed"),
+        ((7,), "no token", False, "failed"),
+    ],
+)
+def test_a_new_result_of_an_input_that_came_twice_need_not_be_a_retry(s, delivered, value, keeps_timestamp, result):
+    s.write(*all_but(7))
+    for number in delivered:
+        s.deliver(number)
+    s.now_s = 1001
+    s.send(value, SILENCE, stores=True)
+    s.now_s = 1002
+    s.send(value, age_s=int(keeps_timestamp))
+    assert [check.result for check in s.report().checks if check.kind == "duplicated"] == [result]
 
 
 def test_a_slow_write_that_is_repeated_beside_a_restart_does_not_pass(s):

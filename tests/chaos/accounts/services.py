@@ -30,6 +30,8 @@ CONSUMER = {
 }
 PRODUCER = {"transactional.id": f"billing-{INSTANCE}"} if SHAPE == "transactions" else {"enable.idempotence": True}
 CRASHED = Path("crashed")
+HANG_S = 20
+"""librdkafka may wait forever to send the offsets of a transaction (its bug 5511)."""
 
 
 def polls(*topics):
@@ -129,7 +131,10 @@ def in_transactions():
             CRASHED.touch()
             time.sleep(3)
             os._exit(1)
-        producer.send_offsets_to_transaction(next_offsets(orders), consumer.consumer_group_metadata())
+        try:
+            producer.send_offsets_to_transaction(next_offsets(orders), consumer.consumer_group_metadata(), HANG_S)
+        except KafkaException:
+            os._exit(1)
         producer.commit_transaction()
         note_all("acknowledged", orders)
 

@@ -1,0 +1,34 @@
+"""Tells which results an application may write twice because it was sent their input twice; no IO.
+
+A rebalance need not lie between the two writes: a consumer may first finish the records that it had fetched before.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Final
+
+AFTERMATH_S: Final = 10.0
+"""A result without a token may be that of any record which was delivered again within this time."""
+
+
+class Redeliveries:
+    """The tokens that consumers were sent again, and the last time for each topic."""
+
+    def __init__(self) -> None:
+        self._delivered: set[tuple[str, int]] = set()
+        self._tokens: set[int] = set()
+        self._latest_s: dict[str, float] = {}
+
+    def on_fetch(self, topic: str, tokens: Collection[int], now_s: float, *, has_repeats: bool) -> None:
+        """Note a partition of a Fetch response. With `has_repeats`, its group had some of the records before."""
+        if has_repeats:
+            self._latest_s[topic] = now_s
+            self._tokens.update(token for token in tokens if (topic, token) in self._delivered)
+        self._delivered.update((topic, token) for token in tokens)
+
+    def may_explain(self, topic: str, tokens: Collection[int], now_s: float) -> bool:
+        """Return whether a batch for a topic may have the result of an input that was delivered again."""
+        if tokens:
+            return not self._tokens.isdisjoint(tokens)
+        return any(now_s - time_s < AFTERMATH_S for read, time_s in self._latest_s.items() if read != topic)
