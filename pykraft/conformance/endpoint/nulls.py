@@ -20,9 +20,9 @@ _REJECTED_BY: Final = {
 
 
 def rejected_nulls(response: Any, version: int) -> Iterator[Difference]:
-    """Yield the nulls of a response that a client rejects, also those beside an error."""
-    for _, field, value in walk(response, version):
-        if value is None and field.attr in _REJECTED_BY:
+    """Yield the nulls of a response that a client rejects. Beside an error, Kafka 3.9 sends null itself."""
+    for partition, field, value in walk(response, version):
+        if value is None and field.attr in _REJECTED_BY and not partition.error_code:
             yield Difference(field.attr, "empty", None, "")
 
 

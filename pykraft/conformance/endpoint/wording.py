@@ -74,7 +74,7 @@ class Wording:
         step = self._evidence.sequence[-1].step
         difference = self._evidence.difference
         if rejecting_client(difference):
-            return "the schema allows null here, but Kafka never sends it"
+            return "the schema allows null here, but Kafka never sends it without an error"
         if not is_response(step.response) or not difference.field.endswith("error_code"):
             return None
         path = difference.where.replace("/", " ")

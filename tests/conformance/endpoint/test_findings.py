@@ -61,7 +61,8 @@ def test_records_may_be_batched_otherwise_and_be_fewer_but_not_none(actual, fiel
 @pytest.mark.parametrize(
     ("key", "version", "topics", "partition", "is_failure"),
     [
-        (K.FETCH, 12, "responses", {"records": None, "error_code": 1}, True),
+        (K.FETCH, 12, "responses", {"records": None, "error_code": 1}, False),
+        (K.FETCH, 12, "responses", {"records": None}, True),
         (K.FETCH, 12, "responses", {"records": b"", "aborted_transactions": None}, False),
         (K.OFFSET_FETCH, 7, "topics", {"metadata": None}, False),
         (K.DESCRIBE_TOPIC_PARTITIONS, 0, "topics", {"eligible_leader_replicas": [], "last_known_elr": None}, True),
