@@ -30,8 +30,8 @@ CONSUMER = {
 }
 PRODUCER = {"transactional.id": f"billing-{INSTANCE}"} if SHAPE == "transactions" else {"enable.idempotence": True}
 CRASHED = Path("crashed")
-HANG_S = 20
-"""librdkafka may wait forever to send the offsets of a transaction (its bug 5511)."""
+HANG_S = 30
+"""A transaction this long ends the process, as a liveness probe would: librdkafka may hang there (its bug 5511)."""
 
 
 def polls(*topics):
@@ -121,6 +121,7 @@ def in_transactions():
     producer.init_transactions()
     shared_polls = 0
     for orders in polls("orders"):
+        signal.alarm(HANG_S)
         producer.begin_transaction()
         note_all("meant", orders)
         for order in orders:
@@ -131,11 +132,9 @@ def in_transactions():
             CRASHED.touch()
             time.sleep(3)
             os._exit(1)
-        try:
-            producer.send_offsets_to_transaction(next_offsets(orders), consumer.consumer_group_metadata(), HANG_S)
-        except KafkaException:
-            os._exit(1)
+        producer.send_offsets_to_transaction(next_offsets(orders), consumer.consumer_group_metadata())
         producer.commit_transaction()
+        signal.alarm(0)
         note_all("acknowledged", orders)
 
 
