@@ -26,6 +26,7 @@ def random_replica(draw, broker, suffix):
 
     second_epoch_at = sometimes(6)
     edges = sorted({sometimes(0), *draw.sample(range(END), 2), sometimes(END)})
+    first_epoch_at = draw.choice((0, min(edges[0], second_epoch_at)))
     segments = []
     for base, end in pairwise(edges):
         first, end = max(base, sometimes(0)), min(end, sometimes(END))
@@ -42,7 +43,7 @@ def random_replica(draw, broker, suffix):
         partition=0,
         topic_id=topic_id("a"),
         segments=tuple(segments),
-        checkpointed_epochs=((0, 0), (1, second_epoch_at))[: sometimes(2)],
+        checkpointed_epochs=((0, first_epoch_at), (1, second_epoch_at))[: sometimes(2)],
         log_start_offset=sometimes(0),
         cleaner_offset=draw.choice((0, sometimes(END))),
         high_watermark=sometimes(None),

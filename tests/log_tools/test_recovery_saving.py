@@ -224,6 +224,39 @@ def test_the_newest_messages_lead_if_retention_could_explain_the_gap(properties,
     assert saved(found) == [(1, "copied", [[0, 9]]) if leader == 2 else (2, "moved", [[20, 24]])]
 
 
+@pytest.mark.parametrize("properties", [OWN, OWN + WEEK])
+@pytest.mark.parametrize(
+    ("first_epoch_start", "hours", "stays"),
+    [(10, FIRST_SEGMENT_EXPIRED, True), (0, FIRST_SEGMENT_EXPIRED, False), (10, 30, False)],
+    ids=["removed by Kafka", "removed by hand", "nothing has expired"],
+)
+def test_a_replica_that_rolled_elsewhere_stays_if_it_is_sound(properties, first_epoch_start, hours, stays):
+    replica(1, {0: [0] * 25}, hours=hours)
+    replica(2, TRIMMED, epochs=[(0, first_epoch_start)], hours=hours)
+    found, electable = recover(*surveyed_with(properties))
+    assert (electable, saved(found)) == (({1, 2}, [(1, "copied", [])]) if stays else ({1}, [(2, "moved", [])]))
+
+
+@pytest.mark.parametrize(("properties", "is_advised"), [(None, True), (OWN + WEEK, False)])
+def test_the_brokers_file_is_asked_for_if_its_size_limit_could_explain_a_gap(properties, is_advised, log):
+    log.add(config(2, "a", "retention.ms", "-1"))
+    replica(1, {0: [0] * 20})
+    replica(2, TRIMMED)
+    checkpoint(2, "replication", 20)
+    found, electable = recover(*surveyed_with(properties))
+    assert (electable, any("--config" in loss for loss in found["losses"])) == ({1}, is_advised)
+
+
+@pytest.mark.parametrize(
+    "directories", ["log.dirs=b2\nmetadata.log.dir=${env:DIR}", "log.dirs=${env:DIR}\nmetadata.log.dir=second"]
+)
+def test_a_directory_from_a_config_provider_contradicts_nothing(directories, caplog):
+    Path("server.properties").write_text(f"node.id=2\nconfig.providers=env\n{directories}")
+    warn_once.cache_clear()
+    output_of("survey", "b2", shutil.copytree("b2", "second"), "--config=server.properties", "--to=two")
+    assert "not confirmed" in caplog.text
+
+
 def test_the_newest_messages_of_a_restored_topic_lead():
     replica(1, {0: [0] * 10, 10: [0] * 10}, name="later", hours=FIRST_SEGMENT_EXPIRED)
     replica(2, TRIMMED, name="later", hours=FIRST_SEGMENT_EXPIRED)

@@ -9,9 +9,10 @@ from typing import NamedTuple
 from pykraft.controller.releases import Release
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
+from pykraft.log_tools.recovery.differences import served_differences
 from pykraft.log_tools.recovery.plan import Plan
 from pykraft.log_tools.recovery.retention import retentions
-from pykraft.log_tools.recovery.survey import Disk, Replica
+from pykraft.log_tools.recovery.survey import ConfigFile, Disk, Replica
 from pykraft.protocol.uuids import Uuid
 
 
@@ -34,14 +35,16 @@ def _assumed_retention(image: MetadataImage, disks: Sequence[Disk], plan: Plan) 
     by_partition = defaultdict[tuple[Uuid | None, int], list[Replica]](list)
     for copy in retention:
         by_partition[copy.topic_id, copy.partition].append(copy)
+    with_own_file = {disk.node_id for disk in disks if disk.config_file is ConfigFile.OWN}
     brokers = set()
     for copies in by_partition.values():
         if any(copy in plan.moved or copy in plan.copied for copy in copies):
-            first_offset = min(copy.start_offset for copy in copies)
             for copy in copies:
-                lacks_beginning = copy.start_offset > max(first_offset, copy.deleted_before)
-                confirmed, _, possible = retention[copy]
-                if lacks_beginning and confirmed != possible._replace(has_benefit_of_doubt=False):
+                confirmed, likely, _ = retention[copy]
+                missing = (run for holder in copies for _, run, _ in served_differences(holder, copy, confirmed))
+                lacks_beginning = any(copy.deleted_before <= run.first < copy.start_offset for run in missing)
+                is_time_assumed = confirmed.expired_before_ms != likely.expired_before_ms
+                if lacks_beginning and (is_time_assumed or copy.broker not in with_own_file):
                     brokers.add(copy.broker)
     return sorted(brokers)
 

@@ -8,7 +8,7 @@ that results from the plan's records. For each partition it verifies:
 3. Each other replica that stays will do so once it has fetched. A follower fetches nothing before its own end.
 4. Kafka loads exactly the copies that were compared, and as they were surveyed.
 
-In 2 and 3, a gap that only a default or an unconfirmed file explains is allowed if the leader's segment is saved.
+In 2 and 3, a gap that only an assumed setting or age explains is allowed if the leader's segment is saved.
 """
 
 from __future__ import annotations
@@ -148,12 +148,15 @@ class _Partition:
 
         is_deleted = offset < replica.deleted_before
         is_full = retention.size_bytes is not None and replica.size_bytes >= retention.size_bytes
+        reaches_into_replica = segment.end_offset > replica.start_offset
         lies_between_expired = (
-            segment.end_offset > replica.start_offset
+            reaches_into_replica
             and is_expired(segment.first_timestamp_ms)
             and is_expired(replica.loaded[0].first_timestamp_ms)
         )
         is_too_old = is_expired(segment.max_timestamp_ms) or lies_between_expired
+        if retention.covers_unknown_ages and (segment.max_timestamp_ms is None or reaches_into_replica):
+            is_too_old |= is_expired(segment.first_timestamp_ms or 0)
         return not (is_too_old or (is_up_to_date and (is_deleted or is_full)))
 
 

@@ -78,7 +78,7 @@ def _removed_before(segment: Segment, other: Replica, retention: Retention, *, i
             # Replicas roll at different offsets, so the messages around the missing ones have to tell their age.
             bounds.append([segment.first_timestamp_ms, other.loaded[0].first_timestamp_ms])
         has_unknown_age = segment.max_timestamp_ms is None or segment.end_offset > other.start_offset
-        if has_unknown_age and retention.has_benefit_of_doubt:
+        if has_unknown_age and retention.covers_unknown_ages:
             bounds.append([segment.first_timestamp_ms or 0])
         if any(all(time_ms is not None and time_ms < limit_ms for time_ms in times) for times in bounds):
             return other.start_offset

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from pathlib import Path
 
 from pykraft.config.errors import ConfigError
@@ -27,7 +27,7 @@ def read_node_config(path: Path, metas: Mapping[Path, MetaProperties]) -> tuple[
     try:
         for key in settings.keys() - {CLEANUP_POLICY}:
             config.integer(key, -1)
-        contradiction = _contradiction(config, metas)
+        contradiction = _contradiction(config, metas, written.unknown)
     except ConfigError as error:
         contradiction = f"Kafka would not start with it ({error})"
     if not any(key in written for key in ("node.id", "broker.id", "log.dirs", "log.dir", *RETENTION_SETTINGS)):
@@ -49,14 +49,18 @@ def read_node_config(path: Path, metas: Mapping[Path, MetaProperties]) -> tuple[
     return kind, settings
 
 
-def _contradiction(config: KafkaConfig, metas: Mapping[Path, MetaProperties]) -> str | None:
-    """Return why the file cannot be that of the surveyed directories, or None. Raises ConfigError."""
+def _contradiction(config: KafkaConfig, metas: Mapping[Path, MetaProperties], provided: Container[str]) -> str | None:
+    """Return why the file cannot be that of the surveyed directories, or None.
+
+    The `provided` keys get their values from a config provider. Raises ConfigError.
+    """
     own = next(iter(metas.values()))
     has_id = config.node_id not in (None, -1)  # In ZooKeeper mode, a broker may have a generated id.
     if has_id and config.node_id != own.node_id:
         return f"it is for node {config.node_id}, and the directories are of node {own.node_id}"
     directories = _directories(config)
-    if config.log_directories and len(directories) < len(metas):
+    are_all_known = not any(key in provided for key in ("log.dirs", "metadata.log.dir"))
+    if are_all_known and config.log_directories and len(directories) < len(metas):
         return f"it names fewer directories than the {len(metas)} that are surveyed"
     for directory in sorted(directories - metas.keys()):
         try:

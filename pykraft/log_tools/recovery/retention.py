@@ -24,7 +24,9 @@ class Retention(NamedTuple):
     expired_before_ms: int | None = None
     size_bytes: int | None = None
     has_benefit_of_doubt: bool = False
-    """A gap counts as explained unless the surveys show that these settings cannot have caused it."""
+    """A hole between segments counts as compacted unless the surveys show that the cleaner cannot have left it."""
+    covers_unknown_ages: bool = False
+    """Messages of unknown age count as expired, unless the first one of their segment has not expired."""
 
 
 class Retentions(NamedTuple):
@@ -64,9 +66,10 @@ def _retentions(replica: Replica, disk: Disk, dynamic: dict[str, str], of_topic:
     stated = with_static(disk.settings)
     has_file = disk.config_file is not None or bool(disk.settings)
     likely = with_static(_KAFKA_DEFAULTS | disk.settings) if has_file else stated
+    likely = likely._replace(covers_unknown_ages=replica.has_checkpointed_start)
     confirmed = stated if disk.config_file is ConfigFile.OWN else _agreed(stated, with_static({}))
     if disk.config_file in (ConfigFile.OWN, ConfigFile.SAME_ID):
-        return Retentions(confirmed, likely, likely._replace(has_benefit_of_doubt=True))
+        return Retentions(confirmed, likely, likely._replace(has_benefit_of_doubt=True, covers_unknown_ages=True))
     policy = "compact,delete" if replica.cleaner_offset else "delete"
     by_default = with_static(_KAFKA_DEFAULTS | {CLEANUP_POLICY: policy})
     return Retentions(confirmed, likely, _either(likely, by_default))
@@ -98,6 +101,7 @@ def _either(first: Retention, second: Retention) -> Retention:
         max(times_ms, default=None),
         min(sizes, default=None),
         has_benefit_of_doubt=True,
+        covers_unknown_ages=True,
     )
 
 

@@ -145,6 +145,11 @@ class Replica(msgspec.Struct, frozen=True, eq=False, dict=True):
         """The latest leader epoch that the copy has taken part in, or -1."""
         return max([self.last_epoch, *(epoch for epoch, _ in self.checkpointed_epochs)])
 
+    @property
+    def has_checkpointed_start(self) -> bool:
+        """Whether the leader-epoch-checkpoint begins with the replica. Retention trims that file, and `rm` does not."""
+        return bool(self.checkpointed_epochs) and self.checkpointed_epochs[0][1] == self.start_offset
+
     @cached_property
     def has_true_epochs(self) -> bool:
         """Whether the leader-epoch-checkpoint agrees with the batches. Kafka truncates followers by that file."""
