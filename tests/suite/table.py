@@ -36,20 +36,20 @@ class Row:
         return f"{self.name:<88} {self.tests:>5} {self.kafka:>5} {self.pykraft:>7}"
 
 
-def read(version: str) -> dict[str, Row]:
+def read(version: str, directory: Path | None = None) -> dict[str, Row]:
     """The classes of a release by name."""
-    lines = _file(version).read_text().splitlines()
+    lines = _file(version, directory).read_text().splitlines()
     fields = (dict(zip(_columns(version), line.split(), strict=False)) for line in lines if not line.startswith("#"))
     rows = (Row(**each) for each in fields)
     return {row.name: row for row in rows}
 
 
-def keep(version: str, row: Row) -> None:
+def keep(version: str, row: Row, directory: Path | None = None) -> None:
     """Write the row over the one that its class has in the table; a class that is not in it is not added."""
-    lines = _file(version).read_text().splitlines()
+    lines = _file(version, directory).read_text().splitlines()
     text = " ".join(getattr(row, each) for each in _columns(version)).rstrip()
     kept = (text if line.startswith(f"{row.name} ") else line for line in lines)
-    _file(version).write_text("\n".join(kept) + "\n")
+    _file(version, directory).write_text("\n".join(kept) + "\n")
 
 
 def total(rows: Iterable[Row]) -> Row:
@@ -68,5 +68,5 @@ def _columns(version: str) -> tuple[str, ...]:
     return ("name", "tests", *(() if version.endswith(WITH_BROKERS) else ("kafka",)), "pykraft", "mark")
 
 
-def _file(version: str) -> Path:
-    return HERE / "classes" / f"{version}.txt"
+def _file(version: str, directory: Path | None) -> Path:
+    return (directory or HERE / "classes") / f"{version}.txt"
