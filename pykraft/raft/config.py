@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 import msgspec
 
 from pykraft.errors import PykraftError
@@ -42,9 +44,20 @@ class QuorumConfig(msgspec.Struct, frozen=True):
 
     @property
     def configured(self) -> VoterSet:
-        """The voters at kraft.version 0."""
-        endpoints = {**self.other_endpoints, self.node_id: self.endpoints}
+        """The voters at kraft.version 0, with their configured addresses. Without one, this node has its endpoints."""
+        as_configured = self.other_endpoints.get(self.node_id, {})
+        has_address = any(port for _, port in as_configured.values())
+        endpoints = {**self.other_endpoints, self.node_id: as_configured if has_address else self.endpoints}
         return VoterSet(VoterNode(ReplicaKey(voter), endpoints.get(voter, {})) for voter in self.voters)
+
+    @property
+    def listener(self) -> str:
+        """The listener at which this node connects to other controllers: the first of its own."""
+        return next(iter(self.endpoints), "")
+
+    def address_among(self, endpoints: Mapping[str, Endpoint]) -> Endpoint | None:
+        """Return the one of another controller's `endpoints` to which this node connects."""
+        return endpoints.get(self.listener) or next(iter(endpoints.values()), None)
 
     @property
     def check_quorum_timeout_ms(self) -> int:

@@ -159,12 +159,17 @@ class RaftNode:
     @property
     def leader_address(self) -> Endpoint | None:
         """The leader's endpoint for other controllers; None if it is unknown."""
-        known = {} if self.leader_id is None else self._endpoints_of(self.leader_id) or self._state.leader_endpoints
-        return next(iter(known.values()), None)
+        if self.leader_id is None:
+            return None
+        as_voter, announced = self._endpoints_of(self.leader_id), self._state.leader_endpoints
+        # The voter set in this node's log may be older than the leader's address. A configured address is never old.
+        known = (announced or as_voter) if self.kraft_version else (as_voter or announced)
+        return self._config.address_among(known)
 
     def leader_endpoint(self, listener: str) -> Endpoint | None:
         """Return the leader's endpoint for clients of this listener; None if it is unknown."""
-        return self._state.leader_endpoints.get(listener)
+        as_voter = {} if self.leader_id is None else self._endpoints_of(self.leader_id)
+        return self._state.leader_endpoints.get(listener) or as_voter.get(listener)
 
     @property
     def high_watermark(self) -> int | None:
@@ -539,7 +544,7 @@ class RaftNode:
             return self._config.bootstrap[FIRST_BOOTSTRAP_ID - node_id]
         if node_id == self.leader_id:
             return self.leader_address
-        return next(iter(self._endpoints_of(node_id).values()), None)
+        return self._config.address_among(self._endpoints_of(node_id))
 
     def _next_request(self) -> tuple[Collection[int], Callable[[int], RaftRequest | FetchSnapshotRequestData]]:
         """Return the destinations of the role's request, and a function that builds the request for one of them."""
@@ -598,12 +603,8 @@ class RaftNode:
             self._requests.back_off(node_id, self._now_ms)
             return
         leader = partition.current_leader if isinstance(partition, PartitionData | PartitionSnapshot) else partition
-        endpoints = {
-            name: (each.host, each.port)
-            for name in self._config.endpoints
-            for each in getattr(response, "node_endpoints", ())
-            if each.node_id == leader.leader_id
-        }
+        addresses = {node.node_id: (node.host, node.port) for node in getattr(response, "node_endpoints", ())}
+        endpoints = {self._config.listener: addresses[leader.leader_id]} if leader.leader_id in addresses else {}
         if not self._on_common_response(
             node_id, partition.error_code, leader.leader_id, leader.leader_epoch, endpoints
         ):

@@ -132,14 +132,18 @@ class VoterHistory:
         return self._entries[-1] if self._entries else None
 
     def missing_records(self, leader: VoterNode) -> tuple[tuple[int, bytes], ...]:
-        """Return the control records that a new leader adds: the first voter set, or one with its own new endpoints."""
+        """Return the control records that a new leader adds: the voter set with the leader's present endpoints.
+
+        That includes the first set, in which `kafka-storage.sh format` has `localhost` for a listener without a host.
+        """
         if self.latest is None:
             return ()
         offset, voters = self.latest
+        is_outdated = voters.has(leader.key) and voters.get(leader.key.id) != leader
+        current = voters.plus(leader) if is_outdated else voters
         if offset < 0:
-            return voters.control_records()
-        is_known = voters.get(leader.key.id) == leader or not voters.has(leader.key)
-        return () if is_known else voters.plus(leader).control_records()[1:]
+            return current.control_records()
+        return current.control_records()[1:] if is_outdated else ()
 
     def names_others(self, node_id: int) -> bool:
         """Whether any of the sets has a voter other than this node."""

@@ -1,8 +1,13 @@
 """Hosts with names, each a network namespace on one bridge. Use this only in a process that ISOLATED has started."""
 
 import os
+import shutil
 import subprocess
+import sys
 from itertools import count
+from pathlib import Path
+
+import pytest
 
 from pykraft.lab.process import Process
 
@@ -15,8 +20,21 @@ def run(line, *arguments):
     subprocess.run([*line.split(), *arguments], check=True)
 
 
+def run_isolated(module, *arguments):
+    """Run a module under ISOLATED, or skip the test if this machine does not allow that."""
+    if missing := [program for program in ("unshare", "nsenter", "ip") if shutil.which(program) is None]:
+        pytest.skip(f"needs {', '.join(missing)}, from util-linux and iproute2")
+    probe = subprocess.run([*ISOLATED, "ip", "link", "add", "type", "veth"], capture_output=True, text=True)
+    if probe.returncode:
+        pytest.skip(f"needs the right to create network namespaces: {probe.stderr.strip()}")
+    subprocess.run([*ISOLATED, sys.executable, "-m", module, *arguments], cwd=Path(__file__).parents[2], check=True)
+
+
 class HostNetwork:
-    """Runs one command on each host. A host gets another address each time it is powered on."""
+    """Runs one command on each host. A host gets another address each time it is powered on.
+
+    The name NAME-alias resolves to the host NAME too.
+    """
 
     def __init__(self, directory, commands):
         assert os.getpid() == 1, "this would change the machine's own network"
@@ -52,5 +70,5 @@ class HostNetwork:
         self.processes.pop(host).kill()
 
     def _write_names(self):
-        lines = [f"{SUBNET}.{number} {host}\n" for host, number in self._numbers.items()]
+        lines = [f"{SUBNET}.{number} {host} {host}-alias\n" for host, number in self._numbers.items()]
         (self._directory / "hosts").write_text("".join([f"127.0.0.1 localhost {os.uname().nodename}\n", *lines]))

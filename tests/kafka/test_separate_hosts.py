@@ -1,8 +1,6 @@
 """A migration across hosts that lose power and return at other addresses. The test runs this module in namespaces."""
 
 import json
-import shutil
-import subprocess
 import sys
 from contextlib import suppress
 from pathlib import Path
@@ -19,7 +17,7 @@ from pykraft.lab.configs import properties_text
 from pykraft.lab.errors import LabError
 from pykraft.lab.facts import read_tree, zookeeper_session
 from pykraft.lab.jvm import jvm_command
-from tests.kafka.host_network import ISOLATED, HostNetwork
+from tests.kafka.host_network import HostNetwork, run_isolated
 from tests.waiting import until
 
 TIMEOUT_S = 240
@@ -46,12 +44,7 @@ BROKER = {
 
 @pytest.mark.nightly
 def test_a_migration_outlasts_hosts_that_lose_power(tmp_path, kafka_class_path):
-    if missing := [program for program in ("unshare", "nsenter", "ip") if shutil.which(program) is None]:
-        pytest.skip(f"needs {', '.join(missing)}, from util-linux and iproute2")
-    probe = subprocess.run([*ISOLATED, "ip", "link", "add", "type", "veth"], capture_output=True, text=True)
-    if probe.returncode:
-        pytest.skip(f"needs the right to create network namespaces: {probe.stderr.strip()}")
-    subprocess.run([*ISOLATED, sys.executable, "-m", __name__, tmp_path], cwd=Path(__file__).parents[2], check=True)
+    run_isolated(__name__, tmp_path)
 
 
 def host_commands(directory, cluster_id):

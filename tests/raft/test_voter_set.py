@@ -39,6 +39,7 @@ def test_a_leader_records_itself_only_if_the_log_says_something_else() -> None:
         VoterHistory([RecordedVoters(2, VoterSet([ONE]))]),
     )
     assert begun.missing_records(ONE) == VoterSet([ONE]).control_records()
+    assert begun.missing_records(moved) == VoterSet([moved]).control_records()
     assert written.missing_records(ONE) == ()
     assert written.missing_records(moved) == VoterSet([moved]).control_records()[1:]
     assert written.missing_records(TWO) == (), "it leads only until its removal is committed"

@@ -78,7 +78,8 @@ def describe_waiting(quorum: Watched, config: QuorumConfig) -> Waiting:
             f"{'; '.join(_state([each], failures) for each in config.bootstrap)}. Start the controllers of the"
             " cluster. If the cluster is new, one controller has to begin it with --standalone.",
         )
-    others = {each.key.id: [*each.endpoints.values()][:1] for each in voters if each.key.id != config.node_id}
+    addresses = {voter.key.id: config.address_among(voter.endpoints) for voter in voters}
+    others = {node_id: [at] if at else [] for node_id, at in addresses.items() if node_id != config.node_id}
     missing = sorted(node_id for node_id, at in others.items() if not at or failures.get(at[0], "") is not None)
     states = "; ".join(f"voter {node_id} at {_state(others[node_id], failures)}" for node_id in sorted(others))
     if quorum.is_voter:

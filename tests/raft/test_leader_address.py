@@ -1,0 +1,37 @@
+"""The addresses at which a voter reaches its leader, and which it reports for itself."""
+
+import pytest
+
+from pykraft.protocol.messages.begin_quorum_epoch_request import LeaderEndpoint
+from pykraft.raft.events import Started
+from pykraft.raft.voter_set import RecordedVoters, ReplicaKey, VoterNode, VoterSet
+from tests.raft import quorum_samples as samples
+from tests.raft.quorum_samples import LISTENER, NODE
+
+LEADER = NODE + 1
+OLD = {LISTENER: ("old", 9093)}
+
+
+def follower(**config):
+    node = samples.node(**config)
+    node.step(Started(), 0)
+    announced = [LeaderEndpoint("BROKERS", "new", 9094), LeaderEndpoint(LISTENER, "new", 9093)]
+    node.step(samples.received(samples.begin(5, LEADER, leader_endpoints=announced)), 0)
+    return node
+
+
+def test_a_leader_that_has_moved_is_reached_at_the_announced_address_of_the_first_listener():
+    voters = VoterSet([VoterNode(ReplicaKey(NODE)), VoterNode(ReplicaKey(LEADER), OLD)])
+    node = follower(voters=(), recorded=(RecordedVoters(-1, voters),))
+    assert node.leader_address == ("new", 9093)
+    assert node.leader_endpoint("BROKERS") == ("new", 9094)
+
+
+def test_the_leader_of_a_static_quorum_is_reached_at_its_configured_address():
+    assert follower(voters=(NODE, LEADER), other_endpoints={LEADER: OLD}).leader_address == ("old", 9093)
+
+
+@pytest.mark.parametrize(("configured", "reported"), [(("name", 9093), ("name", 9093)), (("name", 0), ("bound", 1))])
+def test_a_static_voter_has_its_configured_address_unless_that_lacks_a_port(configured, reported):
+    node = samples.node(endpoints={LISTENER: ("bound", 1)}, other_endpoints={NODE: {LISTENER: configured}})
+    assert node.voters.get(NODE).endpoints == {LISTENER: reported}
