@@ -11,6 +11,7 @@ from typing import Final
 
 from pykraft.controller.configs.elr import elr_safety_records
 from pykraft.controller.copied_by_3_4 import repair_records
+from pykraft.controller.log_lines import LogLine
 from pykraft.controller.result import ControllerResult, OperationContext
 from pykraft.controller.transactions import abort_transaction
 from pykraft.errors import PykraftError
@@ -161,8 +162,8 @@ def _is_to_be_finalized(ctx: OperationContext, image: MetadataImage, state: ZkMi
         )
     if ctx.migration_enabled and state is ZkMigrationState.NONE:
         raise ActivationError(
-            "zookeeper.metadata.migration.enable=true, but the log belongs to a cluster that was created in KRaft mode:"
-            " set it to false, or give the controller the empty data directory of a new cluster"
+            f"{LogLine.CREATED_IN_KRAFT_MODE.text()} Set zookeeper.metadata.migration.enable=false,"
+            " or give the controller the empty data directory of a new cluster"
         )
     finalizes = state is ZkMigrationState.MIGRATION and version.is_migration_supported and not ctx.migration_enabled
     is_forced = ctx.config.properties.get(FINALIZE_FORCE, "").strip().lower() == "true"

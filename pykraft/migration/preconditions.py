@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
+from pykraft.controller.log_lines import LogLine
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import MetadataVersion
 from pykraft.image.model import ZkMigrationState
@@ -114,6 +115,15 @@ def brokers_not_registered(image: MetadataImage, in_zookeeper: Mapping[int, str]
             " two brokers share an id, or the broker's previous ZooKeeper session has not expired yet"
         )
     return None
+
+
+def kafkas_line_for_missing_brokers(image: MetadataImage, in_zookeeper: Collection[int]) -> str | None:
+    """Return what Kafka logs while brokers have not registered with the quorum, or None if all have."""
+    if not image.brokers:
+        return LogLine.NO_BROKERS_IN_KRAFT.text()
+    migrating = {broker_id for broker_id, broker in image.brokers.items() if broker.is_migrating_zk_broker}
+    missing = sorted(set(in_zookeeper) - migrating)
+    return LogLine.BROKERS_MISSING.text(ids=missing) if missing else None
 
 
 def brokers_out_of_reach(image: MetadataImage, listener: str, protocol: SecurityProtocol) -> str | None:

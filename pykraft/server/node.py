@@ -19,6 +19,7 @@ from pykraft.controller.authorizer import Authorizer
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.configs.unsupported import drop_unsupported_configs
 from pykraft.controller.controller_registration import missing_registration
+from pykraft.controller.log_lines import LogLine
 from pykraft.controller.migration_differences import ReproducedError
 from pykraft.controller.mutation_quotas import ControllerMutationQuotas
 from pykraft.errors import require_extra
@@ -143,6 +144,7 @@ class Node:
             self.migration.note_start(log)
             self.writer.subscribe(self.migration.runner.publish)
         self._incarnation_id = random_uuid(rng)
+        self._has_logged_start = False
 
     @property
     def cluster_id(self) -> str:
@@ -170,6 +172,14 @@ class Node:
         for follower in followers:
             self.writer.subscribe(follower.update)
 
+    def log_start(self) -> None:
+        """Write Kafka's line for a server that has started, unless it is written already."""
+        if not self._has_logged_start:
+            self._has_logged_start = True
+            node_id = self.services.config.node_id
+            started = LogLine.STARTED.text(node_id=node_id)
+            log.info("%s: node %d of cluster %s at %s", started, node_id, self.cluster_id, self.address)
+
     async def run(
         self,
         nursery: trio.Nursery,
@@ -185,7 +195,7 @@ class Node:
         differences = reporting_differences(config, self._emit)
 
         def on_ready() -> None:
-            log.info("Kafka Server started: node %d of cluster %s at %s", config.node_id, self.cluster_id, self.address)
+            self.log_start()
             self._emit("ready", node_id=config.node_id, cluster_id=self.cluster_id, listener=self.address)
             if is_alone:  # The only voter leads at once: a NoOp record must not overtake the records of its activation.
                 nursery.start_soon(run_maintenance, self.writer, config, differences)
@@ -286,7 +296,7 @@ async def run_node(
             config = replace(config, properties=_own_properties(config, settings, endpoints))
             now_ms, unsent = wall_clock(), UnsentResponses()
             send, leader_changes = trio.open_memory_channel[LeaderChanged](LEADER_CHANGES_MAX)
-            raft = _raft_config(config, membership, endpoints[0])
+            raft = _raft_config(config, membership, endpoints)
             quorum = _quorum(config, raft, storage, gate, rng, now_ms, send.send_nowait, unsent)
             node = Node(
                 config,
@@ -344,6 +354,8 @@ async def _serve(
                 is_alone = not quorum.has_others
                 if not is_alone:
                     nursery.start_soon(listener.serve, bound)  # An election needs the listener.
+                    if settings.logs_start_without_leader:
+                        node.log_start()
                 await nursery.start(node.run, nursery, leader_changes)
                 if is_alone:
                     nursery.start_soon(listener.serve, bound)
@@ -447,7 +459,8 @@ async def _listen(
 ) -> BoundListener:
     """Raises ListenError."""
     sockets = await _bind(wanted.host, wanted.port, stack)
-    host, port = wanted.advertised or (wanted.host, _port(sockets))
+    host, port = wanted.advertised or (wanted.host, wanted.port)
+    port = port or _port(sockets)
     if host in WILDCARD_HOSTS:
         host = socket.getfqdn()
     return BoundListener(sockets, Endpoint(wanted.name, host, port, config.protocol_of(wanted.name)), security)
@@ -468,9 +481,10 @@ def _own_properties(config: ControllerConfig, settings: NodeSettings, endpoints:
     return own | config.properties
 
 
-def _raft_config(config: ControllerConfig, membership: Membership, endpoint: Endpoint) -> QuorumConfig:
-    storage, name = membership.storage, endpoint.name
-    own = VoterNode(ReplicaKey(config.node_id, storage.directory_id), {name: (endpoint.host, endpoint.port)})
+def _raft_config(config: ControllerConfig, membership: Membership, endpoints: Sequence[Endpoint]) -> QuorumConfig:
+    storage, name = membership.storage, endpoints[0].name
+    addresses = {endpoint.name: (endpoint.host, endpoint.port) for endpoint in endpoints}
+    own = VoterNode(ReplicaKey(config.node_id, storage.directory_id), addresses)
     configured = [(each.host, each.port) for each in config.controller_quorum_voters if each.id != config.node_id]
     return QuorumConfig(
         node_id=config.node_id,

@@ -94,6 +94,8 @@ class NodeSettings(msgspec.Struct, frozen=True):
     """Runs behind the gate in place of `run_node`, with its arguments: the server of a replay."""
     plaintext_principal: str = ANONYMOUS
     """The principal of all peers of the first listener, if that is PLAINTEXT."""
+    logs_start_without_leader: bool = False
+    """Whether the log says that the node has started as soon as it listens, as Kafka's does, and not with `ready`."""
 
 
 def parse_initial_controllers(text: str) -> tuple[InitialController, ...]:

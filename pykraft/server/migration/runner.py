@@ -18,6 +18,7 @@ import trio
 from pykraft.client.zk_reader import broker_addresses, children, scram_users
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.errors import ApiError
+from pykraft.controller.log_lines import LogLine
 from pykraft.controller.migration_differences import OWN_WAY, Difference, ReproducedError
 from pykraft.gate import Gate
 from pykraft.image.delta import MetadataDelta
@@ -28,6 +29,7 @@ from pykraft.migration.avoided_problems import AvoidedProblems, named_topics, re
 from pykraft.migration.claim import ClaimRefusal
 from pykraft.migration.driver import REJECTIONS, MigrationDriver
 from pykraft.migration.operations import UnrepairableError, count_by_type
+from pykraft.migration.preconditions import kafkas_line_for_missing_brokers
 from pykraft.migration.propagator import gets_requests
 from pykraft.migration.states import MigrationDriverState
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords
@@ -92,6 +94,8 @@ class MigrationRunner:
         gate: Gate | None = None,
     ) -> None:
         self.metrics = MigrationMetrics()
+        self._unrecorded_copy_ms: int | None = None
+        """How long this node's copy took, until `/migration` has the copy's offset."""
         self._node_id = config.node_id
         self._batch_records_min = config.zookeeper_metadata_migration_min_batch_size
         self._zookeeper_connect = config.zookeeper_connect
@@ -201,7 +205,7 @@ class MigrationRunner:
     def _step(self, event: events.Event, image: MetadataImage) -> None:
         for effect in self.driver.step(event, image, int(trio.current_time() * 1000)):
             try:
-                self._do(effect, image)
+                self._do(effect, event, image)
             except Exception:  # An effect that fails, such as sending to brokers, must not stop the others.
                 log.exception("%s of the migration failed in %s", type(effect).__name__, self.driver.state.name)
         self.metrics.zk_write_behind_lag = self.driver.lag(image)
@@ -241,7 +245,7 @@ class MigrationRunner:
 
     # -- effects -------------------------------------------------------------------------------------------------
 
-    def _do(self, effect: effects.Effect, image: MetadataImage) -> None:
+    def _do(self, effect: effects.Effect, cause: events.Event, image: MetadataImage) -> None:
         match effect:
             case effects.CancelJob():
                 self._job = None
@@ -264,8 +268,7 @@ class MigrationRunner:
             case effects.StateChanged():
                 self._report_state(effect)
             case effects.ReportWaiting():
-                log.warning("The migration waits in %s: %s", self.driver.state.name, effect.reason)
-                self._emit("migration_waiting", reason=effect.reason)
+                self._report_waiting(effect.reason, cause, image)
             case effects.ReportWrites():
                 self._report_writes(effect)
             case _:
@@ -282,8 +285,16 @@ class MigrationRunner:
                 Difference.ZOOKEEPER_FIRST, named_topics({each.name for each in delta.topics.values()})
             )
 
+    def _report_waiting(self, reason: str, cause: events.Event, image: MetadataImage) -> None:
+        line = f"The migration waits in {self.driver.state.name}: {reason}"
+        if isinstance(cause, events.BrokerIdsRead) and (words := kafkas_line_for_missing_brokers(image, cause.brokers)):
+            line = f"{words} {line}"
+        log.warning("%s", line)
+        self._emit("migration_waiting", reason=reason)
+
     def _report_state(self, effect: effects.StateChanged) -> None:
-        log.info("%d transitioning from %s to %s state", self._node_id, effect.previous.name, effect.state.name)
+        states = {"previous": effect.previous.name, "state": effect.state.name}
+        log.info("%s", LogLine.MIGRATION_TRANSITION.text(node_id=self._node_id, **states))
         self._emit("migration_state", state=effect.state.value, previous=effect.previous.value, time_ms=self._now_ms())
 
     def _report_writes(self, effect: effects.ReportWrites) -> None:
@@ -291,6 +302,9 @@ class MigrationRunner:
         if effect.snapshot:
             self.metrics.zk_write_snapshot_time_ms = effect.duration_ms
             log.info("Made the following ZK writes when reconciling with KRaft state: %s", operations)
+            if self._unrecorded_copy_ms is not None:
+                log.info("%s in %d ms.", LogLine.COPY_RECORDED.text(), self._unrecorded_copy_ms)
+                self._unrecorded_copy_ms = None
         else:
             self.metrics.zk_write_delta_time_ms = effect.duration_ms
             log.debug("Made the following ZK writes: %s", operations)
@@ -372,16 +386,17 @@ class MigrationRunner:
         return events.AssignedBrokersRead(job.job, found.replicas, found.topics_without_id, users, tokens)
 
     async def _copy(self, job: effects.CopyMetadata) -> events.Copied:
-        log.info("Starting ZK migration")
+        log.info("%s", LogLine.COPY_STARTED.text())
         started_s = trio.current_time()
         (offset, epoch), manifest = await copy_metadata(
             self._source.port, self._writer, self._passwords, self._rng, self._batch_records_min
         )
         duration_ms = round((trio.current_time() - started_s) * 1000)
         log.info(
-            "Completed migration of metadata from ZooKeeper to KRaft. %d records were generated in %d ms across %d"
+            "%s %d records were generated in %d ms across %d"
             " batches. The record types were %s. The current metadata offset is now %d with an epoch of %d. Saw %d"
             " brokers in the migrated metadata %s.",
+            LogLine.COPY_COMMITTED.text(),
             manifest.records,
             duration_ms,
             manifest.batches,
@@ -391,7 +406,7 @@ class MigrationRunner:
             len(manifest.brokers),
             sorted(manifest.brokers),
         )
-        log.info("Finished initial migration of ZK metadata to KRaft in %d ms.", duration_ms)
+        self._unrecorded_copy_ms = duration_ms
         self._emit(
             "migration_copied",
             records=manifest.records,

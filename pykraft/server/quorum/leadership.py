@@ -15,6 +15,7 @@ import trio
 from pykraft.controller.activation import ActivationError, EarlyFinalizationError
 from pykraft.controller.controller_registration import own_registration
 from pykraft.controller.errors import ApiError
+from pykraft.controller.log_lines import LogLine
 from pykraft.controller.migration_differences import OWN_WAY, Difference, Differences
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
@@ -123,7 +124,7 @@ class LeadershipTask:
         image = self._load()
         image.take_delta()
         end_offset = self._log.end_offset
-        log.info("Becoming the active controller at epoch %d, next write offset %d.", epoch, end_offset)
+        log.info("%s, next write offset %d.", LogLine.BECOMING_ACTIVE.text(epoch=epoch), end_offset)
         if image.zk_migration_state is not ZkMigrationState.NONE:
             log.info("The migration state in the log is %s.", image.zk_migration_state.name)
         for follower in self._followers:
