@@ -7,7 +7,7 @@ import logging
 import os
 import signal
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, nullcontext
 from functools import partial
 from pathlib import Path
@@ -25,6 +25,8 @@ if TYPE_CHECKING:
     from pykraft.server.events import Emit
     from pykraft.server.node import Node
     from pykraft.server.settings import NodeSettings
+
+    Configure = Callable[[argparse.Namespace, Mapping[str, str]], tuple[ControllerConfig, NodeSettings]]
 
 log = logging.getLogger("pykraft")
 
@@ -168,24 +170,24 @@ def key_value(text: str) -> tuple[str, str]:
     return key.strip(), value
 
 
-def run(options: argparse.Namespace, adapt: Callable[[NodeSettings], NodeSettings] = lambda settings: settings) -> int:
+def run(options: argparse.Namespace, configure: Configure | None = None) -> int:
     """Run the controller. Returns 0 after SIGTERM or SIGINT, and 2 when the controller cannot start or fails.
 
-    `adapt` may change or refuse the settings that the options give.
+    `configure` replaces the function that turns options and variables into the node's configuration.
     """
     favour_event_loop()
     with importing():
         import trio
 
         import pykraft.cli.controller_settings
-        import pykraft.server.node  # noqa: F401 - every run needs it; see `_serve`
+        import pykraft.server.node  # every run needs it; see `_serve`
         from pykraft.server.events import EventWriter
 
     set_up_logging()
     emit = EventWriter(sys.stdout.buffer)
     failed = False
     try:
-        trio.run(_main, options, adapt, emit)
+        trio.run(_main, options, configure or pykraft.cli.controller_settings.configure, emit)
     except* KilledError:
         os.kill(os.getpid(), signal.SIGKILL)  # The parent process must see the crash that the rule injects.
     except* Exception as errors:
@@ -196,8 +198,8 @@ def run(options: argparse.Namespace, adapt: Callable[[NodeSettings], NodeSetting
     return CANNOT_RUN if failed else DONE
 
 
-async def _main(options: argparse.Namespace, adapt: Callable[[NodeSettings], NodeSettings], emit: Emit) -> None:
-    from pykraft.cli.controller_settings import configure, with_control_variables
+async def _main(options: argparse.Namespace, configure: Configure, emit: Emit) -> None:
+    from pykraft.cli.controller_settings import with_control_variables
     from pykraft.cli.signals import until_signal
 
     options = with_control_variables(options, os.environ)
@@ -208,7 +210,7 @@ async def _main(options: argparse.Namespace, adapt: Callable[[NodeSettings], Nod
             " delete every topic from ZooKeeper. Use it for test clusters only."
         )
     async with until_signal(lambda received: log.info("%s: shutting down", received.name)) as nursery:
-        nursery.start_soon(_serve, options, config, adapt(settings), emit)
+        nursery.start_soon(_serve, options, config, settings, emit)
 
 
 async def _serve(options: argparse.Namespace, config: ControllerConfig, settings: NodeSettings, emit: Emit) -> None:

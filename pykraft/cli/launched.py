@@ -6,10 +6,12 @@ Users keep that jar across upgrades, so this module's name and these rules stay 
 - stdin has the JVM's system properties, up to an empty line. Another line asks for a shutdown. The end of stdin means
   that the JVM was killed.
 - stderr has the log. A message `TYPE NAME VALUE` of the logger `pykraft.gauges` sets a gauge.
+- If the jar sets the system property `pykraft.kafka.loggers`, a comma and Kafka's logger may follow a line's logger.
 """
 
 from __future__ import annotations
 
+import argparse
 import logging
 import os
 import shlex
@@ -25,15 +27,19 @@ import trio
 from msgspec.structs import replace
 
 from pykraft.cli import controller
-from pykraft.cli.common import UsageError, run
+from pykraft.cli.common import UsageError, run, set_up_logging
+from pykraft.cli.controller_settings import configure
 from pykraft.cli.main import parse
 from pykraft.config.properties import LATIN_1, Properties
+from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.controller.log_lines import kafka_logger
 from pykraft.lab.downloads import version_of_build
-from pykraft.log.meta_properties import read_meta_properties
 from pykraft.security.settings import JVM_PROPERTIES
+from pykraft.server.kafka_defaults import as_kafka_server
 from pykraft.server.settings import NodeSettings
 
 OPTIONS_VARIABLE: Final = "PYKRAFT_OPTS"
+KAFKA_LOGGERS_PROPERTY: Final = "pykraft.kafka.loggers"
 GAUGE_INTERVAL_S: Final = 0.1
 _ZOOKEEPER_TLS: Final = ("zookeeper.ssl.", "zookeeper.client.secure")
 """The system properties with which ZooKeeper's Java client uses TLS."""
@@ -51,7 +57,9 @@ def _run(kafka_version: str, arguments: Sequence[str]) -> int:
     if options.controllers is not None:
         raise UsageError(f"{OPTIONS_VARIABLE} has --controllers, but Kafka's script starts one node: remove the option")
     options.release = options.release or version_of_build(kafka_version)
-    return controller.run(options, _as_launched)
+    if KAFKA_LOGGERS_PROPERTY in system_properties:
+        _name_kafkas_loggers()
+    return controller.run(options, _configure)
 
 
 def _end_with_jvm(from_jvm: BinaryIO) -> None:
@@ -78,13 +86,26 @@ def _user_options() -> list[str]:
         raise UsageError(f"{OPTIONS_VARIABLE}: {error}. Quote its options as in a shell") from None
 
 
-def _as_launched(settings: NodeSettings) -> NodeSettings:
-    """Kafka does not format a directory by itself, so a procedure that leaves out that step must fail here too."""
-    if read_meta_properties(settings.data_directory) is None:
-        raise UsageError(
-            f"No readable meta.properties files found in {settings.data_directory}: run kafka-storage.sh format first"
-        )
-    return replace(settings, watch_gauges=_log_gauges)
+def _configure(options: argparse.Namespace, environment: Mapping[str, str]) -> tuple[ControllerConfig, NodeSettings]:
+    # An image's entry script has applied the KAFKA_* variables already.
+    config, settings = configure(options, environment if options.env else {})
+    config, settings = as_kafka_server(config, settings, has_directory_option=options.data is not None)
+    return config, replace(settings, watch_gauges=_log_gauges)
+
+
+def _name_kafkas_loggers() -> None:
+    """Give each line Kafka's logger too, and leave it to the site's settings whether debug lines are written."""
+    set_up_logging()
+    for handler in logging.getLogger().handlers:
+        handler.addFilter(_add_kafka_logger)
+    if "PYKRAFT_LOG" not in os.environ:
+        logging.getLogger("pykraft.server").setLevel(logging.DEBUG)
+
+
+def _add_kafka_logger(record: logging.LogRecord) -> bool:
+    if (kafkas := kafka_logger(record.name, record.levelno)) is not None:
+        record.name = f"{record.name},{kafkas}"
+    return True
 
 
 async def _log_gauges(read: Callable[[], Mapping[str, Mapping[str, object]]]) -> None:

@@ -86,7 +86,7 @@ def test_the_controller_looks_and_ends_like_kafkas(tmp_path, launcher, agent, ve
             return {name: kind for name, (kind, _) in script.metrics().items()}, process.stop(TIMEOUT_S)
 
         classes, code = run(launcher)
-        assert node.process.has_logged("INFO Shut down completed (pykraft.server.node)")
+        assert node.process.has_logged("INFO Shut down completed (kafka.server.KafkaRaftServer)")
         kafkas_classes, kafkas_code = run(None)
         if jars.has_no_zookeeper(version):
             classes = {name: kind for name, kind in classes.items() if "Zk" not in name}

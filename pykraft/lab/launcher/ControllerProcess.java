@@ -20,12 +20,14 @@ import org.slf4j.LoggerFactory;
 /** pykraft's controller as a child of this JVM. The module pykraft.cli.launched describes what the two exchange. */
 public final class ControllerProcess {
     private static final Logger LOG = LoggerFactory.getLogger("pykraft");
-    private static final Pattern LOG_LINE = Pattern.compile("\\[[^]]*] ([A-Z]+) (.*) \\((\\S+)\\)", Pattern.DOTALL);
+    private static final Pattern LOG_LINE =
+        Pattern.compile("\\[[^]]*] ([A-Z]+) (.*) \\(([^\\s,]+)(?:,(\\S+))?\\)", Pattern.DOTALL);
     private static final String GAUGE_LOGGER = "pykraft.gauges";
     private static final int KILLED_BY_SIGTERM = 143;
 
     private final Process process;
     private final Gauges gauges;
+    private final SiteLog siteLog = new SiteLog();
     private final CountDownLatch logEnded = new CountDownLatch(1);
 
     private ControllerProcess(Process process, Gauges gauges) {
@@ -73,6 +75,7 @@ public final class ControllerProcess {
 
     private void sendSystemProperties() {
         try {
+            System.setProperty("pykraft.kafka.loggers", "true");
             System.getProperties().store(process.getOutputStream(), null);
             sendEmptyLine();
         } catch (IOException error) {
@@ -109,27 +112,11 @@ public final class ControllerProcess {
                     String[] words = parts.group(2).split(" ");
                     gauges.set(words[0], words[1], words[2]);
                 } else {
-                    log(LoggerFactory.getLogger(parts.group(3)), parts.group(1), parts.group(2));
+                    siteLog.write(parts.group(3), parts.group(4), parts.group(1), parts.group(2));
                 }
             }
         } finally {
             logEnded.countDown();
-        }
-    }
-
-    private static void log(Logger logger, String level, String message) {
-        switch (level) {
-            case "DEBUG":
-                logger.debug(message);
-                break;
-            case "INFO":
-                logger.info(message);
-                break;
-            case "WARNING":
-                logger.warn(message);
-                break;
-            default:
-                logger.error(message);
         }
     }
 }
