@@ -12,23 +12,26 @@ event. Deliberate differences from Kafka, most of which `like_kafka` undoes (see
 * A claim that another controller took away ends the term: INACTIVE until the next KRaft leader change.
 * A finished copy whose offset never reached `/migration` goes on from the log instead of stopping for ever; a
   `/migration` that some other attempt left is refused instead of emptying ZooKeeper.
+
+Each way to write has its own state: `MergedChanges` is pykraft's, and `WriteQueue` is Kafka's. The queue is empty
+outside DUAL_WRITE, and always without `like_kafka`.
 """
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
 from random import Random
 from typing import Any, Final
 
 from pykraft.controller.migration_differences import OWN_WAY, Difference, Differences
-from pykraft.image.delta import KEYED, MetadataDelta, TopicDelta
+from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration import effects, events, preconditions
-from pykraft.migration.operations import ZkOperation, ZkOperationType
+from pykraft.migration.merged_changes import MergedChanges, MergedWrite
+from pykraft.migration.operations import ZkOperationType
 from pykraft.migration.states import EMPTY, MigrationDriverState, Trigger, next_state
+from pykraft.migration.write_queue import WriteQueue
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords
 from pykraft.migration.zk_planner import ZkPlanner
 from pykraft.security.settings import SecurityProtocol
@@ -37,25 +40,10 @@ from pykraft.zookeeper.port import UNKNOWN_VERSION
 POLL_BACKOFF_INITIAL_MS: Final = 100
 POLL_BACKOFF_MAX_MS: Final = 60_000
 POLL_BACKOFF_JITTER: Final = 0.02
-PENDING_KEYS_MAX: Final = 100_000
-"""Changed keys to remember while a write runs; with more than that, everything is compared instead."""
-QUEUED_WRITES_MAX: Final = 10_000
-"""Changes that wait to be written one by one, as under Kafka; with more than that, everything is compared instead."""
 
 S = MigrationDriverState
 REJECTIONS: Final = (events.ZkFailure.AUTH, events.ZkFailure.REFUSED, events.ZkFailure.REPRODUCED)
 """The failures after which Kafka drops a change."""
-
-
-@dataclass(slots=True)
-class _QueuedWrite:
-    """A change whose requests to the brokers wait until `job` has written it."""
-
-    operations: list[ZkOperation]
-    offset: int
-    epoch: int
-    job: int | None = None
-    is_lost: bool = False
 
 
 class MigrationDriver:
@@ -73,7 +61,6 @@ class MigrationDriver:
         differences: Differences = OWN_WAY,
     ) -> None:
         self._differences = differences
-        self._queued: deque[_QueuedWrite] = deque()
         self.state = S.UNINITIALIZED
         self.leadership = EMPTY
         self._stored = EMPTY
@@ -96,9 +83,8 @@ class MigrationDriver:
         self._job_is_snapshot = False
         self._waiting: str | None = None
         self._held_before: frozenset[MigrationDriverState] = frozenset()
-        self._pending: MetadataDelta | None = None
-        self._pending_while_reconciling = False
-        self._reconcile_needed = False
+        self._merged = MergedChanges()
+        self._queue = WriteQueue()
         self._effects: list[effects.Effect] = []
         self._now_ms = 0
 
@@ -122,8 +108,8 @@ class MigrationDriver:
     @property
     def is_writing(self) -> bool:
         """Whether in DUAL_WRITE something committed is not in ZooKeeper yet."""
-        pending = bool(self._queued) or (self._pending is not None and not self._pending.is_empty)
-        return self.state is S.DUAL_WRITE and (self._job is not None or pending or self._reconcile_needed)
+        is_behind = self._merged.needs_reconcile or self._merged.has_changes or self._queue.has_changes
+        return self.state is S.DUAL_WRITE and (self._job is not None or is_behind)
 
     def lag(self, image: MetadataImage) -> int:
         """ZkWriteBehindLag: records committed but not in ZooKeeper; 0 unless this node writes it."""
@@ -149,22 +135,15 @@ class MigrationDriver:
         self._poll_now = True
 
     def _on_metadata(self, event: events.MetadataChanged, image: MetadataImage) -> None:
-        delta = event.delta if len(self._queued) < QUEUED_WRITES_MAX else None
-        if self.state is S.DUAL_WRITE:
-            if delta is None:
-                self._effects.append(effects.SendFullRpcs(self.leadership.zk_controller_epoch))
-                self._queued.clear()
-                self._reconcile_needed = True
-            elif self._differences.as_kafka(Difference.ZOOKEEPER_FIRST):
-                self._queue(image, delta)
-                return
-            elif delta.topics or delta.brokers:
-                self._effects.append(effects.SendDeltaRpcs(delta, self.leadership.zk_controller_epoch))
-            self._poll_now = delta is None or not self._reconcile_needed
-        elif delta is None or delta.brokers or delta.controllers or delta.features:
-            self._poll_now = True
-        if delta is not None and self._pending is not None:
-            self._remember(delta)
+        delta = event.delta
+        if self.state is not S.DUAL_WRITE:
+            self._note_change_before_dual_write(delta)
+        elif delta is None or self._queue.is_full:
+            self._send_and_compare_everything()
+        elif self._differences.as_kafka(Difference.ZOOKEEPER_FIRST):
+            self._enqueue(image, delta)
+        else:
+            self._send_and_merge(delta)
 
     def _on_held(self, event: events.HeldBefore, image: MetadataImage) -> None:
         self._held_before = event.states
@@ -226,8 +205,8 @@ class MigrationDriver:
         self.leadership = event.state
         self._polls = 0
         self._waiting = None
-        if self._is_queued(event.job):
-            self._effects.append(effects.ReleaseRpcs(self._queued.popleft().is_lost))
+        if self._queue.has_started(event.job):
+            self._effects.append(self._queue.on_written())
         self._effects.append(
             effects.ReportWrites(
                 event.operations,
@@ -239,7 +218,7 @@ class MigrationDriver:
         )
         if self.state is S.SYNC_KRAFT_TO_ZK:
             made_own_changes = ZkOperationType.DELETE_PENDING_TOPIC_DELETION in event.operations
-            if self._pending is not None and _concerns_zookeeper(self._pending) and not made_own_changes:
+            if self._merged.concerns_zookeeper and not made_own_changes:
                 self._differences.on_avoided(Difference.CHANGES_DURING_SYNC, f"a change up to offset {image.offset}")
             self._follow(Trigger.RECONCILED)
         else:
@@ -250,28 +229,43 @@ class MigrationDriver:
         self.leadership = self.leadership.with_migration_version(UNKNOWN_VERSION)
         is_fenced = event.failure is events.ZkFailure.FENCED
         is_dropped = False
-        if not self._is_queued(event.job):
-            self._pending = None
-            self._reconcile_needed |= self.state is S.DUAL_WRITE
+        if not self._queue.has_started(event.job):
+            self._merged.on_job_failed(in_dual_write=self.state is S.DUAL_WRITE)
         elif is_fenced or event.failure in REJECTIONS:
             is_dropped = self._differences.as_kafka(Difference.LOST_WRITE)
         if is_fenced and not self._differences.as_kafka(Difference.LOST_CLAIM):
             self._give_up(event.reason)
             return
         self._wait(event.reason)
-        if is_dropped:
-            self._drop_rejected_write()
-
-    def _drop_rejected_write(self) -> None:
-        """Go on without the oldest queued change. Its offset is still stored, unless ZooKeeper rejects that too."""
-        write = self._queued[0]
-        if write.operations:
-            write.operations = []
-            write.is_lost = True
-        else:
-            self._queued.popleft()
-            self._effects.append(effects.ReleaseRpcs(is_lost=True))
+        if is_dropped and (release := self._queue.on_rejected()) is not None:
+            self._effects.append(release)
             self._poll_now = True
+
+    # -- where a change of the metadata goes ---------------------------------------------------------------------
+
+    def _note_change_before_dual_write(self, delta: MetadataDelta | None) -> None:
+        if delta is None or delta.brokers or delta.controllers or delta.features:
+            self._poll_now = True
+        if delta is not None:
+            self._merged.add(delta)
+
+    def _send_and_compare_everything(self) -> None:
+        self._effects.append(effects.SendFullRpcs(self.leadership.zk_controller_epoch))
+        self._queue = WriteQueue()
+        self._merged.needs_reconcile = True
+        self._poll_now = True
+
+    def _enqueue(self, image: MetadataImage, delta: MetadataDelta) -> None:
+        """Plan the write and the requests of a change now, while the image is that of the change."""
+        self._queue.add(self._planner().delta(image, delta), image.offset, image.epoch)
+        self._effects.append(effects.HoldDeltaRpcs(delta, self.leadership.zk_controller_epoch))
+        self._poll_now = True
+
+    def _send_and_merge(self, delta: MetadataDelta) -> None:
+        if delta.topics or delta.brokers:
+            self._effects.append(effects.SendDeltaRpcs(delta, self.leadership.zk_controller_epoch))
+        self._poll_now = not self._merged.needs_reconcile  # After a failure, the backoff decides when to write.
+        self._merged.add(delta)
 
     # -- what a state does when polled ---------------------------------------------------------------------------
 
@@ -351,31 +345,31 @@ class MigrationDriver:
         self._follow(Trigger.BROKERS_INFORMED)
 
     def _poll_dual_write(self, image: MetadataImage) -> None:
-        if self._reconcile_needed:
+        """Merged changes are older than queued ones, so they are written first."""
+        if self._merged.needs_reconcile:
             self._start_reconcile(image)
-        elif self._pending is not None and not self._pending.is_empty:
-            delta, self._pending = self._pending, MetadataDelta()
-            reconciled, self._pending_while_reconciling = self._pending_while_reconciling, False
-            if reconciled and any(before is None and acl not in image.acls for acl, before in delta.acls.items()):
-                # It may have written an ACL of which the image no longer knows the resource.
-                self._start_reconcile(image)
-                return
-            try:
-                operations = self._planner(reconciled=reconciled).delta(image, delta)
-            except Exception as error:  # Whatever it is, no change may be lost, and brokers are still sent it.
-                self._reconcile_needed = True
-                self._wait(
-                    f"a change cannot be written to ZooKeeper ({type(error).__name__}: {error}): a full reconciliation"
-                    " follows; please report this bug"
-                )
-                return
-            if operations:
-                state = self.leadership.with_offset(image.offset, image.epoch)
-                self._start(effects.WriteZk(self._next_job(), state, operations))
-        if self._queued and self._job is None:
-            write = self._queued[0]
-            write.job, state = self._next_job(), self.leadership.with_offset(write.offset, write.epoch)
-            self._start(effects.WriteZk(write.job, state, write.operations))
+        elif (write := self._merged.take()) is not None:
+            self._write_merged(image, write)
+        is_merged_written = self._job is None and not self._merged.needs_reconcile
+        if is_merged_written and self._queue.has_changes:
+            self._start(self._queue.start(self._next_job(), self.leadership))
+
+    def _write_merged(self, image: MetadataImage, write: MergedWrite) -> None:
+        if write.may_leave_an_acl(image):
+            self._start_reconcile(image)
+            return
+        try:
+            operations = self._planner(reconciled=write.follows_reconcile).delta(image, write.delta)
+        except Exception as error:  # Whatever it is, no change may be lost, and brokers are still sent it.
+            self._merged.needs_reconcile = True
+            self._wait(
+                f"a change cannot be written to ZooKeeper ({type(error).__name__}: {error}): a full reconciliation"
+                " follows; please report this bug"
+            )
+            return
+        if operations:
+            state = self.leadership.with_offset(image.offset, image.epoch)
+            self._start(effects.WriteZk(self._next_job(), state, operations))
 
     def _adopt_offset_of_the_log(self, image: MetadataImage) -> None:
         """The log has the whole copy, even if nobody came to write its offset to `/migration`."""
@@ -398,18 +392,8 @@ class MigrationDriver:
         epoch = self.leadership.kraft_controller_epoch
         return ZkPlanner(epoch, self._passwords, reconciled, differences=self._differences)
 
-    def _queue(self, image: MetadataImage, delta: MetadataDelta) -> None:
-        """Plan the write and the requests of a change now, while the image is that of the change."""
-        self._queued.append(_QueuedWrite(self._planner().delta(image, delta), image.offset, image.epoch))
-        self._effects.append(effects.HoldDeltaRpcs(delta, self.leadership.zk_controller_epoch))
-        self._poll_now = True
-
-    def _is_queued(self, job: int) -> bool:
-        return bool(self._queued) and self._queued[0].job == job
-
     def _start_reconcile(self, image: MetadataImage) -> None:
-        """What changes from now on is remembered, because the reconcile may be past it already."""
-        self._pending, self._reconcile_needed, self._pending_while_reconciling = MetadataDelta(), False, True
+        self._merged.on_reconcile_started()
         self._start(effects.Reconcile(self._next_job(), self.leadership, image.offset, image.epoch), snapshot=True)
 
     def _next_job(self) -> int:
@@ -425,8 +409,8 @@ class MigrationDriver:
         if self._job is not None:
             self._job = None
             self._effects.append(effects.CancelJob())
-        self._pending, self._reconcile_needed, self._read_again = None, False, False
-        self._queued.clear()
+        self._merged, self._queue = MergedChanges(), WriteQueue()
+        self._read_again = False
         if self.state is not S.INACTIVE:
             self._follow(Trigger.TERM_ENDED)
             self._effects.append(effects.StopRpcs())
@@ -449,35 +433,6 @@ class MigrationDriver:
         self._polls += 1
         jitter = 1 + self._rng.uniform(-POLL_BACKOFF_JITTER, POLL_BACKOFF_JITTER)
         self._effects.append(effects.SetTimer(self._now_ms + round(backoff * jitter)))
-
-    def _remember(self, delta: MetadataDelta) -> None:
-        """Add a change to those of the next write; the delta itself belongs to others too."""
-        pending = self._pending
-        assert pending is not None
-        for topic_id, change in delta.topics.items():
-            if topic_id not in pending.topics:
-                pending.topics[topic_id] = TopicDelta(change.name, change.existed)
-        pending.merge(delta)
-        if self._pending_while_reconciling:
-            self._remember_removed(pending, delta)
-        if _size(pending) > PENDING_KEYS_MAX:
-            self._pending, self._reconcile_needed = MetadataDelta(), True
-
-    def _remember_removed(self, pending: MetadataDelta, delta: MetadataDelta) -> None:
-        """A topic that came and went meanwhile is nothing to a delta, but the reconcile may have created it."""
-        for topic_id, change in delta.topics.items():
-            if change.removed is not None and topic_id not in pending.topics:
-                pending.topics[topic_id] = TopicDelta(change.name, existed=True, removed=change.removed)
-
-
-def _concerns_zookeeper(delta: MetadataDelta) -> bool:
-    changes = delta.topics, delta.configs, delta.client_quotas, delta.scram, delta.acls, delta.delegation_tokens
-    return any(changes) or delta.producer_ids is not None
-
-
-def _size(delta: MetadataDelta) -> int:
-    partitions = sum(len(topic.partitions) for topic in delta.topics.values())
-    return partitions + sum(len(getattr(delta, name)) for name in KEYED)
 
 
 _HANDLERS: Final[dict[type, Callable[[MigrationDriver, Any, MetadataImage], None]]] = {

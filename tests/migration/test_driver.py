@@ -8,7 +8,7 @@ from typing import get_args
 import pytest
 
 from pykraft.image.delta import MetadataDelta
-from pykraft.migration import driver, effects, events
+from pykraft.migration import effects, events, merged_changes
 from pykraft.migration.states import MigrationDriverState as S
 from pykraft.migration.zk_planner import ZkPlanner
 from pykraft.protocol.records.config_record import ConfigRecord
@@ -118,17 +118,17 @@ def test_nothing_is_remembered_until_a_reconcile_that_is_due_anyway() -> None:
     harness.set_config("2")
     harness.failed(events.ZkFailure.CONNECTION, "away")
     harness.set_config("3")
-    assert harness.driver._pending is None
+    assert harness.driver._merged.delta is None
 
 
 def test_too_much_to_remember_becomes_a_reconcile(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(driver, "PENDING_KEYS_MAX", 1_000)
+    monkeypatch.setattr(merged_changes, "PENDING_KEYS_MAX", 1_000)
     harness = DriverHarness()
     harness.reach(S.DUAL_WRITE)
     harness.set_config("2")
     names = map(str, range(1_001))
     harness.change(*(ConfigRecord(resource_type=4, resource_name=name, name="k", value="v") for name in names))
-    assert harness.driver._pending == MetadataDelta()
+    assert harness.driver._merged.delta == MetadataDelta()
     only(effects.Reconcile, harness.done())
 
 
@@ -172,7 +172,7 @@ def test_the_leadership_names_the_leader_or_minus_1(leader_id, stored):
 
 @pytest.mark.parametrize(("topics", "configs", "job"), [(1, 2, "WriteZk"), (3, 0, "Reconcile"), (1, 3, "Reconcile")])
 def test_topics_partitions_and_configs_count_together_against_the_limit(monkeypatch, topics, configs, job):
-    monkeypatch.setattr(driver, "PENDING_KEYS_MAX", 4)
+    monkeypatch.setattr(merged_changes, "PENDING_KEYS_MAX", 4)
     harness = DriverHarness()
     harness.reach(S.DUAL_WRITE)
     harness.set_config("2")

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from pykraft.client.zk_reader import read_contents
 from pykraft.controller.migration_differences import Difference, Differences, ReproducedError
-from pykraft.migration import driver, effects, events
+from pykraft.migration import effects, events, write_queue
 from pykraft.migration.operations import count_by_type, repair
 from pykraft.migration.propagator import Propagator, RequestType
 from pykraft.migration.states import MigrationDriverState
@@ -263,7 +263,7 @@ def test_kafka_drops_a_rejected_change_and_repeats_one_that_got_no_response(harn
 
 
 def test_too_many_waiting_changes_become_a_reconcile(harness, monkeypatch):
-    monkeypatch.setattr(driver, "QUEUED_WRITES_MAX", 2)
+    monkeypatch.setattr(write_queue, "QUEUED_WRITES_MAX", 2)
     kinds = [type(harness.create_topic(name)[0]) for name in "abc"]
     assert kinds == [effects.HoldDeltaRpcs, effects.HoldDeltaRpcs, effects.SendFullRpcs]
     assert list(map(type, harness.done())) == [effects.ReportWrites, effects.Reconcile]

@@ -10,10 +10,10 @@ import pytest
 
 from pykraft.controller import activation
 from pykraft.image.delta import MetadataDelta
-from pykraft.migration import claim, driver, operations, propagator, states, zk_planner
+from pykraft.migration import claim, driver, merged_changes, operations, propagator, states, zk_planner
 from pykraft.migration.claim import AlreadyClaimed, ClaimAttempt, ClaimRefusal
 from pykraft.migration.driver import MigrationDriver
-from pykraft.migration.events import JobFailed
+from pykraft.migration.events import JobFailed, MetadataChanged
 from pykraft.migration.states import MigrationDriverState, Trigger, ZkMigrationLeadershipState
 from pykraft.migration.zk_planner import ZkPlanner
 from pykraft.server.migration import fenced_writes, jobs
@@ -88,13 +88,15 @@ def a_half_done_copy_is_left_open(patch: pytest.MonkeyPatch) -> None:
 
 @mutant(1)
 def changes_during_a_write_are_forgotten(patch: pytest.MonkeyPatch) -> None:
-    usual = MigrationDriver._remember
+    usual = MigrationDriver._on_metadata
 
-    def remember(self: Any, delta: MetadataDelta) -> None:
-        if self._job is None:
-            usual(self, delta)
+    def on_metadata(self: Any, *arguments: Any) -> None:
+        with patch.context() as during_the_call:
+            if self._job is not None:
+                during_the_call.setattr(merged_changes.MergedChanges, "add", lambda *_: None)
+            usual(self, *arguments)
 
-    patch.setattr(MigrationDriver, "_remember", remember)
+    patch.setitem(driver._HANDLERS, MetadataChanged, on_metadata)
 
 
 @mutant(4)
@@ -103,8 +105,8 @@ def a_write_that_failed_is_not_made_up_for(patch: pytest.MonkeyPatch) -> None:
 
     def on_failed(self: Any, *arguments: Any) -> None:
         usual(self, *arguments)
-        if self._reconcile_needed:
-            self._pending, self._reconcile_needed = MetadataDelta(), False
+        if self._merged.needs_reconcile:
+            self._merged.delta, self._merged.needs_reconcile = MetadataDelta(), False
 
     patch.setitem(driver._HANDLERS, JobFailed, on_failed)
 
@@ -142,7 +144,7 @@ def a_version_is_used_again_after_a_lost_connection(patch: pytest.MonkeyPatch) -
 
 @mutant(3)
 def what_comes_and_goes_during_a_comparison_stays(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(MigrationDriver, "_remember_removed", lambda *_: None)
+    patch.setattr(merged_changes, "_keep_removed_topics", lambda *_: None)
 
 
 @mutant(1)

@@ -1,0 +1,68 @@
+"""Kafka's way to write to ZooKeeper, for `like_kafka`: one change at a time, before the brokers are told of it.
+
+Source: MetadataChangeEvent in KRaftMigrationDriver.java (Kafka 3.9).
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from dataclasses import dataclass
+from typing import Final
+
+from pykraft.migration.effects import ReleaseRpcs, WriteZk
+from pykraft.migration.operations import ZkOperation
+from pykraft.migration.states import ZkMigrationLeadershipState
+
+QUEUED_WRITES_MAX: Final = 10_000
+"""Changes that wait to be written; with more than that, everything is compared instead."""
+
+
+@dataclass(slots=True)
+class _QueuedWrite:
+    operations: list[ZkOperation]
+    offset: int
+    epoch: int
+    job: int | None = None
+    is_lost: bool = False
+
+
+class WriteQueue:
+    """The changes whose requests to the brokers are held, oldest first. Only the oldest is being written."""
+
+    def __init__(self) -> None:
+        self._writes: deque[_QueuedWrite] = deque()
+
+    @property
+    def has_changes(self) -> bool:
+        return bool(self._writes)
+
+    @property
+    def is_full(self) -> bool:
+        return len(self._writes) >= QUEUED_WRITES_MAX
+
+    def add(self, operations: list[ZkOperation], offset: int, epoch: int) -> None:
+        """Append the write of the change that ends at `offset` of the metadata log."""
+        self._writes.append(_QueuedWrite(operations, offset, epoch))
+
+    def start(self, job: int, leadership: ZkMigrationLeadershipState) -> WriteZk:
+        """Return the job that writes the oldest change. The change stays in the queue, for a retry."""
+        write = self._writes[0]
+        write.job = job
+        return WriteZk(job, leadership.with_offset(write.offset, write.epoch), write.operations)
+
+    def has_started(self, job: int) -> bool:
+        """Whether `job` is the write of the oldest change."""
+        return self.has_changes and self._writes[0].job == job
+
+    def on_written(self) -> ReleaseRpcs:
+        """Remove the oldest change, and return the effect that releases its requests."""
+        return ReleaseRpcs(self._writes.popleft().is_lost)
+
+    def on_rejected(self) -> ReleaseRpcs | None:
+        """Give up the oldest change. Return None while its offset is still to be stored, which is tried once."""
+        write = self._writes[0]
+        write.is_lost = True
+        if not write.operations:
+            return self.on_written()
+        write.operations = []
+        return None
