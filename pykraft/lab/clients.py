@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Any, Self
 
 from pykraft.lab import jars
-from pykraft.lab.errors import LabError
 from pykraft.lab.jvm import client_command
 from pykraft.lab.process import Json, JsonProcess
 
@@ -131,9 +130,3 @@ class Workload:
         """Kill the clients without a final count."""
         if self.process.running:
             self.process.kill()
-
-
-def require_whole(accounts: Accounts) -> None:
-    """Raise LabError if a message was lost, duplicated, reordered or not acknowledged."""
-    if not accounts.is_whole:
-        raise LabError(f"messages were lost, duplicated, reordered or not acknowledged: {accounts}")

@@ -125,13 +125,6 @@ def ensure(version: str = DEFAULT_VERSION, progress: Progress = lambda _: None) 
     return class_path(version)
 
 
-def ensure_metadata_shell(version: str = DEFAULT_VERSION) -> str:
-    """Like `ensure`, for `kafka-metadata-shell`, which is a separate artifact and part of a download."""
-    if version in downloads.downloads():
-        return class_path(version)
-    return ensure_more(version, "metadata-shell", [("org.apache.kafka", "kafka-shell", version), *_logging(version)])
-
-
 def ensure_more(version: str, folder: str, wanted: Sequence[tuple[str, ...]]) -> str:
     """Like `ensure`, for other artifacts, which are kept in the subdirectory `folder` of the release.
 

@@ -3,12 +3,12 @@
 import sys
 
 from pykraft.cli.main import main
-from pykraft.lab.clients import require_whole
 from pykraft.lab.facts import read_tree
 from pykraft.lab.process import Process
 from pykraft.migration_tools.orchestrator.node_properties import Mode
 from pykraft.migration_tools.orchestrator.znodes import ROOT
 from pykraft.testing.migration.stages import Stages
+from tests.lab.helpers import require_whole
 
 from .orchestrated_cluster import DEADLINE_S, FIRST_CONTROLLER, orchestrated, until
 

@@ -16,12 +16,13 @@ from typing import Any
 
 import pytest
 
-from pykraft.lab import jars, tools
+from pykraft.lab import tools
 from pykraft.lab.admin import AdminError, AdminShell
-from pykraft.lab.clients import Workload, require_whole
+from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import Lab, Node, PykraftNode
 from pykraft.lab.errors import LabError
 from tests import waiting
+from tests.lab.helpers import ensure_metadata_shell, require_whole
 
 DEADLINE_S = 60.0
 CONTROLLER_ID = 3000
@@ -233,7 +234,7 @@ def look_with_shell(data: Path, *paths: str) -> str:
     """
     (segment,) = data.glob("__cluster_metadata-0/*.log")
     arguments = ("--snapshot", str(segment), "cat", *paths)
-    class_path = jars.ensure_metadata_shell()
+    class_path = ensure_metadata_shell()
     shown = "it has not ended"
     for _ in range(SHELL_ATTEMPTS):
         try:

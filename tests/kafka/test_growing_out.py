@@ -18,10 +18,11 @@ import pytest
 
 from pykraft.client.handover import ClusterFacts
 from pykraft.lab import jars, tools
-from pykraft.lab.clients import Workload, require_whole
+from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import Lab, Node, new_cluster_id
 from pykraft.protocol.uuids import uuid_to_text
 from tests.kafka.quorum_cluster import create_topic, facts_when
+from tests.lab.helpers import require_whole
 
 DEADLINE_S: Final = 90.0
 OURS: Final = 1

@@ -21,7 +21,7 @@ import pytest
 
 from pykraft.lab import jars, tools
 from pykraft.lab.admin import AdminError, AdminShell
-from pykraft.lab.clients import Workload, require_whole
+from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import HOST, Lab, Node, PykraftNode, free_port
 from pykraft.lab.facts import LogImage, differences, facts_of_tree, read_tree, zookeeper_client
 from pykraft.log.batch import ControlRecordType
@@ -29,6 +29,7 @@ from pykraft.log.checkpoint import iter_checkpoint
 from pykraft.protocol.messages import voters_record
 from pykraft.protocol.messages.voters_record import VotersRecord
 from tests import waiting
+from tests.lab.helpers import require_whole
 from tests.profile import chosen
 
 DEADLINE_S = 90.0

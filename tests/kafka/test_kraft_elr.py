@@ -16,9 +16,10 @@ import pykraft.testing
 from pykraft.image.model import PartitionRegistration
 from pykraft.lab import jars, tools
 from pykraft.lab.admin import AdminShell
-from pykraft.lab.clients import Workload, require_whole
+from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import Lab, Node
 from pykraft.testing import Controller
+from tests.lab.helpers import require_whole
 from tests.waiting import until
 
 VERSION = "4.1.2"

@@ -15,10 +15,11 @@ import pytest
 import pykraft.testing
 from pykraft.image.model import BrokerRegistration
 from pykraft.lab.admin import AdminError, AdminShell
-from pykraft.lab.clients import Workload, require_whole
+from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import Lab, Node
 from pykraft.testing import Controller
 from tests.kafka.own_process import CONTROLLER_ID, LEVELS, TOPIC, partitions, start_broker, until
+from tests.lab.helpers import require_whole
 from tests.profile import chosen
 
 SESSION_MS = 3_000

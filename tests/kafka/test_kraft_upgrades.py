@@ -15,7 +15,7 @@ import pykraft.testing
 from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.lab import jars, tools
 from pykraft.lab.admin import AdminShell
-from pykraft.lab.clients import Workload, require_whole
+from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import Lab
 from pykraft.lab.errors import LabError
 from pykraft.log.batch import iter_batches
@@ -25,6 +25,7 @@ from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.testing import Controller
 from tests import waiting
 from tests.kafka.own_process import LEVELS, start_broker
+from tests.lab.helpers import require_whole
 from tests.log_tools.recorder import kafkas_text
 from tests.log_tools.samples import dump_text
 from tests.profile import chosen

@@ -9,10 +9,11 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from pykraft import testing
-from pykraft.lab.clients import Workload, require_whole
+from pykraft.lab.clients import Workload
 from pykraft.protocol.messages.metadata_request import MetadataRequestData
 from pykraft.testing import ControllerError, small_zookeeper
 from pykraft.testing.zookeeper_access import copy_tree
+from tests.lab.helpers import require_whole
 from tests.profile import chosen
 from tests.testing.migration import procedures, twins
 

@@ -11,9 +11,10 @@ from pathlib import Path
 import pykraft.testing
 from pykraft.lab import jars
 from pykraft.lab.admin import AdminShell
-from pykraft.lab.clients import Workload, require_whole
+from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import HOST, Lab, free_port
 from tests.kafka.own_process import CONTROLLER_ID, DEADLINE_S, TOPIC, partitions, until
+from tests.lab.helpers import require_whole
 
 VERSION = "3.4.1"
 PARTITIONS = 4

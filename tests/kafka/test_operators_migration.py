@@ -12,7 +12,7 @@ from confluent_kafka.admin import ResourceType
 
 from pykraft.cli.main import main
 from pykraft.lab import jars
-from pykraft.lab.clients import Workload, require_whole
+from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import Lab
 from pykraft.lab.facts import read_tree
 from pykraft.migration_tools.behaviour.baseline import read_baseline
@@ -26,6 +26,7 @@ from pykraft.zookeeper.ops import get_data, set_data
 from pykraft.zookeeper.port import ANY_VERSION, Delete
 from pykraft.zookeeper.znodes import decode_controller
 from tests import operating, waiting
+from tests.lab.helpers import require_whole
 from tests.profile import NIGHTLY
 
 from .operators_cluster import OperatorsCluster, java_login

@@ -20,12 +20,12 @@ import pytest
 from pykraft.cli.main import main
 from pykraft.cli.migration.run import FINALIZE_CONFIRMATION
 from pykraft.lab import releases
-from pykraft.lab.clients import require_whole
 from pykraft.lab.cluster import Node
 from pykraft.lab.facts import read_tree
 from pykraft.lab.process import Process
 from pykraft.migration_tools.orchestrator.steps import FINALIZED, STAGES
 from pykraft.migration_tools.orchestrator.znodes import LOCK, ROOT
+from tests.lab.helpers import require_whole
 
 from .network import relayed
 from .orchestrated_cluster import DEADLINE_S, FIRST_CONTROLLER, Cluster, orchestrated, until

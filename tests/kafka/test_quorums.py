@@ -13,10 +13,11 @@ import pytest
 
 from pykraft.cli.main import main
 from pykraft.lab import jars, tools
-from pykraft.lab.clients import Workload, require_whole
+from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import Lab
 from pykraft.lab.quorum import PYKRAFT
 from pykraft.protocol.uuids import ZERO_UUID
+from tests.lab.helpers import require_whole
 from tests.profile import NIGHTLY
 
 from .quorum_cluster import DEADLINE_S, Cluster, facts_when, until

@@ -17,11 +17,12 @@ import pytest
 
 from pykraft.lab import tools
 from pykraft.lab.admin import AdminError, AdminShell
-from pykraft.lab.clients import Workload, require_whole
+from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import Lab, Node, PykraftNode
 from pykraft.lab.errors import LabError
 from pykraft.lab.facts import LogImage, differences, facts_of_tree, read_tree
 from tests import waiting
+from tests.lab.helpers import require_whole
 
 pytestmark = pytest.mark.nightly
 

@@ -20,10 +20,11 @@ import pytest
 from pykraft.cli import main
 from pykraft.lab import jars
 from pykraft.lab.admin import AdminError, AdminShell
-from pykraft.lab.clients import Workload, require_whole
+from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import Lab, Node, PykraftNode
 from pykraft.lab.facts import read_tree, zookeeper_client
 from tests import waiting
+from tests.lab.helpers import require_whole
 from tests.profile import chosen
 
 pytestmark = pytest.mark.nightly

@@ -19,13 +19,14 @@ import pytest
 from confluent_kafka import ElectionType, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic  # type: ignore[attr-defined]  # it is there
 
-from pykraft.lab.clients import Workload, require_whole
+from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import HOST, Lab, Node, free_port
 from pykraft.lab.errors import LabError
 from pykraft.protocol.messages.metadata_request import MetadataRequestData, MetadataRequestTopic
 from pykraft.protocol.messages.metadata_response import MetadataResponseData
 from pykraft.transport import BlockingConnection
 from tests import waiting
+from tests.lab.helpers import require_whole
 
 MIGRATIONS = 60
 AT_ONCE = 2

@@ -9,7 +9,7 @@ import pytest
 
 import pykraft.testing
 from pykraft.lab.admin import AdminShell
-from pykraft.lab.clients import Workload, require_whole
+from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import Lab
 from pykraft.log_tools.reader import StoredLog
 from pykraft.protocol.message import Message
@@ -17,6 +17,7 @@ from pykraft.protocol.messages import incremental_alter_configs_request as confi
 from pykraft.server import snapshots
 from tests.kafka.admin_sides import Connection
 from tests.kafka.own_process import CONTROLLER_ID, DEADLINE_S, LEVELS, TOPIC, partitions, start_broker, until
+from tests.lab.helpers import require_whole
 from tests.profile import chosen
 
 PARTITIONS = 2

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from pykraft.cli.main import main
-from pykraft.lab.clients import require_whole
 from pykraft.lab.facts import read_tree
 from pykraft.migration_tools.links import Link
+from tests.lab.helpers import require_whole
 from tools.commits import unpack
 from tools.releases import since
 

@@ -8,6 +8,7 @@ from pykraft.cli.main import main
 from pykraft.lab import jars, releases
 from pykraft.lab.cluster import Lab
 from pykraft.lab.errors import LabError
+from tests.lab.helpers import ensure_metadata_shell
 
 
 @pytest.fixture(autouse=True)
@@ -68,7 +69,7 @@ def test_downloads_are_used_in_place_without_maven(tmp_path, monkeypatch):
     monkeypatch.setenv("PYKRAFT_KAFKA_HOME", f"{old}:{new}")
     assert [jars.patch_release(each) for each in ("3.9", "4.1", "3.9.1", "3.8")] == ["3.9.0", "4.1.0", "3.9.1", "3.8.1"]
     jars.require_programs(["3.9.0", "4.1.0"])
-    assert jars.ensure("3.9.0") == jars.ensure_metadata_shell("3.9.0") == f"{old}/libs/*"
+    assert jars.ensure("3.9.0") == ensure_metadata_shell("3.9.0") == f"{old}/libs/*"
     assert jars.ensure("4.1.0") == f"{new}/libs/*"
     with pytest.raises(LabError, match=r"mvn.*select a release that PYKRAFT_KAFKA_HOME has: 3\.9\.0, 4\.1\.0"):
         jars.ensure("3.9.1")

@@ -16,6 +16,7 @@ from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.server.migration import broker_channels
 from pykraft.server.replay.server import RecordedMetadata
 from tests.migration.zk_sides import partition, topic, topic_id
+from tests.server.channels import is_sending
 
 SHRINK = PartitionChangeRecord(topic_id=topic_id(1), partition_id=0, isr=[1])
 
@@ -66,8 +67,8 @@ async def started(nursery, *, like_kafka=False):
     cluster = Cluster(like_kafka)
     await nursery.start(cluster.channels.run)
     cluster.channels.publish_full(cluster.image, 6)
-    assert cluster.channels.is_sending
-    assert (await cluster.sent(), cluster.channels.is_sending) == ("U0 L2 U2" if like_kafka else "U2 L2", False)
+    assert is_sending(cluster.channels)
+    assert (await cluster.sent(), is_sending(cluster.channels)) == ("U0 L2 U2" if like_kafka else "U2 L2", False)
     return cluster
 
 
@@ -76,10 +77,10 @@ async def test_held_requests_are_sent_or_dropped_in_order(nursery):
     for each in (SHRINK, RemoveTopicRecord(topic_id=topic_id(2)), SHRINK):
         cluster.channels.hold_delta(*cluster.commit(each))
     for is_lost, expected in (True, ""), (False, "U1 S"), (False, "L1 U1"):
-        assert (await cluster.sent(), cluster.channels.is_sending) == ("", True)
+        assert (await cluster.sent(), is_sending(cluster.channels)) == ("", True)
         cluster.channels.release_held(is_lost=is_lost)
         assert await cluster.sent() == expected
-    assert not cluster.channels.is_sending
+    assert not is_sending(cluster.channels)
 
 
 async def test_kafkas_full_requests_have_the_metadata_of_their_moment_and_a_new_channel_gets_none(nursery):

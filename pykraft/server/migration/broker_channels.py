@@ -133,11 +133,6 @@ class BrokerChannels:
         self._more = trio.Event()
         self._nursery: trio.Nursery | None = None
 
-    @property
-    def is_sending(self) -> bool:
-        """Whether a broker with a channel has not responded to all changes yet."""
-        return any((self._unsent, self._held, *(each.queue or each.needs_full for each in self._channels.values())))
-
     def undeleted_replicas(self, image: MetadataImage, broker_id: int) -> Iterator[Replica]:
         """Yield the replicas whose deletion a broker has not acknowledged: of deleted topics, then moved ones."""
         for topic_id, change in self._pending_deletions.get(broker_id, {}).items():

@@ -19,6 +19,7 @@ from pykraft.testing import ControllerError
 from pykraft.testing.controller_handle import Controller, thread_of
 from pykraft.testing.start import node_of
 from pykraft.zookeeper.fake.small_cluster import CLUSTER_ID
+from tests.server.channels import is_sending
 
 TIMEOUT_S = 60
 BUSY = "busy"
@@ -94,7 +95,7 @@ class PykraftNode:
             await runner._deliver(Poll())
             while runner.driver._job is not None:  # noqa: ASYNC110 - the end of a job is no event
                 await trio.sleep(0.001)
-            is_busy = is_behind or runner.is_writing or node.migration.channels.is_sending
+            is_busy = is_behind or runner.is_writing or is_sending(node.migration.channels)
             return BUSY if is_busy else runner.driver.state.name
 
         with suppress(ControllerError):

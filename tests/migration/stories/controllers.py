@@ -10,6 +10,7 @@ from pykraft.lab.cluster import Lab
 from pykraft.lab.configs import AUTHORIZER_SETTINGS, KRAFT_AUTHORIZER
 from pykraft.zookeeper.fake.small_cluster import CLUSTER_ID
 from tests.migration.stories.generator import SECRET
+from tests.server.channels import is_sending
 
 NODE_ID = 3000
 TIMEOUT_S = 120
@@ -58,7 +59,7 @@ class Pykraft:
 
         async def wait(node):
             with trio.fail_after(TIMEOUT_S):
-                while node.migration.runner.is_writing or node.migration.channels.is_sending:  # noqa: ASYNC110
+                while node.migration.runner.is_writing or is_sending(node.migration.channels):  # noqa: ASYNC110
                     await trio.sleep(0.002)
 
         self.handle._thread.call(wait)

@@ -1,0 +1,18 @@
+"""What only the tests need of a lab."""
+
+from pykraft.lab import downloads, jars
+from pykraft.lab.errors import LabError
+
+
+def require_whole(accounts):
+    """Raise LabError if a message was lost, duplicated, reordered or not acknowledged."""
+    if not accounts.is_whole:
+        raise LabError(f"messages were lost, duplicated, reordered or not acknowledged: {accounts}")
+
+
+def ensure_metadata_shell(version=jars.DEFAULT_VERSION):
+    """Return the class path of `kafka-metadata-shell`, which is a separate artifact and part of a download."""
+    if version in downloads.downloads():
+        return jars.class_path(version)
+    wanted = [("org.apache.kafka", "kafka-shell", version), *jars._logging(version)]
+    return jars.ensure_more(version, "metadata-shell", wanted)
