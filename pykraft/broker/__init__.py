@@ -1,5 +1,6 @@
-"""The fake broker. `server.BrokerServer` assembles it from parts that share one `state.BrokerState`.
+"""The in-memory broker of fixtures, `pykraft cluster` and simulated migrations.
 
-Every broker has a `channel` to the controller, a `lifecycle`, a `metadata_fetcher` and a `listener`. The optional part
-`clients` adds replicas with records (`replica_*`, `partition`) and the client APIs, with one module of `apis` for each.
+`server.BrokerServer` assembles it from components that share one `state.BrokerState`. Every broker has a
+`controller_client`, its `metadata` and a listener in `network`. For a broker that serves clients, `clients` adds
+`storage`, `replication`, `groups` and `transactions`, and a module of `apis` for each client API.
 """

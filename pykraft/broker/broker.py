@@ -1,4 +1,4 @@
-"""`SimulatedBroker`, the blocking handle through which tests use a fake broker.
+"""`SimulatedBroker`, the blocking handle through which tests use an in-memory broker.
 
 Simulated brokers need no JVM, and hundreds of them run in one thread. Each sends the requests that a real broker of its
 release sends. They work with pykraft and with Apache Kafka's controller.

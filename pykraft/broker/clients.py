@@ -1,4 +1,4 @@
-"""The part of a fake broker that serves clients: assembles replicas, replication and the handlers in `apis`."""
+"""The part of an in-memory broker that serves clients: assembles replicas, replication and the handlers in `apis`."""
 
 from __future__ import annotations
 

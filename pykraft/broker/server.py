@@ -1,4 +1,4 @@
-"""Assembles a fake broker from its components, and runs its incarnations."""
+"""Assembles an in-memory broker from its components, and runs its incarnations."""
 
 from __future__ import annotations
 

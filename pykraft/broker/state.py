@@ -1,4 +1,4 @@
-"""The settings and the state of a fake broker: plain data that its parts share, and that tests read and change."""
+"""The settings and state of an in-memory broker: plain data that its parts share, and that tests read and change."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Conformance tests for any KRaft controller, over the wire, and for any broker, by its requests and responses."""
+"""Conformance tests over the wire: of KRaft controllers, of brokers, and of anything that serves Kafka clients."""

@@ -1,1 +1,1 @@
-"""The controller's operations, pure: (image, request, now) to records and a reply."""
+"""The controller's operations: pure functions from image, request and time to records and a response."""

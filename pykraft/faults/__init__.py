@@ -1,1 +1,1 @@
-"""Rules that make a controller misbehave when a test says so."""
+"""Fault injection: rules that reject, delay, change or drop the messages of controllers, brokers and ZooKeeper."""

@@ -1,1 +1,1 @@
-"""Requests and their responses, as they passed the gate."""
+"""The request journal: records the requests and responses of a node, in memory or in a file."""

@@ -1,1 +1,1 @@
-"""Real Kafka processes of any release: ZooKeeper, brokers, controllers, tools and clients."""
+"""Runs real Kafka processes of any release: ZooKeeper, brokers, controllers, tools and clients. Has the launcher."""

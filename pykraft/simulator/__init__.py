@@ -1,1 +1,1 @@
-"""Quorums of many nodes on a virtual clock: what goes wrong follows from a seed, and can be played again."""
+"""Simulates quorums, migrations and brokers on a virtual clock. A seed determines the faults, so a run repeats."""

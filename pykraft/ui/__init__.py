@@ -1,1 +1,1 @@
-"""A page that shows the control plane of a cluster and rewinds it."""
+"""The web UI: a cluster's metadata, requests and clients, live or at an earlier offset of its metadata log."""

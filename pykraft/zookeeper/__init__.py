@@ -1,1 +1,1 @@
-"""ZooKeeper behind one narrow typed port: paths, znode JSON, reads, fenced multis."""
+"""Access to ZooKeeper through one typed interface: paths, the JSON of znodes, reads, and fenced transactions."""

@@ -1,1 +1,1 @@
-"""The APIs that the fake broker serves to clients, one module each; `registry.registry` imports all of them."""
+"""The APIs that the in-memory broker serves to clients, one module each; `registry.registry` imports all of them."""

@@ -1,4 +1,4 @@
-"""A fake broker's connections to the active controller. Source: NodeToControllerChannelManager.scala."""
+"""An in-memory broker's connections to the active controller. Source: NodeToControllerChannelManager.scala."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The identity of a fake broker, and the BrokerRegistration and BrokerHeartbeat requests built from it; no IO."""
+"""The identity of an in-memory broker, and the BrokerRegistration and BrokerHeartbeat requests built from it; no IO."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A fake broker's registration, heartbeats and controlled shutdown. Source: BrokerLifecycleManager.scala."""
+"""An in-memory broker's registration, heartbeats and controlled shutdown. Source: BrokerLifecycleManager.scala."""
 
 from __future__ import annotations
 

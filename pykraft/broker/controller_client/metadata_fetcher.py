@@ -1,4 +1,4 @@
-"""A fake broker's Raft observer, which fetches the metadata log. Source: KafkaRaftClient.java."""
+"""An in-memory broker's Raft observer, which fetches the metadata log. Source: KafkaRaftClient.java."""
 
 from __future__ import annotations
 

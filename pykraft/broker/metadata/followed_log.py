@@ -1,4 +1,4 @@
-"""A fake broker's copy of the metadata log, replayed lazily when the metadata is read."""
+"""An in-memory broker's copy of the metadata log, replayed lazily when the metadata is read."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The metadata of a fake broker in ZooKeeper mode, which the controller sends to it; no IO."""
+"""The metadata of an in-memory broker in ZooKeeper mode, which the controller sends to it; no IO."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A fake broker behind its listeners: each request passes the faults and the gate, and goes to its API's handler."""
+"""An in-memory broker's listeners: each request passes the faults and the gate, and goes to its API's handler."""
 
 from __future__ import annotations
 

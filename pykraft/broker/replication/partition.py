@@ -1,4 +1,4 @@
-"""A partition's replica on a fake broker, as the leader or as a follower; no IO.
+"""A partition's replica on an in-memory broker, as the leader or as a follower; no IO.
 
 Sources: Partition.scala, Replica.scala, AbstractFetcherThread.scala.
 """

@@ -1,4 +1,4 @@
-"""The replicas of a fake broker that serves clients. Source: ReplicaManager.scala."""
+"""The replicas of an in-memory broker that serves clients. Source: ReplicaManager.scala."""
 
 from __future__ import annotations
 

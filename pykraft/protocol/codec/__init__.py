@@ -1,1 +1,1 @@
-"""How messages are read and written: compiled for each version, with a careful second way that explains errors."""
+"""Encodes and decodes messages with code compiled for each version. A slower second pass explains errors."""

@@ -1,1 +1,1 @@
-"""Serves a recorded metadata log to live brokers, as far as it has been released."""
+"""Serves a recorded metadata log to live brokers, up to the offset to which the replay has advanced."""
