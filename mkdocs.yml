@@ -71,6 +71,7 @@ nav:
       - Go, Java and other languages: other-languages.md
       - Real Kafka clusters: lab.md
       - Kafka's own start script: launcher.md
+      - Kafka's system tests: system-tests.md
       - Conformance suite: conformance.md
       - Conformance of an endpoint: conformance-endpoint.md
       - Conformance results: conformance/README.md
@@ -143,6 +144,7 @@ nav:
       - Architecture: internals/architecture.md
       - Design decisions: internals/decisions.md
       - State machines: internals/states.md
+      - Test suites and generators: internals/test-suites.md
       - Simulation: internals/simulation.md
       - Compatibility tests: internals/compatibility.md
       - Codec: internals/codec.md
