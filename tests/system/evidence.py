@@ -16,7 +16,7 @@ def failure(directory, controller):
         return "ducktape gave no result; see sandbox.log and driver/driver.log. " + output.rpartition("\n")[2]
     for test in tests:
         if test["test_status"] != "PASS":
-            return f"{test['test_status']}: " + test["summary"].partition("\n")[0]
+            return f"{test['test_status']}: " + test["summary"].strip().rpartition("\n")[2]
     logs = sorted(directory.glob(f"*/{CONTROLLER_LOGS}/*.log"))
     if not logs:
         return "the test started no KRaft controller: choose a variant with ISOLATED_KRAFT"
