@@ -2,7 +2,8 @@
 
 Users keep that jar across upgrades, so this module's name and these rules stay as they are:
 
-- The arguments are Kafka's version, and then those of kafka-server-start.sh.
+- The arguments are Kafka's version, and then those of kafka-server-start.sh. The jar may instead pass the latter as
+  the system properties `pykraft.argument.0`, `pykraft.argument.1` and so on.
 - stdin has the JVM's system properties, up to an empty line. Another line asks for a shutdown. The end of stdin means
   that the JVM was killed.
 - stderr has the log. A message `TYPE NAME VALUE` of the logger `pykraft.gauges` sets a gauge.
@@ -20,7 +21,7 @@ import sys
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from itertools import takewhile
+from itertools import count, takewhile
 from typing import BinaryIO, Final
 
 import trio
@@ -53,6 +54,7 @@ def _run(kafka_version: str, arguments: Sequence[str]) -> int:
     lines = list(takewhile(bytes.strip, from_jvm))
     system_properties = Properties(b"".join(lines).decode(LATIN_1))
     threading.Thread(target=_end_with_jvm, args=[from_jvm], daemon=True).start()
+    arguments = arguments or _passed_arguments(system_properties)
     options = parse(["controller", *_overrides(system_properties), *arguments, *_user_options()])
     if options.controllers is not None:
         raise UsageError(f"{OPTIONS_VARIABLE} has --controllers, but Kafka's script starts one node: remove the option")
@@ -66,6 +68,11 @@ def _end_with_jvm(from_jvm: BinaryIO) -> None:
     for _ in from_jvm:
         os.kill(os.getpid(), signal.SIGTERM)
     os.kill(os.getpid(), signal.SIGKILL)
+
+
+def _passed_arguments(system_properties: Mapping[str, str]) -> list[str]:
+    keys = (f"pykraft.argument.{index}" for index in count())
+    return [system_properties[key] for key in takewhile(lambda key: key in system_properties, keys)]
 
 
 def _overrides(system_properties: Mapping[str, str]) -> list[str]:

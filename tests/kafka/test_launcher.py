@@ -2,6 +2,7 @@
 
 import shlex
 import signal
+import subprocess
 import zipfile
 from pathlib import Path
 
@@ -94,6 +95,8 @@ def test_the_controller_looks_and_ends_like_kafkas(tmp_path, launcher, agent, ve
         assert code == kafkas_code
 
         script.start(launcher).wait_port(node.port, TIMEOUT_S)
+        listed = subprocess.check_output(["ps", "axww", "-o", "pid=,args="], text=True).splitlines()
+        assert [int(line.split()[0]) for line in listed if node.process.command[-1] in line] == [node.process.pid]
         assert node.kill() == -signal.SIGKILL
         until(lambda: not is_open(node.port), "the controller has ended with its JVM", deadline_s=TIMEOUT_S)
 

@@ -7,7 +7,6 @@ import java.io.File;
 import java.io.IOException;
 import java.io.InputStream;
 import java.io.InputStreamReader;
-import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Properties;
@@ -41,12 +40,10 @@ public final class ControllerProcess {
         LOG.warn("This node runs pykraft's controller, not Apache Kafka's. It is for test clusters. Python: {}", python);
         Properties build = kafkaBuild();
         Gauges gauges = new Gauges(nodeId, build);
-        List<String> command = new ArrayList<>(Arrays.asList(python, "-P", "-m", "pykraft.cli.launched"));
-        command.add(build.getProperty("version"));
-        command.addAll(Arrays.asList(args));
+        List<String> command = Arrays.asList(python, "-P", "-m", "pykraft.cli.launched", build.getProperty("version"));
         Process process = new ProcessBuilder(command).redirectOutput(ProcessBuilder.Redirect.INHERIT).start();
         ControllerProcess controller = new ControllerProcess(process, gauges);
-        controller.sendSystemProperties();
+        controller.sendSystemProperties(args);
         Runtime.getRuntime().addShutdownHook(new Thread(controller::shutDown, "kafka-shutdown-hook"));
         controller.relayLog();
         return process.waitFor();
@@ -73,10 +70,16 @@ public final class ControllerProcess {
         return new BufferedReader(new InputStreamReader(stream, UTF_8));
     }
 
-    private void sendSystemProperties() {
+    /** Scripts search the list of processes for words of Kafka's arguments, and must find only the JVM. */
+    private void sendSystemProperties(String[] args) {
+        Properties properties = new Properties();
+        properties.putAll(System.getProperties());
+        properties.setProperty("pykraft.kafka.loggers", "true");
+        for (int index = 0; index < args.length; index++) {
+            properties.setProperty("pykraft.argument." + index, args[index]);
+        }
         try {
-            System.setProperty("pykraft.kafka.loggers", "true");
-            System.getProperties().store(process.getOutputStream(), null);
+            properties.store(process.getOutputStream(), null);
             sendEmptyLine();
         } catch (IOException error) {
             LOG.debug("The controller has ended already; its log says why.", error);
