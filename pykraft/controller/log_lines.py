@@ -64,10 +64,10 @@ class LogLine(Enum):
         _MIGRATION,
         "The copy is committed to the metadata log.",
     )
-    COPY_RECORDED = (
+    COPY_FINISHED = (
         "Finished initial migration of ZK metadata to KRaft",
         _MIGRATION,
-        "The copy is recorded in the znode `/migration`.",
+        "The copy is over, and `SYNC_KRAFT_TO_ZK` follows. Unlike Kafka, pykraft updates `/migration` only there.",
     )
     CREATED_IN_KRAFT_MODE = (
         "Should not have ZK migrations enabled on a cluster that was created in KRaft mode.",

@@ -64,7 +64,7 @@ def test_a_migration_logs_each_step_and_is_refused_in_a_kraft_cluster(lab, jar):
     wait_line(node, LogLine.BROKERS_MISSING, ids=[2])
     assert not node.process.has_logged(LogLine.COPY_STARTED.text())
     unprepared.stop()
-    for line in (LogLine.COPY_STARTED, LogLine.COPY_COMMITTED, LogLine.COPY_RECORDED):
+    for line in (LogLine.COPY_STARTED, LogLine.COPY_COMMITTED, LogLine.COPY_FINISHED):
         wait_line(node, line)
     states = {"previous": "KRAFT_CONTROLLER_TO_BROKER_COMM", "state": "DUAL_WRITE"}
     wait_line(node, LogLine.MIGRATION_TRANSITION, node_id=NODE_ID, **states)

@@ -94,8 +94,6 @@ class MigrationRunner:
         gate: Gate | None = None,
     ) -> None:
         self.metrics = MigrationMetrics()
-        self._unrecorded_copy_ms: int | None = None
-        """How long this node's copy took, until `/migration` has the copy's offset."""
         self._node_id = config.node_id
         self._batch_records_min = config.zookeeper_metadata_migration_min_batch_size
         self._zookeeper_connect = config.zookeeper_connect
@@ -302,9 +300,6 @@ class MigrationRunner:
         if effect.snapshot:
             self.metrics.zk_write_snapshot_time_ms = effect.duration_ms
             log.info("Made the following ZK writes when reconciling with KRaft state: %s", operations)
-            if self._unrecorded_copy_ms is not None:
-                log.info("%s in %d ms.", LogLine.COPY_RECORDED.text(), self._unrecorded_copy_ms)
-                self._unrecorded_copy_ms = None
         else:
             self.metrics.zk_write_delta_time_ms = effect.duration_ms
             log.debug("Made the following ZK writes: %s", operations)
@@ -406,7 +401,7 @@ class MigrationRunner:
             len(manifest.brokers),
             sorted(manifest.brokers),
         )
-        self._unrecorded_copy_ms = duration_ms
+        log.info("%s in %d ms.", LogLine.COPY_FINISHED.text(), duration_ms)
         self._emit(
             "migration_copied",
             records=manifest.records,
