@@ -59,6 +59,8 @@ class HostNetwork:
         run(f"ip link add cable{number} up master switch type veth peer name eth0 netns host{number}")
         for change in (f"address add {SUBNET}.{number}/24 dev eth0", "link set eth0 up", "link set lo up"):
             run(f"ip -netns host{number} {change}")
+        # Delayed acknowledgements would add 40 ms to each step of a command over ssh.
+        run(f"ip -netns host{number} route replace {SUBNET}.0/24 dev eth0 quickack 1")
         self._write_names()
         command = ["nsenter", f"--net=/run/netns/host{number}", *self._commands[host]]
         self.processes[host] = Process(host, command, self._directory / host).start()

@@ -38,7 +38,7 @@ def main():
         _progress(f"tools/test system: {error}")
         return 2
     except KeyboardInterrupt:
-        _progress("Interrupted. Run the same command to continue.")
+        _progress("Interrupted. Without TEST, the command continues with the tests that have not passed.")
         return 130
     report = json.dumps([result._asdict() for result in outcomes]) if options.json else _summary(outcomes)
     sys.stdout.write(f"{report}\n")
@@ -87,7 +87,7 @@ def _settled(names, options):
     last = {result.name: result for result in earlier if result.tier == options.controller}
     settled = {name: last[name] for name in names if name in last and last[name].outcome == PASSED}
     if settled:
-        _progress(f"{len(settled)} tests passed in an earlier run. To repeat them, delete {RESULTS}")
+        _progress(f"{len(settled)} tests passed earlier, perhaps at other commits. To repeat them, delete {RESULTS}")
     for name in names:
         if reason := selection.reason_to_leave_out(name):
             settled[name] = Result(options.controller, name, SKIPPED, 0, 0, reason)

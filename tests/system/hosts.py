@@ -47,7 +47,7 @@ def main(ducktape, test):
         until(partial(_has_sshd, name), f"sshd listens on {name}", deadline_s=60)
     (RUN / "cluster.json").write_text(json.dumps({"nodes": [_node(name) for name in workers]}))
     network.power_on(DRIVER)
-    until(lambda: not network.processes[DRIVER].running, "ducktape ends", deadline_s=TEST_TIMEOUT_S)
+    until(lambda: not network.processes[DRIVER].running, "the end of the test", deadline_s=TEST_TIMEOUT_S)
 
 
 def _node_count(driver):

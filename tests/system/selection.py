@@ -35,7 +35,7 @@ def choose(words):
 def reason_to_leave_out(name):
     for line in (HERE / "left_out.txt").read_text().splitlines():
         pattern, _, reason = line.partition(" : ")
-        if fnmatchcase(name, pattern):
+        if fnmatchcase(name, pattern.replace("[", "[[]")):
             return reason
     return None
 
