@@ -48,6 +48,7 @@ class CatchUp:
         self._wanted_s = healed_s
         """These two are the offsets and the time at the end of the phase PRODUCERS."""
         self._failing: list[Evidence] = []
+        self._idle_after_failure: list[str] = []
         self._unfetched: list[Behind] = []
         self._uncommitted: dict[str, list[Evidence | Doubt]] = {}
         self._progress: dict[str | None, tuple[list[int], float]] = {}
@@ -111,6 +112,7 @@ class CatchUp:
             failure for failure in self._failing if now_s - max(failure.from_s, healed_s) < self._patience_s
         ]
         self._silent = [] if has_input else ledger.producers.silent(healed_s)
+        self._idle_after_failure = ledger.producers.idle_after_failure(healed_s, topic_ids) if has_input else []
 
     @property
     def _found(self) -> list[Evidence | Doubt]:
@@ -175,5 +177,8 @@ class CatchUp:
         for client in self._silent:
             reason = f"producer {client!r} sent nothing after the healing: it was done, or is stuck"
             yield Doubt(("stalled", "abandoned"), reason)
+        for client in () if is_output_complete else self._idle_after_failure:
+            reason = f"producer {client!r} failed, and no successor has written since: it had no work left, or is stuck"
+            yield Doubt(("stalled",), reason)
         for each in uncommitting:
             yield Doubt(("stalled",), f"{each} commits no offsets, and its fetches do not show that it works")

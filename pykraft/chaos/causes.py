@@ -73,6 +73,13 @@ def cause_of(evidence: Evidence, faults: Sequence[Cause]) -> Cause | None:
     return min((each for each in able if distance_s(each) < math.inf), key=distance_s, default=None)
 
 
+def faults_before(time_s: float, faults: Sequence[Cause]) -> list[Cause]:
+    """Return the faults that were in effect at a time or shortly before it, or else the last one before it."""
+    begun = [fault for fault in faults if fault.took_effect and fault.began_ms / 1000 <= time_s]
+    recent = [fault for fault in begun if fault.ended_ms is None or time_s - fault.ended_ms / 1000 <= _AFTERMATH_S]
+    return recent or begun[-1:]
+
+
 def _api_of(rule: Cause) -> str:
     return api_name(api_key(rule.options["api"]))
 

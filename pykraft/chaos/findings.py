@@ -25,7 +25,7 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
     most 1,000 runs. `fault` describes the fault that most likely led to it, and `fault_number` is its number. `advice`
     is the setting or habit that prevents it. `at_s` counts from the schedule's start. `tokens` are the first few of the
     inputs concerned, to look for in the application's log. `context` has the time and the description of the restarts
-    and rebalances near missing records whose cause the requests do not show.
+    and rebalances near missing records, or of the faults before a crash, since the requests do not show the cause.
     """
 
     kind: Kind

@@ -183,6 +183,11 @@ class Producers:
                 continue
             yield from [*self._failing_writes(producer, healed_s, topics)] or self._failing_step(producer)
 
+    def idle_after_failure(self, healed_s: float, topics: Container[str]) -> list[str]:
+        """Return the client ids that would have stalled, had no producer with that id started since the failure."""
+        excused = {*self.stalled(healed_s, topics)} - {*self.stalled(healed_s, topics, has_input=True)}
+        return sorted({failure.client or "" for failure in excused})
+
     def _failing_step(self, producer: _Producer) -> Iterator[Evidence]:
         if (failed := producer.failed_steps) and not self._was_replaced(producer, failed[-1].arrived_s):
             first, last = failed[0], failed[-1]

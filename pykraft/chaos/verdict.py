@@ -9,7 +9,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from pykraft.chaos import remedies
-from pykraft.chaos.causes import Cause
+from pykraft.chaos.causes import Cause, faults_before
 from pykraft.chaos.checks import checks_of
 from pykraft.chaos.evidence import KINDS, Doubt, Evidence, Kind
 from pykraft.chaos.findings import findings_of
@@ -163,9 +163,10 @@ def _observed(history: History) -> Iterator[Evidence | Doubt]:
     if history.crash is not None:
         exited_s = history.exited_s or history.ended_s
         advice = f"see the error in the application's output, and retry if it is temporary; {remedies.RESTART_LOOP}"
-        if not any(fault.took_effect and fault.began_ms / 1000 <= exited_s for fault in history.faults):
+        context = tuple((fault.began_ms / 1000, fault.description) for fault in faults_before(exited_s, history.faults))
+        if not context:
             advice = "no fault had begun, so check its settings and its input; the application's output has the error"
-        yield Evidence("crashed", history.crash, advice, exited_s, exited_s)
+        yield Evidence("crashed", history.crash, advice, exited_s, exited_s, harm=Harm.NONE, context=context)
     elif history.exited_s is not None and not history.is_complete:
         yield from (left._replace(harm=Harm.NONE) for left in ledger.left_open(math.inf))
 

@@ -155,6 +155,16 @@ def test_a_crash_in_a_fault_suggests_a_restart_loop_even_if_it_is_allowed(s):
     assert remedies.RESTART_LOOP in s.report(**crash, allowed={"crashed"}).no_verdict
 
 
+def test_a_crash_is_not_blamed_on_the_nearest_fault(s):
+    s.write(*range(COUNT))
+    for fault in f.PauseApplication(), f.Isolate(broker=1), f.Rebalance():
+        s.now_s += 1
+        s.meet(fault)
+    [found] = s.report(crash="instance 2 exited with code 1", exited_s=s.now_s - 0.5).findings
+    assert (found.kind, found.fault, found.fault_number) == ("crashed", None, None)
+    assert [event for _, event in found.context] == [fault.description for fault in s.faults[:2]]
+
+
 @pytest.mark.parametrize("committed", [0, 10])
 def test_a_service_that_stopped_before_its_commit_is_not_told_to_commit_later(s, committed):
     s.write(*range(12))

@@ -191,7 +191,9 @@ def test_the_successor_of_a_failed_producer_need_not_write_once_the_input_is_don
     w.send("a", "INVALID_PRODUCER_EPOCH", sequence=(7, 0))
     assert kinds(w.stalls()) == ["stalled"]
     w.exchange(sent := InitProducerIdRequestData("next"), response_class(sent.API_KEY)())
-    assert w.stalls() == []
+    assert w.stalls(is_output_complete=True) == []
+    # The new producer may also be that of another instance with the same client id.
+    assert [doubt.kinds for doubt in w.stalls()] == [("stalled",)]
     assert "stalled" in kinds(w.stalls(input_topic=None))
 
 
