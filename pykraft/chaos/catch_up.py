@@ -175,7 +175,9 @@ class CatchUp:
         for each in sorted("a reader without a group" if name is None else f"group {name!r}" for name in self._slow):
             yield Doubt(("stalled",), f"{each} advanced, but had not caught up when the run ended")
         for client in self._silent:
-            reason = f"producer {client!r} sent nothing after the healing: it was done, or is stuck"
+            reason = (
+                f"producer {client!r} sent nothing after the faults ended: see in its log whether it was done or stuck"
+            )
             yield Doubt(("stalled", "abandoned"), reason)
         for client in () if is_output_complete else self._idle_after_failure:
             reason = f"producer {client!r} failed, and no successor has written since: it had no work left, or is stuck"

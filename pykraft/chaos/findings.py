@@ -78,7 +78,7 @@ def _merge(flaw: Sequence[Finding]) -> Finding:
             count = sum(finding.records for finding in alike) or len(alike)
             places = {f"{finding.topic}-{finding.partition}" for finding in alike if finding.partition is not None}
             clients = {repr(finding.client) for finding in alike if finding.client not in (None, first.client)}
-            more = f"likewise {count:,} more" if kind == first.kind else f"also {count:,} {kind}"
+            more = f"{count:,} more {kind}" if kind == first.kind else f"also {count:,} {kind}"
             parts.append(more + _listed(" in ", places) + _listed(" by ", clients))
     return msgspec.structs.replace(
         first,

@@ -171,7 +171,8 @@ class Producers:
                 usual_s = (producer.success_s - producer.first_s - each.longest_pause_s) / max(1, each.successes)
                 if each.longest_pause_s > max(_UNUSUAL_PAUSES * usual_s, producer.longest_wait_s + _UNEXPLAINED_S):
                     pause = f"wrote nothing to {topic}-{partition} for {each.longest_pause_s:.0f} s"
-                    yield Doubt(("abandoned",), f"producer {producer.client!r} {pause}, and may have dropped records")
+                    reason = f"producer {producer.client!r} {pause}; only its log can show whether sends failed then"
+                    yield Doubt(("abandoned",), reason)
 
     def stalled(self, healed_s: float, topics: Container[str], *, has_input: bool = False) -> Iterator[Evidence]:
         """Yield the producers that keep failing at an existing topic, or have had no success since a failure.

@@ -4,21 +4,45 @@ from __future__ import annotations
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, TypeAlias
 from xml.etree import ElementTree as ET
 
 import msgspec
 
 from pykraft.chaos.checks import Check
-from pykraft.chaos.evidence import KINDS
+from pykraft.chaos.evidence import KINDS, Kind
 from pykraft.chaos.findings import Finding, context_lines, merged
 
 SHOWN_OF_A_KIND_MAX: Final = 3
+_ABOUT_TOKENS: Final = " (ids in these input records: search your log for them)"
 _UNSEEN: Final = (
     "pykraft cannot see a record that was fetched but not processed, or one that a producer never sent, as when it"
     " exits without a flush. For a service, an input and an output show both."
 )
+_OUTCOMES: Final[Mapping[Kind, str]] = {
+    "lost": "{records} lost",
+    "duplicated": "{records} duplicated",
+    "reordered": "{records} reordered",
+    "skipped": "{records} skipped by consumers",
+    "stalled": "a client stalled",
+    "crashed": "the application crashed",
+    "left_open": "a transaction left open",
+    "abandoned": "{records} abandoned by producers",
+    "missing": "{records} missing from the output",
+    "repeated": "{records} repeated in the output",
+}
+"""The words for each kind in the headline."""
+_SCOPES: Final[Mapping[Kind, str]] = {
+    "lost": "by brokers",
+    "duplicated": "by retries",
+    "skipped": "never fetched",
+    "left_open": "transactions",
+    "abandoned": "failed sends",
+    "missing": "from the output",
+    "repeated": "in the output",
+}
+"""What tells kinds with similar names apart."""
 _NOT_IN_XML: Final = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 
 Line: TypeAlias = list[tuple[str, str]]
@@ -93,9 +117,12 @@ def headline(report: ChaosReport) -> str:
     """Return the verdict in one line."""
     faults = sum(each.took_effect for each in report.faults)
     run = f"{report.schedule}, {faults} fault{'s' * (faults != 1)} in {report.duration_s:.0f} s"
-    if counts := Counter(each.kind for each in merged(report.findings)):
-        found = ", ".join(f"{count} {kind}" for kind, count in counts.items())
-        verdict = f"{counts.total()} finding{'s' * (counts.total() != 1)}: {found}"
+    if flaws := merged(report.findings):
+        records = Counter[Kind]()
+        for finding in report.findings:
+            records[finding.kind] += finding.records
+        found = ", ".join(_OUTCOMES[kind].format(records=_records(count)) for kind, count in records.items())
+        verdict = f"{len(flaws)} finding{'s' * (len(flaws) != 1)}: {found}"
     elif report.no_verdict:
         verdict = f"No verdict: {report.no_verdict}"
     else:
@@ -116,7 +143,7 @@ def check_rows(report: ChaosReport) -> list[tuple[str, str]]:
     kinds = defaultdict[str | None, list[str]](list)
     for each in sorted(report.checks, key=lambda each: each.result != "passed"):
         if each.result != "failed":
-            kinds[each.reason].append(each.kind)
+            kinds[each.reason].append(f"{each.kind} ({_SCOPES[each.kind]})" if each.kind in _SCOPES else each.kind)
     named = {reason: "all kinds" if len(each) == len(KINDS) else ", ".join(each) for reason, each in kinds.items()}
     return [("not checked", f"{each}: {reason}") if reason else ("passed", each) for reason, each in named.items()]
 
@@ -135,11 +162,11 @@ def figure_lines(figures: Figures) -> list[str]:
     batches = "1 batch" if figures.failed_batches == 1 else f"{figures.failed_batches:,} batches"
     produced = (
         f"Producers: {_records(figures.records_acknowledged)} acknowledged, {batches} failed;"
-        f" longest pause {figures.longest_pause_s:.1f} s."
+        f" up to {figures.longest_pause_s:.1f} s between two writes to a partition."
     )
     consumed = (
-        f"Consumers: {_records(figures.records_delivered)} sent, {figures.records_redelivered:,} of them again;"
-        f" longest stall {figures.longest_stall_s:.1f} s."
+        f"Consumers: {_records(figures.records_delivered)} fetched, {figures.records_redelivered:,} of them again;"
+        f" up to {figures.longest_stall_s:.1f} s without progress while records waited."
     )
     lines = [produced if figures.producers else "No producer.", consumed if figures.consumers else "No consumer."]
     if figures.inputs_found is not None:
@@ -153,6 +180,9 @@ def figure_lines(figures: Figures) -> list[str]:
 def report_lines(report: ChaosReport) -> Iterator[Line]:
     """Yield the text of a report."""
     yield [(headline(report), tone(report))]
+    if report.findings:
+        again = f"with the saved schedule {report.schedule_file}" if report.schedule_file else "with the same schedule"
+        yield [(f"Next: fix what is listed below, and run again {again}.", "")]
     times = {each.number: each for each in report.faults}
     flaws = merged(report.findings)
     for kind in KINDS:
@@ -163,9 +193,9 @@ def report_lines(report: ChaosReport) -> Iterator[Line]:
             if (fault := times.get(each.fault_number or 0)) is not None:
                 yield [("  cause    ", "quiet"), (f"at {fault.at_s:.1f} s, {fault.description}", "")]
             for line in context_lines(each.context):
-                yield [("  context  ", "quiet"), (line, "")]
+                yield [("  context  ", "quiet"), (line, ""), (" (may be unrelated)", "quiet")]
             if each.tokens:
-                yield [("  tokens   ", "quiet"), (", ".join(each.tokens), "")]
+                yield [("  tokens   ", "quiet"), (", ".join(each.tokens), ""), (_ABOUT_TOKENS, "quiet")]
             if each.advice:
                 yield [("  remedy   ", "quiet"), (each.advice, "")]
         if more := found[SHOWN_OF_A_KIND_MAX:]:
@@ -184,7 +214,7 @@ def report_lines(report: ChaosReport) -> Iterator[Line]:
         yield from ([(each, "")] for each in figure_lines(report.figures))
         yield from ([(each, "quiet")] for each in blind_spots(report))
     if report.findings and report.schedule_file:
-        yield [(f"The schedule is in {report.schedule_file}. It fixes the faults, not the application's timing.", "")]
+        yield [("A schedule repeats the faults but not the application's timing, so try several runs.", "")]
 
 
 def junit_xml(reports: Sequence[ChaosReport]) -> bytes:

@@ -131,7 +131,7 @@ class Tracer:
     def _absence(self, record: Input) -> str:
         if self._output.topic is None or self._results(record):
             return "no result reached the output"
-        return "no write of a result was seen"
+        return "no Produce request with a result was seen"
 
     def _context(self, record: Input) -> tuple[tuple[float, str], ...]:
         """Return the first rebalance and the first end of a process after a record's fetch, if they were nearby."""

@@ -182,7 +182,7 @@ def _of_the_output(history: History, output: ReadOutput, tracer: Tracer) -> Iter
             reason = "a line or record of the output has several tokens, and one twice: give each result its own"
             yield Doubt(("repeated",), reason, voids_run="repeated" not in history.allowed)
     else:
-        yield Doubt(("repeated",), "exactly once was not required")
+        yield Doubt(("repeated",), "allowed without --exactly-once")
     if output.topic in history.ledger.shrunk_topics:
         reason = "records of the output topic were deleted or compacted"
         yield Doubt(("repeated",) if output.is_complete else OUTPUT_KINDS, reason, voids_run=not output.is_complete)

@@ -11,7 +11,7 @@ from pykraft.chaos.report import Figures, figure_lines
 def test_the_nouns_agree_with_their_numbers(count: int, records: str, batches: str) -> None:
     figures = Figures(["shop"], ["billing"], count, count, count, 0, 0.2, 0.0, inputs=count)
     assert figure_lines(figures) == [
-        f"Producers: {records} acknowledged, {batches} failed; longest pause 0.2 s.",
-        f"Consumers: {records} sent, 0 of them again; longest stall 0.0 s.",
+        f"Producers: {records} acknowledged, {batches} failed; up to 0.2 s between two writes to a partition.",
+        f"Consumers: {records} fetched, 0 of them again; up to 0.0 s without progress while records waited.",
         f"Input: {records}.",
     ]

@@ -142,6 +142,11 @@ def test_the_context_has_what_happened_from_the_fetch_until_soon_after_the_commi
     assert (s.faults[-1].description in found.message) == bool(times)
 
 
+def test_the_headline_counts_the_records(s):
+    s.write(*all_but(2, 5, 7))
+    assert "3 records" in str(s.report()).splitlines()[0]
+
+
 def test_a_stored_result_is_not_missing_if_the_run_ends_before_it_reaches_the_output(s):
     s.write(*all_but(3))
     assert [found.offsets for found in s.report(unread=[7]).findings] == [[(3, 3)]]

@@ -225,12 +225,13 @@ class ChaosDriver:
         if not self._wait_for_application():
             return
         history.begun_s = self.recorder.now_s()
-        self._say(f"the application has begun; {self.runner.schedule.name} lasts {self.runner.schedule.duration_s:g} s")
+        schedule = self.runner.schedule
+        self._say(f"the application has begun; the faults of {schedule.name} take {schedule.duration_s:g} s")
         with self._input.writing() if self._input else nullcontext():
             self.runner.run()
             restarts = sum(isinstance(step.fault, RestartApplication) for step in self.runner.schedule.steps)
             due = 0 if self.runner.interrupted.is_set() else restarts - len(history.ledger.restarts)
-            self._say(f"healing the cluster; {due} restart(s) wait for work" if due > 0 else "healing the cluster")
+            self._say(f"ending all faults; {due} restart(s) wait for work" if due > 0 else "ending all faults")
             try:
                 self.runner.heal()
             except (WaitTimeoutError, SimulatedBrokerError) as error:
