@@ -87,6 +87,15 @@ def abilities(results: Sequence[Result]) -> list[Ability]:
     return found
 
 
+def heading_of(ability: Ability) -> str:
+    """Return the heading under which a terminal or a page lists an ability."""
+    if ability.works is None:
+        return "Not tested"
+    if ability.works:
+        return "With faults" if ability.departures else "Can"
+    return "Some clients" if ability.works_for_some else "Cannot yet"
+
+
 def without_combined(found: Sequence[Ability]) -> list[Ability]:
     """Return the abilities for a terminal or a page, without those that only combine others."""
     return [each for each in found if each.name not in COMBINED]

@@ -30,6 +30,8 @@ SUITE: Final = "2"
 FORMAT: Final = 1
 """The version of the JSON. It changes only when older readers would misread a report."""
 REPORT_BYTES_MAX: Final = 128 * MIB
+CONNECT: Final = "connect"
+"""No ability of its own: a report names the clients that cannot connect, and lists the abilities as if they could."""
 
 
 class Verdict(StrEnum):
@@ -123,6 +125,8 @@ class Ability(msgspec.Struct):
     """Something that the target can do or cannot do yet, according to `cases`.
 
     `works` is None if it was not tested. `departures` are the cases that did not pass although it works.
+    An endpoint's ability does not work if it fails for a client with default settings; `works_for_some` is then true
+    if the requests of another client got through.
     """
 
     name: str
@@ -130,6 +134,7 @@ class Ability(msgspec.Struct):
     reason: str
     cases: list[str]
     departures: list[str] = []
+    works_for_some: bool | msgspec.UnsetType = msgspec.UNSET
 
 
 class Coverage(msgspec.Struct):

@@ -10,10 +10,10 @@ from typing import Any, Final, TextIO, TypeAlias
 
 from pykraft.common import real_time
 from pykraft.common.terminal import one_line, show_status
-from pykraft.conformance.abilities import without_combined
+from pykraft.conformance.abilities import heading_of, without_combined
 from pykraft.conformance.case import Case, Group, Level
 from pykraft.conformance.causes import MISSING, WARNINGS, WRONG, advice, by_urgency, missing_apis
-from pykraft.conformance.report import Cause, CauseKind, Report, Result, Target, Verdict, differences, reason
+from pykraft.conformance.report import CONNECT, Cause, CauseKind, Report, Result, Target, Verdict, differences, reason
 from pykraft.conformance.rows import table
 from pykraft.conformance.runner import Watcher
 from pykraft.conformance.transcript import text_lines
@@ -122,20 +122,34 @@ def _level(metadata_version: int | None) -> str | None:
         return str(metadata_version)
 
 
+def lockouts(report: Report) -> Iterator[str]:
+    """Name the clients that cannot connect to an endpoint, which the list of its abilities does not show."""
+    has_abilities = any(ability.works or ability.works_for_some for ability in report.abilities)
+    scope = " The list below holds for clients that can." if has_abilities else ""
+    for case in report.cases:
+        if case.stops and (clients := case.stops.get(CONNECT)):
+            yield f"{', '.join(clients)} cannot connect ({case.id}).{scope}"
+
+
 def ability_lines(report: Report) -> Iterator[Line]:
     """Yield what the target can do, with or without faults, what it cannot do, and what was not tested."""
+    yield from ([(sentence, "bad")] for sentence in lockouts(report))
     abilities = without_combined(report.abilities)
     by_reason: dict[str, list[str]] = {}
-    for each in (each for each in abilities if each.works is False):
+    for each in (each for each in abilities if heading_of(each) == "Cannot yet"):
         by_reason.setdefault(each.reason, []).append(each.name)
-    working = [each for each in abilities if each.works]
+
+    def with_reasons(label: str) -> Iterator[str]:
+        return _wrapped([f"{ability.name} ({ability.reason})" for ability in abilities if heading_of(ability) == label])
+
     sections = {
-        ("Can", "good"): _wrapped([each.name for each in working if not each.departures]),
-        ("With faults", "warn"): _wrapped([f"{each.name} ({each.reason})" for each in working if each.departures]),
+        ("Can", "good"): _wrapped([ability.name for ability in abilities if heading_of(ability) == "Can"]),
+        ("With faults", "warn"): with_reasons("With faults"),
+        ("Some clients", "bad"): with_reasons("Some clients"),
         ("Cannot yet", "bad"): (
             line for why, names in by_reason.items() for line in _wrapped([*names[:-1], f"{names[-1]}: {why}"])
         ),
-        ("Not tested", "quiet"): _wrapped([f"{each.name} ({each.reason})" for each in abilities if each.works is None]),
+        ("Not tested", "quiet"): with_reasons("Not tested"),
     }
     for (label, tone), lines in sections.items():
         for number, line in enumerate(lines):

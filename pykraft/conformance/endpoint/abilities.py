@@ -8,8 +8,6 @@ from typing import Final
 from pykraft.protocol.api import ApiKey
 
 K = ApiKey
-CONNECT: Final = "connect"
-"""No ability of its own: a report names the clients that cannot connect, and lists the abilities as if they could."""
 DESCRIBE_TOPICS: Final = "describe topics"
 STORE_RECORDS: Final = "store records"
 SERVE_RECORDS: Final = "serve records"

@@ -11,7 +11,7 @@ from itertools import chain
 from typing import Any, Final
 
 from pykraft.conformance.case import Level
-from pykraft.conformance.endpoint.abilities import ABILITIES, CONNECT
+from pykraft.conformance.endpoint.abilities import ABILITIES
 from pykraft.conformance.endpoint.apis import APIS, CONNECTION_GROUP, GROUPS
 from pykraft.conformance.endpoint.clusters import Clusters
 from pykraft.conformance.endpoint.connection_cases import ConnectionCase
@@ -20,7 +20,7 @@ from pykraft.conformance.endpoint.generator.defaults import CLIENTS, MetBy, is_c
 from pykraft.conformance.endpoint.search import Tally
 from pykraft.conformance.endpoint.trial import FailedError, Tried
 from pykraft.conformance.endpoint.wording import Wording, version_ranges
-from pykraft.conformance.report import Ability, Coverage, Result, Verdict, exchanges
+from pykraft.conformance.report import CONNECT, Ability, Coverage, Result, Verdict, exchanges
 from pykraft.conformance.runner import PASSED_BYTES_MAX, UNREACHABLE
 from pykraft.controller.releases import RELEASES
 from pykraft.protocol.api import ApiKey, api_name
@@ -102,7 +102,8 @@ class Results:
         return self._result("E-TOP-DOWN", Level.MUST, UNREACHABLE, Verdict.FAIL, cause=UNREACHABLE, reason=reason)
 
     def abilities(self, cases: Sequence[Result]) -> Iterator[Ability]:
-        """Yield the abilities whose APIs are among the cases. An ability that only some clients lack works."""
+        """Yield the abilities whose APIs are among the cases. If any client can connect, all count as connected."""
+        lockouts = [case.id for case in cases if case.stops and CLIENTS.keys() <= {*case.stops.get(CONNECT, ())}]
         for name, (needed, details) in ABILITIES.items():
             keys = {*needed, *details}
             own = [each for each in cases if keys & set(self._apis(each.id)) or each.id in map(_id_of, keys)]
@@ -115,8 +116,12 @@ class Results:
             if not own:
                 continue
             words = {id_: f"{id_} stops {', '.join(clients)}" for id_, clients in stopping.items()}
-            if self._serves_no_client(name, set(chain.from_iterable(stopping.values()))):
-                yield Ability(name, False, "; ".join(words.values()), ids)
+            if lockouts:
+                yield Ability(name, False, f"{lockouts[0]} stops clients", [*lockouts, *ids])
+            elif stopped := CLIENTS.keys() & chain.from_iterable(stopping.values()):
+                is_in_doubt = bool(lacking or self._unselected_in_the_way(name))
+                works_for_some = not is_in_doubt and bool(self._clients_tried(name) - stopped)
+                yield Ability(name, False, "; ".join(words.values()), ids, works_for_some=works_for_some)
             elif unselected := self._unselected_in_the_way(name):
                 yield Ability(name, None, f"{unselected[0]} may stop clients, but is not selected", ids)
             elif not lacking:
@@ -136,10 +141,10 @@ class Results:
                     name, None, self._why_not(lacking[0]) or "no valid request had the expected response", ids
                 )
 
-    def _serves_no_client(self, ability: str, stopped: set[str]) -> bool:
-        """Return whether a client with its defaults is stopped, and no other has shown that an ability works."""
+    def _clients_tried(self, ability: str) -> set[str]:
+        """Return the clients of which no default request for an ability was left out."""
         untried = {need.client for need in self._tally.untried if need.ability == ability and not need.compression}
-        return not stopped.isdisjoint(CLIENTS) and stopped | untried >= CLIENTS.keys()
+        return CLIENTS.keys() - untried
 
     def _unselected_in_the_way(self, ability: str) -> list[str]:
         """Return the differences that were not followed up, in requests that clients need for an ability."""

@@ -7,7 +7,6 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from pykraft.conformance.case import Level
-from pykraft.conformance.endpoint.abilities import CONNECT
 from pykraft.conformance.endpoint.apis import CONNECTION_GROUP
 from pykraft.conformance.endpoint.results import NOT_IN_THE_SUITE
 from pykraft.conformance.endpoint.wording import version_ranges
@@ -36,7 +35,7 @@ def report_lines(report: Report, *, verbose: bool) -> Iterator[Line]:
     yield [(f"endpoint at {report.target.address}, {brokers}, compared with Kafka {report.target.version}", "title")]
     for section in (
         *(_overview(found) for verdict, found in causes.items() if found and (verbose or verdict is not Verdict.SKIP)),
-        [*_locked_out(report), *ability_lines(report)],
+        ability_lines(report),
         *(_evidence(each, verbose=verbose) for verdict in in_full for each in causes[verdict]),
         _coverage(report, verbose=verbose),
         (line for each in report.notes for line in _labelled("Note: ", each)),
@@ -66,13 +65,6 @@ def _heading(result: Result) -> Line:
 def _overview(results: Sequence[Result]) -> Iterator[Line]:
     yield [(_SECTIONS[results[0].verdict][0], "title")]
     yield from ([("  ", ""), *_heading(each)] for each in results)
-
-
-def _locked_out(report: Report) -> Iterator[Line]:
-    for case in report.cases:
-        if case.stops and (clients := case.stops.get(CONNECT)):
-            sentence = f"{', '.join(clients)} cannot connect ({case.id})."
-            yield [(sentence, "bad"), (" The list below holds for clients that can." if report.abilities else "", "")]
 
 
 def _labelled(label: str, words: str, tone: str = "") -> Iterator[Line]:

@@ -6,23 +6,24 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from pykraft.conformance.abilities import abilities, without_combined
+from pykraft.conformance.abilities import abilities, heading_of, without_combined
 from pykraft.conformance.case import Level
 from pykraft.conformance.causes import advice, by_urgency, causes
 from pykraft.conformance.matrix import Matrix, Row, share
 from pykraft.conformance.pages.verdicts import LOOKS, breakable, command_line, counted, link, look
 from pykraft.conformance.reference import kinds
 from pykraft.conformance.report import Cause, Report, Result, Verdict, differences, reason
-from pykraft.conformance.terminal import NEXT_MAX
+from pykraft.conformance.terminal import NEXT_MAX, lockouts
 from pykraft.ui.elements import Element, e, shortened
 
 OUTCOME_MAX: Final = 200
 """The most characters of an outcome in the overview. The case's page has all."""
 _ABILITIES: Final = (
-    ("Can", True, False, "✔", "pass"),
-    ("With faults", True, True, "~", "warn"),
-    ("Cannot yet", False, False, "✘", "fail"),
-    ("Not tested", None, False, "-", "skip"),
+    ("Can", "✔", "pass"),
+    ("With faults", "~", "warn"),
+    ("Some clients", "~", "fail"),
+    ("Cannot yet", "✘", "fail"),
+    ("Not tested", "-", "skip"),
 )
 _TABS: Final = {"differences": "Differences", "blocked": "Blocked", "kafka": "Only Kafka departs", "all": "All"}
 _UPRIGHT_COLUMNS_MAX: Final = 2
@@ -64,14 +65,15 @@ def _findings(column: int, name: str, report: Report) -> Element:
             summary = e("summary", f"{len(more)} more")
             parts.append(e("details", summary, e("ul", *more, class_="causes"), class_="more"))
     judged = without_combined(abilities(report.cases) or report.abilities)
-    for title, works, departs, symbol, class_ in _ABILITIES:
+    parts += (e("p", sentence, class_="fail") for sentence in lockouts(report))
+    for title, symbol, class_ in _ABILITIES:
         items = [
             e("li", e("span", symbol, class_=class_), e("div", each.name, " ", e("small", each.reason)))
             for each in judged
-            if each.works is works and bool(each.departures) == departs
+            if heading_of(each) == title
         ]
-        listed = e("ul", *items, class_=f"abilities{' works' * bool(works and not departs)}")
-        if items and works is None:
+        listed = e("ul", *items, class_="abilities works" if title == "Can" else "abilities")
+        if items and title == "Not tested":
             parts.append(e("details", e("summary", f"{len(items)} {title.lower()}"), listed, class_="more"))
         elif items:
             parts += e("h2", title), listed

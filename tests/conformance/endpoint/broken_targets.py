@@ -150,7 +150,7 @@ def verdict(draw, directory, command):
             return Verdict(draw, step, code)
         report = load(path)
         works = [ability.works for ability in report.abilities if ability.name in NEEDED[step]]
-        is_named = NAMES.get(draw.client, draw.client) in stopped_clients(report, "connect", *NEEDED[step])
+        is_named = NAMES.get(draw.client, draw.client) in stopped_clients(report, "connect")
         return Verdict(draw, step, code, bool(works) and all(works) and not is_named)
 
     def failed_step(topic, timeout_s):

@@ -6,12 +6,14 @@ from contextlib import closing
 import pytest
 from confluent_kafka import Producer
 
+from pykraft.cli.main import main
 from pykraft.common.address import HostPort
 from pykraft.conformance.case import Level
 from pykraft.conformance.endpoint import connection, search
 from pykraft.conformance.endpoint.client import Client
 from pykraft.conformance.endpoint.discovery import discover
 from pykraft.conformance.endpoint.findings import Symptom
+from pykraft.conformance.endpoint.generator.defaults import CLIENTS
 from pykraft.conformance.endpoint.messages import message, values
 from pykraft.lab.configs import properties_text
 from pykraft.protocol.api import ApiKey as K
@@ -143,7 +145,20 @@ def test_a_fault_that_stops_one_client_fails_and_leaves_the_abilities(run_with, 
     assert (code, [case.level for case in report.cases if case.cause]) == (1, [Level.MUST])
     assert stopped_clients(report, ability) == {client}
     [listed] = [listed for listed in report.abilities if listed.name == ability]
-    assert (listed.works, client in listed.reason, listed.reason in capsys.readouterr().out) == (True, True, True)
+    has_default_settings = client in CLIENTS
+    assert (listed.works, bool(listed.works_for_some)) == (not has_default_settings, has_default_settings)
+    assert (client in listed.reason, listed.reason in capsys.readouterr().out) == (True, True)
+
+
+def test_a_target_to_which_no_client_can_connect_has_no_ability(run_with, monkeypatch):
+    def is_of_a_real_client(call):
+        return any(client.consumer_client_id.encode() in call.frame for client in CLIENTS.values())
+
+    monkeypatch.setattr(search, "ROUNDS", (0,))
+    cases = ("--case", "E-NET-00001", "--case", "E-TOP")
+    _, report = run_with(closes(K.API_VERSIONS, is_of_a_real_client), *SHORT, *cases)
+    assert stopped_clients(report, "connect") == set(CLIENTS)
+    assert {(ability.works, bool(ability.works_for_some)) for ability in report.abilities} == {(False, False)}
 
 
 def test_a_client_that_cannot_connect_to_librdkafkas_mock_leaves_the_abilities(tmp_path, monkeypatch, capsys):
@@ -157,6 +172,8 @@ def test_a_client_that_cannot_connect_to_librdkafkas_mock_leaves_the_abilities(t
     assert [ability.works for ability in report.abilities if ability.name == "store records"] == [True]
     assert (code, stopped_clients(report, "connect")) == (1, {"Java's client"})
     assert any("E-NET-00001" in line and "Java's client" in line for line in capsys.readouterr().out.splitlines())
+    assert main(["conformance", "matrix", str(tmp_path / "report.json"), "--html", str(tmp_path / "pages")]) == 0
+    assert "cannot connect" in (tmp_path / "pages" / "index.html").read_text()
 
 
 def test_a_listing_shows_nothing_of_others(run_with, monkeypatch, tmp_path):
