@@ -163,7 +163,7 @@ class Results:
             others = [each for each in offered if each not in compared]
             why = self._why_not(ApiKey(key)) if key in APIS else NOT_IN_THE_SUITE
             if key in (K.API_VERSIONS, K.SASL_HANDSHAKE, K.SASL_AUTHENTICATE):
-                why = f"only the fixed cases of {CONNECTION_GROUP} test it"
+                why = f"only the connection tests, --case {CONNECTION_GROUP}, cover it"
             yield Coverage(name, sum(compared.values()), sorted(compared), others, why)
 
     def _clients(self, id_: str, ability: str | None = None) -> str:
@@ -205,7 +205,7 @@ class Results:
         versions = {key: version_ranges(each for own, each in sightings if own is key) for key in self._apis(id_)}
         seen = [f"{api_name(key)} v{ranges}" for key, ranges in versions.items()]
         if clients := self._clients(id_):
-            seen.append(f"with the defaults of {clients}")
+            seen.append(f"in requests like those of {clients} with default settings")
         row = wording.row()
         return self._result(
             id_, level, title, verdict, expected=row.expected, got=row.actual, rows=[row], reason=reason,

@@ -230,8 +230,8 @@ class _Run:
             yield "DescribeConfigs gave none of the target's broker settings, so the reference has Kafka's defaults."
         if left_out := tally.generated - sum(each.total() for each in tally.compared.values()):
             yield (
-                f"{left_out} of {tally.generated} requests were left out, because they depend on a difference or on a"
-                " missing API. A fix may uncover further causes."
+                f"{left_out} of {tally.generated} requests were not sent, because an earlier response differed from"
+                " Kafka's or an API is missing. After a fix, they may show further failures."
             )
         for title in tally.unrepeated.values():
             yield f"This difference did not repeat, and is not counted: {title}."

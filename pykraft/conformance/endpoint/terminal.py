@@ -22,6 +22,10 @@ _SECTIONS: Final = {
     Verdict.SKIP: ("Allowed differences", "quiet", "allowed difference"),
 }
 """The heading, the tone and the noun of the causes with each verdict."""
+_LEVELS: Final = {
+    Level.MUST: "MUST marks a difference that makes a correct client fail, get wrong data, or escape fencing.",
+    Level.SHOULD: "SHOULD marks a difference that few clients notice.",
+}
 
 
 def report_lines(report: Report, *, verbose: bool) -> Iterator[Line]:
@@ -32,10 +36,18 @@ def report_lines(report: Report, *, verbose: bool) -> Iterator[Line]:
     }
     in_full = list(_SECTIONS) if verbose else [Verdict.FAIL, Verdict.WARN]
     brokers = _counted(report.options["brokers"], "broker")
-    yield [(f"endpoint at {report.target.address}, {brokers}, compared with Kafka {report.target.version}", "title")]
+    counts = [_counted(len(found), _SECTIONS[verdict][2]) for verdict, found in causes.items() if found]
+    nothing = "no cause found, see the notes" if report.notes else "no difference"
+    outcome = ", ".join(counts) or nothing, "bad" if causes[Verdict.FAIL] else "good"
+    target = f"endpoint at {report.target.address}, {brokers}"
+    yield [(f"{target}, compared with pykraft's model of Kafka {report.target.version}: ", "title"), outcome]
+    if to_fix := [*causes[Verdict.FAIL], *causes[Verdict.WARN]]:
+        check = "its rerun command" if to_fix[0].rerun else "another run"
+        yield [(f"Next: fix {to_fix[0].id}, which is explained below, and check the fix with {check}.", "")]
+        yield from ([(_LEVELS[level], "quiet")] for level in _LEVELS if any(case.level == level for case in to_fix))
     for section in (
         *(_overview(found) for verdict, found in causes.items() if found and (verbose or verdict is not Verdict.SKIP)),
-        ability_lines(report),
+        _abilities(report),
         *(_evidence(each, verbose=verbose) for verdict in in_full for each in causes[verdict]),
         _coverage(report, verbose=verbose),
         (line for each in report.notes for line in _labelled("Note: ", each)),
@@ -44,12 +56,10 @@ def report_lines(report: Report, *, verbose: bool) -> Iterator[Line]:
             yield []
             yield from lines
     compared = [each.requests for each in report.coverage if each.requests]
-    counts = [_counted(len(found), _SECTIONS[verdict][2]) for verdict, found in causes.items() if found]
-    nothing = "no cause found, see the notes" if report.notes else "no difference"
     yield []
     yield [
         (f"{_counted(sum(compared), 'request')} of {_counted(len(compared), 'API')} compared: ", ""),
-        (", ".join(counts) or nothing, "bad" if causes[Verdict.FAIL] else "good"),
+        outcome,
         (f"{' (see -v)' * bool(causes[Verdict.SKIP] and not verbose)}   {report.seconds:.0f} s", ""),
     ]
 
@@ -65,6 +75,12 @@ def _heading(result: Result) -> Line:
 def _overview(results: Sequence[Result]) -> Iterator[Line]:
     yield [(_SECTIONS[results[0].verdict][0], "title")]
     yield from ([("  ", ""), *_heading(each)] for each in results)
+
+
+def _abilities(report: Report) -> Iterator[Line]:
+    if lines := list(ability_lines(report)):
+        yield [("What the endpoint can do", "title")]
+        yield from ([("  ", ""), *line] for line in lines)
 
 
 def _labelled(label: str, words: str, tone: str = "") -> Iterator[Line]:
@@ -90,7 +106,7 @@ def _evidence(result: Result, *, verbose: bool) -> Iterator[Line]:
 
 
 def _coverage(report: Report, *, verbose: bool) -> Iterator[Line]:
-    rows = [("API", "requests", "versions compared", "offered, not compared")]
+    rows = [("API", "requests", "versions compared", "advertised, not compared")]
     left_out: dict[str, list[str]] = {}
     for each in report.coverage:
         if each.reason is None:

@@ -143,7 +143,7 @@ class Wording:
         if field.kind == "records":
             return _batch(value)
         if field.attr == "topic_id":
-            return f"(of {self._evidence.topic_names.get(value, 'no topic')})"
+            return f"(id of {self._evidence.topic_names.get(value, 'no topic')})"
         if isinstance(value, str):
             value = self._short(value)
             return f"({len(value)} characters)" if len(value) > _TEXT_MAX else f'"{value}"'
@@ -155,13 +155,15 @@ class Wording:
 def _batch(batch: bytes) -> str:
     header, records = read_header(batch), decode_records(batch)
     first_ms = header.base_timestamp_ms
+    deltas = [record.timestamp_ms - first_ms for record in records]
     facts = {
         f"{len(records)} record{'s' * (len(records) > 1)}": True,
         list(CODECS)[header.attributes & COMPRESSION_MASK]: header.attributes & COMPRESSION_MASK,
         f"{len(batch)} bytes": True,
         f"partitionLeaderEpoch {header.leader_epoch}": header.leader_epoch != -1,
         "a null key": any(each.key is None for each in records),
-        f"time {first_ms} {' '.join(f'{each.timestamp_ms - first_ms:+d}' for each in records)}": True,
+        f"baseTimestamp {first_ms}": True,
+        f"timestampDeltas {' '.join(map(str, deltas))}": any(deltas),
         f"producer {header.producer_id} epoch {header.producer_epoch} sequence {header.base_sequence}": (
             header.producer_id >= 0
         ),
