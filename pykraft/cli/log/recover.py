@@ -66,15 +66,19 @@ def run_recover(options: argparse.Namespace) -> int:
         texts = ["\n".join([step.text, *step.commands]) for step in steps]
         print(msgspec.json.encode(fields | disks | {"losses": losses, "steps": texts}).decode())
         return DONE
-    print_copies(found.copies)
-    paint, kind = Painter(), "dynamic" if found.kraft_version else "static"
+    paint = Painter()
+    paint.line((instructions.outcome(found), "good"))
+    paint.line(('Your nodes are unchanged. Next: read "What may be lost", and then follow "What to do".', ""))
     paint.line()
-    paint.line(
-        (f"Wrote {found.directory} from {found.source}: node {found.node_id}, {kind}, epoch {found.epoch}.", "good")
-    )
+    paint.line(("The copies of the metadata log:", "title"))
+    print_copies(found.copies)
+    paint.line()
     for line in instructions.repaired(found.disks):
         paint.line((line, ""))
-    saved_title = f"What the steps save, as files named *{found.saved_mark}* at the top of each log directory"
+    saved_title = (
+        f"What the steps save, as files named *{found.saved_mark}* at the top of each log directory"
+        " (kafka-dump-log.sh reads the segments)"
+    )
     for title, lines in (("What may be lost", losses), (saved_title, [*instructions.saved(found.disks)])):
         if lines:
             paint.line()

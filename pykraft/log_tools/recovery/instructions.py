@@ -45,6 +45,15 @@ _BEFORE_PRODUCERS_START: Final = Step(
 )
 
 
+def outcome(found: Recovery) -> str:
+    """Say what the recovery has written."""
+    kind = "dynamic" if found.kraft_version else "static"
+    return (
+        f"Wrote {found.directory} from {found.source}: a data directory for controller {found.node_id}, as the only"
+        f" voter of a {kind} quorum in Raft epoch {found.epoch}."
+    )
+
+
 def losses(found: Recovery) -> Iterator[str]:
     """Yield what may be lost, what more inputs could save first."""
     when = clock(found.timestamp_ms, with_day=True)
@@ -53,7 +62,10 @@ def losses(found: Recovery) -> Iterator[str]:
             f"Later changes in the copies of {brokers_text(missing)}: no input is known to be theirs."
             " If their data directories exist, recover again with a `pykraft log survey` of each."
         )
-    yield f"Changes after offset {found.last_offset} ({when} UTC) that only other nodes had."
+    yield (
+        f"Metadata changes, such as new configs or ACLs, after offset {found.last_offset} of the metadata log"
+        f" ({when} UTC), if a node that is not among the inputs had any."
+    )
     if found.open_transaction is not None:
         yield f"The unfinished transaction from offset {found.open_transaction} on, which is aborted."
     for copy in found.copies:
@@ -66,9 +78,10 @@ def losses(found: Recovery) -> Iterator[str]:
     yield from _lost_messages(found.disks)
     if brokers := found.cautions.assumed_retention:
         yield (
-            f"The oldest messages of some replicas on {brokers_text(brokers)}. They may simply have expired, but no"
-            " confirmed retention setting shows that, so the steps keep a copy. If a survey lacked the broker's own"
-            " --config, repeat it and the recovery: that can change the leaders, and leave more replicas in place."
+            f"Old messages that some replicas on {brokers_text(brokers)} lack, and another replica still has. They may"
+            " simply have expired, but the retention settings there are not known for sure, so the steps keep a copy."
+            " If you ran `pykraft log survey` without the broker's own properties file as --config, repeat it with that"
+            " file and recover again: that can change the leaders, and fewer replicas may have to be fetched again."
         )
     if found.is_migrating:
         yield "The cluster is migrating, and ZooKeeper may have later changes, which the controller overwrites."
@@ -90,8 +103,11 @@ def _lost_messages(disks: Report) -> Iterator[str]:
         )
     if disks.replaced_topics:
         yield f"The log's topics {_some(disks.replaced_topics)}: the disks only have other topics of these names."
-    if beyond := [f"{copy} on broker {copy.broker}" for copy in disks.saved_replicas if copy.offsets]:
-        yield f"Consumers will not see some messages of {_some(beyond)}. The steps save them in files."
+    if beyond := [f"{copy} (on broker {copy.broker})" for copy in disks.saved_replicas if copy.offsets]:
+        yield (
+            f"Messages that the leader lacks and another replica has: {_some(beyond)}. Consumers will not see them."
+            " The steps save them in files."
+        )
     if disks.unidentified_replicas:
         yield (
             f"Replicas without a topic id cannot lead: {_some(disks.unidentified_replicas)}. To use one, give it the"
@@ -111,14 +127,17 @@ def _lost_messages(disks: Report) -> Iterator[str]:
 def repaired(disks: Report) -> Iterator[str]:
     """Say what was checked and repaired."""
     if disks.checked_replicas:
-        yield f"Checked {counted(disks.checked_replicas, 'replica')}."
+        yield f"Checked {counted(disks.checked_replicas, 'replica')} of your topics for missing messages."
     else:
         yield "No message was checked: this recovery rests on copies of the metadata log alone."
     if disks.restored_partitions:
         yield f"Restored from the disks, since the log lacked them: {_some(disks.restored_partitions)}."
     if names := [f"{each} (broker {each.leader})" for each in disks.repaired_partitions]:
         partitions = counted(len(names), "partition")
-        yield f"The best replica is now the leader and the whole ISR of {partitions}: {_some(names)}."
+        yield (
+            f"In {partitions}, the recovered log makes the replica with the best copy of the messages the leader and"
+            f" the only member of the ISR: {_some(names)}."
+        )
     for copy in disks.renamed_replicas:
         yield f"Broker {copy.broker} gets {copy} from {copy.directory}, which has {_offsets_text(copy.offsets)}."
     if deletions := [f"{deletion} before offset {deletion.offset}" for deletion in disks.deletions]:
@@ -144,8 +163,8 @@ def saved(disks: Report) -> Iterator[str]:
 def steps(found: Recovery) -> Iterator[Step]:
     """Yield the steps that start the cluster on the recovered directory."""
     yield Step(
-        "Stop all controllers and brokers, and keep them stopped. A survey or a copy is void once its node has run"
-        " again, and so are these steps: then survey that node again, and repeat the recovery."
+        "Stop all controllers and brokers, and keep them stopped. If a node has run since you surveyed or copied its"
+        " directories, do not go on: run `pykraft log survey` on it again, and repeat the recovery."
     )
     yield Step("Never start a controller on its old directory again: old controllers can elect a second leader.")
     if found.is_migrating:
@@ -171,15 +190,17 @@ def steps(found: Recovery) -> Iterator[Step]:
     order = "all at the same time" if found.cautions.may_drop_markers else "in any order"
     yield Step(
         f"Start node {found.node_id}, without formatting it, once the commands have succeeded on every host. Then start"
-        f" the brokers that have their data, {order}."
+        f" the brokers that have not lost their data, {order}."
     )
     yield from _steps_on_the_running_cluster(found)
     yield _more_voters(found)
 
 
 def _host_sentences(found: Recovery, host: Host) -> Iterator[str]:
-    where = f"On node {host.node_id} ({host.host})" if host.host else f"On node {host.node_id}"
+    where = f"On node {host.node_id} (host {host.host})" if host.host else f"On node {host.node_id}"
     yield f"{where}, set {_quorum_setting(found)}."
+    if not found.kraft_version:
+        yield f"HOST:PORT is the controller listener of node {found.node_id}."
     has_both_roles = host.node_id in found.combined_nodes
     if host.node_id == found.node_id and has_both_roles:
         yield f"Set metadata.log.dir to its copy of {found.directory}, and keep its log.dirs."
@@ -193,7 +214,7 @@ def _host_sentences(found: Recovery, host: Host) -> Iterator[str]:
     if host.disks and host.host is None:
         yield "If the input was a copy or an archive, replace its paths with those of the node's own directories."
     for name in host.unknown_variables:
-        yield f"Check or fill in {name}, which the inputs do not tell."
+        yield f"Check or fill in {name} in the commands below: pykraft could not find out its value."
     is_lost = host.node_id in found.disks.lost_brokers and host.node_id != found.node_id
     if is_lost and "METADATA_LOG_DIR" in host.unknown_variables:
         yield "If the metadata.log.dir was on the lost disk, first format its replacement as a later step describes."
@@ -231,8 +252,9 @@ def _steps_on_the_running_cluster(found: Recovery) -> Iterator[Step]:
         )
     if disks.suspended_configs:
         yield Step(
-            "Hold no unclean election: it could choose a replica that lacks messages, so the recovered log turns them"
-            " off. Undo that when no partition is under-replicated. BROKER is the HOST:PORT of a broker.",
+            "Wait until no partition is under-replicated, and trigger no unclean leader election meanwhile: it could"
+            f" choose a replica that lacks messages. The recovered log sets {UNCLEAN_ELECTION_CONFIG}=false for that"
+            " time. Then restore your own setting as shown below. BROKER is the HOST:PORT of a broker.",
             [*map(_config_command, disks.suspended_configs)],
         )
 
@@ -252,9 +274,10 @@ def _more_voters(found: Recovery) -> Step:
             [f'{tool} --command-config "$PROPERTIES" add-controller'],
         )
     return Step(
-        f"For more controllers, stop all nodes, and node {found.node_id} last. Format each new controller with"
-        f" `{_format_command(found)}`, and copy the __cluster_metadata-0 of node {found.node_id} into its directory:"
-        f" empty controllers can elect each other.{roles} On every node, put all voters in controller.quorum.voters,"
+        f"For more controllers, now or later, stop all nodes, and node {found.node_id} last. Format each new controller"
+        f" with `{_format_command(found)}`, where PROPERTIES is its properties file. Copy the __cluster_metadata-0 of"
+        f" node {found.node_id} into its directory, or else the new controllers could elect a leader with an empty"
+        f" log.{roles} On every node, put all voters in controller.quorum.voters,"
         f" and run the command below in its metadata.log.dir. Start node {found.node_id} and just enough voters for a"
         " majority. Start the other nodes when these have elected a leader and caught up.",
         [f"mv -n __cluster_metadata-0/quorum-state quorum-state{found.saved_mark}"],
