@@ -5,13 +5,28 @@ import sys
 
 import pytest
 
-from tests.compatibility.upgrade import FROZEN
+from tests.compatibility.upgrade import FROZEN, verdict
 from tools.commits import ROOT
 from tools.releases import RELEASES
 
 
 def test_every_release_has_frozen_tests():
     assert {path.stem for path in (ROOT / FROZEN).glob("test_*")} == {f"test_{release.commit}" for release in RELEASES}
+
+
+@pytest.mark.parametrize(
+    ("cases", "exit_code", "expected"),
+    [
+        ("", 0, "FAILED"),
+        ("<testcase><skipped/></testcase>", 0, "FAILED"),
+        ("<testcase/><testcase><failure/></testcase>", 1, "FAILED"),
+        ("<testcase/><testcase><skipped/></testcase>", 0, "PASSED"),
+    ],
+)
+def test_the_check_passes_only_if_a_test_has_run_and_none_has_failed(tmp_path, cases, exit_code, expected):
+    report = tmp_path / "junit.xml"
+    report.write_text(f"<testsuites><testsuite>{cases}</testsuite></testsuites>")
+    assert verdict("tests", exit_code, report).startswith(expected)
 
 
 @pytest.mark.nightly  # It needs the history, which the clone of a push lacks.

@@ -11,6 +11,7 @@ import subprocess
 import sys
 import tempfile
 from pathlib import Path
+from xml.etree import ElementTree as ET
 
 from pykraft.lab import jars
 from tools.commits import ROOT, unpack
@@ -35,11 +36,31 @@ def assemble(directory, release, package_commit):
             shutil.copy(ROOT / FROZEN / name, directory / FROZEN)
 
 
+def count_tests(report):
+    """Return the numbers of tests that have run and that were skipped, from pytest's JUnit report."""
+    cases = ET.parse(report).findall(".//testcase") if report.exists() else []
+    skipped = sum(case.find("skipped") is not None for case in cases)
+    return len(cases) - skipped, skipped
+
+
+def verdict(subject, exit_code, report):
+    """Return the last line. pytest also exits with 0 if it has skipped every test, or has only collected them."""
+    ran, skipped = count_tests(report)
+    if not ran:
+        return f"FAILED: none of the {subject} has run, and {skipped} were skipped. pytest's output says why."
+    if exit_code == 0:
+        return f"PASSED: {subject}: {ran} passed, {skipped} skipped"
+    return (
+        f"FAILED: {subject}. Fix each failure, or show that it concerns internals, wording or a corrected wrong"
+        " result. `--against` with the release's commit shows whether it fails on the release too."
+    )
+
+
 def main():
     parser = argparse.ArgumentParser(
         "tools/test upgrade",
         description=__doc__,
-        epilog=f"example: tools/test upgrade --from 0.4.0 {FROZEN} -k rollback. Exits with 1 unless all pass.",
+        epilog=f"example: tools/test upgrade --from 0.4.0 {FROZEN}. Exits with 1 if a test fails or none runs.",
         allow_abbrev=False,
     )
     parser.add_argument(
@@ -50,23 +71,22 @@ def main():
         help="the release whose tests run (default: %(default)s)",
     )
     parser.add_argument("--against", metavar="COMMIT", help="test this commit's package instead of the checkout's")
+    parser.add_argument("--junit-xml", "--junitxml", type=Path, metavar="FILE", help="keep pytest's JUnit report")
     options, for_pytest = parser.parse_known_args()
     release = since(options.release)[0]
+    subject = f"tests of {release.version} ({release.commit}) against {options.against or 'this checkout'}"
     with tempfile.TemporaryDirectory(prefix="pykraft-upgrade-") as directory:
         assemble(Path(directory), release, options.against)
         command = [sys.executable, "-m", "pytest", "--continue-on-collection-errors", "--tb=short", "--dist=loadfile"]
         command += [f"--ignore=tests/{name}" for name in INTERNAL]
         environment = os.environ | {"PYTHONPATH": directory, "PYKRAFT_JARS": str(jars.cache_folder())}
-        code = subprocess.call([*command, *for_pytest], cwd=directory, env=environment)
-    subject = f"tests of {release.version} against {options.against or 'this checkout'}"
-    if code == 0:
-        sys.stdout.write(f"PASSED: {subject}\n")
-        return 0
-    sys.stdout.write(
-        f"FAILED: {subject}. Fix each failure, or show that it concerns internals, wording or a corrected wrong"
-        f" result. `--against {release.commit}` shows whether it fails on the release too.\n"
-    )
-    return 1
+        report = Path(directory, "junit.xml")
+        code = subprocess.call([*command, f"--junit-xml={report}", *for_pytest], cwd=directory, env=environment)
+        last_line = verdict(subject, code, report)
+        if options.junit_xml and report.exists():
+            shutil.copy(report, options.junit_xml)
+    sys.stdout.write(f"{last_line}\n")
+    return 0 if last_line.startswith("PASSED") else 1
 
 
 if __name__ == "__main__":
