@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from typing import Final, NamedTuple
 
 import trio
@@ -96,14 +95,21 @@ class FollowingCheck:
         )
 
     async def at_risk_without_quorum(self, state: ClusterState, port: ZooKeeperPort, image: MetadataImage) -> list[str]:
-        """Return the partitions whose messages a rollback would lose, by an image that no controller serves."""
+        """Return the partitions whose messages a rollback would lose, by an image that no controller serves.
+
+        Raises NodeRequestError if a running broker does not respond and is fenced, since it may still act as a leader.
+        """
         listeners = await advertised_listeners(port, state, {})
         brokers = self._brokers(listeners)
         views = {}
         for node in state.nodes:
             if node.runs and node.node_id in listeners:
-                with suppress(NodeRequestError):
+                try:
                     views[node.node_id] = await brokers.view(node.node_id, list(image.topics_by_name))
+                except NodeRequestError:
+                    registration = image.brokers.get(node.node_id)
+                    if registration is None or registration.fenced:
+                        raise
         return sorted(await rollback_risks.unreplicated(brokers, image, views, restarting=()))
 
     async def _reports(

@@ -32,6 +32,7 @@ class InjectedFaults:
     def __init__(self, controllers: NodeGroup) -> None:
         self._handle = controllers.handle if isinstance(controllers, ThreadControllers) else None
         self._controllers = [] if self._handle is None else list(self._handle.controllers.values())
+        self._ever_fired = controllers.rules_ever_fired if isinstance(controllers, ThreadControllers) else set()
 
     def fired_rules(self) -> list[Rule[Any]]:
         """Return the rules that have fired and are not removed."""
@@ -71,10 +72,10 @@ class InjectedFaults:
         return is_paused or any(isinstance(rule, ZooKeeperRule) for rule in self._lasting_rules())
 
     def _disturbed_links(self) -> set[tuple[int | None, Link]]:
-        """Return each broker with the connections on which a rule has fired. The journal knows of removed rules."""
-        of_rules = (rule.requests for rule in self.fired_rules() if isinstance(rule, RequestRule))
-        journals = (controller.journal for controller in self._controllers)
-        return {(request.broker, _link(request)) for request in chain(*of_rules, *journals) if request.faults}
+        """Return each broker with the connections on which a rule has fired, even one that is removed by now."""
+        rules = self._ever_fired.union(self.fired_rules())  # A test may have replaced `rules.on_change`.
+        of_rules = (rule.requests for rule in rules if isinstance(rule, RequestRule))
+        return {(request.broker, _link(request)) for request in chain(*of_rules)}
 
 
 def _link(request: Request) -> Link:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from pykraft.client.quorum import NodeRequestError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration.preconditions import some
 from pykraft.migration_tools.codes import Code
@@ -80,7 +81,11 @@ class FixtureCluster(LocalCluster):
             return image
 
         port = await self.connected()
-        if self.following is not None and (at_risk := await self.following.at_risk_without_quorum(state, port, image)):
+        try:
+            at_risk = [] if self.following is None else await self.following.at_risk_without_quorum(state, port, image)
+        except NodeRequestError as error:
+            return replace(state, no_leader=f"a broker that may have unreplicated messages does not respond: {error}")
+        if at_risk:
             return replace(state, no_leader=f"the leader of {some(at_risk)} has messages that its successor lacks")
         missing, _ = await checks.missing_writes(port, read_image, self.controller, 0, self.acceptances)
         return replace(

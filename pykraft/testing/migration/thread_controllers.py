@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 from pykraft.config.errors import ConfigError
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.known_keys import KNOWN
+from pykraft.faults.rule import Rule, Rules
 from pykraft.image.metadata_version import LATEST_PRODUCTION, MetadataVersion
 from pykraft.migration_tools.orchestrator.node_properties import Mode, mode_of
 from pykraft.migration_tools.setting_readers import IBP, MIGRATION_FLAG, ZOOKEEPER_CONNECT, without_listener
@@ -59,6 +61,10 @@ class ThreadControllers:
         self.handle: Controller | Quorum = Controller(*nodes[0]) if len(nodes) == 1 else Quorum.of(nodes)
         for node_id, (settings, _) in zip(self._paths, nodes, strict=True):
             self._thread(node_id).address = f"{settings.host}:{settings.port}"
+        self.rules_ever_fired: set[Rule[Any]] = set()
+        """Includes removed rules, since a broker still lacks what they have kept from it."""
+        for handle in (self.handle, *self.handle.controllers.values()):
+            handle.rules.on_change = partial(self._remember_fired, handle.rules)
         self._watch()
 
     def __iter__(self) -> Iterator[int]:
@@ -120,6 +126,9 @@ class ThreadControllers:
     def close(self) -> None:
         """Stop all controllers. Raises ControllerError if one has failed."""
         self.handle.stop()
+
+    def _remember_fired(self, rules: Rules) -> None:
+        self.rules_ever_fired.update([rule for rule in rules if rule.applied])
 
     def _watch(self) -> None:
         started.update((self.handle, *self.handle.controllers.values()))

@@ -7,6 +7,7 @@ import shutil
 
 import pytest
 
+from pykraft.client.quorum import NodeRequestError
 from pykraft.migration_tools.orchestrator.broker_views import BrokerView
 from pykraft.testing import WaitTimeoutError
 from pykraft.testing.migration.simulated_views import SimulatedViews
@@ -28,12 +29,17 @@ def assert_rollback_waits(m, id_):
     assert [broker.mode for broker in m.brokers] == ["migration"] * 2
 
 
-def test_a_rule_counts_after_its_removal(m):
+@pytest.mark.parametrize("is_reset", [False, True])
+def test_a_rule_counts_after_its_removal(m, is_reset):
     m.advance("dual-write")
     rule = m.controller.on("UpdateMetadata", broker=1, error="STALE_CONTROLLER_EPOCH")
     m.controller.create_topic("payments", partitions=2, replication_factor=1)
     rule.wait(60)
-    rule.remove()
+    if is_reset:
+        m.controller.reset()
+    else:
+        rule.remove()
+        m.controller.journal.clear()
     m.advance("dual-write", timeout_s=30)
 
 
@@ -109,7 +115,11 @@ def test_a_rollback_although_a_rule_hides_the_log(m):
     m.rollback(timeout_s=30)
 
 
-def test_the_messages_of_a_deposed_leader_stop_the_rollback(m, monkeypatch):
+@pytest.mark.parametrize("responds", [True, False])
+def test_the_messages_of_a_deposed_leader_stop_the_rollback(m, monkeypatch, responds):
+    async def no_response(*_):
+        raise NodeRequestError("no response")
+
     async def only_broker_1_has_messages(self, broker_id, leader_epochs):
         return dict.fromkeys(leader_epochs, 5 if broker_id == 1 else 0)
 
@@ -120,6 +130,8 @@ def test_the_messages_of_a_deposed_leader_stop_the_rollback(m, monkeypatch):
     assert m.zk_diff(timeout_s=60) == []
     m.controller.kill()
     monkeypatch.setattr(SimulatedViews, "end_offsets", only_broker_1_has_messages)
+    if not responds:
+        monkeypatch.setattr(SimulatedViews, "view", no_response)
     assert_rollback_waits(m, "log-unreadable")
 
 
