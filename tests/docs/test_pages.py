@@ -54,6 +54,7 @@ FOREIGN_OPTIONS: Final = {
     "--kafka",
     "--switch-interval",
     "--all",
+    "--assert",
     "--mixed",
     "--quick",
     "--part",
