@@ -30,13 +30,15 @@ TESTED_ID, FOUNDER_ID = 1, 2
 PORTS = {"CONTROLLER": 9093, "BROKERS": 9094}
 """Brokers connect to the controller's second listener."""
 BOUND_HOSTS = {"empty": "", "wildcard": "0.0.0.0", "name": "{host}"}
-QUORUMS = ("standalone", "initial-controllers", "no-initial-controllers", "static")
+QUORUMS = {"standalone": "3.9.1", "initial-controllers": "3.9.1", "no-initial-controllers": "4.4.0", "static": "3.9.1"}
+"""The release for each way to format. In 3.9.1, only a leader updates its entry in the voter set."""
 COMMON = {"listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,BROKERS:PLAINTEXT"}
 
 
 @pytest.mark.nightly
 @pytest.mark.parametrize(("quorum", "bound", "advertised"), list(product(QUORUMS, BOUND_HOSTS, ("unset", "alias"))))
-def test_the_voter_and_its_registration_have_kafkas_addresses(tmp_path, kafka_class_path, quorum, bound, advertised):
+def test_the_voter_and_its_registration_have_kafkas_addresses(tmp_path, quorum, bound, advertised):
+    jars.ensure(QUORUMS[quorum])
     run_isolated(__name__, tmp_path, quorum, bound, advertised)
 
 
@@ -46,6 +48,7 @@ class Site:
     def __init__(self, directory, quorum, bound, advertised):
         self.directory, self.quorum, self.bound, self.advertised = directory, quorum, bound, advertised
         self.joins = quorum == "no-initial-controllers"
+        self.version = QUORUMS[quorum]
         self.commands = {}
         self.network = HostNetwork(directory, self.commands)
         self.data = directory / "data"
@@ -59,7 +62,15 @@ class Site:
         if self.joins:
             files[self.controller_file(FOUNDER_ID, "founder")] = ["--standalone"]
         for file, arguments in files.items():
-            tools.run(tools.STORAGE, "format", f"--cluster-id={CLUSTER_ID}", "--config", file, *arguments)
+            tools.run(
+                tools.STORAGE,
+                "format",
+                f"--cluster-id={CLUSTER_ID}",
+                "--config",
+                file,
+                *arguments,
+                version=self.version,
+            )
         self.data.rename(self.directory / "formatted")
 
     def observe(self, controller):
@@ -85,12 +96,10 @@ class Site:
         return seen
 
     def start(self, host, program, file):
-        command = [sys.executable, "-m", "pykraft", "controller", file]
+        command = [sys.executable, "-m", "pykraft", "controller", file, "--release", self.version]
         if program == "Kafka":
             options = ("-Dsun.net.inetaddr.negative.ttl=0",)
-            command = jvm_command(
-                jars.DEFAULT_VERSION, self.directory / host, "kafka.Kafka", [file], jvm_options=options
-            )
+            command = jvm_command(self.version, self.directory / host, "kafka.Kafka", [file], jvm_options=options)
         self.commands[host] = ["unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"', host, *command]
         self.network.power_on(host)
         self.network.processes[host].wait_log("Kafka Server started", TIMEOUT_S)
