@@ -162,7 +162,7 @@ def test_a_dry_run_shows_every_change_and_makes_none(operator: Operator) -> None
 def test_forward_until_the_cluster_is_not_ready_and_back(operator: Operator) -> None:
     code, printed = operator("run", "--approve", "never")
     assert code == 1
-    assert "step 1 of 5, quorum: waiting (0:00): no leader of the quorum was found" in printed
+    assert "step 1 of 5, quorum: ERROR: no leader of the quorum was found" in printed
     assert operator.log == ["restart 3000"]
     assert operator.now()["controller-3000.properties.before-migration"] == CONTROLLER
     assert "zookeeper.metadata.migration.enable=true" in operator.now()["controller-3000.properties"]

@@ -89,7 +89,7 @@ def symptoms(status: StatusFacts, broker_id: int, view: BrokerView | None, topic
     if not view.has_metadata:
         yield Symptom(link, "has received no metadata since its start")
     elif view.has_kraft_controller is False:
-        yield Symptom(link, "still names ZooKeeper's former controller")
+        yield Symptom(link, "still reports the old ZooKeeper-mode controller as active")
     else:
         for name in topics:
             if name in view.hidden:

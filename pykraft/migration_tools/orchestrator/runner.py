@@ -350,11 +350,14 @@ class Runner:
         if step.wait_s > self._timeout_s:
             self._progress.report(f"{step.reasons[0]}: run the command again after that")
             return False
-        self._progress.wait(reasons)
+        if not is_over:
+            self._progress.wait(reasons)
         if is_over or self._stall.seconds >= NOTIFY_AFTER_S:
             await self._notify("\n    ".join([f"{step.phase}: waiting", *reasons]))
         if is_over:
-            self._progress.report(f"timed out after {self._timeout_s:g} s: fix the cause, then run again to resume")
+            for reason in reasons:
+                self._progress.report(f"ERROR: {reason}")
+            self._progress.report(f"timed out after {self._timeout_s:g} s: resolve each ERROR above, then run again")
             return False
         await self._pause(begun_s)
         is_expected_to_last = step.wait_s > 0 or (step.is_locked_out and self._may_stand_by)

@@ -12,11 +12,13 @@ from pykraft.migration_tools.links import Link
 from pykraft.migration_tools.next_steps import BEFORE_BROKER_RESTART, BEFORE_FAILOVER
 
 _REPAIR_OR_ROLL_BACK: Final = (
-    "{check}\n"
-    "    Restart no broker: the others may not take over its partitions. Either roll back, or repair the network or the"
-    " controller, whose log has the error, and restart that controller\n"
-    "    Before a repair, run `pykraft migration rollback --dry-run`: it names any leader that would lose messages\n"
-    f"    {BEFORE_FAILOVER}"
+    "read the error in the log of controller {controller}, and {check}\n"
+    "    Restart no broker: the partitions that it leads may get no new leader\n"
+    "    Either roll back with `pykraft migration rollback` (if a repair would need a broker restart), or repair:\n"
+    "    1. Run `pykraft migration rollback --dry-run`. If it reports unreplicated-messages, follow its advice first:"
+    " a repair would lose those messages too\n"
+    f"    2. {BEFORE_FAILOVER}. Set the values that you need again through the Admin API\n"
+    "    3. Correct the network or the controller's settings, and restart controller {controller}"
 )
 
 
@@ -168,13 +170,13 @@ class Wait(Enum):
     # -- brokers that do not follow the KRaft controller -----------------------------------------------------------
 
     LAGGING = _Row(
-        "broker {brokers} has not received the latest metadata from controller {controller} yet",
+        "the latest metadata of controller {controller} has not reached broker {brokers} yet",
         f"{{symptom}}. If that lasts, {_REPAIR_OR_ROLL_BACK}",
         passes=True,
         code=Code.NOT_FOLLOWING,
     )
     NOT_FOLLOWING = _Row(
-        "broker {brokers} does not follow controller {controller}: {symptom}",
+        "the metadata of controller {controller} does not reach broker {brokers}: {symptom}",
         _REPAIR_OR_ROLL_BACK,
         code=Code.NOT_FOLLOWING,
     )
@@ -289,7 +291,7 @@ class Wait(Enum):
         """Return the reason in these words. `how_to_accept` has one placeholder, for the id."""
         way_out = [remedy.format(**values)] if remedy else []
         if id_:
-            way_out.append(f"to go on regardless, {how_to_accept.format(id_)}")
+            way_out.append(f"to skip this check and take the risk, {how_to_accept.format(id_)}")
         if self.value.passes:
             return Reason(text.format(**values), self, "; ".join(way_out), id_, values)
         return Reason("\n    ".join([text.format(**values), *way_out]), self, "", id_, values)

@@ -53,6 +53,9 @@ class ObservedCluster:
     async def review(self, occasion):
         return await self.check.review(self.port, self.model.facts(), Nodes(KafkaConfig.of({}), ["c:1"]), occasion)
 
+    def worded(self, step):
+        return step
+
     async def poll(self, **_options):
         return self.model.facts()
 

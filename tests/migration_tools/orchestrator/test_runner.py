@@ -15,6 +15,7 @@ from pykraft.errors import PykraftError
 from pykraft.migration_tools.orchestrator.runner import ApprovalRequest, ApprovalScope, Outcome, Runner, approve_all
 from pykraft.migration_tools.orchestrator.state import ClusterState
 from pykraft.migration_tools.orchestrator.steps import FORWARD, ROLLBACK, Action, Phase, Step
+from pykraft.migration_tools.orchestrator.waits import Wait
 from tests.migration_tools.orchestrator.model_cluster import TO_KRAFT, Cluster, ready_for_the_copy
 
 
@@ -27,6 +28,9 @@ class TimedCluster:
         self.messages: list[tuple[float, str]] = []
         self.reports: list[str] = []
         self.requests: list[ApprovalRequest] = []
+
+    def worded(self, step):
+        return step
 
     async def poll(self, *, forward: bool) -> ClusterState:
         is_in_sync = trio.current_time() >= self.times[-1] + self.sync_s
@@ -115,6 +119,14 @@ async def test_it_ends_when_the_cluster_does_not_get_ready(autojump_clock: trio.
     printed = "\n".join(cluster.reports)
     assert printed.count("under-replicated or offline partitions: orders-0") == 1, "at the end, not as an alarm"
     assert "timed out after 60 s" in printed
+
+
+async def test_a_timeout_ends_with_its_cause_and_remedy(autojump_clock: trio.abc.Clock) -> None:
+    cluster = FailingCluster(PykraftError("no connection"))
+    assert await run(cluster, FORWARD, timeout_s=10) is Outcome.TIMED_OUT
+    cause, remedy = cluster.reports[-2].splitlines()
+    assert cause == "quorum: ERROR: no connection"
+    assert remedy.strip() == Wait.ERROR.value.remedy
 
 
 class StalledCluster(TimedCluster):
