@@ -74,6 +74,7 @@ def _environment(name, controller):
         "REAL_JAVA": java,
         "LAUNCHER": LAUNCHER if controller == "pykraft" else "",
         "PYKRAFT_OPTS": os.environ.get("PYKRAFT_OPTS", "").replace("\n", " ") + like_kafka,
+        "KRB5RCACHEDIR": "/tmp",
         "LOG_DIR": "/tmp/logs",
         "INCLUDE_TEST_JARS": "true",  # Otherwise Kafka's scripts start grep once for each jar.
     }
