@@ -34,7 +34,7 @@ FAILED_LOGIN_PAUSE_S: Final = 5.0
 
 KINIT_S_MAX: Final = 60
 
-_NO_SECURITY_LAYER: Final = 1
+NO_SECURITY_LAYER: Final = 1
 _FIRST_CODE: Final = 0x96C73A00
 """The library's error codes count from here. Those below 128 are the error codes of RFC 4120."""
 _NO_CACHE: Final = (141, 195)
@@ -111,11 +111,11 @@ class KerberosClient:
                     raise HandshakeError("the server did not continue GSSAPI authentication")
                 if context.complete:
                     break
-                token = self._call(partial(_explained, invalid, context.step, challenge)) or b""
-            offer = self._call(partial(_explained, invalid, context.unwrap, challenge)).message
-            if len(offer) == 4 and offer[0] & _NO_SECURITY_LAYER:
-                choice = bytes([_NO_SECURITY_LAYER, 0, 0, 0])
-                yield self._call(partial(_explained, invalid, context.wrap, choice, False)).message
+                token = self._call(partial(explained, invalid, context.step, challenge)) or b""
+            offer = self._call(partial(explained, invalid, context.unwrap, challenge)).message
+            if len(offer) == 4 and offer[0] & NO_SECURITY_LAYER:
+                choice = bytes([NO_SECURITY_LAYER, 0, 0, 0])
+                yield self._call(partial(explained, invalid, context.wrap, choice, False)).message
                 return
         except HandshakeError as error:
             self._was_rejected = True
@@ -151,14 +151,14 @@ class KerberosClient:
         import gssapi
 
         credentials = self._credentials()
-        server = _explained("the server's principal is not valid", _server_name, find_server())
+        server = explained("the server's principal is not valid", _server_name, find_server())
         log.log(self._log_level, "Authenticating as %s to %s", self.principal, server)
         context = gssapi.SecurityContext(
             name=server, creds=credentials, usage="initiate", mech=gssapi.MechType.kerberos,
             flags=[gssapi.RequirementFlag.mutual_authentication, gssapi.RequirementFlag.integrity],
         )  # fmt: skip
         context.__DEFER_STEP_ERRORS__ = False
-        return context, str(server), _explained(f"{self.principal} gets no Kerberos ticket for {server}", context.step)
+        return context, str(server), explained(f"{self.principal} gets no Kerberos ticket for {server}", context.step)
 
     def _credentials(self) -> Any:
         options = self._options
@@ -232,7 +232,7 @@ class KerberosClient:
             self.principal = str(credentials.name)
             return credentials, life_s
 
-        return _explained(failure, acquire)
+        return explained(failure, acquire)
 
     def _renewal_delay_s(self, life_s: float) -> float:
         return life_s * min(self._renewal.window_factor + self._renewal.jitter * random.random(), 0.95)
@@ -267,7 +267,7 @@ def kerberos_client(context: LoginContext, config: KafkaConfig, renewal: Renewal
     """Return the client of a JAAS line or section. Raises SecurityError and MissingExtraError."""
     options = KerberosOptions.of(context)
     select_krb5_file(config)
-    _load_library(context.source)
+    load_library(context.source)
     return _shared_client(options, renewal)
 
 
@@ -275,7 +275,8 @@ _shared_client: Final = lru_cache(maxsize=16)(KerberosClient)
 """Commands that poll read their settings again and again, and must not log in each time."""
 
 
-def _load_library(source: str) -> None:
+def load_library(source: str) -> None:
+    """Import gssapi for the JAAS line or section `source`. Raises SecurityError and MissingExtraError."""
     require_extra("gssapi", "kerberos", f"Kerberos in {source}")
     try:
         import gssapi  # noqa: F401 - shows whether its shared libraries load
@@ -301,7 +302,7 @@ def _server_name(server: ServicePrincipal) -> Any:
     return gssapi.Name(principal, gssapi.NameType.kerberos_principal).canonicalize(gssapi.MechType.kerberos)
 
 
-def _explained(failure: str, function: Callable[..., _T], *arguments: object) -> _T:
+def explained(failure: str, function: Callable[..., _T], *arguments: object) -> _T:
     """Call the library, and turn its errors into a HandshakeError that begins with `failure` and says what to do."""
     import gssapi
 

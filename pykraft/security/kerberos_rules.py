@@ -21,6 +21,19 @@ _RULE: Final = re.compile(
 )
 
 
+def is_rule(text: str) -> bool:
+    """Whether a text is a rule with valid patterns."""
+    rule = _RULE.fullmatch(text)
+    if rule is None:
+        return text == "DEFAULT"
+    try:
+        for pattern in filter(None, rule.group("filter", "pattern")):
+            compile_java(pattern)
+    except JavaRegexError:
+        return False
+    return True
+
+
 def short_name(principal: str, rules: Iterable[str], default_realm: str) -> str | None:
     """Return the name that the first applicable rule gives. None if there is none, or a rule cannot be applied."""
     parts = _PRINCIPAL.fullmatch(principal)

@@ -13,7 +13,14 @@ from typing import TYPE_CHECKING, Final
 from pykraft.config.kafka_config import listener_prefix
 from pykraft.errors import require_extra
 from pykraft.security.login import Mechanism
-from pykraft.security.login_contexts import OAUTH_MODULE, PLAIN_MODULE, SCRAM_MODULE, find_context, require_context
+from pykraft.security.login_contexts import (
+    KERBEROS_MODULE,
+    OAUTH_MODULE,
+    PLAIN_MODULE,
+    SCRAM_MODULE,
+    find_context,
+    require_context,
+)
 from pykraft.security.sasl import Credentials, PlainServer, SaslServer
 from pykraft.security.scram import HASHES, ScramServer
 from pykraft.security.settings import SecurityError, SecuritySettings
@@ -34,23 +41,23 @@ _UNSECURED_VALIDATOR: Final = (
 class ListenerMechanisms:
     """The enabled mechanisms by name, and the identity provider's keys if OAUTHBEARER is one of them.
 
-    Raises SecurityError and ConfigError.
+    The listener of an in-memory broker `is_for_tests`: it accepts unsigned tokens, and has no Kerberos. Raises
+    SecurityError and ConfigError.
     """
 
-    def __init__(
-        self, settings: SecuritySettings, credentials: Credentials, *, allows_unsigned_tokens: bool = False
-    ) -> None:
+    def __init__(self, settings: SecuritySettings, credentials: Credentials, *, is_for_tests: bool = False) -> None:
         self.provider_keys: ProviderKeys | None = None
         self.enabled: dict[str, Mechanism] = {}
-        self._credentials, self._allows_unsigned_tokens = credentials, allows_unsigned_tokens
+        self._credentials, self._allows_unsigned_tokens = credentials, is_for_tests
+        supported = _SUPPORTED if is_for_tests else (*_SUPPORTED, "GSSAPI")
         for name in ("sasl.jaas.config", HANDLER):
             if settings.is_set(name):
                 log.warning("%s has no effect without the prefixes of listener and mechanism", settings.key(name))
         for name in settings.choices(_ENABLED) or ("GSSAPI",):
-            if name not in _SUPPORTED:
+            if name not in supported:
                 given = settings.shown(_ENABLED) if settings.is_set(_ENABLED) else f"the default of {_ENABLED}"
                 raise SecurityError(
-                    f"{given}: {name} is not supported, {', '.join(_SUPPORTED)} are; name those of this listener in"
+                    f"{given}: {name} is not supported, {', '.join(supported)} are; name those of this listener in"
                     f" {listener_prefix(settings.listener)}{_ENABLED}"
                 )
             own = settings.of_mechanism(name)
@@ -62,6 +69,8 @@ class ListenerMechanisms:
             return self._bearer_servers(settings)
         if settings.get(HANDLER) not in ("", PLAIN_HANDLER if settings.mechanism == "PLAIN" else ""):
             raise SecurityError(f"{settings.shown(HANDLER)} is a Java class, and pykraft cannot run it: remove it")
+        if settings.mechanism == "GSSAPI":
+            return _kerberos_servers(settings)
         if settings.mechanism == "PLAIN":
             options = require_context(settings).options(PLAIN_MODULE).items()
             return partial(PlainServer, {key[5:]: value for key, value in options if key.startswith("user_")})
@@ -85,6 +94,18 @@ class ListenerMechanisms:
         context = find_context(settings)
         self.provider_keys = ProviderKeys(settings, {} if context is None else context.options(OAUTH_MODULE))
         return partial(BearerServer, TokenValidator(settings, self.provider_keys))
+
+
+def _kerberos_servers(settings: SecuritySettings) -> Callable[[], SaslServer]:
+    context = find_context(settings)
+    if context is None or not context.has(KERBEROS_MODULE):
+        raise SecurityError(
+            f"GSSAPI is not supported without a Krb5LoginModule: give one in {settings.key('sasl.jaas.config')}, or"
+            f" name other mechanisms in {listener_prefix(settings.listener)}{_ENABLED}, whose default is GSSAPI"
+        )
+    from pykraft.security.kerberos_server import kerberos_servers
+
+    return kerberos_servers(settings)
 
 
 def _unsigned_bearer_servers(settings: SecuritySettings) -> Callable[[], SaslServer]:

@@ -68,7 +68,7 @@ OBEYED: Final = frozenset({
     *_group("sasl.oauthbearer.", "expected.audience expected.issuer scope.claim.name sub.claim.name"),
     *_group("sasl.oauthbearer.jwks.endpoint.", "refresh.ms retry.backoff.max.ms retry.backoff.ms url"),
     *(f"zookeeper.{name}" for name in (*_STORES, *_TLS_OPTIONS, "ssl.client.enable")),
-    *_group("sasl.kerberos.", "kinit.cmd min.time.before.relogin service.name"),
+    *_group("sasl.kerberos.", "kinit.cmd min.time.before.relogin principal.to.local.rules service.name"),
     *_group("sasl.kerberos.ticket.renew.", "jitter window.factor"),
     *(name for name in JVM_PROPERTIES if name not in KRB5_OVERRIDES),
     "authorizer.class.name",
@@ -120,7 +120,6 @@ REFUSED: Final[Mapping[str, str]] = {
 """The other settings that are refused, and when."""
 
 WITHOUT_EFFECT: Final = frozenset({
-    "sasl.kerberos.principal.to.local.rules",
     *_group("sasl.login.", "connect.timeout.ms read.timeout.ms retry.backoff.max.ms retry.backoff.ms"),
     *_group("sasl.login.refresh.", "buffer.seconds min.period.seconds window.factor window.jitter"),
     *_group("sasl.oauthbearer.", "header.urlencode jwt.retriever.class scope token.endpoint.url"),
@@ -128,7 +127,7 @@ WITHOUT_EFFECT: Final = frozenset({
     *_group("sasl.oauthbearer.assertion.", "algorithm file private.key.file private.key.passphrase template.file"),
     *_group("sasl.oauthbearer.assertion.claim.", "aud exp.seconds iss jti.include nbf.seconds sub"),
 })  # fmt: skip
-"""The settings of listeners with GSSAPI and of clients with OAUTHBEARER. Both are refused, and with any other mechanism
+"""The settings of clients with OAUTHBEARER. Such clients are refused, and with any other mechanism
 these settings have no effect on connections in Kafka either."""
 
 ALL: Final = OBEYED | JAVA_CODE.keys() | REFUSED.keys() | WITHOUT_EFFECT

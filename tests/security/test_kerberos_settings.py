@@ -17,7 +17,7 @@ BY_CACHE = "useTicketCache=true serviceName=kafka"
 
 @pytest.fixture
 def files(tmp_path, monkeypatch):
-    monkeypatch.setattr(kerberos, "_load_library", lambda source: None)
+    monkeypatch.setattr(kerberos, "load_library", lambda source: None)
     monkeypatch.setenv("KRB5_CONFIG", str(tmp_path / "krb5.conf"))
     monkeypatch.chdir(tmp_path)
     for name in ("krb5.conf", "other.conf"):

@@ -8,7 +8,7 @@ from pykraft.config.kafka_config import KafkaConfig
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.errors import PykraftError
-from pykraft.security import kerberos, support
+from pykraft.security import kerberos, kerberos_server, support
 from pykraft.security.client import ClientSecurity
 from pykraft.security.login_contexts import KERBEROS_MODULE, PLAIN_MODULE
 from pykraft.security.mechanisms import ListenerMechanisms
@@ -31,11 +31,12 @@ def start(tmp_path, monkeypatch):
     (tmp_path / "jaas.conf").write_text(
         f'KafkaServer {{ {PLAIN_MODULE} required username="a" password="b"; {by_cache} }}; Client {{ {by_cache} }};'
     )
-    monkeypatch.setattr(kerberos, "_load_library", lambda source: None)  # Settings are read without the extra.
+    monkeypatch.setattr(kerberos, "load_library", lambda source: None)  # Settings are read without the extra.
+    monkeypatch.setattr(kerberos_server, "_service_identity", lambda options: (None, ""))
     base = {
         **stores,
         **{f"zookeeper.{key}": value for key, value in stores.items()},
-        **listener_settings(tmp_path, {"sasl.enabled.mechanisms": "PLAIN,OAUTHBEARER"}, [public_key("ec")]),
+        **listener_settings(tmp_path, {"sasl.enabled.mechanisms": "PLAIN,OAUTHBEARER,GSSAPI"}, [public_key("ec")]),
         **PROVIDER,
         "java.security.auth.login.config": str(tmp_path / "jaas.conf"),
         f"{OWN}sasl.jaas.config": "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;",

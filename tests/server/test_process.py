@@ -231,7 +231,7 @@ async def test_a_damaged_last_record_is_left_out_only_if_asked(tmp_path: Path) -
         (["--voters", "1@a:1,1@b:2"], "ID@HOST:PORT"),
         (["--override", "listener.security.protocol.map=CONTROLLER:SSL"], "TLS needs ssl.keystore.location"),
         (["--override", "listener.security.protocol.map=CONTROLLER:SASL_SSL"], "TLS needs ssl.keystore.location"),
-        (["--override", "listener.security.protocol.map=CONTROLLER:SASL_PLAINTEXT"], "GSSAPI is not supported, PLAIN"),
+        (["--override", "listener.security.protocol.map=CONTROLLER:SASL_PLAINTEXT"], "GSSAPI is not supported without"),
         (["--override", "listener.security.protocol.map=CONTROLLER:TLS"], "name:PLAINTEXT|SSL|SASL_PLAINTEXT|SASL_SSL"),
         (["--override", "listener.security.protocol.map=OTHER:SSL"], "has no CONTROLLER"),
         (["--override", "listeners=PLAINTEXT://:9092"], "has no CONTROLLER"),

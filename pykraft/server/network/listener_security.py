@@ -65,7 +65,7 @@ class ListenerSecurity:
         self._credentials = ClusterCredentials(config)
         self._sasl = None
         if protocol.has_sasl:
-            self._sasl = ListenerMechanisms(settings, self._credentials, allows_unsigned_tokens=is_for_tests)
+            self._sasl = ListenerMechanisms(settings, self._credentials, is_for_tests=is_for_tests)
         self.mechanisms = () if self._sasl is None else tuple(self._sasl.enabled)
         self.sasl_bytes_max = settings.integer("sasl.server.max.receive.size", config.sasl_server_max_receive_size)
         """The size limit of requests before authentication."""

@@ -1,0 +1,102 @@
+"""A listener's side of the SASL mechanism GSSAPI (RFC 4752), without a security layer. It never contacts the KDC.
+
+Source: clients/.../security/authenticator/{SaslServerAuthenticator,DefaultKafkaPrincipalBuilder}.java.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any
+
+from pykraft.security.kerberos import NO_SECURITY_LAYER, explained, load_library
+from pykraft.security.kerberos_rules import LOCAL_RULES_KEY, is_rule, short_name
+from pykraft.security.kerberos_settings import KerberosOptions, select_krb5_file
+from pykraft.security.login_contexts import require_context
+from pykraft.security.sasl import Identity, LoginError, SaslServer
+from pykraft.security.settings import HandshakeError, SecurityError, SecuritySettings
+
+
+def kerberos_servers(settings: SecuritySettings) -> Callable[[], SaslServer]:
+    """Return the factory of a listener's GSSAPI servers. Raises SecurityError, ConfigError and MissingExtraError."""
+    rules = settings.names(LOCAL_RULES_KEY, "DEFAULT")
+    for rule in rules:
+        if not is_rule(rule):
+            raise SecurityError(
+                f"{settings.key(LOCAL_RULES_KEY)} has {rule!r}: write DEFAULT, or RULE:[N:FORMAT](PATTERN)s/FROM/TO/"
+            )
+    options = KerberosOptions.of(require_context(settings))
+    select_krb5_file(settings.config)
+    return partial(KerberosServer, *_service_identity(options), rules)
+
+
+def _service_identity(options: KerberosOptions) -> tuple[Any, str]:
+    """Return the listener's credentials and the default realm, which is empty if krb5.conf has none."""
+    if not options.keytab:
+        raise SecurityError(
+            f'a listener needs its key: give useKeyTab=true keyTab="…" principal="…" in {options.source}'
+        )
+    load_library(options.source)
+    import gssapi
+
+    def acquire() -> Any:
+        name = gssapi.Name(options.principal, gssapi.NameType.kerberos_principal)
+        store = {"keytab": f"FILE:{options.keytab}"}
+        return gssapi.Credentials(name=name, usage="accept", mechs=[gssapi.MechType.kerberos], store=store)
+
+    try:
+        credentials = explained(f"{options.source} cannot accept clients as {options.principal}", acquire)
+    except HandshakeError as error:
+        raise SecurityError(str(error)) from None
+    try:
+        in_default_realm = gssapi.Name("any", gssapi.NameType.kerberos_principal).canonicalize(gssapi.MechType.kerberos)
+    except gssapi.exceptions.GSSError:
+        return credentials, ""
+    return credentials, str(in_default_realm).partition("@")[2]
+
+
+class KerberosServer:
+    """One authentication: the client presents its ticket, and then accepts the offer of no security layer."""
+
+    def __init__(self, credentials: Any, default_realm: str, rules: Sequence[str]) -> None:
+        import gssapi
+
+        self.identity: Identity | None = None
+        self._default_realm = default_realm
+        self._rules = rules
+        self._context = gssapi.SecurityContext(creds=credentials, usage="accept")
+        self._context.__DEFER_STEP_ERRORS__ = False
+        self._next_step: Callable[[bytes], bytes] = self._check_ticket
+
+    def answer(self, message: bytes) -> bytes:
+        """Return the response to the client's next message. Raises LoginError."""
+        try:
+            return explained("the client's Kerberos token is rejected", self._next_step, message)
+        except HandshakeError as error:
+            raise LoginError(str(error)) from None
+
+    def _check_ticket(self, token: bytes) -> bytes:
+        proof = self._context.step(token) if token else None
+        if not self._context.complete:
+            raise LoginError("the client's first message has no Kerberos ticket")
+        self._next_step = self._offer
+        # Only a client that requests mutual authentication gets a proof, which it acknowledges with an empty message.
+        return proof or self._offer(b"")
+
+    def _offer(self, acknowledgement: bytes) -> bytes:
+        if acknowledgement:
+            raise LoginError("the client sent data in place of an empty acknowledgement")
+        self._next_step = self._admit
+        return bytes(self._context.wrap(bytes([NO_SECURITY_LAYER, 0, 0, 0]), False).message)
+
+    def _admit(self, message: bytes) -> bytes:
+        """As in Kafka, the ticket names the user, whatever authorization id follows the client's choice."""
+        choice = self._context.unwrap(message).message
+        if len(choice) < 4 or choice[0] != NO_SECURITY_LAYER:
+            raise LoginError("the client requires a SASL security layer: use the quality of protection auth")
+        principal = str(self._context.initiator_name)
+        name = short_name(principal, self._rules, self._default_realm)
+        if name is None:
+            raise LoginError(f"{LOCAL_RULES_KEY} gives {principal} no user name: add a rule")
+        self.identity = Identity(f"User:{name}")
+        return b""

@@ -1,0 +1,85 @@
+"""A controller whose listener accepts GSSAPI, with a real KDC. Kafka's system tests have Java's clients."""
+
+import pytest
+
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.create_topics_response import CreateTopicsResponseData
+from pykraft.security.client import ClientSecurity
+from pykraft.security.kerberos_rules import LOCAL_RULES_KEY
+from pykraft.security.kerberos_server import kerberos_servers
+from pykraft.security.sasl import LoginError
+from pykraft.security.settings import HandshakeError, SecurityError, SecuritySettings
+from pykraft.testing import serve_controller
+from pykraft.transport import connect
+from tests.security.kdc import needs_kdc, running_kdc, with_keytab
+from tests.security.sasl_listeners import sasl
+from tests.server.client import create
+
+pytestmark = [pytest.mark.integration, needs_kdc]
+
+JAAS = "listener.name.controller.gssapi.sasl.jaas.config"
+
+
+@pytest.fixture(scope="module")
+def keytabs(tmp_path_factory):
+    with running_kdc(tmp_path_factory.mktemp("kdc")) as kdc:
+        yield {name: kdc.add(name) for name in ("kafka/localhost", "other/localhost", "admin/host", "ann")}
+
+
+def listener(keytabs, rules="DEFAULT", principal="kafka/localhost"):
+    return {JAAS: with_keytab(principal, keytabs["kafka/localhost"]), LOCAL_RULES_KEY: rules}
+
+
+def new_server(settings):
+    return kerberos_servers(SecuritySettings(KafkaConfig.of(settings), "CONTROLLER", "GSSAPI"))()
+
+
+@pytest.mark.parametrize(
+    ("user", "service", "rules", "expected"),
+    [
+        ("admin/host", "kafka", "DEFAULT", ErrorCode.INVALID_REPLICATION_FACTOR),
+        ("ann", "kafka", "DEFAULT", ErrorCode.TOPIC_AUTHORIZATION_FAILED),
+        ("ann", "kafka", "RULE:[1:$1](ann)s/ann/admin/", ErrorCode.INVALID_REPLICATION_FACTOR),
+        ("admin/host", "kafka", "RULE:[1:$1]", HandshakeError),
+        ("admin/host", "other", "DEFAULT", HandshakeError),
+    ],
+)
+async def test_a_ticket_for_this_service_gives_the_rights_of_its_user(nursery, keytabs, user, service, rules, expected):
+    node = await serve_controller(nursery, **sasl(sasl_enabled_mechanisms="GSSAPI", **listener(keytabs, rules)))
+    login = {"sasl.kerberos.service.name": service, "sasl.jaas.config": with_keytab(user, keytabs[user])}
+    security = ClientSecurity.of_client({"security.protocol": "SASL_PLAINTEXT", **login})
+    try:
+        async with connect("127.0.0.1", node.services.endpoint.port, "test", security=security) as connection:
+            outcome = (await connection.ask(create("topic"), 7, CreateTopicsResponseData)).topics[0].error_code
+    except HandshakeError:
+        outcome = HandshakeError
+    assert outcome == expected
+
+
+def test_a_client_without_mutual_authentication_cannot_choose_its_user(keytabs):
+    import gssapi
+
+    store = {"client_keytab": str(keytabs["ann"]), "ccache": "MEMORY:ann"}
+    client = gssapi.SecurityContext(
+        name=gssapi.Name("kafka/localhost", gssapi.NameType.kerberos_principal),
+        creds=gssapi.Credentials(usage="initiate", store=store),
+        flags=[gssapi.RequirementFlag.integrity],
+    )
+    server = new_server(listener(keytabs))
+    offer = client.unwrap(server.answer(client.step())).message
+    assert server.identity is None
+    server.answer(client.wrap(offer + b"admin", False).message)
+    assert server.identity.principal == "User:ann"
+
+
+@pytest.mark.parametrize("message", [b"", b"\0admin\0secret"])
+def test_a_message_without_a_ticket_is_rejected(keytabs, message):
+    with pytest.raises(LoginError):
+        new_server(listener(keytabs)).answer(message)
+
+
+@pytest.mark.parametrize("wrong", [{"principal": "other/localhost"}, {"rules": "RULE:x"}, {"rules": "RULE:[1:$1](*)"}])
+def test_settings_that_admit_nobody_are_refused_at_the_start(keytabs, wrong):
+    with pytest.raises(SecurityError):
+        new_server(listener(keytabs, **wrong))
