@@ -84,6 +84,7 @@ def main():
         code = subprocess.call([*command, f"--junit-xml={report}", *for_pytest], cwd=directory, env=environment)
         last_line = verdict(subject, code, report)
         if options.junit_xml and report.exists():
+            Path(options.junit_xml).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(report, options.junit_xml)
     sys.stdout.write(f"{last_line}\n")
     return 0 if last_line.startswith("PASSED") else 1
