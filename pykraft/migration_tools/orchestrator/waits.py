@@ -17,8 +17,9 @@ _REPAIR_OR_ROLL_BACK: Final = (
     "    Either roll back with `pykraft migration rollback` (if a repair would need a broker restart), or repair:\n"
     "    1. Run `pykraft migration rollback --dry-run`. If it reports unreplicated-messages, follow its advice first:"
     " a repair would lose those messages too\n"
-    f"    2. {BEFORE_FAILOVER}. Set the values that you need again through the Admin API\n"
-    "    3. Correct the network or the controller's settings, and restart controller {controller}"
+    f"    2. {BEFORE_FAILOVER}\n"
+    "    3. Correct the network or the controller's settings, and restart controller {controller}\n"
+    "    4. Set the values from step 2 that you still need again, through the Admin API"
 )
 
 
