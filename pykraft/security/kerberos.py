@@ -35,7 +35,7 @@ FAILED_LOGIN_PAUSE_S: Final = 5.0
 KINIT_S_MAX: Final = 60
 
 NO_SECURITY_LAYER: Final = 1
-_FIRST_CODE: Final = 0x96C73A00
+FIRST_CODE: Final = 0x96C73A00
 """The library's error codes count from here. Those below 128 are the error codes of RFC 4120."""
 _NO_CACHE: Final = (141, 195)
 """The library reports a missing cache when the keytab lacks the principal."""
@@ -220,7 +220,7 @@ class KerberosClient:
             try:
                 credentials = gssapi.Credentials(name=name, usage="initiate", mechs=mechanisms, store=store or None)
             except gssapi.exceptions.GSSError as error:
-                if "client_keytab" in store and error.min_code - _FIRST_CODE in _NO_CACHE:
+                if "client_keytab" in store and error.min_code - FIRST_CODE in _NO_CACHE:
                     raise HandshakeError(
                         f"{failure}: the keytab cannot be read or has no key of {name}; compare `klist -k` of the"
                         " keytab with principal in the JAAS configuration, including the realm"
@@ -311,7 +311,7 @@ def explained(failure: str, function: Callable[..., _T], *arguments: object) -> 
     except gssapi.exceptions.GSSError as error:
         has_minor = bool(error.min_code)
         reason = ", ".join(error.get_all_statuses(error.min_code if has_minor else error.maj_code, not has_minor))
-        advice = _ADVICE.get(error.min_code - _FIRST_CODE)
+        advice = _ADVICE.get(error.min_code - FIRST_CODE)
         raise HandshakeError(f"{failure}: {reason}" + (f"; {advice}" if advice else "")) from None
     except (gssapi.exceptions.GeneralError, UnicodeError) as error:
         raise HandshakeError(f"{failure}: {error}") from None

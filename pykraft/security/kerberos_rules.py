@@ -14,7 +14,7 @@ from pykraft.security.principals import substitution
 
 LOCAL_RULES_KEY: Final = "sasl.kerberos.principal.to.local.rules"
 
-_PRINCIPAL: Final = re.compile(r"([^/@$]+)(?:/([^/@$]+))?@([^/@$]+)")
+_PRINCIPAL: Final = re.compile(r"([^/@]+)(?:/([^/@]+))?@([^/@]+)")
 _RULE: Final = re.compile(
     r"RULE:\[(?P<count>[0-9]):(?P<format>[^\]]*)\](?:\((?P<filter>[^)]*)\))?"
     r"(?:s/(?P<pattern>[^/]*)/(?P<replacement>[^/]*)/(?P<all>g)?)?/?(?P<case>[LU])?"
@@ -37,7 +37,7 @@ def is_rule(text: str) -> bool:
 def short_name(principal: str, rules: Iterable[str], default_realm: str) -> str | None:
     """Return the name that the first applicable rule gives. None if there is none, or a rule cannot be applied."""
     parts = _PRINCIPAL.fullmatch(principal)
-    if parts is None:
+    if parts is None or "${" in principal:  # The value of a placeholder is not known.
         return None
     service, host, realm = parts.groups()
     parameters = [realm, service] if host is None else [realm, service, host]

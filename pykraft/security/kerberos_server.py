@@ -5,16 +5,24 @@ Source: clients/.../security/authenticator/{SaslServerAuthenticator,DefaultKafka
 
 from __future__ import annotations
 
+import errno
+import logging
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
-from pykraft.security.kerberos import NO_SECURITY_LAYER, explained, load_library
+from pykraft.security.kerberos import FIRST_CODE, NO_SECURITY_LAYER, explained, load_library
 from pykraft.security.kerberos_rules import LOCAL_RULES_KEY, is_rule, short_name
 from pykraft.security.kerberos_settings import KerberosOptions, select_krb5_file
 from pykraft.security.login_contexts import require_context
-from pykraft.security.sasl import Identity, LoginError, SaslServer
+from pykraft.security.sasl import Identity, LoginError, RetriableLoginError, SaslServer
 from pykraft.security.settings import HandshakeError, SecurityError, SecuritySettings
+
+_RETRIABLE_CODES: Final = (21, 33, 34)
+"""RFC 4120: the client or the ticket is not valid yet, or the request seems a replay. Source: KerberosError.java."""
+_FILE_ERRORS: Final = (errno.ENOENT, errno.EACCES, errno.EROFS)
+
+log = logging.getLogger(__name__)
 
 
 def kerberos_servers(settings: SecuritySettings) -> Callable[[], SaslServer]:
@@ -25,7 +33,7 @@ def kerberos_servers(settings: SecuritySettings) -> Callable[[], SaslServer]:
             raise SecurityError(
                 f"{settings.key(LOCAL_RULES_KEY)} has {rule!r}: write DEFAULT, or RULE:[N:FORMAT](PATTERN)s/FROM/TO/"
             )
-    options = KerberosOptions.of(require_context(settings))
+    options = KerberosOptions.of(require_context(settings), is_listener=True)
     select_krb5_file(settings.config)
     return partial(KerberosServer, *_service_identity(options), rules)
 
@@ -76,7 +84,17 @@ class KerberosServer:
             raise LoginError(str(error)) from None
 
     def _check_ticket(self, token: bytes) -> bytes:
-        proof = self._context.step(token) if token else None
+        import gssapi
+
+        try:
+            proof = self._context.step(token) if token else None
+        except gssapi.exceptions.GSSError as error:
+            if error.min_code - FIRST_CODE in _RETRIABLE_CODES:
+                log.warning("Closing a connection so that its client repeats the Kerberos authentication: %s", error)
+                raise RetriableLoginError(str(error)) from None
+            if error.min_code in _FILE_ERRORS:
+                raise LoginError(f"{error}: check the keytab, and set KRB5RCACHEDIR to a writable directory") from None
+            raise
         if not self._context.complete:
             raise LoginError("the client's first message has no Kerberos ticket")
         self._next_step = self._offer
@@ -97,6 +115,6 @@ class KerberosServer:
         principal = str(self._context.initiator_name)
         name = short_name(principal, self._rules, self._default_realm)
         if name is None:
-            raise LoginError(f"{LOCAL_RULES_KEY} gives {principal} no user name: add a rule")
+            raise LoginError(f"{LOCAL_RULES_KEY} gives {principal} no user name: correct the rules, or add one")
         self.identity = Identity(f"User:{name}")
         return b""

@@ -1,4 +1,4 @@
-"""Reads the settings of a Kerberos client: the options of Java's Krb5LoginModule, and `sasl.kerberos.*`.
+"""Reads the settings of Kerberos: the options of Java's Krb5LoginModule, and `sasl.kerberos.*`.
 
 Source: com.sun.security.auth.module.Krb5LoginModule, clients/.../security/kerberos/KerberosLogin.java.
 """
@@ -23,7 +23,7 @@ _KRB5_VARIABLE: Final = "KRB5_CONFIG"
 _KEYTAB_MAGIC: Final = (b"\x05\x01", b"\x05\x02")
 _READ: Final = ("useKeyTab", "keyTab", "principal", "useTicketCache", "ticketCache", "serviceName", "debug")
 _ALWAYS_MET: Final = ("doNotPrompt", "refreshKrb5Config", "renewTGT", "storeKey", "storePass", "clearPass")
-"""pykraft never prompts, reads krb5.conf anew and renews tickets. The others store what only a server would read."""
+"""pykraft never prompts, reads krb5.conf anew and renews tickets. The others store a key that the keytab has."""
 _REFUSED: Final = {"isInitiator": "false", "useFirstPass": "true", "tryFirstPass": "true"}
 
 
@@ -60,13 +60,14 @@ class KerberosOptions(NamedTuple):
     debug: bool
 
     @classmethod
-    def of(cls, context: LoginContext) -> KerberosOptions:
+    def of(cls, context: LoginContext, *, is_listener: bool = False) -> KerberosOptions:
         """Read the Krb5LoginModule of a JAAS line or section. Raises SecurityError."""
         source, options = context.source, context.options(KERBEROS_MODULE)
         if sum(module.name == KERBEROS_MODULE for module in context.modules) > 1:
             raise SecurityError(f"{source} has several Krb5LoginModules: keep one")
         for name, value in _REFUSED.items():
-            if options.get(name, "").lower() == value:
+            needs_no_ticket = is_listener and name == "isInitiator"
+            if options.get(name, "").lower() == value and not needs_no_ticket:
                 raise SecurityError(f"{source} has {name}={value}, with which pykraft gets no ticket: remove it")
         uses_keytab, uses_cache, debug = (
             options.get(name, "").lower() == "true" for name in ("useKeyTab", "useTicketCache", "debug")

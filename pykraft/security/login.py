@@ -9,7 +9,7 @@ import math
 from collections.abc import Callable, Mapping
 from typing import NamedTuple, TypeAlias
 
-from pykraft.security.sasl import Identity, LoginError, SaslServer
+from pykraft.security.sasl import Identity, LoginError, RetriableLoginError, SaslServer
 
 
 class Mechanism(NamedTuple):
@@ -39,6 +39,8 @@ class Login:
         """How long the login that has just ended holds; 0 for ever, or while it goes on."""
         self.failure: str | None = None
         """Why the login failed: nothing more is answered."""
+        self.is_retriable = False
+        """Whether the failure may pass, so that the connection closes without a response."""
         self.has_bare_messages = False
         """Whether the next frame is a message of the mechanism without a header, as after SaslHandshake v0."""
         self.session_ms_max = math.inf
@@ -91,6 +93,7 @@ class Login:
                 self._admit(self._server.identity, now_ms)
         except LoginError as error:
             self.failure = f"authentication with {self._mechanism or 'SASL'} failed: {error}"
+            self.is_retriable = isinstance(error, RetriableLoginError)
             return None
         return answer
 

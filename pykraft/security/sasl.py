@@ -22,6 +22,10 @@ class LoginError(PykraftError):
     """A login that failed. The message is for the log; it says why and what to do, and has no secret."""
 
 
+class RetriableLoginError(LoginError):
+    """A login that may succeed when it is repeated. The peer gets no error, which it would take for final."""
+
+
 class Identity(NamedTuple):
     """Who has logged in, as `Type:name`; until when that holds, in ms since 1970, None for ever; and whether a
     delegation token proved it."""

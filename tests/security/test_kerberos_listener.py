@@ -8,7 +8,7 @@ from pykraft.protocol.messages.create_topics_response import CreateTopicsRespons
 from pykraft.security.client import ClientSecurity
 from pykraft.security.kerberos_rules import LOCAL_RULES_KEY
 from pykraft.security.kerberos_server import kerberos_servers
-from pykraft.security.sasl import LoginError
+from pykraft.security.sasl import LoginError, RetriableLoginError
 from pykraft.security.settings import HandshakeError, SecurityError, SecuritySettings
 from pykraft.testing import serve_controller
 from pykraft.transport import connect
@@ -24,11 +24,11 @@ JAAS = "listener.name.controller.gssapi.sasl.jaas.config"
 @pytest.fixture(scope="module")
 def keytabs(tmp_path_factory):
     with running_kdc(tmp_path_factory.mktemp("kdc")) as kdc:
-        yield {name: kdc.add(name) for name in ("kafka/localhost", "other/localhost", "admin/host", "ann")}
+        yield {name: kdc.add(name) for name in ("kafka/localhost", "other/localhost", "admin/host", "ann", "svc$")}
 
 
 def listener(keytabs, rules="DEFAULT", principal="kafka/localhost"):
-    return {JAAS: with_keytab(principal, keytabs["kafka/localhost"]), LOCAL_RULES_KEY: rules}
+    return {JAAS: with_keytab(principal, keytabs["kafka/localhost"], "isInitiator=false"), LOCAL_RULES_KEY: rules}
 
 
 def new_server(settings):
@@ -40,6 +40,7 @@ def new_server(settings):
     [
         ("admin/host", "kafka", "DEFAULT", ErrorCode.INVALID_REPLICATION_FACTOR),
         ("ann", "kafka", "DEFAULT", ErrorCode.TOPIC_AUTHORIZATION_FAILED),
+        ("svc$", "kafka", "DEFAULT", ErrorCode.TOPIC_AUTHORIZATION_FAILED),
         ("ann", "kafka", "RULE:[1:$1](ann)s/ann/admin/", ErrorCode.INVALID_REPLICATION_FACTOR),
         ("admin/host", "kafka", "RULE:[1:$1]", HandshakeError),
         ("admin/host", "other", "DEFAULT", HandshakeError),
@@ -57,16 +58,33 @@ async def test_a_ticket_for_this_service_gives_the_rights_of_its_user(nursery, k
     assert outcome == expected
 
 
-def test_a_client_without_mutual_authentication_cannot_choose_its_user(keytabs):
+def client_of_ann(keytabs):
     import gssapi
 
     store = {"client_keytab": str(keytabs["ann"]), "ccache": "MEMORY:ann"}
-    client = gssapi.SecurityContext(
+    return gssapi.SecurityContext(
         name=gssapi.Name("kafka/localhost", gssapi.NameType.kerberos_principal),
         creds=gssapi.Credentials(usage="initiate", store=store),
         flags=[gssapi.RequirementFlag.integrity],
     )
-    server = new_server(listener(keytabs))
+
+
+def test_a_repeated_token_is_rejected_so_that_the_client_retries(keytabs, tmp_path, monkeypatch):
+    monkeypatch.setenv("KRB5RCACHENAME", f"file2:{tmp_path}/replays")
+    token = client_of_ann(keytabs).step()
+    new_server(listener(keytabs)).answer(token)
+    with pytest.raises(RetriableLoginError):
+        new_server(listener(keytabs)).answer(token)
+
+
+def test_an_unusable_replay_cache_is_named(keytabs, tmp_path, monkeypatch):
+    monkeypatch.setenv("KRB5RCACHENAME", f"file2:{tmp_path}/missing/replays")
+    with pytest.raises(LoginError, match="KRB5RCACHEDIR"):
+        new_server(listener(keytabs)).answer(client_of_ann(keytabs).step())
+
+
+def test_a_client_without_mutual_authentication_cannot_choose_its_user(keytabs):
+    client, server = client_of_ann(keytabs), new_server(listener(keytabs))
     offer = client.unwrap(server.answer(client.step())).message
     assert server.identity is None
     server.answer(client.wrap(offer + b"admin", False).message)

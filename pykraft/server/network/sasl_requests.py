@@ -16,6 +16,7 @@ import trio
 
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.errors import ApiError
+from pykraft.gate import NoResponseError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.sasl_authenticate_request import SaslAuthenticateRequestData
 from pykraft.protocol.messages.sasl_authenticate_response import SaslAuthenticateResponseData
@@ -38,12 +39,14 @@ def handshake(login: Login | None, request: SaslHandshakeRequestData, version: i
 async def authenticate(
     login: Login | None, request: SaslAuthenticateRequestData, config: ControllerConfig, now_ms: int
 ) -> SaslAuthenticateResponseData:
-    """Respond to one message of the mechanism. Raises ApiError."""
+    """Respond to one message of the mechanism. Raises ApiError, NoResponseError."""
     if login is None or (login.identity is not None and not login.is_under_way):
         raise ApiError(
             ErrorCode.ILLEGAL_SASL_STATE, "SaslAuthenticate request received after successful authentication"
         )
     challenge = login.answer(request.auth_bytes, now_ms)
+    if login.is_retriable:
+        raise NoResponseError(closes=True)
     if challenge is None:
         await trio.sleep(config.connection_failed_authentication_delay_ms / 1000)
         raise ApiError(ErrorCode.SASL_AUTHENTICATION_FAILED, login.rejection)
