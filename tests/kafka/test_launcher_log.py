@@ -5,10 +5,11 @@ import pytest
 from pykraft.controller.log_lines import LogLine
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab, new_cluster_id
-from pykraft.lab.launcher.jar import write_launcher
+from pykraft.lab.launcher.jar import INTERPRETER_ENTRY, write_launcher
 from pykraft.lab.ports import HOST, free_port
 from pykraft.lab.process import Process
 from tests.profile import chosen
+from tests.waiting import until
 
 TIMEOUT_S = 180
 NODE_ID = 3000
@@ -81,6 +82,27 @@ def test_a_migration_logs_each_step_and_is_refused_in_a_kraft_cluster(lab, jar):
     assert node.process.has_logged(f"({LogLine.CREATED_IN_KRAFT_MODE.logger})")
 
 
+REPORTS_AFTER_SHUTDOWN = """#!/bin/sh
+while read -r property && [ -n "$property" ]; do :; done
+echo "[] INFO running (pykraft)" >&2
+read -r shutdown
+echo "[] INFO KafkaController ActiveControllerCount 1 (pykraft.gauges)" >&2
+echo "[] INFO the last line (pykraft)" >&2
+"""
+
+
+def test_a_shutdown_before_the_first_gauge_loses_no_line(lab, launcher, tmp_path):
+    child, entry = tmp_path / "child", tmp_path / "classes" / INTERPRETER_ENTRY
+    child.write_text(REPORTS_AFTER_SHUTDOWN)
+    child.chmod(0o755)
+    entry.parent.mkdir(parents=True)
+    entry.write_text(str(child))
+    node = formatted_controller(lab, f"{tmp_path / 'classes'}:{launcher}")
+    node.process.start().wait_log("running (pykraft)", TIMEOUT_S)
+    node.stop()
+    assert node.process.has_logged("the last line"), node.process.log.read_text()
+
+
 def route(node, logger, level, file):
     """Add settings that send a logger to a file in the node's directory, besides the root logger's output."""
     name = file.removesuffix(".log")
@@ -104,21 +126,26 @@ def test_the_sites_settings_for_kafkas_and_pykrafts_loggers_both_apply(tmp_path,
         node = formatted_controller(lab, launcher)
 
         def files_by_line():
-            for file in node.folder.glob("*.log"):
-                file.unlink()
-            node.start().process.wait_log('"ready"', TIMEOUT_S)
-            node.stop()
             texts = {file.stem: file.read_text() for file in node.folder.glob("*.log")}
             return [
                 {name: text.count(line) for name, text in texts.items() if line in text} for line in (ACTIVE, STARTED)
             ]
 
+        def assert_a_start_logs(expected):
+            for file in node.folder.glob("*.log"):
+                file.unlink()
+            node.start().process.wait_log('"ready"', TIMEOUT_S)
+            # The event does not pass through the JVM, so it can overtake the lines. Log4j 2 stops at SIGTERM.
+            until(lambda: files_by_line() == expected, "the lines", lambda: str(files_by_line()), deadline_s=TIMEOUT_S)
+            node.stop()
+            assert files_by_line() == expected
+
         route(node, "org.apache.kafka.controller", "INFO", "kafkas.log")
         route(node, "kafka.server", "WARN", "quiet.log")
-        assert files_by_line() == [{node.name: 1, "kafkas": 1}, {}]
+        assert_a_start_logs([{node.name: 1, "kafkas": 1}, {}])
 
         route(node, "pykraft", "INFO", "own.log")
-        assert files_by_line() == [{node.name: 1, "kafkas": 1, "own": 1}, {node.name: 1, "own": 1}]
+        assert_a_start_logs([{node.name: 1, "kafkas": 1, "own": 1}, {node.name: 1, "own": 1}])
 
         route(node, "pykraft.server.quorum", "WARN", "silenced.log")
-        assert files_by_line() == [{}, {node.name: 1, "own": 1}]
+        assert_a_start_logs([{}, {node.name: 1, "own": 1}])

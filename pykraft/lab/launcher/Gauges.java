@@ -1,5 +1,6 @@
 package pykraft;
 
+import com.yammer.metrics.core.MetricsRegistry;
 import java.util.Collections;
 import java.util.Map;
 import java.util.Properties;
@@ -20,6 +21,8 @@ final class Gauges {
 
     private final boolean hasOnlyDoubles;
     private final Map<String, Object> values = new ConcurrentHashMap<>();
+    // Its first use adds a shutdown hook, which fails once the JVM is shutting down. A gauge can still arrive then.
+    private final MetricsRegistry yammerMetrics = KafkaYammerMetrics.defaultRegistry();
     private final Metrics metrics = new Metrics(
         new MetricConfig(), Collections.singletonList(new JmxReporter()), Time.SYSTEM, new KafkaMetricsContext(SERVER));
 
@@ -46,7 +49,7 @@ final class Gauges {
         String key = type + " " + name;
         boolean isNew = values.put(key, typed(type, name, text)) == null;
         if (isNew && type.equals(YAMMER_TYPE)) {
-            KafkaYammerMetrics.defaultRegistry().newGauge(
+            yammerMetrics.newGauge(
                 KafkaYammerMetrics.getMetricName("kafka.controller", type, name),
                 new com.yammer.metrics.core.Gauge<Object>() {
                     @Override
