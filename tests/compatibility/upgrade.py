@@ -20,6 +20,8 @@ from tools.releases import RELEASES, since
 FROZEN = Path("tests/compatibility/frozen")
 INTERNAL = ("codegen", "common", "controller", "image", "log", "oracle", "raft", "simulator", "suite", "tools")
 """The directories in tests/ with unit tests of internal modules, or of the project's own tools."""
+MOVED_HELPERS = ("tests/compatibility/moved_helpers.py", "tests/lab/helpers.py", "tests/server/channels.py")
+"""A pytest plugin, and the modules that it imports."""
 
 
 def assemble(directory, release, package_commit):
@@ -34,6 +36,8 @@ def assemble(directory, release, package_commit):
     for name in "__init__.py", *(f"test_{earlier.commit}.py" for earlier in up_to_release):
         if not (directory / FROZEN / name).exists():  # The release's own copy cannot have been edited since.
             shutil.copy(ROOT / FROZEN / name, directory / FROZEN)
+    for path in MOVED_HELPERS:
+        shutil.copy(ROOT / path, directory / path)
 
 
 def count_tests(report):
@@ -79,6 +83,8 @@ def main():
         assemble(Path(directory), release, options.against)
         command = [sys.executable, "-m", "pytest", "--continue-on-collection-errors", "--tb=short", "--dist=loadfile"]
         command += [f"--ignore=tests/{name}" for name in INTERNAL]
+        if options.against is None:
+            command += ["-p", "tests.compatibility.moved_helpers"]
         environment = os.environ | {"PYTHONPATH": directory, "PYKRAFT_JARS": str(jars.cache_folder())}
         report = Path(directory, "junit.xml")
         code = subprocess.call([*command, f"--junit-xml={report}", *for_pytest], cwd=directory, env=environment)
