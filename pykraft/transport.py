@@ -13,6 +13,7 @@ import ssl
 import struct
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
+from math import inf
 from typing import Any, Final, Self, TypeVar
 
 import msgspec
@@ -43,6 +44,8 @@ the records of 1 000 partitions would reach a broker 1 ms later."""
 CONNECT_S_MAX: Final = 30.0
 """For a connection with its TLS handshake and SASL authentication; Kafka's socket.connection.setup.timeout.max.ms."""
 LOGIN_CLIENT_ID: Final = "pykraft"
+SESSION_PART_USED: Final = 0.85
+"""A client authenticates again after this part of its SASL session, as Kafka's clients do."""
 
 _BROKER_CLIENT_ID: Final = re.compile(r"(?:raft-client-)?([0-9]{1,9})")
 _LENGTH: Final = struct.Struct(">i")
@@ -310,7 +313,8 @@ async def open_stream(host: str, port: int, security: ClientSecurity | None = No
         with trio.fail_after(CONNECT_S_MAX):
             stream = await _open_tcp_stream(host, port)
             try:
-                return await secured(stream, host, security)
+                inside, _ = await secured(stream, host, security)
+                return inside
             except BaseException:
                 await trio.aclose_forcefully(stream)
                 raise
@@ -330,17 +334,20 @@ async def _open_tcp_stream(host: str, port: int) -> trio.SocketStream:
         raise OSError(f"{error} ({', '.join(sorted(reasons))})") from error.__cause__
 
 
-async def secured(stream: trio.SocketStream, host: str, security: ClientSecurity | None) -> trio.abc.Stream:
+async def secured(stream: trio.SocketStream, host: str, security: ClientSecurity | None) -> tuple[trio.abc.Stream, int]:
     """Return the stream for requests to `host`, after the TLS handshake and SASL authentication of `security`.
 
-    Closing either stream closes both. Raises OSError.
+    The second result is the session's lifetime, as from `log_in`. Closing either stream closes both.
+    Raises OSError.
     """
     inside: trio.abc.Stream = stream
+    session_ms = 0
     if security is not None and security.context is not None:
         inside = await connect_tls(stream, security.context, host)
     if security is not None and security.log_in is not None:
-        await log_in(Connection(inside, host, LOGIN_CLIENT_ID), security, host, stream.socket.getpeername()[0])
-    return inside
+        connection = Connection(inside, host, LOGIN_CLIENT_ID)
+        session_ms = await log_in(connection, security, host, stream.socket.getpeername()[0])
+    return inside, session_ms
 
 
 async def log_in(connection: Connection, security: ClientSecurity, host: str, address: str) -> int:
@@ -357,6 +364,11 @@ async def log_in(connection: Connection, security: ClientSecurity, host: str, ad
         raise HandshakeError(
             f"{security.mechanism} authentication was cut off ({error}): does the listener use SASL?"
         ) from error
+
+
+def next_login_s(began_s: float, session_ms: int) -> float:
+    """Return when to repeat an authentication that began at `began_s`; infinite if its session does not expire."""
+    return began_s + SESSION_PART_USED * session_ms / 1000 if session_ms else inf
 
 
 async def _log_in(connection: Connection, security: ClientSecurity, messages: Messages) -> int:

@@ -213,7 +213,7 @@ async def connected(
     except trio.TooSlowError:
         raise TimeoutError(f"{address} accepted no connection within {CONNECT_TIMEOUT_S:g} s") from None
     async with stream:
-        inside = await secured(stream, host, security)
+        inside, _ = await secured(stream, host, security)
         async with RecordedStream(inside, stream, traffic) as recorded:
             yield WireConnection(recorded, timeout_s)
 

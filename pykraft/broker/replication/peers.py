@@ -18,14 +18,12 @@ from pykraft.common.address import HostPort
 from pykraft.protocol.api import ApiKey, api_name, release_apis, response_class
 from pykraft.protocol.message import Message
 from pykraft.security.tls import connect_tls
-from pykraft.transport import Connection, ResponseT, log_in, open_stream
+from pykraft.transport import Connection, ResponseT, log_in, next_login_s, open_stream
 
 if TYPE_CHECKING:
     import ssl
 
 
-SESSION_PART_USED: Final = 0.85
-"""A broker authenticates again after this part of its SASL session, as Kafka's clients do."""
 OWN_CONNECTIONS: Final[set[str]] = set()
 """The local `host:port` of each open connection from a broker of this process to another."""
 
@@ -77,7 +75,7 @@ class PeerConnection:
         assert self._sasl is not None
         if (now_s := trio.current_time()) >= self._log_in_at_s:
             session_ms = await log_in(self._connection, self._sasl, self._host, self._stream.socket.getpeername()[0])
-            self._log_in_at_s = now_s + SESSION_PART_USED * session_ms / 1000 if session_ms else inf
+            self._log_in_at_s = next_login_s(now_s, session_ms)
         return await self._connection.ask(request, version, response)
 
     def version(self, key: ApiKey) -> int:

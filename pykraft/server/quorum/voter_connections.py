@@ -19,7 +19,7 @@ from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.raft.requests import is_pre_vote
 from pykraft.raft.voter_set import Endpoint
 from pykraft.security.client import ClientSecurity
-from pykraft.transport import Connection, FrameError, Traffic, secured
+from pykraft.transport import Connection, FrameError, Traffic, next_login_s, secured
 
 PRE_VOTE_FROM: Final = 2
 """The version of Vote that can be a pre-vote. Source: VoteRequest.json."""
@@ -36,6 +36,8 @@ class UnknownRequestError(PykraftError):
 class _Channel(NamedTuple):
     stream: trio.SocketStream
     node: NodeClient
+    replace_at_s: float
+    """Shortly before the SASL session ends, after which the other controller would drop a request."""
 
 
 class VoterConnections:
@@ -65,6 +67,8 @@ class VoterConnections:
         if endpoint is None:
             raise VoterUnreachableError("the address of the controller is not known")
         idle = self._idle[endpoint]
+        while idle and idle[-1].replace_at_s <= trio.current_time():
+            idle.pop().stream.socket.close()
         channel, is_reusable = idle.pop() if idle else None, False
         try:
             with trio.fail_after(self._request_timeout_s):
@@ -100,14 +104,15 @@ class VoterConnections:
         host, port = endpoint
         stream = await trio.open_tcp_stream(host, port)
         try:
-            inside = await secured(stream, host, self._security)
+            began_s = trio.current_time()
+            inside, session_ms = await secured(stream, host, self._security)
             connection = Connection(inside, f"{host}:{port}", self._client_id, self._gate, traffic=self._traffic)
             node = NodeClient(connection, connection.peer)
             await node.read_versions()
         except BaseException:
             stream.socket.close()
             raise
-        return _Channel(stream, node)
+        return _Channel(stream, node, next_login_s(began_s, session_ms))
 
     def close(self) -> None:
         """Close the idle connections now, and the others when their responses arrive."""
