@@ -1,16 +1,33 @@
 """Under the launcher, a setting that the file omits has the default of Kafka's KafkaConfig."""
 
+import os
+import sys
 from pathlib import Path
 
 import pytest
+import trio.testing
+from msgspec.structs import replace
 
 from pykraft.cli import launched
 from pykraft.cli.main import parse
 from pykraft.config.errors import ConfigError
+from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
 from pykraft.controller.configs.controller_config import SETTINGS, parse_setting
 from pykraft.controller.configs.release_definitions import broker_definitions
+from pykraft.migration import passwords
 from pykraft.protocol.api import releases
+from pykraft.security import support
+from pykraft.security.kerberos_settings import Renewal
+from pykraft.security.oauth import TokenValidator
+from pykraft.security.provider_keys import ProviderKeys
+from pykraft.security.settings import SecurityError, SecurityProtocol, SecuritySettings
+from pykraft.security.tls_contexts import client_context, server_context
+from pykraft.security.zookeeper import ZooKeeperSecurity
 from pykraft.server import kafka_defaults
+from pykraft.server.network.listener_security import CHECK_INTERVAL_S, ListenerSecurity
+from tests.security.certificates import key_file, pkcs12_file, trust_file
+from tests.security.identity_provider import IdentityProvider
+from tests.security.tls_listeners import reported
 
 
 @pytest.fixture(autouse=True)
@@ -34,10 +51,11 @@ def test_each_setting_has_the_default_of_the_release(release):
     format_directory("kafka-logs")
     config, _ = configure("--release", release)
     definitions = broker_definitions(config.release)
-    for key in (SETTINGS.keys() & definitions.keys()) - {"node.id"}:
-        if definitions[key].default:
-            own, kafkas = getattr(config, SETTINGS[key]), parse_setting(key, definitions[key].default)
-            assert set(own) == set(kafkas) if isinstance(own, tuple) else own == kafkas, key
+    required = {"node.id", "controller.listener.names"}
+    derived = {"inter.broker.listener.name", "zookeeper.connection.timeout.ms"}
+    for key in (SETTINGS.keys() & definitions.keys()) - required - derived:
+        own, kafkas = getattr(config, SETTINGS[key]), parse_setting(key, definitions[key].default or "")
+        assert set(own) == set(kafkas) if isinstance(own, tuple) else own == kafkas, key
 
 
 @pytest.mark.parametrize(
@@ -72,3 +90,119 @@ def test_the_variables_of_an_images_entry_script_get_no_warning(caplog):
     format_directory("kafka-logs")
     configure(environment={"CLUSTER_ID": "MkU3OEVBNTcwNTJENDM2Qg", "KAFKA_NODE_ID": "7"})
     assert caplog.records == []
+
+
+def configured(settings, release="3.9"):
+    return configure("--release", release, *(f"--override={key}={value}" for key, value in settings.items()))[0]
+
+
+def tls_listener(folder):
+    return {
+        "listener.security.protocol.map": "CONTROLLER:SSL",
+        "ssl.keystore.type": "PEM",
+        "ssl.keystore.location": str(key_file(folder)),
+    }
+
+
+def tls_options(context):
+    return context and (context.minimum_version, context.maximum_version, context.verify_mode, context.check_hostname)
+
+
+def effects(config):
+    """What each reader of security settings makes of a configuration. A refusal counts as its kind."""
+    listener = SecuritySettings(config.properties, "CONTROLLER")
+    readers = [
+        lambda: tls_options(client_context(listener)),
+        lambda: tls_options(server_context(listener, SecurityProtocol.SSL).context),
+        lambda: tls_options(ZooKeeperSecurity.of(config.properties).tls),
+        lambda: Renewal.of(listener),
+        lambda: vars(TokenValidator(listener, None)),
+        lambda: [value for value in vars(ProviderKeys(listener, {})).values() if isinstance(value, float)],
+    ]
+    for read in readers:
+        try:
+            yield read()
+        except SecurityError:
+            yield SecurityError
+
+
+@pytest.mark.parametrize(
+    ("release", "exceptions"),
+    [
+        ("3.9", {"zookeeper.ssl.protocol"}),
+        ("4.4", {"sasl.oauthbearer.allow.unverified.audience", "sasl.oauthbearer.allow.unverified.issuer"}),
+    ],
+)
+def test_writing_out_a_default_for_tls_oauth_or_ticket_renewal_changes_nothing(tmp_path, release, exceptions):
+    format_directory("kafka-logs")
+    trusted = trust_file(tmp_path)
+    given = {
+        "ssl.keystore.location": pkcs12_file(tmp_path, "secret"),
+        "ssl.keystore.password": "secret",
+        "ssl.truststore.location": pkcs12_file(tmp_path, "secret"),
+        "ssl.truststore.password": "secret",
+        "zookeeper.ssl.client.enable": "true",
+        "zookeeper.ssl.truststore.location": trusted,
+        "sasl.oauthbearer.jwks.endpoint.url": IdentityProvider(tmp_path).url,
+    }
+    config = configured(given, release)
+    omitted = list(effects(config))
+    assert SecurityError not in omitted
+    written_out = {
+        key: replace(config, properties={key: definition.default} | config.properties)
+        for key, definition in broker_definitions(config.release).items()
+        if key in support.ALL - support.WITHOUT_EFFECT and definition.default is not None
+    }
+    assert {key for key, written in written_out.items() if list(effects(written)) != omitted} == exceptions
+
+
+@pytest.mark.parametrize(
+    ("key", "given", "expected"),
+    [
+        ("zookeeper.connection.timeout.ms", {}, 18_000),
+        ("zookeeper.connection.timeout.ms", {"zookeeper.session.timeout.ms": 7_000}, 7_000),
+        ("inter.broker.listener.name", {}, "PLAINTEXT"),
+        ("inter.broker.listener.name", {"security.inter.broker.protocol": "SSL"}, "SSL"),
+        ("delegation.token.secret.key", {"delegation.token.master.key": "older"}, "older"),
+        ("super.users", {}, ()),
+        ("allow.everyone.if.no.acl.found", {}, False),
+    ],
+)
+def test_a_default_that_kafka_derives(key, given, expected):
+    format_directory("kafka-logs")
+    assert getattr(configured(given), SETTINGS[key]) == expected
+
+
+def test_secrets_are_encrypted_with_kafkas_defaults():
+    own = {
+        "cipher.algorithm": passwords.CIPHER_ALGORITHM,
+        "iterations": str(passwords.ITERATIONS),
+        "key.length": str(passwords.KEY_LENGTH_BITS),
+    }
+    assert own == {name: BROKER_CONFIGS[f"password.encoder.{name}"].default for name in own}
+
+
+@pytest.mark.parametrize(
+    ("allowed", "has_extra", "outcome"),
+    [
+        (["san"], True, "ssl.allow.dn.changes"),
+        (["dn"], True, "ssl.allow.san.changes"),
+        (["dn", "san"], True, "Reloaded"),
+        ([], False, "Reloaded"),
+    ],
+)
+async def test_a_new_certificate_has_to_keep_its_names(
+    nursery, tmp_path, caplog, mock_clock, monkeypatch, allowed, has_extra, outcome
+):
+    format_directory("kafka-logs")
+    caplog.set_level("INFO")
+    given = tls_listener(tmp_path) | {f"ssl.allow.{name}.changes": "true" for name in allowed}
+    renamed = key_file(tmp_path, "other.example")
+    os.utime(renamed, (1, 1))
+    if not has_extra:
+        monkeypatch.setitem(sys.modules, "cryptography", None)
+    nursery.start_soon(ListenerSecurity(configured(given), "CONTROLLER").run)
+    await trio.testing.wait_all_tasks_blocked()
+    renamed.replace(given["ssl.keystore.location"])
+    mock_clock.jump(CHECK_INTERVAL_S)
+    await reported(caplog, outcome)
