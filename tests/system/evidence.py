@@ -1,10 +1,12 @@
 """Reads from the directory of a run whether the test passed, and whose controller it tested."""
 
 import json
+from textwrap import shorten
 
 from tests.system.hosts import CONTROLLER_LOGS, DRIVER
 
 CONTROLLER_MARKS = {"pykraft": "This node runs pykraft's controller", "Kafka": "Creating new QuorumController"}
+EXCEPTION_CHARACTERS_MAX = 300
 
 
 def failure(directory, controller):
@@ -16,7 +18,8 @@ def failure(directory, controller):
         return "ducktape gave no result; see sandbox.log and driver/driver.log. " + output.rpartition("\n")[2]
     for test in tests:
         if test["test_status"] != "PASS":
-            return f"{test['test_status']}: " + test["summary"].strip().rpartition("\n")[2]
+            exception = test["summary"].strip().partition("\n")[0]
+            return f"{test['test_status']}: {shorten(exception, EXCEPTION_CHARACTERS_MAX)}"
     logs = sorted(directory.glob(f"*/{CONTROLLER_LOGS}/*.log"))
     if not logs:
         return "the test started no KRaft controller: choose a variant with ISOLATED_KRAFT"

@@ -42,6 +42,13 @@ def test_a_pass_needs_ducktapes_verdict_and_pykraft_in_every_controller(tmp_path
     assert (evidence.failure(tmp_path, "pykraft") is None) is passes
 
 
+def test_a_failure_names_the_exception_without_its_stack(tmp_path):
+    summary = "RuntimeError('no qdisc')\nTraceback (most recent call last):\n\tat java.lang.Thread.run\n"
+    report = {"results": [{"test_status": "FAIL", "summary": summary}]}
+    write(tmp_path / DRIVER / "mnt/2024-01-01--001/report.json", json.dumps(report))
+    assert evidence.failure(tmp_path, "pykraft") == "FAIL: RuntimeError('no qdisc')"
+
+
 @pytest.fixture
 def outcomes(tmp_path, monkeypatch):
     """The outcomes that the tests "a", "b" and "c" will have. A test that is missing here is interrupted."""
