@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import logging
 from contextlib import suppress
-from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
 
 from pykraft.config.errors import ConfigError
-from pykraft.config.kafka_config import KafkaConfig
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.log.meta_properties import read_meta_properties
@@ -31,10 +29,6 @@ def as_kafka_server(
     """
     if "max.connections" not in config.properties:
         config = config.with_changes({"max.connections": str(BROKER_CONFIGS["max.connections"].default)})
-    if find_spec("cryptography") is not None:  # It reads the names in certificates. PEM files work without it.
-        keys = ("ssl.allow.dn.changes", "ssl.allow.san.changes")
-        defaults = {key: str(BROKER_CONFIGS[key].default) for key in keys}
-        config = replace(config, listener_defaults=KafkaConfig.of(defaults))
     directory = settings.data_directory
     is_chosen = has_directory_option or config.properties.metadata_log_directory is not None
     if directory == Path(DEFAULT_DATA) and not is_chosen:

@@ -1,11 +1,8 @@
 """Under the launcher, a setting that the file omits has the default of Kafka's KafkaConfig."""
 
-import os
-import sys
 from pathlib import Path
 
 import pytest
-import trio.testing
 from msgspec.structs import replace
 
 from pykraft.cli import launched
@@ -24,10 +21,8 @@ from pykraft.security.settings import SecurityError, SecurityProtocol, SecurityS
 from pykraft.security.tls_contexts import client_context, server_context
 from pykraft.security.zookeeper import ZooKeeperSecurity
 from pykraft.server import kafka_defaults
-from pykraft.server.network.listener_security import CHECK_INTERVAL_S, ListenerSecurity
-from tests.security.certificates import key_file, pkcs12_file, trust_file
+from tests.security.certificates import pkcs12_file, trust_file
 from tests.security.identity_provider import IdentityProvider
-from tests.security.tls_listeners import reported
 
 
 @pytest.fixture(autouse=True)
@@ -94,14 +89,6 @@ def test_the_variables_of_an_images_entry_script_get_no_warning(caplog):
 
 def configured(settings, release="3.9"):
     return configure("--release", release, *(f"--override={key}={value}" for key, value in settings.items()))[0]
-
-
-def tls_listener(folder):
-    return {
-        "listener.security.protocol.map": "CONTROLLER:SSL",
-        "ssl.keystore.type": "PEM",
-        "ssl.keystore.location": str(key_file(folder)),
-    }
 
 
 def tls_options(context):
@@ -180,29 +167,3 @@ def test_secrets_are_encrypted_with_kafkas_defaults():
         "key.length": str(passwords.KEY_LENGTH_BITS),
     }
     assert own == {name: BROKER_CONFIGS[f"password.encoder.{name}"].default for name in own}
-
-
-@pytest.mark.parametrize(
-    ("allowed", "has_extra", "outcome"),
-    [
-        (["san"], True, "ssl.allow.dn.changes"),
-        (["dn"], True, "ssl.allow.san.changes"),
-        (["dn", "san"], True, "Reloaded"),
-        ([], False, "Reloaded"),
-    ],
-)
-async def test_a_new_certificate_has_to_keep_its_names(
-    nursery, tmp_path, caplog, mock_clock, monkeypatch, allowed, has_extra, outcome
-):
-    format_directory("kafka-logs")
-    caplog.set_level("INFO")
-    given = tls_listener(tmp_path) | {f"ssl.allow.{name}.changes": "true" for name in allowed}
-    renamed = key_file(tmp_path, "other.example")
-    os.utime(renamed, (1, 1))
-    if not has_extra:
-        monkeypatch.setitem(sys.modules, "cryptography", None)
-    nursery.start_soon(ListenerSecurity(configured(given), "CONTROLLER").run)
-    await trio.testing.wait_all_tasks_blocked()
-    renamed.replace(given["ssl.keystore.location"])
-    mock_clock.jump(CHECK_INTERVAL_S)
-    await reported(caplog, outcome)

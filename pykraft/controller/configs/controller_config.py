@@ -210,8 +210,6 @@ class ControllerConfig(msgspec.Struct, frozen=True):
     properties: KafkaConfig = _NO_PROPERTIES
     like_kafka: bool = False
     """Whether a migration sends and writes what Kafka's controller does, with its known problems."""
-    listener_defaults: KafkaConfig = _NO_PROPERTIES
-    """The security settings of listeners where `properties` has none. DescribeConfigs does not show them as given."""
 
     @property
     def voter_ids(self) -> tuple[int, ...]:

@@ -52,7 +52,7 @@ class ListenerSecurity:
     def __init__(self, config: ControllerConfig, listener: str, *, is_for_tests: bool = False) -> None:
         self._protocol = protocol = config.protocol_of(listener)
         self._config = config
-        self._static = config.listener_defaults | KafkaConfig.of(config.properties)
+        self._static = KafkaConfig.of(config.properties)
         self._settings = settings = SecuritySettings(self._static, listener)
         self._used = settings, _versions(settings)
         """The settings and file versions from which the context was made."""
