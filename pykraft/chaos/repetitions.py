@@ -156,6 +156,13 @@ def retried_and_reprocessed(sends: Sequence[Send], stored: Counter[int], habits:
     return has_extra_copy and all(len(successes(turn)) <= 1 and _may_be_one(turn, habits) for turn in turns)
 
 
+def repeated_only_by_redelivery(sends: Sequence[Send]) -> bool:
+    """Example: the write of a result fails, and two rebalances each bring its input again. Any copy is that result."""
+    originals = [send for send in sends if not send.attempt.may_be_reprocessed]
+    timestamps = {send.attempt.records.timestamps[send.position] for send in originals}
+    return len(originals) < len(sends) and len(timestamps) <= 1
+
+
 def successes(sends: Iterable[Send]) -> list[Send]:
     """Return the successful sends. An idempotent producer that missed an acknowledgement gets the same offset again."""
     succeeded = (send for send in sends if send.attempt.error is None)

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 from pykraft.chaos import remedies
 from pykraft.chaos.evidence import Doubt, Evidence, Kind
 from pykraft.chaos.harms import Harm
-from pykraft.chaos.repetitions import Habits, Send, by_turn, logical_records, successes
+from pykraft.chaos.repetitions import Habits, Send, by_turn, logical_records, repeated_only_by_redelivery, successes
 from pykraft.chaos.writes import Attempt, BatchSequence, Fingerprints, PartitionWrites
 
 ACKS_ALL: Final = -1
@@ -59,7 +59,9 @@ class TopicWrites:
         self._stored = Counter(c for writes in partitions for _, each in writes.committed() for c in each.contents)
         self._success_s = {(writes, a.incarnation): a.arrived_s for writes, a in self._attempts if a.error is None}
         habits = Habits.of(self._in_place, may_reprocess=may_reprocess)
-        self._once, self._is_ambiguous = logical_records(self._questionable_sends(), self._stored, habits)
+        questionable = self._questionable_sends()
+        self._once, self._is_ambiguous = logical_records(questionable, self._stored, habits)
+        self._reprocessed = {content for content, sends in questionable.items() if repeated_only_by_redelivery(sends)}
 
     def _sends(
         self, wanted: Collection[Hashable], keys: Callable[[PartitionWrites, Fingerprints], Iterable[Hashable]]
@@ -115,7 +117,9 @@ class TopicWrites:
                 yield _RETRY_OR_REPROCESSING
             if successes(each):
                 continue
-            if is_once or last.client in keep_timestamps or not self._stored[each[-1].content]:
+            if not (copies[key] or self._had_time_to_retry(each[-1])):
+                yield from _interrupted(last)
+            elif is_once or last.client in keep_timestamps or not self._stored[each[-1].content]:
                 yield from self._abandoned(each, is_stored=bool(copies[key]))
             elif not (copies[key] and last.is_idempotent) and self._had_time_to_retry(each[-1]):
                 reason = f"producer {last.client!r} sends equal records, so its retries look like new records"
@@ -158,15 +162,26 @@ class TopicWrites:
 
     def _abandoned(self, sends: list[Send], *, is_stored: bool) -> Iterator[Evidence | Doubt]:
         first, last = sends[0].attempt, sends[-1].attempt
+        content = sends[0].content
         if is_stored:
             if self._went_on(sends[-1]) and not last.is_idempotent:
                 reason = f"producer {last.client!r} did not retry a failed request, and may have dropped records"
                 yield Doubt(("abandoned",), reason)
-        elif all(each.is_seen for each in sends) and self._had_time_to_retry(sends[-1]):
+        elif self._stored[content] and content in self._reprocessed:
+            reason = f"producer {last.client!r} gave up a record, but an equal one is stored, and input came twice"
+            yield Doubt(("abandoned",), reason)
+        elif all(each.is_seen for each in sends):
             what = f"{{records}} {{were}} sent and never stored, after a Produce request got {first.error}"
             advice = remedies.RETRY
             found = _evidence("abandoned", what, advice, Harm.FAILS_WRITES, first, _Place(sends[0].writes, -1))
             yield found._replace(records=max(Counter(each.attempt for each in sends).values()))
+
+
+def _interrupted(failed: Attempt) -> Iterator[Doubt]:
+    """A restart may have prevented a retry. For the result of an input, the output shows whether that did harm."""
+    if not failed.tokens:
+        reason = "had a failed send before a restart; only its log can show whether it had given the record up"
+        yield Doubt(("abandoned",), f"producer {failed.client!r} {reason}")
 
 
 def _is_resent(first: Send, second: Send) -> bool:

@@ -156,7 +156,8 @@ def _observed(history: History) -> Iterator[Evidence | Doubt]:
         tracer = Tracer(ledger, history.output, evidence, history.faults)
         yield from _of_the_output(history, history.output, tracer)
     is_output_complete = history.output is not None and history.output.is_complete
-    if not is_output_complete:
+    writes_only_results = all(attempt.tokens for writes in ledger.writes.values() for attempt in writes.attempts)
+    if not (is_output_complete and writes_only_results):
         yield from ledger.producers.possible_drops()
     if history.catch_up is not None:
         yield from history.catch_up.evidence(is_output_complete=is_output_complete)

@@ -103,6 +103,59 @@ def test_a_result_that_was_written_and_lost_is_one_flaw_of_two_kinds(s):
     assert s.report(allowed={"lost"}).findings == [missing]
 
 
+def check_of_abandoned(s):
+    return next(check.result for check in s.report(is_strict=True).checks if check.kind == "abandoned")
+
+
+def retry_with_the_same_timestamp(s, number):
+    made_s = s.now_s
+    s.write(number, error="NOT_LEADER_OR_FOLLOWER")
+    s.write(number, age_s=s.now_s - made_s)
+
+
+@pytest.mark.parametrize("errors", [(SILENCE, None, None), (None, SILENCE)])
+def test_a_result_that_another_delivery_of_its_input_has_stored_is_not_abandoned(s, errors):
+    retry_with_the_same_timestamp(s, 0)
+    for error in errors:
+        s.deliver(7)
+        s.write(7, error=error)
+        s.now_s += 2
+    s.write(*all_but(0, 7))
+    assert s.report(is_strict=True).findings == []
+
+
+def test_a_later_redelivery_does_not_excuse_an_abandoned_heartbeat(s):
+    retry_with_the_same_timestamp(s, 0)
+    s.deliver(7)
+    s.send("alive")
+    s.send("alive", SILENCE)
+    s.deliver(7)
+    s.send("alive")
+    s.write(*all_but(0))
+    assert [found.kind for found in s.report(is_strict=True).findings] == ["abandoned"]
+
+
+@pytest.mark.parametrize(("value", "passes"), [("alive", False), ("audit", False), (TOKENS.text(7), True)])
+def test_a_send_that_fails_before_a_restart_passes_only_as_the_result_of_an_input(s, value, passes):
+    s.send("alive")
+    s.now_s += 0.5
+    s.send(value, SILENCE)
+    s.recorder.on_restart()
+    s.write(*all_but())
+    assert (check_of_abandoned(s) == "passed") == passes
+    assert s.report(is_strict=True).findings == []
+
+
+@pytest.mark.parametrize("has_heartbeats", [False, True])
+def test_a_complete_output_does_not_show_that_other_records_were_sent(s, has_heartbeats):
+    if has_heartbeats:
+        s.send("alive")
+    s.write(*all_but(7))
+    s.now_s += 40
+    s.write(7)
+    assert (check_of_abandoned(s) == "passed") != has_heartbeats
+
+
 def test_a_result_whose_write_failed_needs_retries(s):
     s.write(0, error="NOT_LEADER_OR_FOLLOWER")
     s.write(*all_but(0))

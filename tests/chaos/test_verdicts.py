@@ -140,7 +140,7 @@ def test_what_a_restart_interrupts_or_repeats_is_no_finding(w):
     assert w.stalls() == []
     assert [w.ledger.transactions.has_orphans(lambda _, n=n: n) for n in (0, 2)] == [True, False]
     w.send("a")
-    assert w.writes() == []
+    assert kinds(w.writes()) == ["abandoned?"]
 
 
 @pytest.mark.parametrize(
