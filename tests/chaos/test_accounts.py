@@ -1,6 +1,7 @@
 """The oracle of the verdict: the account that an application keeps of its own work."""
 
 import shutil
+from collections import Counter
 
 import pytest
 
@@ -8,7 +9,7 @@ from pykraft.chaos import faults as f
 from pykraft.chaos import remedies
 from pykraft.chaos.findings import merged
 from pykraft.chaos.schedule import Schedule, Step
-from tests.chaos.accounts.generated import FLAWS, Case, events_in, outcomes, run
+from tests.chaos.accounts.generated import FLAWS, Case, events_in, outcomes, possible_harm, run
 from tests.chaos.wire import PATIENT
 from tests.profile import seeds
 
@@ -45,6 +46,15 @@ def test_the_verdict_agrees_with_the_account(tmp_path, monkeypatch, case):
     assert restarts == [True] * (case.shape != "producer")
 
 
+@pytest.mark.parametrize(("failing", "possible"), [([], set()), ([0], set()), ([0, 1], {"stalled"})])
+def test_a_client_may_have_stalled_where_it_found_no_offset_and_missed_the_last_order(tmp_path, failing, possible):
+    error = "Failed fetch offsets from 3: [Error 6] NotLeaderForPartitionError: TopicPartition(topic='orders', "
+    (tmp_path / "errors.log").write_text("".join(f"{error}partition={partition})\n" for partition in failing))
+    (tmp_path / "account.log").write_text("received 10\n")
+    case = Case(0, "aiokafka", "consumer", "none", "none")
+    assert possible_harm(case, tmp_path, Counter(), {0: "10", 1: "11"}) == possible
+
+
 def service(directory, case, duration_s, *steps):
     schedule = Schedule("own", "", duration_s, (Step(0, f.Slow(broker=1, delay_s=0.01, for_s=1)), *steps))
     outcome = run(case, directory / "run", [], PATIENT, seed=None, schedule=schedule, duration_s=None, restarts=0)
@@ -78,9 +88,19 @@ def test_a_killed_pool_of_workers_is_told_to_commit_later(tmp_path):
 @pytest.mark.skipif(not all(map(shutil.which, ("go", "node", "npm"))), reason="needs go, node and npm")
 def test_generated_applications_get_the_verdict_of_their_accounts(tmp_path):
     results = list(outcomes(tmp_path, {*seeds(100, nightly=100), GIVES_UP_IN_KAFKA_GO}))
-    assert [str(each) for each in results if each.mistakes] == []
+    mistaken = [str(outcome) for outcome in results if outcome.mistakes]
     harmed = [each for each in results if each.harm]
-    assert sum(bool(each.found) and not each.lacks_remedy for each in harmed) >= 0.95 * len(harmed) > 0
+    unexplained = [str(outcome) for outcome in harmed if not outcome.found or outcome.lacks_remedy]
+    summary = "\n".join(
+        [
+            f"{len(mistaken)} of {len(results)} runs in {tmp_path} have mistakes:",
+            *sorted(mistaken),
+            f"{len(unexplained)} of {len(harmed)} harmed runs lack a finding or its remedy:",
+            *sorted(unexplained),
+        ]
+    )
+    assert not mistaken, summary
+    assert len(harmed) - len(unexplained) >= 0.95 * len(harmed) > 0, summary
 
 
 @pytest.mark.nightly

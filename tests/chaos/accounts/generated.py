@@ -6,6 +6,7 @@ each run's account, output, history and report in the directory.
 
 import os
 import pickle
+import re
 import shutil
 import sqlite3
 import subprocess
@@ -210,18 +211,30 @@ def harm_of(case, options, directory, orders, invoices):
     return {kind for kind, each in harm.items() if each}
 
 
-def possible_harm(case, directory, invoices):
+def is_stuck_at_a_former_leader(directory, last_orders):
+    """Return whether aiokafka has logged that it found no offset for a partition whose last order never arrived.
+
+    In a partition without a commit, it repeats ListOffsets at a former leader until its metadata is five minutes old.
+    """
+    errors = (directory / "errors.log").read_text()
+    failing = re.findall(r"Failed fetch offsets .* NotLeaderForPartitionError: .*'orders', partition=(\d+)", errors)
+    received = {value for event, value in events_in(directory) if event == "received"}
+    return any(str(partition) in failing and order not in received for partition, order in last_orders.items())
+
+
+def possible_harm(case, directory, invoices, last_orders):
     """Return the kinds of harm that the application may have done, although its account cannot prove them."""
     events = events_in(directory)
     acknowledged = Counter(value for event, value in events if event == "acknowledged")
     commits = defaultdict(list)
     for partition, offset in (value.split(":") for event, value in events if event == "committed"):
         commits[partition].append(int(offset))
+    # An instance has committed its old offset of a partition that had moved.
+    has_moved_back = any(offsets[-1] < max(offsets) for offsets in commits.values())
     possible = {
         # The further copy is that of a retry, or that of a send whose result a kill has hidden.
         "duplicated": case.flaw in ("acks-1", "no-idempotence") and invoices - acknowledged,
-        # An instance has committed its old offset of a partition that had moved.
-        "stalled": any(offsets[-1] < max(offsets) for offsets in commits.values()),
+        "stalled": has_moved_back or is_stuck_at_a_former_leader(directory, last_orders),
     }
     return {kind for kind, each in possible.items() if each}
 
@@ -273,11 +286,13 @@ def run(case, directory, words, settings=(), **changes):
         if case.shape == "transactions":
             abort_open_transactions(c, case)
         topics = [Counter(each.value.decode() for each in c.records(topic)) for topic in ("orders", "invoices")]
+        last_orders = {record.partition: record.value.decode() for record in c.records("orders")}
     (directory / "history.pickle").write_bytes(pickle.dumps(driver.history))
     (directory / "report.txt").write_text("\n".join(map(str, [report, *report.faults, requests, *topics, ""])))
     orders, invoices = topics
     harm = harm_of(case, options, directory, orders, invoices) | ({"crashed"} if crash else set())
-    return Outcome(case, harm, report, possible_harm(case, directory, invoices), needed_remedies(case, directory))
+    possible = possible_harm(case, directory, invoices, last_orders)
+    return Outcome(case, harm, report, possible, needed_remedies(case, directory))
 
 
 def outcomes(directory, seeds):
