@@ -146,7 +146,7 @@ def verdict(draw, directory, command):
             return main(["conformance", "endpoint", *options])
 
     def verdict_of(step, code):
-        if not path.exists():
+        if not (path.exists() and path.stat().st_size):  # The suite could not begin.
             return Verdict(draw, step, code)
         report = load(path)
         works = [ability.works for ability in report.abilities if ability.name in NEEDED[step]]

@@ -69,6 +69,13 @@ def test_a_target_that_stops_librdkafka_fails(tmp_path, how, use):
     assert (found.code, found.is_claimed) == (1, False), found
 
 
+@pytest.mark.integration
+def test_a_target_that_renames_topics_cannot_be_tested(tmp_path):
+    draw = Draw("librdkafka", "response", Use("Metadata", "13", "topics.name", "-"))
+    found = verdict(draw, tmp_path, real_clients.command_of("librdkafka", tmp_path))
+    assert (found.code, found.is_claimed) == (2, False), found
+
+
 @pytest.mark.nightly
 @pytest.mark.oracle
 @pytest.mark.timeout(3600)
