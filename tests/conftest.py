@@ -14,6 +14,7 @@ from hypothesis import HealthCheck, settings
 
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab
+from tests.log_level import default_log_level  # noqa: F401 - a fixture of every test
 from tests.profile import FIRST_SEED, NIGHTLY
 from tests.recording import NIGHTLY_REASON, Recorder, skip_reason
 from tests.timeouts import timeouts_of

@@ -18,9 +18,9 @@ Open: TypeAlias = Callable[..., Page]
 Serve: TypeAlias = Callable[..., str]
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def browser() -> Iterator[Browser]:
-    """Headless Chromium."""
+    """Headless Chromium. It ends with the module, since Playwright's event loop keeps other tests from running one."""
     if browser_path() is None:
         pytest.skip("there is no Chromium: tools/setup installs it, or apt-get install chromium")
     with sync_playwright() as playwright:
