@@ -1,11 +1,13 @@
 """`tools/test upgrade` finds a known break, and every release has frozen tests."""
 
+import re
 import subprocess
 import sys
 
 import pytest
 
-from tests.compatibility.upgrade import FROZEN, verdict
+from tests.compatibility.moved_helpers import LEFT_OUT_PREFIX
+from tests.compatibility.upgrade import FROZEN, LEFT_OUT, verdict
 from tools.commits import ROOT
 from tools.releases import RELEASES
 
@@ -27,6 +29,19 @@ def test_the_check_passes_only_if_a_test_has_run_and_none_has_failed(tmp_path, c
     report = tmp_path / "junit.xml"
     report.write_text(f"<testsuites><testsuite>{cases}</testsuite></testsuites>")
     assert verdict("tests", exit_code, report).startswith(expected)
+
+
+def test_left_out_tests_are_counted_apart(tmp_path):
+    left_out = f'<testcase><skipped message="{LEFT_OUT_PREFIX}wording"/></testcase>'
+    report = tmp_path / "junit.xml"
+    report.write_text(f"<testsuite><testcase/><testcase><skipped/></testcase>{left_out * 2}</testsuite>")
+    assert "1 passed, 1 skipped, 2 left out" in verdict("tests", 0, report)
+
+
+def test_each_left_out_test_is_named_has_a_reason_and_is_not_frozen():
+    lines = [line for path in (ROOT / LEFT_OUT).iterdir() for line in path.read_text().splitlines()]
+    entry = re.compile(rf"(?!{FROZEN})[\w/]+\.py::\w+(\[.+\])? : (internals|wording|a corrected result): .+")
+    assert [line for line in lines if line and not line.startswith("#") and not entry.fullmatch(line)] == []
 
 
 @pytest.mark.nightly  # It needs the history, which the clone of a push lacks.

@@ -1,7 +1,8 @@
 """Run a release's own tests, the examples of its manual and the frozen tests against today's package.
 
 The release's files come from git, so a shallow clone needs `git fetch --unshallow`. Other arguments go to pytest: paths
-as in the release, -k, --tier, -n. Without a path, all tests run but the unit tests of internal modules.
+as in the release, -k, --tier, -n. Without a path, all tests run but the unit tests of internal modules, and those
+in tests/compatibility/left_out/.
 """
 
 import argparse
@@ -14,14 +15,22 @@ from pathlib import Path
 from xml.etree import ElementTree as ET
 
 from pykraft.lab import jars
+from tests.compatibility.moved_helpers import LEFT_OUT_LIST, LEFT_OUT_PREFIX
 from tools.commits import ROOT, unpack
 from tools.releases import RELEASES, since
 
 FROZEN = Path("tests/compatibility/frozen")
+LEFT_OUT = Path("tests/compatibility/left_out")
 INTERNAL = ("codegen", "common", "controller", "image", "log", "oracle", "raft", "simulator", "suite", "tools")
 """The directories in tests/ with unit tests of internal modules, or of the project's own tools."""
-MOVED_HELPERS = ("tests/compatibility/moved_helpers.py", "tests/lab/helpers.py", "tests/server/channels.py")
-"""A pytest plugin, and the modules that it imports."""
+PLUGIN_FILES = (
+    "tests/log_level.py",
+    "tests/compatibility/moved_helpers.py",
+    "tests/lab/helpers.py",
+    "tests/left_out.py",
+    "tests/server/channels.py",
+)
+"""Two pytest plugins, and the modules that they import."""
 
 
 def assemble(directory, release, package_commit):
@@ -36,27 +45,35 @@ def assemble(directory, release, package_commit):
     for name in "__init__.py", *(f"test_{earlier.commit}.py" for earlier in up_to_release):
         if not (directory / FROZEN / name).exists():  # The release's own copy cannot have been edited since.
             shutil.copy(ROOT / FROZEN / name, directory / FROZEN)
-    for path in MOVED_HELPERS:
+    for path in PLUGIN_FILES:
         shutil.copy(ROOT / path, directory / path)
+    if (listing := ROOT / LEFT_OUT / f"{release.commit}.txt").exists():
+        shutil.copy(listing, directory / LEFT_OUT_LIST)
+    # Up to 0.5.0 the browser's event loop ran until the session ended, and failed each later test that uses asyncio.
+    browser_fixtures = directory / "tests/ui/conftest.py"
+    browser_fixtures.write_text(browser_fixtures.read_text().replace('scope="session"', 'scope="module"'))
 
 
 def count_tests(report):
-    """Return the numbers of tests that have run and that were skipped, from pytest's JUnit report."""
+    """Return the numbers of tests that have run, were skipped and were left out, from pytest's JUnit report."""
     cases = ET.parse(report).findall(".//testcase") if report.exists() else []
-    skipped = sum(case.find("skipped") is not None for case in cases)
-    return len(cases) - skipped, skipped
+    reasons = [skip.get("message", "") for case in cases for skip in case.findall("skipped")]
+    left_out = sum(reason.startswith(LEFT_OUT_PREFIX) for reason in reasons)
+    return len(cases) - len(reasons), len(reasons) - left_out, left_out
 
 
 def verdict(subject, exit_code, report):
     """Return the last line. pytest also exits with 0 if it has skipped every test, or has only collected them."""
-    ran, skipped = count_tests(report)
+    ran, skipped, left_out = count_tests(report)
+    not_run = f"{skipped} skipped, {left_out} left out for a listed reason"
     if not ran:
-        return f"FAILED: none of the {subject} has run, and {skipped} were skipped. pytest's output says why."
+        return f"FAILED: none of the {subject} has run: {not_run}. pytest's output says why."
     if exit_code == 0:
-        return f"PASSED: {subject}: {ran} passed, {skipped} skipped"
+        return f"PASSED: {subject}: {ran} passed, {not_run}"
     return (
         f"FAILED: {subject}. Fix each failure, or show that it concerns internals, wording or a corrected wrong"
-        " result. `--against` with the release's commit shows whether it fails on the release too."
+        f" result, and list it in {LEFT_OUT}/. `--against` with the release's commit shows whether it fails on the"
+        " release too."
     )
 
 
@@ -83,6 +100,7 @@ def main():
         assemble(Path(directory), release, options.against)
         command = [sys.executable, "-m", "pytest", "--continue-on-collection-errors", "--tb=short", "--dist=loadfile"]
         command += [f"--ignore=tests/{name}" for name in INTERNAL]
+        command += ["-p", "tests.log_level"]
         if options.against is None:
             command += ["-p", "tests.compatibility.moved_helpers"]
         environment = os.environ | {"PYTHONPATH": directory, "PYKRAFT_JARS": str(jars.cache_folder())}

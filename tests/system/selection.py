@@ -1,10 +1,10 @@
 """The selected system tests with their last results, and the reasons for leaving some of them out."""
 
 import re
-from fnmatch import fnmatchcase
 from pathlib import Path
 
 from pykraft.lab.errors import LabError
+from tests.left_out import reason_in
 from tests.suite import table
 
 HERE = Path(__file__).parent
@@ -33,11 +33,7 @@ def choose(words):
 
 
 def reason_to_leave_out(name):
-    for line in (HERE / "left_out.txt").read_text().splitlines():
-        pattern, _, reason = line.partition(" : ")
-        if fnmatchcase(name, pattern.replace("[", "[[]")):
-            return reason
-    return None
+    return reason_in((HERE / "left_out.txt").read_text(), name)
 
 
 def older_releases(name):
