@@ -118,8 +118,9 @@ class Site:
         (self.data / str(node_id)).mkdir()
         meta = {"version": 1, "cluster.id": CLUSTER_ID, "node.id": node_id}
         (self.data / str(node_id) / "meta.properties").write_text(properties_text(meta))
-        settings = {"process.roles": "broker", "controller.listener.names": "BROKERS", "log.cleaner.enable": "false"}
-        return self.write(node_id, settings, PORTS["BROKERS"])
+        listener = "CONTROLLER" if self.joins else "BROKERS"  # Kafka's followers know the leader's first listener.
+        settings = {"process.roles": "broker", "controller.listener.names": listener, "log.cleaner.enable": "false"}
+        return self.write(node_id, settings, PORTS[listener])
 
     def write(self, node_id, settings, port):
         quorum = {"controller.quorum.bootstrap.servers": ",".join(self.controllers(port))}
