@@ -28,7 +28,7 @@ TIMEOUT_S = 180
 CLUSTER_ID = new_cluster_id()
 TESTED_ID, FOUNDER_ID = 1, 2
 PORTS = {"CONTROLLER": 9093, "BROKERS": 9094}
-"""Brokers connect to the controller's second listener."""
+"""Brokers connect to the controller's second listener, unless it joins a quorum."""
 BOUND_HOSTS = {"empty": "", "wildcard": "0.0.0.0", "name": "{host}"}
 QUORUMS = {"standalone": "3.9.1", "initial-controllers": "3.9.1", "no-initial-controllers": "4.4.0", "static": "3.9.1"}
 """The release for each way to format. In 3.9.1, only a leader updates its entry in the voter set."""
@@ -110,6 +110,8 @@ class Site:
 
         settings = {"process.roles": "controller", "controller.listener.names": ",".join(PORTS)}
         settings["listeners"] = listeners(BOUND_HOSTS[self.bound].format(host=host))
+        if node_id == FOUNDER_ID:  # It has to stay the leader while the only other voter moves.
+            settings["controller.quorum.fetch.timeout.ms"] = TIMEOUT_S * 1000
         if self.advertised == "alias":
             settings["advertised.listeners"] = listeners(f"{host}-alias")
         return self.write(node_id, settings, PORTS["CONTROLLER"])
