@@ -31,6 +31,6 @@ public final class NeedsController implements BeforeEachCallback, AfterEachCallb
     public void afterEach(ExtensionContext context) {
         boolean counts = hasController || isShared || !TESTS_PYKRAFT || context.getExecutionException().isPresent();
         hasController = false;
-        Assumptions.assumeTrue(counts, "it starts no cluster");
+        Assumptions.assumeTrue(counts, "it starts no KRaft controller");
     }
 }
