@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 import sys
 from collections.abc import Callable, Iterable, Sequence
@@ -46,7 +47,10 @@ class Output:
     def check_files(self) -> None:
         """Fail before the run, not after it, if a file cannot be written. Raises OSError."""
         for path in filter(None, (self.junit_xml, self.report)):
+            is_new = not os.path.lexists(path)
             _write_private(path, b"", "ab")
+            if is_new:  # If the run cannot begin, a CI system would read the empty file as a broken report.
+                path.unlink(missing_ok=True)
         if self.rewrite_known and self.known_failures is not None:
             self.known_failures.open("a").close()
 

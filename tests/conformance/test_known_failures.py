@@ -111,6 +111,15 @@ async def test_an_unreadable_file_is_refused_and_not_rewritten(tmp_path, content
     assert path.read_bytes() == content
 
 
+async def test_a_run_that_cannot_begin_leaves_the_report_files_as_they_were(tmp_path):
+    earlier, new = tmp_path / "earlier.xml", tmp_path / "new.xml"
+    earlier.write_text("<testsuites/>")
+    for junit in earlier, new:
+        with pytest.raises(UserFileError):
+            await run_cases(tmp_path, known_failures=tmp_path / "missing.txt", junit_xml=junit)
+    assert {path: path.read_text() for path in tmp_path.iterdir()} == {earlier: "<testsuites/>"}
+
+
 def test_a_note_of_several_lines_is_written_as_one(tmp_path):
     path = tmp_path / "known.txt"
     KnownFailures().write(path, [result(GROUP.cases[0], Verdict.KNOWN, expected="a request", got="an exit:\nits log")])
