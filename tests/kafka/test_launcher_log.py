@@ -86,21 +86,25 @@ REPORTS_AFTER_SHUTDOWN = """#!/bin/sh
 while read -r property && [ -n "$property" ]; do :; done
 echo "[] INFO running (pykraft)" >&2
 read -r shutdown
+sleep 1  # Slower than the JVM's other shutdown hooks.
 echo "[] INFO KafkaController ActiveControllerCount 1 (pykraft.gauges)" >&2
 echo "[] INFO the last line (pykraft)" >&2
 """
 
 
-def test_a_shutdown_before_the_first_gauge_loses_no_line(lab, launcher, tmp_path):
+@pytest.mark.parametrize("version", chosen("3.9.1", nightly=["4.4.0"]))
+def test_a_shutdown_before_the_first_gauge_loses_no_line(launcher, tmp_path, version):
+    jars.ensure(version)
     child, entry = tmp_path / "child", tmp_path / "classes" / INTERPRETER_ENTRY
     child.write_text(REPORTS_AFTER_SHUTDOWN)
     child.chmod(0o755)
     entry.parent.mkdir(parents=True)
     entry.write_text(str(child))
-    node = formatted_controller(lab, f"{tmp_path / 'classes'}:{launcher}")
-    node.process.start().wait_log("running (pykraft)", TIMEOUT_S)
-    node.stop()
-    assert node.process.has_logged("the last line"), node.process.log.read_text()
+    with Lab(tmp_path / "lab", version) as lab:
+        node = formatted_controller(lab, f"{tmp_path / 'classes'}:{launcher}")
+        node.process.start().wait_log("running (pykraft)", TIMEOUT_S)
+        node.stop()
+        assert node.process.has_logged("the last line"), node.process.log.read_text()
 
 
 def route(node, logger, level, file):
@@ -135,7 +139,7 @@ def test_the_sites_settings_for_kafkas_and_pykrafts_loggers_both_apply(tmp_path,
             for file in node.folder.glob("*.log"):
                 file.unlink()
             node.start().process.wait_log('"ready"', TIMEOUT_S)
-            # The event does not pass through the JVM, so it can overtake the lines. Log4j 2 stops at SIGTERM.
+            # The event does not pass through the JVM, so it can overtake the lines.
             until(lambda: files_by_line() == expected, "the lines", lambda: str(files_by_line()), deadline_s=TIMEOUT_S)
             node.stop()
             assert files_by_line() == expected
