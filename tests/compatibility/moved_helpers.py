@@ -1,19 +1,12 @@
 """A pytest plugin for the tests of 0.5.0 and earlier, which expect some internal helpers in the package.
 
-Without it, many of their tests fail at an internal name, and say nothing about the package's behaviour. It also skips
-the tests in the release's list. It imports late, since pytest has to load pykraft's own plugin before the package.
+Without it, many of their tests fail at an internal name, and say nothing about the package's behaviour.
+It imports late, since pytest has to load pykraft's own plugin before the package.
 """
 
 import sys
 import time
-from pathlib import Path
 
-import pytest
-
-from tests.left_out import reason_in
-
-LEFT_OUT_LIST = Path("left_out.txt")
-LEFT_OUT_PREFIX = "left out for "
 REWORDED_TIMEOUTS = {
     "controller-to-broker connection": "broker 1 is catching up",
     "broker-to-controller connection": "is not registered with the controllers",
@@ -75,10 +68,3 @@ def encode_unexpired_batch(values, **options):
     from pykraft.log.batch import encode_batch
 
     return encode_batch(values, **options | {"timestamp_ms": int(time.time() * 1000)})
-
-
-def pytest_collection_modifyitems(items):
-    listing = LEFT_OUT_LIST.read_text() if LEFT_OUT_LIST.exists() else ""
-    for item in items:
-        if reason := reason_in(listing, item.nodeid):
-            item.add_marker(pytest.mark.skip(reason=LEFT_OUT_PREFIX + reason))

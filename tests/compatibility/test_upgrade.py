@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.compatibility.moved_helpers import LEFT_OUT_PREFIX
+from tests.compatibility.skip_listed import LEFT_OUT_PREFIX
 from tests.compatibility.upgrade import FROZEN, LEFT_OUT, verdict
 from tools.commits import ROOT
 from tools.releases import RELEASES

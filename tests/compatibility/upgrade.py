@@ -15,7 +15,7 @@ from pathlib import Path
 from xml.etree import ElementTree as ET
 
 from pykraft.lab import jars
-from tests.compatibility.moved_helpers import LEFT_OUT_LIST, LEFT_OUT_PREFIX
+from tests.compatibility.skip_listed import LEFT_OUT_LIST, LEFT_OUT_PREFIX
 from tools.commits import ROOT, unpack
 from tools.releases import RELEASES, since
 
@@ -26,11 +26,13 @@ INTERNAL = ("codegen", "common", "controller", "image", "log", "oracle", "raft",
 PLUGIN_FILES = (
     "tests/log_level.py",
     "tests/compatibility/moved_helpers.py",
+    "tests/compatibility/skip_listed.py",
     "tests/lab/helpers.py",
     "tests/left_out.py",
     "tests/server/channels.py",
 )
-"""Two pytest plugins, and the modules that they import."""
+"""The pytest plugins, and the modules that they import."""
+LAST_WITH_MOVED_HELPERS = "0.5.0"
 
 
 def assemble(directory, release, package_commit):
@@ -102,7 +104,9 @@ def main():
         command += [f"--ignore=tests/{name}" for name in INTERNAL]
         command += ["-p", "tests.log_level"]
         if options.against is None:
-            command += ["-p", "tests.compatibility.moved_helpers"]
+            command += ["-p", "tests.compatibility.skip_listed"]
+            if release not in since(LAST_WITH_MOVED_HELPERS)[1:]:
+                command += ["-p", "tests.compatibility.moved_helpers"]
         environment = os.environ | {"PYTHONPATH": directory, "PYKRAFT_JARS": str(jars.cache_folder())}
         report = Path(directory, "junit.xml")
         code = subprocess.call([*command, f"--junit-xml={report}", *for_pytest], cwd=directory, env=environment)
