@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shlex
 import sys
 from collections.abc import Callable, Iterable, Sequence
@@ -46,13 +45,12 @@ class Output:
 
     def check_files(self) -> None:
         """Fail before the run, not after it, if a file cannot be written. Raises OSError."""
-        for path in filter(None, (self.junit_xml, self.report)):
-            is_new = not os.path.lexists(path)
+        rewritten = self.known_failures if self.rewrite_known else None
+        for path in filter(None, (self.junit_xml, self.report, rewritten)):
+            is_new = not path.exists()
             _write_private(path, b"", "ab")
-            if is_new:  # If the run cannot begin, a CI system would read the empty file as a broken report.
-                path.unlink(missing_ok=True)
-        if self.rewrite_known and self.known_failures is not None:
-            self.known_failures.open("a").close()
+            if is_new:  # If the run cannot begin, a CI system would read an empty file as a broken report.
+                path.resolve().unlink(missing_ok=True)
 
     def write(self, report: Report) -> None:
         """Write the JSON and the JUnit XML of a report where they are wanted. Raises OSError."""

@@ -120,6 +120,13 @@ async def test_a_run_that_cannot_begin_leaves_the_report_files_as_they_were(tmp_
     assert {path: path.read_text() for path in tmp_path.iterdir()} == {earlier: "<testsuites/>"}
 
 
+def test_checking_the_files_creates_neither_the_list_nor_the_target_of_a_link(tmp_path):
+    link = tmp_path / "latest.json"
+    link.symlink_to("report.json")
+    Output(report=link, known_failures=tmp_path / "known.txt", rewrite_known=True).check_files()
+    assert list(tmp_path.iterdir()) == [link]
+
+
 def test_a_note_of_several_lines_is_written_as_one(tmp_path):
     path = tmp_path / "known.txt"
     KnownFailures().write(path, [result(GROUP.cases[0], Verdict.KNOWN, expected="a request", got="an exit:\nits log")])
