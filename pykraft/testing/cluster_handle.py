@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
 
-from pykraft.broker import broker as fake_broker
+from pykraft.broker import broker as in_memory_broker
 from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, server_of
 from pykraft.broker.endpoints import NODE_LISTENER, NODE_PRINCIPAL
 from pykraft.broker.network.bootstrap import BootstrapAddress
@@ -466,7 +466,7 @@ class Cluster(Quorum):
             allow_descriptors(2 * (PEER_CONNECTIONS * len(self.brokers) ** 2 + CLIENT_CONNECTIONS))
             self._broker_thread = ExitStack()
             self._faults.open()
-            self._broker_thread.enter_context(fake_broker.running(self.brokers.values(), self._broker_stalls))
+            self._broker_thread.enter_context(in_memory_broker.running(self.brokers.values(), self._broker_stalls))
             if self._bootstrap is not None:
                 self._brokers.start(self._bootstrap.serve)
             self._wait_for_brokers(START_TIMEOUT_S if timeout_s is None else timeout_s)

@@ -277,7 +277,7 @@ class Handle(SetUpCalls):
         self._state.fenced.unfence(broker)
 
     def broker_gate(self, broker_id: int, apis: Iterable[int] = ()) -> Gate:
-        """Return a gate with this handle's rules and journal, for the listener of a fake broker. Not a stable API.
+        """Return a gate with this handle's rules and journal, for an in-memory broker's listener. Not a stable API.
 
         From then on a quorum's rules and searches for the broker's `apis` match at brokers, and not at controllers.
         """

@@ -2,6 +2,6 @@
 
 `group` is the classic state machine, without IO or a clock. `offsets_topic` has the records of `__consumer_offsets`. A
 `shard` runs the groups of one partition of that topic, and its `offset_manager` keeps their offsets. The
-`coordinator` has a shard for each partition that it leads. The modules `consumer_*` connect the groups of KIP-848 to
-the broker, and are imported when the first one is used.
+`coordinator` has a shard for each partition that it leads. `consumer_environment` connects the groups of KIP-848 to
+the broker.
 """
