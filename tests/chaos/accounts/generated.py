@@ -130,6 +130,8 @@ class Outcome(NamedTuple):
         """Whether a flaw has done harm, and no finding names its remedy."""
         advice = " ".join(finding.advice or "" for finding in self.report.findings)
         right = REMEDIES.get(self.case.flaw, ())
+        if self.case.flaw == "gives-up" and self.harm == {"duplicated"}:  # This flaw also turns idempotence off.
+            right = REMEDIES["no-idempotence"]
         return bool(self.harm and right) and not any(remedy in advice for remedy in right)
 
     def __str__(self):
