@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from enum import Enum, auto
 from typing import Final
 
@@ -12,6 +12,7 @@ from pykraft.chaos import consumers
 from pykraft.chaos.consumers import Behind, Bounds, PartitionName
 from pykraft.chaos.evidence import Doubt, Evidence
 from pykraft.chaos.ledger import Ledger
+from pykraft.chaos.tokens import Input
 from pykraft.image.model import TopicPartition
 
 RESUME_S: Final = 5.0
@@ -35,20 +36,30 @@ class CatchUp:
     """Takes the clients through the phases. A client that does not advance for `patience_s` has stalled.
 
     A reader that was at the end before `first_fault_s` and has not fetched since is done. With an `input_topic`, a
-    producer that is silent after the healing has run out of work.
+    producer that is silent after the healing has run out of work. So may one whose write has failed for the last of
+    the `inputs` in a partition.
     """
 
     def __init__(
-        self, ledger: Ledger, healed_s: float, patience_s: float, first_fault_s: float, input_topic: str | None
+        self,
+        ledger: Ledger,
+        healed_s: float,
+        patience_s: float,
+        first_fault_s: float,
+        input_topic: str | None,
+        inputs: Sequence[Input] = (),
     ) -> None:
         self._ledger, self._healed_s, self._patience_s = ledger, healed_s, patience_s
         self._first_fault_s, self._input_topic = first_fault_s, input_topic
+        by_offset = sorted(inputs, key=lambda record: record.offset)
+        self._last_tokens = set({record.key: record.number for record in by_offset}.values())
         self.phase = Phase.PRODUCERS
         self._wanted: dict[PartitionName, Bounds] = {}
         self._wanted_s = healed_s
         """These two are the offsets and the time at the end of the phase PRODUCERS."""
         self._failing: list[Evidence] = []
         self._idle_after_failure: list[str] = []
+        self._out_of_work: list[Evidence] = []
         self._unfetched: list[Behind] = []
         self._uncommitted: dict[str, list[Evidence | Doubt]] = {}
         self._progress: dict[str | None, tuple[list[int], float]] = {}
@@ -113,12 +124,15 @@ class CatchUp:
         ]
         self._silent = [] if has_input else ledger.producers.silent(healed_s)
         self._idle_after_failure = ledger.producers.idle_after_failure(healed_s, topic_ids) if has_input else []
+        quiet_since_s = now_s - self._patience_s / 2
+        self._out_of_work = list(ledger.producers.out_of_work(healed_s, topic_ids, self._last_tokens, quiet_since_s))
 
     @property
     def _found(self) -> list[Evidence | Doubt]:
         """The verdict on the last look, given the contents of the partitions in the ledger."""
+        ended = [failing for failing in self._failing if failing not in self._retrying]
         return [
-            *(failing for failing in self._failing if failing not in self._retrying),
+            *(_done_or_stuck(failing) if failing in self._out_of_work else failing for failing in ended),
             *self._stalled_consumers(self._wanted),
             *(Doubt(("stalled",), f"client {failing.client!r} was still retrying") for failing in self._retrying),
         ]
@@ -184,3 +198,8 @@ class CatchUp:
             yield Doubt(("stalled",), reason)
         for each in uncommitting:
             yield Doubt(("stalled",), f"{each} commits no offsets, and its fetches do not show that it works")
+
+
+def _done_or_stuck(failure: Evidence) -> Doubt:
+    reason = f"producer {failure.client!r} failed at the end of the input: it had no work left, or is stuck"
+    return Doubt(("stalled",), reason)

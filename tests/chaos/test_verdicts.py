@@ -7,6 +7,8 @@ from pykraft.chaos.consumers import Bounds, Fetched
 from pykraft.chaos.evidence import Doubt
 from pykraft.chaos.findings import findings_of, merged
 from pykraft.chaos.harms import NoEffect
+from pykraft.chaos.history import WrittenInput
+from pykraft.chaos.tokens import AS_NUMBER, Input, Tokens
 from pykraft.protocol.api import response_class
 from pykraft.protocol.messages.add_offsets_to_txn_request import AddOffsetsToTxnRequestData
 from pykraft.protocol.messages.add_partitions_to_txn_request import AddPartitionsToTxnRequestData
@@ -195,6 +197,25 @@ def test_the_successor_of_a_failed_producer_need_not_write_once_the_input_is_don
     # The new producer may also be that of another instance with the same client id.
     assert [doubt.kinds for doubt in w.stalls()] == [("stalled",)]
     assert "stalled" in kinds(w.stalls(input_topic=None))
+
+
+@pytest.mark.parametrize(
+    ("failed", "keeps_retrying", "has_stalled"),
+    [(2, False, False), (1, False, True), (2, True, True)],
+    ids=["gives up the last input", "stops before the last input", "retries the last input"],
+)
+def test_a_producer_without_further_input_need_not_succeed_again(monkeypatch, failed, keeps_retrying, has_stalled):
+    written = WrittenInput("orders", Tokens(12345678), [Input(number, KEY, number, 0) for number in range(3)])
+    w = Wire(monkeypatch, written)
+
+    def fail():
+        w.send(written.tokens.fill(AS_NUMBER, failed).decode(), "NOT_LEADER_OR_FOLLOWER")
+
+    fail()
+    healed_s = w.now_s
+    [observed] = w.stalls(fail if keeps_retrying else lambda: None, inputs=written.acknowledged)
+    assert isinstance(observed, Doubt) is not has_stalled
+    assert w.now_s - healed_s >= 60, "a late retry gets the whole time to catch up"
 
 
 def read_orders(w):

@@ -293,7 +293,10 @@ class ChaosDriver:
             self._wait_until_back(self._restarter)
         self._say("waiting for the application to catch up")
         self._brokers.call(self._follow_direct_writes)
-        clients = CatchUp(recorder.ledger, recorder.now_s(), options.catch_up_s, self._first_fault_s(), options.input)
+        inputs = self.history.input.acknowledged if self.history.input else []
+        clients = CatchUp(
+            recorder.ledger, recorder.now_s(), options.catch_up_s, self._first_fault_s(), options.input, inputs
+        )
         while True:
             has_verdict = self._sleep_until(is_over, max(OUTPUT_POLL_S, options.catch_up_s / OUTPUT_READS_PER_CATCH_UP))
             if not has_verdict and self.runner.interrupted.is_set():
