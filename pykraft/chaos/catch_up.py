@@ -17,6 +17,8 @@ from pykraft.image.model import TopicPartition
 
 RESUME_S: Final = 5.0
 """How long a healed cluster waits for a producer that has no failure; it may have nothing more to send."""
+END_OF_INPUT_S: Final = 5.0
+"""The input ends with the healing. A producer whose write fails at most this long before may get no further work."""
 CATCH_UPS_MAX: Final = 5
 """Consumers that are behind and advance get this many times the patience."""
 
@@ -36,8 +38,8 @@ class CatchUp:
     """Takes the clients through the phases. A client that does not advance for `patience_s` has stalled.
 
     A reader that was at the end before `first_fault_s` and has not fetched since is done. With an `input_topic`, a
-    producer that is silent after the healing has run out of work. So may one whose write has failed for the last of
-    the `inputs` in a partition.
+    producer that is silent after the healing has run out of work. So may one whose write has failed at the end of
+    the `inputs`.
     """
 
     def __init__(
@@ -59,7 +61,7 @@ class CatchUp:
         """These two are the offsets and the time at the end of the phase PRODUCERS."""
         self._failing: list[Evidence] = []
         self._idle_after_failure: list[str] = []
-        self._out_of_work: list[Evidence] = []
+        self._given_up: list[Evidence] = []
         self._unfetched: list[Behind] = []
         self._uncommitted: dict[str, list[Evidence | Doubt]] = {}
         self._progress: dict[str | None, tuple[list[int], float]] = {}
@@ -124,15 +126,22 @@ class CatchUp:
         ]
         self._silent = [] if has_input else ledger.producers.silent(healed_s)
         self._idle_after_failure = ledger.producers.idle_after_failure(healed_s, topic_ids) if has_input else []
-        quiet_since_s = now_s - self._patience_s / 2
-        self._out_of_work = list(ledger.producers.out_of_work(healed_s, topic_ids, self._last_tokens, quiet_since_s))
+        self._given_up = list(ledger.producers.given_up(healed_s, topic_ids, healed_s - END_OF_INPUT_S))
+
+    @property
+    def _has_sent_last_results(self) -> bool:
+        """Whether a Produce request has had the token of the last record of each input partition."""
+        attempts = (attempt for writes in self._ledger.writes.values() for attempt in writes.attempts)
+        sent = (token for attempt in attempts for token in attempt.tokens)
+        return bool(self._last_tokens) and self._last_tokens.issubset(sent)
 
     @property
     def _found(self) -> list[Evidence | Doubt]:
         """The verdict on the last look, given the contents of the partitions in the ledger."""
+        out_of_work = self._given_up if self._given_up and self._has_sent_last_results else []
         ended = [failing for failing in self._failing if failing not in self._retrying]
         return [
-            *(_done_or_stuck(failing) if failing in self._out_of_work else failing for failing in ended),
+            *(_done_or_stuck(failing) if failing in out_of_work else failing for failing in ended),
             *self._stalled_consumers(self._wanted),
             *(Doubt(("stalled",), f"client {failing.client!r} was still retrying") for failing in self._retrying),
         ]

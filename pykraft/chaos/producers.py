@@ -189,15 +189,12 @@ class Producers:
         excused = {*self.stalled(healed_s, topics)} - {*self.stalled(healed_s, topics, has_input=True)}
         return sorted({failure.client or "" for failure in excused})
 
-    def out_of_work(
-        self, healed_s: float, topics: Container[str], last_tokens: Container[int], quiet_since_s: float
-    ) -> Iterator[Evidence]:
-        """Yield those stalls whose producer has given up on the result of a last input, and may have had no other."""
+    def given_up(self, healed_s: float, topics: Container[str], since_s: float) -> Iterator[Evidence]:
+        """Yield the stalls that rest only on silence after a write that failed since a time."""
         for producer in self._producers.values():
-            failures = (attempt for progress in producer.partitions.values() for attempt in progress.failures)
-            has_reached_end = any(token in last_tokens for attempt in failures for token in attempt.tokens)
-            if has_reached_end and producer.failed_s < quiet_since_s:
-                yield from self._failing_writes(producer, healed_s, topics)
+            if producer.failed_s > since_s and not producer.failed_steps:
+                stalls = self._failing_writes(producer, healed_s, topics)
+                yield from (stall for stall in stalls if stall.advice == remedies.KEEP_SENDING)
 
     def _failing_step(self, producer: _Producer) -> Iterator[Evidence]:
         if (failed := producer.failed_steps) and not self._was_replaced(producer, failed[-1].arrived_s):

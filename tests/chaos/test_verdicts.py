@@ -200,20 +200,32 @@ def test_the_successor_of_a_failed_producer_need_not_write_once_the_input_is_don
 
 
 @pytest.mark.parametrize(
-    ("failed", "keeps_retrying", "has_stalled"),
-    [(2, False, False), (1, False, True), (2, True, True)],
-    ids=["gives up the last input", "stops before the last input", "retries the last input"],
+    ("stored", "failed", "silent_s", "keeps_retrying", "has_stalled"),
+    [
+        pytest.param([0, 1, 2], 3, 0, False, False, id="gives up the last input"),
+        pytest.param([0, 2, 3], 1, 0, False, False, id="finishes out of order"),
+        pytest.param([0], 1, 0, False, True, id="stops before the last input"),
+        pytest.param([0], 2, 0, False, True, id="leaves another partition"),
+        pytest.param([0, 2, 3], 1, 20, False, True, id="fails long before the end"),
+        pytest.param([0, 1, 2], 3, 0, True, True, id="fails on the healed cluster"),
+    ],
 )
-def test_a_producer_without_further_input_need_not_succeed_again(monkeypatch, failed, keeps_retrying, has_stalled):
-    written = WrittenInput("orders", Tokens(12345678), [Input(number, KEY, number, 0) for number in range(3)])
-    w = Wire(monkeypatch, written)
+def test_a_producer_without_further_input_need_not_succeed_again(
+    monkeypatch, stored, failed, silent_s, keeps_retrying, has_stalled
+):
+    inputs = [Input(number, KEY._replace(partition=number % 2), number // 2, 0) for number in range(4)]
+    tokens = Tokens(12345678)
+    w = Wire(monkeypatch, WrittenInput("orders", tokens, inputs))
 
     def fail():
-        w.send(written.tokens.fill(AS_NUMBER, failed).decode(), "NOT_LEADER_OR_FOLLOWER")
+        w.send(tokens.fill(AS_NUMBER, failed).decode(), "NOT_LEADER_OR_FOLLOWER")
 
+    for number in stored:
+        w.send(tokens.fill(AS_NUMBER, number).decode())
     fail()
+    w.now_s += silent_s
     healed_s = w.now_s
-    [observed] = w.stalls(fail if keeps_retrying else lambda: None, inputs=written.acknowledged)
+    [observed] = w.stalls(fail if keeps_retrying else lambda: None, inputs=inputs)
     assert isinstance(observed, Doubt) is not has_stalled
     assert w.now_s - healed_s >= 60, "a late retry gets the whole time to catch up"
 
