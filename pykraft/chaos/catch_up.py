@@ -17,8 +17,6 @@ from pykraft.image.model import TopicPartition
 
 RESUME_S: Final = 5.0
 """How long a healed cluster waits for a producer that has no failure; it may have nothing more to send."""
-END_OF_INPUT_S: Final = 5.0
-"""The input ends with the healing. A producer whose write fails at most this long before may get no further work."""
 CATCH_UPS_MAX: Final = 5
 """Consumers that are behind and advance get this many times the patience."""
 
@@ -55,6 +53,7 @@ class CatchUp:
         self._first_fault_s, self._input_topic = first_fault_s, input_topic
         by_offset = sorted(inputs, key=lambda record: record.offset)
         self._last_tokens = set({record.key: record.number for record in by_offset}.values())
+        self._input_ended_s = max((record.time_s for record in inputs), default=math.inf)
         self.phase = Phase.PRODUCERS
         self._wanted: dict[PartitionName, Bounds] = {}
         self._wanted_s = healed_s
@@ -126,19 +125,18 @@ class CatchUp:
         ]
         self._silent = [] if has_input else ledger.producers.silent(healed_s)
         self._idle_after_failure = ledger.producers.idle_after_failure(healed_s, topic_ids) if has_input else []
-        self._given_up = list(ledger.producers.given_up(healed_s, topic_ids, healed_s - END_OF_INPUT_S))
+        self._given_up = list(ledger.producers.given_up(healed_s, topic_ids, self._input_ended_s))
 
-    @property
-    def _has_sent_last_results(self) -> bool:
-        """Whether a Produce request has had the token of the last record of each input partition."""
-        attempts = (attempt for writes in self._ledger.writes.values() for attempt in writes.attempts)
-        sent = (token for attempt in attempts for token in attempt.tokens)
-        return bool(self._last_tokens) and self._last_tokens.issubset(sent)
+    def _was_sent_last_results(self, topic: str | None) -> bool:
+        """Return whether the Produce requests for a topic had the token of the last record of each input partition."""
+        partitions = (writes for writes in self._ledger.writes.values() if writes.topic == topic)
+        sent = (token for writes in partitions for attempt in writes.attempts for token in attempt.tokens)
+        return self._last_tokens.issubset(sent)
 
     @property
     def _found(self) -> list[Evidence | Doubt]:
         """The verdict on the last look, given the contents of the partitions in the ledger."""
-        out_of_work = self._given_up if self._given_up and self._has_sent_last_results else []
+        out_of_work = [failing for failing in self._given_up if self._was_sent_last_results(failing.topic)]
         ended = [failing for failing in self._failing if failing not in self._retrying]
         return [
             *(_done_or_stuck(failing) if failing in out_of_work else failing for failing in ended),

@@ -14,6 +14,8 @@ from pykraft.chaos.writes import Attempt
 
 FAILURES_MIN: Final = 3
 """A producer that succeeds at other partitions keeps failing at one if it has failed there this often."""
+END_OF_INPUT_S: Final = 5.0
+"""A producer that gives up a write this close to the last input record may get no further work."""
 _UNUSUAL_PAUSES: Final = 5
 _UNEXPLAINED_S: Final = 1.5
 """A pause may hide dropped records if it lasts as long as several usual ones, and this much longer than any wait."""
@@ -189,12 +191,14 @@ class Producers:
         excused = {*self.stalled(healed_s, topics)} - {*self.stalled(healed_s, topics, has_input=True)}
         return sorted({failure.client or "" for failure in excused})
 
-    def given_up(self, healed_s: float, topics: Container[str], since_s: float) -> Iterator[Evidence]:
-        """Yield the stalls that rest only on silence after a write that failed since a time."""
+    def given_up(self, healed_s: float, topics: Container[str], input_ended_s: float) -> Iterator[Evidence]:
+        """Yield the stalls of the producers whose last failed write was at the end of the input."""
         for producer in self._producers.values():
-            if producer.failed_s > since_s and not producer.failed_steps:
-                stalls = self._failing_writes(producer, healed_s, topics)
-                yield from (stall for stall in stalls if stall.advice == remedies.KEEP_SENDING)
+            failures = (attempt for progress in producer.partitions.values() for attempt in progress.failures)
+            has_reached_end = any(attempt.ended_s > input_ended_s - END_OF_INPUT_S for attempt in failures)
+            has_failed_later = producer.failed_s > input_ended_s + END_OF_INPUT_S
+            if has_reached_end and not has_failed_later and not producer.failed_steps:
+                yield from self._failing_writes(producer, healed_s, topics)
 
     def _failing_step(self, producer: _Producer) -> Iterator[Evidence]:
         if (failed := producer.failed_steps) and not self._was_replaced(producer, failed[-1].arrived_s):

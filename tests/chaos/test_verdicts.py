@@ -200,32 +200,38 @@ def test_the_successor_of_a_failed_producer_need_not_write_once_the_input_is_don
 
 
 @pytest.mark.parametrize(
-    ("stored", "failed", "silent_s", "keeps_retrying", "has_stalled"),
+    ("stored", "failed", "before_end_s", "late_retries", "has_stalled"),
     [
-        pytest.param([0, 1, 2], 3, 0, False, False, id="gives up the last input"),
-        pytest.param([0, 2, 3], 1, 0, False, False, id="finishes out of order"),
-        pytest.param([0], 1, 0, False, True, id="stops before the last input"),
-        pytest.param([0], 2, 0, False, True, id="leaves another partition"),
-        pytest.param([0, 2, 3], 1, 20, False, True, id="fails long before the end"),
-        pytest.param([0, 1, 2], 3, 0, True, True, id="fails on the healed cluster"),
+        pytest.param([0, 1, 2], 3, 0, 0, False, id="gives up the last input"),
+        pytest.param([0, 2, 3], 1, 0, 0, False, id="finishes out of order"),
+        pytest.param([0], 1, 0, 0, True, id="stops before the last input"),
+        pytest.param([0], 2, 0, 0, True, id="leaves another partition"),
+        pytest.param([0, 2, 3], 1, 20, 0, True, id="fails long before the end"),
+        pytest.param([0, 1, 2], 3, 0, 1, True, id="fails once on the healed cluster"),
+        pytest.param([0, 1, 2], 3, 0, 9, True, id="keeps failing"),
     ],
 )
 def test_a_producer_without_further_input_need_not_succeed_again(
-    monkeypatch, stored, failed, silent_s, keeps_retrying, has_stalled
+    monkeypatch, stored, failed, before_end_s, late_retries, has_stalled
 ):
-    inputs = [Input(number, KEY._replace(partition=number % 2), number // 2, 0) for number in range(4)]
     tokens = Tokens(12345678)
-    w = Wire(monkeypatch, WrittenInput("orders", tokens, inputs))
+    w = Wire(monkeypatch, WrittenInput("orders", tokens))
+    ended_s = w.now_s + before_end_s
+    inputs = [Input(number, KEY._replace(partition=number % 2), number // 2, ended_s) for number in range(4)]
+    errors = ["NOT_LEADER_OR_FOLLOWER"] * (1 + late_retries)
 
     def fail():
-        w.send(tokens.fill(AS_NUMBER, failed).decode(), "NOT_LEADER_OR_FOLLOWER")
+        if errors:
+            w.send(tokens.fill(AS_NUMBER, failed).decode(), errors.pop())
 
+    for number in range(4):
+        w.send(tokens.fill(AS_NUMBER, number).decode(), client="audit", to=1)
+    w.ledger.writes[KEY._replace(partition=1)].topic = "audit"
     for number in stored:
         w.send(tokens.fill(AS_NUMBER, number).decode())
     fail()
-    w.now_s += silent_s
-    healed_s = w.now_s
-    [observed] = w.stalls(fail if keeps_retrying else lambda: None, inputs=inputs)
+    healed_s = w.now_s = ended_s + 30  # The run has waited for a restarted instance.
+    [observed] = w.stalls(fail, inputs=inputs)
     assert isinstance(observed, Doubt) is not has_stalled
     assert w.now_s - healed_s >= 60, "a late retry gets the whole time to catch up"
 
