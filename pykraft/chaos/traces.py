@@ -22,6 +22,8 @@ from pykraft.chaos.writes import Attempt, PartitionWrites
 
 NEARBY_S: Final = 10.0
 """A restart or a rebalance is listed with a record from its fetch until this long after its commit."""
+UNFINISHED_MIN: Final = 3
+"""A service that leaves fewer records at the ends of its partitions may have dropped them rather than stopped."""
 _HARMS: Final = {Occasion.RESTART: Harm.ENDS_APPLICATION, Occasion.REBALANCE: Harm.MOVES_PARTITIONS}
 
 
@@ -38,6 +40,7 @@ class Tracer:
         self._restarts = [fault for fault in faults if fault.took_effect and Harm.ENDS_APPLICATION in fault.harms]
         self._committed = ledger.consumers.committed_offsets()
         self._last_arrived = dict(sorted((record.key, record.offset) for record in output.inputs_with(1)))
+        self._unfinished = sum(map(self._is_beyond_results_and_commits, output.absent))
         changelogs = ledger.consumers.changelogs - {output.topic}
         self._attempts = defaultdict[int, list[tuple[PartitionWrites, Attempt]]](list)
         for writes in ledger.writes.values():
@@ -114,7 +117,7 @@ class Tracer:
 
     def _stopped(self, record: Input) -> Evidence | None:
         """Example: a service's thread dies before its first commit, and its client goes on fetching."""
-        if record.offset < self._last_arrived.get(record.key, -1):
+        if self._unfinished < UNFINISHED_MIN or not self._is_beyond_results_and_commits(record):
             return None
         what = "{records} {were} fetched, and from there on no result reached the output and no offset was committed"
         return self._evidence("missing", record, what, remedies.GO_ON, record.time_s, Harm.NONE)
@@ -127,6 +130,9 @@ class Tracer:
 
     def _is_committed(self, record: Input) -> bool:
         return record.offset < self._committed.get(record.key, 0)
+
+    def _is_beyond_results_and_commits(self, record: Input) -> bool:
+        return record.offset > self._last_arrived.get(record.key, -1) and not self._is_committed(record)
 
     def _absence(self, record: Input) -> str:
         if self._output.topic is None or self._results(record):

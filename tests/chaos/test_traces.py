@@ -233,6 +233,15 @@ def test_a_service_that_stopped_before_its_commit_is_not_told_to_commit_later(s,
     assert (found.offsets, found.fault, found.advice) == ([(12, 19)], None, remedies.GO_ON)
 
 
+@pytest.mark.parametrize(
+    ("absent", "remedy"), [(1, remedies.SEARCH_LOG), (2, remedies.SEARCH_LOG), (3, remedies.GO_ON)]
+)
+def test_dropping_the_last_record_does_not_show_that_a_service_has_stopped(s, absent, remedy):
+    s.write(*range(COUNT - absent))
+    [found] = s.report(committed=10).findings
+    assert (found.kind, found.advice) == ("missing", remedy)
+
+
 @pytest.mark.parametrize(("committed", "remedy"), [(COUNT, remedies.COMMIT_LAST), (0, remedies.SEARCH_LOG)])
 def test_only_a_service_that_has_committed_a_record_is_told_to_commit_later(s, committed, remedy):
     s.write(*all_but(0, 1))
