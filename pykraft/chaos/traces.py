@@ -40,7 +40,6 @@ class Tracer:
         self._restarts = [fault for fault in faults if fault.took_effect and Harm.ENDS_APPLICATION in fault.harms]
         self._committed = ledger.consumers.committed_offsets()
         self._last_arrived = dict(sorted((record.key, record.offset) for record in output.inputs_with(1)))
-        self._unfinished = sum(map(self._is_beyond_results_and_commits, output.absent))
         changelogs = ledger.consumers.changelogs - {output.topic}
         self._attempts = defaultdict[int, list[tuple[PartitionWrites, Attempt]]](list)
         for writes in ledger.writes.values():
@@ -65,11 +64,12 @@ class Tracer:
             self._aborted,
             self._never_fetched,
             self._committed_without_result,
-            self._stopped,
-            self._passed_over,
         )
+        explained = {record: next(filter(None, (rule(record) for rule in rules)), None) for record in records}
+        unfinished = {record for record in records if not explained[record] and self._follows_last_result(record)}
         for record in records:
-            yield next(filter(None, (rule(record) for rule in rules)))
+            has_stopped = record in unfinished and len(unfinished) >= UNFINISHED_MIN
+            yield explained[record] or (self._stopped(record) if has_stopped else self._passed_over(record))
 
     def _written_and_lost(self, record: Input) -> Evidence | None:
         """Example: a result is acknowledged with acks=1, the service commits, and the leader's log is truncated."""
@@ -115,10 +115,8 @@ class Tracer:
         evidence = self._evidence("missing", record, what, remedies.COMMIT_LAST, record.time_s, Harm.NONE)
         return evidence._replace(context=self._context(record))
 
-    def _stopped(self, record: Input) -> Evidence | None:
+    def _stopped(self, record: Input) -> Evidence:
         """Example: a service's thread dies before its first commit, and its client goes on fetching."""
-        if self._unfinished < UNFINISHED_MIN or not self._is_beyond_results_and_commits(record):
-            return None
         what = "{records} {were} fetched, and from there on no result reached the output and no offset was committed"
         return self._evidence("missing", record, what, remedies.GO_ON, record.time_s, Harm.NONE)
 
@@ -131,8 +129,8 @@ class Tracer:
     def _is_committed(self, record: Input) -> bool:
         return record.offset < self._committed.get(record.key, 0)
 
-    def _is_beyond_results_and_commits(self, record: Input) -> bool:
-        return record.offset > self._last_arrived.get(record.key, -1) and not self._is_committed(record)
+    def _follows_last_result(self, record: Input) -> bool:
+        return record.offset > self._last_arrived.get(record.key, -1)
 
     def _absence(self, record: Input) -> str:
         if self._output.topic is None or self._results(record):

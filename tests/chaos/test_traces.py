@@ -242,6 +242,12 @@ def test_dropping_the_last_record_does_not_show_that_a_service_has_stopped(s, ab
     assert (found.kind, found.advice) == ("missing", remedy)
 
 
+def test_lost_results_do_not_show_that_a_service_has_stopped(s):
+    s.write(*range(17))
+    s.write(18, 19, acks=1, stores=False)
+    assert {found.advice for found in s.report(committed=10).findings} == {remedies.ACKS_ALL, remedies.SEARCH_LOG}
+
+
 @pytest.mark.parametrize(("committed", "remedy"), [(COUNT, remedies.COMMIT_LAST), (0, remedies.SEARCH_LOG)])
 def test_only_a_service_that_has_committed_a_record_is_told_to_commit_later(s, committed, remedy):
     s.write(*all_but(0, 1))
