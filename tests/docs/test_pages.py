@@ -65,7 +65,7 @@ FOREIGN_OPTIONS: Final = {
 
 ALL: Final = {
     str(path.relative_to(ROOT)): path.read_text("utf-8")
-    for pattern in ("*.md", "docs/*.md", "docs/internals/*.md", "docs/tutorials/*.md")
+    for pattern in ("*.md", "docs/*.md", "docs/internals/*.md", "docs/reference/*.md", "docs/tutorials/*.md")
     for path in sorted(ROOT.glob(pattern))
 }
 PAGES: Final = {
