@@ -29,6 +29,7 @@ RELEASES: Final = (
     Release("0.3.0", "241e3955"),
     Release("0.4.0", "a22be249"),
     Release("0.5.0", "41ff6d33"),
+    Release("0.6.0", "237abe30"),
 )
 """Oldest first."""
 
