@@ -8,7 +8,6 @@ import sys
 import time
 
 REWORDED_TIMEOUTS = {
-    "controller-to-broker connection": "broker 1 is catching up",
     "broker-to-controller connection": "is not registered with the controllers",
 }
 """The tests of `kafka_migration` wait for these words before they check a rollback."""
