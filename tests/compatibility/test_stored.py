@@ -20,6 +20,7 @@ from pykraft.config.kafka_config import KafkaConfig
 from pykraft.conformance import report
 from pykraft.journal.file import read_journal
 from pykraft.lab.guard import start_time
+from pykraft.log_tools.recovery.survey_file import read_survey, unpack
 from pykraft.migration_tools.behaviour.baseline import read_baseline
 from pykraft.migration_tools.orchestrator import znodes
 from pykraft.migration_tools.orchestrator.node_files import NodeFile
@@ -346,3 +347,32 @@ def test_pseudonyms(stored):
         image = pykraft.open_log(stored / copy).image()
         assert list(image.topics_by_name) == [pseudonyms["topic", "orders"]]
         assert image.brokers[7].listeners[0].host == pseudonyms["host", "broker"]
+
+
+@since("0.6.0")
+def test_a_schedule_with_a_rule_for_one_partition(stored):
+    (step,) = tomllib.loads(load_schedule(stored / "schedule-partition.toml").to_toml())["step"]
+    assert (step["topic"], step["partition"]) == ("orders", 1)
+
+
+@since("0.6.0")
+def test_a_report_with_stopped_clients(stored):
+    path = stored / "endpoint-stops.json.gz"
+    written = json.loads(gzip.decompress(path.read_bytes()))
+    assert any(ability.get("works_for_some") for ability in written["abilities"])
+    assert any("connect" in case.get("stops", ()) for case in written["cases"])
+    assert includes(json.loads(msgspec.json.encode(report.load(path))), written)
+
+
+@since("0.6.0")
+@pytest.mark.parametrize("trust", ["own", "same-id", "unconfirmed", None])
+def test_a_survey_says_whose_settings_it_has(stored, trust):
+    (disk,) = read_survey(unpack(stored / f"{trust or 'broker'}.survey")).disks
+    assert (disk.config_file, disk.settings.get("log.retention.ms")) == (trust, trust and "5000")
+
+
+@since("0.6.0")
+def test_a_voter_with_two_listeners(stored):
+    assert "SECOND" in run("log", "dump", stored / "voter").output
+    with controller(data_directory=stored / "voter") as c:
+        c.read(lambda image: assert_is_the_sample_cluster(image, "broker"))

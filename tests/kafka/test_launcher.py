@@ -1,8 +1,10 @@
 """The jar of `pykraft lab launcher`, under the `java` command line that kafka-server-start.sh builds."""
 
+import os
 import shlex
 import signal
 import subprocess
+import sys
 import zipfile
 from pathlib import Path
 
@@ -99,6 +101,19 @@ def test_the_controller_looks_and_ends_like_kafkas(tmp_path, launcher, agent, ve
         assert [int(line.split()[0]) for line in listed if node.process.command[-1] in line] == [node.process.pid]
         assert node.kill() == -signal.SIGKILL
         until(lambda: not is_open(node.port), "the controller has ended with its JVM", deadline_s=TIMEOUT_S)
+
+
+def test_the_jar_of_0_6_0_starts_todays_controller(tmp_path, agent, monkeypatch):
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
+    with Lab(tmp_path) as lab:
+        node = lab.kraft_controller(3000, "", start=False)
+        lab.format(node, new_cluster_id(), jars.release(jars.DEFAULT_VERSION))
+        script = Script(node, agent)
+        process = script.start(Path(__file__).parents[1] / "data/released/237abe30/launcher.jar")
+        script.wait(ACTIVE, "1")
+        process.stop(TIMEOUT_S)
+        assert process.has_logged(IS_PYKRAFT)
+        assert process.has_logged("(kafka.server.KafkaRaftServer)")
 
 
 def test_a_secured_broker_migrates_once_the_fault_plan_is_gone(tmp_path, launcher, agent):

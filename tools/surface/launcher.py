@@ -1,6 +1,6 @@
 """What a launcher's jar relies on: the module that it starts, its arguments, its stdin and its log lines.
 
-Users keep the jar across upgrades. This module takes the place of the jar of 0.5.0, so it needs no Java.
+Users keep the jar across upgrades. This module takes the place of the jars of 0.5.0 and 0.6.0, so it needs no Java.
 """
 
 from __future__ import annotations
@@ -10,17 +10,19 @@ import subprocess
 import sys
 import tempfile
 import threading
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import chdir, contextmanager
 from pathlib import Path
 from typing import IO, Final
 from unittest.mock import patch
 
 from tools.surface import Listing, commands
+from tools.surface.members import find
 from tools.surface.outputs import printed
 from tools.surface.samples import CLUSTER_ID, TIMEOUT_S, checkout_environment
 
 MODULE: Final = "pykraft.cli.launched"
+ARGUMENTS: Final = ("controller.properties", "--override", "log.dirs=data")
 LOG_LINE: Final = re.compile(r"\[[^]]*] [A-Z]+ (?P<message>.*) \((?P<logger>\S+)\)")
 GAUGE: Final = re.compile(r"\S+ (current-state \S+|\S+-(rate|avg|total) (nan|[-+.e\d]+)|\S+ -?\d+)")
 """The messages whose value the jar can convert."""
@@ -44,11 +46,14 @@ def listing() -> Listing:
             Path("controller.properties").write_text(PROPERTIES.format(port=formatted.address.rpartition(":")[2]))
         with patch("pykraft.cli.lab.write_launcher"):
             found = printed(("lab launcher", "pykraft.jar"))
+        if find("pykraft.controller.log_lines") is not None:
+            found |= _with_kafkas_loggers() | _log_lines() | _defaults()
         return found | _until_shutdown() | _until_jvm_is_killed() | _with_system_property()
 
 
 def _until_shutdown() -> Listing:
-    with _launched(options="--journal 'the journal'") as (process, stdin, gauges):
+    with _launched(options="--journal 'the journal'") as (process, stdin, log):
+        gauges = _gauge_messages(log)
         messages = list(_until_loaded(gauges))
         print(file=stdin, flush=True)
         messages += gauges
@@ -62,26 +67,49 @@ def _until_shutdown() -> Listing:
 
 
 def _until_jvm_is_killed() -> Listing:
-    with _launched() as (process, stdin, gauges):
-        list(_until_loaded(gauges))
+    with _launched() as (process, stdin, log):
+        list(_until_loaded(_gauge_messages(log)))
         stdin.close()
         return {f"{MODULE}: exit code after the end of stdin": f"= {process.wait(TIMEOUT_S / 2)}"}
 
 
 def _with_system_property() -> Listing:
-    with _launched(system_properties="zookeeper.client.secure=true\n") as (process, _, gauges):
-        list(gauges)
+    with _launched(system_properties="zookeeper.client.secure=true\n") as (process, _, log):
+        list(log)
         return {f"{MODULE}: exit code if stdin has a system property that is refused": f"= {process.wait()}"}
+
+
+def _with_kafkas_loggers() -> Listing:
+    """Start the controller as a jar of 0.6.0 does, and list the loggers at the end of a line."""
+    passed = "".join(f"pykraft.argument.{index}={word}\n" for index, word in enumerate(ARGUMENTS))
+    with _launched(system_properties=f"pykraft.kafka.loggers=true\n{passed}", arguments=()) as (_, _, log):
+        line = next(line for line in log if "Kafka Server started" in line)
+    return {f"{MODULE} with pykraft.argument.N and pykraft.kafka.loggers: end of a line": f"= {line.split()[-1]}"}
+
+
+def _log_lines() -> Listing:
+    tables = find("pykraft.controller.log_lines")
+    lines = {f"log line {re.sub('{.*?}', 'VALUE', line.words)}": f"= {line.logger}" for line in tables.LogLine}
+    return lines | {f"logger {own}": f"= {kafkas}" for own, kafkas in tables.KAFKA_LOGGERS.items()}
+
+
+def _defaults() -> Listing:
+    """List what an empty file means. A running controller would use a fixed port and directory."""
+    config, _ = find(f"{MODULE}:_configure")(find("pykraft.cli.main:parse")(["controller", "--data", "data"]), {})
+    settings = find("pykraft.controller.configs.controller_config:SETTINGS")
+    values = {key: getattr(config, key.replace(".", "_"), None) for key in settings}
+    values["log.dir"] = str(find("pykraft.server.kafka_defaults:KAFKA_DIRECTORY"))
+    return {f"default of {key}": f"= {value}" for key, value in values.items() if isinstance(value, int | str)}
 
 
 @contextmanager
 def _launched(
-    options: str = "", system_properties: str = ""
+    options: str = "", system_properties: str = "", arguments: Sequence[str] = ARGUMENTS
 ) -> Iterator[tuple[subprocess.Popen[str], IO[str], Iterator[str]]]:
-    """Start the controller as the jar does. Yields its process, its stdin and its messages about gauges."""
+    """Start the controller as the jar does. Yields its process, its stdin and the lines of its log."""
     with subprocess.Popen(
-        [sys.executable, "-P", "-m", MODULE, "3.9.1", "controller.properties", "--override", "log.dirs=data"],
-        env=checkout_environment() | {"PYKRAFT_OPTS": options},
+        [sys.executable, "-P", "-m", MODULE, "3.9.1", *arguments],
+        env=checkout_environment() | {"PYKRAFT_OPTS": options, "PYKRAFT_LOG": "INFO"},
         stdin=subprocess.PIPE,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.PIPE,
@@ -93,7 +121,7 @@ def _launched(
         watchdog.start()
         try:
             print(f"#A date\njava.version=17\n{system_properties}", file=process.stdin, flush=True)
-            yield process, process.stdin, _gauge_messages(process.stderr)
+            yield process, process.stdin, process.stderr
         finally:
             watchdog.cancel()
             process.kill()

@@ -20,7 +20,7 @@ from unittest.mock import patch
 import trio
 
 from tools.surface import checkout_arguments, commands
-from tools.surface.endpoint import failing_run
+from tools.surface.endpoint import failing_run, names_stopped_clients, run_that_stops_a_client
 from tools.surface.members import find
 from tools.surface.samples import (
     CLUSTER_ID,
@@ -57,6 +57,15 @@ for_s = 2
 [[step]]
 at_s = 4
 fault = "pause_application"
+"""
+ONE_PARTITION: Final = """
+[[step]]
+at_s = 1
+fault = "on"
+api = "Produce"
+topic = "orders"
+partition = 1
+error = "NOT_ENOUGH_REPLICAS"
 """
 BROKER_IDS: Final = (0, 1, 2)
 BROKER_PROPERTIES: Final = """\
@@ -98,6 +107,15 @@ def main() -> None:
         if "pykraft log survey" in commands.listing():
             _survey_and_pseudonyms()
             _saved_schedule("rebalances", REBALANCES)
+        if names_stopped_clients():
+            with run_that_stops_a_client() as command:
+                assert run(*command, "--report", "endpoint-stops.json").code == 1
+            _compress(Path("endpoint-stops.json")).unlink()
+            _saved_schedule("partition", ONE_PARTITION)
+            _surveys_with_config()
+            _voter_with_two_listeners()
+            with patch("sys.executable", "/opt/pykraft/bin/python"):  # Without that file, the jar starts python3.
+                _must("lab", "launcher", "launcher.jar")
         for lock in Path().rglob(".lock"):
             lock.unlink()
 
@@ -231,6 +249,26 @@ def _survey_and_pseudonyms() -> None:
     with TemporaryDirectory() as name, patch("socket.gethostname", return_value="host"):
         _must("log", "survey", broker_disk(Path("data"), Path(name, "broker")), "--to", "broker.survey")
     _must("log", "edit", "--anonymise", "--pseudonyms", "pseudonyms.jsonl", "data", "anonymous")
+
+
+def _surveys_with_config() -> None:
+    """Store a survey for each degree of trust in the broker's properties file."""
+    with TemporaryDirectory() as name, patch("socket.gethostname", return_value="host"):
+        disk, config = broker_disk(Path("data"), Path(name, "broker")), Path(name, "server.properties")
+        for trust, text in {"own": f"node.id=7\nlog.dirs={disk}", "same-id": "node.id=7", "unconfirmed": ""}.items():
+            config.write_text(f"{text}\nlog.retention.ms=5000\n")
+            _must("log", "survey", disk, "--config", config, "--to", f"{trust}.survey")
+
+
+def _voter_with_two_listeners() -> None:
+    settings = (
+        "listeners=CONTROLLER://127.0.0.1:0,SECOND://127.0.0.1:0",
+        "controller.listener.names=CONTROLLER,SECOND",
+        "listener.security.protocol.map=CONTROLLER:PLAINTEXT,SECOND:PLAINTEXT",
+    )
+    overrides = [f"--override={setting}" for setting in settings]
+    with started("controller", "--standalone", "--data", "voter", "--cluster-id", CLUSTER_ID, *overrides) as events:
+        create_topic(next(event for event in events if event["event"] == "ready")["listener"])
 
 
 def _schedules_and_text() -> None:
