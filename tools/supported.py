@@ -17,6 +17,7 @@ from typing import Final
 
 from pykraft.broker import settings as broker
 from pykraft.broker.registry import handled_apis
+from pykraft.broker.unsupported import REJECTED_APIS
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
 from pykraft.controller.configs.controller_config import SETTINGS, ConfigError, ControllerConfig
 from pykraft.controller.configs.group_definitions import group_config_definitions
@@ -134,7 +135,7 @@ def listed(keys: Iterable[str]) -> str:
 
 def broker_apis() -> str:
     """Name the APIs that a broker of `pykraft cluster` has a handler for."""
-    return ", ".join(sorted(APIS[key][0] for key in handled_apis())) + "."
+    return ", ".join(sorted(APIS[key][0] for key in handled_apis() if key not in REJECTED_APIS)) + "."
 
 
 def broker_settings() -> str:

@@ -13,6 +13,7 @@ from pykraft.broker.controller_client.channel import ControllerChannel
 from pykraft.broker.controller_client.forwarder import Forwarder
 from pykraft.broker.controller_client.lifecycle import BrokerLifecycle
 from pykraft.broker.controller_client.metadata_fetcher import MetadataFetcher
+from pykraft.broker.network.conditions import HEALTHY
 from pykraft.broker.network.dispatch import Dispatcher
 from pykraft.broker.network.listener import BrokerListener
 from pykraft.broker.network.listener_settings import set_up_listeners
@@ -21,7 +22,7 @@ from pykraft.broker.replication.log_dirs import LogDirs
 from pykraft.broker.replication.replica_fetcher import ReplicaFetcher
 from pykraft.broker.replication.replica_manager import ReplicaManager
 from pykraft.broker.replication.replica_reports import alter_isrs
-from pykraft.broker.settings import broker_config, with_listener
+from pykraft.broker.settings import broker_config, with_layout
 from pykraft.broker.state import BrokerState, known_release
 from pykraft.image.metadata_version import KRAFT_VERSION
 from pykraft.image.model import TopicPartition
@@ -64,6 +65,8 @@ class ClientService:
         self.log_dirs = LogDirs(broker, channel, lifecycle, self.replicas)
         self.services: BrokerServices | None = None
         """Of the latest incarnation."""
+        self.voters = ""
+        """The broker's `controller.quorum.voters`, if the controllers' ids are known."""
         self._broker, self._properties = broker, properties
         self._flushed: dict[TopicPartition, int] = {}
         broker.rack = config.properties.get("broker.rack", broker.rack)
@@ -84,15 +87,30 @@ class ClientService:
             listener.handlers.clear()
         listener.handlers[ApiKey.API_VERSIONS] = self._api_versions
 
+    @property
+    def is_healthy(self) -> bool:
+        """Whether the broker runs, and neither it nor its listener has a fault."""
+        broker = self._broker
+        faults = (
+            broker.is_cut_off,
+            broker.silent,
+            broker.is_metadata_stale,
+            broker.is_replication_paused,
+            broker.answers,
+            self.lifecycle.is_shutting_down,
+            self.log_dirs.offline,
+            self.listener.faults.current is not HEALTHY,
+        )
+        return broker.running and not broker.fenced and not any(faults)
+
     def start(self, nursery: trio.Nursery) -> None:
         """Start one incarnation of the broker, before it fetches metadata or accepts connections."""
         broker, replicas = self._broker, self.replicas
         if not broker.is_zk_broker:
             replicas.stop()
         self._flushed = {key: each.log.end_offset for key, each in replicas.partitions.items()}
-        services = self.services = BrokerServices(
-            broker, with_listener(self.config, broker), replicas, self.forwarder, self.log_dirs, nursery
-        )
+        config = with_layout(self.config, broker, len(self.log_dirs.ids), self.voters)
+        services = self.services = BrokerServices(broker, config, replicas, self.forwarder, self.log_dirs, nursery)
         for part in starting_parts():
             services.part(part)
         for security in self.listener.securities.values():

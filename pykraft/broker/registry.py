@@ -12,19 +12,13 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeVar
 
+from pykraft.broker.unsupported import REJECTED_APIS
 from pykraft.controller.authorizer import AclOperation
 from pykraft.protocol.api import ApiKey
 from pykraft.server.services import Handle, PlaceError
 
 HandleT = TypeVar("HandleT", bound=Handle)
 ClassT = TypeVar("ClassT", bound=type)
-
-MIN_VERSIONS: Final = {
-    ApiKey.PRODUCE: 3, ApiKey.FETCH: 4, ApiKey.LIST_OFFSETS: 1, ApiKey.OFFSET_COMMIT: 1, ApiKey.OFFSET_FETCH: 1,
-}  # fmt: skip
-"""Earlier versions have the record formats from before Kafka 0.11, or keep offsets in ZooKeeper."""
-FIXED_VERSIONS: Final = dict.fromkeys((ApiKey.CONSUMER_GROUP_HEARTBEAT, ApiKey.SHARE_GROUP_HEARTBEAT), range(2))
-"""In every release. librdkafka needs version 1 to give up on a rejection, and would otherwise retry in silence."""
 
 _SHARED_MODULES: Final = {
     "alter_configs": (ApiKey.INCREMENTAL_ALTER_CONFIGS,),
@@ -39,6 +33,7 @@ _SHARED_MODULES: Final = {
     ),
     "list_config_resources": (ApiKey.LIST_CLIENT_METRICS_RESOURCES,),
     "log_dirs": (ApiKey.DESCRIBE_LOG_DIRS, ApiKey.ALTER_REPLICA_LOG_DIRS),
+    "other_groups": tuple(REJECTED_APIS),
     "sasl": (ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE),
 }  # fmt: skip
 """The APIs whose module is not named after them."""

@@ -18,10 +18,9 @@ from pykraft.broker.context import BrokerServices, ClientContext
 from pykraft.broker.state import known_release
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.controller.authorizer import Authorizer
-from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER, ControllerConfig
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import BrokerRegistration, Endpoint, ResourceType
-from pykraft.migration_tools.setting_readers import STANDARD_AUTHORIZER
 from pykraft.protocol.api import ApiKey, release_apis
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.describe_configs_request import DescribeConfigsRequestData
@@ -47,6 +46,7 @@ _BY_THE_CONTROLLER: Final = (ApiKey.API_VERSIONS, ApiKey.LIST_PARTITION_REASSIGN
 class _Identity(NamedTuple):
     broker_id: int
     cluster_id: str
+    draw_controller: None = None
 
 
 class _ReadOnlyServices(NamedTuple):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Final
 
@@ -17,7 +17,7 @@ from pykraft.common.address import HostPort
 from pykraft.common.spelling import nearest
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig
-from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
+from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, REPLICATION_QUOTAS
 from pykraft.controller.configs.controller_config import SETTINGS, ControllerConfig
 from pykraft.controller.configs.kafka_checks import invalid_values, out_of_range
 from pykraft.controller.releases import DEFAULT_RELEASE, Release
@@ -110,6 +110,11 @@ def check_settings(properties: Mapping[str, str], release: Release = DEFAULT_REL
                 meant = nearest(name, SECURITY_SETTINGS)
                 hint = f"did you mean {key.removesuffix(name)}{meant}?" if meant else "remove it"
                 raise ConfigError(f"{key} is not a setting of TLS or SASL that pykraft's listeners have: {hint}")
+        elif key in REPLICATION_QUOTAS:
+            if config.integer(key, 0) < 0:
+                raise ConfigError(f"{config.shown(key)}: give at least 0")
+            if warn:
+                log.warning("%s has no effect as a static setting, as in Kafka: set it as a dynamic config", key)
         elif key in CLEANING_RULES:
             if warn and not any(each in config for each in CLEANING_INTERVALS):
                 log.warning(
@@ -154,12 +159,36 @@ def broker_config(broker: BrokerState, properties: Mapping[str, str]) -> Control
     return replace(config, properties=given | ({} if broker.is_zk_broker else {"process.roles": "broker"}))
 
 
-def with_listener(config: ControllerConfig, broker: BrokerState) -> ControllerConfig:
-    """Return the configuration with the addresses of a broker that has bound its ports."""
-    bound = (f"{each.listener_name}://{HostPort(each.host, each.port)}" for each in broker.listener_addresses())
-    advertised = (f"{each.name}://{HostPort(each.host, each.port)}" for each in broker.endpoints())
-    listeners = {"listeners": ",".join(bound), "advertised.listeners": ",".join(advertised)}
-    return replace(config, properties=config.properties | listeners)
+def with_layout(config: ControllerConfig, broker: BrokerState, log_dirs: int, voters: str) -> ControllerConfig:
+    """Return the configuration of a broker that has bound its ports, with its addresses, directories and quorum."""
+    bound = (f"{own.listener_name}://{HostPort(own.host, own.port)}" for own in broker.listener_addresses())
+    advertised = (f"{own.name}://{HostPort(own.host, own.port)}" for own in broker.endpoints())
+    layout = {
+        "listeners": ",".join(bound),
+        "advertised.listeners": ",".join(advertised),
+        "log.dirs": ",".join(_log_directories(config.properties, log_dirs)),
+    }
+    return replace(config, properties=config.properties | layout | _quorum_settings(config.properties, broker, voters))
+
+
+def _log_directories(properties: KafkaConfig, count: int) -> Sequence[str]:
+    """Return the names of `count` directories. Unless the settings have as many, they are numbered from 0."""
+    named = properties.names("log.dirs") or properties.names("log.dir") or (str(BROKER_CONFIGS["log.dir"].default),)
+    if count == 1:
+        return named[:1]
+    return named if len(named) == count else [f"{named[0]}-{index}" for index in range(count)]
+
+
+def _quorum_settings(properties: KafkaConfig, broker: BrokerState, voters: str) -> dict[str, str]:
+    """Return the settings with which Kafka's broker would reach the controllers, unless the broker has its own."""
+    if "controller.listener.names" in properties:
+        return {}
+    own_protocols = (f"{own.name}:{broker.listener_setup.protocol_of(own.name).name}" for own in broker.endpoints())
+    protocols = properties.get(PROTOCOL_MAP) or ",".join(own_protocols)
+    if "CONTROLLER" not in KafkaConfig.of({PROTOCOL_MAP: protocols}).protocol_map:
+        protocols += ",CONTROLLER:PLAINTEXT"
+    settings = {"controller.listener.names": "CONTROLLER", PROTOCOL_MAP: protocols}
+    return settings | {"controller.quorum.voters": voters} if voters else settings
 
 
 def number(config: ControllerConfig, key: str) -> int:

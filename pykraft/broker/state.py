@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, Final, TypeAlias, TypeVar
 
@@ -95,6 +95,8 @@ class BrokerState:
     listener_setup: ListenerSetup = field(init=False, default_factory=ListenerSetup, repr=False)
     before_markers: list[Callable[[str], Awaitable[None]]] = field(init=False, default_factory=list, repr=False)
     """Awaited with the transactional id between a coordinator's decision to commit and its markers."""
+    draw_controller: Callable[[Collection[int]], int | None] | None = field(init=False, default=None, repr=False)
+    """Chooses among the unfenced brokers. A cluster sets this, since a broker alone does not know which others run."""
 
     @property
     def is_zk_broker(self) -> bool:

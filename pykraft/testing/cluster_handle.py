@@ -13,6 +13,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
+from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
@@ -31,6 +32,7 @@ from pykraft.common.descriptors import allow_descriptors
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.listeners import SecurityProtocol
+from pykraft.controller.configs.broker_definitions import REPLICATION_QUOTAS
 from pykraft.controller.known_keys import check_keys
 from pykraft.errors import PykraftError
 from pykraft.faults.errors import FaultError, check_count
@@ -58,6 +60,7 @@ from pykraft.testing.cluster_listeners import ClusterListeners
 from pykraft.testing.cluster_records import LEADERS_TIMEOUT_S
 from pykraft.testing.cluster_security import secured_settings
 from pykraft.testing.cluster_topics import StartTopic, recorded_topics, replace_topics
+from pykraft.testing.controller_choice import draw_controller
 from pykraft.testing.controller_thread import START_TIMEOUT_S
 from pykraft.testing.errors import ControllerError, RejectedError
 from pykraft.testing.quorum_handle import HOST, Quorum, quorum_nodes
@@ -147,7 +150,7 @@ class Cluster(Quorum):
             properties |= listeners.shared
         layout.check_needed_protocols(settings, None if listeners is None else listeners.protocols.values())
         self._listeners = listeners
-        of_controllers = {key: value for key, value in properties.items() if not layout.is_of_listeners(key)}
+        of_controllers = {key: value for key, value in properties.items() if layout.is_of_controllers(key)}
         first_id = layout.first_controller_id(each.broker_id for each in places)
         named = {} if cluster_id is None else {"cluster_id": cluster_id}
         nodes = quorum_nodes(
@@ -164,6 +167,8 @@ class Cluster(Quorum):
         super().__init__(quorum.controllers, quorum.voters)
         addresses = [HostPort(each.host, each.port) for each, _ in nodes]
 
+        rules, rng = [self.rules, *(controller.rules for controller in self.controllers.values())], Random(seed)
+
         def build(place: layout.BrokerPlace, release: str) -> SimulatedBroker:
             broker = SimulatedBroker(
                 place.broker_id, nodes[0][0].cluster_id or "", addresses[0], controllers=addresses, release=release,
@@ -176,6 +181,10 @@ class Cluster(Quorum):
             own = own if listeners is None else own | listeners.settings_of(place)
             gate = self.broker_gate(place.broker_id, apis)
             clients = broker.serve_clients(own, gate=gate, stored_bytes_max=stored_bytes_max)
+            clients.voters = self.voters
+            server_of(broker).state.draw_controller = lambda alive: draw_controller(
+                place.broker_id, alive, self._brokers, rules, rng
+            )
             if log_dirs > 1:
                 clients.lifecycle.format_directories(log_dirs)
             self._state.history.external_broker_ids.add(place.broker_id)
@@ -657,7 +666,8 @@ def cluster(
     ...     producer = confluent_kafka.Producer({"bootstrap.servers": c.bootstrap_servers})
     ...     c.broker(1).kill()
     """
-    general = [name for name in overrides if not name.replace("_", ".").startswith("listener.name.")]
+    checked_by_brokers = ("listener.name.", *REPLICATION_QUOTAS)
+    general = [name for name in overrides if not name.replace("_", ".").startswith(checked_by_brokers)]
     check_keys(general, others=inspect.signature(cluster).parameters, separator="_")
     settings = layout.dotted_settings(overrides, security and str(security))
     shape = None

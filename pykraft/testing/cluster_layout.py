@@ -14,7 +14,7 @@ from pykraft.common.address import PORT_MAX
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import KafkaConfig, listener_prefix
 from pykraft.config.listeners import SecurityProtocol
-from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
+from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, REPLICATION_QUOTAS
 from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER
 from pykraft.controller.releases import Release
 from pykraft.image.metadata_version import UnknownMetadataVersionError
@@ -180,6 +180,11 @@ def dotted_settings(overrides: Mapping[str, object], listener: str | None = None
 def is_of_listeners(key: str) -> bool:
     """Return whether a setting concerns the brokers' listeners, and so is not for the controllers."""
     return key in SECURITY_SETTINGS or key.startswith(_OF_LISTENERS)
+
+
+def is_of_controllers(key: str) -> bool:
+    """Return whether the controllers get a setting of the cluster too."""
+    return not is_of_listeners(key) and key not in REPLICATION_QUOTAS
 
 
 def check_needed_protocols(settings: Iterable[str], protocols: Collection[SecurityProtocol] | None) -> None:

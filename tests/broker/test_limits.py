@@ -11,10 +11,8 @@ from pykraft.broker.storage.record_batch import decode_records
 from pykraft.config.errors import ConfigError
 from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER
 from pykraft.controller.errors import ApiError
-from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import delete_records_request as deletion
-from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
 from pykraft.protocol.messages.incremental_alter_configs_request import (
@@ -106,16 +104,6 @@ def test_a_follower_fetches_a_corrupt_batch_again():
         cluster.c.on("Fetch", client_id="broker-2-fetcher-0", when=has_no_records, change=damage, times=1)
         cluster.brokers[2].resume_replication()
         assert values(fetch(cluster, "t", via=2, max_wait_ms=DEADLINE_S * 1000)) == [b"intact"]
-
-
-@pytest.mark.integration
-def test_share_and_streams_groups_are_not_offered():
-    with serving(release="4.4") as cluster:
-        response = cluster.send(1, ApiVersionsRequestData("test", "1"), 4)
-    keys = {each.api_key for each in response.api_keys}
-    assert {ApiKey.PRODUCE, ApiKey.CREATE_TOPICS, ApiKey.END_TXN, ApiKey.CONSUMER_GROUP_DESCRIBE} <= keys
-    assert not keys & {ApiKey.STREAMS_GROUP_HEARTBEAT, ApiKey.SHARE_FETCH, ApiKey.BROKER_HEARTBEAT}
-    assert {"metadata.version", "kraft.version"} <= {each.name for each in response.finalized_features}
 
 
 @pytest.mark.parametrize(

@@ -5,6 +5,7 @@ An episode has topics and groups of its own, and removes what it can of them at 
 
 from typing import NamedTuple
 
+from pykraft.broker.unsupported import served_versions
 from pykraft.conformance.endpoint.generator import episodes
 from pykraft.conformance.endpoint.generator.episodes import Step
 from pykraft.conformance.endpoint.generator.requests import TOPICS
@@ -63,10 +64,12 @@ class Recorder(episodes.Recorder):
     topic_names = tuple(TOPICS)
 
     def __init__(self, kafka, served, seed):
-        offered = {key: own for key, own in served.items() if key in self.apis | {K.CREATE_TOPICS}}
-        if K.PRODUCE in offered:  # Both only list 0 to 2.
-            offered[K.PRODUCE] = [each for each in offered[K.PRODUCE] if each >= 3]
+        offered = {
+            key: served_versions(key, own) for key, own in served.items() if key in self.apis | {K.CREATE_TOPICS}
+        }
         super().__init__(kafka, offered, seed, f"e{seed}-")
+        if self.has_list_offsets_0 and self.apis is GENERATED:
+            self.versions[K.LIST_OFFSETS].insert(0, 0)
         self.kafka = kafka
 
     def run(self):

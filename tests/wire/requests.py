@@ -173,6 +173,8 @@ class AnyRequests(Requests):
         return [] if self.current.get("session_epoch", 0) > 0 and self.rng.random() < 0.3 else ...
 
     def list_offsets__timestamp(self, _):
+        if self.version == 0:  # Kafka compares other times with those of its files.
+            return self.pick([-1, -2, self.now_ms + 10**8], -3, -9)
         special = [-1, -2] if self.chosen_topic.endswith("stamped") else [-1, -2, -3]
         return self.pick([*special, 0, self.now_ms + self.rng.randrange(1400), self.now_ms + 10**8], -4, -5, -6, -9)
 

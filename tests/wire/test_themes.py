@@ -2,14 +2,11 @@
 
 import pytest
 
+from pykraft.broker.unsupported import REJECTED_APIS
 from pykraft.conformance.endpoint.trees import ABSENT
-from pykraft.protocol.api import ApiKey
 from tests.wire.comparison import Difference
 from tests.wire.sides import CLOSED, pykraft_side
 from tests.wire.themes import themes
-
-ONLY_REJECTED = {ApiKey.SHARE_GROUP_HEARTBEAT}
-"""Brokers list these to tell a client why they cannot serve it."""
 
 
 @pytest.mark.integration
@@ -17,7 +14,7 @@ ONLY_REJECTED = {ApiKey.SHARE_GROUP_HEARTBEAT}
 def test_some_theme_generates_each_api_that_a_broker_serves(release):
     generated = {key for each in themes().values() for key in each.recorder.apis}
     with pykraft_side(release) as side:
-        assert side.versions.keys() - generated == ONLY_REJECTED
+        assert side.versions.keys() - generated == (REJECTED_APIS.keys() if release == "4.4.0" else set())
 
 
 @pytest.mark.parametrize(

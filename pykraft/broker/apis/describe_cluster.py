@@ -18,9 +18,10 @@ async def handle(context: ClientContext, request: DescribeClusterRequestData) ->
         return endpoint_mismatch(EndpointType.BROKER, request.endpoint_type, context.api_version)
     broker = context.services.broker
     listed = nodes(context.image, context.requester.listener, with_fenced=request.include_fenced_brokers).values()
+    alive = [node.id for node in listed if not node.is_fenced]
     response = DescribeClusterResponseData(
         cluster_id=broker.cluster_id,
-        controller_id=controller_id([node.id for node in listed if not node.is_fenced], broker.broker_id),
+        controller_id=controller_id(alive, broker.broker_id, broker.draw_controller),
         brokers=[DescribeClusterBroker(*node) for node in listed],
     )
     if request.include_cluster_authorized_operations:

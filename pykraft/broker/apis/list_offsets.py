@@ -1,6 +1,7 @@
-"""ListOffsets (2), from v1: the earliest and the latest offset, and offsets by time.
+"""ListOffsets (2): the earliest and the latest offset, and offsets by time.
 
-Sources: Partition.fetchOffsetForTimestamp, UnifiedLog.fetchOffsetByTimestamp.
+Version 0 returns a list of offsets, and knows only where segments begin.
+Sources: Partition.fetchOffsetForTimestamp, UnifiedLog.fetchOffsetByTimestamp and legacyFetchOffsetsBefore.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from pykraft.server.services import RequestError
 _LATEST, _EARLIEST, _MAX_TIMESTAMP, _EARLIEST_LOCAL = -1, -2, -3, -4
 _LATEST_TIERED, _EARLIEST_PENDING_UPLOAD = -5, -6
 _SINCE: Final = {
-    _LATEST: 1, _EARLIEST: 1, _MAX_TIMESTAMP: 7, _EARLIEST_LOCAL: 8, _LATEST_TIERED: 9, _EARLIEST_PENDING_UPLOAD: 11,
+    _LATEST: 0, _EARLIEST: 0, _MAX_TIMESTAMP: 7, _EARLIEST_LOCAL: 8, _LATEST_TIERED: 9, _EARLIEST_PENDING_UPLOAD: 11,
 }  # fmt: skip
 """The first version with each special timestamp."""
 _READ_COMMITTED: Final = 1
@@ -58,13 +59,17 @@ async def handle(context: ClientContext, request: ListOffsetsRequestData) -> m.L
         try:
             context.check_injected(topic, index)
             context.check_topic_operation(AclOperation.DESCRIBE, topic)
-            if counts[topic, index] > 1:
+            if counts[topic, index] > 1 and context.api_version > 0:
                 raise ApiError(ErrorCode.INVALID_REQUEST, f"{topic}-{index} is in the request twice.")
             if wanted.timestamp < 0 and context.api_version < _SINCE.get(wanted.timestamp, math.inf):
                 raise ApiError(ErrorCode.UNSUPPORTED_VERSION, f"This version has no timestamp {wanted.timestamp}.")
             replica = context.services.replicas.find(topic, index)
             check = replica.check_epoch if request.replica_id == _DEBUGGER_ID else replica.check_leader
             check(wanted.current_leader_epoch)
+            if context.api_version == 0:
+                now_ms = context.services.replicas.wall_time_ms()
+                offsets = _segment_offsets(replica, wanted, now_ms, is_consumer=request.replica_id == _CONSUMER_ID)
+                return m.ListOffsetsPartitionResponse(index, old_style_offsets=offsets)
             timestamp_ms, offset, epoch = _find(replica, wanted.timestamp, request)
         except ApiError as error:
             code = error.code
@@ -97,3 +102,24 @@ def _find(replica: SimulatedPartition, timestamp: int, request: ListOffsetsReque
     if is_consumer and replica.is_committing:
         raise ApiError(ErrorCode.OFFSET_NOT_AVAILABLE, f"The high watermark of {replica} is behind its leader epoch.")
     return (-1, end_offset, replica.state.leader_epoch) if timestamp == _LATEST else _NOT_FOUND
+
+
+def _segment_offsets(
+    replica: SimulatedPartition, wanted: ListOffsetsPartition, now_ms: int, *, is_consumer: bool
+) -> list[int]:
+    """Return the log's end and the starts of its segments up to a time, latest first. Raises ApiError."""
+    if wanted.max_num_offsets < 0:
+        raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, "The number of offsets is negative.")
+    records = replica.log
+    filled = [segment for segment in records.segments.all if segment.size_bytes]
+    boundaries = [(max(segment.base_offset, records.start_offset), segment.modified_ms) for segment in filled]
+    boundaries.append((records.end_offset, now_ms))
+    if wanted.timestamp == _EARLIEST:
+        del boundaries[1:]
+    elif wanted.timestamp != _LATEST:
+        while boundaries and boundaries[-1][1] > wanted.timestamp:
+            boundaries.pop()
+    offsets = [offset for offset, _ in reversed(boundaries)][: wanted.max_num_offsets]
+    if is_consumer and offsets and offsets[0] > records.high_watermark:
+        return [records.high_watermark, *(offset for offset in offsets if offset <= records.high_watermark)]
+    return offsets

@@ -27,10 +27,9 @@ _MOVED_NAME_CHARACTERS_MAX: Final = 215
 
 
 def directory_paths(context: ClientContext) -> dict[str, Uuid]:
-    """Return the id of each directory by its name. Several directories are numbered from 0."""
-    ids = context.services.log_dirs.ids
-    path = context.services.setting("log.dirs") or context.services.setting("log.dir") or ""
-    return {path: ids[0]} if len(ids) == 1 else {f"{path}-{number}": each for number, each in enumerate(ids)}
+    """Return the id of each directory by its name."""
+    services = context.services
+    return dict(zip(services.config.properties.names("log.dirs"), services.log_dirs.ids, strict=True))
 
 
 @handles(ApiKey.DESCRIBE_LOG_DIRS, needs=AclOperation.DESCRIBE)

@@ -49,7 +49,7 @@ async def handle(context: ClientContext, request: MetadataRequestData) -> m.Meta
     response = m.MetadataResponseData(
         brokers=[m.MetadataResponseBroker(node.id, node.host, node.port, node.rack) for node in alive.values()],
         cluster_id=broker.cluster_id,
-        controller_id=controller_id(alive, broker.broker_id),
+        controller_id=controller_id(alive, broker.broker_id, broker.draw_controller),
     )
     if request.include_cluster_authorized_operations:
         response.cluster_authorized_operations = cluster_operations(context.authorize)

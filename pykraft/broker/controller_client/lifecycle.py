@@ -44,7 +44,7 @@ class BrokerLifecycle:
         self.failed_directories: set[Uuid] = set()
         self.peers: list[BrokerLifecycle] = []
         self._previous_epoch = -1
-        self._is_shutting_down = self._has_caught_up = False
+        self.is_shutting_down = self._has_caught_up = False
         self._heartbeat_due, self._unfenced = trio.Event(), trio.Event()
 
     def take_directories(self, directories: Sequence[Uuid]) -> None:
@@ -55,7 +55,7 @@ class BrokerLifecycle:
     def format_directories(self, count: int) -> None:
         """Give a broker that is not running new log directories, which have no record of a clean shutdown."""
         self.take_directories([random_uuid(self._random) for _ in range(count)])
-        self._is_shutting_down = False
+        self.is_shutting_down = False
 
     def fail_directory(self, directory: Uuid) -> None:
         """Report a log directory as offline until the next start, with a heartbeat that is sent at once."""
@@ -66,9 +66,9 @@ class BrokerLifecycle:
         """Forget the previous incarnation, before a start."""
         broker = self._broker
         # After a clean shutdown the registration names the previous epoch (KIP-966).
-        self._previous_epoch = broker.epoch if self._is_shutting_down else -1
+        self._previous_epoch = broker.epoch if self.is_shutting_down else -1
         broker.epoch, broker.fenced = -1, True
-        self._is_shutting_down = self._has_caught_up = False
+        self.is_shutting_down = self._has_caught_up = False
         self._unfenced, self.failed_directories = trio.Event(), set()
 
     async def run(self) -> None:
@@ -95,7 +95,7 @@ class BrokerLifecycle:
 
     def begin_shutdown(self) -> None:
         """Request a controlled shutdown with the next heartbeat, which is sent at once."""
-        self._is_shutting_down = True
+        self.is_shutting_down = True
         self._heartbeat_due.set()
 
     def on_metadata(self) -> None:
@@ -110,19 +110,19 @@ class BrokerLifecycle:
             self._heartbeat_due = trio.Event()
             wait_s = broker.heartbeat_interval_s
             if broker.epoch < 0:
-                if self._is_shutting_down:
+                if self.is_shutting_down:
                     return
                 if await self._register(connection):
                     continue
                 wait_s = backoff_s
-            elif not broker.silent or self._is_shutting_down:
+            elif not broker.silent or self.is_shutting_down:
                 had_caught_up = self._has_caught_up
                 response = await self._heartbeat(connection)
-                if response.should_shut_down and self._is_shutting_down:
+                if response.should_shut_down and self.is_shutting_down:
                     return
                 if self._has_caught_up and not had_caught_up:
                     continue  # The next heartbeat requests unfencing.
-                if response.error_code or self._is_shutting_down:
+                if response.error_code or self.is_shutting_down:
                     wait_s = backoff_s
                 elif broker.fenced and self._has_caught_up:
                     wait_s = min(wait_s, BACKOFF_S_MAX)  # A test keeps the broker fenced, and may stop that soon.
@@ -157,7 +157,7 @@ class BrokerLifecycle:
             broker_epoch=broker.epoch,
             current_metadata_offset=broker.metadata_log.committed_offset if broker.fetches else CAUGHT_UP_OFFSET,
             want_fence=broker.fetches and not self._has_caught_up,
-            want_shut_down=self._is_shutting_down,
+            want_shut_down=self.is_shutting_down,
             offline_log_dirs=sorted(gone | self.failed_directories),
         )
         response: BrokerHeartbeatResponseData = await self._channel.send(connection, request)
@@ -168,7 +168,7 @@ class BrokerLifecycle:
             if not response.is_fenced:
                 self._unfenced.set()
             broker.notify()
-            if self._is_shutting_down:
+            if self.is_shutting_down:
                 # The shutdown ends once all other brokers have reported that they have fetched its records.
                 for peer in self.peers:
                     peer._heartbeat_due.set()  # noqa: SLF001 - same class

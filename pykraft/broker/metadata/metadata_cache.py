@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import NamedTuple
 
 from pykraft.common.topic_names import topic_name_problem
@@ -30,8 +30,12 @@ def nodes(image: MetadataImage, listener: str, *, with_fenced: bool = False) -> 
     }
 
 
-def controller_id(alive: Collection[int], own_id: int) -> int:
-    """Return the broker to which clients send admin requests. Kafka names a random one; this one is known to run."""
+def controller_id(
+    alive: Collection[int], own_id: int, draw: Callable[[Collection[int]], int | None] | None = None
+) -> int:
+    """Return the broker to which clients send admin requests: a drawn one, or else this one, which is known to run."""
+    if draw is not None and (drawn := draw(alive)) is not None:
+        return drawn
     return own_id if own_id in alive else min(alive, default=-1)
 
 

@@ -11,6 +11,7 @@ from pykraft.broker.apis.fetch import Fetches
 from pykraft.broker.client_quotas import ClientQuotas
 from pykraft.broker.context import BrokerServices, ClientContext, InjectedError
 from pykraft.broker.network.connection_quota import ConnectionQuota
+from pykraft.broker.unsupported import HEARTBEAT_VERSIONS, NEW_HEARTBEATS, REJECTED_APIS, missing_feature
 from pykraft.controller.errors import ApiError
 from pykraft.gate import NoResponseError, OneWayRequestError
 from pykraft.protocol.api import ApiKey, ApiSpec, api_name, response_class
@@ -33,6 +34,8 @@ class Dispatcher:
         self._services = services
         self._quotas = services.part(ClientQuotas)
         self.session_completion = services.part(Fetches).completion
+        self._last_unsupported: dict[ApiKey, str] = {}
+        """By API, the peer whose unsupported request was logged last. Some clients retry without a pause."""
 
     @property
     def topic_ids(self) -> Mapping[str, bytes]:
@@ -43,15 +46,16 @@ class Dispatcher:
         """Return whether requests of an API may go to the controller."""
         return key not in registry.handled_apis() or key in self._services.forwarder.forwardable
 
-    def versions(self, api: ApiSpec) -> range:
-        """Return the versions that are served: the release's stable ones, for forwarding within the controller's."""
+    def versions(self, api: ApiSpec, *, for_librdkafka: bool) -> range:
+        """Return the versions that Kafka lists: the release's stable ones, for forwarding within the controller's."""
         broker, forwarder = self._services.broker, self._services.forwarder
         lowest, highest = api.min_version, api.max_version - api.latest_version_unstable
         if ("zkBroker" if broker.is_zk_broker else "broker") not in api.listeners:
             return range(0)
-        if api.key in registry.FIXED_VERSIONS:
-            return registry.FIXED_VERSIONS[api.key]
-        lowest = max(lowest, registry.MIN_VERSIONS.get(api.key, 0))
+        if for_librdkafka and api.key in NEW_HEARTBEATS and highest < HEARTBEAT_VERSIONS[-1]:
+            return HEARTBEAT_VERSIONS
+        if api.key is ApiKey.PRODUCE:
+            lowest = 0  # Also in Kafka 4, or librdkafka would not compress.
         if self.forwards(api.key):
             forwarded = forwarder.version(api.key)
             highest = -1 if forwarded is None else min(highest, forwarded)
@@ -73,11 +77,30 @@ class Dispatcher:
             connection.requester(header.client_id), request.frame, connection.wait_closed, None, connection.login,
             bool(request.faults),
         )  # fmt: skip
+        if (feature := missing_feature(key, context.api_version)) is not None:
+            self._log_unsupported(context, connection.peer, feature)
+            if key not in REJECTED_APIS:
+                return self._reject_old_version(context, body)
         if request.error:
             context.injected = InjectedError(request.error, request.error_topic, request.error_partition)
         if self._quotas.is_active:
             return self._quotas.enforce(context, request.peer, body, self._handle(context, body))
         return self._handle(context, body)
+
+    def _log_unsupported(self, context: ClientContext, peer: str, feature: str) -> None:
+        if self._last_unsupported.get(context.api_key) != peer:
+            self._last_unsupported[context.api_key] = peer
+            log.warning(
+                "Broker %d rejects %s version %d of the client %r: pykraft's brokers do not support %s",
+                self._services.broker.broker_id,
+                api_name(context.api_key),
+                context.api_version,
+                context.requester.client_id,
+                feature,
+            )
+
+    async def _reject_old_version(self, context: ClientContext, request: Message) -> Message:
+        return self._reject(context, request, RequestError(ErrorCode.UNSUPPORTED_VERSION, None))
 
     async def _handle(self, context: ClientContext, body: Message) -> Message | bytes:
         services, key = self._services, context.api_key

@@ -19,12 +19,14 @@ from pykraft.broker.network.conditions import HEALTHY, ListenerFaults
 from pykraft.broker.network.connection import Exchange, Observer
 from pykraft.broker.socket_stream import LeanSocketStream
 from pykraft.broker.state import BrokerState
+from pykraft.broker.unsupported import is_librdkafka, served_versions
 from pykraft.common import real_time
 from pykraft.gate import Gate
 from pykraft.protocol.api import ApiKey, api_name, release_apis, response_class
 from pykraft.protocol.errors import EncodeError, ErrorCode, ProtocolError
 from pykraft.protocol.frame import RequestHead, decode_request, decode_request_header, encode_response
 from pykraft.protocol.message import Message
+from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.api_versions_response import ApiVersion, ApiVersionsResponseData
 from pykraft.security.settings import ANONYMOUS, HandshakeAbandonedError, HandshakeError
 from pykraft.server.network.connection import BadRequestError, Connection, SessionExpiredError
@@ -206,28 +208,36 @@ class BrokerListener:
         return encode_response(key, version, header.correlation_id, response)
 
     def _versions(self, key: ApiKey) -> range:
-        versions = self._release_versions(key)
-        versions = range(versions.start, min(versions.stop, self.versions_max.get(key, versions.stop) + 1))
+        """Return the versions that get a response."""
+        versions = self._listed_versions(key, for_librdkafka=True)
+        if key is ApiKey.PRODUCE and versions:  # As in Kafka 4, the old versions close the connection.
+            versions = range(served_versions(key, versions)[0], versions.stop)
         if self.dispatcher is not None and not self.dispatcher.forwards(key):
             self._served[key] = versions
         return versions
 
-    def _release_versions(self, key: ApiKey) -> range:
+    def _listed_versions(self, key: ApiKey, *, for_librdkafka: bool) -> range:
+        versions = self._release_versions(key, for_librdkafka=for_librdkafka)
+        if key not in self.versions_max:
+            return versions
+        capped = range(versions.start, min(versions.stop, self.versions_max[key] + 1))
+        return capped if served_versions(key, capped) else range(0)
+
+    def _release_versions(self, key: ApiKey, *, for_librdkafka: bool) -> range:
         api = release_apis(self._broker.release).get(key)
         if api is not None and key in self.handlers:
             return range(api.min_version, api.max_version + 1)
-        return range(0) if api is None or self.dispatcher is None else self.dispatcher.versions(api)
+        if api is None or self.dispatcher is None:
+            return range(0)
+        return self.dispatcher.versions(api, for_librdkafka=for_librdkafka)
 
-    async def api_versions(self, request: Message, version: int) -> ApiVersionsResponseData:
-        """Handle ApiVersions. Like Kafka 4, list Produce from version 0, or librdkafka does not compress."""
-        served = {key: self._versions(key) for key in release_apis(self._broker.release)}
-        return ApiVersionsResponseData(
-            api_keys=[
-                ApiVersion(key, 0 if key is ApiKey.PRODUCE else versions[0], versions[-1])
-                for key, versions in served.items()
-                if versions
-            ]
-        )
+    async def api_versions(self, request: ApiVersionsRequestData, version: int) -> ApiVersionsResponseData:
+        """Handle ApiVersions."""
+        response, for_librdkafka = ApiVersionsResponseData(), is_librdkafka(request)
+        for key in release_apis(self._broker.release):
+            if versions := self._listed_versions(key, for_librdkafka=for_librdkafka):
+                response.api_keys.append(ApiVersion(key, versions[0], versions[-1]))
+        return response
 
     async def _control_request(self, request: Any, version: int) -> Message:
         return self._broker.zk_replicas.apply(request, version)

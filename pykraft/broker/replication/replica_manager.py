@@ -182,7 +182,7 @@ class ReplicaManager:
         self._topic_defaults = topic_defaults(configs, self.release)
         self._default_log_config = LogConfig.of(self._topic_defaults)
         for throttle in (self.leader_throttle, self.follower_throttle):
-            throttle.configure(configs.merged())
+            throttle.configure({**configs.cluster, **configs.node})  # Kafka ignores a static rate.
 
     def _follow_topic(self, image: MetadataImage, name: str, indexes: Iterable[int]) -> None:
         topic, own = image.topics_by_name[name], image.topic_configs(name)

@@ -50,6 +50,8 @@ def _fetch(found: Compared, place: Place) -> Compared:
 
 def _list_offsets(found: Compared, place: Place) -> Compared:
     """Without an offset, its details mean nothing. For the largest timestamp, Kafka may name a deleted record."""
+    if (listed := found.get("old_style_offsets")) is not None:  # Version 0, from which the suite wants one offset.
+        return {"offset": listed[0] if len(listed) == 1 else str(listed)} | _without(found, "old_style_offsets")
     if "offset" not in found:
         return found
     wanted = place.wanted(found["partition_index"])

@@ -23,7 +23,7 @@ class Route(Enum):
 
 
 class Api(NamedTuple):
-    """An API as the suite uses it. `versions` leaves out those from before Kafka 0.11, and those for brokers."""
+    """An API as the suite uses it. `versions` leaves out those with old record formats, and those for brokers."""
 
     group: str
     route: Route
@@ -53,7 +53,7 @@ APIS: Final[Mapping[ApiKey, Api]] = {
     K.INCREMENTAL_ALTER_CONFIGS: Api("E-TOP", Route.CONTROLLER, changes=True),
     K.PRODUCE: Api("E-REC", Route.LEADER, changes=True, versions=range(3, 100)),
     K.FETCH: Api("E-REC", Route.LEADER, versions=range(4, 100)),
-    K.LIST_OFFSETS: Api("E-REC", Route.LEADER, versions=range(1, 100)),
+    K.LIST_OFFSETS: Api("E-REC", Route.LEADER),
     K.DELETE_RECORDS: Api("E-REC", Route.LEADER, changes=True),
     K.OFFSET_FOR_LEADER_EPOCH: Api("E-REC", Route.LEADER),
     K.FIND_COORDINATOR: Api("E-OFF", Route.ANY),

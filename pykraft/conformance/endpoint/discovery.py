@@ -8,6 +8,7 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
+from pykraft.broker.unsupported import served_versions
 from pykraft.client.api_versions import NodeApiVersions
 from pykraft.common.address import HostPort
 from pykraft.conformance.endpoint.apis import APIS
@@ -164,7 +165,10 @@ def reference(target: Target, release: Release) -> Iterator[Endpoint]:
     with cluster(1, release=str(release), **overrides) as running:
         endpoint = discover([HostPort.parse(running.bootstrap_servers)], _REFERENCE_TIMEOUT_S).endpoint
         endpoint.stop = target.endpoint.stop
-        unused = [K.CREATE_TOPICS] * (not creates)
-        unused += [K.CONSUMER_GROUP_HEARTBEAT, K.CONSUMER_GROUP_DESCRIBE] * (not has_consumer_groups)
-        endpoint.versions = {key: each for key, each in endpoint.versions.items() if key not in unused}
+        unused = [] if creates else [K.CREATE_TOPICS]
+        if not has_consumer_groups:
+            unused += [K.CONSUMER_GROUP_HEARTBEAT, K.CONSUMER_GROUP_DESCRIBE]
+        endpoint.versions = {
+            key: served_versions(key, listed) for key, listed in endpoint.versions.items() if key not in unused
+        }
         yield endpoint

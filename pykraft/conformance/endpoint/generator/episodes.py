@@ -96,6 +96,11 @@ class Recorder:
             for key, listed in offered.items()
             if (common := [each for each in listed if each in side.versions.get(key, ())])
         }
+        of_list_offsets = self.versions.pop(K.LIST_OFFSETS, [])
+        self.has_list_offsets_0 = 0 in of_list_offsets
+        """That version is never drawn, since its offsets by time depend on a broker's files."""
+        if later := [version for version in of_list_offsets if version > 0]:
+            self.versions[K.LIST_OFFSETS] = later
         self.make = self.requests(self.rng, prefix, real_time.time_ms() - AGE_MS, self.topic_names)
         self.make.is_before_3_8 = K.DESCRIBE_TOPIC_PARTITIONS not in side.versions
         self.pick, self.vary = self.make.pick, self.make.vary

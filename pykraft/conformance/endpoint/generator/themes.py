@@ -14,6 +14,7 @@ from pykraft.conformance.endpoint.messages import TOPIC_RESOURCE, named
 from pykraft.protocol.api import ApiKey
 
 K = ApiKey
+_LATEST, _EARLIEST = -1, -2
 
 
 class Topics(Recorder):
@@ -49,6 +50,15 @@ class Records(Recorder):
         if K.INIT_PRODUCER_ID in self.versions:
             self.take(K.INIT_PRODUCER_ID)
             self.make.producers.append(self.steps[-1].response.producer_id)
+
+    def generate(self) -> None:
+        """End with the earliest and the latest offsets in version 0, as librdkafka up to 1.7 requests them."""
+        super().generate()
+        if self.has_list_offsets_0:
+            for timestamp in _EARLIEST, _LATEST:
+                partitions = [{"partition_index": 0, "timestamp": timestamp}]
+                topics = [{"name": self.make.prefix + name, "partitions": partitions} for name in self.topic_names]
+                self.ask(K.LIST_OFFSETS, 0, replica_id=-1, topics=topics)
 
     def take(self, key: ApiKey) -> None:
         super().take(key)

@@ -1,0 +1,33 @@
+"""Draws the broker that a Metadata or DescribeCluster response names as the controller.
+
+Kafka draws among all unfenced brokers (KRaftMetadataCache.getRandomAliveBrokerId). A cluster leaves out those that are
+down or have a fault, so that a test's admin client does not wait for them by chance.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from random import Random
+
+from pykraft.broker.broker import SimulatedBroker, clients_of
+from pykraft.broker.controller_client.forwarder import FORWARDABLE
+from pykraft.faults.requests import RequestRule
+from pykraft.faults.rule import Rules
+
+
+def draw_controller(
+    own_id: int, alive: Collection[int], brokers: Iterable[SimulatedBroker], rules: Sequence[Rules], rng: Random
+) -> int | None:
+    """Return one of the `alive` brokers for a response of the broker `own_id`, or None if that should name itself."""
+    matches = [rule.match for own in rules for rule in own if isinstance(rule, RequestRule) and _is_in_force(rule)]
+    if any(match.broker == own_id and match.api in FORWARDABLE for match in matches):
+        return None  # The test waits for an admin request at this broker.
+    without_rule = set(alive) - {match.broker for match in matches}
+    healthy = [
+        broker.broker_id for broker in brokers if broker.broker_id in without_rule and clients_of(broker).is_healthy
+    ]
+    return rng.choice(healthy) if healthy else None
+
+
+def _is_in_force(rule: RequestRule) -> bool:
+    return rule.frequency.times is None or rule.finished < rule.frequency.times
