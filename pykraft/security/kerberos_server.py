@@ -27,11 +27,14 @@ log = logging.getLogger(__name__)
 
 def kerberos_servers(settings: SecuritySettings) -> Callable[[], SaslServer]:
     """Return the factory of a listener's GSSAPI servers. Raises SecurityError, ConfigError and MissingExtraError."""
-    rules = settings.names(LOCAL_RULES_KEY, "DEFAULT")
+    of_listener = settings.of_mechanism("")  # Source: SaslChannelBuilder.configure.
+    if (ignored := settings.key(LOCAL_RULES_KEY)) != of_listener.key(LOCAL_RULES_KEY):
+        log.warning("%s has no effect, as in Kafka: remove gssapi. from the key", ignored)
+    rules = of_listener.names(LOCAL_RULES_KEY, "DEFAULT")
     for rule in rules:
         if not is_rule(rule):
             raise SecurityError(
-                f"{settings.key(LOCAL_RULES_KEY)} has {rule!r}: write DEFAULT, or RULE:[N:FORMAT](PATTERN)s/FROM/TO/"
+                f"{of_listener.key(LOCAL_RULES_KEY)} has {rule!r}: write DEFAULT, or RULE:[N:FORMAT](PATTERN)s/FROM/TO/"
             )
     options = KerberosOptions.of(require_context(settings), is_listener=True)
     select_krb5_file(settings.config)

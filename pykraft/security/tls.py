@@ -18,6 +18,8 @@ TLS_HANDSHAKE: Final = 22
 """The first byte of a connection with TLS (RFC 8446, ContentType)."""
 _WEAK_CERTIFICATE_CODES: Final = (66, 67, 68)
 """OpenSSL's X509_V_ERR_EE_KEY_TOO_SMALL, CA_KEY_TOO_SMALL and CA_MD_TOO_WEAK."""
+_SELF_SIGNED_CODE: Final = 18
+"""OpenSSL's X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT. Java accepts such a certificate if a trusted CA has signed it."""
 
 TlsStream: TypeAlias = "trio.SSLStream[trio.SocketStream]"
 
@@ -90,6 +92,12 @@ def failure_reason(error: BaseException | None, *, of_zookeeper: bool = False) -
     if isinstance(error, ssl.SSLCertVerificationError):
         if error.verify_code in _WEAK_CERTIFICATE_CODES:
             return f"the peer's certificate is too weak ({error.verify_message}): {STRONGER_CERTIFICATE}"
+        if error.verify_code == _SELF_SIGNED_CODE:
+            return (
+                f"the peer's certificate is rejected ({error.verify_message}): it is self-signed, or has the same"
+                " subject as its CA, which OpenSSL cannot tell apart. Issue it with another subject, or add the"
+                f" certificate itself to {prefix}ssl.truststore"
+            )
         return (
             f"the peer's certificate is rejected ({error.verify_message}): replace the certificate, or add its CA to"
             f" {prefix}ssl.truststore"

@@ -101,3 +101,13 @@ def test_a_message_without_a_ticket_is_rejected(keytabs, message):
 def test_settings_that_admit_nobody_are_refused_at_the_start(keytabs, wrong):
     with pytest.raises(SecurityError):
         new_server(listener(keytabs, **wrong))
+
+
+@pytest.mark.parametrize(("prefix", "is_read"), [("", True), ("controller.", True), ("controller.gssapi.", False)])
+def test_name_rules_are_read_only_from_kafkas_keys(keytabs, caplog, prefix, is_read):
+    key = f"listener.name.{prefix}{LOCAL_RULES_KEY}" if prefix else LOCAL_RULES_KEY
+    server, client = new_server(listener(keytabs) | {key: "RULE:[1:admin]"}), client_of_ann(keytabs)
+    offer = client.unwrap(server.answer(client.step())).message
+    server.answer(client.wrap(offer, False).message)
+    assert server.identity.principal == ("User:admin" if is_read else "User:ann")
+    assert (f"{key} has no effect" in caplog.text) != is_read
