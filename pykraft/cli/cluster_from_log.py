@@ -40,7 +40,7 @@ def shape_of(options: argparse.Namespace) -> Shape | None:
     from pykraft.cli.log.common import log_path
     from pykraft.cli.progress import Bar
     from pykraft.testing.from_log.shape import Shape
-    from pykraft.testing.from_log.source import controller_addresses, recorded_image
+    from pykraft.testing.from_log.source import controller_addresses, recorded_state
 
     if bool(options.from_log) == bool(options.bootstrap_controller):
         raise UsageError("give either --from-log LOG or --bootstrap-controller")
@@ -53,8 +53,8 @@ def shape_of(options: argparse.Namespace) -> Shape | None:
     if options.command_config is not None and not is_live:
         raise UsageError("--command-config is for a running quorum: leave it out to read a path")
     with Bar("read") as bar:
-        image = recorded_image(
+        image, assumed = recorded_state(
             named if is_live else log_path(named), options.until, skip_unknown=options.skip_unknown,
             security=client_security(options), progress=bar,
         )  # fmt: skip
-    return Shape(image, options.release, authorizer=options.authorizer)
+    return Shape(image, options.release, authorizer=options.authorizer, assumed=assumed)

@@ -72,7 +72,10 @@ def changes(step: Step) -> Iterator[Change]:
     elif step.voters is not None:
         yield Change("voters", f"Voters: {IDS[(*step.voters.ids,)]}", new=[*step.voters.ids])
     for subject in _changed_subjects(step.delta):
-        yield from subject.find(step.delta, step.image)
+        if subject.find is _topics:
+            yield from _topics(step.delta, step.image, may_lack_partitions=step.may_lack_partitions)
+        else:
+            yield from subject.find(step.delta, step.image)
 
 
 def _changed_subjects(delta: MetadataDelta) -> Iterable[Subject]:
@@ -171,7 +174,7 @@ def _features(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
         yield Change("feature", f"{name}: {changed(old, new)}", old=old, new=new)
 
 
-def _topics(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
+def _topics(delta: MetadataDelta, image: MetadataImage, *, may_lack_partitions: bool = False) -> Iterator[Change]:
     for key, change in delta.topics.items():
         name = change.name
         if change.removed is not None:
@@ -179,7 +182,10 @@ def _topics(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
             continue
         partitions = image.topics_by_id[key].partitions
         if not change.existed:
-            yield Change("topic-created", f"Topic {name} created, {counted(len(partitions), 'partition')}", topic=name)
+            text = f"Topic {name} created"
+            if partitions:  # Otherwise an excerpt has cut them off.
+                text += f", {'at least ' if may_lack_partitions else ''}{counted(len(partitions), 'partition')}"
+            yield Change("topic-created", text, topic=name)
             continue
         for number, before in change.partitions.items():
             yield partition_change(name, number, before, partitions[number])

@@ -19,6 +19,7 @@ from pykraft.log_tools.errors import NotALogError, RecordError
 from pykraft.log_tools.formatting import counted
 from pykraft.log_tools.points import End, end_of
 from pykraft.log_tools.reader import Progress, StoredLog
+from pykraft.log_tools.text.source import coverage_of
 
 _WITHIN_ONE_EPOCH: Final = (
     " within one epoch, so it is of another cluster or was edited, or two controllers led in that epoch (a split brain)"
@@ -77,6 +78,8 @@ def compare_with_images(
     logs: Sequence[StoredLog], names: Sequence[str], progress: Progress | None = None
 ) -> tuple[list[Copy], list[MetadataImage | None]]:
     """Return what `compare` does, and the last image of each copy that can be replayed. Raises LogError, OSError."""
+    for log, name in zip(logs, names, strict=True):
+        _require_no_gap(log, name)
     copies, images = _ranked(logs, names, progress), [_image(log, progress) for log in logs]
     for at, (log, image) in enumerate(zip(logs, images, strict=True)):
         copies[at] = replace(copies[at], cluster_id=_cluster_id(log))
@@ -96,6 +99,16 @@ def compare_with_images(
     return copies, images
 
 
+def _require_no_gap(log: StoredLog, name: str) -> None:
+    """Raise NotALogError for a filtered text, which tells neither where its log ends nor what it has in between."""
+    coverage = coverage_of(log.root)
+    if coverage is not None and (not coverage.is_exact or any(gap.start > 0 for gap in coverage.gaps)):
+        raise NotALogError(
+            f"{name} lacks records or offsets, so it would only seem to be behind or to diverge: compare unfiltered"
+            " dumps, or the nodes' data directories"
+        )
+
+
 def log_directory(log: StoredLog) -> Path:
     """Return the directory that holds the files of a log. Its parent is the node's data directory."""
     root = log.root.absolute()  # `.` has a parent too.
@@ -110,6 +123,8 @@ def _cluster_id(log: StoredLog) -> str | None:
 
 
 def _image(log: StoredLog, progress: Progress | None) -> MetadataImage | None:
+    if log.is_excerpt:
+        return None
     with suppress(LogError):  # Such as segments without their snapshot, whose records can still be compared.
         return log.image(progress=progress)
     return None
@@ -132,6 +147,8 @@ def _lack_of_committed(
     A snapshot holds only committed records. A broker is unfenced only after its registration is committed.
     """
     split = copy.diverges_at
+    if log.is_excerpt or best_log.is_excerpt:
+        return None
     if log.checkpoints and (end := log.checkpoints[-1].end.offset):
         if best.last_offset < end - 1:
             return f"ends before the snapshot at offset {end - 1}"
@@ -214,8 +231,9 @@ def _runs(log: StoredLog, progress: Progress | None) -> Iterator[_Run]:
     """Yield the records of the segments, and the last offsets of the snapshots before and after them."""
     snapshots = [_Run(end.offset - 1, end.offset, end.epoch, ()) for end, _ in log.checkpoints if end.offset]
     end = log.start_offset
-    yield from (each for each in snapshots if each.end <= end)
-    for logged in log.batches(progress, no_ops="last"):
+    if not log.is_excerpt:  # Its snapshot has only stand-ins.
+        yield from (each for each in snapshots if each.end <= end)
+    for logged in log.excerpt_batches() if log.is_excerpt else log.batches(progress, no_ops="last"):
         header = logged.batch.header
         end = header.next_offset
         yield _Run(header.base_offset - logged.skipped, end, header.leader_epoch, logged.batch.values)

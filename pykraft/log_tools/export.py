@@ -39,7 +39,7 @@ def export_parquet(log: StoredLog, directory: Path, progress: Progress | None = 
     directory.mkdir(parents=True, exist_ok=True)
     tables: dict[str, _Table] = {}
     try:
-        for record in log.records(progress):
+        for record in log.excerpt_records() if log.is_excerpt else log.records(progress):
             name = type_name(type(record.message).__name__).lower()
             table = tables.get(name)
             if table is None:

@@ -157,6 +157,8 @@ def _entries(
     if topic is not None and partitions is None:
         raise unknown_topic(topic, image.topics_by_name)
     if partition is not None and partition not in (partitions or ()):
+        if source.is_excerpt:
+            raise SubjectError(f"the excerpt has no record of partition {partition} of topic {topic!r}")
         raise SubjectError(f"topic {topic!r} has no partition {partition}: it has {len(partitions or ())} partitions")
     if not has_broker and broker not in image.isr_counts:
         known = ", ".join(map(str, sorted(image.brokers))) or "none"

@@ -9,11 +9,13 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from itertools import islice, takewhile
 from pathlib import Path
 from types import MappingProxyType
 from typing import Final, NamedTuple, TypeAlias
+
+from msgspec.structs import replace
 
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.fast_forward import FastForward, PartitionStep
@@ -26,6 +28,9 @@ from pykraft.log.joined import Joined
 from pykraft.log_tools.formatting import clock
 from pykraft.log_tools.points import NEVER, Window
 from pykraft.log_tools.reader import LoggedBatch, NotALogError, Place, Progress, Replay, StoredLog
+from pykraft.log_tools.text.coverage import Coverage
+from pykraft.log_tools.text.parser import UNKNOWN
+from pykraft.log_tools.text.source import coverage_of
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 from pykraft.protocol.records.clear_elr_record import ClearElrRecord
 from pykraft.protocol.records.config_record import ConfigRecord
@@ -63,6 +68,8 @@ class Step(NamedTuple):
     voters: VoterSet | None = None
     offsets: Mapping[bytes, int] = MappingProxyType({})
     """Those of a new topic's PartitionRecords, by PARTITION."""
+    may_lack_partitions: bool = False
+    """Whether an excerpt may lack partitions of the step's new topics."""
 
     def offset_of(self, topic_id: Uuid, partition: int) -> int:
         """Return the offset of the record that changed a partition."""
@@ -82,6 +89,7 @@ class RecordPlayer:
     def __init__(self, replay: Replay, time_ms: int = 0) -> None:
         self.image, self.time_ms = replay.image, time_ms
         self._replay, self._fast = replay, FastForward(replay.image)
+        self._coverage = cache(lambda path: coverage_of(path.parent))
 
     def play(self, logged: LoggedBatch, last: int = NEVER, total: MetadataDelta | None = None) -> Iterator[Entry]:
         """Yield the changes of a batch up to the offset `last`, and add them to `total`. Raises RecordError."""
@@ -102,7 +110,8 @@ class RecordPlayer:
                 if total is not None:
                     self._fast.flush()
                     total.merge(image.take_delta() or MetadataDelta())
-                yield found
+                coverage = self._coverage(logged.path)
+                yield found if coverage is None else [_in_excerpt(change, coverage) for change in found]
             unread = offset + 1
             if left is not None:
                 self.time_ms = left[1]
@@ -138,8 +147,21 @@ class RecordPlayer:
                 offsets[value[PARTITION]] = end = later
             elif value[KIND] != _CONFIG or end > offset:
                 break
+        first = offset if image.transaction_start_offset is None else image.transaction_start_offset
         delta = self._replay.apply(logged, end)
-        return None if delta is None else Step(0, offset, self.time_ms, delta, None, image, None, offsets)
+        if delta is None:
+            return None
+        coverage = self._coverage(logged.path)
+        may_lack = coverage is not None and coverage.may_lack_changes(first, end + 1)
+        return Step(0, offset, self.time_ms, delta, None, image, None, offsets, may_lack)
+
+
+def _in_excerpt(change: PartitionStep, coverage: Coverage) -> PartitionStep:
+    """After a gap, take the partition epoch from the earlier state: the two states need not be one record apart."""
+    offset, time_ms, topic, number, before, after = change
+    if not coverage.may_lack_changes(coverage.records[0].offset, offset):
+        return change
+    return offset, time_ms, topic, number, replace(before, partition_epoch=UNKNOWN), after
 
 
 class Playback:

@@ -32,6 +32,7 @@ from pykraft.log_tools.errors import RecordError as RecordError
 from pykraft.log_tools.locate import Checkpoint as Checkpoint
 from pykraft.log_tools.locate import base_offset, log_files
 from pykraft.log_tools.seek import first_batch, last_batch
+from pykraft.log_tools.text.source import coverage_of, files_as_read
 from pykraft.log_tools.tolerance import tolerant_batch_of
 from pykraft.log_tools.unknown_types import REMEDY, SKIPPED, UnknownTypes, unknown_type
 from pykraft.protocol.errors import ProtocolError
@@ -127,6 +128,31 @@ class StoredLog:
         for logged in self.batches(progress):
             header = logged.batch.header
             yield from _records(logged, range(header.base_offset, header.next_offset))
+
+    def excerpt_batches(self) -> Iterator[LoggedBatch]:
+        """Yield only the records that the text of an excerpt has, without the stand-ins of `batches` and `records`.
+
+        These are the records of the segments, or without any those of the newest snapshot. Raises OSError.
+        """
+        suffix = ".log" if self.segments else ".checkpoint"
+        for path in [path for path in files_as_read(self.root) if path.suffix == suffix][-1:]:
+            with path.open("rb") as file:
+                for chunk, at, header, position, _ in read_chunks(file.fileno(), 0, path.stat().st_size):
+                    yield LoggedBatch(path, position, tolerant_batch_of(path, chunk, at, header, position))
+
+    def excerpt_records(self) -> Iterator[LogRecord]:
+        """Yield the records of `excerpt_batches`."""
+        for logged in self.excerpt_batches():
+            header = logged.batch.header
+            if self.segments:
+                yield from _records(logged, range(header.base_offset, header.next_offset))
+            else:
+                yield from _records(logged, repeat(self.checkpoints[-1].end.offset - 1))
+
+    @property
+    def is_excerpt(self) -> bool:
+        """Whether the log was made from a text that lacks records."""
+        return coverage_of(self.root) is not None
 
     @property
     def start_offset(self) -> int:

@@ -53,7 +53,8 @@ class Share(msgspec.Struct, omit_defaults=True):
 def stats(log: StoredLog, window: Window, progress: Progress | None = None) -> list[Share]:
     """Count the records in a window: the total, then types, topics and brokers, the largest first, then the hours.
 
-    A log without segments counts as its newest snapshot. Raises LogError, OSError.
+    A log without segments counts as its newest snapshot, and an excerpt as the records that its text has.
+    Raises LogError, OSError.
     """
     counter, offset = _Counter(), -1
     if not log.segments:
@@ -61,14 +62,17 @@ def stats(log: StoredLog, window: Window, progress: Progress | None = None) -> l
             raise NotALogError(f"{log.root} is only a snapshot, whose records have no offsets or times to select")
         path = log.checkpoints[-1].path
         time_ms = last_contained_timestamp_ms(path)
-        for batch in log.snapshot_batches(path):
+        batches = (logged.batch for logged in log.excerpt_batches()) if log.is_excerpt else log.snapshot_batches(path)
+        for batch in batches:
             counter.add(batch, 0, NEVER, 1, time_ms)
         return [*counter.shares()]
-    first, last, first_ms, _ = window
-    for logged in window.batches(log, progress, None):
+    first, last, first_ms, last_ms = window
+    for logged in log.excerpt_batches() if log.is_excerpt else window.batches(log, progress, None):
         header = logged.batch.header
         base, time_ms = header.base_offset, header.max_timestamp_ms
         offset = base + header.last_offset_delta
+        if base > last or time_ms > last_ms:
+            break
         if offset < first or time_ms < first_ms or base < first:
             counter.learn_names(logged.batch.values)
         if offset >= first and time_ms >= first_ms:

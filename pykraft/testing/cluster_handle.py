@@ -673,13 +673,14 @@ def cluster(
     shape = None
     if from_log is not None:
         from pykraft.testing.from_log.shape import Shape
-        from pykraft.testing.from_log.source import recorded_image
+        from pykraft.testing.from_log.source import recorded_state
 
         if brokers not in (None, BROKERS) or racks:
             raise ConfigError("the log has the brokers and their racks: leave out `brokers` and `racks`")
         if brokers is not None:  # 0.3.0 accepted this number.
             log.warning("brokers=%s has no effect: the cluster has the brokers of the log", brokers)
-        shape = Shape(recorded_image(from_log, until), release, authorizer=authorizer)
+        image, assumed = recorded_state(from_log, until)
+        shape = Shape(image, release, authorizer=authorizer, assumed=assumed)
         for each in shape.left_out:
             log.warning("%s", each)
     elif until is not None:

@@ -61,6 +61,11 @@ class Conversion:
             readable, snapshot = [each for each in records if each.value is not None], base
             records, base = self._mend(records, base)
             self.coverage = self._coverage(readable, snapshot, parser, len(records) - len(readable))
+            if not is_whole and not self.coverage.seems_idle:
+                self.lacks.append(
+                    "each state and old value is the last that the text shows, also that a broker is fenced, and a"
+                    " topic, partition or config that is not shown may still exist"
+                )
             self._write_as_read(readable, snapshots)
             snapshots = [] if base is None else [base]
         for end, content in snapshots:
@@ -108,7 +113,8 @@ class Conversion:
         epoch, conflicts = next((each.epoch for each in records if each.epoch != UNKNOWN), 0), list[int]()
         for each in records:
             if found and found[-1].offset == each.offset:
-                conflicts += [each.offset] * (each.value not in (None, found[-1].value))
+                if each.value not in (None, found[-1].value):
+                    conflicts.append(each.offset)
                 continue
             epoch = max(epoch, each.epoch)
             found.append(each if each.epoch == epoch else each._replace(epoch=epoch))

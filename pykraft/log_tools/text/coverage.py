@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Collection, Sequence
 from itertools import pairwise
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from pykraft.log.no_ops import NO_OP_VALUE
@@ -30,6 +32,14 @@ class Coverage(NamedTuple):
     unread: int
     is_exact: bool
     seems_idle: bool
+
+    def may_lack_changes(self, first: int, last: int) -> bool:
+        """Return whether records that change the metadata may be missing from offset `first` to `last`."""
+        if self.seems_idle:
+            return False
+        following = bisect_right(self.gaps, first, key=attrgetter("stop"))
+        has_gap = following < len(self.gaps) and self.gaps[following].start <= last
+        return has_gap or not self.is_exact or not self.records or last > self.records[-1].offset
 
     def missing(self, offset: int) -> int:
         """Return the number of records that are missing up to an offset."""

@@ -49,14 +49,21 @@ class Shape:
     a sentence for each thing that differs from the recorded cluster.
     """
 
-    def __init__(self, image: MetadataImage, release: str | None = None, *, authorizer: bool = False) -> None:
-        """With a `release` the cluster has that one's features instead of the recorded ones. Raises ConfigError."""
+    def __init__(
+        self, image: MetadataImage, release: str | None = None, *, authorizer: bool = False, assumed: Sequence[str] = ()
+    ) -> None:
+        """With a `release` the cluster has that one's features instead of the recorded ones.
+
+        `assumed` is that of an excerpt's `RecordedState`. Raises ConfigError.
+        """
+        if not image.brokers and assumed:
+            raise ConfigError(f"the excerpt names no broker up to offset {image.offset}: give the whole dump")
         if not image.brokers:
             raise ConfigError(f"no broker is registered at offset {image.offset} of the log: choose a later point")
         self.image = image
         self.brokers: Mapping[int, BrokerRegistration] = dict(sorted(image.brokers.items()))
         self.fenced = [key for key, each in self.brokers.items() if each.fenced]
-        self.left_out: list[str] = []
+        self.left_out = list(assumed)
         self._settings: dict[str, str] = {}
         self.features: Mapping[str, int] | None = None
         """The levels besides metadata.version; None for the defaults of the release."""

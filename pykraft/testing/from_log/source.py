@@ -16,6 +16,8 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.points import resolve
 from pykraft.log_tools.reader import Point, Progress, StoredLog
 from pykraft.log_tools.recorded import RecordedLog
+from pykraft.log_tools.text.source import coverage_of
+from pykraft.testing.from_log.excerpt import RecordedState, completed
 
 if TYPE_CHECKING:
     from pykraft.security.client import ClientSecurity
@@ -27,14 +29,19 @@ _HEAD_BYTES: Final = 1024
 _GZIP_ONLY: Final = 16 + zlib.MAX_WBITS
 
 
-def recorded_image(
+def recorded_image(source: LogSource | StoredLog | MetadataImage, until: Point | None = None) -> MetadataImage:
+    """Return only the image of `recorded_state`."""
+    return recorded_state(source, until).image
+
+
+def recorded_state(
     source: LogSource | StoredLog | MetadataImage,
     until: Point | None = None,
     *,
     skip_unknown: bool = False,
     security: ClientSecurity | None = None,
     progress: Progress | None = None,
-) -> MetadataImage:
+) -> RecordedState:
     """Return the metadata at the end of a log or at `until`, without an open transaction; or that of a ZooKeeper dump.
 
     Raises ConfigError, LogError, NodeRequestError, ZnodeError, OSError.
@@ -43,14 +50,16 @@ def recorded_image(
         if until is not None:
             raise ConfigError(f"until {until}: {source} is one state and has no history; leave the point out")
         if isinstance(source, MetadataImage):
-            return source
+            return RecordedState(source)
         from pykraft.testing.from_log.zookeeper_dump import image_of_dump
 
-        return run_blocking(image_of_dump, Path(source))
+        return RecordedState(run_blocking(image_of_dump, Path(source)))
     with tempfile.TemporaryDirectory(prefix="pykraft-") as directory:
         log = opened(source, Path(directory), skip_unknown=skip_unknown, security=security)
         image = log.image(None if until is None else resolve(log, until), progress=progress)
-        return log.image(image.last_stable_offset) if image.in_transaction and image.last_stable_offset >= 0 else image
+        if image.in_transaction and image.last_stable_offset >= 0:
+            image = log.image(image.last_stable_offset)
+        return completed(image, coverage_of(log.root))
 
 
 def opened(
@@ -60,7 +69,7 @@ def opened(
     skip_unknown: bool = False,
     security: ClientSecurity | None = None,
 ) -> StoredLog:
-    """Open a log. That of a running quorum is copied into the empty `directory`. Raises as `recorded_image` does."""
+    """Open a log. That of a running quorum is copied into the empty `directory`. Raises as `recorded_state` does."""
     if isinstance(source, StoredLog):
         return source
     if isinstance(source, RecordedLog):

@@ -1,0 +1,87 @@
+"""What a dump has lost in `grep` does not become a statement about the cluster. The whole log is the oracle."""
+
+import re
+from functools import cache
+
+import pytest
+
+from pykraft import LogError, open_log
+from pykraft.log_tools.copies import compare
+from pykraft.log_tools.export import export_parquet
+from pykraft.log_tools.points import Window
+from pykraft.log_tools.stats import stats
+from pykraft.testing import cluster
+from tests.log_tools.samples import DATA, dump_text
+
+pytestmark = pytest.mark.integration
+INCIDENT = DATA / "incident/follower"
+
+
+@cache
+def lines():
+    return dump_text(open_log(INCIDENT).reader.segments[0], "3.9").splitlines()
+
+
+@pytest.fixture
+def grep(tmp_path):
+    def filtered(pattern):
+        (tmp_path / "dump.txt").write_text("\n".join(line for line in lines() if re.search(pattern, line)))
+        return open_log(tmp_path / "dump.txt")
+
+    return filtered
+
+
+def of_kind(log, kind):
+    return {change.offset: change.text for change in log.history() if change.kind == kind}
+
+
+@pytest.mark.parametrize("kept", ["PARTITION_RECORD", "baseOffset", 'baseOffset|CONFIG|"partitionId":[01],'])
+def test_a_new_topic_has_its_true_number_of_partitions_or_none(grep, kept):
+    whole, found = of_kind(open_log(INCIDENT), "topic-created"), of_kind(grep(f"TOPIC_RECORD|{kept}"), "topic-created")
+    assert found.keys() == whole.keys() != set()
+    for offset, text in found.items():
+        assert whole[offset].startswith(text.partition(", at least")[0])
+
+
+def test_a_missing_change_of_the_isr_makes_no_election_unclean(grep):
+    found = of_kind(grep('TOPIC_RECORD|"leader":'), "unclean-election")
+    assert found.keys() == of_kind(open_log(INCIDENT), "unclean-election").keys()
+
+
+def test_a_partition_that_the_text_lacks_is_not_denied(grep):
+    with pytest.raises(LogError, match="excerpt"):
+        list(grep("TOPIC_RECORD").history(topic="orders", partition=1))
+
+
+def test_only_the_records_of_the_text_are_counted_and_exported(grep, tmp_path):
+    log, count = grep("PARTITION_CHANGE").reader, sum("PARTITION_CHANGE" in line for line in lines())
+    types = {share.name: share.records for share in stats(log, Window()) if share.by == "type"}
+    assert types == {"PARTITION_CHANGE_RECORD": count}
+    assert export_parquet(log, tmp_path / "tables") == {"partition_change_record": count}
+
+
+def test_a_filtered_text_is_not_compared(grep):
+    with pytest.raises(LogError, match="filtered lacks records"):
+        compare([open_log(INCIDENT).reader, grep("baseOffset|PARTITION").reader], ["whole", "filtered"])
+
+
+def test_the_end_of_a_dump_does_not_diverge_from_its_log(tmp_path):
+    text = "\n".join(lines())
+    (tmp_path / "end.txt").write_text(text[text.index("baseOffset: 424 ") :])
+    whole, end = compare([open_log(INCIDENT).reader, open_log(tmp_path / "end.txt").reader], ["whole", "end"])
+    assert (whole.state, end.state, end.topics) == ("most-advanced", "most-advanced", None)
+
+
+@pytest.mark.parametrize(("kept", "partitions"), [("TOPIC_RECORD", [0]), ('ON_RECORD.*"partitionId":2,', [0, 1, 2])])
+def test_a_cluster_has_no_fault_that_only_the_filter_has_made(grep, kept, partitions):
+    with cluster(from_log=grep(f"REGISTER_BROKER|TOPIC_RECORD|{kept}|NO_OP")) as c:
+        assert all(broker.running for broker in c.brokers.values())
+        assert c.read(lambda image: sorted(image.topics_by_name["orders"].partitions)) == partitions
+        assert [c.produce("orders", "tea", partition=index).offset for index in partitions] == [0] * len(partitions)
+        assert "orders" in " ".join(c.left_out)
+
+
+def test_a_broker_that_the_text_fences_stays_down(grep):
+    fenced = {key for key, broker in open_log(INCIDENT).image().brokers.items() if broker.fenced}
+    with cluster(from_log=grep("BROKER")) as c:
+        assert {key for key, broker in c.brokers.items() if not broker.running} == fenced != set()
