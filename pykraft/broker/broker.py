@@ -9,7 +9,7 @@ from __future__ import annotations
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from dataclasses import KW_ONLY, dataclass, field
 from functools import partial
 from operator import attrgetter
@@ -36,6 +36,7 @@ from pykraft.common import real_time
 from pykraft.common.descriptors import require_descriptors
 from pykraft.common.polling import wait_cancellably
 from pykraft.controller.releases import Release
+from pykraft.faults.mistakes import Explained
 from pykraft.faults.requests import api_key, is_true
 from pykraft.gate import Gate
 from pykraft.image.metadata_image import MetadataImage
@@ -53,6 +54,8 @@ from pykraft.transport import BlockingConnection
 
 DESCRIPTORS_PER_CONNECTION: Final = 2
 """Both ends, since the controller is usually in the same process. A broker has a listener and two connections."""
+RESTART_TIMEOUT_S: Final = 30.0
+"""A broker that was killed can register only when its old session has expired."""
 
 T = TypeVar("T")
 
@@ -71,7 +74,7 @@ def _fields_in_state(cls: type[T]) -> type[T]:
 
 @_fields_in_state
 @dataclass(slots=True, eq=False)
-class SimulatedBroker:
+class SimulatedBroker(Explained):
     """A broker without a JVM: it registers, sends heartbeats, fetches the metadata log and responds to the controller.
 
     `pykraft.testing.simulated_brokers` runs several in a thread; in trio, `serve` runs one.
@@ -223,7 +226,9 @@ class SimulatedBroker:
         Raises SimulatedBrokerError if the broker is running, or cannot listen.
         """
         if self.running:
-            raise SimulatedBrokerError(f"broker {self.broker_id} is running: call kill() or shut_down() first")
+            raise SimulatedBrokerError(
+                f"broker {self.broker_id} is running: call restart(), or kill() or shut_down() first"
+            )
         start_servers(self._server.in_thread(), [self._server])
 
     def kill(self) -> None:
@@ -271,6 +276,21 @@ class SimulatedBroker:
         self._server.in_thread().call(self.begin_shutdown)
         self.wait(lambda _: not self.running, timeout_s)
 
+    def stop(self, timeout_s: float = WAIT_TIMEOUT_S) -> None:
+        """Stop the broker with a controlled shutdown, as `shut_down` does, if it runs."""
+        if self.running:
+            self.shut_down(timeout_s)
+
+    def restart(self, *, wait: bool = True, timeout_s: float = RESTART_TIMEOUT_S) -> None:
+        """Stop the broker if it runs, and start it again. With `wait`, the call returns when the broker is unfenced.
+
+        Raises SimulatedBrokerError if the shutdown or that wait takes more than `timeout_s`.
+        """
+        self.stop(timeout_s)
+        self.start()
+        if wait:
+            self.wait_unfenced(timeout_s)
+
     def wait(self, condition: Callable[[SimulatedBroker], bool], timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Wait until `condition(broker)` is true; a KeyError counts as not yet.
 
@@ -309,9 +329,13 @@ class SimulatedBroker:
         version, deadline_s = self._server.channel.version(request.API_KEY), real_time.monotonic() + timeout_s
         while True:
             tried, is_last = self.controller, not self.controllers or real_time.monotonic() >= deadline_s
-            with suppress(*() if is_last else (OSError,)):
+            try:
                 with BlockingConnection(*tried, str(self.broker_id), timeout_s) as connection:
                     response = connection.ask(request, version, response_class(request.API_KEY))
+            except OSError:
+                if is_last:
+                    raise
+            else:
                 if is_last or not is_from_standby(response):
                     return response
             self._server.channel.try_next_controller(tried)

@@ -1,4 +1,4 @@
-"""Errors of fault rules."""
+"""Errors of fault rules, and of the other arguments that a test gives."""
 
 from __future__ import annotations
 
@@ -9,7 +9,10 @@ from pykraft.errors import PykraftError
 
 
 class FaultError(PykraftError, ValueError):
-    """A rule is invalid. The message says what is wrong and suggests the closest valid spelling."""
+    """A rule, a fault or another argument of a test's call is invalid, such as an unknown broker id or a wrong value.
+
+    The message says what is wrong, and shows the right form or the closest valid spelling.
+    """
 
 
 class UnmetRuleError(PykraftError):

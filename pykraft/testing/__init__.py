@@ -114,9 +114,9 @@ if TYPE_CHECKING:
     from pykraft.testing.records import Record
     from pykraft.testing.replay_handle import Replay, replay
     from pykraft.testing.simulated_group import StartBrokers, simulated_brokers
+    from pykraft.testing.small_cluster import small_zookeeper
     from pykraft.testing.start import controller, serve_controller
     from pykraft.zookeeper.fake.server import FakeZooKeeper
-    from pykraft.zookeeper.fake.small_cluster import small_zookeeper
 else:
     _MODULES = {
         "EXAMPLE_LOG": "pykraft.testing.example_log",
@@ -179,7 +179,7 @@ else:
         "replay": "pykraft.testing.replay_handle",
         "serve_controller": "pykraft.testing.start",
         "simulated_brokers": "pykraft.testing.simulated_group",
-        "small_zookeeper": "pykraft.zookeeper.fake.small_cluster",
+        "small_zookeeper": "pykraft.testing.small_cluster",
     }
 
     def __getattr__(name):

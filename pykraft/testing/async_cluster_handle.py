@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Coroutine, Mapping, Sequence
+from collections.abc import AsyncIterator, Coroutine, Generator, Mapping, Sequence
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, NoReturn, Self
 
 from pykraft.broker.broker import SimulatedBroker
+from pykraft.faults.mistakes import ArgumentError
 from pykraft.testing.async_handle import AsyncQuorum, Attribute, Calls, Front, asynchronous, awaitable, in_thread
+from pykraft.testing.blocks import explained_async_block
 from pykraft.testing.cluster_handle import Cluster, cluster
 
 if TYPE_CHECKING:
@@ -33,6 +35,39 @@ class AsyncFault(Front):
         return self._calls.make("end", self.sync.end)
 
 
+class _Injection(Coroutine[Any, Any, AsyncFault]):
+    """The coroutine of `inject`, which `async with` accepts too."""
+
+    def __init__(self, begin: Coroutine[Any, Any, AsyncFault]) -> None:
+        self._begin = begin
+
+    def __await__(self) -> Generator[Any, None, AsyncFault]:
+        return self._begin.__await__()
+
+    def send(self, value: Any) -> Any:
+        return self._begin.send(value)
+
+    def throw(self, *error: Any) -> Any:
+        return self._begin.throw(*error)
+
+    def close(self) -> None:
+        self._begin.close()
+
+    async def __aenter__(self) -> AsyncFault:
+        self._fault = await self._begin
+        return self._fault
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._fault.end()
+
+    def __enter__(self) -> NoReturn:
+        self.close()
+        raise ArgumentError("this cluster is asynchronous: write `async with c.inject(…)`")
+
+    def __exit__(self, *_: object) -> None:
+        """Python looks for this before it calls `__enter__`."""
+
+
 class AsyncBroker(Front):
     """A broker of an `AsyncCluster`, whose faults and waits are awaitable. `sync` is the `SimulatedBroker`."""
 
@@ -50,6 +85,8 @@ class AsyncBroker(Front):
 
     kill = awaitable(SimulatedBroker.kill)
     shut_down = awaitable(SimulatedBroker.shut_down)
+    stop = awaitable(SimulatedBroker.stop)
+    restart = awaitable(SimulatedBroker.restart)
     start = awaitable(SimulatedBroker.start)
     pause_replication = awaitable(SimulatedBroker.pause_replication)
     resume_replication = awaitable(SimulatedBroker.resume_replication)
@@ -86,10 +123,12 @@ class AsyncCluster(AsyncQuorum):
         """Return all that a client needs to connect, as in `AIOKafkaProducer(**c.client_settings("aiokafka"))`."""
         return self.sync.client_settings(client)
 
-    def inject(self, fault: str, /, **options: object) -> Coroutine[Any, Any, AsyncFault]:
-        """Begin a fault by its name, as in `async with await c.inject("freeze", broker=2)`."""
-        return self._calls.make("inject", lambda: AsyncFault(self.sync.inject(fault, **options), self._calls))
+    def inject(self, fault: str, /, **options: object) -> _Injection:
+        """Begin a fault by its name, with `await`, or for the block of `async with c.inject("freeze", broker=2)`."""
+        begin = self._calls.make("inject", lambda: AsyncFault(self.sync.inject(fault, **options), self._calls))
+        return _Injection(begin)
 
+    @explained_async_block
     @asynccontextmanager
     async def chaos(self, **options: Any) -> AsyncIterator[ChaosRun]:
         """`Cluster.chaos` for `async with`. Loop while `run.is_running`: `run.wait()` would block the event loop."""

@@ -14,11 +14,13 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, T
 import trio
 
 from pykraft.broker.broker import SimulatedBroker
+from pykraft.faults.mistakes import ArgumentError, missing_member
 from pykraft.faults.rule import Rule, Rules
 from pykraft.journal.journal import Journal
 from pykraft.journal.request import Request, RequestT, ResponseT
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import RequestMessage
+from pykraft.testing.blocks import explained_async_block
 from pykraft.testing.controller_group import LEADER_TIMEOUT_S
 from pykraft.testing.controller_handle import Controller
 from pykraft.testing.errors import ControllerError
@@ -36,6 +38,8 @@ U = TypeVar("U")
 
 async def in_thread(function: Callable[[], T]) -> T:
     """Call a blocking function in a thread and return its result. Cancellation abandons the thread."""
+    if not callable(function):
+        raise ArgumentError("in_thread() needs a function, not its result: write in_thread(lambda: c.records(…))")
     if trio.lowlevel.in_trio_run():
         return await trio.to_thread.run_sync(function, abandon_on_cancel=True)
     loop = asyncio.get_running_loop()
@@ -88,6 +92,13 @@ class Front:
 
     sync: Any
     _calls: Calls
+
+    if not TYPE_CHECKING:  # Type checkers would accept every misspelt member.
+
+        def __getattr__(self, name: str) -> Any:
+            if not name.startswith("_") and name in dir(vars(self).get("sync")):
+                raise AttributeError(f"only the blocking handle has {name}: write .sync.{name}", name=name, obj=self)
+            raise missing_member(self, name)
 
     def _front_of(self, result: Any) -> Any:
         """Return the asynchronous front of a result that has blocking methods."""
@@ -352,7 +363,8 @@ def asynchronous(
             raise
         await _uninterrupted(partial(manager.__exit__, None, None, None))
 
-    return run
+    run.__name__ = f"async_{start.__name__.removeprefix('_')}"
+    return explained_async_block(run)
 
 
 async def _uninterrupted(function: Callable[[], T]) -> T:
@@ -381,6 +393,8 @@ async_quorum: Final = asynchronous(quorum, AsyncQuorum)
 def _simulated_brokers(
     controller: AsyncHandle, brokers: int | Iterable[int] = 1, **options: Any
 ) -> AbstractContextManager[list[SimulatedBroker]]:
+    if not hasattr(controller, "sync"):
+        raise ArgumentError(f"controller={controller!r}: give the handle of async_controller() or async_quorum()")
     return simulated_brokers(controller.sync, brokers, **options)
 
 

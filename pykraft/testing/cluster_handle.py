@@ -36,6 +36,7 @@ from pykraft.controller.configs.broker_definitions import REPLICATION_QUOTAS
 from pykraft.controller.known_keys import check_keys
 from pykraft.errors import PykraftError
 from pykraft.faults.errors import FaultError, check_count
+from pykraft.faults.mistakes import NodesById
 from pykraft.faults.requests import RequestRule
 from pykraft.faults.rule import Frequency
 from pykraft.image.model import TopicPartition
@@ -48,6 +49,7 @@ from pykraft.server.running_clock import Stalls
 from pykraft.testing import cluster_groups, cluster_records
 from pykraft.testing import cluster_layout as layout
 from pykraft.testing.admin import set_scram_passwords
+from pykraft.testing.blocks import explained_block
 from pykraft.testing.chaos.cluster_faults import ClusterFaults
 from pykraft.testing.chaos.injector import InjectedFault
 from pykraft.testing.chaos.input_template import input_template
@@ -59,7 +61,7 @@ from pykraft.testing.cluster_cleaning import apply_retention, compact
 from pykraft.testing.cluster_listeners import ClusterListeners
 from pykraft.testing.cluster_records import LEADERS_TIMEOUT_S
 from pykraft.testing.cluster_security import secured_settings
-from pykraft.testing.cluster_topics import StartTopic, recorded_topics, replace_topics
+from pykraft.testing.cluster_topics import StartTopic, check_topics, recorded_topics, replace_topics
 from pykraft.testing.controller_choice import draw_controller
 from pykraft.testing.controller_thread import START_TIMEOUT_S
 from pykraft.testing.errors import ControllerError, RejectedError
@@ -216,7 +218,7 @@ class Cluster(Quorum):
     @property
     def brokers(self) -> Mapping[int, SimulatedBroker]:
         """The brokers by id."""
-        return self._brokers.by_id
+        return NodesById(self._brokers.by_id)
 
     @property
     def bootstrap_servers(self) -> str:
@@ -253,7 +255,7 @@ class Cluster(Quorum):
         return client_settings(client, self.bootstrap_servers, self._credentials or ClientCredentials(protocol))
 
     def broker(self, broker_id: int) -> SimulatedBroker:
-        """Return a broker, to `kill`, `shut_down`, `start`, `pause_replication` or `cut_off` it. Raises FaultError."""
+        """Return a broker, to `kill`, `stop`, `restart`, `pause_replication` or `cut_off` it. Raises FaultError."""
         return self._brokers[broker_id]
 
     def produce(
@@ -499,8 +501,8 @@ class Cluster(Quorum):
         """Prepare for the next test: also end the faults of all brokers, and start those that are down.
 
         Topics, groups and transactions stay. With `records` the topics are emptied, and clients can keep running. With
-        `data` all three are removed, and the topics of `from_log` or `--topic` are created again, empty. ACLs, quotas,
-        users and the configs of brokers and groups always stay.
+        `data` all three are removed, and the topics of `topics`, `from_log` or `--topic` are created again, empty.
+        ACLs, quotas, users and the configs of brokers and groups always stay.
         """
         super().reset()
         for each in self.brokers.values():
@@ -612,6 +614,7 @@ def _check_address(name: str, host: str, port: int) -> None:
         raise SimulatedBrokerError(f"{name} cannot listen on {HostPort(host, port)}: {reason}") from None
 
 
+@explained_block
 @contextmanager
 def cluster(
     brokers: int | Iterable[int] | None = None,
@@ -633,6 +636,7 @@ def cluster(
     bootstrap_port: int | None = None,
     security: str | None = None,
     kafka_defaults: bool = False,
+    topics: Mapping[str, int] | None = None,
     **overrides: object,
 ) -> Iterator[Cluster]:
     """Run a cluster for real Kafka clients until the end of the block, which begins when all brokers serve.
@@ -670,6 +674,15 @@ def cluster(
     general = [name for name in overrides if not name.replace("_", ".").startswith(checked_by_brokers)]
     check_keys(general, others=inspect.signature(cluster).parameters, separator="_")
     settings = layout.dotted_settings(overrides, security and str(security))
+    check_topics(topics := topics or {})
+    if topics and from_log is not None:
+        raise ConfigError("the log has the topics: leave out `topics`, and add more with create_topic()")
+    if isinstance(brokers, Iterator):
+        brokers = list(brokers)
+    replicas = None
+    if topics and "default.replication.factor" not in settings:
+        replicas = len(layout.broker_places(BROKERS if brokers is None else brokers, 0, ()))
+    start_topics = [StartTopic(name, partitions, replicas) for name, partitions in topics.items()]
     shape = None
     if from_log is not None:
         from pykraft.testing.from_log.shape import Shape
@@ -691,7 +704,7 @@ def cluster(
             host=host, advertised_host=advertised_host, port=port, racks=racks, authorizer=authorizer,
             stored_bytes_max=stored_bytes_max, seed=seed, shape=shape, log_dirs=log_dirs,
             bootstrap_port=bootstrap_port, advertised_port=advertised_port, security=security,
-            kafka_defaults=kafka_defaults,
+            kafka_defaults=kafka_defaults, topics=start_topics,
         )  # fmt: skip
         with running(handle, *handle.controllers.values()):
             try:

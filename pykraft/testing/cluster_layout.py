@@ -84,7 +84,7 @@ def broker_places(
     advertised_port: int | Sequence[int] | None = None,
 ) -> list[BrokerPlace]:
     """Give each broker its id, ports and rack. The options are as in `cluster`. Raises ConfigError."""
-    if isinstance(brokers, Iterable):
+    if isinstance(brokers, Iterable) and not isinstance(brokers, str):
         ids = _distinct("broker id", brokers, _HIGHEST_ID)
         check_number("the number of brokers", len(ids), 1, BROKERS_MAX)
     else:
@@ -101,7 +101,7 @@ def broker_places(
 
 def _ports(what: str, given: int | Sequence[int], count: int, *, lowest: int) -> Sequence[int]:
     """Return a port for each broker, from the first of consecutive ports or from a list."""
-    if not isinstance(given, Sequence):
+    if not isinstance(given, Sequence) or isinstance(given, str):
         first = check_number(what, given, lowest, PORT_MAX)
         given = range(first, first + count) if first else [0] * count
     _distinct(what, [each for each in given if check_number(what, each, lowest, PORT_MAX)], PORT_MAX)

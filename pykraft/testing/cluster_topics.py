@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
-from typing import NamedTuple
+from typing import Any, NamedTuple, SupportsIndex
 
 from pykraft.controller.result import ControllerResult, OperationContext
+from pykraft.faults.errors import FaultError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ConfigResource, ResourceType
 from pykraft.protocol.errors import ErrorCode
@@ -34,6 +35,13 @@ class StartTopic(NamedTuple):
         if len(sizes) == 1 and all(each in broker_ids for replicas in self.assignments for each in replicas):
             return self
         return StartTopic(self.name, len(self.assignments), min(*sizes, len(broker_ids)), self.configs)
+
+
+def check_topics(topics: Any) -> None:
+    """Raise FaultError unless the option `topics` has a number of partitions for each name."""
+    pairs = topics.items() if hasattr(topics, "items") else None
+    if pairs is None or not all(isinstance(name, str) and isinstance(count, SupportsIndex) for name, count in pairs):
+        raise FaultError(f"topics={topics!r:.100}: give each topic's number of partitions, such as {{'orders': 3}}")
 
 
 def recorded_topics(image: MetadataImage, configs: Mapping[ConfigResource, Mapping[str, str]]) -> list[StartTopic]:

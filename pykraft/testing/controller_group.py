@@ -57,7 +57,7 @@ class ControllerGroup:
             self._check()
             if not any(each.is_running for each in self.threads):
                 address = ",".join(each.address for each in self.threads)
-                raise ControllerError(f"the controller at {address} has stopped; start() starts it again")
+                raise ControllerError(f"the controller at {address} {self.state.why_not_running}")
 
     def available(self) -> ControllerThread | None:
         """Like `serving`, but raises ControllerError if there will be none."""

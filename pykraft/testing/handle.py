@@ -19,8 +19,9 @@ from pykraft.controller.errors import ApiError
 from pykraft.faults.crash import CrashRule, crash_rule
 from pykraft.faults.disk import DiskRule, disk_rule
 from pykraft.faults.errors import FaultError, check_broker_id, check_count, not_a_broker
+from pykraft.faults.mistakes import explained
 from pykraft.faults.requests import Api, RequestFaults, RequestRule, When, match_requests, request_rule
-from pykraft.faults.rule import Rules
+from pykraft.faults.rule import Rules, RuleT
 from pykraft.faults.zookeeper import ZooKeeperRule, zookeeper_rule
 from pykraft.gate import Gate
 from pykraft.image.detached import detached
@@ -162,7 +163,7 @@ class Handle(SetUpCalls):
             "error": error, "delay_s": delay_s, "hold": hold, "drop": drop, "close": close, "truncate": truncate,
             "corrupt": corrupt, "respond": respond, "change": change, "change_request": change_request,
         }  # fmt: skip
-        return request_rule(self.rules, api, optional=optional, **options, **fields)
+        return _with_explained_wait(request_rule(self.rules, api, optional=optional, **options, **fields))
 
     def on_zookeeper(
         self,
@@ -196,7 +197,7 @@ class Handle(SetUpCalls):
         """
         options: dict[str, Any] = {"times": times, "nth": nth, "every": every, "probability": probability}
         options |= {"error": error, "applied": applied, "stale": stale, "delay_s": delay_s, "hold": hold}
-        return zookeeper_rule(self.rules, op, path, optional=optional, **options)
+        return _with_explained_wait(zookeeper_rule(self.rules, op, path, optional=optional, **options))
 
     def on_disk(
         self,
@@ -224,7 +225,9 @@ class Handle(SetUpCalls):
         >>> c.on_disk("fsync", error="EIO")
         """
         options: dict[str, Any] = {"times": times, "nth": nth, "every": every, "probability": probability}
-        return disk_rule(self.rules, op, path, error=error, delay_s=delay_s, hold=hold, optional=optional, **options)
+        return _with_explained_wait(
+            disk_rule(self.rules, op, path, error=error, delay_s=delay_s, hold=hold, optional=optional, **options)
+        )
 
     def crash(
         self,
@@ -262,7 +265,7 @@ class Handle(SetUpCalls):
         }  # fmt: skip
         chosen: dict[str, Any] = {name: value for name, value in options.items() if value is not None}
         chosen.update(fields)
-        return crash_rule(self.rules, at, before=before, optional=optional, **chosen)
+        return _with_explained_wait(crash_rule(self.rules, at, before=before, optional=optional, **chosen))
 
     def fence(self, broker: int, *, hold: bool = False) -> None:
         """Fence a broker as if its session had expired: the broker loses its partition leaderships.
@@ -610,6 +613,11 @@ class Handle(SetUpCalls):
         with ExitStack() as stack:  # The active controller comes last, so that nobody holds an election.
             for each in sorted(self._threads, key=lambda each: not each.is_active):
                 stack.callback(end, each)
+
+
+def _with_explained_wait(rule: RuleT) -> RuleT:
+    vars(rule)["wait"] = explained(rule.wait)
+    return rule
 
 
 def group_of(handle: Handle) -> ControllerGroup:

@@ -7,13 +7,14 @@ from contextlib import suppress
 from functools import partial
 
 from pykraft.faults.migration import STATES, MigrationHold, state_named
+from pykraft.faults.mistakes import Explained
 from pykraft.migration.states import MigrationDriverState
 from pykraft.server.node import Node
 from pykraft.testing.controller_thread import ControllerThread
 from pykraft.testing.errors import ControllerError, WaitTimeoutError
 
 
-class MigrationControl:
+class MigrationControl(Explained):
     """Pauses the migration before states of its driver, which have Kafka's names, and resumes it.
 
     The driver enters a held state but does no work in it. Held at `DUAL_WRITE`, the driver stops writing to ZooKeeper

@@ -33,7 +33,8 @@ import pytest
 
 from pykraft.common.host import UnsupportedHostError, require_host, require_posix
 from pykraft.common.terminal import one_line
-from pykraft.testing import avoided_problems
+from pykraft.testing import avoided_problems, unused_marks
+from pykraft.testing.failure_hints import hint_for
 from pykraft.testing.plain_imports import PlainImports
 
 if TYPE_CHECKING:
@@ -59,6 +60,12 @@ MARKS: Final = {
 }
 _CLUSTERS: Final = ("kraft_controller", "kraft_quorum", "kraft_cluster")
 """The fixtures that each start a cluster of their own."""
+_COUNTED: Final = {
+    "kraft_quorum": "controllers",
+    "kraft_cluster": "brokers",
+    "kafka_cluster": "brokers",
+    "kafka_migration": "brokers",
+}
 _REAL_BROKERS: Final = ("kafka_broker", "kafka_cluster")
 
 
@@ -332,15 +339,26 @@ def _skips_without_kafka() -> Iterator[None]:
 
 def _marked(request: pytest.FixtureRequest, name: str) -> dict[str, Any]:
     """Return the options of the test's mark with this name."""
+    request.node.stash.setdefault(unused_marks.READ, set()).add(name)
     marker = request.node.get_closest_marker(name)
     if marker is None:
         return {}
     if marker.args:
         given = ", ".join(map(repr, marker.args))
         pytest.fail(
-            f"@pytest.mark.{name}({given}): give options by name, such as release={marker.args[0]!r}", pytrace=False
+            f"@pytest.mark.{name}({given}): give options by name, such as {_by_name(name, marker.args[0])}",
+            pytrace=False,
         )
     return dict(marker.kwargs)
+
+
+def _by_name(mark: str, value: object) -> str:
+    """Return the option that a mark's positional argument probably stands for."""
+    if isinstance(value, dict):
+        return f"**{value!r}"
+    if isinstance(value, int) and mark in _COUNTED:
+        return f"{_COUNTED[mark]}={value}"
+    return f"release={value!r}"
 
 
 # -- the cluster of a test ---------------------------------------------------------------------------------------
@@ -446,12 +464,14 @@ def pytest_runtest_teardown() -> None:
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_makereport(item: pytest.Item) -> Iterator[None]:
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Iterator[None]:
     """Begin a failure report with what clients have done, and end it with the requests, events and logs of nodes."""
     outcome: Any = yield
     report: pytest.TestReport = outcome.get_result()
     if problems := avoided_problems.take():
         vars(report)[_AVOIDED] = problems  # pytest-xdist sends the attributes of a report to the main process.
+    if report.when == "call" and not report.skipped and any(mark.name in _FIXTURES for mark in item.own_markers):
+        vars(report)[_UNUSED_MARKS] = list(unused_marks.notes_on(item, MARKS, _FIXTURES))
     if report.failed and (watching := _loaded()):
         if report.when == "call" and (advice := watching.host_advice()):
             report.sections.append(("why a shared cluster may not have responded", advice))
@@ -459,10 +479,19 @@ def pytest_runtest_makereport(item: pytest.Item) -> Iterator[None]:
         uses_shared = any(name in _FIXTURES for name in fixtures)
         report.sections[:0] = watching.client_sections(fixtures, uses_shared=uses_shared)
         report.sections += watching.sections(fixtures, uses_shared=uses_shared)
+    if report.failed and call.excinfo is not None:
+        own = [name for name in getattr(item, "fixturenames", ()) if name in _FIXTURES]
+        if hint := hint_for(call.excinfo.value, own):
+            report.sections.insert(0, ("a hint from pykraft", hint))
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
-    """Name each kind of problem that Kafka's controller would have caused in the tests' migrations."""
+    """Name the marks without effect, and the problems that Kafka's controller would have caused in migrations."""
+    marked = (report for group in terminalreporter.stats.values() for report in group if hasattr(report, _UNUSED_MARKS))
+    if lines := unused_marks.summary((report.nodeid, getattr(report, _UNUSED_MARKS)) for report in marked):
+        terminalreporter.section("marks of pykraft without effect")
+        for line in lines:
+            terminalreporter.write_line(one_line(line))
     reports = (each for group in terminalreporter.stats.values() for each in group if hasattr(each, _AVOIDED))
     if lines := avoided_problems.summary((each.nodeid, getattr(each, _AVOIDED)) for each in reports):
         terminalreporter.section("problems that pykraft avoided; like_kafka=True reproduces most of them")
@@ -470,6 +499,7 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
             terminalreporter.write_line(one_line(line))
 
 
+_UNUSED_MARKS: Final = "pykraft_unused_marks"
 _AVOIDED: Final = "pykraft_avoided_problems"
 _FIXTURES: Final = (
     *MARKS,

@@ -9,11 +9,12 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from itertools import permutations
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final
 
 from pykraft.common.polling import poll
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.faults.errors import FaultError, check_count
+from pykraft.faults.mistakes import NodesById
 from pykraft.faults.requests import standing_rule
 from pykraft.faults.rule import Rule, Rules
 from pykraft.faults.scope import AMONG_VOTERS
@@ -24,6 +25,7 @@ from pykraft.protocol.uuids import random_uuid, uuid_to_text
 from pykraft.server.events import Emit
 from pykraft.server.node import Node
 from pykraft.server.settings import NodeSettings
+from pykraft.testing.blocks import explained_block
 from pykraft.testing.controller_group import LEADER_TIMEOUT_S
 from pykraft.testing.controller_handle import Controller, thread_of
 from pykraft.testing.controller_thread import ControllerThread
@@ -63,10 +65,10 @@ class Quorum(Handle):
 
     if not TYPE_CHECKING:  # Type checkers would accept every misspelt member.
 
-        def __getattr__(self, name: str) -> NoReturn:
+        def __getattr__(self, name: str) -> Any:
             if name in _SHARED:
                 raise FaultError("these controllers were started separately: start them with pykraft.testing.quorum()")
-            raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}", name=name, obj=self)
+            return super().__getattr__(name)
 
     @staticmethod
     def of(
@@ -83,7 +85,7 @@ class Quorum(Handle):
         state = QuorumState(history, Rules(settings.seed) if rules is None else rules, emit)
         controllers = {each[1].node_id: Controller(*each, on_start=on_start, quorum=state) for each in nodes}
         voters = ",".join(f"{each.id}@{each.host}:{each.port}" for each in config.controller_quorum_voters)
-        return Quorum(controllers, voters)
+        return Quorum(NodesById(controllers), voters)
 
     def __repr__(self) -> str:
         return f"<quorum of {self.voters}>"
@@ -165,6 +167,7 @@ def _is_sent_to(addresses: Collection[str], request: Request) -> bool:
     return not request.sent.is_incoming and request.sent.peer in addresses
 
 
+@explained_block
 @contextmanager
 def quorum(controllers: int = 3, *, node_id: int = 1, seed: int | None = None, **options: Any) -> Iterator[Quorum]:
     """Run a quorum of several controllers until the end of the block.

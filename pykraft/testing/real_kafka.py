@@ -17,6 +17,7 @@ from pykraft.lab.cluster import Lab, Node, ZooKeeperNode, new_cluster_id
 from pykraft.lab.errors import LabError
 from pykraft.lab.readiness import FIRST_METADATA_TIMEOUT_S, STARTED, ClusterBroker, wait_usable
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
+from pykraft.testing.blocks import explained_block
 from pykraft.testing.broker_properties import voters_of
 from pykraft.testing.controller_handle import Controller
 from pykraft.testing.handle import Handle, group_of
@@ -86,6 +87,7 @@ def zookeeper(folder: Path, *, release: str = jars.DEFAULT_VERSION) -> Iterator[
         yield lab.zookeeper()
 
 
+@explained_block
 @contextmanager
 def kafka_cluster(
     folder: Path,

@@ -32,6 +32,7 @@ from pykraft.server.node import Node
 from pykraft.server.replay.addresses import LOOPBACK
 from pykraft.server.replay.changes import NO_CHANGES
 from pykraft.server.replay.server import LISTENER_NAME, ReplayServer, ReplaySettings
+from pykraft.testing.blocks import explained_block
 from pykraft.testing.broker_properties import BrokerProperties
 from pykraft.testing.cluster_layout import first_controller_id
 from pykraft.testing.controller_handle import Controller
@@ -205,6 +206,7 @@ def offset_of(log: StoredLog, point: Point, name: str) -> int:
     return lookup.offset_at(log, point) or 0
 
 
+@explained_block
 @contextmanager
 def replay(
     log: LogSource,

@@ -6,6 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from typing import Literal, TypeVar
 
+from pykraft.faults.mistakes import Explained
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.protocol.message import Message
 from pykraft.testing import admin
@@ -13,7 +14,7 @@ from pykraft.testing import admin
 T = TypeVar("T")
 
 
-class SetUpCalls(ABC):
+class SetUpCalls(Explained, ABC):
     """Turns each call into an admin request, which a handle delivers in its own way."""
 
     @abstractmethod

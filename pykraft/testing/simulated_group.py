@@ -15,6 +15,7 @@ from pykraft.broker.mode import BrokerMode, is_zookeeper_mode
 from pykraft.common.address import HostPort
 from pykraft.controller.releases import Release
 from pykraft.faults.errors import FaultError, check_broker_id, not_a_broker, unknown
+from pykraft.testing.blocks import explained_block
 from pykraft.testing.handle import Handle, group_of
 from pykraft.testing.quorum_handle import Quorum
 
@@ -38,6 +39,7 @@ class StartBrokers(Protocol):
         """Start brokers that run until the end of the test."""
 
 
+@explained_block
 @contextmanager
 def simulated_brokers(
     controller: Handle,

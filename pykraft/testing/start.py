@@ -22,6 +22,7 @@ from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.known_keys import check_keys
 from pykraft.server.node import Node, run_node
 from pykraft.server.settings import NodeSettings
+from pykraft.testing.blocks import explained_block
 from pykraft.testing.controller_handle import Controller
 from pykraft.testing.handle import Handle
 
@@ -41,6 +42,7 @@ started: Final[WeakSet[Handle]] = WeakSet()
 """The controllers and quorums that were started and are still referenced, for the report of a failed test."""
 
 
+@explained_block
 @contextmanager
 def controller(
     *,
@@ -145,6 +147,8 @@ async def serve_controller(
 def _config(
     release: str, node_id: int, zookeeper: str | FakeZooKeeper | None, overrides: dict[str, object]
 ) -> ControllerConfig:
+    if not isinstance(release, str):
+        raise ConfigError(f"release={release!r}: give one release as a text, such as '3.9'")
     check_keys(overrides, others=inspect.signature(controller).parameters, separator="_")
     properties = {"inter.broker.protocol.version": release, "node.id": str(node_id)}
     if zookeeper is not None:

@@ -7,13 +7,15 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from pykraft.faults.rule import Rule, Rules
 from pykraft.faults.scope import Scope
 from pykraft.server.events import Emit
 from pykraft.server.fenced import FencedBrokers
 from pykraft.testing.history import History, QuorumFeed, Timeline
+
+STOPPED: Final = "has stopped; start() starts it again"
 
 
 class HandleState:
@@ -27,6 +29,7 @@ class HandleState:
         self.fenced = FencedBrokers(rules)
         self.is_restarting = False
         """Whether waits in other threads go on although no controller runs."""
+        self.why_not_running = STOPPED
         self._restart = threading.Lock()
         self._brokers: tempfile.TemporaryDirectory[str] | None = None
 

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final, Literal, TypeAlias
 
 from pykraft.faults.errors import FaultError, unknown
+from pykraft.faults.mistakes import Explained
 from pykraft.log.meta_properties import read_meta_properties
 from pykraft.migration_tools.orchestrator.node_files import NodeFile
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
@@ -22,7 +23,7 @@ ControllerMode: TypeAlias = Literal["migration", "kraft"]
 _MODES: Final[Mapping[str, Mode]] = {"migration": Mode.MIGRATION, "kraft": Mode.KRAFT}
 
 
-class MigratingControllers:
+class MigratingControllers(Explained):
     """The controllers of a `KafkaMigration` as nodes to operate, pykraft's or Kafka's.
 
     `m.controllers` acts on all of them together. `m.controllers[3000]` and iteration give single ones, which have the

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final, Literal, TypeAlias, cast
 
 from pykraft.faults.errors import FaultError, check_broker_id, unknown
+from pykraft.faults.mistakes import Explained
 from pykraft.lab.cluster import Lab, ZooKeeperNode
 from pykraft.lab.errors import LabError
 from pykraft.lab.process import Process
@@ -24,7 +25,7 @@ from pykraft.testing.migration.controllers_handle import MigratingControllers
 from pykraft.testing.migration.injected_faults import InjectedFaults
 from pykraft.testing.migration.kafka_controllers import KafkaControllers
 from pykraft.testing.migration.layout import kafka_settings, migratable_version
-from pykraft.testing.migration.local_cluster import FixtureCluster
+from pykraft.testing.migration.local_cluster import FixtureCluster, UnattendedCluster
 from pykraft.testing.migration.processes import Processes
 from pykraft.testing.migration.stages import Stages
 from pykraft.testing.migration.thread_controllers import ThreadControllers
@@ -42,7 +43,7 @@ _NEEDS_JAVA: Final = "simulated brokers have no {}: leave out simulated=True"
 log = logging.getLogger(__name__)
 
 
-class MigratingBroker:
+class MigratingBroker(Explained):
     """One broker of a `KafkaMigration`, real or simulated. It keeps its id, port and data in every mode."""
 
     def __init__(self, stages: Stages, broker_id: int, wait_usable: Callable[[float], None]) -> None:
@@ -130,6 +131,10 @@ class MigratingBroker:
         """Stop the broker with a controlled shutdown."""
         self._group.stop(self.broker_id)
 
+    def shut_down(self) -> None:
+        """Stop the broker with a controlled shutdown, as `stop` does."""
+        self.stop()
+
     def kill(self) -> None:
         """End the broker as SIGKILL does."""
         self._group.kill(self.broker_id)
@@ -162,7 +167,7 @@ def _start_empty(stages: Stages, broker: MigratingBroker, mode: ModeName, timeou
     return broker.restart(mode, timeout_s=timeout_s)
 
 
-class KafkaMigration:
+class KafkaMigration(Explained):
     """A ZooKeeper-mode cluster that a test migrates to KRaft. `pykraft.testing.kafka_migration` starts one."""
 
     def __init__(
@@ -246,7 +251,7 @@ class KafkaMigration:
     def advance(self, stage: Stage, *, accept: Sequence[str] = (), timeout_s: float = STEP_TIMEOUT_S) -> None:
         """Migrate until the end of a stage, with the rolling restarts and health checks of `pykraft migration run`.
 
-        The call does not wait for a broker to get metadata that a rule of the test has kept from it.
+        The call does not wait for a broker to get metadata that a rule of the test drops, holds or delays.
         `accept` has the ids of reasons to wait that do not count, as in a plan. Raises FaultError for an unknown stage,
         WaitTimeoutError with the reason if a step takes more than `timeout_s`, and the error of a node that fails.
         """
@@ -301,9 +306,11 @@ class KafkaMigration:
             lines.append(text)
 
         ids = [accept] if isinstance(accept, str) else accept
-        outcome = self._stages.run(goal, report, timeout_s, ids, cluster_class=FixtureCluster).outcome
+        cluster_class = UnattendedCluster if timeout_s == STEP_TIMEOUT_S else FixtureCluster
+        outcome = self._stages.run(goal, report, timeout_s, ids, cluster_class=cluster_class).outcome
         if outcome is Outcome.TIMED_OUT:
-            shown = "\n".join(lines[-LINES_SHOWN_MAX:-1])
+            # The last lines have each reason to wait once more.
+            shown = "\n".join([line for line in lines if ": waiting (" not in line][-LINES_SHOWN_MAX:-1])
             if rules := InjectedFaults(self._controllers).fired_rules():
                 shown += f"\nThese rules of the test have fired: {some([repr(rule) for rule in rules])}"
             raise WaitTimeoutError(f"a step of {name} has not ended within {timeout_s:g} s:\n{shown}")

@@ -18,9 +18,11 @@ from pykraft.controller.known_keys import check_keys
 from pykraft.controller.secrets import HIDDEN
 from pykraft.faults.errors import FaultError, check_count
 from pykraft.lab import jars, releases
+from pykraft.lab.errors import LabError
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration_tools.preflight import Survey, check_zookeeper
 from pykraft.migration_tools.setting_readers import IBP, MIGRATION_FLAG, SECRET, ZOOKEEPER_CONNECT
+from pykraft.testing.cluster_topics import check_topics
 from pykraft.testing.migration.local_copy import LocalCopy, default_files
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.dump import load_tree, tree_from_json
@@ -87,7 +89,12 @@ def migratable_version(release: object) -> str:
     """Return the Kafka version to run for a release. Raises FaultError, and LabError if it has no ZooKeeper mode."""
     if not isinstance(release, str):
         raise FaultError(f"{release!r:.100} is no release: give it as text, such as '3.9'")
-    releases.require_migratable([version := jars.patch_release(release)], [])
+    try:
+        version = jars.patch_release(release)
+    except LabError:
+        releases.require_migratable([release], [])  # Its error names only the releases that have a ZooKeeper mode.
+        raise
+    releases.require_migratable([version], [])
     return version
 
 
@@ -103,6 +110,7 @@ class Origin(NamedTuple):
 def small_cluster(brokers: int, topics: Mapping[str, int], *, has_configs: bool) -> Origin:
     """Return a cluster whose topics, if it `has_configs`, have a retention.ms. Raises FaultError, ValueError."""
     check_count(brokers, "brokers")
+    check_topics(topics)
     zookeeper = small_zookeeper(ids := range(1, brokers + 1), topics)
     for name in () if has_configs else topics:
         zookeeper.tree.nodes[paths.topic_config(name)].data = znodes.encode_config({})

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import math
+import threading
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
+from typing import Final
 
+import trio
 from msgspec.structs import replace
 
 from pykraft.client.quorum import NodeRequestError
@@ -17,10 +21,11 @@ from pykraft.migration_tools.orchestrator import checks
 from pykraft.migration_tools.orchestrator.behaviour_check import Occasion
 from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
 from pykraft.migration_tools.orchestrator.node_properties import Kind
-from pykraft.migration_tools.orchestrator.state import ClusterState
-from pykraft.migration_tools.orchestrator.steps import Step
+from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState
+from pykraft.migration_tools.orchestrator.steps import Action, Step
+from pykraft.migration_tools.orchestrator.waits import Wait
 from pykraft.migration_tools.status import StatusFacts
-from pykraft.testing.errors import ControllerError
+from pykraft.testing.errors import ControllerError, WaitTimeoutError
 from pykraft.testing.migration.advice import step_for_test
 from pykraft.testing.migration.injected_faults import InjectedFaults
 from pykraft.testing.migration.nodes import LocalNodes
@@ -28,6 +33,9 @@ from pykraft.testing.migration.simulated_nodes import SimulatedNodes
 from pykraft.testing.migration.voter_logs import most_advanced_image
 from pykraft.testing.zookeeper_access import connected
 from pykraft.zookeeper.port import ZooKeeperPort
+
+STOPPED_BROKER_TIMEOUT_S: Final = 5.0
+_OWN_THREADS: Final = ("pykraft controller", "simulated-brokers", "zookeeper-controller", "Trio thread")
 
 
 class LocalCluster(PlannedCluster):
@@ -94,3 +102,31 @@ class FixtureCluster(LocalCluster):
             missing=list(dict.fromkeys(operation.subject for operation in missing)),
             missing_values=await checks.both_values(port, missing),
         )
+
+
+class UnattendedCluster(FixtureCluster):
+    """Gives up early on a stopped broker that nothing can start: the test has no other thread, and no rule."""
+
+    _hopeless_since_s = math.inf
+
+    def worded(self, step: Step) -> Step:
+        worded = super().worded(step)
+        if step.action is Action.WAIT and step.remedy is None and self._is_hopeless(step):
+            self._hopeless_since_s = min(self._hopeless_since_s, trio.current_time())
+        else:
+            self._hopeless_since_s = math.inf
+        if trio.current_time() - self._hopeless_since_s >= STOPPED_BROKER_TIMEOUT_S:
+            reasons = "\n".join(worded.reasons)
+            raise WaitTimeoutError(f"the migration waits for a broker that the test has stopped:\n{reasons}")
+        return worded
+
+    def _is_hopeless(self, step: Step) -> bool:
+        nodes = self._local_nodes
+        stopped = [reason.values["node"] for reason in step.reasons if reason.kind is Wait.NOT_RUNNING]
+        has_stopped_broker = any(isinstance(node, NodeState) and node.kind is Kind.BROKER for node in stopped)
+        if not has_stopped_broker or not isinstance(nodes, SimulatedNodes):
+            return False
+        handle = nodes.controllers.handle
+        has_rules = any(len(own.rules) for own in (handle, *handle.controllers.values()))
+        others = (thread for thread in threading.enumerate() if thread is not threading.current_thread())
+        return not has_rules and all(thread.name.startswith(_OWN_THREADS) for thread in others)

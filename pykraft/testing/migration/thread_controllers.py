@@ -24,6 +24,7 @@ from pykraft.testing.migration.nodes import read_config
 from pykraft.testing.migration.ports import Ports
 from pykraft.testing.quorum_handle import Quorum
 from pykraft.testing.start import node_of, started
+from pykraft.testing.state import STOPPED
 from pykraft.testing.zookeeper_access import ZooKeeper
 
 _SET_BY_ARGUMENT: Final = frozenset({
@@ -31,6 +32,10 @@ _SET_BY_ARGUMENT: Final = frozenset({
     MIGRATION_FLAG,
 })  # fmt: skip
 """The settings of a controller's file that `controller()` takes as arguments."""
+_NOT_STARTED: Final = (
+    'has not started yet: advance("quorum") starts it, and it accepts changes after advance("dual-write"). For topics'
+    " before that, give topics= to kafka_migration"
+)
 
 
 class ThreadControllers:
@@ -65,6 +70,7 @@ class ThreadControllers:
         """Includes removed rules, since a broker still lacks what they have kept from it."""
         for handle in (self.handle, *self.handle.controllers.values()):
             handle.rules.on_change = partial(self._remember_fired, handle.rules)
+            group_of(handle).state.why_not_running = _NOT_STARTED
         self._watch()
 
     def __iter__(self) -> Iterator[int]:
@@ -84,6 +90,8 @@ class ThreadControllers:
             raise ConfigError(f"the controller {node_id} rejects its settings: {error}") from error
         self._thread(node_id).reconfigure(*node)
         self._watch()
+        for handle in self.handle, self.handle.controllers[node_id]:
+            group_of(handle).state.why_not_running = STOPPED
         self._ports.release(node_id)
         self._thread(node_id).launch()
 

@@ -1,0 +1,276 @@
+"""Explains the mistakes that a test makes in a call: a wrong name, a wrong form, or a wait that blocks an event loop.
+
+Arguments are examined only after a call has failed, so whatever works stays accepted.
+"""
+
+from __future__ import annotations
+
+import inspect
+import os
+import re
+import sys
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from functools import wraps
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, TypeVar, cast
+
+import trio
+
+from pykraft.common import real_time
+from pykraft.common.spelling import nearest
+from pykraft.errors import PykraftError
+from pykraft.faults.errors import FaultError
+
+NodeT = TypeVar("NodeT")
+FunctionT = TypeVar("FunctionT", bound=Callable[..., Any])
+
+
+class ArgumentError(FaultError, TypeError):
+    """An argument has an unknown name or a wrong form. It is a TypeError too, as Python's own error would be."""
+
+
+class _Form(NamedTuple):
+    fits: Callable[[Any], object]
+    advice: str
+
+
+def _of_type(kind: Any, advice: str) -> _Form:
+    return _Form(lambda value: isinstance(value, kind), advice)
+
+
+def _is_list_of(kind: type, value: object) -> bool:
+    """An iterator counts too, since the call may have used it up."""
+    if isinstance(value, Collection):
+        return not isinstance(value, str | Mapping) and all(isinstance(item, kind) for item in value)
+    return isinstance(value, Iterable)
+
+
+def _takes_one_argument(value: Any) -> bool:
+    try:
+        inspect.signature(value).bind(None)
+    except TypeError:
+        return False
+    except ValueError:  # A built-in function has no signature.
+        return True
+    return True
+
+
+_FORMS_OF_GROUPS: Final = {
+    "timeout_s delay_s duration_s catch_up_s start_timeout_s heartbeat_interval_s": _of_type(
+        int | float, "a number of seconds, such as 5"
+    ),
+    "probability pace input_rate": _of_type(int | float, "a number, such as 0.5"),
+    "partitions replication_factor partition count truncate seed node_id after_ms controllers": _of_type(
+        int, "a whole number, such as 2"
+    ),
+    "broker broker_id": _of_type(int, "the id of one broker, such as 2"),
+    "brokers": _Form(
+        lambda value: value >= 0 if isinstance(value, int) else _is_list_of(int, value), "a number, such as 3"
+    ),
+    "port": _Form(
+        lambda value: isinstance(value, int) or _is_list_of(int, value), "a port number, or 0 for a free one"
+    ),
+    "release": _Form(
+        lambda value: isinstance(value, str) or _is_list_of(str, value), "the release as a text, such as '3.9'"
+    ),
+    "name topic group fault event state stage mode kind client host cluster_id security op at path input": _of_type(
+        str, "one name as a text"
+    ),
+    "error": _of_type(str | int, "the name of one error"),
+    "before": _of_type(str | bool, "the name of one state"),
+    "assignments": _of_type(Sequence, "each partition's broker ids, such as [[2, 3], [3, 2]]"),
+    "racks accept allow": _Form(lambda value: _is_list_of(str, value), "a list of names"),
+    "configs controller_settings hosts": _of_type(Mapping, "a dict of names and their values"),
+    "folder data_directory from_dump input_file": _of_type(str | os.PathLike, "a path; the other options go by name"),
+    "schedule": _Form(
+        lambda value: isinstance(value, str | os.PathLike) or hasattr(value, "steps"),
+        "the path of a schedule, or the name of a shipped one",
+    ),
+    "zookeeper": _Form(
+        lambda value: isinstance(value, str) or hasattr(value, "client"),
+        "a connect string, such as zookeeper.address, or small_zookeeper()",
+    ),
+    "condition fn when": _Form(_takes_one_argument, "a function of one argument, such as lambda found: …"),
+    "request": _Form(lambda value: hasattr(value, "API_KEY"), "a request, such as CreateTopicsRequestData(…)"),
+}
+_FORMS: Final = {name: form for names, form in _FORMS_OF_GROUPS.items() for name in names.split()}
+"""The right form of an argument, by its name in any function."""
+_CHECKED_LATE: Final = (
+    "name",
+    "topic",
+    "partition",
+    "partitions",
+    "replication_factor",
+    "count",
+    "cluster_id",
+    "host",
+    "port",
+    "controller_settings",
+)
+"""The codec or a node's thread notices a wrong form of these, and its error does not name the argument."""
+
+_OTHER_WORDS: Final = {
+    "release": "version kafka_version image",
+    "brokers": "broker num_brokers broker_count n_brokers nodes size",
+    "controllers": "num_controllers voters nodes size",
+    "topics": "topic partitions",
+    "timeout_s": "timeout timeout_ms seconds",
+    "delay_s": "delay delay_ms latency",
+    "times": "count",
+    "count": "n",
+    "replication_factor": "replicas rf",
+    "security": "ssl tls sasl security_protocol",
+    "records": "consume messages read_records",
+    "produce": "send publish",
+    "address": "port host bootstrap_servers",
+    "advance": "migrate finalize",
+    "inject": "freeze pause",
+    "broker": "kill_broker stop_broker start_broker restart_broker",
+    "stop": "close shutdown",
+}
+"""For a name of pykraft's, the words that other libraries have for it."""
+_SETTINGS_AS_ONE: Final = ("config", "configs", "settings", "properties", "overrides")
+_OF_CLUSTERS: Final = (
+    "bootstrap_servers",
+    "broker",
+    "brokers",
+    "produce",
+    "records",
+    "wait_records",
+    "inject",
+    "chaos",
+)
+_BLOCKED_LOOP: Final = (
+    "This call has blocked the event loop, so no task of the test has run meanwhile. Await the waits of"
+    " pykraft.testing.async_cluster or async_controller, or write `await pykraft.testing.in_thread(lambda: …)`."
+)
+
+
+def synonym(word: str, known: Collection[str]) -> str | None:
+    """Return the known name for which other libraries have this word, if any."""
+    return next((name for name, words in _OTHER_WORDS.items() if name in known and word in words.split()), None)
+
+
+def explain(error: Exception, function: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
+    """Raise ArgumentError if a wrong argument explains one of Python's errors. Add advice to one of pykraft's."""
+    __tracebackhide__ = True
+    signature = inspect.signature(function)
+    parameters = signature.parameters
+    names = [name for name, own in parameters.items() if name != "self" and own.kind is not own.VAR_KEYWORD]
+    unknown = [name for name in kwargs if name not in names]
+    try:
+        given = signature.bind(*args, **kwargs).arguments
+    except TypeError as mismatch:
+        meant = next(filter(None, (synonym(name, names) or nearest(name, names) for name in unknown)), None)
+        hint = f"did you mean {meant}? " if meant else ""
+        raise ArgumentError(f"{function.__name__}(): {mismatch}: {hint}Write {_usage(function)}") from None
+    for name, value in (given | dict(kwargs)).items():
+        is_default = name in parameters and value is parameters[name].default
+        if name not in _FORMS or is_default or _FORMS[name].fits(value):
+            continue
+        advice = f"{name}={value!r:.100}: give {_FORMS[name].advice}"
+        if not isinstance(error, PykraftError):
+            raise ArgumentError(advice) from error
+        if name in parameters and name in _CHECKED_LATE and "give " not in str(error):
+            _add_line(error, advice)
+    for name in unknown:
+        if isinstance(error, PykraftError) and re.search(rf"(^|')\b{re.escape(name)}'? is not", str(error)):
+            _advise_on_name(error, name, names, takes_settings="overrides" in parameters)
+
+
+def _advise_on_name(error: Exception, name: str, known: Collection[str], *, takes_settings: bool) -> None:
+    if meant := synonym(name, known):
+        _add_line(error, f"Write {meant}= instead of {name}=.")
+    elif name in ("brokers", "topics"):
+        _add_line(error, f"{name}= is an option of kraft_cluster and kafka_migration.")
+    elif takes_settings and name in _SETTINGS_AS_ONE:
+        _add_line(error, "Give each of Kafka's settings by itself, with _ for ., such as num_partitions=3.")
+    elif takes_settings:
+        _add_line(error, f"The options besides Kafka's settings are {', '.join(known)}.")
+
+
+def _usage(function: Callable[..., Any]) -> str:
+    """Return a call such as `produce(topic, value, key=…)`."""
+    words = [
+        name if own.default is own.empty and own.kind is not own.KEYWORD_ONLY else f"{name}=…"
+        for name, own in inspect.signature(function).parameters.items()
+        if name != "self" and own.kind is not own.VAR_KEYWORD
+    ]
+    return f"{function.__name__}({', '.join(words)})"
+
+
+def _add_line(error: Exception, line: str) -> None:
+    """Extend the message itself, since `str` leaves out an exception's notes."""
+    if line not in str(error):
+        error.args = (f"{error}\n{line}", *error.args[1:])
+
+
+def _is_in_event_loop() -> bool:
+    try:
+        return trio.lowlevel.in_trio_run() or bool(sys.modules["asyncio"].get_running_loop())
+    except (KeyError, RuntimeError):
+        return False
+
+
+def explained(function: FunctionT) -> FunctionT:
+    """Make a function explain the mistakes of its caller."""
+
+    @wraps(function)
+    def call(*args: Any, **kwargs: Any) -> Any:
+        __tracebackhide__ = True
+        begun_s = real_time.monotonic()
+        try:
+            return function(*args, **kwargs)
+        except Exception as error:
+            explain(error, function, args, kwargs)
+            if isinstance(error, PykraftError) and _is_in_event_loop():
+                bound = inspect.signature(function).bind(*args, **kwargs)
+                bound.apply_defaults()
+                timeout_s = bound.arguments.get("timeout_s")
+                if isinstance(timeout_s, int | float) and 0 < timeout_s <= real_time.monotonic() - begun_s:
+                    _add_line(error, _BLOCKED_LOOP)
+            raise
+
+    vars(call)["is_explained"] = True
+    return cast("FunctionT", call)
+
+
+def missing_member(handle: object, name: str) -> AttributeError:
+    """Return the error for a member that a handle lacks, with the one that was probably meant."""
+    message = f"{type(handle).__name__!r} object has no attribute {name!r}"
+    if not name.startswith("_"):
+        members = [member for member in dir(handle) if not member.startswith("_") and member != name]
+        if name in _OF_CLUSTERS and "wait_request" in members:
+            message += ": only kraft_cluster, or pykraft.testing.cluster(), has brokers that serve clients"
+        else:
+            meant = synonym(name, members) or nearest(name, members)
+            message += f": did you mean {meant}?" if meant else "."
+            message += f" It has {', '.join(members)}"
+    return AttributeError(message, name=name, obj=handle)
+
+
+class NodesById(dict[int, NodeT]):
+    """Brokers or controllers. The KeyError for a wrong id names the right ones."""
+
+    def __missing__(self, node_id: object) -> NoReturn:
+        raise KeyError(f"{node_id!r} is not the id of one of these nodes: give one of {list(self)}")
+
+
+class Explained:
+    """The base of a test's handles: their public methods are `explained`, and so is a member that they lack."""
+
+    __slots__ = ()
+
+    def __init_subclass__(cls) -> None:
+        super().__init_subclass__()
+        for name, member in list(vars(cls).items()):
+            is_blocking = inspect.isfunction(member) and not inspect.iscoroutinefunction(member)
+            if is_blocking and not name.startswith("_") and not hasattr(member, "is_explained"):
+                setattr(cls, name, explained(member))
+
+    if not TYPE_CHECKING:  # Type checkers would accept every misspelt member.
+
+        def __getattr__(self, name: str) -> Any:
+            __tracebackhide__ = True
+            if hasattr(type(self), name):  # A property has raised AttributeError, which must not be hidden.
+                return object.__getattribute__(self, name)
+            raise missing_member(self, name)

@@ -1,0 +1,77 @@
+"""The context managers that start nodes. They explain a wrong argument, and a `with` that is wrong or missing."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import AsyncContextDecorator, ContextDecorator
+from functools import wraps
+from typing import Any, NoReturn, Self, cast
+
+from pykraft.faults.mistakes import ArgumentError, FunctionT, explain, explained
+
+
+class _NotEntered:
+    """A context manager that `start` has made. `_statement` is the one that enters it."""
+
+    _statement: str
+
+    def __init__(self, start: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+        self._call, self._name = (start, args, kwargs), start.__name__
+        self._manager = explained(start)(*args, **kwargs)
+
+    def _recreate_cm(self) -> Self:
+        """contextlib calls this for each call of a decorated function."""
+        return type(self)(*self._call)
+
+    def _advice(self) -> str:
+        return f"{self._name}() starts only in a block: write `{self._statement} {self._name}(…) as handle:`"
+
+    def __getattr__(self, name: str) -> NoReturn:
+        raise AttributeError(name if name.startswith("_") else f"{name}: {self._advice()}")
+
+
+class _Block(_NotEntered, ContextDecorator):
+    _statement = "with"
+
+    def __enter__(self) -> Any:
+        __tracebackhide__ = True
+        try:
+            return self._manager.__enter__()
+        except Exception as error:
+            explain(error, *self._call)
+            raise
+
+    def __exit__(self, *error: object) -> Any:
+        return self._manager.__exit__(*error)
+
+    async def __aenter__(self) -> NoReturn:
+        raise ArgumentError(f"{self._advice()}. For `async with` there are async_cluster() and its like")
+
+    async def __aexit__(self, *error: object) -> None:
+        """Python looks for this before it calls `__aenter__`."""
+
+
+class _AsyncBlock(_NotEntered, AsyncContextDecorator):
+    _statement = "async with"
+
+    async def __aenter__(self) -> Any:
+        return await self._manager.__aenter__()
+
+    async def __aexit__(self, *error: object) -> Any:
+        return await self._manager.__aexit__(*error)
+
+    def __enter__(self) -> NoReturn:
+        raise ArgumentError(self._advice())
+
+    def __exit__(self, *error: object) -> None:
+        """Python looks for this before it calls `__enter__`."""
+
+
+def explained_block(start: FunctionT) -> FunctionT:
+    """Decorate a function that returns a context manager."""
+    return cast("FunctionT", wraps(start)(lambda *args, **kwargs: _Block(start, args, kwargs)))
+
+
+def explained_async_block(start: FunctionT) -> FunctionT:
+    """Decorate a function that returns an asynchronous context manager."""
+    return cast("FunctionT", wraps(start)(lambda *args, **kwargs: _AsyncBlock(start, args, kwargs)))

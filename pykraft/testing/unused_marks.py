@@ -1,0 +1,51 @@
+"""Finds the options in a test's own marks that have had no effect, for pytest's summary.
+
+A Python warning would fail the tests of users who turn warnings into errors.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+from typing import Final
+
+import pytest
+
+READ: Final = pytest.StashKey[set[str]]()
+"""The names of the marks that a test's fixtures have read, also those that it has requested dynamically."""
+_OF_REAL_BROKERS: Final = ("kafka_broker", "kafka_cluster", "kafka_migration")
+
+
+def notes_on(item: pytest.Item, marks: Collection[str], fixtures: Collection[str]) -> Iterator[str]:
+    """Yield a sentence for each such mark. `fixtures` are the plugin's, of which `marks` take options from a mark."""
+    used = {*getattr(item, "fixturenames", ()), *item.stash.get(READ, ())}
+    own = [mark for mark in item.own_markers if mark.name in fixtures and (mark.args or mark.kwargs)]
+    for mark in own:
+        subject = f"@pytest.mark.{mark.name}"
+        if mark.name not in marks:
+            yield f"{subject} has no effect: give the options in the call of {mark.name}(…)"
+        elif mark.name not in used:
+            yield f"{subject} has no effect: {_remedy(mark.name, [name for name in fixtures if name in used], marks)}"
+        elif mark is not item.get_closest_marker(mark.name):
+            yield f"a second {subject} has no effect: give all options in one mark"
+        elif mark.name in _OF_REAL_BROKERS:  # They accept any setting, since they may have plugins.
+            from pykraft.faults.mistakes import synonym
+
+            for option in mark.kwargs:
+                if meant := synonym(option, ("release", "brokers")):
+                    yield f"{option}= in {subject} has no effect: write {meant}="
+
+
+def _remedy(name: str, used: list[str], marks: Collection[str]) -> str:
+    remedy = f"add the fixture {name} to the test's arguments"
+    if not used:
+        return remedy
+    place = f"to @pytest.mark.{used[0]}" if used[0] in marks else f"in the call of {used[0]}(…)"
+    return f"give the options {place}, or {remedy}"
+
+
+def summary(notes_by_run: Iterable[tuple[str, list[str]]]) -> list[str]:
+    """Return the notes that all runs of a test have: with other parameters it may use another fixture."""
+    common: dict[str, set[str]] = {}
+    for node_id, notes in notes_by_run:
+        common.setdefault(node_id.partition("[")[0], set(notes)).intersection_update(notes)
+    return [f"{test}: {note}" for test, notes in sorted(common.items()) for note in sorted(notes)]

@@ -1,0 +1,217 @@
+"""A mistake with the fixtures gets an error or a note that names the right form, and the same thing has one name."""
+
+import asyncio
+import re
+import subprocess
+import sys
+import threading
+
+import pytest
+import trio
+
+from pykraft import testing
+from pykraft.errors import PykraftError
+from pykraft.testing.migration import local_cluster
+
+pytestmark = pytest.mark.integration
+LOOPS = pytest.mark.parametrize("run", [lambda main: asyncio.run(main()), trio.run], ids=["asyncio", "trio"])
+
+
+@pytest.fixture(scope="module")
+def c():
+    with testing.cluster(2, topics={"orders": 3}) as c:
+        yield c
+
+
+@pytest.fixture
+def m():
+    with testing.kafka_migration(simulated=True, topics={"orders": 1}) as m:
+        yield m
+
+
+@pytest.mark.parametrize(
+    ("start", "options", "named"),
+    [
+        ("cluster", {"version": "4.1"}, "release="),
+        ("cluster", {"config": {"num.partitions": 3}}, "num_partitions=3"),
+        ("cluster", {"topics": ["orders"]}, "{'orders': 3}"),
+        ("cluster", {"brokers": "3"}, "number of brokers"),
+        ("cluster", {"racks": 3}, "racks=3: give a list"),
+        ("controller", {"release": 3.9}, "'3.9'"),
+        ("controller", {"cluster_id": 5}, "cluster_id=5"),
+        ("controller", {"brokers": 3}, "kraft_cluster"),
+        ("kafka_migration", {"simulated": True, "topics": ["orders"]}, "{'orders': 3}"),
+        ("kafka_migration", {"simulated": True, "folder": 3}, "folder=3"),
+        ("small_zookeeper", {"brokers": 3}, "[1, 2]"),
+        ("async_cluster", {}, "async with async_cluster"),
+    ],
+)
+def test_a_wrong_option(start, options, named):
+    with pytest.raises(PykraftError, match=re.escape(named)), getattr(testing, start)(**options):
+        pass
+
+
+@pytest.mark.parametrize(
+    ("call", "error", "named"),
+    [
+        (lambda c: c.wait_records("orders", timeout=5), TypeError, "did you mean timeout_s"),
+        (lambda c: c.wait_records("orders", 5), TypeError, "count="),
+        (lambda c: c.create_topic("t", partitions="3"), testing.FaultError, "partitions='3'"),
+        (lambda c: c.on("Produce", delay_s="1s"), testing.FaultError, "seconds"),
+        (lambda c: c.wait(lambda: True), TypeError, "one argument"),
+        (lambda c: c.consume, AttributeError, "did you mean records"),
+        (lambda c: c.broker(1).shutdown, AttributeError, "shut_down"),
+        (lambda c: c.leader.bootstrap_servers, AttributeError, "kraft_cluster"),
+        (lambda c: c.brokers[0], KeyError, "[1, 2]"),
+        (lambda c: c[1], KeyError, "3000"),
+        (lambda c: testing.cluster().bootstrap_servers, AttributeError, "with cluster("),
+    ],
+)
+def test_a_wrong_call(c, call, error, named):
+    with pytest.raises(error, match=re.escape(named)):
+        call(c)
+
+
+def test_the_error_of_a_tests_own_function_stays_as_it_is(c):
+    with pytest.raises(TypeError, match=r"^unsupported operand"):
+        c.read(lambda image: image + 1)
+
+
+def test_a_block_still_decorates_a_function():
+    @testing.controller()
+    def threads():
+        return threading.active_count()
+
+    assert min(threads(), threads()) > 1
+
+
+@LOOPS
+def test_only_a_wait_that_has_blocked_an_event_loop_says_so(c, run):
+    rule = c.on("DeleteAcls", drop=True, optional=True)
+
+    def mentions():
+        found = []
+        for wait, *args in (
+            (c.wait_records, "t"),
+            (c.wait_request, "DeleteAcls"),
+            (c.broker(1).wait, callable),
+            [rule.wait],
+        ):
+            with pytest.raises(PykraftError) as raised:
+                wait(*args, timeout_s=0.01)
+            found.append(str(raised.value).count("async_cluster"))
+        return found
+
+    async def main():
+        return mentions(), await testing.in_thread(mentions)
+
+    assert run(main) == ([1] * 4, [0] * 4)
+
+
+@LOOPS
+def test_async_with_ends_a_fault(c, run):
+    async def main():
+        async with testing.AsyncCluster(c).inject("freeze", broker=2) as fault:
+            assert fault.sync.ended_ms is None
+        return fault.sync.ended_ms
+
+    assert run(main) is not None
+
+
+def test_an_injection_is_still_a_coroutine_for_a_task(c):
+    async def main():
+        async with await asyncio.create_task(testing.AsyncCluster(c).inject("freeze", broker=2)) as fault:
+            return fault.sync.brokers
+
+    assert asyncio.run(main()) == (2,)
+
+
+def test_topics_have_a_replica_on_every_broker_and_outlast_a_reset(c):
+    c.reset(data=True)
+    partitions = c.read(lambda image: image.topics_by_name["orders"].partitions)
+    assert [sorted(state.replicas) for state in partitions.values()] == [[1, 2]] * 3
+
+
+@pytest.mark.parametrize("verb", ["stop", "shut_down", "restart"])
+def test_both_kinds_of_broker_have_the_same_verbs(c, m, verb):
+    epoch, runs = c.broker(1).epoch, verb == "restart"
+    for broker in c.broker(1), m.broker(1):
+        getattr(broker, verb)()
+    assert (c.broker(1).running, m.broker(1).is_running) == (runs, runs)
+    c.broker(1).restart()
+    assert (c.broker(1).epoch > epoch, c.broker(1).fenced) == (True, False)
+
+
+def test_only_releases_with_a_zookeeper_mode_are_suggested():
+    with pytest.raises(PykraftError, match=r"3\.9$"), testing.kafka_migration(simulated=True, release="2.8"):
+        pass
+
+
+def test_a_controller_that_has_not_started_is_not_called_stopped(m):
+    with pytest.raises(testing.ControllerError, match="advance"):
+        m.controller.create_topic("t")
+    m.advance("quorum")
+    m.controllers.stop()
+    with pytest.raises(testing.ControllerError, match="stopped"):
+        m.controller.create_topic("t")
+
+
+def test_advance_names_a_stopped_broker_once(m):
+    m.broker(1).stop()
+    with pytest.raises(testing.WaitTimeoutError) as raised:
+        m.advance("quorum", timeout_s=0.5)
+    assert str(raised.value).count("broker 1 is not running") == 1
+
+
+def test_advance_waits_for_a_broker_that_another_thread_starts(m, monkeypatch):
+    monkeypatch.setattr(local_cluster, "STOPPED_BROKER_TIMEOUT_S", 0)
+    m.broker(1).stop()
+    (timer := threading.Timer(0.5, m.broker(1).start)).start()
+    m.advance("quorum")
+    timer.join()
+    assert m.controller.is_running
+
+
+NEWCOMER = """
+import pytest
+
+@pytest.mark.kafka_cluster(release="4.1")
+def test_other_mark(kraft_cluster): pass
+
+@pytest.mark.kraft_cluster(brokers=1)
+def test_factory(kraft_cluster_factory): pass
+
+@pytest.mark.kraft_controller(node_id=5)
+@pytest.mark.kraft_controller(release="4.1")
+def test_two_marks(kraft_controller): pass
+
+@pytest.mark.kraft_controller(node_id=5)
+@pytest.mark.parametrize("name", ["kraft_controller", "tmp_path"])
+def test_used_in_one_run(request, name): request.getfixturevalue(name)
+
+@pytest.mark.zookeeper
+def test_only_for_selection(): pass
+
+def test_not_called(kraft_cluster_factory): kraft_cluster_factory.bootstrap_servers
+
+@pytest.fixture(scope="session")
+def shared(kraft_cluster): pass
+
+def test_scope(shared): pass
+
+@pytest.mark.kafka_migration(simulated=True)
+def test_stopped_broker(kafka_migration, monkeypatch):
+    monkeypatch.setattr("pykraft.testing.migration.local_cluster.STOPPED_BROKER_TIMEOUT_S", 0)
+    kafka_migration.broker(1).stop()
+    with pytest.raises(Exception, match="the test has stopped"):
+        kafka_migration.advance("quorum")
+"""
+
+
+def test_pytest_names_marks_without_effect_and_gives_hints(tmp_path):
+    (tmp_path / "test_it.py").write_text(NEWCOMER)
+    command = [sys.executable, "-m", "pytest", "-q", "-W", "error"]
+    printed = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False).stdout
+    assert re.findall(r"::(\w+): .*no effect", printed) == ["test_factory", "test_other_mark", "test_two_marks"]
+    assert printed.count("a hint from pykraft") == 2
+    assert "1 failed, 7 passed, 1 error" in printed
