@@ -76,7 +76,8 @@ def check_consumer_settings(release: Release, broker: Mapping[str, str]) -> None
     for key in SETTINGS:
         if key in broker and key not in values:
             raise ConfigError(f"the brokers of release {release} do not support {key}: choose a later release")
-    for reason in out_of_range(KafkaConfig.of(values), [*_NUMBERS, f"{_PREFIX}migration.policy"], release):
+    reasons = out_of_range(KafkaConfig.of(values), [*_NUMBERS, f"{_PREFIX}migration.policy"], release)
+    if reason := next(reasons, None):
         raise ConfigError(reason)
     numbers = {key: int(values[key]) for key in _NUMBERS if key in values}
     for name in _TIMES:

@@ -93,10 +93,11 @@ async def _handle_as_broker(handle: Handle, context: RequestContext, request: Me
 
 def _addressed_broker(request: Message, default: int) -> int:
     """A client sends a DescribeConfigs for a broker to that broker. Any broker would give the other responses."""
-    for resource in request.resources if isinstance(request, DescribeConfigsRequestData) else ():
-        if resource.resource_type in (ResourceType.BROKER, ResourceType.BROKER_LOGGER):
-            with suppress(ValueError):
-                return int(resource.resource_name)
+    if isinstance(request, DescribeConfigsRequestData):
+        for resource in request.resources:
+            if resource.resource_type in (ResourceType.BROKER, ResourceType.BROKER_LOGGER):
+                with suppress(ValueError):
+                    return int(resource.resource_name)
     return default
 
 

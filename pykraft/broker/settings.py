@@ -133,7 +133,7 @@ def check_settings(properties: Mapping[str, str], release: Release = DEFAULT_REL
 
 
 def _check_values(config: KafkaConfig, release: Release) -> None:
-    for reason in invalid_values(config, config, release):
+    if reason := next(invalid_values(config, config, release), None):
         raise ConfigError(reason)
     check_consumer_settings(release, config)
     for key in _POSITIVE:

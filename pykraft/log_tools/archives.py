@@ -148,7 +148,8 @@ class _Unpacker:
         limited: Any = _LimitedStream(self._archive, stream)
         with tarfile.open(fileobj=limited, mode="r:") as tar:
             for member in tar:
-                yield member.name + "/" * member.isdir(), tar.extractfile(member) if member.isreg() else None
+                name = f"{member.name}/" if member.isdir() else member.name
+                yield name, tar.extractfile(member) if member.isreg() else None
         if limited.last_read != bytes(tarfile.BLOCKSIZE):  # tarfile takes a damaged header for the end.
             raise _refusal(self._archive, "it is cut off or damaged")
         while limited.read(MEMBER_HEADER_BYTES_MAX):

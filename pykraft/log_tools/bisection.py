@@ -102,16 +102,17 @@ def candidates(
         path, position, (header, values, control_types) = logged
         if last is not None and logged.skipped and header.base_offset > last and not is_open:
             points.append(last)
-        for at, value in enumerate(() if control_types else values, header.base_offset):
-            if len(value) > 1 and value[1] in _NOTED:  # The frame tells the type: other records need no decoding.
-                match decoded(value, path, at, position):
-                    case TopicRecord(name=name, topic_id=topic_id):
-                        names[topic_id] = name
-                    case RemoveTopicRecord(topic_id=topic_id):
-                        if topic_id in names and points:
-                            found.before_deletion[names.pop(topic_id)] = points[-1]
-                    case boundary:
-                        is_open = isinstance(boundary, BeginTransactionRecord)
+        if not control_types:
+            for at, value in enumerate(values, header.base_offset):
+                if len(value) > 1 and value[1] in _NOTED:  # The frame tells the type: other records need no decoding.
+                    match decoded(value, path, at, position):
+                        case TopicRecord(name=name, topic_id=topic_id):
+                            names[topic_id] = name
+                        case RemoveTopicRecord(topic_id=topic_id):
+                            if topic_id in names and points:
+                                found.before_deletion[names.pop(topic_id)] = points[-1]
+                        case boundary:
+                            is_open = isinstance(boundary, BeginTransactionRecord)
         offset = header.next_offset - 1
         if not is_open and first is not None and logged.begin.offset <= first < header.base_offset:
             points.insert(0, first)

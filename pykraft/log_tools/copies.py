@@ -203,9 +203,9 @@ def _ranked(logs: Sequence[StoredLog], names: Sequence[str], progress: Progress 
             first, difference, is_same_epoch = _overlap(logs[at], logs[other], progress)
             if difference is not None:
                 state = "diverged"
-                text = (
-                    f"diverges from {names[other]} at offset {difference}{' or earlier' * (difference == first != 0)}"
-                )
+                text = f"diverges from {names[other]} at offset {difference}"
+                if difference == first != 0:
+                    text += " or earlier"
                 if is_same_epoch:
                     text += _WITHIN_ONE_EPOCH
                 break

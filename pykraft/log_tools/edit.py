@@ -281,10 +281,11 @@ def edit(
 def _messages(log: StoredLog, edits: Edits, progress: Progress | None) -> Iterator[Message]:
     """Yield the records of the segments that are not dropped, and then those of the snapshots."""
     drops = edits.drops()
-    for logged in log.batches(progress, no_ops="last") if log.segments else ():
-        for offset, message in _readable(logged.batch):
-            if not drops(offset, type_name(type(message).__name__)):
-                yield message
+    if log.segments:
+        for logged in log.batches(progress, no_ops="last"):
+            for offset, message in _readable(logged.batch):
+                if not drops(offset, type_name(type(message).__name__)):
+                    yield message
     snapshots = [checkpoint.path for checkpoint in log.checkpoints]
     if log.root.is_dir() and (bootstrap := log.root.parent / BOOTSTRAP_NAME).exists():
         snapshots.append(bootstrap)
@@ -295,9 +296,10 @@ def _messages(log: StoredLog, edits: Edits, progress: Progress | None) -> Iterat
 
 def _readable(batch: Batch) -> Iterator[tuple[int, Message]]:
     """Yield the offset of each metadata record, and the record. The editor reports those that cannot be read."""
-    for offset, value in enumerate(() if batch.header.is_control else batch.values, batch.header.base_offset):
-        with suppress(ProtocolError):
-            yield offset, decode_record(value).message
+    if not batch.header.is_control:
+        for offset, value in enumerate(batch.values, batch.header.base_offset):
+            with suppress(ProtocolError):
+                yield offset, decode_record(value).message
 
 
 def _write_file(log: StoredLog, target: Path, editor: Editor, progress: Progress | None) -> Editor:

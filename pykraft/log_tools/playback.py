@@ -141,12 +141,13 @@ class RecordPlayer:
                 for number, state in topic.partitions.items()
                 if state.elr or state.last_known_elr
             }
-        for later in range(offset + 1, min(base + len(values), last + 1)) if kind == _TOPIC else ():
-            value = values[later - base]
-            if value[KIND] == _PARTITION:
-                offsets[value[PARTITION]] = end = later
-            elif value[KIND] != _CONFIG or end > offset:
-                break
+        if kind == _TOPIC:
+            for later in range(offset + 1, min(base + len(values), last + 1)):
+                value = values[later - base]
+                if value[KIND] == _PARTITION:
+                    offsets[value[PARTITION]] = end = later
+                elif value[KIND] != _CONFIG or end > offset:
+                    break
         first = offset if image.transaction_start_offset is None else image.transaction_start_offset
         delta = self._replay.apply(logged, end)
         if delta is None:

@@ -76,7 +76,7 @@ class _Parser:
 
     def __init__(self, text: str, source: str, *, is_file: bool) -> None:
         self._text, self._source, self._is_file = text, source, is_file
-        self._tokens = _tokens(text, _LETTERS + "*" * is_file)
+        self._tokens = _tokens(text, f"{_LETTERS}*" if is_file else _LETTERS)
         self.next = next(self._tokens)
 
     def error(self, expected: str) -> SecurityError:

@@ -106,7 +106,7 @@ def service_name(settings: SecuritySettings, context: LoginContext) -> str:
 
 def select_krb5_file(config: KafkaConfig) -> None:
     """Make the Kerberos library read the configured krb5.conf. As in a JVM, a process has one. Raises SecurityError."""
-    for key in filter(config.is_set, KRB5_OVERRIDES):
+    if key := next(filter(config.is_set, KRB5_OVERRIDES), None):
         raise SecurityError(f"{key} is not supported: write realm and KDC into a krb5.conf, and set {KRB5_FILE}")
     if not config.is_set(KRB5_FILE):
         return

@@ -138,7 +138,7 @@ def _is_pem(settings: SecuritySettings, store: str, inline: str) -> bool:
     if type_ != "PEM" and settings.is_set(inline):
         raise SecurityError(f"{settings.key(inline)} is given: set {settings.key(f'{store}.type')}=PEM")
     if type_ == "PEM" and settings.is_set(f"{store}.password"):
-        advice = f"; for an encrypted key, set {_KEY_PASSWORD}" * (store == _KEYS)
+        advice = f"; for an encrypted key, set {_KEY_PASSWORD}" if store == _KEYS else ""
         raise SecurityError(f"{settings.key(f'{store}.password')} cannot be given with PEM: remove it{advice}")
     return type_ == "PEM"
 

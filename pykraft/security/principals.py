@@ -96,9 +96,10 @@ def _escape_missing_groups(replacement: str, groups: int) -> str:
     Like Kafka, this does not shift positions after an insertion, so a second such reference is usually rejected.
     """
     escaped = replacement
-    for found in re.finditer(r"\$([1-9])", replacement) if groups else ():
-        if int(found[1]) > groups:
-            escaped = f"{escaped[: found.start()]}\\{escaped[found.start() :]}"
+    if groups:
+        for found in re.finditer(r"\$([1-9])", replacement):
+            if int(found[1]) > groups:
+                escaped = f"{escaped[: found.start()]}\\{escaped[found.start() :]}"
     return escaped
 
 

@@ -136,7 +136,8 @@ class ScramServer:
 def scram_client(mechanism: str, user: str, password: str, *, by_token: bool = False) -> Messages:
     """Run the client's side of one authentication. Raises HandshakeError."""
     hash_name, nonce = HASHES[mechanism], secrets.token_hex(16)
-    bare = f"n={user.replace('=', '=3D').replace(',', '=2C')},r={nonce}" + f",{TOKEN_EXTENSION}" * by_token
+    extension = f",{TOKEN_EXTENSION}" if by_token else ""
+    bare = f"n={user.replace('=', '=3D').replace(',', '=2C')},r={nonce}{extension}"
     first = _SERVER_FIRST.fullmatch((yield f"n,,{bare}".encode()).decode("latin-1"))
     if first is None or not first["nonce"].startswith(nonce):
         raise HandshakeError(f"the server's challenge is not valid {mechanism}")

@@ -72,7 +72,7 @@ def _is_of_broker(request: Request) -> bool:
 
 def _limited(lines: Sequence[str]) -> list[str]:
     more = len(lines) - LINES_SHOWN_MAX
-    return [*lines[:LINES_SHOWN_MAX], *[f"… and {more} more"] * (more > 0)]
+    return [*lines[:LINES_SHOWN_MAX], f"… and {more} more"] if more > 0 else list(lines)
 
 
 def _late_starts(requests: Iterable[Request]) -> Iterator[str]:
@@ -171,8 +171,9 @@ def _failures(request: Request) -> Iterator[tuple[str, str, str]]:
             subject, value = name or subject, list(fields.values())
             if code := fields.get("error_code") or fields.get("partition_error_code"):
                 yield error_name(code), subject, fields.get("error_message") or ""
-        for each in value if isinstance(value, list) else ():
-            yield from walk(each, subject)
+        if isinstance(value, list):
+            for each in value:
+                yield from walk(each, subject)
 
     if request.answer is None:
         if request.unanswered not in (None, "cancelled", "acks=0"):

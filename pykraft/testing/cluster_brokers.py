@@ -76,8 +76,8 @@ class ClusterBrokers:
             except trio.RunFinishedError:
                 raise ControllerError("the cluster has stopped; start() starts it again") from None
             except NotYetError as instead:
-                for failure in filter(None, (each.failure for each in self)):
-                    raise ControllerError(failure) from None
+                if failures := [broker.failure for broker in self if broker.failure]:
+                    raise ControllerError(failures[0]) from None
                 if begun_s >= deadline_s:
                     raise WaitTimeoutError(
                         f"timed out after {timeout_s:g} s waiting for {awaited}: {instead}"

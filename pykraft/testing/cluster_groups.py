@@ -79,10 +79,11 @@ def assignment_of(brokers: ClusterBrokers, group: AnyGroup) -> dict[str, list[Pa
             for member_id, each in group.state.ownerships.items()
         }
     found: dict[str, list[PartitionName]] = {each: [] for each in group.members}
-    for member in group.members.values() if group.protocol_type == CONSUMER_PROTOCOL_TYPE else ():
-        with suppress(ProtocolError):  # Every version begins as version 0 does.
-            given, _ = ConsumerProtocolAssignment.decode_prefix(member.assignment, 0, _VERSION_BYTES)
-            found[member.id] = sorted((t.topic, index) for t in given.assigned_partitions for index in t.partitions)
+    if group.protocol_type == CONSUMER_PROTOCOL_TYPE:
+        for member in group.members.values():
+            with suppress(ProtocolError):  # Every version begins as version 0 does.
+                given, _ = ConsumerProtocolAssignment.decode_prefix(member.assignment, 0, _VERSION_BYTES)
+                found[member.id] = sorted((t.topic, index) for t in given.assigned_partitions for index in t.partitions)
     return found
 
 
@@ -111,6 +112,6 @@ def _describe(brokers: ClusterBrokers, group: AnyGroup, commits: Commits) -> str
         return "; ".join([*facts, f"its lag is unknown, because {reason}"])
     behind = [f"{lag} in {topic}-{index}" for (topic, index), lag in lags.items() if lag]
     if lags:
-        places = ", ".join(behind[:SHOWN_MAX] + ["…"] * (len(behind) > SHOWN_MAX))
+        places = ", ".join([*behind[:SHOWN_MAX], "…"] if len(behind) > SHOWN_MAX else behind)
         facts.append(f"its lag is {sum(lags.values())}" + (f" ({places})" if behind else ""))
     return "; ".join(facts)

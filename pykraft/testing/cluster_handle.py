@@ -295,7 +295,8 @@ class Cluster(Quorum):
         if chosen is None:
             reason = self._brokers.call(cluster_records.no_such_topic, self._brokers, topic)
             raise RejectedError(reason, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-        self._keyless_records[topic] += key is None and partition is None
+        if key is None and partition is None:
+            self._keyless_records[topic] += 1
         return cluster_records.write(self._brokers, topic, chosen, batch, timeout_s)
 
     def records(self, topic: str, *, timeout_s: float = LEADERS_TIMEOUT_S) -> list[Record]:

@@ -372,13 +372,14 @@ def _cluster_options(request: pytest.FixtureRequest, name: str) -> dict[str, Any
     """Return the options for one of `_CLUSTERS`. Fails a test that gives its options to an unused one instead."""
     # A parametrized test can use the other fixture in another of its runs.
     is_exempt = hasattr(request.node, "callspec") or request.node.get_closest_marker(name) is not None
-    for mark in () if is_exempt else request.node.own_markers:
-        if mark.name in _CLUSTERS and mark.name not in request.fixturenames:
-            pytest.fail(
-                f"@pytest.mark.{mark.name} would have no effect, because this test uses {name}: give the options to"
-                f" @pytest.mark.{name}, or use the fixture {mark.name}",
-                pytrace=False,
-            )
+    if not is_exempt:
+        for mark in request.node.own_markers:
+            if mark.name in _CLUSTERS and mark.name not in request.fixturenames:
+                pytest.fail(
+                    f"@pytest.mark.{mark.name} would have no effect, because this test uses {name}: give the options to"
+                    f" @pytest.mark.{name}, or use the fixture {mark.name}",
+                    pytrace=False,
+                )
     return _marked(request, name)
 
 

@@ -141,8 +141,8 @@ class Replay(Controller):
         cursor = self._server.cursor
         if isinstance(until, Mapping):
             subject, until = {**until, **subject}, None
-        for name in subject.keys() - _SUBJECTS:
-            raise unknown("subject of a change", name, _SUBJECTS)
+        if wrong := subject.keys() - _SUBJECTS:
+            raise unknown("subject of a change", min(wrong), _SUBJECTS)
         if callable(until) or (until is None and subject):
             selection = Selection(*map(subject.get, Selection._fields))
             kind, matches = subject.get("kind"), until or (lambda change: True)

@@ -56,7 +56,7 @@ async def handle(
     authorize_group(context, AclOperation.READ, group_id, needs_id=False)
     for topic in request.subscribed_topic_names or ():
         context.check_topic_operation(AclOperation.DESCRIBE, topic)
-    for fault in _faults(request, context.api_version):
+    if fault := next(_faults(request, context.api_version), None):
         raise ApiError(ErrorCode.INVALID_REQUEST, fault)
     if request.server_assignor not in (None, *(assignors := environment.settings(None).assignors)):
         message = f"ServerAssignor {request.server_assignor} is not supported. Supported assignors: "

@@ -33,10 +33,11 @@ async def handle(context: ClientContext, request: DescribeConfigsRequestData) ->
 
     config = context.services.config
     response = await describe_in_parts(read, config, request, context.authorize)
-    for result in response.results if request.include_documentation else ():
-        for entry in result.configs:
-            if entry.config_type != ConfigType.UNKNOWN:
-                entry.documentation = _documentation(result.resource_type, entry.name, config.release)
+    if request.include_documentation:
+        for result in response.results:
+            for entry in result.configs:
+                if entry.config_type != ConfigType.UNKNOWN:
+                    entry.documentation = _documentation(result.resource_type, entry.name, config.release)
     return response
 
 

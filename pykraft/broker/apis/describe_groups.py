@@ -36,11 +36,12 @@ def _place_error(
 @handles(ApiKey.DESCRIBE_GROUPS, place_error=_place_error)
 async def handle(context: ClientContext, request: DescribeGroupsRequestData) -> DescribeGroupsResponseData:
     groups = [_find(context, group_id) for group_id in request.groups]
-    for each in groups if request.include_authorized_operations else ():
-        if not each.error_code:
-            operations = authorized_operations(context.authorize, AclResourceType.GROUP, each.group_id)
-            has_configs = context.services.config.release.has_group_configs
-            each.authorized_operations = operations if has_configs else operations & ~_CONFIG_OPERATIONS
+    if request.include_authorized_operations:
+        for each in groups:
+            if not each.error_code:
+                operations = authorized_operations(context.authorize, AclResourceType.GROUP, each.group_id)
+                has_configs = context.services.config.release.has_group_configs
+                each.authorized_operations = operations if has_configs else operations & ~_CONFIG_OPERATIONS
     return DescribeGroupsResponseData(groups=groups)
 
 

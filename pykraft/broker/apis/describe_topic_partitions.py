@@ -67,8 +67,9 @@ async def handle(
         indexes = range(first_index if name == first_name else 0, len(topic.partitions))
         described.topic_id = topic.id
         described.partitions = [_partition(image, alive, each, topic.partitions[each]) for each in indexes[:remaining]]
-        for each in described.partitions if context.injected else ():
-            each.error_code = context.injected_error(name, each.partition_index)
+        if context.injected:
+            for each in described.partitions:
+                each.error_code = context.injected_error(name, each.partition_index)
         if len(indexes) > remaining:
             response.next_cursor = Cursor(name, indexes[remaining])
             break

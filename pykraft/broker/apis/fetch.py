@@ -1,8 +1,11 @@
 """Fetch (1), from v4, of consumers and followers.
 
 - Waits up to MaxWaitMs for MinBytes. The first batch is whole, however large it is; the last one may be cut off.
-- From v7 on there are fetch sessions. A request that a fault rule applies to concerns all partitions of its session.
-- From v11 on a consumer may read from a follower, which the leader suggests if replica.selector.class is set.
+- v4 adds the isolation level, v5 the log start offset, v9 the leader epoch, v10 zstd, and v13 topic ids.
+- v7 adds fetch sessions. A request that a fault rule applies to concerns all partitions of its session.
+- v11 lets a consumer read from a follower, which the leader suggests if replica.selector.class is set.
+- v12 adds the diverging epoch, v15 a follower's broker epoch, and v16 the address of a new leader.
+- The fields of v17 and v18 concern the metadata log, and are ignored.
 Source: KafkaApis.handleFetchRequest.
 """
 
@@ -63,7 +66,9 @@ class Fetches:
         services.subscribe(self._on_metadata)
 
     def _on_metadata(self, image: MetadataImage, delta: MetadataDelta | None) -> None:
-        self.acl_changes += delta is None or bool(delta.acls)
+        may_have_other_acls = delta is None or bool(delta.acls)
+        if may_have_other_acls:
+            self.acl_changes += 1
 
     def completion(self, frame: bytes, head: RequestHead) -> Callable[[FetchRequestData], None] | None:
         """For the frame of an incremental Fetch, return a function that adds its session's partitions to it."""
@@ -113,37 +118,56 @@ async def handle(context: ClientContext, request: FetchRequestData) -> m.FetchRe
     fetches = context.part(Fetches)
     fetcher = _fetcher(context, request, fetches)
     session = fetches.cache.open(request, fetcher, context.requester.client_id)
-    session_id, epoch, bytes_max = session.id, session.epoch, min(request.max_bytes, fetches.bytes_max)
-    quotas = fetches.quotas if fetcher.follower_id < 0 and fetches.quotas.is_active else None
-    if quotas is not None:
-        bytes_max = min(bytes_max, quotas.fetch_bytes_max(context.requester))
-    is_complete = context.injected is not None or context.has_fault
-    begin = partial(session.begin, fetcher, min(request.min_bytes, bytes_max), _check(context, fetcher))
+    is_follower = fetcher.follower_id >= 0
+    is_full = request.session_epoch in (NEW_SESSION, NO_SESSION)
+    has_quota = not is_follower and fetches.quotas.is_active
+    bytes_max = min(request.max_bytes, fetches.bytes_max)
+    if has_quota:
+        bytes_max = min(bytes_max, fetches.quotas.fetch_bytes_max(context.requester))
+    opened_id = session.id
     try:
-        begin(is_complete=is_complete)
-        if not session.is_ready and request.max_wait_ms > 0:
-            await _wait(context, session, request.max_wait_ms / 1000)
-            if session.epoch != epoch:
-                return m.FetchResponseData(error_code=ErrorCode.INVALID_FETCH_SESSION_EPOCH, session_id=session_id)
-            if session.id != session_id:  # It was closed meanwhile.
-                begin()
-        results = session.finish(bytes_max)
-        is_full = request.session_epoch in (NEW_SESSION, NO_SESSION)
-        if quotas is not None:
-            news = fetch_response(session.id, (each for each in results if each[0].has_news(each[1])))
-            if throttle_ms := quotas.throttle_fetch_ms(context.requester, len(news.encode(context.api_version))):
-                fetches.cache.remove(session if is_full else None)
-                return m.FetchResponseData(throttle_ms, session_id=session.id)
-        if session.id or fetcher.follower_id >= 0 or not is_full:
+        results = await _read(context, request, session, fetcher, bytes_max)
+        if results is None:
+            return m.FetchResponseData(error_code=ErrorCode.INVALID_FETCH_SESSION_EPOCH, session_id=opened_id)
+        if has_quota and (throttle_ms := _throttle_ms(context, fetches.quotas, session, results)):
+            fetches.cache.remove(session if is_full else None)
+            return m.FetchResponseData(throttle_ms, session_id=session.id)
+        if session.id or is_follower or not is_full:
             results = session.note_sent(results)
-        if context.api_version < _DIVERGING_EPOCH_SINCE and any(
-            result.diverging_epoch.end_offset >= 0 for _, result in results
-        ):  # A request of a later version has put LastFetchedEpoch into the session.
+        if _needs_later_version(context, results):
             return _unsupported_version(context, request)
         return _with_leader_hints(context, fetch_response(session.id, results), results)
     finally:
         if not session.id:
             session.close()
+
+
+async def _read(
+    context: ClientContext, request: FetchRequestData, session: FetchSession, fetcher: Fetcher, bytes_max: int
+) -> list[Result] | None:
+    """Wait for MinBytes and return the results, or None if a later request has taken over the session meanwhile."""
+    session_id, epoch = session.id, session.epoch
+    begin = partial(session.begin, fetcher, min(request.min_bytes, bytes_max), _check(context, fetcher))
+    begin(is_complete=context.injected is not None or context.has_fault)
+    if not session.is_ready and request.max_wait_ms > 0:
+        await _wait(context, session, request.max_wait_ms / 1000)
+        if session.epoch != epoch:
+            return None
+        if session.id != session_id:  # It was closed meanwhile.
+            begin()
+    return session.finish(bytes_max)
+
+
+def _throttle_ms(context: ClientContext, quotas: ClientQuotas, session: FetchSession, results: list[Result]) -> int:
+    """Count the response that the results would make against the client's quota, and return the throttle time."""
+    response = fetch_response(session.id, ((read, result) for read, result in results if read.has_news(result)))
+    return quotas.throttle_fetch_ms(context.requester, len(response.encode(context.api_version)))
+
+
+def _needs_later_version(context: ClientContext, results: list[Result]) -> bool:
+    """A request of a later version can put LastFetchedEpoch into the session, and so cause a diverging epoch."""
+    is_old = context.api_version < _DIVERGING_EPOCH_SINCE
+    return is_old and any(result.diverging_epoch.end_offset >= 0 for _, result in results)
 
 
 def _fetcher(context: ClientContext, request: FetchRequestData, fetches: Fetches) -> Fetcher:

@@ -119,11 +119,12 @@ def _allowed_names(
         else:
             error = ErrorCode.UNKNOWN_TOPIC_ID if topic is None else ErrorCode.TOPIC_AUTHORIZATION_FAILED
             rejected.append(m.MetadataResponseTopic(error, None, topic_id))
-    for name in () if topic_ids else dict.fromkeys(each.name or "" for each in wanted):
-        if _may(context, AclOperation.DESCRIBE, name):
-            names.append(name)
-        else:
-            rejected.append(m.MetadataResponseTopic(ErrorCode.TOPIC_AUTHORIZATION_FAILED, name))
+    if not topic_ids:
+        for name in dict.fromkeys(each.name or "" for each in wanted):
+            if _may(context, AclOperation.DESCRIBE, name):
+                names.append(name)
+            else:
+                rejected.append(m.MetadataResponseTopic(ErrorCode.TOPIC_AUTHORIZATION_FAILED, name))
     return names
 
 

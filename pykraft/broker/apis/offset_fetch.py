@@ -102,12 +102,13 @@ async def _fetch(
         if not error or group.topics is not None:
             response.topics.append(_topic(topic, name or "", {} if error else offsets, error))
             partitions = response.topics[-1].partitions
-            for position, each in enumerate(partitions if context.injected or unstable else ()):
-                code = context.injected_error(name, each.partition_index)
-                if not code and not error and (name, each.partition_index) in unstable:
-                    code = ErrorCode.UNSTABLE_OFFSET_COMMIT
-                if code:
-                    partitions[position] = r.OffsetFetchResponsePartitions(each.partition_index, -1, -1, "", code)
+            if context.injected or unstable:
+                for position, each in enumerate(partitions):
+                    code = context.injected_error(name, each.partition_index)
+                    if not code and not error and (name, each.partition_index) in unstable:
+                        code = ErrorCode.UNSTABLE_OFFSET_COMMIT
+                    if code:
+                        partitions[position] = r.OffsetFetchResponsePartitions(each.partition_index, -1, -1, "", code)
     return response
 
 

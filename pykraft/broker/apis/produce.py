@@ -109,8 +109,9 @@ async def handle(context: ClientContext, request: ProduceRequestData) -> m.Produ
         codes = await wait_for_commits([each for _, each in appended], request.timeout_ms / 1000)
         for (result, _), code in zip(appended, codes, strict=True):
             result.error_code = code
-    for name, result, _ in writes if context.injected else ():
-        result.error_code = context.injected_error(name, result.index) or result.error_code
+    if context.injected:
+        for name, result, _ in writes:
+            result.error_code = context.injected_error(name, result.index) or result.error_code
     failed = [each for each in writes if each.result.error_code]
     if request.acks == 0:
         for name, result, _ in failed[:1]:

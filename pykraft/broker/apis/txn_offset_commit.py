@@ -85,7 +85,7 @@ async def _verify(context: ClientContext, request: TxnOffsetCommitRequestData, s
         knows_abortable=context.api_version >= ABORTABLE_SINCE,
     )
     with coordinator_errors():
-        for error in errors.values():
+        if (error := next(iter(errors.values()), None)) is not None:
             raise error
     if not shard.partition.is_loaded:
         raise default_error(ErrorCode.NOT_COORDINATOR)

@@ -55,13 +55,15 @@ class GroupCoordinator:
 
     def _on_metadata(self, image: MetadataImage, delta: MetadataDelta | None) -> None:
         changed = None if delta is None else {each.name for each in delta.topics.values()}
-        for shard in self._shards if changed or delta is None else ():
-            shard.on_topics_changed(changed)
+        if changed or delta is None:
+            for shard in self._shards:
+                shard.on_topics_changed(changed)
         removed = set() if delta is None else {each.name for each in delta.topics.values() if each.removed is not None}
-        for shard in self._shards if removed or delta is None else ():
-            delete_topics(
-                shard, lambda name: name in removed or name not in image.topics_by_name, is_certain=bool(removed)
-            )
+        if removed or delta is None:
+            for shard in self._shards:
+                delete_topics(
+                    shard, lambda name: name in removed or name not in image.topics_by_name, is_certain=bool(removed)
+                )
 
 
 def authorized_shard(context: ClientContext, operation: AclOperation, group_id: str, *, needs_id: bool = True) -> Shard:

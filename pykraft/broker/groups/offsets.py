@@ -66,8 +66,9 @@ class Offsets:
             entry = self._unreplicated.popleft()
             if isinstance(entry, Marker):
                 ended = self._open.pop(entry.producer_id, {})
-                for commit in ended.values() if entry.is_commit else ():
-                    self._apply(commit)
+                if entry.is_commit:
+                    for commit in ended.values():
+                        self._apply(commit)
             elif isinstance(entry, Deletion):
                 self._delete(entry.group_id, entry.names)
             elif entry.producer_id == NO_PRODUCER:

@@ -72,13 +72,14 @@ class Shard:
         of_consumer_groups: dict[bytes, bytes | None] = {}
         for batch in self.partition.batches():
             header, offsets = read_header(batch), dict[int, OffsetRecord]()
-            for each in () if header.is_control else decode_records(batch):
-                if is_of_consumer_group(key := each.key or b""):
-                    of_consumer_groups[key] = each.value
-                elif isinstance(record := decode_record(key, each.value), GroupRecord):
-                    stored[record.key.group] = record.value
-                else:
-                    offsets[each.offset] = record
+            if not header.is_control:
+                for each in decode_records(batch):
+                    if is_of_consumer_group(key := each.key or b""):
+                        of_consumer_groups[key] = each.value
+                    elif isinstance(record := decode_record(key, each.value), GroupRecord):
+                        stored[record.key.group] = record.value
+                    else:
+                        offsets[each.offset] = record
             self.offsets.load(header, batch, offsets)
         for group_id, value in stored.items():
             if value is not None:

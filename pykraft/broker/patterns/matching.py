@@ -70,7 +70,9 @@ def _reachable(program: Program, positions: Collection[int], anchors: Collection
     while waiting:
         position = waiting.pop()
         instruction = program[position] if position < len(program) else ()
-        for distance in instruction if isinstance(instruction, tuple) else (1,) if instruction in anchors else ():
+        past_anchor = (1,) if instruction in anchors else ()
+        distances = instruction if isinstance(instruction, tuple) else past_anchor
+        for distance in distances:
             if position + distance not in reached:
                 reached.add(position + distance)
                 waiting.append(position + distance)

@@ -114,12 +114,13 @@ class FetchSession:
                 elif is_follower and wanted.current_leader_epoch != read.wanted.current_leader_epoch:
                     read.forget_sent()  # A follower discards the responses to its earlier epoch.
                 read.wanted, self._unsettled[read] = wanted, 0
-        for forgotten in request.forgotten_topics_data if self.id else ():
-            self._listings += len(forgotten.partitions)
-            for index in forgotten.partitions:
-                if (read := reads.pop((forgotten.topic, forgotten.topic_id, index), None)) is not None:
-                    read.end(self.fetcher)
-                    self._unsettled.pop(read, None)
+        if self.id:
+            for forgotten in request.forgotten_topics_data:
+                self._listings += len(forgotten.partitions)
+                for index in forgotten.partitions:
+                    if (read := reads.pop((forgotten.topic, forgotten.topic_id, index), None)) is not None:
+                        read.end(self.fetcher)
+                        self._unsettled.pop(read, None)
         if not self.id:
             self._requests.append(FetchRequestData(topics=request.topics))
         elif self._listings > _LISTINGS_KEPT_MIN + 2 * len(reads):

@@ -168,7 +168,8 @@ class _Link:
         request = offsets.ListOffsetsRequestData(self._broker.broker_id, topics=list(topics.values()))
         self._timeout.deadline = float("inf")
         response = await connection.send(request)
-        for topic in () if self._has_ended else response.topics:
-            for each in topic.partitions:
-                if not each.error_code and each.offset >= 0 and (topic.name, each.partition_index) in asked:
-                    self._session.on_start_offset(*asked[topic.name, each.partition_index], each.offset)
+        if not self._has_ended:
+            for topic in response.topics:
+                for each in topic.partitions:
+                    if not each.error_code and each.offset >= 0 and (topic.name, each.partition_index) in asked:
+                        self._session.on_start_offset(*asked[topic.name, each.partition_index], each.offset)

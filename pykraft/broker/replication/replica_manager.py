@@ -159,14 +159,16 @@ class ReplicaManager:
             for key in [key for key in self.partitions if key.topic_id not in image.topics_by_id]:
                 self.remove(key)
         changed: dict[str, Iterable[int]] = {}
-        for topic_id, change in () if delta is None else delta.topics.items():
-            self.topic_ids.pop(change.name, None)
-            if topic := image.topics_by_name.get(change.name):
-                self.topic_ids[topic.name] = topic.id
-            if change.removed is None:
-                changed[change.name] = change.partitions
-            for index in () if change.removed is None else change.removed.partitions:
-                self.remove(TopicPartition(topic_id, index))
+        if delta is not None:
+            for topic_id, change in delta.topics.items():
+                self.topic_ids.pop(change.name, None)
+                if topic := image.topics_by_name.get(change.name):
+                    self.topic_ids[topic.name] = topic.id
+                if change.removed is None:
+                    changed[change.name] = change.partitions
+                if change.removed is not None:
+                    for index in change.removed.partitions:
+                        self.remove(TopicPartition(topic_id, index))
         changed |= {name: topic.partitions for name in reconfigured if (topic := image.topics_by_name.get(name))}
         for name, indexes in changed.items():
             self._follow_topic(image, name, indexes)

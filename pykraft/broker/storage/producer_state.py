@@ -188,9 +188,10 @@ class ProducerStates:
         affected = {producer_id for producer_id, each in self.by_id.items() if each.last.next_offset > end_offset}
         remembered = [each for producer_id in affected for each in self.by_id.pop(producer_id).batches]
         batches = {each.base_offset: (each, b"") for each in remembered if each.next_offset <= end_offset}
-        for batch in remaining if affected else ():
-            if (header := read_header(batch)).producer_id in affected:
-                batches[header.base_offset] = header, batch
+        if affected:
+            for batch in remaining:
+                if (header := read_header(batch)).producer_id in affected:
+                    batches[header.base_offset] = header, batch
         for offset in sorted(batches):
             self._remember(*batches[offset])
 

@@ -190,7 +190,7 @@ class Results:
             why = "it had a difference that did not repeat"
         if unselected := sorted(each for each in self._tally.unselected if key in self._apis(each)):
             why = f"it has differences that are not selected: {', '.join(unselected)}"
-        missing = [api_name(key)] * (why == NOT_OFFERED)
+        missing = [api_name(key)] if why == NOT_OFFERED else []
         verdict = Verdict.SKIP if why else Verdict.PASS
         return self._result(_id_of(key), Level.MUST, title, verdict, reason=why, missing=missing)
 

@@ -47,9 +47,11 @@ def _smaller(struct: Any, version: int) -> Iterator[Any]:
     """Yield copies of a request in which a list is shorter. Only the configs of a new topic may become empty."""
     for field in (each for each in fields_of(struct.__class__, version) if each.is_array):
         entries = getattr(struct, field.attr) or []
-        lists: list[Any] = [[]] * (field.attr == "configs" and bool(entries) and hasattr(struct, "num_partitions"))
+        are_new_topics_configs = field.attr == "configs" and hasattr(struct, "num_partitions")
+        lists: list[Any] = [[]] if are_new_topics_configs and entries else []
         lists += [[each] for each in entries] * (len(entries) > 1)
         lists += [[*entries[:at], *entries[at + 1 :]] for at in range(len(entries))] * (len(entries) > 2)
-        for at, entry in enumerate(entries if field.struct else ()):
-            lists += [[*entries[:at], each, *entries[at + 1 :]] for each in _smaller(entry, version)]
+        if field.struct:
+            for at, entry in enumerate(entries):
+                lists += [[*entries[:at], each, *entries[at + 1 :]] for each in _smaller(entry, version)]
         yield from (replace(struct, **{field.attr: each}) for each in lists)

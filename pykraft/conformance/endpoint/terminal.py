@@ -60,12 +60,12 @@ def report_lines(report: Report, *, verbose: bool) -> Iterator[Line]:
     yield [
         (f"{_counted(sum(compared), 'request')} of {_counted(len(compared), 'API')} compared: ", ""),
         outcome,
-        (f"{' (see -v)' * bool(causes[Verdict.SKIP] and not verbose)}   {report.seconds:.0f} s", ""),
+        (f"{' (see -v)' if causes[Verdict.SKIP] and not verbose else ''}   {report.seconds:.0f} s", ""),
     ]
 
 
 def _counted(count: int, noun: str) -> str:
-    return f"{count} {noun}{'s' * (count != 1)}"
+    return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
 def _heading(result: Result) -> Line:

@@ -157,7 +157,7 @@ def _batch(batch: bytes) -> str:
     first_ms = header.base_timestamp_ms
     deltas = [record.timestamp_ms - first_ms for record in records]
     facts = {
-        f"{len(records)} record{'s' * (len(records) > 1)}": True,
+        f"{len(records)} record{'s' if len(records) > 1 else ''}": True,
         list(CODECS)[header.attributes & COMPRESSION_MASK]: header.attributes & COMPRESSION_MASK,
         f"{len(batch)} bytes": True,
         f"partitionLeaderEpoch {header.leader_epoch}": header.leader_epoch != -1,

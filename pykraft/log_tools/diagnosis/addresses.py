@@ -32,9 +32,10 @@ def shared_addresses(image: MetadataImage) -> Iterator[SharedAddress]:
     found = defaultdict[tuple[str, str, int], list[int]](list)
     for key, broker in sorted(image.brokers.items()):
         is_local = all(is_loopback(each.host) for each in broker.listeners)
-        for each in () if broker.fenced else broker.listeners:
-            if is_local or not is_loopback(each.host):
-                found[each.name, each.host.lower(), each.port].append(key)
+        if not broker.fenced:
+            for each in broker.listeners:
+                if is_local or not is_loopback(each.host):
+                    found[each.name, each.host.lower(), each.port].append(key)
     for (name, host, port), brokers in found.items():
         if len(brokers) > 1:
             yield SharedAddress(f"{name}://{HostPort(host, port)}", tuple(brokers))

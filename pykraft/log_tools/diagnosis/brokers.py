@@ -85,9 +85,9 @@ def _common_causes(moment: Moment, together: frozenset[int]) -> Iterator[Problem
 
 
 def _often(moment: Moment, repeats: Repeats) -> str:
-    return f" ({repeats.times} times in {repeats.span}, last at {repeats.last.text(moment.now_ms)})" * (
-        repeats.times > 1
-    )
+    if repeats.times > 1:
+        return f" ({repeats.times} times in {repeats.span}, last at {repeats.last.text(moment.now_ms)})"
+    return ""
 
 
 def _why_fenced(moment: Moment, broker: BrokerRegistration) -> tuple[str, str]:

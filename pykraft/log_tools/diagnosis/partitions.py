@@ -232,7 +232,7 @@ def _unclean(leader: int, in_sync: tuple[int, ...], elections: int, is_enabled: 
     predicate = "had an unclean election at {when}"
     if elections > 1:
         predicate = f"had {elections} unclean elections, the last at {{when}}"
-    again = " unclean.leader.election.enable is true, so this can happen again." * is_enabled
+    again = " unclean.leader.election.enable is true, so this can happen again." if is_enabled else ""
     return Explanation("unclean-election", predicate, cause, _AFTER_A_LOSS + again)
 
 
@@ -248,7 +248,9 @@ def _empty_leader(leader: int) -> Explanation:
 
 
 def _past_outage(leader: int, times: int, span: str, departure: Departure) -> Explanation:
-    predicate = f"went offline{f' {times} times, last' * (times > 1)} at {{when}}{f' for {span}' * bool(span)}"
+    how_often = f" {times} times, last" if times > 1 else ""
+    how_long = f" for {span}" if span else ""
+    predicate = f"went offline{how_often} at {{when}}{how_long}"
     if departure is Departure.HASTY_SHUTDOWN:
         cause = f"broker {leader} was shut down as the leader, while another replica was running but not in sync"
         repair = "In a rolling restart, wait until every ISR is full before you stop the next broker."

@@ -60,11 +60,12 @@ def proven_problems(coverage: Coverage, window: Window, is_chosen: Callable[[str
 def proven_outages(coverage: Coverage, window: Window) -> Iterator[Problem]:
     """Yield the outages of the quorum of which the excerpt has the records on both sides."""
     silences, elections = Silences(), 0
-    for each in coverage.records if coverage.is_exact else ():
-        if each.timestamp_ms and each.offset <= window.last:
-            # A gap can hide epochs, and lines without their batch have none, so only the elections seen are counted.
-            elections += each.control_type == ControlRecordType.LEADER_CHANGE
-            silences.add(each.offset, each.timestamp_ms, elections, is_no_op=each.value == NO_OP_VALUE)
+    if coverage.is_exact:
+        for each in coverage.records:
+            if each.timestamp_ms and each.offset <= window.last:
+                # A gap can hide epochs, and lines without their batch have none, so only the elections seen are counted.
+                elections += each.control_type == ControlRecordType.LEADER_CHANGE
+                silences.add(each.offset, each.timestamp_ms, elections, is_no_op=each.value == NO_OP_VALUE)
     yield from quorum_outages(silences.within(window), "; that was planned if all brokers had been shut down")
 
 
@@ -157,7 +158,8 @@ class _Facts:
                 self._unclean[key] = mark, leader
         elif len(new.get("isr", ())) > 1 and "leader" not in values and key in self._offline:
             self._outages[key] = self._offline.pop(key)  # Only a leader can have added a replica.
-        for broker in (leader, *(new["isr"] if len(new.get("isr", ())) > 1 else ())):
+        live_isr = new["isr"] if len(new.get("isr", ())) > 1 else ()
+        for broker in (leader, *live_isr):
             if broker in self._fenced and self._fenced[broker][0].offset < self._known_from:
                 del self._fenced[broker]  # A gap has its return.
         # Without a new assignment, whoever has been in the ISR is still a replica.
@@ -206,7 +208,8 @@ class _Facts:
             yield self._said("past-outage", "had no leader", cause, repair), self._subject(key, mark)
         for broker, (first, _, times) in self._lost_sessions.items():
             kind = "flapping-broker" if times >= REPEATS_MIN else "past-fencing"
-            cause = f"the same process came back{f', and that happened at least {times} times' * (times > 1)}"
+            how_often = f", and that happened at least {times} times" if times > 1 else ""
+            cause = f"the same process came back{how_often}"
             yield self._said(kind, "lost a session", cause), Subject(first, broker=broker)
         if self._quorum.storm is not None:
             elections = self._quorum.storm.elections

@@ -81,7 +81,7 @@ def quorum_problems(moment: Moment, view: QuorumView) -> Iterator[Problem]:
             " controller.quorum.fetch.timeout.ms."
         )
         if restarted:
-            cause += f", and controller{'s' * (len(restarted) > 1)} {listed(restarted)} restarted in that time"
+            cause += f", and controller{'s' if len(restarted) > 1 else ''} {listed(restarted)} restarted in that time"
             repair = "Find what restarts the controllers, such as a liveness probe or a memory limit."
         yield Explanation("election-storm", "had an election storm from {when} on", cause, repair).of(
             Subject(elections.first)

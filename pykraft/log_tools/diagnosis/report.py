@@ -141,7 +141,7 @@ def _of_excerpt(
         found.timestamp_ms if coverage.is_exact else 0,
         proven_problems(coverage, window._replace(last=found.offset), is_chosen),
         unchecked="the state of brokers, partitions, configs and the quorum wherever it depends on missing records",
-        lacks=lacks + f" ({coverage.unread:,} in the text cannot be read)" * bool(coverage.unread),
+        lacks=f"{lacks} ({coverage.unread:,} in the text cannot be read)" if coverage.unread else lacks,
         is_conclusive=False,
     )
 

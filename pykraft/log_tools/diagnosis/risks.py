@@ -72,7 +72,7 @@ def _migration(image: MetadataImage) -> Explanation:
         )
         repair = "Restart every broker with zookeeper.metadata.migration.enable=true."
         if unready:
-            cause = f"the copy waits for controller{'s' * (len(unready) > 1)} {listed(unready)} to enable it"
+            cause = f"the copy waits for controller{'s' if len(unready) > 1 else ''} {listed(unready)} to enable it"
             repair = "Restart every controller with zookeeper.metadata.migration.enable=true."
     elif old:
         cause = f"{brokers_text(old)} {'are' if len(old) > 1 else 'is'} still in ZooKeeper mode"
@@ -143,25 +143,26 @@ def broker_risks(moment: Moment) -> Iterator[Problem]:
                 "a shutdown waits until all other brokers have fetched its changes",
                 "Look for a broker whose metadata lags.",
             )
-        for name, protocol in sorted(usual.items()) if broker.listeners else ():
-            endpoint = broker.listener(name)
-            if endpoint is None or endpoint.security_protocol != protocol:
-                what = "is missing" if endpoint is None else "has another security protocol"
-                add(
-                    own,
-                    "listener-mismatch",
-                    "{has} other listeners than the rest",
-                    f"{name} {what}, so its clients cannot reach the leaders there",
-                    "Give all brokers the same listeners.",
-                )
-            elif name in remote and is_loopback(endpoint.host):
-                add(
-                    own,
-                    "loopback-address",
-                    "{is} not reachable from other machines",
-                    f"the listener {name} is advertised on {endpoint.host}",
-                    "Correct advertised.listeners.",
-                )
+        if broker.listeners:
+            for name, protocol in sorted(usual.items()):
+                endpoint = broker.listener(name)
+                if endpoint is None or endpoint.security_protocol != protocol:
+                    what = "is missing" if endpoint is None else "has another security protocol"
+                    add(
+                        own,
+                        "listener-mismatch",
+                        "{has} other listeners than the rest",
+                        f"{name} {what}, so its clients cannot reach the leaders there",
+                        "Give all brokers the same listeners.",
+                    )
+                elif name in remote and is_loopback(endpoint.host):
+                    add(
+                        own,
+                        "loopback-address",
+                        "{is} not reachable from other machines",
+                        f"the listener {name} is advertised on {endpoint.host}",
+                        "Correct advertised.listeners.",
+                    )
         if not broker.has_uncordoned_directory:
             add(
                 own,

@@ -63,10 +63,11 @@ def _bootstrap_undone(image: MetadataImage, wanted: MetadataImage) -> Iterator[A
     """Yield the records that remove the features and configs that a new cluster has, and the recorded one had not."""
     for name in image.features.keys() - wanted.features.keys():
         yield ApiMessageAndVersion(FeatureLevelRecord(name=name, feature_level=0), 0)
-    for resource, configs in image.configs.items() if not wanted.features.get(ELR_VERSION) else ():
-        for name in configs:
-            record = ConfigRecord(resource_type=resource.type, resource_name=resource.name, name=name, value=None)
-            yield ApiMessageAndVersion(record, 0)
+    if not wanted.features.get(ELR_VERSION):
+        for resource, configs in image.configs.items():
+            for name in configs:
+                record = ConfigRecord(resource_type=resource.type, resource_name=resource.name, name=name, value=None)
+                yield ApiMessageAndVersion(record, 0)
 
 
 def _adapted(state: PartitionRegistration, wanted: MetadataImage) -> PartitionRegistration:

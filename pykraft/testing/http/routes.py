@@ -185,7 +185,8 @@ class Dispatcher:
         route, in_path = self._find(request)
         try:
             arguments, given = route.read(request, in_path)
-            call = partial(route.function, self._target, arguments, *[given] * route.is_open)
+            open_arguments = [given] if route.is_open else []
+            call = partial(route.function, self._target, arguments, *open_arguments)
             if route.needs_start and self._started is not None:
                 await self._started.wait()
             if inspect.iscoroutinefunction(route.function):

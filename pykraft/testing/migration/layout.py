@@ -112,8 +112,9 @@ def small_cluster(brokers: int, topics: Mapping[str, int], *, has_configs: bool)
     check_count(brokers, "brokers")
     check_topics(topics)
     zookeeper = small_zookeeper(ids := range(1, brokers + 1), topics)
-    for name in () if has_configs else topics:
-        zookeeper.tree.nodes[paths.topic_config(name)].data = znodes.encode_config({})
+    if not has_configs:
+        for name in topics:
+            zookeeper.tree.nodes[paths.topic_config(name)].data = znodes.encode_config({})
     return Origin(list(ids), {}, zookeeper, {})
 
 

@@ -161,10 +161,11 @@ class LocalCopy:
         file.update(_directories(real, data))
         if kind is Kind.BROKER:
             file[_CLEANER_BUFFER] = str(CLEANER_BUFFER_BYTES)
-        for key in real if self._are_real else ():
-            if file.get(key, "").strip() != real.written[key].strip():
-                other = Reason.JARS if key == AUTHORIZER else Reason.KEYS
-                self._replaced[_reason(key) or (Reason.UNKNOWN if key in self._unknown else other)].add(key)
+        if self._are_real:
+            for key in real:
+                if file.get(key, "").strip() != real.written[key].strip():
+                    other = Reason.JARS if key == AUTHORIZER else Reason.KEYS
+                    self._replaced[_reason(key) or (Reason.UNKNOWN if key in self._unknown else other)].add(key)
         return str(file)
 
     def _stand_ins(self, real: KafkaConfig, node_id: int, kind: Kind) -> dict[str, str]:

@@ -70,7 +70,9 @@ class RealNodes(LocalNodes):
             controller_nodes = {each: self._copied(copy, Kind.CONTROLLER, each) for each in controller_ids}
         if version := protocol_version(read_config(node.folder / FILE_NAME) for node in broker_nodes.values()):
             self.release = version.text
-        for each in (controller_ids if pykraft else ()) if isinstance(pykraft, bool) else pykraft:
+        if isinstance(pykraft, bool):
+            pykraft = controller_ids if pykraft else ()
+        for each in pykraft:
             arguments = [f"--release={self.release}"] if copy is None else []
             arguments += ["--like-kafka"] if like_kafka else []
             controller_nodes[each] = self._as_pykraft(controller_nodes[each], arguments)

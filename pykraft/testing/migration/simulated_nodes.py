@@ -98,7 +98,7 @@ class SimulatedNodes(LocalNodes):
     def check_change(self, version: str | None, settings: Mapping[str, str | None]) -> None:
         check_keys(settings)
         options_of(settings)
-        for key in filter(is_replaced, settings):
+        if key := next(filter(is_replaced, settings), None):
             raise FaultError(CANNOT_OBEY.format(key))
 
     def change_broker(self, node_id: int, version: str | None, settings: Mapping[str, str | None]) -> None:

@@ -103,9 +103,10 @@ def _steps(
     leader = state.leader if state.leader in isr and not prefers else next(filter(isr.__contains__, live), NO_LEADER)
     if (leader, isr or state.isr) != (state.leader, state.isr):
         yield (state := replace(state, leader=leader, isr=isr or state.isr, leader_epoch=state.leader_epoch + 1))
-    for follower in able if leader in able else ():
-        if follower not in state.isr:
-            yield (state := replace(state, isr=[*state.isr, follower]))
+    if leader in able:
+        for follower in able:
+            if follower not in state.isr:
+                yield (state := replace(state, isr=[*state.isr, follower]))
 
 
 def _reached_target(topic: TopicAssignment, number: int, state: PartitionState) -> list[int]:

@@ -594,10 +594,11 @@ class ConsumerGroup:
         brokers, facts = self._environment.image.brokers, list[object]()
         for topic in self._existing(self.subscribed):
             facts += topic.id, len(topic.partitions)
-            for _, partition in sorted(topic.partitions.items()) if self._release.reassigns_when_racks_change else ():
-                facts.append(
-                    sorted(rack for each in partition.replicas if each in brokers and (rack := brokers[each].rack))
-                )
+            if self._release.reassigns_when_racks_change:
+                for _, partition in sorted(topic.partitions.items()):
+                    facts.append(
+                        sorted(rack for each in partition.replicas if each in brokers and (rack := brokers[each].rack))
+                    )
         return int.from_bytes(blake2b(repr(facts).encode(), digest_size=8).digest(), signed=True) if facts else 0
 
     def _update_epoch(self, is_needed: bool) -> None:

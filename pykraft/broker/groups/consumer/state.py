@@ -123,8 +123,9 @@ class State(Struct):
     def unowned(self, partitions: Iterable[TopicPartition]) -> set[TopicPartition]:
         """Return those of some partitions that no member has, or is giving up."""
         free = set(partitions)
-        for each in self.ownerships.values() if free else ():
-            free.difference_update(each.assigned, each.revoking)
+        if free:
+            for each in self.ownerships.values():
+                free.difference_update(each.assigned, each.revoking)
         return free
 
     def remove(self, member_id: str) -> None:
@@ -134,8 +135,9 @@ class State(Struct):
 
     def drop_unused_matches(self) -> None:
         """Forget the topics of the regular expressions that no member has any more."""
-        for pattern in self.matches.keys() - self.patterns if self.matches else ():
-            del self.matches[pattern]
+        if self.matches:
+            for pattern in self.matches.keys() - self.patterns:
+                del self.matches[pattern]
 
 
 def by_topic(partitions: Iterable[TopicPartition]) -> dict[Uuid, list[int]]:

@@ -218,7 +218,8 @@ class Recorder:
             self.make.mistakes += 1
             return "unknown", None
         member_id, instance_id = self.vary(known or [("", None)])
-        return self.pick([member_id], "unknown", *[""] * (key is K.OFFSET_COMMIT and not instance_id)), instance_id
+        no_member = [""] if key is K.OFFSET_COMMIT and not instance_id else []
+        return self.pick([member_id], "unknown", *no_member), instance_id
 
     def act_as_member(self, key: ApiKey, version: int) -> None:
         """Send a request that names a member. Only a JoinGroup may wait, and only one in each group."""
