@@ -311,7 +311,7 @@ class Cluster(Quorum):
         return cluster_records.read(self._brokers, topic, timeout_s)
 
     def wait_records(self, topic: str, *, count: int = 1, timeout_s: float = CLIENTS_TIMEOUT_S) -> list[Record]:
-        """Wait until a topic has at least `count` such records, and return all that it has. Raises WaitTimeoutError."""
+        """Wait until a topic has at least `count` committed records, and return them all. Raises WaitTimeoutError."""
         check_name("topic", topic)
         check_count(count)
         return cluster_records.wait_records(self._brokers, topic, count, timeout_s)
@@ -499,7 +499,7 @@ class Cluster(Quorum):
             self._faults.close()
 
     def reset(self, *, data: bool = False, records: bool = False) -> None:
-        """Prepare for the next test: also end the faults of all brokers, and start those that are down.
+        """Prepare for the next test: remove all rules, end all faults, and start the nodes that are down.
 
         Topics, groups and transactions stay. With `records` the topics are emptied, and clients can keep running. With
         `data` all three are removed, and the topics of `topics`, `from_log` or `--topic` are created again, empty.
@@ -642,27 +642,36 @@ def cluster(
 ) -> Iterator[Cluster]:
     """Run a cluster for real Kafka clients until the end of the block, which begins when all brokers serve.
 
-    `brokers` is their number, with ids from 1, or their ids. The ids of the `controllers` count from 3000. `release` is
-    the Kafka release to behave like. The brokers listen on `host`, and give clients the `advertised_host`. `port` is
-    the first of consecutive ports, or has one for each broker; by default they are free ones. `advertised_port` is
-    given in the same way, for clients that come through a proxy or a container's mapped ports. `racks` are assigned
-    round-robin. With `authorizer`, ACLs are enforced on the resources that have any. Each broker keeps at most
-    `stored_bytes_max` of records. `overrides` are Kafka's keys with `_` for `.`, such as `min_insync_replicas=2`.
-
-    By default the cluster has 3 brokers and the release `3.9-IV0`, or those of `from_log`.
-
-    With `kafka_defaults` the cluster has Kafka's own timeouts, delays and log cleaning instead of those for tests.
-
-    Each broker has `log_dirs` log directories. With a `bootstrap_port`, 0 for a free one, `bootstrap_servers` is one
-    address that leads to any running broker, and stays when brokers move to other ports.
-
-    `security` is `sasl_ssl`, `ssl` or `sasl_plaintext`: the cluster makes certificates and the user `test`, and
-    `client_settings` has what a client needs. Kafka's own `listeners`, `ssl.*` and `sasl.*` work as overrides.
-
-    With `from_log` the cluster has the release, brokers, topics, leaders, ISRs, configs, ACLs and quotas of a recorded
-    one, and empty partitions. It is a path as for `pykraft.open_log`, the `HOST:PORT` of a running controller, a raw
-    ZooKeeper dump or an image; `until` is an offset or a time in the log. Fenced brokers are down until their `start`,
-    and replicas outside the ISR stay behind until their broker's `resume_replication`. `left_out` lists the rest.
+    Args:
+        brokers: Their number, with ids from 1, or their ids. By default there are 3, or those of `from_log`.
+        controllers: Their number. Their ids count from 3000.
+        release: The Kafka release to behave like; by default `3.9-IV0`, or that of `from_log`.
+        cluster_id: By default a random one.
+        host: The address at which the brokers listen.
+        advertised_host: The host that clients get; by default `host`.
+        port: The first of consecutive ports, or one for each broker. 0 takes free ones.
+        advertised_port: The ports that clients get, given as for `port`: those of a proxy, or a container's mapped
+            ports.
+        racks: The brokers' racks, assigned round-robin.
+        authorizer: Whether ACLs are enforced on the resources that have any.
+        stored_bytes_max: The limit of each broker's records.
+        seed: Makes random values repeatable.
+        from_log: A recorded cluster whose release, brokers, topics, leaders, ISRs, configs, ACLs and quotas this one
+            takes, with empty partitions. It is a path as for `pykraft.open_log`, the `HOST:PORT` of a running
+            controller, a raw ZooKeeper dump or an image. Fenced brokers are down until their `start`, and replicas
+            outside the ISR stay behind until their broker's `resume_replication`. The handle's `left_out` lists what
+            differs.
+        until: An offset or a time in `from_log`; by default its end.
+        log_dirs: The number of each broker's log directories.
+        bootstrap_port: With a port, or 0 for a free one, `bootstrap_servers` is one address that leads to any running
+            broker, and stays when brokers move to other ports.
+        security: `sasl_ssl`, `ssl` or `sasl_plaintext`. The cluster makes certificates and the user `test`, and
+            `client_settings` has what a client needs. Kafka's own `listeners`, `ssl.*` and `sasl.*` work as overrides.
+        kafka_defaults: Whether the cluster has Kafka's own timeouts, delays and log cleaning instead of those for
+            tests.
+        topics: The number of partitions of each topic to begin with. Every broker has a replica, unless
+            `default_replication_factor` is given.
+        **overrides: Kafka's settings with `_` for `.`, such as `min_insync_replicas=2`.
 
     Raises ConfigError for an invalid option or a setting that the cluster would not obey, SimulatedBrokerError for a
     port that is taken, and UnmetRuleError at the end of the block for a rule that never applied.

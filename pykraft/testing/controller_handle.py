@@ -43,7 +43,7 @@ class Controller(Handle):
 
     @property
     def controllers(self) -> Mapping[int, Controller]:
-        """This controller by its node id, as a quorum has several."""
+        """A mapping from the node id to this controller, so that a test can treat it like a quorum."""
         return {self.node_id: self}
 
     @property

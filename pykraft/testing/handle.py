@@ -135,20 +135,38 @@ class Handle(SetUpCalls):
     ) -> RequestRule[RequestT, ResponseT]:
         """Inject a fault into requests of an API: once, or `times` times (None: always).
 
-        `api` is Kafka's name of the API, or the class of its request, which gives the requests and responses types.
         The rule applies to incoming requests, and to the requests that the controller sends to ZooKeeper-mode brokers.
         A rule of a quorum fires at whichever controller is active.
 
-        Select requests by `broker` (its id), `version`, `client_id`, the `topic` and its `partition` that they concern,
-        the values of request `fields` (a dictionary for a struct, or for any element of an array), or a predicate
-        `when(request)`. Apply the rule from the `nth` match on, to one match in `every`, or with a `probability`.
+        `respond`, `change` and `change_request` also take a dictionary of fields. A function that returns None has
+        changed its argument in place.
 
-        Faults: respond with an `error` (or its name), only at `topic` and `partition` if these are given; wait
-        `delay_s` seconds before handling the request, or `hold` it until `release()`; `drop` the request without a
-        response; `close` the connection; let the request take effect and then `lose_response`; send `truncate` bytes of
-        the response and close; `corrupt` the records of a Fetch response. `respond(request)` returns the whole
-        response, `change(request, response)` a changed response, and `change_request(request)` a changed request; a
-        function that returns None has changed its argument in place. Each also takes a dictionary of fields.
+        Args:
+            api: Kafka's name of the API, or the class of its request, which gives the requests and responses types.
+            broker: Select the requests of the broker with this id.
+            version: Select this version of the request.
+            client_id: Select the requests of this client.
+            topic: Select the requests that concern this topic.
+            partition: Select those that concern this partition of `topic`.
+            when: Select the requests for which `when(request)` is true.
+            times: How often the rule fires; None for always.
+            nth: The number of the first match on which it fires.
+            every: Fire on one match in so many.
+            probability: The chance that it fires on a match.
+            optional: Whether the test passes although the rule has never fired.
+            error: Respond with this error, or its name; only at `topic` and `partition` if these are given.
+            delay_s: Wait so many seconds before the request is handled.
+            hold: Hold the request until the rule's `release()`.
+            drop: Never respond.
+            close: Close the connection.
+            lose_response: Let the request take effect, and then close the connection.
+            truncate: Send so many bytes of the response, and close the connection.
+            corrupt: Damage the records of a Fetch response in this way.
+            respond: `respond(request)` returns the whole response.
+            change: `change(request, response)` returns a changed response.
+            change_request: `change_request(request)` returns a changed request.
+            **fields: Select by the values of the request's fields; a dictionary stands for a struct, or for any element
+                of an array.
 
         Only the first matching rule applies: rules with limited `times` come first, then older before newer. A rule
         that never applied fails the test at its end, unless the rule is `optional`.
@@ -181,15 +199,24 @@ class Handle(SetUpCalls):
         probability: float | None = None,
         optional: bool = False,
     ) -> ZooKeeperRule:
-        """Inject a fault into the migration's requests to ZooKeeper. `times` and the like are as in `on`.
+        """Inject a fault into the migration's requests to ZooKeeper.
 
-        Select requests by operation `op` (`get`, `children`, `acl`, `create`, `set`, `delete`, `check`; `multi` for any
-        transaction; None for any request) and by znode `path`, in which `*` matches any text.
-
-        `error` is ZooKeeper's name of an error. `ConnectionLoss` and `SessionExpired` break the connection before the
-        request is sent or, with `applied`, after it was applied. Any other error, such as `BadVersion` or `NoAuth`,
-        fails the operation; with `op="multi"` it fails the middle operation, and with it the whole transaction. With
-        `stale`, a read returns its previous result. `delay_s` and `hold` take effect first.
+        Args:
+            op: Select `get`, `children`, `acl`, `create`, `set`, `delete` or `check`; `multi` for any transaction; None
+                for any request.
+            path: Select znodes; `*` matches any text.
+            error: ZooKeeper's name of an error. `ConnectionLoss` and `SessionExpired` break the connection. Any other
+                error, such as `BadVersion` or `NoAuth`, fails the operation; with `op="multi"` it fails the middle
+                operation, and with it the whole transaction.
+            applied: Break the connection after the request was applied, not before it is sent.
+            stale: A read returns its previous result.
+            delay_s: Wait so many seconds first.
+            hold: First wait for the rule's `release()`.
+            times: How often the rule fires; None for always.
+            nth: The number of the first match on which it fires.
+            every: Fire on one match in so many.
+            probability: The chance that it fires on a match.
+            optional: Whether the test passes although the rule has never fired.
 
         Raises FaultError, a ValueError, for an unknown name or contradictory options.
 
@@ -213,11 +240,20 @@ class Handle(SetUpCalls):
         probability: float | None = None,
         optional: bool = False,
     ) -> DiskRule:
-        """Delay a disk operation, or fail it with an `error` such as `EIO` or `ENOSPC`. `times` is as in `on`.
+        """Delay a disk operation, or fail it with an `error` such as `EIO` or `ENOSPC`.
 
-        `append` writes records to the log and `fsync` makes them durable; `replace` rewrites a small file, such as
-        `*/quorum-state`; `snapshot` writes part of a snapshot; `delete` removes old snapshots. `path` selects the file,
-        and `*` in it matches any text.
+        Args:
+            op: `append` writes records to the log and `fsync` makes them durable; `replace` rewrites a small file, such
+                as `*/quorum-state`; `snapshot` writes part of a snapshot; `delete` removes old snapshots.
+            path: Select files; `*` matches any text.
+            error: The operating system's name of the error.
+            delay_s: Wait so many seconds first.
+            hold: First wait for the rule's `release()`.
+            times: How often the rule fires; None for always.
+            nth: The number of the first match on which it fires.
+            every: Fire on one match in so many.
+            probability: The chance that it fires on a match.
+            optional: Whether the test passes although the rule has never fired.
 
         A controller that cannot write its log ends: `wait_end()` waits for that, and `restart()` starts it again.
         Raises FaultError, a ValueError, for an unknown name or contradictory options.
@@ -251,9 +287,20 @@ class Handle(SetUpCalls):
         Nothing more is written or sent. `wait_end()` waits for the crash, and `restart()` starts the controller again
         on the same port and data.
 
-        A change goes through `append` (its records are written), `fsync` (they are durable), `commit` (they are
-        committed) and `reply`; for `reply`, select requests with the options of `on`. The migration then does a
-        `zookeeper-write`, for which `path` selects the znode.
+        Args:
+            at: The step. A change goes through `append` (its records are written), `fsync` (they are durable), `commit`
+                (they are committed) and `reply`. The migration then does a `zookeeper-write`.
+            before: Crash before the step, not after it.
+            api: For `reply`, select the requests of this API.
+            broker: For `reply`, select the requests of this broker.
+            version: For `reply`, select this version of the request.
+            client_id: For `reply`, select the requests of this client.
+            when: For `reply`, select the requests for which `when(request)` is true.
+            path: For `zookeeper-write`, select the znode.
+            nth: The number of the match at which the controller crashes.
+            probability: The chance that it crashes at a match.
+            optional: Whether the test passes without a crash.
+            **fields: For `reply`, select by the values of the request's fields.
 
         Raises FaultError, a ValueError, for an unknown name or contradictory options.
 
@@ -394,7 +441,7 @@ class Handle(SetUpCalls):
         error: str | ErrorCode | None = None,
         **options: Any,
     ) -> list[Request[RequestT, ResponseT]]:
-        """Like `wait_request`, but return all `count` requests."""
+        """Wait until `count` matching requests are handled, and return them. The options are as in `wait_request`."""
         check_count(count)
         search = RequestSearch(self._state, match_requests(api, **options), since, error)
         found = self._group.wait_for(partial(search.handled, count), timeout_s)
@@ -434,7 +481,7 @@ class Handle(SetUpCalls):
         count: int = 1,
         **fields: object,
     ) -> list[dict[str, object]]:
-        """Like `wait_event`, but return all `count` events."""
+        """Wait for `count` matching events, and return them. The options are as in `wait_event`."""
         check_count(count)
         try:
             search = EventSearch(self._state, event, since, fields)

@@ -172,9 +172,16 @@ def _is_sent_to(addresses: Collection[str], request: Request) -> bool:
 def quorum(controllers: int = 3, *, node_id: int = 1, seed: int | None = None, **options: Any) -> Iterator[Quorum]:
     """Run a quorum of several controllers until the end of the block.
 
-    Their ids count from `node_id`; `options` are those of `pykraft.testing.controller`. Elections are quicker than
-    Kafka's defaults unless options say otherwise. With `zookeeper` they migrate that cluster and take its id. A
-    `data_directory` gets a directory for each node id, unless it already has the data of the quorum's only controller.
+    Elections are quicker than with Kafka's defaults, unless the options say otherwise.
+
+    Args:
+        controllers: Their number.
+        node_id: The id of the first one.
+        seed: Makes random values repeatable.
+        **options: Those of `pykraft.testing.controller`. With `zookeeper` the controllers migrate that cluster and take
+            its id. A `data_directory` gets a directory for each node id, unless it already has the data of the quorum's
+            only controller.
+
     Raises the errors of `controller`.
 
     >>> with quorum(3) as q:

@@ -100,9 +100,16 @@ def kafka_cluster(
 ) -> Iterator[KafkaCluster]:
     """Run real Kafka brokers with their data in `folder`; the block begins when clients can use all of them.
 
-    `mode` is `kraft`, or `zk` or `zookeeper` for ZooKeeper mode. In KRaft mode `controller` is a running `Controller`
-    or `Quorum`, `pykraft` for a new one, or `kafka` for Apache Kafka's. `overrides` are broker settings, with `_` for
-    `.`. Raises NoKafkaError, LabError, and ValueError for an unknown mode or controller.
+    Args:
+        folder: The directory for the nodes' data.
+        brokers: The number of brokers.
+        release: Their Kafka release.
+        mode: `kraft`, or `zk` or `zookeeper` for ZooKeeper mode.
+        controller: In KRaft mode, a running `Controller` or `Quorum`, `pykraft` for a new one, or `kafka` for Apache
+            Kafka's.
+        **overrides: Broker settings with `_` for `.`.
+
+    Raises NoKafkaError, LabError, and ValueError for an unknown mode or controller.
     """
     is_zookeeper = is_zookeeper_mode(mode)
     if "kind" in overrides:

@@ -221,15 +221,22 @@ def replay(
     port: int = 0,
     skip_unknown: bool = False,
 ) -> Iterator[Replay]:
-    """Serve a recorded log to brokers until the end of the block. The replay begins paused, at the first state of the
-    log or at `start`, and ends with the log or at `until`. Both take an offset or a time.
-
-    `log` is a path as for `pykraft.open_log`, or the `HOST:PORT` of a running controller, whose log is copied.
-    `node_id` and `cluster_id` are the recorded ones, if the log has them.
+    """Serve a recorded log to brokers until the end of the block. The replay begins paused.
 
     A broker connects to the addresses in the log, which may be production's. So the voters are mapped to the replay,
-    and all other nodes to local ports at which nothing listens. `hosts` maps a host or `host:port` to another instead,
-    and with `isolate=False` the remaining addresses stay as recorded.
+    and all other nodes to local ports at which nothing listens.
+
+    Args:
+        log: A path as for `pykraft.open_log`, or the `HOST:PORT` of a running controller, whose log is copied.
+        start: The offset or time at which the replay begins; by default the first state of the log.
+        until: The offset or time at which it ends; by default the end of the log.
+        isolate: With False, the addresses that `hosts` does not map stay as recorded.
+        hosts: Maps a recorded host or `host:port` to another.
+        node_id: The controller's id; by default the recorded one, if the log has it.
+        cluster_id: By default the recorded one, if the log has it.
+        host: The address at which the replay listens.
+        port: Its port, or 0 for a free one.
+        skip_unknown: Whether to leave out record types that Apache Kafka does not define.
 
     Raises LogError for the log and its points, and UnmetRuleError at the end for a rule that never applied.
 

@@ -54,11 +54,17 @@ def simulated_brokers(
 ) -> Iterator[list[SimulatedBroker]]:
     """Run simulated brokers until the end of the block, which begins when all are unfenced and know each other.
 
-    `brokers` is a number of brokers or their ids; by default the free ids after the controllers'. Brokers of a
-    `Quorum` follow the active controller. `release` is their Kafka release, such as `3.9.1`; by default that of the
-    cluster's metadata.version. `mode` (or `kind`) is `kraft`, or `zk` or `zookeeper` for migrating brokers in ZooKeeper
-    mode. `racks` are assigned round-robin. With `wait=False` the block begins at once. `settings` are passed to
-    `SimulatedBroker`. Raises SimulatedBrokerError when the controller rejects a broker or does not unfence it, and
+    Args:
+        controller: The controller or quorum to register with. The brokers of a quorum follow its active controller.
+        brokers: Their ids, or their number, which takes the free ids after the controllers'.
+        release: Their Kafka release, such as `3.9.1`; by default that of the cluster's metadata.version.
+        kind: Another name for `mode`.
+        racks: Their racks, assigned round-robin.
+        wait: With False the block begins at once.
+        mode: `kraft`, or `zk` or `zookeeper` for migrating brokers in ZooKeeper mode.
+        **settings: Further arguments of `SimulatedBroker`.
+
+    Raises SimulatedBrokerError when the controller rejects a broker or does not unfence it, and
     ValueError for an unknown mode or setting, or for the id of a controller.
 
     >>> with controller() as c, simulated_brokers(c, 3) as brokers:

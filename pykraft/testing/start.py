@@ -59,14 +59,20 @@ def controller(
 ) -> Iterator[Controller]:
     """Run a controller in a thread of its own until the end of the block.
 
-    `release` is the Kafka release to behave like, and the metadata.version of a new cluster unless
-    `inter_broker_protocol_version` sets another. Without `data_directory` the data is in a temporary directory.
-    `zookeeper` is the connect string of a cluster to migrate, or a `FakeZooKeeper` such as `small_zookeeper()`.
-    `seed` makes random values repeatable. `overrides` are Kafka's keys with `_` for `.`, such as
-    `broker_session_timeout_ms=1000`.
-
-    With `like_kafka`, a migration sends and writes what the controller of Kafka 3.9 does, including its known problems.
-    It also lacks pykraft's guards, so a mistake can empty ZooKeeper. Use it for test clusters only.
+    Args:
+        release: The Kafka release to behave like, and the metadata.version of a new cluster unless
+            `inter_broker_protocol_version` sets another.
+        node_id: The controller's `node.id`.
+        cluster_id: By default a random one.
+        data_directory: The directory of the metadata log; by default a temporary one.
+        host: The address at which the controller listens.
+        port: Its port, or 0 for a free one.
+        zookeeper: The connect string of a cluster to migrate, or a `FakeZooKeeper` such as `small_zookeeper()`.
+        seed: Makes random values repeatable.
+        like_kafka: Whether a migration sends and writes what the controller of Kafka 3.9 does, including its known
+            problems. Safety checks that Kafka lacks are then off, so a mistake can empty ZooKeeper. Use it for test
+            clusters only.
+        **overrides: Kafka's settings with `_` for `.`, such as `broker_session_timeout_ms=1000`.
 
     Raises ConfigError for an invalid release, key or value, ControllerError when the controller does not start or stop,
     and UnmetRuleError at the end of the block for a rule that never applied.

@@ -229,7 +229,7 @@ class KafkaMigration(Explained):
         timeout_s: float = STEP_TIMEOUT_S,
         **overrides: object,
     ) -> MigratingBroker:
-        """Start a new broker without replicas, in the mode of the broker that has come least far, and return it.
+        """Start a new broker without replicas, in the earliest mode that any broker is still in, and return it.
 
         By default it has the next id, and the release of the first broker. `overrides` are its own settings. Raises as
         `MigratingBroker.restart` does, and FaultError for an id that is taken.
@@ -252,7 +252,7 @@ class KafkaMigration(Explained):
         """Migrate until the end of a stage, with the rolling restarts and health checks of `pykraft migration run`.
 
         The call does not wait for a broker to get metadata that a rule of the test drops, holds or delays.
-        `accept` has the ids of reasons to wait that do not count, as in a plan. Raises FaultError for an unknown stage,
+        `accept` has the ids of findings to ignore, as in a migration plan. Raises FaultError for an unknown stage,
         WaitTimeoutError with the reason if a step takes more than `timeout_s`, and the error of a node that fails.
         """
         if stage not in STAGES:
