@@ -13,7 +13,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.compiled_json import base64_text
 from pykraft.log_tools.json_text import json_text
 from pykraft.log_tools.keyframes import copied_image
-from pykraft.log_tools.reader import NotALogError, Progress, StoredLog, decoded
+from pykraft.log_tools.reader import LoggedBatch, NotALogError, Progress, StoredLog, decoded
 from pykraft.log_tools.record_text import type_name
 from pykraft.log_tools.secrets import record_without_secrets
 from pykraft.protocol.jsonconv import to_json
@@ -99,20 +99,18 @@ def candidates(
             points.append(first)
     is_open, offset = False, log.start_offset - 1
     for logged in log.batches(progress, no_ops="last"):
-        path, position, (header, values, control_types) = logged
+        header = logged.batch.header
         if last is not None and logged.skipped and header.base_offset > last and not is_open:
             points.append(last)
-        if not control_types:
-            for at, value in enumerate(values, header.base_offset):
-                if len(value) > 1 and value[1] in _NOTED:  # The frame tells the type: other records need no decoding.
-                    match decoded(value, path, at, position):
-                        case TopicRecord(name=name, topic_id=topic_id):
-                            names[topic_id] = name
-                        case RemoveTopicRecord(topic_id=topic_id):
-                            if topic_id in names and points:
-                                found.before_deletion[names.pop(topic_id)] = points[-1]
-                        case boundary:
-                            is_open = isinstance(boundary, BeginTransactionRecord)
+        for record in _noted_records(logged):
+            match record:
+                case TopicRecord(name=name, topic_id=topic_id):
+                    names[topic_id] = name
+                case RemoveTopicRecord(topic_id=topic_id):
+                    if topic_id in names and points:
+                        found.before_deletion[names.pop(topic_id)] = points[-1]
+                case boundary:
+                    is_open = isinstance(boundary, BeginTransactionRecord)
         offset = header.next_offset - 1
         if not is_open and first is not None and logged.begin.offset <= first < header.base_offset:
             points.insert(0, first)
@@ -127,6 +125,15 @@ def candidates(
     if not points or (first is not None and last is not None and first > last):
         raise NotALogError(f"{log.root} has no batch that ends between offsets {first} and {last}")
     return found
+
+
+def _noted_records(logged: LoggedBatch) -> Iterator[object]:
+    """Yield the records of a batch that create or delete a topic, or begin or end a transaction."""
+    path, position, (header, values, control_types) = logged
+    if not control_types:
+        for offset, value in enumerate(values, header.base_offset):
+            if len(value) > 1 and value[1] in _NOTED:  # The frame tells the type: other records need no decoding.
+                yield decoded(value, path, offset, position)
 
 
 def good_point(images: Images, found: Candidates, fails: Fails, hint: str = "") -> int | None:

@@ -84,7 +84,7 @@ def broker_places(
     advertised_port: int | Sequence[int] | None = None,
 ) -> list[BrokerPlace]:
     """Give each broker its id, ports and rack. The options are as in `cluster`. Raises ConfigError."""
-    if isinstance(brokers, Iterable) and not isinstance(brokers, str):
+    if isinstance(brokers, Iterable) and not _is_text(brokers):
         ids = _distinct("broker id", brokers, _HIGHEST_ID)
         check_number("the number of brokers", len(ids), 1, BROKERS_MAX)
     else:
@@ -101,7 +101,7 @@ def broker_places(
 
 def _ports(what: str, given: int | Sequence[int], count: int, *, lowest: int) -> Sequence[int]:
     """Return a port for each broker, from the first of consecutive ports or from a list."""
-    if not isinstance(given, Sequence) or isinstance(given, str):
+    if not isinstance(given, Sequence) or _is_text(given):
         first = check_number(what, given, lowest, PORT_MAX)
         given = range(first, first + count) if first else [0] * count
     _distinct(what, [each for each in given if check_number(what, each, lowest, PORT_MAX)], PORT_MAX)
@@ -128,6 +128,11 @@ def _distinct(what: str, given: Iterable[int], highest: int) -> list[int]:
         if count > 1:
             raise ConfigError(f"{what} {value} is listed twice: give each broker its own")
     return values
+
+
+def _is_text(value: object) -> bool:
+    """A number in quotes must not pass for a list of its digits."""
+    return isinstance(value, str)
 
 
 def _matches(pattern: re.Pattern[str], value: object) -> bool:

@@ -22,7 +22,11 @@ def small_zookeeper(
         brokers: The ids of the registered brokers.
         topics: The number of partitions by topic name.
     """
-    if not isinstance(brokers, Collection) or not all(isinstance(broker, int) for broker in brokers):
+    if not _are_ids(brokers):
         raise FaultError(f"brokers={brokers!r}: give the brokers' ids, such as [1, 2]")
     check_topics(topics)
     return small_cluster.small_zookeeper(brokers, topics)
+
+
+def _are_ids(brokers: object) -> bool:
+    return isinstance(brokers, Collection) and all(isinstance(broker, int) for broker in brokers)

@@ -63,7 +63,7 @@ def proven_outages(coverage: Coverage, window: Window) -> Iterator[Problem]:
     if coverage.is_exact:
         for each in coverage.records:
             if each.timestamp_ms and each.offset <= window.last:
-                # A gap can hide epochs, and lines without their batch have none, so only the elections seen are counted.
+                # A gap can hide epochs, and lines without their batch have none, so only the elections seen count.
                 elections += each.control_type == ControlRecordType.LEADER_CHANGE
                 silences.add(each.offset, each.timestamp_ms, elections, is_no_op=each.value == NO_OP_VALUE)
     yield from quorum_outages(silences.within(window), "; that was planned if all brokers had been shut down")
