@@ -57,7 +57,7 @@ def test_brokers_get_ids_ports_and_racks():
     [
         ({"brokers": 0}, "brokers cannot be 0: give a number from 1 to"),
         ({"brokers": BROKERS_MAX + 1}, f"1 to {BROKERS_MAX}"),
-        ({"brokers": "3"}, "broker id cannot be '3'"),
+        ({"brokers": "3"}, "number of brokers cannot be '3'"),
         ({"brokers": []}, "brokers cannot be 0"),
         ({"brokers": [1, 1]}, "broker id 1 is listed twice"),
         ({"brokers": [-1]}, "broker id cannot be -1"),
