@@ -93,7 +93,7 @@ if __name__ == "__main__":
         DOCS / "faults.md": render_faults,
         DOCS / "control-api.md": render_routes,
         DOCS / "chaos.md": render_chaos,
-        DOCS / "cluster.md": partial(render_more_routes, [*RECORDS, *BROKERS]),
+        DOCS / "reference/cluster.md": partial(render_more_routes, [*RECORDS, *BROKERS]),
         DOCS / "replay.md": partial(render_more_routes, REPLAY),
     }
     sys.exit(page_parts.main("tools.fault_words", pages))

@@ -142,7 +142,7 @@ Some classes also show internal members: [stability](../stability.md) says which
 _FIXTURES_INTRODUCTION: Final = """# Fixtures and marks
 
 pytest finds these fixtures as soon as pykraft is installed. A mark with the name of a fixture gives it its options.
-[Test with a controller](../../testing.md#fixtures) has examples."""
+[Test with a controller](../../testing.md) has examples."""
 _COMMANDS_INTRODUCTION: Final = """# Commands
 
 This page has the `--help` of every command. [Choose a tool](../choosing.md) says which command fits which task."""

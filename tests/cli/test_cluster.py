@@ -155,7 +155,7 @@ def test_brokers_are_hurt_over_http():
         for path in ("/brokers/x/kill", "/brokers/-1/start", f"/brokers/{2**31}/cut_off"):
             assert call(ready, "POST", path)[0] == 400
         paths = call(ready, "GET", "/openapi.json")[1]["paths"]
-        page = (Path(__file__).parents[2] / "docs/cluster.md").read_text()
+        page = (Path(__file__).parents[2] / "docs/reference/cluster.md").read_text()
         assert [each.path for each in BROKERS if each.path not in paths] == []
         routes = {re.sub(r"/inject/\w+", "/inject/NAME", f"{each.method} {each.path}") for each in BROKERS}
         assert [each for each in routes if each not in page] == []

@@ -98,6 +98,9 @@ def run_python(page: str, folder: Path, *, needs_kafka: bool) -> None:
     if "`trio_mode = true`" in PAGES[page]:
         command += ["-o", "trio_mode=true"]
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
+    if "import pytest_asyncio" in PAGES[page]:  # tools/setup installs it beside the environment's packages.
+        environment["PYTHONPATH"] += f"{os.pathsep}{Path(pytest.__file__).parents[4] / 'pytest-asyncio'}"
+        command += ["-o", "asyncio_default_fixture_loop_scope=function"]
     done = subprocess.run([*command, "."], cwd=folder, env=environment, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 
@@ -109,9 +112,10 @@ def test_python_examples_run(page: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.integration
-def test_the_clusters_examples_run_under_a_frozen_clock(tmp_path: Path) -> None:
+@pytest.mark.parametrize("page", ["docs/cluster.md", "docs/reference/cluster.md"])
+def test_the_clusters_examples_run_under_a_frozen_clock(page: str, tmp_path: Path) -> None:
     (tmp_path / "conftest.py").write_text('import freezegun\nfreezegun.freeze_time("2024-01-01").start()\n')
-    run_python("docs/cluster.md", tmp_path, needs_kafka=False)
+    run_python(page, tmp_path, needs_kafka=False)
 
 
 @pytest.mark.kafka
