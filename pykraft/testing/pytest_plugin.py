@@ -33,8 +33,7 @@ import pytest
 
 from pykraft.common.host import UnsupportedHostError, require_host, require_posix
 from pykraft.common.terminal import one_line
-from pykraft.testing import avoided_problems, unused_marks
-from pykraft.testing.failure_hints import hint_for
+from pykraft.testing import avoided_problems
 from pykraft.testing.plain_imports import PlainImports
 
 if TYPE_CHECKING:
@@ -339,7 +338,7 @@ def _skips_without_kafka() -> Iterator[None]:
 
 def _marked(request: pytest.FixtureRequest, name: str) -> dict[str, Any]:
     """Return the options of the test's mark with this name."""
-    request.node.stash.setdefault(unused_marks.READ, set()).add(name)
+    request.node.stash.setdefault(_READ_MARKS, set()).add(name)
     marker = request.node.get_closest_marker(name)
     if marker is None:
         return {}
@@ -472,7 +471,9 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     if problems := avoided_problems.take():
         vars(report)[_AVOIDED] = problems  # pytest-xdist sends the attributes of a report to the main process.
     if report.when == "call" and not report.skipped and any(mark.name in _FIXTURES for mark in item.own_markers):
-        vars(report)[_UNUSED_MARKS] = list(unused_marks.notes_on(item, MARKS, _FIXTURES))
+        from pykraft.testing.unused_marks import notes_on
+
+        vars(report)[_UNUSED_MARKS] = list(notes_on(item, item.stash.get(_READ_MARKS, ()), MARKS, _FIXTURES))
     if report.failed and (watching := _loaded()):
         if report.when == "call" and (advice := watching.host_advice()):
             report.sections.append(("why a shared cluster may not have responded", advice))
@@ -480,14 +481,18 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
         uses_shared = any(name in _FIXTURES for name in fixtures)
         report.sections[:0] = watching.client_sections(fixtures, uses_shared=uses_shared)
         report.sections += watching.sections(fixtures, uses_shared=uses_shared)
-    if report.failed and call.excinfo is not None:
-        own = [name for name in getattr(item, "fixturenames", ()) if name in _FIXTURES]
+    own = [name for name in getattr(item, "fixturenames", ()) if name in _FIXTURES]
+    if report.failed and own and call.excinfo is not None:
+        from pykraft.testing.failure_hints import hint_for
+
         if hint := hint_for(call.excinfo.value, own):
             report.sections.insert(0, ("a hint from pykraft", hint))
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
     """Name the marks without effect, and the problems that Kafka's controller would have caused in migrations."""
+    from pykraft.testing import unused_marks
+
     marked = (report for group in terminalreporter.stats.values() for report in group if hasattr(report, _UNUSED_MARKS))
     if lines := unused_marks.summary((report.nodeid, getattr(report, _UNUSED_MARKS)) for report in marked):
         terminalreporter.section("marks of pykraft without effect")
@@ -500,6 +505,8 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
             terminalreporter.write_line(one_line(line))
 
 
+_READ_MARKS: Final = pytest.StashKey[set[str]]()
+"""The names of the marks that a test's fixtures have read, also of fixtures that it has requested dynamically."""
 _UNUSED_MARKS: Final = "pykraft_unused_marks"
 _AVOIDED: Final = "pykraft_avoided_problems"
 _FIXTURES: Final = (

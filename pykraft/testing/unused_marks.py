@@ -10,14 +10,17 @@ from typing import Final
 
 import pytest
 
-READ: Final = pytest.StashKey[set[str]]()
-"""The names of the marks that a test's fixtures have read, also those that it has requested dynamically."""
 _OF_REAL_BROKERS: Final = ("kafka_broker", "kafka_cluster", "kafka_migration")
 
 
-def notes_on(item: pytest.Item, marks: Collection[str], fixtures: Collection[str]) -> Iterator[str]:
-    """Yield a sentence for each such mark. `fixtures` are the plugin's, of which `marks` take options from a mark."""
-    used = {*getattr(item, "fixturenames", ()), *item.stash.get(READ, ())}
+def notes_on(
+    item: pytest.Item, read: Collection[str], marks: Collection[str], fixtures: Collection[str]
+) -> Iterator[str]:
+    """Yield a sentence for each of a test's marks without effect.
+
+    `fixtures` are the plugin's. Of these, `marks` take options from a mark, and `read` have looked for the test's.
+    """
+    used = {*getattr(item, "fixturenames", ()), *read}
     own = [mark for mark in item.own_markers if mark.name in fixtures and (mark.args or mark.kwargs)]
     for mark in own:
         subject = f"@pytest.mark.{mark.name}"

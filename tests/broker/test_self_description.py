@@ -13,6 +13,7 @@ from pykraft.controller.configs.effective import ConfigSource
 from pykraft.journal.request import error_names
 from pykraft.protocol.api import ApiKey, request_class
 from pykraft.testing import cluster
+from tests.broker.serving import serving
 from tests.wire.sides import CLOSED, Connection
 
 pytestmark = pytest.mark.integration
@@ -20,7 +21,7 @@ K = ApiKey
 
 
 def send(c, key, version, **fields):
-    with closing(Connection(c.broker(1).address)) as connection:
+    with closing(Connection(c.brokers[1].address)) as connection:
         return connection.exchange(message(key, **fields), version)
 
 
@@ -61,11 +62,11 @@ def test_old_record_formats_are_rejected_with_the_reason(c, caplog):
 
 def test_share_and_streams_groups_are_listed_and_rejected(caplog):
     groups = {"group_ids": ["g"], "groups": [{"group_id": "g"}]}
-    with cluster(1, release="4.4") as c:
+    with serving(release="4.4") as c:
         apis = listed(c)
         assert K.BROKER_HEARTBEAT not in apis
         features = send(c, K.API_VERSIONS, 4, client_software_name="test", client_software_version="1")
-        assert "metadata.version" in {feature.name for feature in features.finalized_features}
+        assert {"metadata.version", "kraft.version"} <= {feature.name for feature in features.finalized_features}
         for key, feature in REJECTED_APIS.items():
             caplog.clear()
             fields = {name: value for name, value in groups.items() if name in request_class(key).__struct_fields__}

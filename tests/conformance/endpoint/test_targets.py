@@ -102,3 +102,23 @@ def test_a_run_without_case_passes_only_if_what_is_denied_is_skipped(tmp_path, s
         side.exchange(message(K.CREATE_ACLS, creations=[acl | {"operation": 2, "permission_type": 2}]), 3)
         code, _ = run(tmp_path, target.bootstrap_servers, *SHORT, *skips)
     assert code == expected
+
+
+def test_a_target_that_lists_and_rejects_list_offsets_0_is_reported(tmp_path):
+    with cluster(1) as target:
+        target.on("ListOffsets", version=0, error="UNSUPPORTED_VERSION", times=None)
+        _, report = run(tmp_path, target.bootstrap_servers, *QUICK, *RECORDS)
+        old_versions = [request for request in target.requests("Fetch") if request.version < 4]
+    [cause] = report.causes
+    assert ("ListOffsets" in cause.title, old_versions) == (True, [])
+
+
+def test_a_wrong_offset_in_list_offsets_0_fails(tmp_path):
+    def shift(_request, response):
+        for partition in (partition for topic in response.topics for partition in topic.partitions):
+            partition.old_style_offsets = [offset + 1 for offset in partition.old_style_offsets]
+
+    with cluster(1) as target:
+        target.on("ListOffsets", version=0, change=shift, times=None)
+        code, report = run(tmp_path, target.bootstrap_servers, *QUICK, *RECORDS)
+    assert (code, {"ListOffsets" in cause.title for cause in report.causes}) == (1, {True})
