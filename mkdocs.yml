@@ -133,6 +133,10 @@ nav:
           - reference/python/errors.md
           - reference/python/library.md
           - reference/python/protocol.md
+      - Fixtures: reference/testing.md
+      - Cluster: reference/cluster.md
+      - Migration fixture: reference/migration-testing.md
+      - Security settings: reference/security.md
       - APIs and settings: supported.md
       - Events: events.md
       - Limits: limits.md
