@@ -10,8 +10,8 @@ from pykraft.protocol.records.begin_transaction_record import BeginTransactionRe
 from pykraft.protocol.records.topic_record import TopicRecord
 
 
-def batch(offset: int, record: Message) -> bytes:
-    return encode_batch([encode_record(record, 0)], base_offset=offset, leader_epoch=1, timestamp_ms=0)
+def batch(offset: int, record: Message, epoch: int = 1) -> bytes:
+    return encode_batch([encode_record(record, 0)], base_offset=offset, leader_epoch=epoch, timestamp_ms=0)
 
 
 def test_a_transaction_that_ends_in_a_snapshot_has_ended() -> None:
@@ -23,3 +23,11 @@ def test_a_transaction_that_ends_in_a_snapshot_has_ended() -> None:
     log.append(batch(10, TopicRecord("orders", bytes(15) + b"\7")))
     log.high_watermark = 11
     assert log.read(lambda image: list(image.topics_by_name)) == ["orders"]
+
+
+def test_a_diverging_epoch_also_removes_the_batches_of_later_epochs() -> None:
+    log = FollowedLog()
+    log.append(batch(0, TopicRecord("kept", b"k" * 16)) + batch(1, TopicRecord("lost", b"l" * 16), epoch=2))
+    log.truncate(5, 1)
+    log.high_watermark = 5
+    assert (log.end_offset, log.read(lambda image: list(image.topics_by_name))) == (1, ["kept"])

@@ -18,6 +18,7 @@ from pykraft.log.batch import (
     decode_batch,
     iter_batches,
     iter_headers,
+    read_header,
     whole_batches,
 )
 from pykraft.protocol.messages.fetch_response import SnapshotId
@@ -78,10 +79,14 @@ class FollowedLog:
             self.end_offset, self.last_epoch = header.next_offset, header.leader_epoch
 
     def truncate(self, end_offset: int, epoch: int) -> None:
-        """Forget the batches that end after `end_offset`; none of them can be committed."""
+        """Forget the batches that end after `end_offset` or are of a later epoch; none of them can be committed."""
         with self._lock:
-            while self._pending and self._pending[-1][0] > end_offset:
+            while self._pending:
+                last = read_header(*self._pending[-1][1:])
+                if last.next_offset <= end_offset and last.leader_epoch <= epoch:
+                    break
                 self._pending.pop()
+                end_offset = min(end_offset, last.base_offset)
         self.end_offset, self.last_epoch = min(self.end_offset, end_offset), epoch
 
     def load(self, end_offset: int, epoch: int, snapshot: bytes) -> None:
