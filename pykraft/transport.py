@@ -21,7 +21,7 @@ import trio
 
 from pykraft.errors import PykraftError, root_causes
 from pykraft.gate import Gate, NoResponseError
-from pykraft.protocol.api import response_class
+from pykraft.protocol.api import ApiKey, response_class
 from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.frame import decode_request_header, decode_response, encode_request, encode_response
 from pykraft.protocol.message import Message
@@ -219,6 +219,8 @@ class Connection:
 def _response(
     frame: bytes, request: Message, version: int, correlation_id: int, response: type[ResponseT]
 ) -> ResponseT:
+    if request.API_KEY == ApiKey.API_VERSIONS and int.from_bytes(frame[4:6]) == ErrorCode.UNSUPPORTED_VERSION:
+        version = 0  # KIP-511. In every version, the error code follows the correlation id.
     header, _, body = decode_response(frame, request.API_KEY, version)
     if header.correlation_id != correlation_id:
         raise FrameError(f"the response has correlation id {header.correlation_id} instead of {correlation_id}")

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 from typing import Self
 
 from pykraft.protocol.api import request_class, response_class
-from pykraft.protocol.errors import ProtocolError
+from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseData
 
@@ -46,14 +46,20 @@ async def request_api_versions(
 ) -> ApiVersionsResponseData:
     """Send ApiVersions with `send(request, version)`, in `version` or else in the highest one that the node supports.
 
-    A node rejects a version that is too new with a response in version 0 (KIP-511), which `send` cannot decode;
-    `is_undecodable` recognises that error. `software` is the client's name and version. Raises what `send` raises.
+    A node rejects a version that is too new with a response in version 0 (KIP-511), which lists its versions.
+    `is_undecodable` recognises the error of a `send` that cannot decode it.
+    `software` is the client's name and version. Raises what `send` raises.
     """
     request = ApiVersionsRequestData(client_software_name=software[0], client_software_version=software[1])
-    for each in range(version, 0, -1):
+    while version > 0:
         try:
-            return await send(request, each)
+            response = await send(request, version)
+            if response.error_code != ErrorCode.UNSUPPORTED_VERSION:
+                return response
+            listed = [api.max_version for api in response.api_keys if api.api_key == request.API_KEY]
+            version = min([version - 1, *listed])
         except Exception as error:
             if not is_undecodable(error):
                 raise
+            version -= 1
     return await send(request, 0)
