@@ -10,12 +10,14 @@ from typing import Any
 import trio
 
 from pykraft.broker.broker import SimulatedBroker
+from pykraft.config.kafka_config import KafkaConfig
 from pykraft.conformance.case import Mutant
 from pykraft.errors import root_causes
 from pykraft.faults.kinds import ON
 from pykraft.faults.requests import RequestFaults, request_rule
 from pykraft.faults.rule import Rules
 from pykraft.gate import Gate, NoResponseError
+from pykraft.image.metadata_version import MetadataVersion
 from pykraft.journal.request import Request
 from pykraft.lab.ports import is_open
 from pykraft.protocol.frame import encode_response
@@ -55,6 +57,7 @@ class SimulatedProcess:
         if mutant and "defect" in mutant:
             self._mutant = Defect(mutant["defect"], quiet_s, self._exit)
         self._gate = Gate(self._mutant)
+        self._has_mutant = mutant is not None
         self._broker: SimulatedBroker | None = None
         self._data = "", ""
         self._scope = trio.CancelScope()
@@ -80,20 +83,28 @@ class SimulatedProcess:
             voters = dict(each.split("@") for each in values["voters"].split(","))
             addresses = [address.rpartition(":") for address in voters.values()]
             routes = [Route(("127.0.0.1", 0), (host, int(port))) for host, _, port in addresses]
-            reached = await self._nursery.start(run_proxy, routes, self._gate)
-            running = [at for at, (_, _, port) in zip(reached, addresses, strict=True) if is_open(int(port))]
+            reached = [route.controller for route in routes]
+            if self._has_mutant:
+                reached = await self._nursery.start(run_proxy, routes, self._gate)
+            properties = KafkaConfig.read(Path(values["properties"]))
             self._broker = SimulatedBroker(
                 broker_id=int(values["node_id"]),
                 cluster_id=values["cluster_id"],
-                controller=running[0],
+                controller=reached[0],
+                controllers=() if is_open(routes[0].controller[1]) else reached,
                 release=self._release,
                 heartbeat_interval_s=self._quiet_s / 5,
                 seed=self.rules.rng.randrange(2**32),  # Another broker has other incarnations.
                 port=int(values["port"]),
                 kind="kraft" if self._zookeeper is None else "zookeeper",
             )
-            clients = self._broker.serve_clients()
+            sasl = {key: properties[key] for key in properties if key.startswith(("listener", "sasl."))}
+            clients = self._broker.serve_clients(sasl if "sasl.enabled.mechanisms" in sasl else None)
             if self._zookeeper is not None:
+                configured = properties["inter.broker.protocol.version"]
+                self._broker.inter_broker_protocol_level = next(
+                    level for level in MetadataVersion if level.text == configured
+                )
                 ZkModeApis(self._broker, clients)
                 clients.listener.gate = self._gate
             clients.metadata_fetcher.voters = dict(zip(map(int, voters), reached, strict=True))

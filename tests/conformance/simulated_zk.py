@@ -6,13 +6,14 @@ import json
 import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Any, Final
 
 from pykraft.broker.broker import SimulatedBroker
 from pykraft.broker.clients import ClientService
 from pykraft.image.model import TopicPartition
 from pykraft.migration.propagator import LEADER_DURING_DELETE, RequestType
-from pykraft.protocol.api import ApiKey
+from pykraft.protocol.api import ApiKey, response_class
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.create_topics_request import CreateTopicsRequestData
 from pykraft.protocol.messages.create_topics_response import CreatableTopicResult, CreateTopicsResponseData
@@ -32,6 +33,7 @@ from pykraft.protocol.messages.metadata_response import (
 from pykraft.protocol.messages.stop_replica_request import StopReplicaPartitionState, StopReplicaRequestData
 from pykraft.protocol.messages.stop_replica_response import StopReplicaPartitionError, StopReplicaResponseData
 from pykraft.protocol.messages.update_metadata_request import (
+    UpdateMetadataBroker,
     UpdateMetadataPartitionState,
     UpdateMetadataRequestData,
     UpdateMetadataTopicState,
@@ -76,6 +78,10 @@ class ZkModeApis:
         self._random = random.Random(broker.seed)
         self._controller_epoch = CONTROLLER_EPOCH
         self._topics: dict[str, tuple[Uuid, dict[int, UpdateMetadataPartitionState]]] = {}
+        self._live: list[UpdateMetadataBroker] = []
+        self._has_kraft_controller = False
+        clients.channel.send = partial(self._alter_partition, clients.channel.send)
+        clients.forwarder.send = partial(self._forward, clients.forwarder.send)
         self._handlers |= {
             ApiKey.METADATA: self._metadata,
             ApiKey.CREATE_TOPICS: self._create_topics,
@@ -83,6 +89,21 @@ class ZkModeApis:
             ApiKey.LEADER_AND_ISR: self._leader_and_isr,
             ApiKey.STOP_REPLICA: self._stop_replica,
         }
+
+    async def _alter_partition(self, send, connection, request, *arguments, **options):
+        """Before the takeover, the broker's own controller gets AlterPartition, and rejects it."""
+        if request.API_KEY == ApiKey.ALTER_PARTITION and not self._has_kraft_controller:
+            return response_class(request.API_KEY)(error_code=ErrorCode.UNKNOWN_SERVER_ERROR)
+        return await send(connection, request, *arguments, **options)
+
+    async def _forward(self, send, request):
+        """The same for AllocateProducerIds and Envelope."""
+        if not self._has_kraft_controller:
+            return response_class(request.API_KEY)(error_code=ErrorCode.UNKNOWN_SERVER_ERROR)
+        return await send(request)
+
+    def _log_of(self, topic: str, index: int) -> TopicPartition | None:
+        return next((key for key, held in self.replicas.items() if (held.topic, held.index) == (topic, index)), None)
 
     def _publish_topic_ids(self) -> None:
         self._topic_ids.clear()
@@ -93,18 +114,21 @@ class ZkModeApis:
         for topic in request.topics:
             topic_id, own = random_uuid(self._random), [self.broker_id]
             known = UpdateMetadataPartitionState(leader=self.broker_id, replicas=own, isr=own)
-            self._topics[topic.name] = topic_id, {0: known}
+            self._topics[topic.name] = topic_id, dict.fromkeys(range(topic.num_partitions), known)
             self._publish_topic_ids()
-            self._lead_or_follow(
-                topic.name, topic_id, LeaderAndIsrPartitionState(leader=self.broker_id, replicas=own, isr=own)
-            )
+            for index in range(topic.num_partitions):
+                state = LeaderAndIsrPartitionState(partition_index=index, leader=self.broker_id, replicas=own, isr=own)
+                self._lead_or_follow(topic.name, topic_id, state)
             answer.topics.append(CreatableTopicResult(name=topic.name, topic_id=topic_id))
         return answer
 
     async def _metadata(self, request: MetadataRequestData, version: int) -> MetadataResponseData:
-        live = sorted(self._broker.live_brokers or [self.broker_id])
+        live = [
+            MetadataResponseBroker(node.id, node.endpoints[0].host, node.endpoints[0].port, node.rack)
+            for node in self._live
+        ]
         answer = MetadataResponseData(
-            brokers=[MetadataResponseBroker(each, "127.0.0.1", self._broker.port) for each in live]
+            brokers=live or [MetadataResponseBroker(self.broker_id, "127.0.0.1", self._broker.port)]
         )
         for name in self._topics if request.topics is None else [each.name or "" for each in request.topics]:
             if name not in self._topics:
@@ -128,7 +152,9 @@ class ZkModeApis:
         if request.controller_epoch < self._controller_epoch:
             return ErrorCode.STALE_CONTROLLER_EPOCH
         self._controller_epoch = request.controller_epoch
-        self._handlers.pop(ApiKey.CREATE_TOPICS, None)  # From now on it forwards them.
+        if request.is_kraft_controller:
+            self._has_kraft_controller = True
+            self._handlers.pop(ApiKey.CREATE_TOPICS, None)  # From now on it forwards them.
         return ErrorCode.NONE
 
     async def _update_metadata(self, request: UpdateMetadataRequestData, version: int) -> UpdateMetadataResponseData:
@@ -137,6 +163,7 @@ class ZkModeApis:
             return UpdateMetadataResponseData(error)
         if request.type == RequestType.FULL:
             self._topics.clear()
+        self._live = request.live_brokers
         for topic in request.topic_states:
             self._learn(topic)
         self._publish_topic_ids()
@@ -163,7 +190,8 @@ class ZkModeApis:
             for stray in self.replicas.keys() - named:
                 self._manager.remove(stray)
         for topic in request.topic_states:
-            known = self._topic_ids.get(topic.topic_name, topic.topic_id)
+            logs = (self._log_of(topic.topic_name, state.partition_index) for state in topic.partition_states)
+            known = next((key.topic_id for key in logs if key), topic.topic_id)
             errors = [
                 LeaderAndIsrPartitionError(
                     partition_index=each.partition_index,
@@ -198,7 +226,7 @@ class ZkModeApis:
         return answer
 
     def _stop(self, topic: str, state: StopReplicaPartitionState) -> ErrorCode:
-        key = TopicPartition(self._topic_ids.get(topic, b""), state.partition_index)
+        key = self._log_of(topic, state.partition_index)
         replica = self.replicas.get(key)
         if replica is None:
             return ErrorCode.NONE

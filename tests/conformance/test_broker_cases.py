@@ -5,10 +5,9 @@ Those for brokers in ZooKeeper mode, too.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import pytest
 import trio
@@ -16,75 +15,17 @@ import trio
 from pykraft.conformance.broker import client
 from pykraft.conformance.broker.target import Broker, Settings
 from pykraft.conformance.broker.topic import Topic
-from pykraft.conformance.case import Case, FailedError, Group, Level, concurrently, on, setting_up
+from pykraft.conformance.case import FailedError, Group, Level, on, setting_up
 from pykraft.conformance.causes import causes
-from pykraft.conformance.report import Result, Verdict, differences, outcome
+from pykraft.conformance.report import Verdict
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.alter_partition_request import AlterPartitionRequestData, TopicData
 from tests.conformance import broker_runs
+from tests.conformance.broker_mutants import assert_mutants_are_found, at_once, not_so
 from tests.conformance.broker_runs import CASES, GROUPS, RELEASE, TIMINGS, run_cases
 from tests.conformance.simulated import SimulatedProcess
 
-AT_ONCE: Final = 8
-PATIENT: Final = 30.0, 3.0
-"""`timeout_s` and `quiet_s` for an overloaded machine. The simulated broker's own timeouts grow with `quiet_s`."""
-
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
-
-
-async def mutant_problems(directory: Path, case: Case[Any], timing: tuple[float, float]) -> list[str]:
-    """Run a case with its mutant, and say why it has not failed at its own check, with the mutant's symptom.
-
-    A control run without the mutant has the same timeouts and, as it runs concurrently, the same load. It must pass.
-    The mutated broker gets one attempt, because a second one would begin with the damage of the first.
-    """
-    assert case.symptom, f"{case.id} must name the symptom of its mutant"
-    control, mutated = await concurrently(
-        partial(run_cases, directory / f"{case.id}-{timing[0]}-control", case.id, None, *timing),
-        partial(run_cases, directory / f"{case.id}-{timing[0]}", case.id, case.mutant, *timing, attempts=1),
-    )
-    (result,) = mutated.results
-    problems = [f"also without the mutant: {each}" for each in not_so(control.results, Verdict.PASS)]
-    problems += [f"before the mutant changed anything: {each}" for each in mutated.wrongly_blamed]
-    problems += [f"with the mutant: {each}" for each in not_so(mutated.results, Verdict.FAIL)]
-    if result.step is not None:
-        problems.append(f"in the set-up, while {result.step}")
-    if not any(case.symptom in str(row) for row in differences(result)):
-        problems.append(f"without the symptom {case.symptom!r}: {outcome(result)}")
-    return problems
-
-
-def assert_mutants_are_found(directory: Path, cases: Iterable[Case[Any]]) -> None:
-    """Try the mutants in rounds. Each round has longer timeouts, and fewer runs that compete for the GIL."""
-    for timing, width in zip((*TIMINGS, PATIENT), (AT_ONCE, AT_ONCE // 2, 2, 1), strict=True):
-        found = at_once((partial(mutant_problems, directory, case, timing) for case in cases), width)
-        missed = {case.id: problems for case, problems in zip(cases, found, strict=True) if problems}
-        cases = [case for case in cases if case.id in missed]
-    assert not missed, f"these cases do not fail because of their mutants: {missed}"
-
-
-def at_once(runs: Iterable[Callable[[], Awaitable[Any]]], width: int = AT_ONCE) -> list[Any]:
-    """Return the results of several runs. They run concurrently, because they mostly wait."""
-
-    async def run_all() -> list[Any]:
-        limit = trio.CapacityLimiter(width)
-
-        async def run_one(run):
-            async with limit:
-                return await run()
-
-        return await concurrently(*(partial(run_one, run) for run in runs))
-
-    return trio.run(run_all)
-
-
-def not_so(results: Iterable[Result], verdict: Verdict) -> list[str]:
-    """Describe the results that have another verdict."""
-    return [
-        f"{each.id}: {each.verdict}, expected {each.expected}, got {each.got}, {each.reason}"
-        for each in results
-        if each.verdict is not verdict
-    ]
 
 
 def test_a_simulated_broker_passes_and_is_asked_for_the_declared_apis(tmp_path: Path) -> None:

@@ -1,9 +1,9 @@
-"""The cluster around the broker under test: a peer broker, and more ways to reach the controller."""
+"""The cluster around the broker under test: two peer brokers, and more ways to reach the controller."""
 
 from __future__ import annotations
 
 from contextlib import AsyncExitStack
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import trio
 
@@ -12,8 +12,11 @@ from pykraft.broker.clients import ClientService
 from pykraft.common.address import HostPort
 from pykraft.conformance.wire import CLIENT_ID
 from pykraft.controller.releases import Release
+from pykraft.faults.requests import RequestFaults
+from pykraft.faults.rule import Rules
 from pykraft.gate import Gate
 from pykraft.journal.journal import Journal
+from pykraft.journal.request import Request
 from pykraft.protocol.api import ApiKey, response_class
 from pykraft.protocol.message import Message
 from pykraft.server.proxy.relay import Route, run_proxy
@@ -21,9 +24,22 @@ from pykraft.testing.async_handle import AsyncController
 from pykraft.transport import connect
 
 PEER_ID: Final = 102
+SECOND_PEER_ID: Final = 103
 PEER_HEARTBEAT_INTERVAL_S: Final = 0.1
 PEER_SETTINGS: Final = {"replica.fetch.wait.max.ms": "50", "replica.fetch.backoff.ms": "50"}
 """Far below the replica.lag.time.max.ms of the broker under test."""
+
+
+class OtherVoter(NamedTuple):
+    """A proxy to the controller, with its own journal and fault rules."""
+
+    address: HostPort
+    journal: Journal
+    rules: Rules
+
+    def fetches(self) -> list[Request]:
+        """Return the Fetch requests so far."""
+        return [request for request in self.journal if request.api == "Fetch"]
 
 
 class BrokerCluster:
@@ -33,28 +49,33 @@ class BrokerCluster:
         self, controller: AsyncController, release: Release, nursery: trio.Nursery, exits: AsyncExitStack
     ) -> None:
         self.nursery = nursery
-        self.peer_journal = Journal()
-        """The requests that the peer has received."""
+        self.peer_journals = {PEER_ID: Journal(), SECOND_PEER_ID: Journal()}
+        """The requests that each peer has received."""
         self._controller = controller
         self._address = HostPort.parse(controller.address)
         self._release = release
         self._exits = exits
-        self._peer: ClientService | None = None
+        self._peers: dict[int, ClientService] = {}
         self._is_peer_fenced = False
 
-    async def peer(self) -> ClientService:
-        """Return the client side of a second, simulated broker, once that broker is unfenced."""
-        if self._peer is None:
+    async def peer(self, peer_id: int = PEER_ID) -> ClientService:
+        """Return the client side of another, simulated broker, once it is unfenced, unless a case fences it."""
+        if peer_id not in self._peers:
             peer = SimulatedBroker(
-                PEER_ID, self._controller.cluster_id, self._address,
+                peer_id, self._controller.cluster_id, self._address,
                 release=str(self._release), heartbeat_interval_s=PEER_HEARTBEAT_INTERVAL_S,
             )  # fmt: skip
-            self._peer = peer.serve_clients(PEER_SETTINGS)
-            self._peer.listener.gate = Gate(self.peer_journal)
+            self._peers[peer_id] = peer.serve_clients(PEER_SETTINGS)
+            self._peers[peer_id].listener.gate = Gate(self.peer_journals[peer_id])
             await self.nursery.start(peer.serve)
-        await self._controller.wait(lambda image: PEER_ID in image.brokers and not image.brokers[PEER_ID].fenced)
-        self._exits.callback(setattr, self._peer.replica_fetcher, "is_enabled", True)
-        return self._peer
+        if not (peer_id == PEER_ID and self._is_peer_fenced):
+            await self._controller.wait(lambda image: peer_id in image.brokers and not image.brokers[peer_id].fenced)
+        self._exits.callback(setattr, self._peers[peer_id].replica_fetcher, "is_enabled", True)
+        return self._peers[peer_id]
+
+    def replicate(self, peer_id: int = PEER_ID, *, is_enabled: bool) -> None:
+        """Stop or resume the replica fetches of a peer. They resume when the case ends."""
+        self._peers[peer_id].replica_fetcher.is_enabled = is_enabled
 
     async def fence_peer(self) -> None:
         """Fence the peer until `unfence_peer` or the end of the case. The peer keeps fetching."""
@@ -67,12 +88,13 @@ class BrokerCluster:
         if self._is_peer_fenced:
             self._is_peer_fenced = False
             await self._controller.unfence(PEER_ID)
+            await self._controller.wait(lambda image: not image.brokers[PEER_ID].fenced)
 
-    async def second_address(self) -> tuple[HostPort, Journal]:
-        """Start a proxy to the controller, and return its address and the journal of its requests."""
-        journal, route = Journal(), Route((self._address.host, 0), self._address)
-        (address,) = await self.nursery.start(run_proxy, [route], Gate(journal))
-        return HostPort(*address), journal
+    async def other_voter(self) -> OtherVoter:
+        """Start a proxy to the controller, which a broker takes for another voter."""
+        journal, rules, route = Journal(), Rules(seed=0), Route((self._address.host, 0), self._address)
+        (address,) = await self.nursery.start(run_proxy, [route], Gate(journal, RequestFaults(rules)))
+        return OtherVoter(HostPort(*address), journal, rules)
 
     async def send(self, request: Message) -> Any:
         """Send a request to the controller, as an admin client, and return the response."""

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any, Final
 
 import trio
+from msgspec import structs
 
+from pykraft.client.api_versions import NodeApiVersions
 from pykraft.conformance.broker.mutants import gives_up
-from pykraft.conformance.broker.replicas import catching_up
+from pykraft.conformance.broker.replicas import catch_up, out_of_sync
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.case import Group, Level, defect, on, own_check, require
 from pykraft.controller.releases import Release
@@ -23,12 +26,14 @@ CLOSED_CONNECTIONS: Final = 10
 FUTURE_VERSION: Final = 99
 UNKNOWN: Final = 999
 """An API key and a field tag that no release has."""
-OFFLINE_VOTER: Final = 2
-"""The id of a voter that does not run."""
+UNKNOWN_TAG: Final = 50
+"""Unlike UNKNOWN, it fits into one byte."""
+OFFLINE_VOTERS: Final = (0, 2, 3)
+"""The ids of voters that do not run: below and above the controller's."""
 KNOWN: Final = 2
 """The highest version of ApiVersions that the controller supports in B-CON-03."""
 OLDER: Final = ApiKey.ALTER_PARTITION
-"""The API that B-CON-04 downgrades.
+"""The API that a broker must still send when B-CON-04 downgrades it.
 
 Current brokers need the latest versions of the other APIs, which carry the leader endpoint, the supported kraft.version
 and the cordoned log directories.
@@ -58,17 +63,18 @@ async def late_controller(broker: Broker) -> None:
     with own_check():
         await broker.restart()
     await broker.fired(rule, CLOSED_CONNECTIONS)
+    await broker.retried("BrokerRegistration", CLOSED_CONNECTIONS, close=True)
+    await broker.starting()
 
 
-async def connects_again(broker: Broker) -> Request:
-    """Close the broker's heartbeat connection and return the first heartbeat on the next one. Raises FailedError."""
-    lost = await broker.fired(broker.on("BrokerHeartbeat", close=True))
-    return await broker.next("BrokerHeartbeat", lost)
+async def connects_again(broker: Broker) -> list[Request]:
+    """Close the connections for heartbeats and Fetch, and return the retries on the next ones. Raises FailedError."""
+    return [await broker.retried(api, close=True) for api in ("BrokerHeartbeat", "Fetch")]
 
 
-def on_connection(broker: Broker, heartbeat: Request) -> list[Request]:
-    """Return all requests on the connection of a heartbeat."""
-    return [each for each in broker.controller.journal if each.sent.peer == heartbeat.sent.peer]
+def on_connection(broker: Broker, request: Request) -> list[Request]:
+    """Return all requests on the connection of a request."""
+    return [other for other in broker.controller.journal if other.sent.peer == request.sent.peer]
 
 
 def _assumed_versions(_: Request) -> ApiVersionsResponseData:
@@ -84,7 +90,7 @@ def _assumed_versions(_: Request) -> ApiVersionsResponseData:
 )  # fmt: skip
 async def begins(broker: Broker) -> None:
     await broker.serving()
-    first = on_connection(broker, await connects_again(broker))[0].api
+    first = on_connection(broker, await broker.retried("BrokerHeartbeat", close=True))[0].api
     require(first == "ApiVersions", "first request on a new connection", "ApiVersions", first)
 
 
@@ -96,36 +102,24 @@ async def begins(broker: Broker) -> None:
     mutant=on("ApiVersions", version=KNOWN, drop=True), symptom="expected BrokerHeartbeat",
 )  # fmt: skip
 async def unknown_api_versions(broker: Broker) -> None:
-    own = ApiVersion(ApiKey.API_VERSIONS, 0, KNOWN)
-
     def reject(_: Request) -> ApiVersionsResponseData:
+        own = ApiVersion(ApiKey.API_VERSIONS, listed[0], listed[-1])
         return ApiVersionsResponseData(error_code=ErrorCode.UNSUPPORTED_VERSION, api_keys=[own])
 
     await broker.serving()
-    broker.on("ApiVersions", when=lambda request: request.version > KNOWN, respond=reject, times=None)
-    requested = on_connection(broker, await connects_again(broker))
-    versions = [each.version for each in requested if each.api == "ApiVersions"]
-    require(
-        len(versions) > 1, "ApiVersions requests", f"ApiVersions v{KNOWN} on the same connection", f"only v{versions}"
-    )
+    for listed in (range(KNOWN + 1), range(1, 2), range(1)):
+        rule = broker.on("ApiVersions", when=partial(_is_outside, listed), respond=reject, times=None)
+        latest = broker.requests.latest
+        for request in await connects_again(broker):
+            sent = [other for other in on_connection(broker, request) if other.number > latest.number]
+            versions = [other.version for other in sent if other.api == "ApiVersions"]
+            expected = f"a second request on the same connection, in v{listed[0]} to v{listed[-1]}"
+            require(versions[1:] and versions[1] in listed, "versions of ApiVersions", expected, versions)
+        rule.remove()
 
 
-@GROUP.case(
-    "B-CON-04", Level.MUST, "the broker uses no API version above the controller's MaxVersion",
-    rule="A broker must send no request in a version above the MaxVersion that the controller lists on that "
-    "connection.",
-    apis="Metadata v10+, Produce v3-12",
-    source="NodeApiVersions.latestUsableVersion",
-    mutant=on("ApiVersions", change=offer(OLDER, 1)), symptom="version of AlterPartition",
-)  # fmt: skip
-async def older_controller(broker: Broker) -> None:
-    await broker.serving()
-    highest = broker.release.apis[OLDER][1] - 1
-    broker.on("ApiVersions", change=offer(OLDER, -1), times=None)
-    closed = broker.on("AlterPartition", close=True)
-    await catching_up(broker)
-    version = (await broker.next("AlterPartition", await broker.fired(closed))).version
-    require(version <= highest, "version of AlterPartition", f"{api_name(OLDER)} v{highest} at most", f"v{version}")
+def _is_outside(versions: range, request: Request) -> bool:
+    return request.version not in versions
 
 
 def _rejects_unknown_apis(_: Request, response: Any) -> None:
@@ -142,13 +136,71 @@ def _rejects_unknown_apis(_: Request, response: Any) -> None:
 )  # fmt: skip
 async def unknown_apis(broker: Broker) -> None:
     def change(_: Request, response: Any) -> None:
-        response.api_keys.append(ApiVersion(UNKNOWN, 0, 1))
-        response.unknown_tagged_fields = ((UNKNOWN, b"?"),)
+        tags = ((UNKNOWN_TAG, b""), (UNKNOWN, b"?" * 200))
+        known = [structs.replace(api, unknown_tagged_fields=tags) for api in response.api_keys]
+        # The low byte of the last key is that of a known API.
+        first, middle, last = (ApiVersion(key, 90, FUTURE_VERSION) for key in (UNKNOWN, 2**15 - 1, 256 + ApiKey.FETCH))
+        response.api_keys = [first, *known[:3], middle, *known[3:], last]
+        response.unknown_tagged_fields = tags
 
     await broker.serving()
+    usual = await connects_again(broker)
     rule = broker.on("ApiVersions", change=change, times=None)
-    await connects_again(broker)
+    for before, request in zip(usual, await connects_again(broker), strict=True):
+        expected, found = (
+            [f"{sent.api} v{sent.version}" for sent in on_connection(broker, on_it)[:2]] for on_it in (before, request)
+        )
+        require(found == expected, "first requests on a connection", expected, found)
     require(rule.requests, "requests on a new connection", "ApiVersions", "none")
+
+
+@GROUP.case(
+    "B-CON-04", Level.MUST, "the broker uses no API version above the controller's MaxVersion",
+    rule="A broker must send no request in a version above the MaxVersion that the controller lists on that "
+    "connection.",
+    apis="Produce v3-12",
+    source="NodeApiVersions.latestUsableVersion",
+    mutant=on("ApiVersions", change=offer(OLDER, 1)), symptom="version of AlterPartition",
+)  # fmt: skip
+async def older_controller(broker: Broker) -> None:
+    await out_of_sync(broker)
+    highest = broker.release.apis[OLDER][1] - 1
+    rule = broker.on("ApiVersions", change=offer(OLDER, -1), times=None)
+    closed = broker.on("AlterPartition", close=True)
+    await catch_up(broker)
+    version = (await broker.next("AlterPartition", await broker.fired(closed))).version
+    require(version <= highest, "version of AlterPartition", f"{api_name(OLDER)} v{highest} at most", f"v{version}")
+    rule.remove()
+    rule = broker.on("ApiVersions", change=_all_older, times=None)
+    for api in ("BrokerHeartbeat", "Fetch"):
+        await broker.fired(broker.on(api, close=True))
+    await trio.sleep(broker.settings.quiet_s / 2)
+    rule.remove()
+    at_start = broker.on("ApiVersions", change=offer(ApiKey.BROKER_REGISTRATION, -1), times=None)
+    async with broker.if_possible():
+        await broker.start()
+        await broker.next("Fetch", within_s=broker.settings.start_timeout_s)
+        await broker.next("BrokerRegistration", within_s=2 * broker.settings.quiet_s)
+    await broker.kill()  # The broker has cached these versions.
+    for negotiation in *rule.requests, *at_start.requests:
+        listed = NodeApiVersions()
+        for request in on_connection(broker, negotiation):
+            key = request.header.request_api_key
+            if key == ApiKey.API_VERSIONS and request.answer is not None:
+                listed = NodeApiVersions.of(request.response)
+            elif key in listed and request.broker == broker.id:
+                highest = listed[key][1]
+                require(
+                    request.version <= highest,
+                    f"version of {request.api}",
+                    f"v{highest} at most",
+                    f"v{request.version}",
+                )
+
+
+def _all_older(request: Request, response: Any) -> None:
+    for key in (ApiKey.BROKER_HEARTBEAT, ApiKey.FETCH):
+        offer(key, -1)(request, response)
 
 
 def _versions(key: ApiKey, lowest: int, highest: int) -> Any:
@@ -192,7 +244,8 @@ async def later_controller(broker: Broker) -> None:
     mutant=defect("needs_all_voters"), symptom="an exit after a voter refused",
 )  # fmt: skip
 async def voter_down(broker: Broker) -> None:
-    voters = f"{OFFLINE_VOTER}@127.0.0.1:{free_port()},{broker.controller.node_id}@{broker.controller.address}"
+    *before, behind = (f"{node_id}@127.0.0.1:{free_port()}" for node_id in OFFLINE_VOTERS)
+    voters = ",".join([*before, f"{broker.controller.node_id}@{broker.controller.address}", behind])
     with own_check():
         await broker.restart(controller_quorum_voters=voters, log_dirs=broker.new_directory())
         await broker.serving()

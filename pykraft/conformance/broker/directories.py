@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import shutil
+from collections.abc import Sequence
+from pathlib import Path
 from typing import Final
 
+from pykraft.conformance.broker.cluster import PEER_ID
 from pykraft.conformance.broker.mutants import gives_up
-from pykraft.conformance.broker.target import Broker, BrokerStage
+from pykraft.conformance.broker.target import RETRIES, Broker, BrokerStage
 from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import Group, Level, SkippedError, expect, on, require
+from pykraft.log.meta_properties import read_meta_properties
+from pykraft.protocol.messages.describe_log_dirs_request import DescribeLogDirsRequestData
 from pykraft.protocol.uuids import Uuid, uuid_to_text
 
 GROUP: Final = Group[Broker]("B-DIR", "multiple log directories (JBOD)")
@@ -36,17 +41,32 @@ def _directories(broker: Broker) -> list[Uuid]:
     return found
 
 
-async def is_assigned(broker: Broker, topic: Topic, ids: list[Uuid]) -> None:
-    """Wait until the metadata assigns the topic's replica to one of the directories `ids`. Raises FailedError."""
+def stored_directory_id(directory: Path) -> Uuid | None:
+    """Return the id that the broker has written to a directory's meta.properties, if it has."""
+    stored = read_meta_properties(directory)
+    return None if stored is None else stored.directory_id
+
+
+async def are_assigned(broker: Broker, partitions: Sequence[Topic], ids: list[Uuid]) -> None:
+    """Wait until the metadata has each replica in one of `ids`, as DescribeLogDirs has it. Raises FailedError."""
 
     async def check() -> None:
-        found = await broker.controller.read(lambda image: image.topics_by_id[topic.id].partitions[0].directories)
-        require(
-            found and found[0] in ids,
-            "directory of the replica",
-            f"one of {list(map(uuid_to_text, ids))}",
-            list(map(uuid_to_text, found)),
-        )
+        assigned = {str(partition): (await partition.state()).directory(broker.id) for partition in partitions}
+        for name, found in assigned.items():
+            require(
+                found in ids,
+                f"directory of the replica {name}",
+                f"one of {list(map(uuid_to_text, ids))}",
+                uuid_to_text(found),
+            )
+        described = await broker.client.send_if_listed(DescribeLogDirsRequestData(topics=None))
+        for result in described.results if described else ():
+            held = {f"{topic.name}-{part.partition_index}" for topic in result.topics for part in topic.partitions}
+            if names := sorted(held & assigned.keys()):
+                path = Path(result.log_dir)
+                directory = (path in broker.log_dirs and stored_directory_id(path)) or assigned[names[0]]
+                told = sorted(name for name, found in assigned.items() if found == directory)
+                require(told == names, f"replicas that are assigned to {path}", names, told)
 
     await broker.eventually(check)
 
@@ -61,11 +81,13 @@ async def is_assigned(broker: Broker, topic: Topic, ids: list[Uuid]) -> None:
 )  # fmt: skip
 async def assigns_replica(broker: Broker) -> None:
     ids = await serve_with_two_dirs(broker)
-    latest = broker.requests.latest
-    topic = await Topic.create(broker)
-    request = await broker.next("AssignReplicasToDirs", latest)
-    expect(request.message, broker_epoch=broker.epoch)
-    await is_assigned(broker, topic, ids)
+    partitions = await Topic.create_several(broker, [[broker.id]] * 3, [[PEER_ID, broker.id], [broker.id, PEER_ID]])
+    expect((await broker.next("AssignReplicasToDirs")).message, broker_epoch=broker.epoch)
+    await are_assigned(broker, partitions, ids)
+    partitions += [await partitions[-1].add_partition(), await Topic.create(broker)]
+    await are_assigned(broker, partitions, ids)
+    for request in broker.requests.sent("AssignReplicasToDirs"):
+        expect(request.message, broker_epoch=broker.epoch)
 
 
 @GROUP.case(
@@ -76,10 +98,11 @@ async def assigns_replica(broker: Broker) -> None:
 )  # fmt: skip
 async def not_controller(broker: Broker) -> None:
     ids = await serve_with_two_dirs(broker)
-    rejected = broker.on("AssignReplicasToDirs", error="NOT_CONTROLLER")
-    topic = await Topic.create(broker)
-    await broker.fired(rejected)
-    await is_assigned(broker, topic, ids)
+    for times in (1, RETRIES):
+        rejected = broker.on("AssignReplicasToDirs", error="NOT_CONTROLLER", times=times)
+        partitions = await Topic.create_several(broker, [[broker.id]] * 2, [[broker.id]] * 2)
+        await broker.fired(rejected, times)
+        await are_assigned(broker, partitions, ids)
 
 
 @GROUP.case(

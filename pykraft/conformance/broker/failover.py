@@ -2,26 +2,31 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any, Final
+from uuid import uuid4
 
 import trio
 
-from pykraft.conformance.broker.metadata_fetches import (
-    OTHER_LEADER,
-    expect_redirect,
-    ignores_new_leader,
-    not_committed,
-    partition_of,
-)
+from pykraft.conformance.broker.cluster import PEER_ID
+from pykraft.conformance.broker.feed import NO_LIMIT, Feed, fetches_in, partition_of
 from pykraft.conformance.broker.mutants import gives_up
+from pykraft.conformance.broker.redirects import OTHER_LEADER, expect_redirects, ignores_new_leader, naming_leader
 from pykraft.conformance.broker.target import Broker
-from pykraft.conformance.broker.topic import Topic
+from pykraft.conformance.broker.topic import Topic, served
 from pykraft.conformance.case import Group, Level, expect, on, require
 from pykraft.journal.request import Request
 from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.fetch_request import FetchPartition
 from pykraft.protocol.messages.fetch_response import EpochEndOffset, LeaderIdAndEpoch
+from pykraft.protocol.messages.fetch_response import PartitionData as FetchedPartition
+from pykraft.protocol.records.partition_record import PartitionRecord
+from pykraft.protocol.records.topic_record import TopicRecord
 
 GROUP: Final = Group[Broker]("B-LDR", "controller failover")
+
+OUTAGE_QUIET_PERIODS: Final = 10
+"""By default this is longer than a broker's session."""
 
 
 @GROUP.case(
@@ -35,23 +40,18 @@ GROUP: Final = Group[Broker]("B-LDR", "controller failover")
 async def next_epoch(broker: Broker) -> None:
     await broker.serving()
     epoch, latest = broker.epoch, broker.requests.latest
-    before = await broker.controller.read(lambda image: image.epoch)
-    await broker.controller.restart()
-    after = await broker.controller.read(lambda image: image.epoch)
-
-    def fetches() -> bool | None:
-        requested = [topic for each in broker.requests.sent("Fetch", latest) for topic in each.message.topics]
-        return True if any(each.partitions[0].current_leader_epoch > before for each in requested) else None
-
-    await broker.until(fetches, f"a Fetch of epoch {after}")
-    expect((await broker.next("BrokerHeartbeat", broker.requests.latest)).message, broker_epoch=epoch, want_fence=False)
-    require(
-        not broker.requests.sent("BrokerRegistration", latest),
-        "requests after the failover",
-        "no new BrokerRegistration",
-        "a BrokerRegistration",
-    )
-    await (await Topic.create(broker)).shown(leader_id=broker.id)
+    for elections in (1, 2):
+        await broker.retried("BrokerHeartbeat", error="NOT_CONTROLLER")  # The controller resigns before it stops.
+        away = broker.on("Fetch", close=True, times=None)
+        epochs = [await broker.fail_over() for _ in range(elections)]
+        away.remove()
+        await fetches_in(broker, epochs[-1])
+        await (await Topic.create(broker)).shown(leader_id=broker.id)
+        await broker.heartbeats(2)
+        again = broker.requests.sent("BrokerRegistration", latest)
+        require(not again, "requests after the failover", "no new BrokerRegistration", "a BrokerRegistration")
+    for heartbeat in broker.requests.sent("BrokerHeartbeat", latest):
+        expect(heartbeat.message, broker_epoch=epoch, want_fence=False)
 
 
 def _trusts_stale_leader(_: Request, response: Any) -> None:
@@ -69,15 +69,18 @@ def _trusts_stale_leader(_: Request, response: Any) -> None:
     mutant=on("Fetch", change=_trusts_stale_leader), symptom="currentLeaderEpoch",
 )  # fmt: skip
 async def earlier_leader(broker: Broker) -> None:
-    def change(_: Request, response: Any) -> None:
-        partition = response.responses[0].partitions[0]
-        partition.error_code, partition.records = ErrorCode.NOT_LEADER_OR_FOLLOWER, b""
-        partition.current_leader = LeaderIdAndEpoch(OTHER_LEADER, partition.current_leader.leader_epoch - 1)
-
-    await broker.serving()
-    epoch = await broker.controller.read(lambda image: image.epoch)
-    following = await broker.next("Fetch", await broker.fired(broker.on("Fetch", change=change)))
-    expect(partition_of(following), current_leader_epoch=epoch)
+    feed, other = await Feed.of_serving(broker), await broker.cluster.other_voter()
+    epoch = await feed.fail_over()
+    stale = (OTHER_LEADER, epoch - 1), (broker.controller.node_id, epoch - 1), (OTHER_LEADER, 0), (-1, epoch - 1)
+    for error in (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.NONE):
+        for leader in stale:
+            respond = partial(
+                naming_leader, error=error, leader=LeaderIdAndEpoch(*leader), voters={OTHER_LEADER: other}
+            )
+            expect(partition_of(await broker.retried("Fetch", respond=respond)), current_leader_epoch=epoch)
+        await feed.position()  # A valid response keeps the broker's fetch timeout from expiring.
+    require(not other.fetches(), "Fetch requests to the former leader", 0, len(other.fetches()))
+    feed.is_frozen = False
     await (await Topic.create(broker)).shown(leader_id=broker.id)
 
 
@@ -95,18 +98,37 @@ def _ignores_divergence(_: Request, response: Any) -> None:
     mutant=on("Fetch", change=_ignores_divergence), symptom="fetchOffset",
 )  # fmt: skip
 async def lost_records(broker: Broker) -> None:
-    def change(_: Request, response: Any) -> None:
-        partition = response.responses[0].partitions[0]
-        partition.high_watermark, partition.records = committed, b""
-        partition.diverging_epoch = EpochEndOffset(partition.current_leader.leader_epoch, committed)
+    async def diverge(end_offset: int, expected_offset: int) -> None:
+        def change(requested: FetchPartition, response: FetchedPartition) -> None:
+            if requested.fetch_offset == before:
+                response.diverging_epoch = EpochEndOffset(epoch, end_offset)
 
-    await broker.serving()
-    topic, committed, rule = await not_committed(broker)
-    following = await broker.next("Fetch", await broker.fired(broker.on("Fetch", change=change)))
-    expect(partition_of(following), fetch_offset=committed)
-    expect(await topic.metadata(), error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-    rule.remove()
-    await topic.shown(leader_id=broker.id)
+        async def check() -> None:
+            expect(await feed.position(), fetch_offset=expected_offset, last_fetched_epoch=epoch)
+
+        before = (await feed.position()).fetch_offset
+        feed.change = change
+        await broker.eventually(check)
+        feed.change = None
+
+    feed = await Feed.of_serving(broker)
+    feed.commit_limit = 0
+    epoch = await broker.controller.read(lambda image: image.epoch)
+    kept, lost = await Topic.create(broker), Topic(broker, Topic.new_name(), uuid4().bytes)
+    lost_offset = await feed.inject(TopicRecord(lost.name, lost.id))
+    await feed.inject(PartitionRecord(partition_id=0, topic_id=lost.id, replicas=[PEER_ID], isr=[PEER_ID], leader=-1))
+    later_epoch = await broker.fail_over()
+    await Topic.create(broker)
+    await broker.has_read()
+    feed.is_frozen = True
+    await diverge((await feed.position()).fetch_offset + 10, feed.start_of(later_epoch))
+    await diverge(lost_offset, lost_offset)
+    feed.withdraw_injected()
+    await lost.expect_unknown()
+    feed.is_frozen, feed.commit_limit = False, NO_LIMIT
+    for topic in kept, await Topic.create(broker):
+        await topic.shown(leader_id=broker.id)
+    await lost.expect_unknown()
 
 
 @GROUP.case(
@@ -118,17 +140,30 @@ async def lost_records(broker: Broker) -> None:
     mutant=gives_up("BrokerHeartbeat", ""), symptom="expected BrokerHeartbeat",
 )  # fmt: skip
 async def no_controller(broker: Broker) -> None:
-    await broker.serving()
-    topic = await Topic.create(broker)
-    await topic.accepts()
+    async def keeps_serving(quiet_periods: int) -> None:
+        for _ in range(quiet_periods):
+            await trio.sleep(broker.settings.quiet_s)
+            broker.client.reconnect()
+            for partition in partitions:
+                await partition.expect_serving()
+
+    async def resumes() -> None:
+        await broker.heartbeats(2)
+        await (await Topic.create(broker)).shown(leader_id=broker.id)
+
+    partitions = await served(broker)
     away = [broker.on(api, close=True, times=None) for api in ("ApiVersions", "BrokerHeartbeat", "Fetch")]
-    for _ in range(3):
-        await trio.sleep(broker.settings.quiet_s)
-        await topic.has(await topic.accepts(b"meanwhile"), b"meanwhile")
+    await keeps_serving(1)
     for rule in away:
         rule.remove()
-    await broker.next("BrokerHeartbeat", broker.requests.latest)
-    await (await Topic.create(broker)).shown(leader_id=broker.id)
+    await resumes()
+    await broker.controller.kill()
+    try:
+        await keeps_serving(OUTAGE_QUIET_PERIODS)
+    finally:
+        with trio.CancelScope(shield=True):
+            await broker.controller.start()
+    await resumes()
 
 
 @GROUP.case(
@@ -136,8 +171,7 @@ async def no_controller(broker: Broker) -> None:
     rule="When a Fetch response names a leader that is not in controller.quorum.voters, a broker must fetch from the "
     "address in NodeEndpoints.",
     source="KafkaRaftClient.handleFetchResponse; KIP-853", since="3.9",
-    mutant=on("Fetch", change=ignores_new_leader), symptom="where node 2 leads",
+    mutant=on("Fetch", change=ignores_new_leader), symptom="where node 3 leads",
 )  # fmt: skip
 async def address_of_leader(broker: Broker) -> None:
-    await broker.restart(log_dirs=broker.new_directory())
-    await expect_redirect(broker, *await broker.cluster.second_address())
+    await expect_redirects(broker, are_configured=False)

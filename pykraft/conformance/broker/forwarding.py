@@ -2,31 +2,125 @@
 
 from __future__ import annotations
 
+from functools import partial
 from ipaddress import ip_address
-from typing import Final
+from typing import Any, Final
+from uuid import uuid4
 
+from pykraft.broker.state import HOST
 from pykraft.conformance.broker.connections import offer
 from pykraft.conformance.broker.mutants import gives_up
-from pykraft.conformance.broker.target import Broker
-from pykraft.conformance.broker.topic import Topic
-from pykraft.conformance.case import Group, Level, Option, expect, on, only, require
+from pykraft.conformance.broker.target import RETRIES, SASL_LISTENER, Broker
+from pykraft.conformance.broker.topic import TIMEOUT_MS, Topic
+from pykraft.conformance.case import Group, Level, Option, expect, expect_errors, on, only, require
 from pykraft.conformance.controller.quorum_requests import describe_request
-from pykraft.conformance.wire import framed
+from pykraft.conformance.wire import WireConnection, framed
+from pykraft.lab.ports import free_port
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.frame import decode_frame, decode_request
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
-from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
+from pykraft.protocol.messages.create_partitions_request import CreatePartitionsRequestData, CreatePartitionsTopic
+from pykraft.protocol.messages.create_topics_request import (
+    CreatableReplicaAssignment,
+    CreatableTopic,
+    CreatableTopicConfig,
+    CreateTopicsRequestData,
+)
+from pykraft.protocol.messages.default_principal_data import DefaultPrincipalData
+from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
+from pykraft.protocol.messages.envelope_request import EnvelopeRequestData
 from pykraft.protocol.messages.metadata_request import MetadataRequestData
+from pykraft.security.client import ClientSecurity
 
 GROUP: Final = Group[Broker]("B-FWD", "forwarding (Envelope)")
 
+OTHER_HOST: Final = "127.0.0.2"
+USERS: Final = ("alice", "bob")
 TIMEOUT_S: Final = 60.0
 """How long a broker retries a forwarded request. Source: BrokerServer.startup (retryTimeoutMs)."""
 
 
-async def create_topic(broker: Broker) -> None:
-    """Send CreateTopics to the broker. Raises FailedError unless the topic is created."""
-    broker.at_end((await Topic.create_as_client(broker, Topic.new_name())).delete)
+async def expect_forwarded(broker: Broker, connection: WireConnection | None = None) -> EnvelopeRequestData:
+    """Create two topics and an invalid one through the broker, and return the last Envelope.
+
+    Raises FailedError unless the controller gets the client's request, and the client the controller's response.
+    """
+    topics = [
+        CreatableTopic(Topic.new_name(), 1, 1, configs=[CreatableTopicConfig("retention.ms", "3600000")]),
+        CreatableTopic(Topic.new_name(), 1, 99),
+        CreatableTopic(Topic.new_name(), -1, -1, [CreatableReplicaAssignment(0, [broker.id])]),
+    ]
+    states = [DeleteTopicState(name=topic.name) for topic in topics]
+    broker.at_end(partial(broker.cluster.send, DeleteTopicsRequestData(topics=states, timeout_ms=TIMEOUT_MS)))
+    request, latest = CreateTopicsRequestData(topics, timeout_ms=5000), broker.requests.latest
+    if connection is None:
+        response = await broker.client.send(request)
+    else:
+        response = await connection.send(request, broker.client.version(request))
+    errors = ErrorCode.NONE, ErrorCode.INVALID_REPLICATION_FACTOR, ErrorCode.NONE
+    results = {result.name: result for result in response.topics}
+    await broker.next("Envelope", latest)
+    expect_errors(
+        {topic.name: error for topic, error in zip(topics, errors, strict=True)},
+        {name: result.error_code for name, result in results.items()},
+    )
+    envelope = broker.requests.sent("Envelope", latest)[-1]
+    header, _, forwarded = decode_request(bytes(envelope.message.request_data))
+    expect(forwarded, topics=topics, validate_only=False)
+    original: Any = decode_frame(envelope.response.response_data, response_to=header)[2]
+    for result in original.topics:
+        require(results[result.name] == result, "CreateTopicsResponse.topics[]", result, results[result.name])
+    message: EnvelopeRequestData = envelope.message
+    return message
+
+
+async def expect_each_version_forwarded(broker: Broker) -> None:
+    """Validate a topic in each version of CreateTopics that can. Raises FailedError for one without an Envelope."""
+    latest = broker.requests.latest
+    request = CreateTopicsRequestData([CreatableTopic(Topic.new_name(), 1, 1)], timeout_ms=5000, validate_only=True)
+    responses = await broker.client.in_each_version(request, 1)
+    for response in responses:
+        expect(only(response.topics), error_code=ErrorCode.NONE)
+    count = len(broker.requests.sent("Envelope", latest))
+    require(count >= len(responses), "Envelope requests", f"{len(responses)}, one for each version", count)
+
+
+def _expect_sender(envelope: EnvelopeRequestData, user: str = "ANONYMOUS", host: str = HOST) -> None:
+    """The controller has accepted the Envelope, so its principal is a version and a DefaultPrincipalData."""
+    expect(envelope, client_host_address=ip_address(host).packed)
+    found = DefaultPrincipalData.decode((envelope.request_principal or b"")[2:], 0)
+    wanted = DefaultPrincipalData("User", user)
+    require(found == wanted, "EnvelopeRequest.requestPrincipal", wanted, found)
+
+
+async def _authenticated(broker: Broker) -> dict[str, WireConnection]:
+    """Restart the broker with a second listener for SASL/PLAIN. Returns a connection for each user, if that works."""
+    module, password = "org.apache.kafka.common.security.plain.PlainLoginModule required", uuid4().hex
+    accounts = " ".join(f'user_{user}="{password}"' for user in USERS)
+    address, protocols = (
+        f"{HOST}:{free_port()}",
+        f"PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,{SASL_LISTENER}:SASL_PLAINTEXT",
+    )
+    properties = {
+        "listeners": f"PLAINTEXT://{HOST}:{free_port()},{SASL_LISTENER}://{address}",
+        "listener.security.protocol.map": protocols,
+        "sasl.enabled.mechanisms": "PLAIN",
+        f"listener.name.{SASL_LISTENER.lower()}.plain.sasl.jaas.config": f"{module} {accounts};",
+    }
+
+    async def connect(user: str) -> WireConnection:
+        login = {"sasl.mechanism": "PLAIN", "sasl.jaas.config": f'{module} username="{user}" password="{password}";'}
+        return await broker.client.connect(
+            address, ClientSecurity.of_client({"security.protocol": "SASL_PLAINTEXT", **login})
+        )
+
+    async with broker.if_possible():
+        registration = await broker.restart(log_dirs=broker.new_directory(), **properties)
+        if any(listener.name == SASL_LISTENER for listener in registration.message.listeners):
+            await broker.serving()
+            return {user: await broker.eventually(partial(connect, user)) for user in USERS}
+    return {}
 
 
 async def leader_of_quorum(broker: Broker) -> None:
@@ -44,12 +138,14 @@ async def leader_of_quorum(broker: Broker) -> None:
     mutant=on("Envelope", change_request={"request_principal": None}), symptom="got -1 UNKNOWN_SERVER_ERROR",
 )  # fmt: skip
 async def forwards(broker: Broker) -> None:
+    connections = await _authenticated(broker)
     await broker.serving()
-    latest = broker.requests.latest
-    await create_topic(broker)
-    envelope = (await broker.next("Envelope", latest)).message
-    expect(envelope, client_host_address=ip_address("127.0.0.1").packed)
-    require(envelope.request_principal, "EnvelopeRequest.requestPrincipal", "a RequestPrincipal", "none")
+    _expect_sender(await expect_forwarded(broker))
+    for user, connection in connections.items():
+        _expect_sender(await expect_forwarded(broker, connection), user)
+    if (other := await broker.client.connect_from(OTHER_HOST)) is not None:
+        _expect_sender(await expect_forwarded(broker, other), host=OTHER_HOST)
+    await expect_each_version_forwarded(broker)
 
 
 @GROUP.case(
@@ -62,9 +158,14 @@ async def forwards(broker: Broker) -> None:
 )  # fmt: skip
 async def not_controller(broker: Broker) -> None:
     await broker.serving()
-    rejected = broker.on("Envelope", error="NOT_CONTROLLER")
-    await create_topic(broker)
-    await broker.fired(rejected)
+    for times in (1, RETRIES):
+        rejected = broker.on("Envelope", error="NOT_CONTROLLER", times=times)
+        accepted, first = await expect_forwarded(broker), (await broker.fired(rejected)).message
+        expect(accepted, request_principal=first.request_principal, client_host_address=first.client_host_address)
+    broker.on("Envelope", error="NOT_CONTROLLER")
+    grown = CreatePartitionsTopic((await Topic.create(broker)).name, 2, None)
+    if response := await broker.client.send_if_listed(CreatePartitionsRequestData([grown], TIMEOUT_MS)):
+        expect(only(response.results), error_code=ErrorCode.NONE)
 
 
 @GROUP.case(

@@ -7,16 +7,21 @@ from typing import Any, Final
 
 import trio
 
+from pykraft.conformance.broker.feed import Feed
 from pykraft.conformance.broker.mutants import gives_up
-from pykraft.conformance.broker.target import Broker
+from pykraft.conformance.broker.target import Broker, BrokerStage
 from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import FailedError, Group, Level, defect, expect, on, own_check, require
 from pykraft.journal.request import Request
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
+from pykraft.protocol.messages.metadata_request import MetadataRequestData
+from pykraft.protocol.records.no_op_record import NoOpRecord
 
 GROUP: Final = Group[Broker]("B-HB", "BrokerHeartbeat")
 
-HEARTBEATS: Final = 5
+HEARTBEATS: Final = 12
+REQUEST_TIMEOUT_MS: Final = 1000
+"""Shortens the wait for a heartbeat that gets no response."""
 BURST_MIN: Final = 3
 """The number of additional heartbeats in one quiet period that counts as a burst."""
 INTERVAL_S_MAX: Final = 3.0
@@ -31,9 +36,15 @@ INTERVAL_S_MAX: Final = 3.0
     mutant=on("BrokerHeartbeat", change_request={"want_fence": False}), symptom="wantFence",
 )  # fmt: skip
 async def first(broker: Broker) -> None:
-    await broker.starting()
-    heartbeat = await broker.next("BrokerHeartbeat")
-    expect(heartbeat.message, broker_epoch=broker.epoch, want_fence=True, want_shut_down=False)
+    async def check() -> None:
+        await broker.starting()
+        heartbeat = await broker.next("BrokerHeartbeat")
+        expect(heartbeat.message, broker_epoch=broker.epoch, want_fence=True, want_shut_down=False)
+
+    await check()
+    async with broker.if_possible():
+        await broker.shut_down()
+    await check()
 
 
 @GROUP.case(
@@ -45,11 +56,23 @@ async def first(broker: Broker) -> None:
 async def behind(broker: Broker) -> None:
     await broker.starting()
     await trio.sleep(broker.settings.quiet_s)
-    latest = None
-    for _ in range(HEARTBEATS):
-        latest = await broker.next("BrokerHeartbeat", latest)
-    for each in broker.requests.sent("BrokerHeartbeat"):
-        expect(each.message, want_fence=True)
+    await broker.heartbeats(HEARTBEATS)
+    async with broker.if_possible():
+        await broker.retried("BrokerHeartbeat", error="REQUEST_TIMED_OUT")
+        await broker.retried("BrokerHeartbeat", close=True)
+        await broker.retried("BrokerHeartbeat", respond={"is_caught_up": False, "is_fenced": False})
+        await broker.heartbeats(2)
+    for heartbeat in broker.requests.sent("BrokerHeartbeat"):
+        expect(heartbeat.message, want_fence=True)
+    if broker.stage is not BrokerStage.STOPPED and await _responds(broker):
+        await broker.kill()  # The broker takes itself for unfenced.
+
+
+async def _responds(broker: Broker) -> bool:
+    with suppress(FailedError):
+        await (await broker.client.connect()).send(ApiVersionsRequestData(), 0, broker.settings.quiet_s)
+        return True
+    return False
 
 
 @GROUP.case(
@@ -68,12 +91,8 @@ async def not_unfenced(broker: Broker) -> None:
     await broker.starting()
     broker.on("BrokerHeartbeat", change=change, change_request=change_request, times=None)
     await broker.next("BrokerHeartbeat", want_fence=False, within_s=broker.settings.start_timeout_s)
-    responses = []
-    with suppress(FailedError):
-        responses.append(
-            await (await broker.client.connect()).send(ApiVersionsRequestData(), 0, broker.settings.quiet_s)
-        )
-    require(not responses, "client listener of the fenced broker", "no response to a client", "an ApiVersions response")
+    responds = await _responds(broker)
+    require(not responds, "client listener of the fenced broker", "no response to a client", "an ApiVersions response")
 
 
 @GROUP.case(
@@ -87,7 +106,14 @@ async def caught_up(broker: Broker) -> None:
     await broker.starting()
     with own_check():
         await broker.serving()
-    expect(broker.requests.sent("BrokerHeartbeat")[-1].message, want_fence=False, want_shut_down=False)
+    await broker.client.send_if_listed(MetadataRequestData())
+    ready = await broker.next("BrokerHeartbeat", want_fence=False)
+    async with broker.if_possible():
+        await Topic.create(broker)
+        await broker.heartbeats(2)
+        await broker.retried("BrokerHeartbeat", close=True)
+    for heartbeat in ready, *broker.requests.sent("BrokerHeartbeat", ready):
+        expect(heartbeat.message, want_fence=False, want_shut_down=False)
 
 
 @GROUP.case(
@@ -98,11 +124,23 @@ async def caught_up(broker: Broker) -> None:
     mutant=on("BrokerHeartbeat", want_fence=False, nth=2, drop=True), symptom="expected BrokerHeartbeat",
 )  # fmt: skip
 async def regular(broker: Broker) -> None:
+    async def expect_heartbeats(count: int) -> None:
+        latest = broker.requests.sent("BrokerHeartbeat")[-1]
+        for _ in range(count):
+            latest = await broker.next(
+                "BrokerHeartbeat", latest, within_s=min(INTERVAL_S_MAX, broker.settings.timeout_s)
+            )
+            expect(latest.message, broker_epoch=broker.epoch, want_fence=False)
+
     await broker.serving()
-    latest = broker.requests.sent("BrokerHeartbeat")[-1]
-    for _ in range(HEARTBEATS):
-        latest = await broker.next("BrokerHeartbeat", latest, within_s=min(INTERVAL_S_MAX, broker.settings.timeout_s))
-        expect(latest.message, broker_epoch=broker.epoch, want_fence=False)
+    await expect_heartbeats(HEARTBEATS // 2)
+    await Topic.create(broker)
+    for error in ("NOT_CONTROLLER", "REQUEST_TIMED_OUT"):
+        broker.on("BrokerHeartbeat", error=error)
+    broker.on("BrokerHeartbeat", close=True)
+    await expect_heartbeats(HEARTBEATS // 2)
+    broker.on("Fetch", hold=True, times=None)  # The broker has no new offset to report.
+    await expect_heartbeats(HEARTBEATS // 2)
 
 
 @GROUP.case(
@@ -114,22 +152,31 @@ async def regular(broker: Broker) -> None:
     symptom="currentMetadataOffset",
 )  # fmt: skip
 async def metadata_offset(broker: Broker) -> None:
-    await broker.serving()
+    field = "BrokerHeartbeatRequest.currentMetadataOffset"
+
+    def reported() -> list[int]:
+        return [heartbeat.message.current_metadata_offset for heartbeat in broker.requests.sent("BrokerHeartbeat")]
+
+    async def reaches_the_end() -> None:
+        await broker.has_read()
+        feed.is_frozen = True
+        last = (await feed.position()).fetch_offset - 1
+        await broker.until(lambda: reported()[-1] >= last or None, f"CurrentMetadataOffset {last}")
+        await broker.heartbeats(2)
+        require(max(reported()) == last, field, last, max(reported()))
+        feed.is_frozen = False
+
+    feed = await Feed.of_serving(broker)
     await Topic.create(broker)
-    offset = await broker.controller.read(lambda image: image.offset)
-
-    def reported() -> list[int] | None:
-        offsets = [each.message.current_metadata_offset for each in broker.requests.sent("BrokerHeartbeat")]
-        return offsets if offsets[-1] >= offset else None
-
-    offsets = await broker.until(reported, f"CurrentMetadataOffset {offset}")
-    end = await broker.controller.read(lambda image: image.offset)
-    require(
-        offsets == sorted(offsets) and offsets[-1] <= end,
-        "BrokerHeartbeatRequest.currentMetadataOffset",
-        f"non-decreasing offsets up to {end}",
-        offsets,
-    )
+    await reaches_the_end()
+    await feed.inject(NoOpRecord())
+    await reaches_the_end()
+    async with broker.if_possible():
+        await broker.retried("BrokerHeartbeat", error="NOT_CONTROLLER")
+        await broker.fail_over()
+        await broker.has_read()
+        await broker.heartbeats(1)
+    require(reported() == sorted(reported()), field, "offsets that never decrease", reported())
 
 
 @GROUP.case(
@@ -181,9 +228,16 @@ async def stale_epoch(broker: Broker) -> None:
     mutant=gives_up("BrokerHeartbeat", ""), symptom="expected BrokerHeartbeat",
 )  # fmt: skip
 async def no_response(broker: Broker) -> None:
+    await broker.restart(controller_socket_timeout_ms=REQUEST_TIMEOUT_MS)
+    await broker.starting()
+    await broker.retried("BrokerHeartbeat", drop=True)
     await broker.serving()
-    dropped = await broker.fired(broker.on("BrokerHeartbeat", drop=True))
-    await broker.next("BrokerHeartbeat", dropped)
+    await broker.retried("BrokerHeartbeat", 2, drop=True)
+    async with broker.if_possible():
+        await broker.stop()
+        await broker.next("BrokerHeartbeat", want_shut_down=True)
+    if broker.stage is BrokerStage.STOPPING:
+        await broker.retried("BrokerHeartbeat", drop=True)
 
 
 @GROUP.case(

@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from pykraft.client.metadata_log import REPLICA_STATE_SINCE
-from pykraft.conformance.broker.cluster import PEER_ID
+from pykraft.conformance.broker.cluster import PEER_ID, SECOND_PEER_ID
+from pykraft.conformance.broker.feed import Feed
 from pykraft.conformance.broker.mutants import misreads
-from pykraft.conformance.broker.target import Broker
-from pykraft.conformance.broker.topic import ALL, TIMEOUT_MS, Topic
-from pykraft.conformance.case import Group, Level, expect, require
+from pykraft.conformance.broker.records import instead_of
+from pykraft.conformance.broker.target import NODE_ID, Broker
+from pykraft.conformance.broker.topic import ALL, TIMEOUT_MS, Topic, by_topic, delete_topics, elect, served, split
+from pykraft.conformance.case import FailedError, Group, Level, expect, on, require
+from pykraft.image.model import TopicPartition
 from pykraft.journal.request import Request
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
 from pykraft.protocol.messages.metadata_request import MetadataRequestData
+from pykraft.protocol.record_frame import encode_record
 
 GROUP: Final = Group[Broker]("B-APP", "applying metadata")
 
@@ -32,9 +38,32 @@ TOPICS: Final = 200
 )  # fmt: skip
 async def leader(broker: Broker) -> None:
     await broker.serving()
-    topic = await Topic.create(broker)
-    await topic.shown(leader_id=broker.id, leader_epoch=0, replica_nodes=[broker.id], isr_nodes=[broker.id])
-    await topic.has(await topic.accepts(b"a record"), b"a record")
+    partitions = await Topic.create_several(broker, [[broker.id, PEER_ID]] * 2, [[broker.id]] * 2)
+    for partition in partitions:
+        await expect_new_leader(partition)
+    await expect_new_leader(added := await partitions[-1].add_partition())
+    await added.expect_in_each_produce_version(ErrorCode.NONE)
+    for entry in await added.all_metadata():
+        expect(added.entry_in(entry), leader_id=broker.id)
+    expected = (await added.fetch()).records
+    for response in await added.fetch_in_each_version():
+        expect(response, error_code=ErrorCode.NONE, records=expected)
+    await broker.cluster.fence_peer()
+    await expect_new_leader(await Topic.create_on(broker, [PEER_ID, broker.id]))  # It is not the preferred leader.
+
+
+async def expect_new_leader(partition: Topic) -> None:
+    """Raises FailedError unless the broker shows a partition as the controller has it, and serves it from offset 0."""
+
+    async def is_shown() -> None:
+        state, found = await partition.state(), await partition.partition()
+        expect(found, leader_id=partition.broker.id, leader_epoch=state.leader_epoch, error_code=ErrorCode.NONE)
+        expect(found, replica_nodes=list(state.replicas), isr_nodes=sorted(state.isr))
+
+    await partition.broker.eventually(is_shown)
+    await partition.continues_at(0)
+    await partition.expect_serving()
+    await partition.has(0, b"value")
 
 
 @GROUP.case(
@@ -46,39 +75,49 @@ async def leader(broker: Broker) -> None:
     mutant=misreads("PartitionChangeRecord"), symptom="leaderId: expected 102",
 )  # fmt: skip
 async def follower(broker: Broker) -> None:
-    await broker.serving()
-    await broker.cluster.peer()
-    topic = await Topic.create(broker, PEER_ID)
-    await topic.accepts()
-    await topic.lead(PEER_ID, broker.id)
-    await topic.shown(leader_id=PEER_ID)
-    epoch = (await topic.partition()).leader_epoch  # Up to 3.5 an ISR shrink bumps the leader epoch, too.
+    kept, moved = split(await served(broker, [PEER_ID, SECOND_PEER_ID], [SECOND_PEER_ID, PEER_ID]))
+    for leader_id in (PEER_ID, SECOND_PEER_ID, broker.id, PEER_ID):
+        await elect(moved, leader_id)
+        if leader_id == broker.id:
+            continue
+        for partition in moved:
+            await broker.eventually(partial(_expect_fetch, partition, leader_id))
+            await partition.expect_produce(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+    await moved[-1].expect_in_each_produce_version(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+    for partition in kept:
+        await partition.accepts()
 
-    async def rejected() -> None:
-        expect(await topic.produce(), error_code=ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
-    await broker.eventually(rejected)
-
-    def fetched() -> Request | None:
-        return next(
-            (each for each in broker.cluster.peer_journal if each.api == "Fetch" and _is_fetch_of(each, topic, epoch)),
-            None,
-        )
-
-    fetch = await broker.until(fetched, f"a Fetch from the new leader at epoch {epoch}, of topic {topic.name}")
-    if fetch.version >= REPLICA_STATE_SINCE:
-        expect(fetch.message.replica_state, replica_id=broker.id, replica_epoch=broker.epoch)
-    else:
-        expect(fetch.message, replica_id=broker.id)
+async def _expect_fetch(partition: Topic, leader_id: int) -> None:
+    broker, epoch = partition.broker, (await partition.state()).leader_epoch
+    other_peer = PEER_ID if leader_id == SECOND_PEER_ID else SECOND_PEER_ID
+    fetches = [
+        request
+        for request in broker.cluster.peer_journals[leader_id]
+        if request.api == "Fetch" and _is_fetch_of(request, partition, epoch)
+        if other_peer not in (request.message.replica_id, request.message.replica_state.replica_id)
+    ]
+    require(fetches, f"requests to the new leader {leader_id}", f"a Fetch of {partition} at epoch {epoch}", "none")
+    for fetch in fetches:
+        if fetch.version >= REPLICA_STATE_SINCE:
+            expect(fetch.message.replica_state, replica_id=broker.id, replica_epoch=broker.epoch)
+        else:
+            expect(fetch.message, replica_id=broker.id)
 
 
 def _is_fetch_of(fetch: Request, topic: Topic, epoch: int) -> bool:
     return any(
-        partition.current_leader_epoch >= epoch
+        (partition.partition, partition.current_leader_epoch) == (topic.index, epoch)
         for each in fetch.message.topics
         if topic.id == each.topic_id or topic.name == each.topic
         for partition in each.partitions
     )
+
+
+def _never_leads_again(record: Any, version: int) -> bytes:
+    if record.leader == NODE_ID:
+        record.leader = PEER_ID
+    return encode_record(record, version)
 
 
 @GROUP.case(
@@ -87,21 +126,41 @@ def _is_fetch_of(fetch: Request, topic: Topic, epoch: int) -> bool:
     "FENCED_LEADER_EPOCH for an earlier leader epoch and UNKNOWN_LEADER_EPOCH for a later one.",
     apis="Fetch v9-12, Metadata v10+, Produce v3-12",
     source="Partition.makeLeader; Partition.checkCurrentLeaderEpoch; KIP-320",
-    mutant=misreads("PartitionChangeRecord", leader=PEER_ID), symptom="leaderId: expected 101",
+    mutant=on("Fetch", change=instead_of("PartitionChangeRecord", _never_leads_again)),
+    symptom="leaderId: expected 101",
 )  # fmt: skip
 async def leader_again(broker: Broker) -> None:
-    await broker.serving()
-    await broker.cluster.peer()
-    topic = await Topic.create(broker, PEER_ID)
-    first = await topic.accepts(acks=ALL)  # A record that the next leader lacks would be truncated.
-    await topic.lead(PEER_ID, broker.id)
-    await topic.shown(leader_id=PEER_ID)
-    await topic.lead(broker.id, PEER_ID)
-    await topic.shown(leader_id=broker.id, leader_epoch=2)
-    offset = await topic.accepts()
-    require(offset == first + 1, "offset of the next record", first + 1, offset)
-    expect(await topic.fetch(leader_epoch=1), error_code=ErrorCode.FENCED_LEADER_EPOCH)
-    expect(await topic.fetch(leader_epoch=3), error_code=ErrorCode.UNKNOWN_LEADER_EPOCH)
+    _, moved = split(await served(broker, [PEER_ID], [PEER_ID]))
+    for _round in range(2):
+        for partition in moved:
+            await partition.accepts(acks=ALL)  # A record that the next leader lacks would be truncated.
+        await elect(moved, PEER_ID)
+        ends = [await _append_at_peer(partition) for partition in moved]
+        await elect(moved, broker.id)
+        for partition, end in zip(moved, ends, strict=True):
+            await partition.continues_at(end)
+            await _expect_epoch_checks(partition)
+
+
+async def _append_at_peer(partition: Topic) -> int:
+    """Write a record where the peer leads, and return the log's end once the ISR has it."""
+    broker = partition.broker
+    replicas = (await broker.cluster.peer()).replicas
+    replica = replicas.partitions[TopicPartition(partition.id, partition.index)]
+    await broker.until(lambda: replica.is_leader or None, f"the peer as the leader of {partition}")
+    end = replicas.append_records(replica, [(None, b"of the other leader")])
+    await broker.until(partial(replica.commit_result, end), f"the replication of {partition}")
+    return end
+
+
+async def _expect_epoch_checks(partition: Topic) -> None:
+    epoch = (await partition.state()).leader_epoch
+    errors = dict.fromkeys(range(epoch), ErrorCode.FENCED_LEADER_EPOCH)
+    errors |= dict.fromkeys([epoch + 1, epoch + 100], ErrorCode.UNKNOWN_LEADER_EPOCH)
+    expect(await partition.fetch(leader_epoch=epoch), error_code=ErrorCode.NONE)
+    for sent, error in errors.items():
+        for response in await partition.fetch(0, sent, PEER_ID), *await partition.fetch_in_each_version(sent):
+            expect(response, error_code=error)
 
 
 @GROUP.case(
@@ -113,20 +172,56 @@ async def leader_again(broker: Broker) -> None:
     mutant=misreads("RemoveTopicRecord"), symptom="expected 3 UNKNOWN_TOPIC",
 )  # fmt: skip
 async def deleted(broker: Broker) -> None:
-    await broker.serving()
-    topic = await Topic.create(broker)
-    await topic.accepts()
-    await topic.delete()
+    partitions = await deleted_and_recreated(broker)
+    feed = await Feed.of_serving(broker)
+    feed.is_frozen = True  # One response has the deletion and the creation.
+    await delete_topics(partitions)
+    again = await _recreate(partitions)
+    feed.is_frozen = False
+    await _expect_empty(again)
 
-    async def gone() -> None:
-        expect(await topic.metadata(), error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-        expect(await topic.produce(), error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 
-    await broker.eventually(gone)
-    again = await Topic.create(broker, name=topic.name)
-    await again.shown(leader_id=broker.id)
-    offset = await again.accepts()
-    require(offset == 0, "offset of the first record", 0, offset)
+async def deleted_and_recreated(broker: Broker) -> list[Topic]:
+    """Check the deletion of topics that the broker leads, follows and does not host. Returns their successors."""
+    partitions = await served(broker, [], [PEER_ID])
+    if partitions[1:]:
+        with suppress(FailedError):
+            await elect(partitions[-1:], PEER_ID)
+    elsewhere, kept = await Topic.create_on(broker, [PEER_ID]), await Topic.create(broker)
+    end = await kept.accepts() + 1
+    await delete_topics([*partitions, elsewhere])
+    await expect_deleted([*partitions, elsewhere])
+    await kept.continues_at(end)
+    again = await _recreate(partitions)
+    await _expect_empty(again)
+    return again
+
+
+async def expect_deleted(partitions: Sequence[Topic]) -> None:
+    """Wait until Metadata and Produce no longer know some partitions. Raises FailedError."""
+    broker, unknown = partitions[0].broker, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    for partition in partitions:
+        await broker.eventually(partition.expect_unknown)
+        await broker.eventually(partial(partition.expect_produce, unknown))
+    await partitions[0].expect_in_each_produce_version(unknown)
+    for entry in await partitions[0].all_metadata():
+        expect(entry, error_code=unknown)
+
+
+async def _recreate(partitions: Sequence[Topic]) -> list[Topic]:
+    broker, topics = partitions[0].broker, by_topic(partitions)
+    return await Topic.create_several(
+        broker, *([[broker.id]] * len(same) for same in topics), names=[same[0].name for same in topics]
+    )
+
+
+async def _expect_empty(partitions: Sequence[Topic]) -> None:
+    # Kafka's broker shows a change in Metadata before its replicas have it, but applies changes one after another.
+    await partitions[0].shown()
+    await (await Topic.create(partitions[0].broker)).shown()
+    for partition in partitions:
+        await partition.shown(leader_id=partition.broker.id)
+        await partition.continues_at(0)
 
 
 @GROUP.case(
@@ -146,9 +241,10 @@ async def live_brokers(broker: Broker) -> None:
 
     await broker.serving()
     await broker.cluster.peer()
-    await shows(broker.id, PEER_ID)
+    registered = await broker.controller.read(lambda image: set(image.brokers))
+    await shows(*registered)
     await broker.cluster.fence_peer()
-    await shows(broker.id)
+    await shows(*registered - {PEER_ID})
 
 
 @GROUP.case(
@@ -161,12 +257,23 @@ async def live_brokers(broker: Broker) -> None:
 )  # fmt: skip
 async def no_leader(broker: Broker) -> None:
     await broker.serving()
-    await broker.cluster.peer()
-    topic, other = await Topic.create_on(broker, [PEER_ID]), await Topic.create(broker)
-    await topic.shown(leader_id=PEER_ID)
+    partitions = await Topic.create_several(
+        broker, [[broker.id], [PEER_ID], [SECOND_PEER_ID], [PEER_ID]], [[PEER_ID, broker.id]], [[PEER_ID]]
+    )
+    await partitions[-1].shown(leader_id=PEER_ID)
     await broker.cluster.fence_peer()
-    await topic.shown(leader_id=-1, error_code=ErrorCode.LEADER_NOT_AVAILABLE)
-    await other.shown(leader_id=broker.id, error_code=ErrorCode.NONE)
+    await partitions[3].reassign([PEER_ID, broker.id])  # A live replica that is not in the ISR.
+    await partitions[-1].shown(leader_id=-1, error_code=ErrorCode.LEADER_NOT_AVAILABLE)
+    await partitions[3].shown(replica_nodes=[PEER_ID, broker.id])
+    for topic in by_topic(partitions):
+        entries = await topic[0].all_metadata()
+        for partition in topic:
+            leader_id = (await partition.state()).leader
+            error = ErrorCode.LEADER_NOT_AVAILABLE if leader_id < 0 else ErrorCode.NONE
+            for entry in entries:
+                expect(partition.entry_in(entry), leader_id=leader_id, error_code=error)
+    await broker.cluster.unfence_peer()
+    await partitions[-1].shown(leader_id=PEER_ID, error_code=ErrorCode.NONE)
 
 
 @GROUP.case(

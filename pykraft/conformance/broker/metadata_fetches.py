@@ -2,36 +2,34 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any, Final
 
 import trio
 
-from pykraft.common.address import HostPort
+from pykraft.conformance.broker.feed import NO_LIMIT, Feed, partition_of
 from pykraft.conformance.broker.mutants import gives_up
+from pykraft.conformance.broker.redirects import OTHER_LEADER, expect_redirects, ignores_new_leader
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.broker.topic import Topic
-from pykraft.conformance.case import Group, Level, expect, on, require
-from pykraft.journal.journal import Journal
+from pykraft.conformance.case import Group, Level, expect, on, one_of, require
 from pykraft.journal.request import Request
-from pykraft.log.batch import encode_batch, read_header
-from pykraft.protocol.errors import ErrorCode
+from pykraft.log.batch import encode_batch, iter_headers, read_header
 from pykraft.protocol.messages.fetch_request import FetchPartition
-from pykraft.protocol.messages.fetch_response import LeaderIdAndEpoch, NodeEndpoint
+from pykraft.protocol.messages.fetch_response import LeaderIdAndEpoch
+from pykraft.protocol.messages.fetch_response import PartitionData as FetchedPartition
+from pykraft.protocol.messages.metadata_request import MetadataRequestData
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.no_op_record import NoOpRecord
 from pykraft.protocol.uuids import METADATA_TOPIC_ID
-from pykraft.testing.async_handle import AsyncRule
 
 GROUP: Final = Group[Broker]("B-FET", "Fetch of the metadata log")
 
 TOPIC_IDS_FROM: Final = 13
-ADDRESSES_FROM: Final = 16
-"""The first version of Fetch whose responses have NodeEndpoints. Source: FetchResponse.json."""
 WAIT_MS_MAX: Final = 5_000
-CUT_BYTES: Final = 5
+KEPT_BYTES: Final = (-1, 70, 61, 30, 12, 5)
+"""Where a batch is cut: before its last byte, in its records, and behind and inside its header and its length."""
 FIRST_AFTER_API_VERSIONS: Final = 2
-OTHER_LEADER: Final = 2
-"""The node id that a modified response names as the leader."""
 
 
 @GROUP.case(
@@ -43,7 +41,19 @@ OTHER_LEADER: Final = 2
 )  # fmt: skip
 async def first(broker: Broker) -> None:
     await broker.running()
-    fetch = await broker.next("Fetch")
+    _expect_metadata_fetch(broker, await broker.next("Fetch"))
+    async with broker.if_possible():
+        await broker.has_read()
+        await broker.retried("Fetch", error="UNKNOWN_SERVER_ERROR")
+        await broker.retried("Fetch", close=True)
+        await broker.serving()
+        await Topic.create(broker)
+        await broker.has_read()
+    for fetch in broker.requests.sent("Fetch"):
+        _expect_metadata_fetch(broker, fetch)
+
+
+def _expect_metadata_fetch(broker: Broker, fetch: Request) -> None:
     expect(fetch.message, cluster_id=broker.controller.cluster_id)
     require(fetch.version >= TOPIC_IDS_FROM, "version of Fetch", f"a version from {TOPIC_IDS_FROM} on", fetch.version)
     require(
@@ -65,12 +75,29 @@ async def first(broker: Broker) -> None:
     symptom="lastFetchedEpoch",
 )  # fmt: skip
 async def fetch_position(broker: Broker) -> None:
-    await broker.serving()
-    await Topic.create(broker)
-    offset, epoch = await broker.controller.read(lambda image: (image.offset, image.epoch))
+    ends: dict[int, int] = {}
 
-    await broker.has_read(offset)
-    expect(partition_of(broker.requests.sent("Fetch")[-1]), last_fetched_epoch=epoch)
+    def note_end(_: FetchPartition, response: FetchedPartition) -> None:
+        for _position, last in list(iter_headers(response.records or b""))[-1:]:
+            ends[last.next_offset] = last.leader_epoch
+
+    async def expect_at_the_end() -> None:
+        await broker.has_read()
+        feed.is_frozen = True
+        expect(await feed.position(), fetch_offset=max(ends), last_fetched_epoch=ends[max(ends)])
+
+    feed = await Feed.of_serving(broker)
+    feed.change, feed.commit_limit = note_end, 0  # The log's end is no longer the high watermark.
+    await Topic.create(broker)
+    await expect_at_the_end()
+    latest = broker.requests.latest
+    await Topic.create(broker)  # The next response has batches of two epochs.
+    await feed.fail_over()
+    feed.is_frozen = False
+    await expect_at_the_end()
+    for requested in map(partition_of, broker.requests.sent("Fetch", latest)):
+        expect(requested, fetch_offset=one_of(*ends))
+        expect(requested, last_fetched_epoch=ends[requested.fetch_offset])
 
 
 @GROUP.case(
@@ -83,32 +110,33 @@ async def fetch_position(broker: Broker) -> None:
     symptom="expected 3 UNKNOWN_TOPIC",
 )  # fmt: skip
 async def uncommitted(broker: Broker) -> None:
-    await broker.serving()
-    topic, _, rule = await not_committed(broker)
-    rule.remove()
-    await topic.shown(leader_id=broker.id)
-
-
-async def not_committed(broker: Broker) -> tuple[Topic, int, AsyncRule]:
-    """Create a topic whose records the broker fetches, and hold the high watermark below these records.
-
-    Returns the topic, the held high watermark, and the rule that holds it until the rule is removed. Raises FailedError
-    when clients see the topic.
-    """
-    seen: list[int] = []
-
-    def hold_back(_: Request, response: Any) -> None:
-        for partition in (each for topic in response.responses for each in topic.partitions):
-            seen.append(partition.high_watermark)
-            partition.high_watermark = seen[0]  # A high watermark never decreases.
-
-    rule = broker.on("Fetch", times=None, change=hold_back)
-    await broker.fired(rule)
-    topic = await Topic.create(broker)
-    await broker.has_read(await broker.controller.read(lambda image: image.offset))
-    await trio.sleep(broker.settings.quiet_s)
-    expect(await topic.metadata(), error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-    return topic, seen[0], rule
+    feed = await Feed.of_serving(broker)
+    removed = await Topic.create(broker)
+    await removed.shown()
+    feed.commit_limit = 0
+    earlier = await Topic.create(broker)
+    await broker.has_read()
+    await trio.sleep(broker.settings.quiet_s / 2)
+    await earlier.expect_unknown()
+    feed.is_frozen = True
+    committed = await Topic.create(broker)
+    await removed.delete()
+    later = await Topic.create(broker)
+    await feed.position()
+    # The high watermark is in the middle of one response, at a batch with a single record.
+    feed.commit_limit = feed.batches_of(removed)[-1].base_offset
+    feed.is_frozen = False
+    await broker.has_read()
+    feed.is_frozen = True  # From now on, the high watermark advances in responses without records.
+    for topic in earlier, committed:
+        await topic.shown(leader_id=broker.id)
+    await trio.sleep(broker.settings.quiet_s / 2)
+    await removed.partition()
+    feed.commit_limit += 1
+    await broker.eventually(removed.expect_unknown)
+    await later.expect_unknown()
+    feed.commit_limit = NO_LIMIT
+    await later.shown(leader_id=broker.id)
 
 
 def _trusts_any_epoch(request: Request, response: Any) -> None:
@@ -116,35 +144,6 @@ def _trusts_any_epoch(request: Request, response: Any) -> None:
     partition = response.responses[0].partitions[0]
     epoch = max(partition.current_leader.leader_epoch, partition_of(request).current_leader_epoch)
     partition.current_leader = LeaderIdAndEpoch(partition.current_leader.leader_id, epoch)
-
-
-def ignores_new_leader(_: Request, response: Any) -> None:
-    """Mutate the broker so that it ignores CurrentLeader and NodeEndpoints."""
-    partition = response.responses[0].partitions[0]
-    if partition.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:
-        partition.current_leader, response.node_endpoints = LeaderIdAndEpoch(), []
-
-
-async def expect_redirect(broker: Broker, address: HostPort, journal: Journal) -> None:
-    """Respond to each Fetch with a new leader of the next epoch at `address`.
-
-    Raises FailedError unless the broker sends a Fetch to that address.
-    """
-
-    def change(request: Request, response: Any) -> None:
-        partition = response.responses[0].partitions[0]
-        partition.error_code, partition.records = ErrorCode.NOT_LEADER_OR_FOLLOWER, b""
-        partition.current_leader = LeaderIdAndEpoch(OTHER_LEADER, partition.current_leader.leader_epoch + 1)
-        if request.version >= ADDRESSES_FROM:
-            response.node_endpoints = [NodeEndpoint(OTHER_LEADER, address.host, address.port)]
-
-    def requested() -> bool | None:
-        return any(each.api == "Fetch" for each in journal) or None
-
-    await broker.serving()
-    await broker.fired(broker.on("Fetch", change=change, times=None))  # A slow broker may time out on one response.
-    await broker.until(requested, f"a Fetch at {address}, where node {OTHER_LEADER} leads")
-    await broker.kill()  # The broker has stored a leader epoch that the controller is not in.
 
 
 @GROUP.case(
@@ -156,22 +155,21 @@ async def expect_redirect(broker: Broker, address: HostPort, journal: Journal) -
     mutant=on("Fetch", change=_trusts_any_epoch), symptom="fetchOffset",
 )  # fmt: skip
 async def earlier_epoch(broker: Broker) -> None:
-    altered: list[Request] = []
+    def from_leader(leader: LeaderIdAndEpoch, _: FetchPartition, response: FetchedPartition) -> None:
+        response.current_leader = leader
 
-    def change(request: Request, response: Any) -> None:
-        partition = response.responses[0].partitions[0]
-        if partition.records and not altered:
-            altered.append(request)
-            leader = partition.current_leader
-            partition.current_leader = LeaderIdAndEpoch(leader.leader_id, leader.leader_epoch - 1)
-
-    await broker.serving()
-    await broker.fired(broker.on("Fetch", change=change, times=None))
+    feed = await Feed.of_serving(broker)
+    feed.is_frozen = True
     topic = await Topic.create(broker)
+    epoch, node_id = await feed.fail_over(), broker.controller.node_id
+    offset = (await feed.position()).fetch_offset
+    for leader in (node_id, epoch - 1), (OTHER_LEADER, epoch - 1), (node_id, 0), (-1, epoch - 1):
+        feed.change = partial(from_leader, LeaderIdAndEpoch(*leader))
+        feed.is_frozen = False
+        expect(await feed.position(), fetch_offset=offset)
+        await topic.expect_unknown()
+    feed.change = None
     await topic.shown(leader_id=broker.id)
-    requested = [each for each in broker.requests.sent("Fetch") if each.sent is altered[0].sent]
-    found = partition_of(await broker.next("Fetch", requested[0])).fetch_offset
-    expect(partition_of(requested[0]), fetch_offset=found)
 
 
 def _skips_partial_batch(_: Request, response: Any) -> None:
@@ -193,22 +191,32 @@ def _skips_partial_batch(_: Request, response: Any) -> None:
     "again.",
     apis="Metadata v10+",
     source="UnifiedLog.analyzeAndValidateRecords", since="3.9",
-    mutant=on("Fetch", change=_skips_partial_batch), symptom="got 3 UNKNOWN_TOPIC",
+    mutant=on("Fetch", change=_skips_partial_batch), symptom="fetchOffset",
 )  # fmt: skip
 async def cut_batch(broker: Broker) -> None:
-    def cut(_: Request, response: Any) -> None:
-        for partition in (each for topic in response.responses for each in topic.partitions):
-            if partition.records and not has_cut:
-                has_cut.append(partition.records)
-                partition.records = partition.records[:-CUT_BYTES]
+    def cut(offset: int, kept: int, _: FetchPartition, response: FetchedPartition) -> None:
+        records = response.records or b""
+        for position, header in iter_headers(records):
+            if header.base_offset == offset:
+                response.records = records[: position + kept % header.size]
 
-    has_cut: list[bytes] = []
-    await broker.serving()
-    await broker.fired(broker.on("Fetch", change=cut, times=None))
-    has_cut.clear()
-    topic = await Topic.create(broker)
-    await topic.shown(leader_id=broker.id)
-    require(has_cut, "Fetch responses", "a Fetch response with records", "none")
+    async def expect_fetch_from(offset: int) -> None:
+        expect(await feed.position(), fetch_offset=offset)
+
+    feed = await Feed.of_serving(broker)
+    feed.is_frozen = True
+    topics = [await Topic.create(broker) for _ in range(len(KEPT_BYTES) + 1)]
+    await feed.position()
+    for kept, topic in zip(KEPT_BYTES, topics[1:], strict=True):
+        offset = feed.batches_of(topic)[0].base_offset
+        feed.change = partial(cut, offset, kept)
+        feed.is_frozen = False
+        await broker.eventually(partial(expect_fetch_from, offset))
+        await expect_fetch_from(offset)  # This response had only the partial batch.
+        await topic.expect_unknown()
+    feed.change = None
+    for topic in topics:
+        await topic.shown(leader_id=broker.id)
 
 
 def _forgets_log(request: Request) -> None:
@@ -253,8 +261,12 @@ async def errors(broker: Broker) -> None:
 )  # fmt: skip
 async def no_response(broker: Broker) -> None:
     await broker.serving()
-    await broker.next("Fetch", await broker.fired(broker.on("Fetch", drop=True)))
-    await (await Topic.create(broker)).shown(leader_id=broker.id)
+    dropped = broker.on("Fetch", drop=True, times=2)
+    lost = await broker.fired(dropped)
+    meanwhile = await Topic.create(broker)
+    await broker.next("Fetch", await broker.next("Fetch", lost))
+    for topic in meanwhile, await Topic.create(broker):
+        await topic.shown(leader_id=broker.id)
 
 
 @GROUP.case(
@@ -262,13 +274,10 @@ async def no_response(broker: Broker) -> None:
     rule="When a Fetch response has NOT_LEADER_OR_FOLLOWER and names another voter with a higher epoch in "
     "CurrentLeader, a broker must fetch from that voter.",
     source="KafkaRaftClient.maybeHandleCommonResponse",
-    mutant=on("Fetch", change=ignores_new_leader), symptom="where node 2 leads",
+    mutant=on("Fetch", change=ignores_new_leader), symptom="where node 3 leads",
 )  # fmt: skip
 async def another_leader(broker: Broker) -> None:
-    address, journal = await broker.cluster.second_address()
-    voters = f"{broker.controller.node_id}@{broker.controller.address},{OTHER_LEADER}@{address}"
-    await broker.restart(controller_quorum_voters=voters, log_dirs=broker.new_directory())
-    await expect_redirect(broker, address, journal)
+    await expect_redirects(broker, are_configured=True)
 
 
 @GROUP.case(
@@ -300,10 +309,12 @@ async def no_high_watermark(broker: Broker) -> None:
     )
     rule.remove()
     await broker.serving()
-
-
-def partition_of(fetch: Request) -> FetchPartition:
-    """Return the first partition of a Fetch request. Raises FailedError when the request has none."""
-    partitions: list[FetchPartition] = [each for topic in fetch.message.topics for each in topic.partitions]
-    require(partitions, "FetchRequest.topics", "a Fetch of a partition", "a Fetch without partitions")
-    return partitions[0]
+    await broker.fired(broker.on("Fetch", change=change, times=None))  # As after a failover.
+    end = await broker.controller.read(lambda image: image.offset)
+    topic = await Topic.create(broker)
+    await broker.has_read()
+    applied = (await broker.heartbeats(2))[-1].message.current_metadata_offset
+    require(applied <= end, "BrokerHeartbeatRequest.currentMetadataOffset", f"at most {end}", applied)
+    listed = await broker.client.send_if_listed(MetadataRequestData(topics=None))
+    names = [entry.name for entry in listed.topics] if listed else []
+    require(topic.name not in names, "MetadataResponse.topics", f"no {topic.name}", names)

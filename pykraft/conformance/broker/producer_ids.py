@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from functools import partial
 from typing import Any, Final
 
-from pykraft.conformance.broker.target import Broker
-from pykraft.conformance.case import Group, Level, defect, expect, on, one_of, require
-from pykraft.conformance.wire import framed
+import trio
+
+from pykraft.conformance.broker.target import POLL_INTERVAL_S, Broker
+from pykraft.conformance.case import Group, Level, concurrently, defect, expect, on, one_of, require
+from pykraft.conformance.wire import WireConnection, framed
 from pykraft.journal.request import Request
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
@@ -14,35 +18,74 @@ from pykraft.protocol.messages.init_producer_id_request import InitProducerIdReq
 
 GROUP: Final = Group[Broker]("B-PID", "producer ids")
 
-PRODUCERS: Final = 50
-BLOCK: Final = 1_000
-"""The number of ids in a block. Source: ProducerIdsBlock.java."""
+PRODUCERS: Final = 10
+FROM_ZOOKEEPER: Final = range(5000)
+"""A migrated broker may still have the first blocks, which its own controller has allocated."""
+BLOCK: Final = 20
+"""The cases shorten the controller's blocks to this, so that they end soon and have gaps between them."""
+BLOCKS: Final = 3
+FIELD: Final = "InitProducerIdResponse.producerId"
 
 
-async def new_ids(broker: Broker, count: int, *expected: ErrorCode) -> list[int]:
-    """Send `count` pipelined InitProducerId requests and return the ids.
+class Producers:
+    """Requests producer ids, and checks that each is new and of a valid block. `overlaps` spoils the next blocks.
 
-    There are fewer ids while the broker has no block, and for each `expected` error.
+    An overlap is where a block starts, counted from the start of the last valid one. None leaves a block valid.
     """
-    request = InitProducerIdRequestData(transactional_id=None, transaction_timeout_ms=60_000)
-    await broker.client.send(request)  # The first request negotiates the API versions.
-    connection, version = await broker.client.connect(), broker.client.version(request)
-    await connection.send_bytes(b"".join(framed(connection.encode(request, version)) for _ in range(count)))
-    responses = [await connection.response(ApiKey.INIT_PRODUCER_ID, version) for _ in range(count)]
-    for each in responses:
-        expect(each, error_code=one_of(ErrorCode.NONE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, *expected))
-    return [each.producer_id for each in responses if not each.error_code]
 
+    def __init__(self, broker: Broker, overlaps: Sequence[int | None] = ()) -> None:
+        self.ids: list[int] = []
+        self._broker, self._overlaps = broker, list(overlaps)
+        self._valid: list[range] = []
+        earlier = [sent.response for sent in broker.requests.sent("AllocateProducerIds") if sent.answer is not None]
+        self._earlier = [range(old.producer_id_start, old.producer_id_start + old.producer_id_len) for old in earlier]
+        broker.on("AllocateProducerIds", change=self._shorten, times=None)
 
-async def some_ids(broker: Broker) -> list[int]:
-    """Return some producer ids as soon as the broker has a block. Raises FailedError."""
+    def _shorten(self, _: Request, response: Any) -> None:
+        if response.error_code:
+            return
+        overlap = self._overlaps.pop(0) if self._overlaps else None
+        start = response.producer_id_start + BLOCK if overlap is None else self._valid[-1].start + overlap
+        response.producer_id_start, response.producer_id_len = start, BLOCK
+        if overlap is None:
+            self._valid.append(range(start, start + BLOCK))
 
-    async def check() -> list[int]:
-        ids = await new_ids(broker, PRODUCERS)
-        require(ids, "InitProducerId responses", "producer ids", "COORDINATOR_LOAD_IN_PROGRESS")
-        return ids
+    async def use_blocks(self, count: int, *tolerated: ErrorCode) -> None:
+        """Request ids until the broker has got `count` more valid blocks, and uses the last. Raises FailedError."""
+        broker, wanted = self._broker, len(self._valid) + count
+        request = InitProducerIdRequestData(transactional_id=None, transaction_timeout_ms=60_000)
+        responses = await broker.client.in_each_version(request)
+        version, connections = broker.client.version(request), [await broker.client.connect() for _ in range(2)]
 
-    return await broker.eventually(check)
+        async def pipelined(connection: WireConnection) -> list[Any]:
+            await connection.send_bytes(b"".join(framed(connection.encode(request, version)) for _ in range(PRODUCERS)))
+            return [await connection.response(ApiKey.INIT_PRODUCER_ID, version) for _ in range(PRODUCERS)]
+
+        progress_s = trio.current_time()
+        while True:
+            for response in responses:
+                expect(response, error_code=one_of(ErrorCode.NONE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, *tolerated))
+            if ids := [response.producer_id for response in responses if not response.error_code]:
+                progress_s = trio.current_time()
+                self._add(ids)
+                if len(self._valid) >= wanted and max(ids) >= self._valid[wanted - 1].start:
+                    return
+            else:
+                is_in_time = trio.current_time() - progress_s < broker.settings.timeout_s
+                require(is_in_time, "InitProducerId responses", "producer ids", "only errors")
+                await trio.sleep(POLL_INTERVAL_S)
+            first, second = await concurrently(*(partial(pipelined, connection) for connection in connections))
+            responses = first + second
+
+    def _add(self, ids: list[int]) -> None:
+        self.ids += ids
+        twice = len(self.ids) - len(set(self.ids))
+        require(not twice, FIELD, "unique producer ids", f"{twice} duplicates")
+        blocks = [*self._earlier, *self._valid]
+        if self._broker.MODE == "zk":
+            blocks.append(FROM_ZOOKEEPER)
+        foreign = [given for given in ids if not any(given in valid for valid in blocks)]
+        require(not foreign, FIELD, "only ids of the allocated blocks", foreign)
 
 
 @GROUP.case(
@@ -55,8 +98,10 @@ async def some_ids(broker: Broker) -> list[int]:
 )  # fmt: skip
 async def block(broker: Broker) -> None:
     await broker.serving()
-    await some_ids(broker)
-    expect((await broker.next("AllocateProducerIds")).message, broker_epoch=broker.epoch)
+    broker.on("AllocateProducerIds", error="NOT_CONTROLLER")
+    await Producers(broker).use_blocks(BLOCKS)
+    for request in broker.requests.sent("AllocateProducerIds"):
+        expect(request.message, broker_epoch=broker.epoch)
 
 
 @GROUP.case(
@@ -69,16 +114,13 @@ async def block(broker: Broker) -> None:
 )  # fmt: skip
 async def unique(broker: Broker) -> None:
     await broker.serving()
-    ids = await some_ids(broker)
-    require(len(set(ids)) == len(ids), "InitProducerIdResponse.producerId", "unique producer ids", sorted(ids))
-    blocks = [each.response for each in broker.requests.sent("AllocateProducerIds") if each.answer is not None]
-    given = {each.producer_id_start + number for each in blocks for number in range(each.producer_id_len)}
-    require(
-        given.issuperset(ids),
-        "InitProducerIdResponse.producerId",
-        "only ids of the allocated blocks",
-        sorted(set(ids) - given),
-    )
+    producers = Producers(broker)
+    await producers.use_blocks(BLOCKS)
+    broker.on("AllocateProducerIds", error="UNKNOWN_SERVER_ERROR")
+    await producers.use_blocks(BLOCKS, ErrorCode.UNKNOWN_SERVER_ERROR)
+    await broker.restart()
+    await broker.serving()
+    await producers.use_blocks(1)
 
 
 @GROUP.case(
@@ -90,18 +132,8 @@ async def unique(broker: Broker) -> None:
     mutant=defect("uses_any_block"), symptom="duplicates",
 )  # fmt: skip
 async def overlapping(broker: Broker) -> None:
-    def overlap(_: Request, response: Any) -> None:
-        response.producer_id_start = ids[0]
-
     await broker.serving()
-    ids = await some_ids(broker)
-    rule = broker.on("AllocateProducerIds", change=overlap)
+    # Kafka's broker accepts a block that begins with the last id of the previous one, so two ids overlap at least.
+    overlaps = [None, 0, None, BLOCK - 2, BLOCK // 2, None, -BLOCK // 2, None]
     # A 3.4 broker returns this error to the client whose request gets the overlapping block.
-    ids += await new_ids(broker, BLOCK, ErrorCode.UNKNOWN_SERVER_ERROR)
-    await broker.fired(rule)
-    ids += await some_ids(broker)
-    twice = {each for each in ids if ids.count(each) > 1} if len(set(ids)) < len(ids) else set()
-    require(not twice, "InitProducerIdResponse.producerId", "unique producer ids", f"{len(twice)} duplicates")
-    require(
-        max(ids) >= ids[0] + BLOCK, "InitProducerIdResponse.producerId", "ids of a later block", f"{max(ids)} at most"
-    )
+    await Producers(broker, overlaps).use_blocks(overlaps.count(None), ErrorCode.UNKNOWN_SERVER_ERROR)

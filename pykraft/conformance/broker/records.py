@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from pykraft.journal.request import Request
-from pykraft.log.batch import encode_batch, iter_batches
+from pykraft.log.batch import BatchHeader, encode_batch, iter_batches
 from pykraft.protocol.message import Message
 from pykraft.protocol.record_frame import decode_record
 
@@ -31,14 +31,14 @@ def instead_of(record: str, changed: Callable[[Message, int], bytes]) -> Callabl
                 for value in batch.values:
                     message, version = decode_record(value)
                     values.append(changed(message, version) if type(message).__name__ == record else value)
-                found.append(
-                    encode_batch(
-                        values,
-                        base_offset=header.base_offset,
-                        leader_epoch=header.leader_epoch,
-                        timestamp_ms=header.base_timestamp_ms,
-                    )
-                )
+                found.append(batch_like(header, values))
             partition.records = b"".join(found)
 
     return change
+
+
+def batch_like(header: BatchHeader, values: Sequence[bytes]) -> bytes:
+    """Encode a batch with the offset, the epoch and the time of another one."""
+    return encode_batch(
+        values, base_offset=header.base_offset, leader_epoch=header.leader_epoch, timestamp_ms=header.base_timestamp_ms
+    )

@@ -4,18 +4,25 @@ from __future__ import annotations
 
 from typing import Final
 
+import trio
+
+from pykraft.conformance.broker.directories import stored_directory_id
 from pykraft.conformance.broker.mutants import gives_up
-from pykraft.conformance.broker.target import Broker
+from pykraft.conformance.broker.target import RETRIES, Broker
 from pykraft.conformance.case import Group, Level, SkippedError, expect, on, require
 from pykraft.image.metadata_version import FEATURE_NAME
 from pykraft.journal.request import Request
 from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData
 from pykraft.protocol.messages.broker_registration_response import BrokerRegistrationResponseData
-from pykraft.protocol.uuids import ZERO_UUID, uuid_to_text
+from pykraft.protocol.uuids import uuid_to_text
 
 GROUP: Final = Group[Broker]("B-REG", "BrokerRegistration")
 
-EPOCH: Final = 2**40
+EPOCH: Final = 0x7123_4567_89AB_CDEF
+"""Neither fewer bits nor a floating-point number can hold it."""
+DIRECTORIES: Final = 3
+SESSION_QUIET_PERIODS: Final = 5
+"""How long B-REG-05 lets the previous session last."""
 RESERVED_IDS_MAX: Final = 100
 """Lower directory ids are reserved (DirectoryId.java)."""
 
@@ -26,6 +33,29 @@ def metadata_version_ranges(registration: BrokerRegistrationRequestData) -> list
     return [(each.min_supported_version, each.max_supported_version) for each in features]
 
 
+async def registrations(broker: Broker) -> list[BrokerRegistrationRequestData]:
+    """Return the registrations of an incarnation: the first one, and its retries after two errors."""
+    await broker.registering()
+    async with broker.if_possible():
+        for error in ("NOT_CONTROLLER", "DUPLICATE_BROKER_REGISTRATION"):
+            if not any(error in sent.errors for sent in broker.requests.sent("BrokerRegistration")):
+                await broker.retried("BrokerRegistration", error=error)
+    return [sent.message for sent in broker.requests.sent("BrokerRegistration")]
+
+
+async def _across_a_restart(broker: Broker) -> list[BrokerRegistrationRequestData]:
+    """Return `registrations` and those of earlier incarnations. An attached broker is not restarted for this."""
+    await broker.registering()
+    if len(broker.incarnations) == 1 and broker.settings.process.sees_end:
+        await broker.restart()
+    return [*await registrations(broker), *(first.message for first in broker.incarnations)]
+
+
+def _expect_new_incarnation_ids(broker: Broker) -> None:
+    ids = [uuid_to_text(first.message.incarnation_id) for first in broker.incarnations]
+    require(len(set(ids)) == len(ids), "BrokerRegistrationRequest.incarnationId", "a new id at each start", ids)
+
+
 @GROUP.case(
     "B-REG-01", Level.MUST, "BrokerRegistration has ClusterId, BrokerId, IncarnationId and a metadata.version range",
     rule="A broker's registration must have its node id, the ClusterId of its storage, a random IncarnationId, and a "
@@ -34,20 +64,20 @@ def metadata_version_ranges(registration: BrokerRegistrationRequestData) -> list
     mutant=on("BrokerRegistration", change_request={"cluster_id": "another"}), symptom="clusterId",
 )  # fmt: skip
 async def request(broker: Broker) -> None:
-    registration = (await broker.registering()).message
-    expect(registration, broker_id=broker.id, cluster_id=broker.controller.cluster_id)
-    require(
-        registration.incarnation_id != ZERO_UUID,
-        "BrokerRegistrationRequest.incarnationId",
-        "a random IncarnationId",
-        "the zero UUID",
-    )
     level = await broker.controller.read(lambda image: image.metadata_version)
-    ranges = metadata_version_ranges(registration)
-    includes = any(lowest <= level <= highest for lowest, highest in ranges)
-    require(
-        includes, "BrokerRegistrationRequest.features", f"a range of {FEATURE_NAME} that includes {int(level)}", ranges
-    )
+    for registration in await _across_a_restart(broker):
+        expect(registration, broker_id=broker.id, cluster_id=broker.controller.cluster_id)
+        chosen = registration.incarnation_id
+        require(bytes(8) not in chosen, "BrokerRegistrationRequest.incarnationId", "a random id", uuid_to_text(chosen))
+        ranges = metadata_version_ranges(registration)
+        includes = any(lowest <= level <= highest for lowest, highest in ranges)
+        require(
+            includes,
+            "BrokerRegistrationRequest.features",
+            f"a range of {FEATURE_NAME} that includes {int(level)}",
+            ranges,
+        )
+    _expect_new_incarnation_ids(broker)
 
 
 @GROUP.case(
@@ -58,13 +88,10 @@ async def request(broker: Broker) -> None:
     mutant=on("BrokerRegistration", change_request={"listeners": {"name": "CONTROLLER"}}), symptom="got [CONTROLLER]",
 )  # fmt: skip
 async def listeners(broker: Broker) -> None:
-    names = [each.name for each in (await broker.registering()).message.listeners]
-    require(
-        names and "CONTROLLER" not in names,
-        "BrokerRegistrationRequest.listeners",
-        "listeners, but not CONTROLLER",
-        names,
-    )
+    for registration in await _across_a_restart(broker):
+        names = [listener.name.upper() for listener in registration.listeners]
+        is_right = names and "CONTROLLER" not in names
+        require(is_right, "BrokerRegistrationRequest.listeners", "listeners, but not CONTROLLER", names)
 
 
 @GROUP.case(
@@ -75,14 +102,20 @@ async def listeners(broker: Broker) -> None:
     mutant=on("BrokerRegistration", change_request={"log_dirs": []}), symptom="logDirs",
 )  # fmt: skip
 async def log_directories(broker: Broker) -> None:
-    ids = (await broker.registering()).message.log_dirs
-    are_free = all(int.from_bytes(each) >= RESERVED_IDS_MAX for each in ids)
-    require(
-        ids and are_free and len(set(ids)) == len(ids),
-        "BrokerRegistrationRequest.logDirs",
-        "unique, unreserved ids",
-        list(map(uuid_to_text, ids)),
-    )
+    def check(registration: BrokerRegistrationRequestData) -> None:
+        ids, count = registration.log_dirs, len(broker.log_dirs)
+        field, texts = "BrokerRegistrationRequest.logDirs", list(map(uuid_to_text, ids))
+        are_free = all(int.from_bytes(directory) >= RESERVED_IDS_MAX for directory in ids)
+        require(are_free and len(set(ids)) == len(ids) == count, field, f"{count} unique, unreserved ids", texts)
+        for stored in filter(None, map(stored_directory_id, broker.log_dirs)):
+            require(stored in ids, field, f"{uuid_to_text(stored)}, as in meta.properties", texts)
+
+    for registration in await registrations(broker):
+        check(registration)
+    async with broker.if_possible():
+        await broker.restart(log_dirs=",".join(str(broker.new_directory()) for _ in range(DIRECTORIES)))
+    for sent in broker.requests.sent("BrokerRegistration"):
+        check(sent.message)
 
 
 @GROUP.case(
@@ -92,10 +125,10 @@ async def log_directories(broker: Broker) -> None:
     mutant=gives_up("BrokerRegistration", "NOT_CONTROLLER"), symptom="expected BrokerRegistration",
 )  # fmt: skip
 async def not_controller(broker: Broker) -> None:
-    await broker.registering()
-    rejected = await broker.fired(broker.on("BrokerRegistration", error="NOT_CONTROLLER"))
-    again = await broker.next("BrokerRegistration", rejected)
-    expect(again.message, incarnation_id=rejected.message.incarnation_id)
+    first = await broker.registering()
+    await broker.retried("BrokerRegistration", RETRIES, error="NOT_CONTROLLER")
+    for again in broker.requests.sent("BrokerRegistration"):
+        expect(again.message, incarnation_id=first.message.incarnation_id)
 
 
 @GROUP.case(
@@ -120,12 +153,27 @@ async def other_errors(broker: Broker) -> None:
     mutant=on("BrokerHeartbeat", change_request={"broker_epoch": 0}), symptom="brokerEpoch",
 )  # fmt: skip
 async def long_epoch(broker: Broker) -> None:
+    assigned: list[int] = []
+
     def change(_: Request, response: BrokerRegistrationResponseData) -> None:
+        assigned.append(response.broker_epoch)
         response.broker_epoch = EPOCH
 
+    def restore(request: Request) -> None:
+        request.message.broker_epoch, request.message.want_shut_down = assigned[-1], False
+
     await broker.registering()
-    broker.on("BrokerRegistration", change=change)
+    broker.on("BrokerHeartbeat", change_request=restore, times=None)
+    broker.on("BrokerRegistration", change=change, times=None)
     expect((await broker.next("BrokerHeartbeat")).message, broker_epoch=EPOCH)
+    async with broker.if_possible():
+        await broker.next("BrokerHeartbeat", want_fence=False)
+        await broker.serving()
+        await broker.retried("BrokerHeartbeat", error="NOT_CONTROLLER")
+        await broker.stop()
+        await broker.next("BrokerHeartbeat", want_shut_down=True)
+    for heartbeat in broker.requests.sent("BrokerHeartbeat"):
+        expect(heartbeat.message, broker_epoch=EPOCH)
     await broker.kill()  # The controller has registered another epoch.
 
 
@@ -152,11 +200,12 @@ async def never_registered(broker: Broker) -> None:
     symptom="incarnationId",
 )  # fmt: skip
 async def incarnations(broker: Broker) -> None:
-    await broker.registering()
-    if len(broker.incarnations) == 1:
+    async with broker.if_possible():
+        await broker.shut_down()
+    await broker.restart()
+    if len(broker.incarnations) == 2:  # No earlier case has killed the broker.
         await broker.restart()
-    earlier, latest = broker.incarnations[-2:]
-    require(earlier != latest, "BrokerRegistrationRequest.incarnationId", "a new IncarnationId", uuid_to_text(latest))
+    _expect_new_incarnation_ids(broker)
 
 
 @GROUP.case(
@@ -168,5 +217,8 @@ async def incarnations(broker: Broker) -> None:
 )  # fmt: skip
 async def duplicate(broker: Broker) -> None:
     await broker.registering()
-    await broker.fired(broker.on("BrokerRegistration", error="DUPLICATE_BROKER_REGISTRATION", times=3), 3)
+    rule = broker.on("BrokerRegistration", error="DUPLICATE_BROKER_REGISTRATION", times=None)
+    await broker.fired(rule, 3)
+    await trio.sleep(SESSION_QUIET_PERIODS * broker.settings.quiet_s)
+    rule.remove()
     await broker.starting()

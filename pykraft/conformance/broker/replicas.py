@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+import math
+from collections.abc import AsyncIterator, Collection, Sequence
+from contextlib import asynccontextmanager, suppress
+from functools import partial
 from typing import Any, Final
 
 import trio
 
-from pykraft.conformance.broker.cluster import PEER_ID
+from pykraft.conformance.broker.cluster import PEER_ID, SECOND_PEER_ID
+from pykraft.conformance.broker.feed import RESPONSE_DELAY_S
 from pykraft.conformance.broker.mutants import assumes, gives_up, misreads
-from pykraft.conformance.broker.target import Broker
-from pykraft.conformance.broker.topic import ALL, Topic
-from pykraft.conformance.case import Group, Level, expect, on, require
+from pykraft.conformance.broker.target import RETRIES, Broker, BrokerStage
+from pykraft.conformance.broker.topic import ALL, PRODUCE_VERSIONS, Topic, elect, produced, served, split
+from pykraft.conformance.case import FailedError, Group, Level, expect, on, require
+from pykraft.conformance.wire import WireConnection
 from pykraft.image.model import TopicPartition
 from pykraft.journal.request import Request
 from pykraft.protocol.errors import ErrorCode
@@ -18,19 +24,45 @@ from pykraft.protocol.messages.alter_partition_request import PartitionData
 from pykraft.protocol.messages.alter_partition_response import AlterPartitionResponseData
 from pykraft.protocol.messages.alter_partition_response import PartitionData as AlteredPartition
 from pykraft.protocol.messages.alter_partition_response import TopicData as AlteredTopic
+from pykraft.protocol.messages.produce_response import PartitionProduceResponse
+from pykraft.testing.async_handle import AsyncRule
 
 GROUP: Final = Group[Broker]("B-ISR", "ISR changes (AlterPartition)")
 
+WAITING_PRODUCER_MS: Final = 60_000
 TOPIC_IDS_FROM: Final = 2
-TOPICS: Final = 3
 EPOCHS_FROM: Final = 3
 """The first versions of AlterPartition with topic ids and with broker epochs. Source: AlterPartitionRequest.json."""
 
 
-def isr_of(request: Request) -> list[int]:
-    """Return the sorted new ISR of a request for one partition."""
-    partition = request.message.topics[0].partitions[0]
-    return sorted([*partition.new_isr, *(each.broker_id for each in partition.new_isr_with_epochs)])
+def isr_of(proposal: PartitionData) -> list[int]:
+    """Return the sorted new ISR of a partition in a request."""
+    return sorted([*proposal.new_isr, *(member.broker_id for member in proposal.new_isr_with_epochs)])
+
+
+def proposals(partition: Topic, after: Request) -> list[PartitionData]:
+    """Return the entries for a partition in the broker's AlterPartition requests."""
+    return [
+        entry
+        for request in partition.broker.requests.sent("AlterPartition", after)
+        for topic in request.message.topics
+        if (topic.topic_id == partition.id if request.version >= TOPIC_IDS_FROM else topic.topic_name == partition.name)
+        for entry in topic.partitions
+        if entry.partition_index == partition.index
+    ]
+
+
+async def proposal(partition: Topic, after: Request) -> PartitionData:
+    """Wait for the first of `proposals`. Raises FailedError."""
+    return (
+        await partition.broker.until(lambda: proposals(partition, after) or None, f"AlterPartition for {partition}")
+    )[0]
+
+
+async def in_sync(partitions: Sequence[Topic], *, without: Collection[int] = ()) -> None:
+    """Wait until Metadata has all replicas in the ISR, but for some. Raises FailedError."""
+    for partition in partitions:
+        await partition.shown(isr_nodes=sorted({*(await partition.state()).replicas}.difference(without)))
 
 
 def response_to(request: Request, error: ErrorCode) -> AlterPartitionResponseData:
@@ -52,42 +84,59 @@ def response_to(request: Request, error: ErrorCode) -> AlterPartitionResponseDat
     return AlterPartitionResponseData(topics=topics)
 
 
-async def followed(broker: Broker) -> tuple[Topic, Request]:
-    """Return a new topic that the broker leads with the peer in the ISR, and the latest request so far."""
-    await broker.serving()
-    await broker.cluster.peer()
-    topic = await Topic.create(broker, PEER_ID)
+async def followed(broker: Broker) -> list[Topic]:
+    """Return new partitions that the broker leads, with one or both peers in the ISR."""
+    partitions = await served(broker, [PEER_ID], [SECOND_PEER_ID, PEER_ID])
 
-    async def replicated() -> Request:
-        # On a slow machine the peer may leave the ISR before its first Fetch, and acks=all then succeeds without it.
+    async def replicated() -> None:
+        # On a slow machine a peer may leave the ISR before its first Fetch, and acks=all then succeeds without it.
         latest = broker.requests.latest
-        await topic.shown(leader_id=broker.id, isr_nodes=[broker.id, PEER_ID])
-        await topic.accepts(acks=ALL)
-        state = await broker.controller.read(lambda image: image.partition(topic.id, 0))
-        isrs = [isr_of(each) for each in broker.requests.sent("AlterPartition", latest)]
-        is_steady = state is not None and PEER_ID in state.isr and not isrs
-        require(is_steady, "ISR", "no change while the follower fetches", isrs or [broker.id])
-        return latest
+        await in_sync(partitions)
+        for partition in partitions:
+            await partition.accepts(acks=ALL)
+            state = await partition.state()
+            is_steady = len(state.isr) == len(state.replicas) and not proposals(partition, latest)
+            require(is_steady, "ISR", "no change while the followers fetch", list(state.isr))
 
-    return topic, await broker.eventually(replicated)
+    await broker.eventually(replicated)
+    return partitions
 
 
-async def catching_up(broker: Broker) -> tuple[Topic, Request]:
-    """Create a topic that the broker leads, and let the peer begin to fetch it from outside the ISR.
+async def lagging(partitions: Sequence[Topic]) -> Request:
+    """Let the peer lag behind, and return the latest request before that."""
+    broker = partitions[0].broker
+    latest = broker.requests.latest
+    broker.cluster.replicate(is_enabled=False)
+    for partition in partitions:
+        await partition.accepts()  # Without this record the follower is caught up.
+    return latest
 
-    Returns the topic, and the latest request before the peer began to fetch.
-    """
-    await broker.serving()
-    peer = await broker.cluster.peer()
-    peer.replica_fetcher.is_enabled = False
-    await broker.cluster.fence_peer()
-    topic = await Topic.create(broker, PEER_ID)
-    await topic.shown(leader_id=broker.id, isr_nodes=[broker.id])
-    await topic.accepts()
+
+async def remove_peer(partitions: Sequence[Topic]) -> None:
+    """Have the controller take the peer out of the ISRs. It stays out until `catch_up`."""
+    cluster = partitions[0].broker.cluster
+    cluster.replicate(is_enabled=False)
+    await cluster.fence_peer()
+    await in_sync(partitions, without=[PEER_ID])
+    for partition in partitions:
+        await partition.accepts(acks=ALL)
+
+
+async def catch_up(broker: Broker) -> Request:
+    """Let the peer fetch again, and return the latest request before that."""
     latest = broker.requests.latest
     await broker.cluster.unfence_peer()
-    peer.replica_fetcher.is_enabled = True
-    return topic, latest
+    broker.cluster.replicate(is_enabled=True)
+    return latest
+
+
+async def out_of_sync(broker: Broker) -> list[Topic]:
+    """Return new partitions that the broker leads, with the peer outside the ISR until `catch_up`."""
+    await broker.serving()
+    await broker.cluster.peer()
+    broker.cluster.replicate(is_enabled=False)
+    await broker.cluster.fence_peer()
+    return await served(broker, [PEER_ID], [PEER_ID, SECOND_PEER_ID])
 
 
 @GROUP.case(
@@ -99,43 +148,76 @@ async def catching_up(broker: Broker) -> tuple[Topic, Request]:
     mutant=on("AlterPartition", change_request={"broker_epoch": 0}), symptom="brokerEpoch",
 )  # fmt: skip
 async def joins(broker: Broker) -> None:
-    request = await expect_isr_expansion(broker)
-    if request.version >= EPOCHS_FROM:
-        epochs = await broker.controller.read(lambda image: {each.id: each.epoch for each in image.brokers.values()})
-        isr = request.message.topics[0].partitions[0].new_isr_with_epochs
-        named = {each.broker_id: each.broker_epoch for each in isr}
-        require(named == epochs, "brokerEpoch of ISR member", epochs, named)
+    partitions = await out_of_sync(broker)
+    await _expect_expansion(partitions)
+    with suppress(FailedError):
+        await elect(split(partitions)[1], PEER_ID)  # The leader epochs and the partition epochs now differ.
+    for partition in partitions:
+        await partition.reassign(sorted((await partition.state()).replicas))  # The broker is the peer's successor.
+    await remove_peer(partitions)
+    await _expect_expansion(partitions)
 
 
-async def expect_isr_expansion(broker: Broker) -> Request:
-    """Return the AlterPartition request that adds the peer to the ISR. Raises FailedError unless the peer joins."""
-    topic, latest = await catching_up(broker)
+async def _expect_expansion(partitions: Sequence[Topic]) -> None:
+    broker = partitions[0].broker
+    states = [await partition.state() for partition in partitions]
+    epochs = await broker.controller.read(lambda image: {known.id: known.epoch for known in image.brokers.values()})
+    latest = await catch_up(broker)
     request = await broker.next("AlterPartition", latest)
     expect(request.message, broker_epoch=broker.epoch)
-    if request.version >= TOPIC_IDS_FROM:
-        expect(request.message.topics[0], topic_id=topic.id)
-    expect(request.message.topics[0].partitions[0], leader_epoch=0, partition_epoch=0)
-    require(isr_of(request) == [broker.id, PEER_ID], "new ISR of AlterPartition", [broker.id, PEER_ID], isr_of(request))
-    await topic.shown(isr_nodes=[broker.id, PEER_ID])
-    return request
+    for partition, state in zip(partitions, states, strict=True):
+        entry = await proposal(partition, latest)
+        expect(entry, leader_epoch=state.leader_epoch, partition_epoch=state.partition_epoch)
+        _expect_isr(entry, state.replicas)
+        if request.version >= EPOCHS_FROM:
+            named = {member.broker_id: member.broker_epoch for member in entry.new_isr_with_epochs}
+            wanted = {replica: epochs[replica] for replica in state.replicas}
+            require(named == wanted, "brokerEpoch of ISR member", wanted, named)
+    await in_sync(partitions)
+
+
+def _expect_isr(entry: PartitionData, members: Collection[int]) -> None:
+    require(isr_of(entry) == sorted(members), "new ISR of AlterPartition", sorted(members), isr_of(entry))
 
 
 @GROUP.case(
     "B-ISR-02", Level.MUST, "the leader sends AlterPartition to remove a lagging follower from the ISR",
     rule="When a follower lags for replica.lag.time.max.ms, the partition leader must ask to remove it from the ISR, "
     "and afterwards acknowledge acks=all without it.",
-    apis="Metadata v10+, Produce v3-12",
+    apis="Fetch v9-12, Metadata v10+, Produce v3-12",
     source="Partition.maybeShrinkIsr",
     mutant=on("AlterPartition", drop=True), symptom="expected AlterPartition",
 )  # fmt: skip
 async def leaves(broker: Broker) -> None:
-    topic, latest = await followed(broker)
-    (await broker.cluster.peer()).replica_fetcher.is_enabled = False
-    await topic.accepts()  # Without this record the follower is caught up.
-    request = await broker.next("AlterPartition", latest)
-    require(isr_of(request) == [broker.id], "new ISR of AlterPartition", [broker.id], isr_of(request))
-    await topic.shown(isr_nodes=[broker.id])
-    await topic.accepts(acks=ALL)
+    partitions = await followed(broker)
+    latest = await lagging(partitions)
+    async with _waiting_producers(partitions) as responses:
+        for partition in partitions:
+            _expect_isr(await proposal(partition, latest), {*(await partition.state()).replicas} - {PEER_ID})
+        await in_sync(partitions, without=[PEER_ID])
+        await broker.until(lambda: len(responses) == len(partitions) or None, "responses to the waiting producers")
+    for response in responses:
+        expect(response, error_code=ErrorCode.NONE)
+    for partition in partitions:
+        await partition.expect_produce(ErrorCode.NONE)
+    await catch_up(broker)
+    with suppress(FailedError):
+        await in_sync(partitions)
+    # Now both followers lag. The peer fetches one partition without progress, and has never fetched another.
+    for peer_id in (PEER_ID, SECOND_PEER_ID):
+        broker.cluster.replicate(peer_id, is_enabled=False)
+    partitions.append(await Topic.create(broker, PEER_ID))
+    offsets = [await partition.accepts() for partition in partitions]
+
+    async def fetch_in_vain() -> None:
+        await partitions[0].fetch(offsets[0], replica_id=PEER_ID)
+        expect(await partitions[0].partition(), isr_nodes=[broker.id])
+
+    await partitions[0].accepts()
+    await broker.eventually(fetch_in_vain)
+    await in_sync(partitions[1:], without=[PEER_ID, SECOND_PEER_ID])
+    for partition in partitions[1:]:
+        await partition.accepts(acks=ALL)
 
 
 @GROUP.case(
@@ -148,49 +230,99 @@ async def leaves(broker: Broker) -> None:
     symptom="expected 7 REQUEST_TIMED_OUT",
 )  # fmt: skip
 async def shrink_in_flight(broker: Broker) -> None:
-    topic, latest = await followed(broker)
-    held = broker.on("AlterPartition", hold=True, times=None)
-    (await broker.cluster.peer()).replica_fetcher.is_enabled = False
-    await topic.accepts()
-    await broker.next("AlterPartition", latest)
-    await not_acknowledged(topic)
-    held.remove()
-    await topic.accepts(acks=ALL)
+    partitions = await followed(broker)
+    held = broker.on("AlterPartition", hold=True, close=True, times=None)
+    latest = await lagging(partitions)
+    async with _not_acknowledged(partitions):
+        await broker.next("AlterPartition", latest)
+        rule = await _stays_undecided(partitions, held, ErrorCode.OPERATION_NOT_ATTEMPTED)
+    await _acknowledged_after(rule, partitions)
 
 
 @GROUP.case(
     "B-ISR-04", Level.MUST, "acks=all waits for a joining follower as soon as the ISR expansion is requested",
     rule="As soon as the partition leader has asked to add a follower to the ISR, it must not acknowledge an acks=all "
     "record that this follower lacks, because the controller may already have made it electable.",
-    apis="Metadata v10+, Produce v3-12",
+    apis="Produce v3-12",
     source="Partition.maybeIncrementLeaderHW; KIP-497",
     mutant=assumes("AlterPartition", lambda request: response_to(request, ErrorCode.INELIGIBLE_REPLICA)),
     symptom="expected 7 REQUEST_TIMED_OUT",
 )  # fmt: skip
 async def expansion_in_flight(broker: Broker) -> None:
-    held = broker.on("AlterPartition", hold=True, times=None)
-    topic, latest = await catching_up(broker)
+    partitions = await out_of_sync(broker)
+    # A leader has one request in flight. After an error for the whole request, the next one has all partitions.
+    gathering = broker.on("AlterPartition", error="REQUEST_TIMED_OUT", delay_s=RESPONSE_DELAY_S, times=None)
+    held = broker.on("AlterPartition", hold=True, close=True, times=None)
+    latest = await catch_up(broker)
     await broker.next("AlterPartition", latest)
-    (await broker.cluster.peer()).replica_fetcher.is_enabled = False
-    # For replica.lag.time.max.ms, the leader waits for a follower that was caught up in any case.
-    await trio.sleep(2 * broker.settings.quiet_s)
-    await not_acknowledged(topic)
-    held.remove()
-    await topic.accepts(acks=ALL)
+    await trio.sleep(broker.settings.quiet_s / 4)
+    gathering.remove()
+    broker.cluster.replicate(is_enabled=False)
+    joining = [partition for partition in partitions if proposals(partition, latest)]
+    async with _not_acknowledged(joining):
+        # For replica.lag.time.max.ms, the leader waits for a follower that was caught up in any case.
+        await trio.sleep(2 * broker.settings.quiet_s)
+        rule = await _stays_undecided(joining, held)
+    await _acknowledged_after(rule, joining)
 
 
-async def not_acknowledged(topic: Topic) -> None:
-    """Raises FailedError when the broker acknowledges an acks=all record that the follower does not have."""
-    timeout_ms = int(topic.broker.settings.quiet_s * 1000)
-    expect(await topic.produce(acks=ALL, timeout_ms=timeout_ms), error_code=ErrorCode.REQUEST_TIMED_OUT)
+@asynccontextmanager
+async def _waiting_producers(partitions: Sequence[Topic]) -> AsyncIterator[list[PartitionProduceResponse]]:
+    """Send an acks=all record to each partition, and yield a list that gets the responses during the block."""
+    responses: list[PartitionProduceResponse] = []
+
+    async def produce(partition: Topic, connection: WireConnection) -> None:
+        request = partition.produce_request(acks=ALL, timeout_ms=WAITING_PRODUCER_MS)
+        version = partition.broker.client.version(request, *PRODUCE_VERSIONS)
+        responses.append(produced(await connection.send(request, version, math.inf)))
+
+    async with trio.open_nursery() as nursery:
+        for partition in partitions:
+            nursery.start_soon(produce, partition, await partition.broker.client.connect())
+        yield responses
+        nursery.cancel_scope.cancel()
+
+
+@asynccontextmanager
+async def _not_acknowledged(partitions: Sequence[Topic]) -> AsyncIterator[None]:
+    """Raises FailedError if the broker acknowledges a new acks=all record before the block ends."""
+    async with _waiting_producers(partitions) as responses:
+        yield
+    for response in responses:
+        expect(response, error_code=ErrorCode.REQUEST_TIMED_OUT)
+
+
+async def _stays_undecided(partitions: Sequence[Topic], rule: AsyncRule, *rejections: ErrorCode) -> AsyncRule:
+    """Follow a rule that holds AlterPartition with errors that leave the outcome open. Returns the last rule."""
+    broker = partitions[0].broker
+    for error in (ErrorCode.UNKNOWN_SERVER_ERROR, *rejections, ErrorCode.INVALID_UPDATE_VERSION):
+        async with _not_acknowledged(partitions):
+            await trio.sleep(broker.settings.quiet_s / 3)
+        respond = partial(response_to, error=error)
+        former, rule = rule, broker.on("AlterPartition", respond=respond, delay_s=RESPONSE_DELAY_S, times=None)
+        former.remove()
+    async with _not_acknowledged(partitions):
+        await trio.sleep(broker.settings.quiet_s / 2)
+    return rule
+
+
+async def _acknowledged_after(rule: AsyncRule, partitions: Sequence[Topic]) -> None:
+    rule.remove()
+    await partitions[0].broker.cluster.fence_peer()
+    for partition in partitions:  # After INVALID_UPDATE_VERSION the leader waits for a new partition epoch.
+        await partition.reassign((await partition.state()).replicas[::-1])
+    for partition in partitions:
+        await partition.accepts(acks=ALL)
 
 
 async def retries_expansion(broker: Broker, **fault: Any) -> None:
-    """Apply a fault to the first AlterPartition. Raises FailedError unless a retry adds the peer to the ISR."""
-    rejected = broker.on("AlterPartition", **fault)
-    topic, _ = await catching_up(broker)
+    """Apply a fault to AlterPartition several times. Raises FailedError unless retries add the peer to each ISR."""
+    partitions = await out_of_sync(broker)
+    rejected = broker.on("AlterPartition", times=2 * RETRIES, **fault)
+    await catch_up(broker)
     await broker.next("AlterPartition", await broker.fired(rejected))
-    await topic.shown(isr_nodes=[broker.id, PEER_ID])
+    await broker.fired(rejected, 2 * RETRIES)
+    await in_sync(partitions)
 
 
 @GROUP.case(
@@ -201,7 +333,22 @@ async def retries_expansion(broker: Broker, **fault: Any) -> None:
     mutant=gives_up("AlterPartition", "NOT_CONTROLLER"), symptom="expected AlterPartition",
 )  # fmt: skip
 async def not_controller(broker: Broker) -> None:
-    await retries_expansion(broker, error="NOT_CONTROLLER")
+    partitions = await out_of_sync(broker)
+    rejected = broker.on("AlterPartition", error="NOT_CONTROLLER", times=RETRIES)
+    await catch_up(broker)
+    first = await broker.fired(rejected)
+    broker.cluster.replicate(is_enabled=False)  # A Fetch of the follower would cause a new request, not a retry.
+    await broker.next("AlterPartition", first)
+    await broker.next("AlterPartition", await broker.fired(rejected, RETRIES))
+    await catch_up(broker)
+    await in_sync(partitions)
+    broker.on("AlterPartition", error="NOT_CONTROLLER")
+    broker.on("AlterPartition", respond=partial(response_to, error=ErrorCode.NOT_CONTROLLER))
+    latest = await lagging(partitions)
+    async with broker.if_possible():
+        await broker.next("AlterPartition", latest)
+    if broker.stage is BrokerStage.SERVING:
+        await in_sync(partitions, without=[PEER_ID])
 
 
 @GROUP.case(
@@ -231,22 +378,19 @@ async def ineligible(broker: Broker) -> None:
     "B-ISR-09", Level.SHOULD, "the leader does not retry AlterPartition after NEW_LEADER_ELECTED",
     rule="After NEW_LEADER_ELECTED, a partition leader should send no further AlterPartition for the partition, and "
     "wait for the change in the metadata log.",
-    apis="Metadata v10+, Produce v3-12",
+    apis="Produce v3-12",
     source="Partition.handleAlterPartitionError",
     mutant=on("AlterPartition", change={"topics": {"partitions": {"error_code": "INELIGIBLE_REPLICA"}}}),
     symptom="got a retry",
 )  # fmt: skip
 async def another_leader(broker: Broker) -> None:
-    rejected = broker.on("AlterPartition", respond=lambda request: response_to(request, ErrorCode.NEW_LEADER_ELECTED))
-    await catching_up(broker)
-    latest = await broker.fired(rejected)
+    partitions = await out_of_sync(broker)
+    rejected = broker.on("AlterPartition", respond=partial(response_to, error=ErrorCode.NEW_LEADER_ELECTED), times=None)
+    latest = await catch_up(broker)
+    await broker.fired(rejected)
     await trio.sleep(3 * broker.settings.quiet_s)
-    require(
-        not broker.requests.sent("AlterPartition", latest),
-        "requests after NEW_LEADER_ELECTED",
-        "no further AlterPartition",
-        "a retry",
-    )
+    is_retried = any(len(proposals(partition, latest)) > 1 for partition in partitions)
+    require(not is_retried, "requests after NEW_LEADER_ELECTED", "no further AlterPartition", "a retry")
 
 
 def _one_topic(request: Request) -> None:
@@ -262,17 +406,13 @@ def _one_topic(request: Request) -> None:
     mutant=on("AlterPartition", change_request=_one_topic), symptom="two requests at most",
 )  # fmt: skip
 async def together(broker: Broker) -> None:
-    topics = [(await followed(broker))[0] for _ in range(TOPICS)]
-    latest = broker.requests.latest
+    partitions = [*await followed(broker), *await followed(broker)]
     held = broker.on("AlterPartition", hold=True)
-    (await broker.cluster.peer()).replica_fetcher.is_enabled = False
-    for topic in topics:
-        await topic.accepts()
+    latest = await lagging(partitions)
     await broker.next("AlterPartition", latest)
     await trio.sleep(2 * broker.settings.quiet_s)  # Every partition notices the lag.
     held.release()
-    for topic in topics:
-        await topic.shown(isr_nodes=[broker.id])
+    await in_sync(partitions, without=[PEER_ID])
     named = [len(each.message.topics) for each in broker.requests.sent("AlterPartition", latest)]
     require(len(named) <= 2, "AlterPartition requests", "two requests at most", f"{len(named)}, with {named} topics")
 
@@ -286,7 +426,7 @@ async def together(broker: Broker) -> None:
     mutant=misreads("BrokerRegistrationChangeRecord", fenced=-1), symptom="expected no AlterPartition",
 )  # fmt: skip
 async def fenced(broker: Broker) -> None:
-    topic, _ = await followed(broker)
+    topic, *_ = await followed(broker)
     peer = await broker.cluster.peer()
     await broker.cluster.fence_peer()
     await topic.shown(isr_nodes=[broker.id])
@@ -295,5 +435,5 @@ async def fenced(broker: Broker) -> None:
     log = peer.replicas.partitions[TopicPartition(topic.id, 0)].log
     await broker.until(lambda: True if log.end_offset > offset else None, "replication to the fenced broker")
     await trio.sleep(broker.settings.quiet_s)
-    requested = [isr_of(each) for each in broker.requests.sent("AlterPartition", latest)]
+    requested = list(map(isr_of, proposals(topic, latest)))
     require(not requested, "AlterPartition requests", "no AlterPartition", f"requests for the ISRs {requested}")

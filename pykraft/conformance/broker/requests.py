@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections import defaultdict, deque
 from collections.abc import Iterator
+from functools import partial
 from typing import Any
 
 from pykraft.faults.requests import api_key, match_requests
-from pykraft.journal.journal import Journal
+from pykraft.journal.journal import REQUESTS_KEPT_MAX, Journal
 from pykraft.journal.request import Request
 from pykraft.protocol.api import request_class
 from pykraft.protocol.uuids import Uuid
@@ -20,12 +22,20 @@ class BrokerRequests:
         """The topics of cases that have ended."""
         self._journal = journal
         self._broker_id = broker_id
-        self._before = 0
-        """The number of the last request before the current incarnation."""
+        self._by_api: defaultdict[int, deque[Request]] = defaultdict(partial(deque, maxlen=REQUESTS_KEPT_MAX))
+        """The requests since the incarnation began, so that a poll need not search the whole journal."""
+        self._last_number = 0
 
     def begin_incarnation(self) -> None:
         """Ignore all requests so far."""
-        self._before = max((each.number for each in self._journal), default=0)
+        self._read_journal()
+        self._by_api.clear()
+
+    def _read_journal(self) -> None:
+        for request in self._journal.after(self._last_number):
+            self._last_number = request.number
+            if request.is_readable:
+                self._by_api[request.header.request_api_key].append(request)
 
     @property
     def latest(self) -> Request:
@@ -39,12 +49,12 @@ class BrokerRequests:
     def newest(self, api: str, after: Request | None = None, **fields: Any) -> Iterator[Request]:
         """Yield the requests of `sent`, newest first, so that a caller can stop early."""
         matches = match_requests(api, **self.filter(api), **fields)
-        number = self._before if after is None else after.number
-        for each in reversed(list(self._journal)):
-            if each.number <= number:
+        self._read_journal()
+        for request in reversed(self._by_api[api_key(api)].copy()):
+            if after is not None and request.number <= after.number:
                 return
-            if each.is_readable and matches(each):
-                yield each
+            if matches(request):
+                yield request
 
     def filter(self, api: str) -> dict[str, Any]:
         """Return the options of a fault rule that select this broker's requests."""

@@ -2,26 +2,19 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from contextlib import suppress
+from typing import Final
 
 import trio
 
-from pykraft.conformance.broker.target import Broker
-from pykraft.conformance.broker.topic import Topic
-from pykraft.conformance.case import Group, Level, defect, expect, on, require
-from pykraft.journal.request import Request
+from pykraft.conformance.broker.cluster import PEER_ID
+from pykraft.conformance.broker.target import Broker, BrokerStage
+from pykraft.conformance.broker.topic import ALL, Topic, served
+from pykraft.conformance.case import FailedError, Group, Level, defect, expect, on
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.metadata_request import MetadataRequestData
 
 GROUP: Final = Group[Broker]("B-SHD", "controlled shutdown")
-
-
-def _not_yet(_: Request, response: Any) -> None:
-    response.should_shut_down = False
-
-
-async def stopped(broker: Broker) -> None:
-    """Shut the broker down. Raises FailedError when the process does not exit."""
-    await broker.stop()
-    await broker.exits(broker.settings.timeout_s)
 
 
 @GROUP.case(
@@ -30,16 +23,30 @@ async def stopped(broker: Broker) -> None:
     "at the same offsets.",
     apis="Fetch v9-12, Metadata v10+, Produce v3-12",
     source="LogManager.shutdown",
-    mutant=defect("loses_records"), symptom="a record with b'kept', got 0 bytes",
+    mutant=defect("loses_records"), symptom="a record with b'value', got 0 bytes",
 )  # fmt: skip
 async def keeps_records(broker: Broker) -> None:
+    async def write(partition: Topic, value: bytes, acks: int) -> None:
+        written[partition][await partition.accepts(value, acks)] = value
+
+    partitions = await served(broker)
+    written = {partition: {0: b"value"} for partition in partitions}
+    for number, partition in enumerate(partitions):
+        for acks in (ALL, 1) * (number + 1):
+            await write(partition, f"{partition} after {max(written[partition])}.".encode(), acks)
+    leading = broker.on("BrokerHeartbeat", change_request={"want_shut_down": False}, times=None)
+    with suppress(FailedError):  # B-SHD-01 checks that the broker still serves.
+        await broker.stop()
+        await broker.next("BrokerHeartbeat", want_shut_down=True)
+        await write(partitions[-1], b"during the shutdown", 1)
+    leading.remove()
+    await broker.shut_down()
     await broker.serving()
-    topic = await Topic.create(broker)
-    offset = await topic.accepts(b"kept")
-    await stopped(broker)
-    await broker.serving()
-    await topic.shown(leader_id=broker.id)
-    await topic.has(offset, b"kept")
+    for partition, records in written.items():
+        await partition.shown(leader_id=broker.id)
+        for offset, value in records.items():
+            await partition.has(offset, value)
+        await partition.continues_at(max(records) + 1)
 
 
 @GROUP.case(
@@ -52,7 +59,7 @@ async def keeps_records(broker: Broker) -> None:
 async def previous_epoch(broker: Broker) -> None:
     await broker.serving()
     epoch = broker.epoch
-    await stopped(broker)
+    await broker.shut_down()
     expect((await broker.registering()).message, previous_broker_epoch=epoch)
     await broker.serving()
     expect((await broker.restart()).message, previous_broker_epoch=-1)
@@ -70,15 +77,25 @@ async def controlled_shutdown(broker: Broker) -> None:
     await broker.serving()
     topic = await Topic.create(broker)
     await topic.accepts()
-    broker.on("BrokerHeartbeat", change=_not_yet, times=None)
+    leading = broker.on("BrokerHeartbeat", change_request={"want_shut_down": False}, times=None)
     await broker.stop()
-    await broker.next("BrokerHeartbeat", want_shut_down=True)
-    await trio.sleep(broker.settings.quiet_s)
-    require(
-        broker.settings.process.ended is None, "broker process", "a running broker", "an exit before ShouldShutDown"
-    )
-    latest = await broker.next("BrokerHeartbeat", broker.requests.latest)
-    expect(latest.message, want_shut_down=True)
+    first = await broker.next("BrokerHeartbeat", want_shut_down=True)
+    quiet_until_s = trio.current_time() + broker.settings.quiet_s
+    await broker.heartbeats(1)
+    await topic.expect_produce(ErrorCode.NONE)
+    for response in await topic.fetch_in_each_version():
+        expect(response, error_code=ErrorCode.NONE)
+    await broker.retried("BrokerHeartbeat", error="NOT_CONTROLLER")
+    await broker.retried("BrokerHeartbeat", error="REQUEST_TIMED_OUT")
+    await broker.retried("BrokerHeartbeat", close=True)
+    leading.remove()  # The broker loses its partitions, and is fenced.
+    await broker.heartbeats(2)
+    await trio.sleep_until(quiet_until_s)
+    await broker.heartbeats(1)
+    for heartbeat in broker.requests.sent("BrokerHeartbeat", first):
+        expect(heartbeat.message, want_shut_down=True)
+    await topic.metadata()
+    broker.client.reconnect()
     await topic.metadata()
 
 
@@ -89,4 +106,9 @@ async def controlled_shutdown(broker: Broker) -> None:
     mutant=on("BrokerHeartbeat", change={"should_shut_down": False}), symptom="expected an exit",
 )  # fmt: skip
 async def ends(broker: Broker) -> None:
-    await stopped(broker)
+    if broker.stage is not BrokerStage.STOPPING:
+        await broker.serving()
+    with suppress(FailedError):  # Neither a replica nor a connected client may keep the broker running.
+        await Topic.create_on(broker, [broker.id, PEER_ID])
+        await broker.client.send_if_listed(MetadataRequestData())
+    await broker.shut_down()

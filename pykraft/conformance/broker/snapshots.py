@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import sys
+from collections.abc import Sequence
+from itertools import cycle
 from typing import Any, Final
 
 from pykraft.conformance.broker.cluster import PEER_ID
+from pykraft.conformance.broker.feed import partition_of
 from pykraft.conformance.broker.mutants import gives_up
 from pykraft.conformance.broker.target import Broker
-from pykraft.conformance.broker.topic import Topic
-from pykraft.conformance.case import Group, Level, on, own_check, require
+from pykraft.conformance.broker.topic import Topic, by_topic
+from pykraft.conformance.case import Group, Level, expect, on, own_check, require
 from pykraft.journal.request import Request
 from pykraft.log.checkpoint import list_checkpoints
 from pykraft.log.epochs import OffsetAndEpoch
@@ -18,60 +22,93 @@ from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 
 GROUP: Final = Group[Broker]("B-SNP", "metadata snapshots")
 
-CHUNK_BYTES: Final = 1_000
-PARTITIONS: Final = 100
+CHUNK_BYTES: Final = (1_000, 7, 1_500, 600)
+PARTITIONS: Final = 30
 """Enough to trigger a snapshot, and for the snapshot to have several chunks."""
 
 
-async def begins_with_snapshot(broker: Broker) -> tuple[Topic, OffsetAndEpoch]:
-    """Make the controller respond as if its log began at its latest snapshot, until the case ends.
+class Snapshots:
+    """Makes the controller respond as if its log began at the snapshot `named[0]`, which it sends in uneven chunks.
 
-    The controller sends the snapshot in small chunks. Returns a topic in the snapshot, and the snapshot id.
+    A snapshot in `gone_from` disappears when the broker reaches that position, and Fetch then names the next one.
     """
-    await broker.cluster.peer()
-    topic = await Topic.create_on(broker, [PEER_ID], partitions=PARTITIONS)
-    offset = await broker.controller.read(lambda image: image.offset)
-    directory = broker.controller.data_directory / METADATA_DIRECTORY
 
-    def written() -> OffsetAndEpoch | None:
-        latest = max(list_checkpoints(directory), default=OffsetAndEpoch(0, 0))
-        return latest if latest.offset > offset else None
+    def __init__(self, broker: Broker) -> None:
+        self.named: list[OffsetAndEpoch] = []
+        self.gone_from: dict[OffsetAndEpoch, int] = {}
+        self.partitions: list[Topic] = []
+        self._broker, self._sizes = broker, cycle(CHUNK_BYTES)
+        broker.on("Fetch", change=self._name, times=None)
+        broker.on("FetchSnapshot", change_request=self._limit, change=self._lose, times=None)
 
-    snapshot = await broker.until(written, "a snapshot of the controller", broker.settings.start_timeout_s)
+    def _name(self, request: Request, response: Any) -> None:
+        for partition in (partition for topic in response.responses for partition in topic.partitions):
+            if self.named and not partition.error_code and partition_of(request).fetch_offset < self.named[0].offset:
+                partition.snapshot_id, partition.records = SnapshotId(*self.named[0]), b""
 
-    def change(request: Request, response: Any) -> None:
-        requested = request.message.topics[0].partitions[0]
-        for partition in (each for topic in response.responses for each in topic.partitions):
-            if not partition.error_code and requested.fetch_offset < snapshot.offset:
-                partition.snapshot_id = SnapshotId(snapshot.offset, snapshot.epoch)
-                partition.records = b""
+    def _limit(self, request: Request) -> None:
+        request.message.max_bytes = next(self._sizes)
 
-    def in_chunks(request: Request) -> None:
-        request.message.max_bytes = CHUNK_BYTES
+    def _lose(self, request: Request, response: Any) -> None:
+        snapshot, position = _requested(request)
+        if snapshot in self.gone_from and position >= self.gone_from[snapshot]:
+            self.gone_from[snapshot] = 0
+            self.named = [other for other in self.named if other != snapshot]
+            partition = response.topics[0].partitions[0]
+            partition.error_code, partition.unaligned_records = ErrorCode.SNAPSHOT_NOT_FOUND, b""
 
-    broker.on("Fetch", change=change, times=None)
-    broker.on("FetchSnapshot", change_request=in_chunks, times=None)
-    return topic, snapshot
+    async def write(self) -> OffsetAndEpoch:
+        """Create two topics, and wait for a snapshot that has them. Raises FailedError."""
+        broker = self._broker
+        before = await broker.controller.read(lambda image: image.offset)
+        self.partitions += await Topic.create_several(broker, [[PEER_ID]] * PARTITIONS, [[PEER_ID]] * PARTITIONS)
+        directory = broker.controller.data_directory / METADATA_DIRECTORY
+
+        def written() -> OffsetAndEpoch | None:
+            latest = max(list_checkpoints(directory), default=OffsetAndEpoch(0, 0))
+            return latest if latest.offset > before + 2 * PARTITIONS else None
+
+        return await broker.until(written, "a snapshot of the controller", broker.settings.start_timeout_s)
+
+    async def expect_start(self) -> None:
+        """Start a broker without data, and call `expect_loaded`."""
+        await self._broker.restart(log_dirs=self._broker.new_directory())
+        with own_check():
+            await self._broker.serving()
+        await self.expect_loaded()
+
+    async def expect_loaded(self) -> None:
+        """Raises FailedError unless the broker has all of the last snapshot, and has fetched the log from its end."""
+        broker, snapshot = self._broker, self.named[-1]
+        await (await Topic.create(broker)).shown(leader_id=broker.id)
+        await broker.next("FetchSnapshot")
+        following = await broker.next("Fetch", broker.requests.sent("FetchSnapshot")[-1])
+        expect(partition_of(following), fetch_offset=snapshot.offset, last_fetched_epoch=snapshot.epoch)
+        for topic in by_topic(self.partitions):
+            entry = await topic[0].metadata()
+            for partition in topic:
+                expect(partition.entry_in(entry), leader_id=PEER_ID)
 
 
-async def starts(broker: Broker, topic: Topic, snapshot: OffsetAndEpoch) -> None:
-    """Start a broker without data; wait until it has loaded the snapshot and fetches from its end.
+def _requested(request: Request) -> tuple[OffsetAndEpoch, int]:
+    partition = request.message.topics[0].partitions[0]
+    return OffsetAndEpoch(partition.snapshot_id.end_offset, partition.snapshot_id.epoch), partition.position
 
-    Raises FailedError.
-    """
-    await broker.restart(log_dirs=broker.new_directory())
-    with own_check():
-        await broker.serving()
-    fetches = [each.message.topics[0].partitions[0] for each in broker.requests.sent("Fetch")]
-    behind = next((each for each in fetches if each.fetch_offset >= snapshot.offset), fetches[-1])
-    found = behind.fetch_offset, behind.last_fetched_epoch
-    require(
-        found == snapshot,
-        "first Fetch after the snapshot",
-        f"a Fetch from offset {snapshot.offset}, epoch {snapshot.epoch}",
-        found,
-    )
-    await topic.shown(leader_id=PEER_ID)
+
+def _expect_chunks(requests: Sequence[Request], snapshot: OffsetAndEpoch) -> None:
+    """Each request must continue behind the last chunk. After a lost response, it may also start over."""
+    positions = {0}
+    for request in requests:
+        named, position = _requested(request)
+        if request.errors:
+            continue
+        expected = f"position {max(positions)} of {snapshot}"
+        is_right = named == snapshot and position in positions
+        require(is_right, "snapshotId and position of FetchSnapshot", expected, f"position {position} of {named}")
+        if request.answer is None:
+            positions.add(0)
+        else:
+            positions = {position + len(request.response.topics[0].partitions[0].unaligned_records)}
 
 
 @GROUP.case(
@@ -83,19 +120,23 @@ async def starts(broker: Broker, topic: Topic, snapshot: OffsetAndEpoch) -> None
     mutant=on("FetchSnapshot", nth=2, drop=True), symptom="unfences the broker",
 )  # fmt: skip
 async def chunks(broker: Broker) -> None:
-    topic, snapshot = await begins_with_snapshot(broker)
-    await starts(broker, topic, snapshot)
-    position = 0
-    for request in broker.requests.sent("FetchSnapshot"):
-        requested = request.message.topics[0].partitions[0]
-        found = requested.snapshot_id.end_offset, requested.snapshot_id.epoch, requested.position
-        require(
-            found == (*snapshot, position),
-            "snapshotId and position of FetchSnapshot",
-            f"position {position} of {snapshot}",
-            found,
-        )
-        position += len(request.response.topics[0].partitions[0].unaligned_records)
+    await broker.kill()
+    snapshots = Snapshots(broker)
+    snapshots.named = [await snapshots.write()]
+    await broker.fail_over()  # The snapshot's epoch is not the leader's.
+    await snapshots.expect_start()
+    _expect_chunks(broker.requests.sent("FetchSnapshot"), snapshots.named[0])
+    # The running broker falls behind a second snapshot, which replaces its metadata.
+    removed = await Topic.create(broker)
+    await removed.shown()
+    away = broker.on("Fetch", close=True, times=sys.maxsize)  # A rule with a limit precedes those without.
+    latest = await broker.fired(away)
+    await removed.delete()
+    snapshots.named = [await snapshots.write()]
+    away.remove()
+    await snapshots.expect_loaded()
+    _expect_chunks(broker.requests.sent("FetchSnapshot", latest), snapshots.named[0])
+    await removed.expect_unknown()
 
 
 @GROUP.case(
@@ -107,13 +148,17 @@ async def chunks(broker: Broker) -> None:
     mutant=gives_up("FetchSnapshot", "SNAPSHOT_NOT_FOUND"), symptom="unfences the broker",
 )  # fmt: skip
 async def gone(broker: Broker) -> None:
-    def change(_: Request, response: Any) -> None:
-        partition = response.topics[0].partitions[0]
-        partition.error_code, partition.unaligned_records = ErrorCode.SNAPSHOT_NOT_FOUND, b""
-
-    topic, snapshot = await begins_with_snapshot(broker)
-    broker.on("FetchSnapshot", change=change)
-    await starts(broker, topic, snapshot)
+    await broker.kill()
+    snapshots = Snapshots(broker)
+    first, second, third = snapshots.named = [await snapshots.write() for _ in range(3)]
+    snapshots.gone_from = {first: 0, second: max(CHUNK_BYTES)}
+    await snapshots.expect_start()
+    requests = broker.requests.sent("FetchSnapshot")
+    rejected = [request for request in requests if "SNAPSHOT_NOT_FOUND" in request.errors]
+    require(
+        len(rejected) == len(snapshots.gone_from), "FetchSnapshot requests for two missing snapshots", 2, len(rejected)
+    )
+    _expect_chunks(broker.requests.sent("FetchSnapshot", rejected[-1]), third)
 
 
 @GROUP.case(
@@ -125,6 +170,11 @@ async def gone(broker: Broker) -> None:
     mutant=gives_up("FetchSnapshot", ""), symptom="unfences the broker",
 )  # fmt: skip
 async def cut(broker: Broker) -> None:
-    topic, snapshot = await begins_with_snapshot(broker)
-    broker.on("FetchSnapshot", nth=2, close=True)
-    await starts(broker, topic, snapshot)
+    await broker.kill()
+    snapshots = Snapshots(broker)
+    snapshots.named = [await snapshots.write()]
+    broker.on("FetchSnapshot", close=True)
+    broker.on("FetchSnapshot", close=True, times=3, when=lambda request: _requested(request)[1] > 0)
+    broker.on("FetchSnapshot", truncate=100, when=lambda request: _requested(request)[1] > max(CHUNK_BYTES))
+    await snapshots.expect_start()
+    _expect_chunks(broker.requests.sent("FetchSnapshot"), snapshots.named[0])

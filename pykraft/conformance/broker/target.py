@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from enum import IntEnum
+from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar, Final, Literal, Self, TypeVar
 
@@ -27,7 +28,6 @@ from pykraft.controller.releases import RELEASES, Release
 from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.journal.request import Request
 from pykraft.protocol.errors import ErrorCode
-from pykraft.protocol.uuids import Uuid
 from pykraft.testing.async_handle import AsyncController, AsyncRule, async_controller
 from pykraft.testing.zookeeper_access import ZooKeeper
 
@@ -40,12 +40,19 @@ START_TIMEOUT_S: Final = 300.0
 """A JVM can take two minutes to start on a busy machine."""
 SNAPSHOT_EACH_BYTES: Final = 2_000
 """Small, so that the cases that need a snapshot get one soon."""
+IDLE_INTERVAL_MS: Final = 200
+"""Cases wait for the controller's next NoOpRecord, which also ends the wait of a Fetch."""
+RETRIES: Final = 6
+"""How often in a row a case rejects a request that the broker must retry."""
+SASL_LISTENER: Final = "SASL"
 FAILED_STARTS_MAX: Final = 3
 POLL_INTERVAL_S: Final = 0.01
 PROPERTIES: Final = {
-    "broker_heartbeat_interval_ms": 500,  # Cases wait for heartbeats.
+    "broker_heartbeat_interval_ms": 200,  # Cases wait for heartbeats.
     "initial_broker_registration_timeout_ms": 600_000,  # Cases hold back the registration.
     "replica_lag_time_max_ms": 1500,  # Cases wait for the ISR to shrink.
+    "replica_fetch_wait_max_ms": 50,  # Cases wait for the broker to follow a new leader.
+    "replica_fetch_backoff_ms": 50,
 }
 
 T = TypeVar("T")
@@ -61,7 +68,7 @@ class BrokerStage(IntEnum):
     """The broker is registered, and heartbeat responses say that it has not caught up."""
     SERVING = 3
     STOPPING = 4
-    """The broker is in controlled shutdown."""
+    """The broker is in controlled shutdown, and gets no ShouldShutDown."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +110,8 @@ class Broker:
         self.release = release
         self.id = NODE_ID
         self.stage = BrokerStage.STOPPED
-        self.incarnations: list[Uuid] = []
+        self.incarnations: list[Request] = []
+        """The first BrokerRegistration of each incarnation."""
         self.log_dirs: list[Path] = []
         self.requests = BrokerRequests(controller.journal, self.id)
         self._exits = AsyncExitStack()
@@ -126,7 +134,7 @@ class Broker:
     def _listener(self) -> str:
         listeners = self.requests.sent("BrokerRegistration")[-1].message.listeners
         require(listeners, "BrokerRegistrationRequest.listeners", "a listener", "none")
-        listener = listeners[0]
+        listener = min(listeners, key=lambda listener: listener.name == SASL_LISTENER)
         return str(HostPort(listener.host, listener.port))
 
     # -- lifecycle -----------------------------------------------------------------------------------------------
@@ -160,6 +168,7 @@ class Broker:
                 release=str(release),
                 inter_broker_protocol_version=str(level),
                 metadata_log_max_record_bytes_between_snapshots=SNAPSHOT_EACH_BYTES,
+                metadata_max_idle_interval_ms=IDLE_INTERVAL_MS,
                 zookeeper=zookeeper,
             ) as controller,
             trio.open_nursery() as nursery,
@@ -208,7 +217,7 @@ class Broker:
         with self._counting_failed_starts(), setting_up("starting the broker"):
             await self.start(**properties)
             registration = await self.next("BrokerRegistration", within_s=self.settings.start_timeout_s)
-        self.incarnations.append(registration.message.incarnation_id)
+        self.incarnations.append(registration)
         return registration
 
     @contextmanager
@@ -227,13 +236,14 @@ class Broker:
         await self.kill()
         self._is_exit_known = False
         self.requests.begin_incarnation()
+        self.client.reconnect()
         self._hold_with("BrokerRegistration", times=None, hold=True, close=True)
         overrides: dict[str, Any] = {**PROPERTIES, **properties}
         written = await self.controller.broker_properties(self.id, mode=self.MODE, **overrides)
         self.log_dirs = [Path(each) for each in written["log.dirs"].split(",")]
         path = self.settings.directory / "server.properties"
         path.write_text(str(written))
-        listener = HostPort.parse(written["listeners"].partition("://")[2])
+        listener = HostPort.parse(written["listeners"].partition(",")[0].partition("://")[2])
         await self.settings.process.start(
             {
                 "properties": str(path),
@@ -251,8 +261,41 @@ class Broker:
         """Bring the broker to STOPPING, without waiting for its exit. Raises FailedError."""
         if self.stage is not BrokerStage.STOPPING:
             await self.serving()
+            self._hold_with("BrokerHeartbeat", times=None, change={"should_shut_down": False})
             await self.settings.process.stop()
             self.stage = BrokerStage.STOPPING
+
+    async def shut_down(self) -> None:
+        """Complete a controlled shutdown, with a single ShouldShutDown. Raises FailedError without an exit."""
+        is_told = False
+
+        def only_once(_: Request, response: Any) -> None:
+            nonlocal is_told
+            response.should_shut_down &= not is_told
+            is_told |= response.should_shut_down
+
+        if self.stage is not BrokerStage.STOPPING:
+            await self.serving()
+        self._hold_with("BrokerHeartbeat", times=None, change=only_once)
+        if self.stage is not BrokerStage.STOPPING:
+            await self.settings.process.stop()
+            self.stage = BrokerStage.STOPPING
+        await self.exits(self.settings.timeout_s)
+
+    @asynccontextmanager
+    async def if_possible(self) -> AsyncIterator[None]:
+        """Run a part of a set-up that depends on other rules. If it fails, kill the broker and let the case go on."""
+        failed_starts = self._failed_starts
+        try:
+            yield
+        except FailedError:
+            await self.kill()
+            self._failed_starts = failed_starts
+
+    async def fail_over(self) -> int:
+        """Restart the controller, and return its new leader epoch."""
+        await self.controller.restart()
+        return await self.controller.read(lambda image: image.epoch)
 
     def new_directory(self) -> Path:
         """Return an unused log directory, to restart the broker without its data."""
@@ -361,8 +404,9 @@ class Broker:
         self._traffic.add_earlier(request)
         return request
 
-    async def has_read(self, offset: int) -> None:
-        """Wait until the broker fetches the metadata log beyond `offset`. Raises FailedError."""
+    async def has_read(self) -> None:
+        """Wait until the broker has fetched all that the metadata log has now. Raises FailedError."""
+        offset = await self.controller.read(lambda image: image.offset)
 
         def found() -> bool | None:
             topics = next((each.message.topics for each in self.requests.newest("Fetch")), None)
@@ -373,13 +417,29 @@ class Broker:
     async def fired(self, rule: AsyncRule, times: int = 1) -> Request:
         """Wait until a rule has fired `times` times, and return that request once it is done. Raises FailedError."""
 
-        def found() -> Request | None:
-            if len(rule.requests) < times:
+        def found(number: int) -> Request | None:
+            if len(rule.requests) < number:
                 return None
-            sent = rule.requests[times - 1].sent
-            return next((each for each in self.controller.journal if each.sent is sent and each.duration_s), None)
+            sent = rule.requests[number - 1].sent
+            newest = reversed(list(self.controller.journal))
+            request = next((request for request in newest if request.sent is sent), None)
+            return request if request is not None and request.duration_s else None
 
-        return await self.until(found, f"request {times} that matches {rule.sync.description}")
+        expected = f"request {times} that matches {rule.sync.description}"
+        return [await self.until(partial(found, number), expected) for number in range(1, times + 1)][-1]
+
+    async def retried(self, api: str, times: int = 1, **fault: Any) -> Request:
+        """Apply a fault to the next requests of an API, and return the one that follows them. Raises FailedError."""
+        rule = self.on(api, times=times, **fault)
+        following = [await self.next(api, await self.fired(rule, number)) for number in range(1, times + 1)]
+        return following[-1]
+
+    async def heartbeats(self, count: int) -> list[Request]:
+        """Wait for the next heartbeats. Raises FailedError."""
+        found = [self.requests.latest]
+        for _ in range(count):
+            found.append(await self.next("BrokerHeartbeat", found[-1]))
+        return found[1:]
 
     async def until(self, found: Callable[[], T | None], expected: str, within_s: float | None = None) -> T:
         """Poll `found` until it is not None. Raises FailedError at the timeout, or when the broker exits by itself."""

@@ -2,20 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
-from itertools import count
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+from itertools import chain, count, groupby
 from operator import attrgetter
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
+from msgspec import structs
+
+from pykraft.common import real_time
 from pykraft.conformance.broker.target import Broker
-from pykraft.conformance.case import expect, only, require, setting_up
-from pykraft.log.batch import encode_batch
+from pykraft.conformance.case import FailedError, expect, one_of, only, require, setting_up
+from pykraft.image.model import PartitionRegistration
+from pykraft.log.batch import encode_batch, iter_headers, whole_batches
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.alter_partition_reassignments_request import (
     AlterPartitionReassignmentsRequestData,
     ReassignablePartition,
     ReassignableTopic,
+)
+from pykraft.protocol.messages.create_partitions_request import (
+    CreatePartitionsAssignment,
+    CreatePartitionsRequestData,
+    CreatePartitionsTopic,
 )
 from pykraft.protocol.messages.create_topics_request import (
     CreatableReplicaAssignment,
@@ -37,46 +46,70 @@ ALL: Final = -1
 """The value of `acks` that waits for every replica in the ISR."""
 TIMEOUT_MS: Final = 10_000
 FETCH_BYTES: Final = 1 << 20
-_PRODUCE: Final = 3, 12
+PRODUCE_VERSIONS: Final = 3, 12
 _FETCH: Final = 9, 12
 """The versions with record batches, leader epochs and topic names. Sources: ProduceRequest.json, FetchRequest.json."""
 _METADATA_SINCE: Final = 10
 """The first version of Metadata with topic ids."""
+_METADATA_WITHOUT_CREATION_SINCE: Final = 4
 _numbers = count(1)
+
+Layout: TypeAlias = Sequence[Sequence[int]]
+"""The replicas of each partition of a topic."""
 
 
 @dataclass(frozen=True, slots=True)
 class Topic:
-    """A topic. Its methods deal with partition 0."""
+    """A topic. Its methods deal with the partition `index`."""
 
     broker: Broker
     name: str
     id: Uuid
+    index: int = 0
+
+    def __str__(self) -> str:
+        return f"{self.name}-{self.index}"
 
     @classmethod
-    async def create(cls, broker: Broker, *others: int, name: str | None = None) -> Topic:
+    async def create(cls, broker: Broker, *others: int) -> Topic:
         """Create a topic that the broker leads, with followers on `others`. It is deleted when the case ends."""
-        return await cls.create_on(broker, [broker.id, *others], name)
+        return await cls.create_on(broker, [broker.id, *others])
 
     @classmethod
-    async def create_on(
-        cls, broker: Broker, replicas: Sequence[int], name: str | None = None, partitions: int = 1
-    ) -> Topic:
+    async def create_on(cls, broker: Broker, replicas: Sequence[int]) -> Topic:
         """Create a topic on `replicas`, of which the first leads. It is deleted when the case ends."""
-        name = name or cls.new_name()
-        assignments = [CreatableReplicaAssignment(index, list(replicas)) for index in range(partitions)]
-        wanted = CreatableTopic(name=name, num_partitions=-1, replication_factor=-1, assignments=assignments)
-        response = await broker.cluster.send(CreateTopicsRequestData(topics=[wanted]))
-        with setting_up("creating a topic"):
-            expect(response.topics[0], error_code=ErrorCode.NONE)
-        topic = cls(broker, name, response.topics[0].topic_id)
-        broker.at_end(topic._end)
-        return topic
+        return (await cls.create_several(broker, [replicas]))[0]
 
     @classmethod
-    async def create_as_client(cls, broker: Broker, name: str) -> Topic:
+    async def create_several(cls, broker: Broker, *layouts: Layout, names: Sequence[str] = ()) -> list[Topic]:
+        """Create a topic for each layout in one batch, and return all their partitions. Starts the peers in them."""
+        wanted = []
+        for name, layout in zip(names or [cls.new_name() for _ in layouts], layouts, strict=True):
+            for peer_id in sorted(set(chain.from_iterable(layout)) - {broker.id}):
+                await broker.cluster.peer(peer_id)
+            assigned = [CreatableReplicaAssignment(index, list(replicas)) for index, replicas in enumerate(layout)]
+            wanted.append(CreatableTopic(name, -1, -1, assigned))
+        partitions = []
+        for created in (await broker.cluster.send(CreateTopicsRequestData(topics=wanted))).topics:
+            with setting_up("creating a topic"):
+                expect(created, error_code=ErrorCode.NONE)
+            partitions += [
+                cls(broker, created.name, created.topic_id, index) for index in range(created.num_partitions)
+            ]
+
+        async def end() -> None:
+            broker.requests.past_topics.update(partition.id for partition in partitions)
+            await delete_topics(partitions)
+
+        broker.at_end(end)
+        return partitions
+
+    @classmethod
+    async def create_as_client(cls, broker: Broker, name: str, partitions: int = 1) -> Topic:
         """Create a topic by sending CreateTopics to the broker. Raises FailedError."""
-        response = await broker.client.send(CreateTopicsRequestData([CreatableTopic(name, 1, 1)], timeout_ms=5000))
+        response = await broker.client.send(
+            CreateTopicsRequestData([CreatableTopic(name, partitions, 1)], timeout_ms=5000)
+        )
         expect(only(response.topics), name=name, error_code=ErrorCode.NONE)
         return cls(broker, name, response.topics[0].topic_id)
 
@@ -87,27 +120,35 @@ class Topic:
 
     async def delete(self) -> None:
         """Delete the topic at the controller, if the topic exists."""
-        topics = [DeleteTopicState(name=None, topic_id=self.id)]
-        await self.broker.cluster.send(DeleteTopicsRequestData(topics=topics, timeout_ms=TIMEOUT_MS))
+        await delete_topics([self])
 
-    async def _end(self) -> None:
-        self.broker.requests.past_topics.add(self.id)
-        await self.delete()
+    async def state(self) -> PartitionRegistration:
+        """Return the partition's state at the controller."""
+        return await self.broker.controller.read(lambda image: image.topics_by_id[self.id].partitions[self.index])
 
-    async def lead(self, leader: int, other: int) -> None:
-        """Make one of the two replicas the preferred leader, and elect it. Raises FailedError."""
-        partition = ReassignablePartition(partition_index=0, replicas=[leader, other])
-        moved = ReassignableTopic(name=self.name, partitions=[partition])
+    async def add_partition(self) -> Topic:
+        """Add a partition with the replicas of this one, which must be the last."""
+        replicas = list((await self.state()).replicas)
+        grown = CreatePartitionsTopic(self.name, self.index + 2, [CreatePartitionsAssignment(replicas)])
+        await self.broker.cluster.send(CreatePartitionsRequestData([grown], TIMEOUT_MS))
+        return replace(self, index=self.index + 1)
+
+    async def reassign(self, replicas: Sequence[int]) -> None:
+        """Begin a reassignment. Another order of the same replicas raises only the partition epoch."""
+        moved = ReassignableTopic(self.name, [ReassignablePartition(self.index, list(replicas))])
         await self.broker.cluster.send(AlterPartitionReassignmentsRequestData(topics=[moved]))
-        elected = ElectLeadersRequestData(
-            election_type=PREFERRED, topic_partitions=[TopicPartitions(topic=self.name, partitions=[0])]
-        )
 
-        async def elect() -> None:
-            response = await self.broker.cluster.send(elected)
-            expect(response.replica_election_results[0].partition_result[0], error_code=ErrorCode.NONE)
+    async def all_metadata(self) -> list[MetadataResponseTopic]:
+        """Return the topic's entries in each version of Metadata, by name and among all topics. Raises FailedError."""
+        by_name = MetadataRequestData([MetadataRequestTopic(name=self.name)], allow_auto_topic_creation=False)
+        responses = await self.broker.client.in_each_version(by_name, _METADATA_WITHOUT_CREATION_SINCE)
+        responses += await self.broker.client.in_each_version(MetadataRequestData(topics=None), 1)
+        absent = MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, self.name)
+        return [next((entry for entry in response.topics if entry.name == self.name), absent) for response in responses]
 
-        await self.broker.eventually(elect)  # The replica may have to join the ISR first.
+    async def expect_unknown(self) -> None:
+        """Raises FailedError if Metadata has the topic."""
+        expect(await self.metadata(), error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 
     async def metadata(self) -> MetadataResponseTopic:
         """Return the topic's entry in a Metadata response. Raises FailedError."""
@@ -123,8 +164,14 @@ class Topic:
         """Return the partition's entry in a Metadata response. Raises FailedError, also when there is none."""
         topic = await self.metadata()
         expect(topic, error_code=ErrorCode.NONE, topic_id=self.id)
-        require(topic.partitions, "MetadataResponse.topics[].partitions", "partitions", "none")
-        return min(topic.partitions, key=attrgetter("partition_index"))
+        return self.entry_in(topic)
+
+    def entry_in(self, topic: MetadataResponseTopic) -> MetadataResponsePartition:
+        """Return the partition's part of its topic's metadata, with a sorted ISR. Raises FailedError."""
+        expect(topic, error_code=ErrorCode.NONE)
+        entries = {entry.partition_index: entry for entry in topic.partitions}
+        require(self.index in entries, "MetadataResponse.topics[].partitions", f"partition {self}", list(entries))
+        return structs.replace(entries[self.index], isr_nodes=sorted(entries[self.index].isr_nodes))
 
     async def shown(self, **fields: Any) -> None:
         """Wait until Metadata responses have these values for the partition. Raises FailedError."""
@@ -134,14 +181,37 @@ class Topic:
 
         await self.broker.eventually(check)
 
-    async def produce(self, value: bytes = b"value", acks: int = 1, timeout_ms: int = 5000) -> PartitionProduceResponse:
+    def produce_request(self, value: bytes = b"value", acks: int = 1, timeout_ms: int = 5000) -> ProduceRequestData:
+        """Build a request with one record."""
+        records = encode_batch([value], base_offset=0, leader_epoch=-1, timestamp_ms=real_time.time_ms())
+        data = TopicProduceData(name=self.name, partition_data=[PartitionProduceData(self.index, records)])
+        return ProduceRequestData(acks=acks, timeout_ms=timeout_ms, topic_data=[data])
+
+    async def produce(self, value: bytes = b"value", acks: int = 1) -> PartitionProduceResponse:
         """Produce one record and return the partition's response. Raises FailedError."""
-        records = encode_batch([value], base_offset=0, leader_epoch=-1, timestamp_ms=0)
-        data = TopicProduceData(name=self.name, partition_data=[PartitionProduceData(index=0, records=records)])
-        request = ProduceRequestData(acks=acks, timeout_ms=timeout_ms, topic_data=[data])
-        response = await self.broker.client.send(request, *_PRODUCE)
-        found: PartitionProduceResponse = only(only(response.responses).partition_responses)
-        return found
+        return produced(await self.broker.client.send(self.produce_request(value, acks), *PRODUCE_VERSIONS))
+
+    async def expect_produce(self, error_code: object) -> None:
+        """Produce with acks=1 and with acks=all. Raises FailedError for another error code."""
+        for acks in (1, ALL):
+            expect(await self.produce(acks=acks), error_code=error_code)
+
+    async def expect_in_each_produce_version(self, error_code: object) -> None:
+        """Produce in each version. Raises FailedError for another error code."""
+        for response in await self.broker.client.in_each_version(self.produce_request(), *PRODUCE_VERSIONS):
+            expect(produced(response), error_code=error_code)
+
+    async def expect_serving(self) -> None:
+        """Raises FailedError unless the broker takes records at the first attempt, and returns them."""
+        for acks in (1, ALL):
+            value = f"record {next(_numbers)} of {self}".encode()
+            expect(response := await self.produce(value, acks), error_code=ErrorCode.NONE)
+            await self.has(response.base_offset, value)
+
+    async def continues_at(self, offset: int) -> None:
+        """Produce one record. Raises FailedError unless it gets this offset."""
+        found = await self.accepts()
+        require(found == offset, f"offset of the next record of {self}", offset, found)
 
     async def accepts(self, value: bytes = b"value", acks: int = 1) -> int:
         """Produce one record, retrying until the broker accepts it, and return its offset. Raises FailedError."""
@@ -154,7 +224,7 @@ class Topic:
         return await self.broker.eventually(check)
 
     async def has(self, offset: int, value: bytes) -> None:
-        """Wait until a consumer can fetch this record. Raises FailedError."""
+        """Wait until a consumer can fetch this record from its offset. Raises FailedError."""
 
         async def check() -> None:
             response = await self.fetch(offset)
@@ -165,16 +235,89 @@ class Topic:
                 f"a record with {value!r}",
                 f"{len(response.records or b'')} bytes",
             )
+            first = next(iter_headers(whole_batches(response.records or b"")), None)
+            found = first and first[1].base_offset
+            require(found == offset, f"first fetched offset of {self}", offset, found)
 
         await self.broker.eventually(check)
 
-    async def fetch(self, offset: int = 0, leader_epoch: int = -1) -> PartitionData:
-        """Fetch as a consumer and return the partition's response. Raises FailedError."""
+    async def fetch(self, offset: int = 0, leader_epoch: int = -1, replica_id: int = -1) -> PartitionData:
+        """Fetch, by default as a consumer, and return the partition's response. Raises FailedError."""
+        return _fetched(await self.broker.client.send(self._fetch_request(offset, leader_epoch, replica_id), *_FETCH))
+
+    async def fetch_in_each_version(self, leader_epoch: int = -1) -> list[PartitionData]:
+        """Fetch from offset 0 as a consumer, also in the versions with topic ids. Raises FailedError."""
+        responses = await self.broker.client.in_each_version(self._fetch_request(0, leader_epoch, -1), _FETCH[0])
+        return list(map(_fetched, responses))
+
+    def _fetch_request(self, offset: int, leader_epoch: int, replica_id: int) -> FetchRequestData:
         wanted = FetchPartition(
-            partition=0, current_leader_epoch=leader_epoch, fetch_offset=offset, partition_max_bytes=FETCH_BYTES
+            partition=self.index,
+            current_leader_epoch=leader_epoch,
+            fetch_offset=offset,
+            partition_max_bytes=FETCH_BYTES,
         )
-        request = FetchRequestData(max_bytes=FETCH_BYTES, topics=[FetchTopic(topic=self.name, partitions=[wanted])])
-        response = await self.broker.client.send(request, *_FETCH)
-        expect(response, error_code=ErrorCode.NONE)
-        found: PartitionData = only(only(response.responses).partitions)
-        return found
+        topic = FetchTopic(topic=self.name, topic_id=self.id, partitions=[wanted])
+        return FetchRequestData(replica_id=replica_id, max_bytes=FETCH_BYTES, topics=[topic])
+
+
+def produced(response: Any) -> PartitionProduceResponse:
+    """Return the only partition of a Produce response. Raises FailedError."""
+    found: PartitionProduceResponse = only(only(response.responses).partition_responses)
+    return found
+
+
+def _fetched(response: Any) -> PartitionData:
+    expect(response, error_code=ErrorCode.NONE)
+    found: PartitionData = only(only(response.responses).partitions)
+    return found
+
+
+async def served(broker: Broker, first: Sequence[int] = (), second: Sequence[int] = ()) -> list[Topic]:
+    """Create two topics that the broker leads, with these followers. Each has two partitions with one record.
+
+    Returns only the first partition if the broker does not serve the others, for which a case of its own fails.
+    """
+    await broker.serving()
+    partitions = await Topic.create_several(broker, [[broker.id, *first]] * 2, [[broker.id, *second]] * 2)
+    await partitions[0].accepts(acks=ALL)
+    try:
+        for partition in partitions[1:]:
+            await partition.accepts(acks=ALL)
+    except FailedError:
+        return partitions[:1]
+    return partitions
+
+
+def split(partitions: Sequence[Topic]) -> tuple[Sequence[Topic], Sequence[Topic]]:
+    """Return the first of several partitions, which a case leaves alone, and the others, which it changes."""
+    return (partitions[:1], partitions[1:]) if partitions[1:] else ((), partitions)
+
+
+def by_topic(partitions: Iterable[Topic]) -> list[list[Topic]]:
+    """Group partitions, of which those of one topic are adjacent."""
+    return [list(group) for _, group in groupby(partitions, attrgetter("name"))]
+
+
+async def delete_topics(partitions: Sequence[Topic]) -> None:
+    """Delete the topics of some partitions in one batch, if they exist."""
+    topics = [DeleteTopicState(name=None, topic_id=group[0].id) for group in by_topic(partitions)]
+    await partitions[0].broker.cluster.send(DeleteTopicsRequestData(topics=topics, timeout_ms=TIMEOUT_MS))
+
+
+async def elect(partitions: Sequence[Topic], leader: int) -> None:
+    """Elect a leader for some partitions in one batch, and wait until Metadata says so. Raises FailedError."""
+    broker = partitions[0].broker
+    for partition in partitions:
+        await partition.reassign(sorted((await partition.state()).replicas, key=lambda replica: replica != leader))
+    named = [TopicPartitions(group[0].name, [partition.index for partition in group]) for group in by_topic(partitions)]
+
+    async def attempt() -> None:
+        response = await broker.cluster.send(ElectLeadersRequestData(election_type=PREFERRED, topic_partitions=named))
+        for topic in response.replica_election_results:
+            for result in topic.partition_result:
+                expect(result, error_code=one_of(ErrorCode.NONE, ErrorCode.ELECTION_NOT_NEEDED))
+
+    await broker.eventually(attempt)  # The replica may have to join the ISR first.
+    for partition in partitions:
+        await partition.shown(leader_id=leader)

@@ -2,55 +2,96 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
 from typing import Final
 
 import trio
 
+from pykraft.conformance.broker.feed import NO_LIMIT, Feed
 from pykraft.conformance.broker.mutants import misreads
-from pykraft.conformance.broker.records import instead_of
+from pykraft.conformance.broker.records import batch_like
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.broker.topic import Topic
-from pykraft.conformance.case import Group, Level, expect
+from pykraft.conformance.case import FailedError, Group, Level
+from pykraft.log.batch import iter_batches
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
-from pykraft.protocol.record_frame import encode_record
+from pykraft.protocol.messages.fetch_request import FetchPartition
+from pykraft.protocol.messages.fetch_response import PartitionData as FetchedPartition
 from pykraft.protocol.records.abort_transaction_record import AbortTransactionRecord
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
 
 GROUP: Final = Group[Broker]("B-BAT", "metadata transactions")
 
-IDLE_S: Final = 2.0
-"""An idle controller writes a NoOpRecord within this time (metadata.max.idle.interval.ms)."""
+
+def _as_one_batch(_: FetchPartition, response: FetchedPartition) -> None:
+    """Put the markers of a transaction into the middle of a batch."""
+    if batches := list(iter_batches(response.records or b"")):
+        response.records = batch_like(batches[0].header, [value for batch in batches for value in batch.values])
 
 
-class Records:
-    """Injects records into the broker's Fetch responses, each in place of a NoOpRecord of the idle controller."""
-
-    def __init__(self, broker: Broker) -> None:
-        self._broker = broker
-        self._next: Message | None = None
-        broker.on("Fetch", change=instead_of("NoOpRecord", self._take), times=None)
-
-    def _take(self, message: Message, version: int) -> bytes:
-        record, self._next = self._next, None
-        return encode_record(message, version) if record is None else encode_record(record, 0)
-
-    async def put(self, record: Message) -> None:
-        """Inject a record and wait until the broker has fetched it. Raises FailedError."""
-        self._next = record
-        within_s = self._broker.settings.timeout_s + IDLE_S
-        await self._broker.until(lambda: True if self._next is None else None, "a Fetch of a NoOpRecord", within_s)
+@asynccontextmanager
+async def _in_one_batch(broker: Broker, feed: Feed) -> AsyncIterator[None]:
+    """Send the records that are written in the block as a single batch."""
+    await broker.has_read()
+    feed.is_frozen = True
+    yield
+    feed.change = _as_one_batch
+    feed.is_frozen = False
+    await broker.has_read()
+    feed.change = None
 
 
-async def invisible(broker: Broker, records: Records) -> Topic:
-    """Create a topic inside an open transaction. Raises FailedError when clients see the topic."""
-    await records.put(BeginTransactionRecord(name="conformance"))
-    topic = await Topic.create(broker)
-    await broker.has_read(await broker.controller.read(lambda image: image.offset))
+async def _begin(broker: Broker, feed: Feed) -> tuple[Topic, list[Topic]]:
+    """Begin a transaction that spans several responses, and return the topics that it deletes and creates."""
+    async with _in_one_batch(broker, feed):
+        removed = await Topic.create(broker)
+        await feed.inject(BeginTransactionRecord(name="conformance"))
+        created = [await Topic.create(broker)]
+    await removed.delete()
+    await broker.has_read()
+    created.append(await Topic.create(broker))
+    await broker.has_read()
+    await broker.retried("Fetch", close=True)
     await trio.sleep(broker.settings.quiet_s)
-    expect(await topic.metadata(), error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+    await _expect_no_effect(removed, created)
+    return removed, created
+
+
+async def _expect_no_effect(removed: Topic, created: Sequence[Topic]) -> None:
+    for topic in created:
+        await topic.expect_unknown()
+    await removed.shown(leader_id=removed.broker.id)
+    await created[0].expect_in_each_produce_version(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+
+
+async def _short_transaction(broker: Broker, feed: Feed, end: Message) -> Topic:
+    """Create a topic in a transaction whose markers are batches of their own. Raises FailedError if it shows early."""
+    await feed.inject(BeginTransactionRecord(name=None))
+    topic = await Topic.create(broker)
+    await broker.has_read()
+    await trio.sleep(broker.settings.quiet_s / 4)
+    await topic.expect_unknown()
+    await (await _finish(broker, feed, end)).shown(leader_id=broker.id)
     return topic
+
+
+async def _finish(broker: Broker, feed: Feed, end: Message) -> Topic:
+    """End a transaction, and return a topic that follows it in the log, but is committed later.
+
+    Kafka's broker applies an aborted transaction if later records are committed together with its end
+    (MetadataBatchLoader.replay).
+    """
+    feed.commit_limit = 0
+    offset = await feed.inject(end)
+    following = await Topic.create(broker)
+    feed.commit_limit = offset + 1
+    with suppress(FailedError):  # B-HB-06 checks the reported offset.
+        await broker.next("BrokerHeartbeat", current_metadata_offset=offset)
+    feed.commit_limit = NO_LIMIT
+    return following
 
 
 @GROUP.case(
@@ -62,11 +103,15 @@ async def invisible(broker: Broker, records: Records) -> Topic:
     mutant=misreads("BeginTransactionRecord"), symptom="expected 3 UNKNOWN_TOPIC",
 )  # fmt: skip
 async def ended(broker: Broker) -> None:
-    await broker.serving()
-    records = Records(broker)
-    topic = await invisible(broker, records)
-    await records.put(EndTransactionRecord())
-    await topic.shown(leader_id=broker.id)
+    feed = await Feed.of_serving(broker)
+    removed, created = await _begin(broker, feed)
+    async with _in_one_batch(broker, feed):
+        created.append(await Topic.create(broker))
+        await feed.inject(EndTransactionRecord())
+    for topic in created:
+        await topic.shown(leader_id=broker.id)
+    await removed.expect_unknown()
+    await (await _short_transaction(broker, feed, EndTransactionRecord())).shown(leader_id=broker.id)
 
 
 @GROUP.case(
@@ -80,10 +125,13 @@ async def ended(broker: Broker) -> None:
 async def aborted(broker: Broker) -> None:
     # The broker's metadata diverges from the controller's here, so the broker gets a log of its own.
     await broker.restart(log_dirs=broker.new_directory())
-    await broker.serving()
-    records = Records(broker)
-    topic = await invisible(broker, records)
-    await records.put(AbortTransactionRecord(reason="conformance"))
-    await (await Topic.create(broker)).shown(leader_id=broker.id)
-    expect(await topic.metadata(), error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+    feed = await Feed.of_serving(broker)
+    removed, created = await _begin(broker, feed)
+    feed.commit_limit = 0
+    created.append(await Topic.create(broker))
+    following = await _finish(broker, feed, AbortTransactionRecord(reason="conformance"))
+    await following.shown(leader_id=broker.id)
+    created.append(await _short_transaction(broker, feed, AbortTransactionRecord(reason=None)))
+    await (await _short_transaction(broker, feed, EndTransactionRecord())).shown(leader_id=broker.id)
+    await _expect_no_effect(removed, created)
     await broker.kill()

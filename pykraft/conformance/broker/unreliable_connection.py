@@ -12,15 +12,19 @@ from pykraft.common.address import HostPort
 from pykraft.conformance.broker.forwarding import leader_of_quorum
 from pykraft.conformance.broker.mutants import gives_up
 from pykraft.conformance.broker.target import Broker
-from pykraft.conformance.broker.topic import Topic
-from pykraft.conformance.case import Group, Level, defect, own_check
+from pykraft.conformance.broker.topic import TIMEOUT_MS, Topic
+from pykraft.conformance.case import Group, Level, defect, expect, only, own_check
+from pykraft.conformance.controller.quorum_requests import describe_request
 from pykraft.journal.request import Request
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.create_partitions_request import CreatePartitionsRequestData, CreatePartitionsTopic
 
 GROUP: Final = Group[Broker]("B-FLT", "unreliable connection")
 
-TRUNCATED_BYTES: Final = (0, 2, 10)
+TRUNCATED_BYTES: Final = (0, 2, 4, 10, 15)
 """How many bytes of a response, including its size prefix, are sent before the connection is closed."""
 UNKNOWN_ERROR: Final = 9999
+LONG_DELAY_QUIET_PERIODS: Final = 3.5
 PIECES: Final = 20
 PIECE_INTERVAL_S: Final = 0.001
 
@@ -34,13 +38,23 @@ PIECE_INTERVAL_S: Final = 0.001
     mutant=gives_up("BrokerHeartbeat", ""), symptom="expected BrokerHeartbeat",
 )  # fmt: skip
 async def cut(broker: Broker) -> None:
+    async def is_retried(api: str) -> None:
+        rules = [broker.on(api, close=True), *(broker.on(api, truncate=size) for size in TRUNCATED_BYTES)]
+        if api == "Envelope":
+            await leader_of_quorum(broker)
+            return
+        for rule in rules:
+            await broker.next(api, await broker.fired(rule))
+
     await broker.serving()
-    for api in ("Fetch", "BrokerHeartbeat"):
-        for size in TRUNCATED_BYTES:
-            await broker.next(api, await broker.fired(broker.on(api, truncate=size)))
-    for size in TRUNCATED_BYTES:
-        broker.on("Envelope", truncate=size)
-        await leader_of_quorum(broker)
+    for api in ("Fetch", "BrokerHeartbeat", "Envelope"):
+        await is_retried(api)
+    topic = await Topic.create(broker)
+    await broker.has_read()
+    broker.on("Envelope", close=True)  # A request that changes the metadata is sent again, too.
+    grown = CreatePartitionsRequestData([CreatePartitionsTopic(topic.name, 2, None)], TIMEOUT_MS)
+    if response := await broker.client.send_if_listed(grown):
+        expect(only(response.results), error_code=ErrorCode.NONE)
 
 
 @GROUP.case(
@@ -52,10 +66,15 @@ async def cut(broker: Broker) -> None:
 )  # fmt: skip
 async def late(broker: Broker) -> None:
     await broker.serving()
-    delay_s = broker.settings.quiet_s
-    broker.on("Fetch", delay_s=delay_s, times=3)
-    latest = await broker.fired(broker.on("BrokerHeartbeat", delay_s=delay_s, times=3), 3)
-    await broker.next("BrokerHeartbeat", latest)
+    quiet_s = broker.settings.quiet_s
+    broker.on("Fetch", delay_s=quiet_s)
+    held = broker.on("Fetch", hold=True, times=None)
+    await broker.retried("BrokerHeartbeat", 2, delay_s=quiet_s)
+    await broker.retried("BrokerHeartbeat", delay_s=LONG_DELAY_QUIET_PERIODS * quiet_s)
+    await broker.heartbeats(2)
+    held.remove()
+    await broker.has_read()
+    await broker.heartbeats(2)
 
 
 @GROUP.case(
@@ -89,7 +108,7 @@ async def throttled(broker: Broker) -> None:
 
 
 async def in_pieces(address: str, *, task_status: trio.TaskStatus[str]) -> None:
-    """Run a relay to the controller that sends the first PIECES bytes of each response one by one.
+    """Run a relay to the controller that sends the first PIECES bytes and the last byte of a response singly.
 
     Reports the relay's address through `task_status`.
     """
@@ -105,10 +124,10 @@ async def in_pieces(address: str, *, task_status: trio.TaskStatus[str]) -> None:
             nursery.start_soon(forward, stream, onward)
             with suppress(trio.BrokenResourceError):
                 async for data in onward:
-                    for byte in data[:PIECES]:
-                        await stream.send_all(bytes([byte]))
+                    rest = data[PIECES:]
+                    for piece in *(bytes([byte]) for byte in data[:PIECES]), rest[:-1], rest[-1:]:
+                        await stream.send_all(piece)
                         await trio.sleep(PIECE_INTERVAL_S)
-                    await stream.send_all(data[PIECES:])
             nursery.cancel_scope.cancel()
 
     async with trio.open_nursery() as nursery:
@@ -130,7 +149,11 @@ async def single_bytes(broker: Broker) -> None:
     broker.on("Fetch", change=change, times=None)
     address = await broker.cluster.nursery.start(in_pieces, broker.controller.address)
     with own_check():
-        await broker.restart(controller_quorum_voters=f"{broker.controller.node_id}@{address}")
+        await broker.restart(
+            controller_quorum_voters=f"{broker.controller.node_id}@{address}", log_dirs=broker.new_directory()
+        )
         await broker.serving()
     await (await Topic.create(broker)).shown(leader_id=broker.id)
+    if response := await broker.client.send_if_listed(describe_request()):
+        expect(response, error_code=ErrorCode.NONE)
     await broker.kill()  # The broker would keep using the relay.

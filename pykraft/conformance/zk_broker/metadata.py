@@ -2,21 +2,36 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from msgspec.structs import replace
 
 from pykraft.conformance.broker import forwarding, metadata
 from pykraft.conformance.broker.cluster import PEER_ID
+from pykraft.conformance.broker.target import BrokerStage
 from pykraft.conformance.broker.topic import Topic
-from pykraft.conformance.case import Group, Level, expect, on
+from pykraft.conformance.case import Group, Level, expect, on, require
+from pykraft.conformance.zk_broker.commands import (
+    LEADER_EPOCH,
+    Role,
+    expect_stale_epochs_rejected,
+    following,
+    live_broker,
+    update_metadata,
+)
+from pykraft.conformance.zk_broker.registration import create_topic
 from pykraft.conformance.zk_broker.target import ZkBroker
 from pykraft.journal.request import Request
+from pykraft.lab.ports import free_port
 from pykraft.migration.propagator import LEADER_DURING_DELETE, RequestType
 from pykraft.protocol.errors import ErrorCode
-from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData
+from pykraft.protocol.messages.metadata_request import MetadataRequestData
+from pykraft.protocol.messages.update_metadata_request import UpdateMetadataBroker, UpdateMetadataRequestData
 
 GROUP: Final = Group[ZkBroker]("Z-UMR", "UpdateMetadata")
+
+INVENTED_ID: Final = 110
 
 
 @GROUP.case(
@@ -28,8 +43,14 @@ GROUP: Final = Group[ZkBroker]("Z-UMR", "UpdateMetadata")
     mutant=on("Envelope", drop=True), symptom="CreateTopics v",
 )  # fmt: skip
 async def forwards(broker: ZkBroker) -> None:
+    if broker.stage is not BrokerStage.SERVING:
+        async with broker.if_possible():
+            await create_topic(broker)  # The broker has handled this API itself before.
     await broker.serving()
-    await forwarding.create_topic(broker)
+    await broker.until(lambda: broker.requests.sent("UpdateMetadata")[0].answer, "a response to UpdateMetadata")
+    await forwarding.expect_forwarded(broker)
+    await forwarding.expect_each_version_forwarded(broker)
+    await forwarding.expect_forwarded(broker, await broker.client.connect())
 
 
 @GROUP.case(
@@ -37,13 +58,37 @@ async def forwards(broker: ZkBroker) -> None:
     rule="A ZooKeeper-mode broker must reject UpdateMetadata with STALE_BROKER_EPOCH for a BrokerEpoch below the epoch "
     "of its KRaft registration, and with STALE_CONTROLLER_EPOCH for a ControllerEpoch below the highest that it "
     "has seen.",
-    apis="UpdateMetadata",
+    apis="LeaderAndIsr, Metadata v10+, StopReplica, UpdateMetadata",
     source="KafkaApis.handleUpdateMetadataRequest; ReplicaManager.maybeUpdateMetadataCache",
     mutant=on("UpdateMetadata", change={"error_code": "NONE"}), symptom="stale BrokerEpoch",
 )  # fmt: skip
 async def stale(broker: ZkBroker) -> None:
+    async def unchanged() -> None:
+        expect(await topic.partition(), leader_id=broker.id)
+        listed = [node.node_id for node in (await broker.client.send(MetadataRequestData())).brokers]
+        require(INVENTED_ID not in listed, "MetadataResponse.brokers", f"no broker {INVENTED_ID}", listed)
+
+    topic = await _settled(broker)
+    live = broker.live_brokers
+    request = update_metadata({topic: following(LEADER_EPOCH)}, [*live, live_broker(INVENTED_ID, free_port())])
+    variants = request, replace(request, type=RequestType.FULL), replace(request, topic_states=[])
+    await expect_stale_epochs_rejected(broker, *variants, unchanged=unchanged)
+
+
+async def _settled(broker: ZkBroker) -> Topic:
+    """Return a new topic once the broker shows it, so that no UpdateMetadata of the controller is on its way."""
     await broker.serving()
-    await broker.expect_stale_epochs_rejected(UpdateMetadataRequestData())
+    topic = await Topic.create(broker)
+    await topic.shown(leader_id=broker.id)
+    return topic
+
+
+async def _expect_brokers(broker: ZkBroker, live: Sequence[UpdateMetadataBroker]) -> None:
+    wanted = sorted(f"{node.id}@{node.endpoints[0].host}:{node.endpoints[0].port} rack {node.rack}" for node in live)
+    responses = await broker.client.in_each_version(MetadataRequestData(topics=[]), 1)
+    for response in *responses, await broker.client.send(MetadataRequestData(topics=None)):
+        shown = sorted(f"{node.node_id}@{node.host}:{node.port} rack {node.rack}" for node in response.brokers)
+        require(shown == wanted, "MetadataResponse.brokers", wanted, shown)
 
 
 def _keeps_the_peer(request: Request) -> None:
@@ -57,22 +102,47 @@ def _ignores_deletions(request: Request) -> None:
         topic.partition_states = [each for each in topic.partition_states if each.leader != LEADER_DURING_DELETE]
 
 
-GROUP.case(
+@GROUP.case(
     "Z-UMR-04", Level.MUST, "Metadata lists the LiveBrokers of the latest UpdateMetadata",
     rule="A ZooKeeper-mode broker's Metadata responses must list exactly the LiveBrokers of the latest UpdateMetadata.",
-    apis="Metadata",
+    apis="Metadata v10+, UpdateMetadata",
     source="ZkMetadataCache.updateMetadata",
     mutant=on("UpdateMetadata", change_request=_keeps_the_peer), symptom="got [101, 102]",
-)(metadata.live_brokers)  # fmt: skip
+)  # fmt: skip
+async def live_brokers(broker: ZkBroker) -> None:
+    async def expect_listed(live: list[UpdateMetadataBroker], roles: Mapping[Topic, Role], **fields: object) -> None:
+        expect(await broker.command(update_metadata(roles, live), **fields), error_code=ErrorCode.NONE)
+        await _expect_brokers(broker, live)
 
-GROUP.case(
+    await metadata.live_brokers(broker)
+    topic = await _settled(broker)
+    actual = broker.live_brokers
+    first, second, third = (live_broker(INVENTED_ID + number, free_port(), f"rack-{number}") for number in range(3))
+    hosted = {topic: Role(leader=first.id, replicas=[first.id, broker.id], isr=[first.id])}
+    await expect_listed([first, *actual, second], hosted)
+    await expect_listed([third, *actual, second], {})  # The same number, and without a partition's leader.
+    await expect_listed([third, *actual, live_broker(second.id, free_port())], {})
+    await expect_listed([first, third], hosted)
+    await expect_listed(actual, hosted, type=RequestType.FULL)
+
+
+@GROUP.case(
     "Z-UMR-05", Level.MUST, "the broker removes a deleted topic, and a recreated topic starts at offset 0",
     rule="When UpdateMetadata has leader -2 for a topic's partitions, a ZooKeeper-mode broker must treat the topic as "
-    "unknown, and a new topic of the same name must begin at offset 0.",
-    apis="Metadata v10+, Produce v3-12",
-    source="ZkMetadataCache.updateMetadata",
+    "unknown. Once StopReplica has deleted their replicas too, a new topic of the same name must begin at offset 0.",
+    apis="Metadata v10+, Produce v3-12, UpdateMetadata",
+    source="ZkMetadataCache.updateMetadata; ReplicaManager.stopReplicas",
     mutant=on("UpdateMetadata", change_request=_ignores_deletions), symptom="expected 3 UNKNOWN_TOPIC",
-)(metadata.deleted)  # fmt: skip
+)  # fmt: skip
+async def deleted(broker: ZkBroker) -> None:
+    await broker.serving()
+    partitions = await metadata.deleted_and_recreated(broker)
+    kept = await _settled(broker)
+    # No StopReplica comes with this request.
+    roles = {kept: Role()} | dict.fromkeys(partitions, Role(0, LEADER_DURING_DELETE))
+    expect(await broker.command(update_metadata(roles, broker.live_brokers)), error_code=ErrorCode.NONE)
+    await metadata.expect_deleted(partitions)
+    await kept.partition()
 
 
 @GROUP.case(
@@ -84,10 +154,7 @@ GROUP.case(
     mutant=on("UpdateMetadata", change_request={"type": 1}), symptom="expected 3 UNKNOWN_TOPIC",
 )  # fmt: skip
 async def full(broker: ZkBroker) -> None:
-    await broker.serving()
-    topic = await Topic.create(broker)
-    await topic.shown(leader_id=broker.id)
-    live = broker.requests.sent("UpdateMetadata")[-1].message.live_brokers
-    response = await broker.command(UpdateMetadataRequestData(type=RequestType.FULL, live_brokers=live))
+    topic = await _settled(broker)
+    response = await broker.command(UpdateMetadataRequestData(type=RequestType.FULL, live_brokers=broker.live_brokers))
     expect(response, error_code=ErrorCode.NONE)
     expect(await topic.metadata(), error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)

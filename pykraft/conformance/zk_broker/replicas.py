@@ -2,52 +2,58 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+from functools import partial
+from itertools import chain, count
 from typing import Any, Final
+from uuid import uuid4
 
 from pykraft.conformance.broker import metadata
-from pykraft.conformance.broker.cluster import PEER_ID
+from pykraft.conformance.broker.cluster import PEER_ID, SECOND_PEER_ID
 from pykraft.conformance.broker.target import NODE_ID
-from pykraft.conformance.broker.topic import Topic
-from pykraft.conformance.case import Group, Level, expect, expect_errors, on, one_of, only, setting_up
+from pykraft.conformance.broker.topic import Topic, by_topic, split
+from pykraft.conformance.case import Group, Level, on
+from pykraft.conformance.zk_broker.commands import (
+    LEADER_EPOCH,
+    Role,
+    assign,
+    expect_leading,
+    expect_not_served,
+    expect_stale_epochs_rejected,
+    following,
+    leader_and_isr,
+    led,
+    stop_replica,
+    update_metadata,
+)
 from pykraft.conformance.zk_broker.target import ZkBroker
 from pykraft.journal.request import Request
-from pykraft.migration.propagator import RequestType
+from pykraft.migration.propagator import EPOCH_DURING_DELETE, LEADER_DURING_DELETE, RequestType
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrRequestData
-from pykraft.protocol.uuids import Uuid
 
 GROUP: Final = Group[ZkBroker]("Z-LSR", "LeaderAndIsr")
 
-LEADER_EPOCH: Final = 5
-ANOTHER_ID: Final[Uuid] = bytes(15) + b"\x7f"
 
-
-async def led(broker: ZkBroker) -> Topic:
-    """Create a topic that the broker leads in leader epoch LEADER_EPOCH. Raises FailedError."""
-    await broker.serving()
-    topic = await Topic.create(broker)
-    with setting_up("making the broker a leader"):
-        await topic.accepts()
-        error = await partition_error(broker, await broker.leader_and_isr(topic, leader_epoch=LEADER_EPOCH))
-        expect_errors({"newer LeaderEpoch": ErrorCode.NONE}, {"newer LeaderEpoch": error})
-    return topic
-
-
-async def partition_error(broker: ZkBroker, request: LeaderAndIsrRequestData) -> int:
-    """Send the request and return the error code of its only partition. Raises FailedError."""
-    error = await broker.command(request)
-    expect(error, error_code=ErrorCode.NONE)
-    return int(only(only(error.topics).partition_errors).error_code)
-
-
-GROUP.case(
+@GROUP.case(
     "Z-LSR-01", Level.MUST, "the leader of a new partition serves Metadata, Produce and Fetch for it",
     rule="When LeaderAndIsr makes a ZooKeeper-mode broker the leader of a new partition, the broker must accept "
     "Produce for it and return the records in Fetch.",
-    apis="Fetch v9-12, Metadata v10+, Produce v3-12",
+    apis="Fetch v9-12, LeaderAndIsr, Metadata v10+, Produce v3-12, StopReplica, UpdateMetadata",
     source="ReplicaManager.becomeLeaderOrFollower",
     mutant=on("LeaderAndIsr", change_request={"topic_states": []}), symptom="got 3 UNKNOWN_TOPIC",
-)(metadata.leader)  # fmt: skip
+)  # fmt: skip
+async def leader(broker: ZkBroker) -> None:
+    await metadata.leader(broker)
+    # A partition can be new to this broker only, so that it has a later leader epoch and no IsNew.
+    for request_type in (RequestType.INCREMENTAL, RequestType.FULL):
+        topic = Topic(broker, Topic.new_name(), uuid4().bytes, index=2)
+        await broker.command(update_metadata({topic: Role()}, broker.live_brokers))
+        await assign(broker, "new partition", {topic: Role()}, type=request_type)
+        await topic.expect_serving()
+        await broker.command(stop_replica({topic: (EPOCH_DURING_DELETE, True)}))
+        await broker.command(update_metadata({topic: Role(leader=LEADER_DURING_DELETE)}, broker.live_brokers))
+
 
 GROUP.case(
     "Z-LSR-02", Level.MUST, "after a leader change the broker rejects Produce and fetches from the new leader",
@@ -56,7 +62,7 @@ GROUP.case(
     apis="Metadata v10+, Produce v3-12",
     source="ReplicaManager.makeFollowers; KAFKA-14656",
     mutant=on("LeaderAndIsr", change_request={"topic_states": {"partition_states": {"leader": NODE_ID}}}),
-    symptom="expected 6 NOT_LEADER",
+    symptom="requests to the new leader",
 )(metadata.follower)  # fmt: skip
 
 
@@ -64,21 +70,37 @@ GROUP.case(
     "Z-LSR-03", Level.MUST, "LeaderAndIsr with a stale LeaderEpoch gets STALE_CONTROLLER_EPOCH for the partition",
     rule="A ZooKeeper-mode broker must reject a partition state of LeaderAndIsr whose LeaderEpoch is lower than its "
     "own with STALE_CONTROLLER_EPOCH for the partition, and keep its role.",
-    apis="LeaderAndIsr, Produce v3-12",
+    apis="Fetch v9-12, LeaderAndIsr, Produce v3-12",
     source="ReplicaManager.becomeLeaderOrFollower",
     mutant=on("LeaderAndIsr", change={"topics": {"partition_errors": {"error_code": "NONE"}}}),
     symptom="stale LeaderEpoch",
 )  # fmt: skip
 async def earlier_leader(broker: ZkBroker) -> None:
-    topic = await led(broker)
-    request = await broker.leader_and_isr(topic, leader_epoch=LEADER_EPOCH - 1)
-    error = await partition_error(broker, request)
-    expect_errors({"stale LeaderEpoch": ErrorCode.STALE_CONTROLLER_EPOCH}, {"stale LeaderEpoch": error})
-    await topic.accepts()
+    async def reject(role: Role, **fields: object) -> None:
+        roles = dict.fromkeys(valid, Role(next(later_epochs))) | dict.fromkeys(stale, role)
+        await assign(
+            broker, "stale LeaderEpoch", roles, dict.fromkeys(stale, ErrorCode.STALE_CONTROLLER_EPOCH), **fields
+        )
+
+    valid, stale = split(await led(broker))
+    later_epochs = count(LEADER_EPOCH + 1)
+    await reject(Role(0))
+    await reject(Role(LEADER_EPOCH - 1))
+    await reject(following(LEADER_EPOCH - 1)._replace(partition_epoch=50))
+    await expect_leading(stale)
+    await broker.raise_controller_epoch(leader_and_isr({}, broker.live_brokers))
+    await reject(following(LEADER_EPOCH - 1), type=RequestType.FULL)
+    await expect_leading(stale)
+    await assign(broker, "newer LeaderEpoch", dict.fromkeys(stale, following(LEADER_EPOCH + 2)))
+    await reject(Role(LEADER_EPOCH + 1))
+    for partition in stale:
+        await partition.expect_produce(ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
 
 def _rejects_new_replicas(request: Request, response: Any) -> None:
-    if any(PEER_ID in each.replicas for topic in request.message.topic_states for each in topic.partition_states):
+    if any(
+        SECOND_PEER_ID in each.replicas for topic in request.message.topic_states for each in topic.partition_states
+    ):
         for partition in (each for topic in response.topics for each in topic.partition_errors):
             partition.error_code = ErrorCode.STALE_CONTROLLER_EPOCH
 
@@ -92,29 +114,42 @@ def _rejects_new_replicas(request: Request, response: Any) -> None:
     mutant=on("LeaderAndIsr", change=_rejects_new_replicas), symptom="same LeaderEpoch",
 )  # fmt: skip
 async def same_epoch(broker: ZkBroker) -> None:
-    topic = await led(broker)
-    replicas = [broker.id, PEER_ID]
-    request = await broker.leader_and_isr(topic, leader_epoch=LEADER_EPOCH, partition_epoch=1, replicas=replicas)
-    expect_errors({"same LeaderEpoch": ErrorCode.NONE}, {"same LeaderEpoch": await partition_error(broker, request)})
+    grown = Role(replicas=[PEER_ID, broker.id, SECOND_PEER_ID], partition_epoch=4)
+    await assign(broker, "same LeaderEpoch", dict.fromkeys(await led(broker), grown))
 
 
 @GROUP.case(
     "Z-LSR-05", Level.MUST, "LeaderAndIsr with another id for a known topic gets INCONSISTENT_TOPIC_ID",
     rule="A ZooKeeper-mode broker must reject a partition state of LeaderAndIsr with INCONSISTENT_TOPIC_ID when its "
     "topic id is not that of the broker's log.",
-    apis="LeaderAndIsr, Produce v3-12",
+    apis="Fetch v9-12, LeaderAndIsr, Produce v3-12, UpdateMetadata",
     source="ReplicaManager.becomeLeaderOrFollower; KIP-516",
     mutant=on("LeaderAndIsr", change={"topics": {"partition_errors": {"error_code": "NONE"}}}),
     symptom="another topic id",
 )  # fmt: skip
 async def another_id(broker: ZkBroker) -> None:
-    topic = await led(broker)
-    request = await broker.leader_and_isr(topic, leader_epoch=LEADER_EPOCH + 1)
-    request.topic_states[0].topic_id = ANOTHER_ID
-    expect_errors(
-        {"another topic id": ErrorCode.INCONSISTENT_TOPIC_ID},
-        {"another topic id": await partition_error(broker, request)},
-    )
+    def with_other_id(bit: int) -> list[Topic]:
+        return [replace(partition, id=(int.from_bytes(partition.id) ^ 1 << bit).to_bytes(16)) for partition in wrong]
+
+    async def reject(bit: int, role: Role) -> None:
+        roles = dict.fromkeys(valid, Role(next(later_epochs))) | dict.fromkeys(with_other_id(bit), role)
+        await assign(
+            broker, "another topic id", roles, dict.fromkeys(with_other_id(bit), ErrorCode.INCONSISTENT_TOPIC_ID)
+        )
+
+    *others, wrong = by_topic(await led(broker))
+    valid, later_epochs = list(chain.from_iterable(others)), count(LEADER_EPOCH + 1)
+    await reject(0, Role(LEADER_EPOCH + 1))
+    await reject(0, Role())
+    await reject(100, following(LEADER_EPOCH + 1))
+    await expect_leading(wrong)
+    await assign(broker, "newer LeaderEpoch", dict.fromkeys(wrong, following(LEADER_EPOCH + 2)))
+    # The id of the log counts, not that of the metadata cache.
+    await broker.command(update_metadata(dict.fromkeys(with_other_id(0), Role()), broker.live_brokers))
+    await reject(0, Role(LEADER_EPOCH + 3))
+    await broker.command(update_metadata(dict.fromkeys(wrong, Role()), broker.live_brokers))
+    for partition in wrong:
+        await partition.expect_produce(ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
 
 @GROUP.case(
@@ -127,10 +162,9 @@ async def another_id(broker: ZkBroker) -> None:
 )  # fmt: skip
 async def no_replica(broker: ZkBroker) -> None:
     await broker.serving()
-    await broker.cluster.peer()
     topic = await Topic.create_on(broker, [PEER_ID])
-    error = await partition_error(broker, await broker.leader_and_isr(topic))
-    expect_errors({"not a replica": ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}, {"not a replica": error})
+    role = Role(0, PEER_ID, [PEER_ID], [PEER_ID])
+    await assign(broker, "not a replica", {topic: role}, {topic: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION})
 
 
 @GROUP.case(
@@ -138,28 +172,30 @@ async def no_replica(broker: ZkBroker) -> None:
     rule="A ZooKeeper-mode broker must reject LeaderAndIsr with STALE_BROKER_EPOCH for a BrokerEpoch below the epoch "
     "of its KRaft registration, and with STALE_CONTROLLER_EPOCH for a ControllerEpoch below the highest that it "
     "has seen.",
-    apis="LeaderAndIsr",
+    apis="Fetch v9-12, LeaderAndIsr, Produce v3-12, StopReplica, UpdateMetadata",
     source="KafkaApis.handleLeaderAndIsrRequest; ReplicaManager.becomeLeaderOrFollower",
     mutant=on("LeaderAndIsr", change={"error_code": "NONE"}), symptom="stale BrokerEpoch",
 )  # fmt: skip
 async def stale(broker: ZkBroker) -> None:
-    await broker.serving()
-    await broker.expect_stale_epochs_rejected(LeaderAndIsrRequestData())
+    partitions = await led(broker)
+    request = leader_and_isr(dict.fromkeys(partitions, following(LEADER_EPOCH + 1)), broker.live_brokers)
+    omits_all = LeaderAndIsrRequestData(type=RequestType.FULL)
+    await expect_stale_epochs_rejected(broker, request, omits_all, unchanged=partial(expect_leading, partitions))
 
 
 @GROUP.case(
     "Z-LSR-08", Level.MUST, "the broker stops serving the partitions that a full LeaderAndIsr omits",
     rule="A ZooKeeper-mode broker must stop serving every partition that a LeaderAndIsr of the type FULL from a KRaft "
     "controller omits.",
-    apis="LeaderAndIsr, Produce v3-12",
+    apis="Fetch v9-12, LeaderAndIsr, Produce v3-12",
     source="LogManager.findStrayReplicas; KAFKA-15605", since="3.7",
     mutant=on("LeaderAndIsr", type=2, change_request={"type": 1}), symptom="expected 6 NOT_LEADER",
 )  # fmt: skip
 async def full(broker: ZkBroker) -> None:
-    await broker.serving()
-    topic = await Topic.create(broker)
-    await topic.accepts()
-    error = await broker.command(LeaderAndIsrRequestData(type=RequestType.FULL))
-    expect(error, error_code=ErrorCode.NONE)
-    rejected = one_of(ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-    expect(await topic.produce(), error_code=rejected)
+    kept, omitted = split(await led(broker))
+    await assign(broker, "newer LeaderEpoch", {omitted[-1]: following(LEADER_EPOCH + 1)})
+    await assign(broker, "full request", dict.fromkeys(kept, Role(LEADER_EPOCH + 1)), type=RequestType.FULL)
+    await expect_not_served(omitted)
+    await expect_leading(kept, LEADER_EPOCH + 1)
+    await assign(broker, "full request", {}, type=RequestType.FULL)
+    await expect_not_served(kept)

@@ -2,87 +2,112 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from pykraft.conformance.broker import producer_ids, replicas, shutdown
-from pykraft.conformance.broker.topic import Topic
-from pykraft.conformance.case import Group, Level, expect, expect_errors, on, one_of, only, require
-from pykraft.conformance.zk_broker.replicas import LEADER_EPOCH, led
+from pykraft.conformance.broker.cluster import PEER_ID
+from pykraft.conformance.broker.topic import Topic, split
+from pykraft.conformance.case import Group, Level, expect, on
+from pykraft.conformance.zk_broker.commands import (
+    LEADER_EPOCH,
+    Role,
+    assign,
+    expect_leading,
+    expect_not_served,
+    expect_stale_epochs_rejected,
+    following,
+    led,
+    stop,
+    stop_replica,
+)
 from pykraft.conformance.zk_broker.target import ZkBroker
 from pykraft.migration.propagator import EPOCH_DURING_DELETE
 from pykraft.protocol.errors import ErrorCode
-from pykraft.protocol.messages.stop_replica_request import (
-    StopReplicaPartitionState,
-    StopReplicaRequestData,
-    StopReplicaTopicState,
-)
+from pykraft.protocol.uuids import ZERO_UUID
 
 GROUP: Final = Group[ZkBroker]("Z-STP", "StopReplica, epochs and shutdown")
 
-
-async def stop(broker: ZkBroker, name: str, leader_epoch: int, *, delete: bool) -> int:
-    """Send StopReplica for partition 0 of a topic, and return the partition's error code. Raises FailedError."""
-    state = StopReplicaPartitionState(leader_epoch=leader_epoch, delete_partition=delete)
-    response = await broker.command(StopReplicaRequestData(topic_states=[StopReplicaTopicState(name, [state])]))
-    expect(response, error_code=ErrorCode.NONE)
-    return int(only(response.partition_errors).error_code)
-
-
-async def next_offset(broker: ZkBroker, topic: Topic) -> int:
-    """Make the broker the leader again, produce a record and return its offset. Raises FailedError."""
-    await broker.command(await broker.leader_and_isr(topic, leader_epoch=LEADER_EPOCH + 1))
-    return await topic.accepts()
+NO_EPOCH: Final = -1
 
 
 @GROUP.case(
     "Z-STP-01", Level.MUST, "StopReplica with DeletePartition deletes the replica's records",
     rule="On StopReplica with DeletePartition, a ZooKeeper-mode broker must stop serving the partition and delete its "
     "records.",
-    apis="LeaderAndIsr, Produce v3-12, StopReplica",
+    apis="Fetch v9-12, LeaderAndIsr, Produce v3-12, StopReplica",
     source="ReplicaManager.stopReplicas",
     mutant=on("StopReplica", change_request={"topic_states": {"partition_states": {"delete_partition": False}}}),
     symptom="expected 6 NOT_LEADER",
 )  # fmt: skip
 async def deletes(broker: ZkBroker) -> None:
-    topic = await led(broker)
-    expect_errors(
-        {"deletion": ErrorCode.NONE}, {"deletion": await stop(broker, topic.name, EPOCH_DURING_DELETE, delete=True)}
-    )
-    rejected = one_of(ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-    expect(await topic.produce(), error_code=rejected)
-    offset = await next_offset(broker, topic)
-    require(offset == 0, "replica", "an empty replica", f"log end offset {offset}")
+    async def expect_deletion(*epochs: int, then: int) -> None:
+        stops = {partition: (epoch, True) for partition, epoch in zip(deleted, epochs, strict=False)}
+        await stop(broker, "deletion", dict.fromkeys(kept, (NO_EPOCH, False)) | stops)
+        await expect_not_served(deleted)
+        await assign(broker, "newer LeaderEpoch", dict.fromkeys([*kept, *deleted], Role(then)))
+        for partition in deleted:
+            await partition.continues_at(0)
+        await expect_leading(kept, then)
+
+    kept, deleted = split(await led(broker))
+    await expect_deletion(EPOCH_DURING_DELETE, LEADER_EPOCH, LEADER_EPOCH + 1, then=LEADER_EPOCH + 2)
+    await assign(broker, "newer LeaderEpoch", {deleted[-1]: following(LEADER_EPOCH + 3)})
+    await stop(broker, "stop", {deleted[0]: (EPOCH_DURING_DELETE, False)})
+    await expect_deletion(EPOCH_DURING_DELETE, NO_EPOCH, LEADER_EPOCH + 3, then=LEADER_EPOCH + 4)
 
 
 @GROUP.case(
     "Z-STP-02", Level.MUST, "StopReplica without DeletePartition keeps the replica's records",
     rule="On StopReplica without DeletePartition, a ZooKeeper-mode broker must keep the partition's records, and "
     "continue after them when it leads again.",
-    apis="LeaderAndIsr, Produce v3-12, StopReplica",
+    apis="Fetch v9-12, LeaderAndIsr, Produce v3-12, StopReplica",
     source="ReplicaManager.stopReplicas",
     mutant=on("StopReplica", change_request={"topic_states": {"partition_states": {"delete_partition": True}}}),
-    symptom="got an empty replica",
+    symptom="offset of the next record",
 )  # fmt: skip
 async def keeps(broker: ZkBroker) -> None:
-    topic = await led(broker)
-    expect_errors({"stop": ErrorCode.NONE}, {"stop": await stop(broker, topic.name, LEADER_EPOCH, delete=False)})
-    offset = await next_offset(broker, topic)
-    require(offset > 0, "replica", "a replica with its records", "an empty replica")
+    async def expect_kept(*epochs: int, then: int) -> None:
+        stops = {partition: (epoch, False) for partition, epoch in zip(kept, epochs, strict=False)}
+        await stop(broker, "stop", dict.fromkeys(deleted, (EPOCH_DURING_DELETE, True)) | stops)
+        await assign(broker, "newer LeaderEpoch", dict.fromkeys(kept, Role(then)))
+        for partition, offset in zip(kept, offsets, strict=True):
+            await partition.continues_at(offset + 1)
+            await partition.has(offset, b"kept")
+            await partition.has(0, b"value")
+
+    deleted, kept = split(await led(broker))
+    # The peer does not fetch, so this partition's last record is above the high watermark.
+    await assign(broker, "newer LeaderEpoch", {kept[0]: Role(LEADER_EPOCH + 1, isr=[broker.id, PEER_ID])})
+    offsets = [await partition.accepts(b"kept") for partition in kept]
+    await expect_kept(LEADER_EPOCH + 1, EPOCH_DURING_DELETE, LEADER_EPOCH + 1, then=LEADER_EPOCH + 2)
+    offsets = [await partition.accepts(b"kept") for partition in kept]
+    await assign(broker, "newer LeaderEpoch", {kept[-1]: following(LEADER_EPOCH + 3)})
+    await expect_kept(NO_EPOCH, LEADER_EPOCH + 2, LEADER_EPOCH + 3, then=LEADER_EPOCH + 4)
 
 
 @GROUP.case(
     "Z-STP-03", Level.MUST, "StopReplica with a stale LeaderEpoch gets FENCED_LEADER_EPOCH and stops nothing",
     rule="A ZooKeeper-mode broker must reject a StopReplica whose LeaderEpoch is lower than the partition's with "
     "FENCED_LEADER_EPOCH, and keep serving the partition.",
-    apis="LeaderAndIsr, Produce v3-12, StopReplica",
+    apis="Fetch v9-12, LeaderAndIsr, Produce v3-12, StopReplica",
     source="ReplicaManager.stopReplicas",
     mutant=on("StopReplica", change={"partition_errors": {"error_code": "NONE"}}), symptom="stale LeaderEpoch",
 )  # fmt: skip
 async def earlier_leader(broker: ZkBroker) -> None:
-    topic = await led(broker)
-    response = await stop(broker, topic.name, LEADER_EPOCH - 1, delete=True)
-    expect_errors({"stale LeaderEpoch": ErrorCode.FENCED_LEADER_EPOCH}, {"stale LeaderEpoch": response})
-    await topic.accepts()
+    async def reject(epoch: int) -> None:
+        for deletes_partition in (True, False):
+            stops = dict.fromkeys(valid, (NO_EPOCH, False)) | dict.fromkeys(stale, (epoch, deletes_partition))
+            await stop(broker, "stale LeaderEpoch", stops, dict.fromkeys(stale, ErrorCode.FENCED_LEADER_EPOCH))
+
+    valid, stale = split(await led(broker))
+    await reject(0)
+    await reject(LEADER_EPOCH - 1)
+    await expect_leading(stale)
+    await assign(broker, "newer LeaderEpoch", dict.fromkeys(stale, following(LEADER_EPOCH + 2)))
+    await reject(LEADER_EPOCH + 1)
+    await assign(broker, "newer LeaderEpoch", dict.fromkeys(stale, Role(LEADER_EPOCH + 3)))
+    await expect_leading(stale, LEADER_EPOCH + 3)
 
 
 @GROUP.case(
@@ -96,8 +121,7 @@ async def earlier_leader(broker: ZkBroker) -> None:
 )  # fmt: skip
 async def unknown(broker: ZkBroker) -> None:
     await broker.serving()
-    response = await stop(broker, Topic.new_name(), EPOCH_DURING_DELETE, delete=True)
-    expect_errors({"unknown topic": ErrorCode.NONE}, {"unknown topic": response})
+    await stop(broker, "unknown topic", {Topic(broker, Topic.new_name(), ZERO_UUID): (EPOCH_DURING_DELETE, True)})
 
 
 @GROUP.case(
@@ -105,13 +129,15 @@ async def unknown(broker: ZkBroker) -> None:
     rule="A ZooKeeper-mode broker must reject StopReplica with STALE_BROKER_EPOCH for a BrokerEpoch below the epoch of "
     "its KRaft registration, and with STALE_CONTROLLER_EPOCH for a ControllerEpoch below the highest that it has "
     "seen.",
-    apis="StopReplica",
+    apis="Fetch v9-12, LeaderAndIsr, Produce v3-12, StopReplica, UpdateMetadata",
     source="KafkaApis.handleStopReplicaRequest; ReplicaManager.stopReplicas",
     mutant=on("StopReplica", change={"error_code": "NONE"}), symptom="stale BrokerEpoch",
 )  # fmt: skip
 async def stale(broker: ZkBroker) -> None:
-    await broker.serving()
-    await broker.expect_stale_epochs_rejected(StopReplicaRequestData())
+    partitions = await led(broker)
+    stops = (EPOCH_DURING_DELETE, True), (LEADER_EPOCH, False)
+    requests = [stop_replica({}), *(stop_replica(dict.fromkeys(partitions, state)) for state in stops)]
+    await expect_stale_epochs_rejected(broker, *requests, unchanged=partial(expect_leading, partitions))
 
 
 @GROUP.case(
@@ -123,7 +149,15 @@ async def stale(broker: ZkBroker) -> None:
     mutant=on("AlterPartition", change_request={"broker_epoch": 0}), symptom="brokerEpoch",
 )  # fmt: skip
 async def joins(broker: ZkBroker) -> None:
-    await replicas.expect_isr_expansion(broker)
+    partitions = await replicas.out_of_sync(broker)
+    broker.on("AlterPartition", error="STALE_BROKER_EPOCH")
+    latest = await replicas.catch_up(broker)
+    try:
+        await replicas.in_sync(partitions)
+        await replicas.proposal(partitions[-1], await replicas.lagging(partitions))
+    finally:  # A wrong epoch is the cause of a failure above.
+        for request in broker.requests.sent("AlterPartition", latest):
+            expect(request.message, broker_epoch=broker.epoch)
 
 
 GROUP.case(

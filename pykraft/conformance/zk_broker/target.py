@@ -5,27 +5,32 @@ from __future__ import annotations
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import Any, ClassVar, Literal, Self
+from typing import Any, ClassVar, Final, Literal, Self
+
+from msgspec import structs
 
 from pykraft.conformance.broker.target import Broker, Settings
-from pykraft.conformance.broker.topic import Topic
-from pykraft.conformance.case import expect_errors, setting_up
+from pykraft.conformance.case import expect, setting_up
 from pykraft.controller.releases import RELEASES, Release
+from pykraft.faults.requests import standing_rule
+from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
+from pykraft.journal.request import Request
 from pykraft.lab.cluster import new_cluster_id
-from pykraft.migration.propagator import RequestType
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
-from pykraft.protocol.messages.leader_and_isr_request import (
-    LeaderAndIsrLiveLeader,
-    LeaderAndIsrPartitionState,
-    LeaderAndIsrRequestData,
-    LeaderAndIsrTopicState,
-)
+from pykraft.protocol.messages.broker_registration_request import Feature
+from pykraft.protocol.messages.update_metadata_request import UpdateMetadataBroker
+from pykraft.testing.async_handle import AsyncRule
 from pykraft.testing.zookeeper_access import ZooKeeper, connected
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.kazoo_port import ZooKeeperConfig, open_zookeeper
 from pykraft.zookeeper.ops import get_data, make_path, require_applied
 from pykraft.zookeeper.port import ANY_VERSION, Delete, ZooKeeperPort
+
+COMMANDS: Final = (ApiKey.UPDATE_METADATA, ApiKey.LEADER_AND_ISR, ApiKey.STOP_REPLICA)
+PROPERTIES: Final = {"replica_lag_time_max_ms": 400, "broker_heartbeat_interval_ms": 100}
+"""Shorter than for a KRaft broker, because no case here depends on an ISR that stays as it is."""
 
 
 class ZkBroker(Broker):
@@ -37,6 +42,10 @@ class ZkBroker(Broker):
     MODE: ClassVar[Literal["kraft", "zk"]] = "zk"
     zookeeper: ZooKeeperPort
     """The chroot of the broker's cluster."""
+    configured_level: MetadataVersion
+    """The broker's inter.broker.protocol.version: below its highest, unless the cases need that."""
+    _takeover: AsyncRule
+    _raised_epoch = 0
 
     @classmethod
     @asynccontextmanager
@@ -49,7 +58,37 @@ class ZkBroker(Broker):
             await make_path(port, paths.CLUSTER_ID, json.dumps({"version": "1", "id": cluster_id}).encode())
             async with super()._with_controller(settings, release, level, chroot) as broker:
                 broker.zookeeper = port
+                await broker._steer_controller()  # noqa: SLF001 - same class
                 yield broker
+
+    async def _steer_controller(self) -> None:
+        level = await self.controller.read(lambda image: image.metadata_version)
+        self.configured_level = MetadataVersion(level - 1) if level > MetadataVersion.IBP_3_7_IV4 else level
+
+        def with_level(request: Request) -> None:
+            """Accept any level, so that a wrong one fails only Z-REG-01."""
+            others = [feature for feature in request.message.features if feature.name != FEATURE_NAME]
+            request.message.features = [*others, Feature(FEATURE_NAME, level, level)]
+
+        def with_raised_epoch(request: Request) -> None:
+            request.message.controller_epoch = max(request.message.controller_epoch, self._raised_epoch)
+
+        rules = self.controller.sync.rules
+        standing_rule(rules, ApiKey.BROKER_REGISTRATION, broker_id=self.id, change_request=with_level)
+        for api in COMMANDS:
+            standing_rule(rules, api, change_request=with_raised_epoch)
+        self._takeover = self.controller.on_zookeeper(
+            "set", paths.CONTROLLER_EPOCH, hold=True, times=None, optional=True
+        )
+
+    async def start(self, **properties: object) -> None:
+        """Start a new incarnation with the `configured_level`."""
+        own = {"inter_broker_protocol_version": self.configured_level.text, **PROPERTIES}
+        await super().start(**own | properties)
+
+    async def registered(self) -> None:
+        """Let the broker register and be unfenced. The controller takes over only at `serving`. Raises FailedError."""
+        await super().serving()
 
     async def _find_release(self) -> Release:
         """Return the release of the broker's client software, because it registers only its configured version."""
@@ -67,7 +106,8 @@ class ZkBroker(Broker):
 
     async def serving(self) -> None:
         """Migrate the broker, and wait until it has its metadata from pykraft's controller. Raises FailedError."""
-        await super().serving()
+        self._takeover.remove()
+        await self.registered()
         for api in ("UpdateMetadata", "LeaderAndIsr"):
             with setting_up("migrating the broker"):
                 await self.next(api, within_s=self.settings.start_timeout_s)
@@ -77,46 +117,29 @@ class ZkBroker(Broker):
     async def command(self, request: Any, **fields: object) -> Any:
         """Send a request as the current controller, with `fields` overridden. Raises FailedError."""
         latest = self.requests.sent("UpdateMetadata")[-1].message
-        usual = {name: getattr(latest, name) for name in ("controller_id", "controller_epoch", "is_kraft_controller")}
-        for name, value in {**usual, "broker_epoch": self.epoch, **fields}.items():
-            setattr(request, name, value)
-        return await self.client.send(request)
-
-    async def expect_stale_epochs_rejected(self, request: Any) -> None:
-        """Send a request with a stale broker epoch, then with a stale controller epoch. Raises FailedError."""
-        epochs = {"broker_epoch": self.epoch or 0, "controller_epoch": self.controller_epoch}
-        found = [(await self.command(request, **{name: epoch - 1})).error_code for name, epoch in epochs.items()]
-        wanted = {
-            "stale BrokerEpoch": ErrorCode.STALE_BROKER_EPOCH,
-            "stale ControllerEpoch": ErrorCode.STALE_CONTROLLER_EPOCH,
+        usual = {
+            "controller_id": latest.controller_id,
+            "controller_epoch": self.controller_epoch,
+            "is_kraft_controller": latest.is_kraft_controller,
+            "broker_epoch": self.epoch,
         }
-        expect_errors(wanted, dict(zip(wanted, found, strict=True)))
+        return await self.client.send(structs.replace(request, **usual | fields))
 
-    async def leader_and_isr(self, topic: Topic, **fields: object) -> LeaderAndIsrRequestData:
-        """Build a request with the partition's state in the metadata, with `fields` overridden."""
-        found = await self.controller.read(lambda image: image.topics_by_id[topic.id].partitions[0])
-        state = LeaderAndIsrPartitionState(
-            controller_epoch=self.controller_epoch,
-            leader=found.leader,
-            leader_epoch=found.leader_epoch,
-            isr=list(found.isr),
-            partition_epoch=found.partition_epoch,
-            replicas=list(found.replicas),
-        )
-        for name, value in fields.items():
-            setattr(state, name, value)
-        own = self.requests.sent("BrokerRegistration")[-1].message.listeners[0]
-        return LeaderAndIsrRequestData(
-            type=RequestType.INCREMENTAL,
-            topic_states=[LeaderAndIsrTopicState(topic.name, topic.id, [state])],
-            live_leaders=[LeaderAndIsrLiveLeader(self.id, own.host, own.port)],
-        )
+    async def raise_controller_epoch(self, request: Any) -> None:
+        """Send a request in a later ControllerEpoch, as after failovers. The controller continues in that epoch."""
+        self._raised_epoch = self.controller_epoch + 2
+        expect(await self.command(request), error_code=ErrorCode.NONE)
+
+    @property
+    def live_brokers(self) -> list[UpdateMetadataBroker]:
+        """The LiveBrokers of the controller's latest UpdateMetadata."""
+        return list(self.requests.sent("UpdateMetadata")[-1].message.live_brokers)
 
     @property
     def controller_epoch(self) -> int:
         """The ZooKeeper controller epoch of pykraft's controller."""
         epoch: int = self.requests.sent("UpdateMetadata")[-1].message.controller_epoch
-        return epoch
+        return max(epoch, self._raised_epoch)
 
 
 @asynccontextmanager

@@ -1,0 +1,121 @@
+"""Decides which part of the metadata log the broker under test gets, and how much of it counts as committed."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator
+from typing import Any, Final
+
+from pykraft.conformance.broker.records import batch_like
+from pykraft.conformance.broker.target import IDLE_INTERVAL_MS, Broker
+from pykraft.conformance.broker.topic import Topic
+from pykraft.conformance.case import require
+from pykraft.journal.request import Request
+from pykraft.log.batch import Batch, BatchHeader, decode_batch, iter_headers
+from pykraft.protocol.message import Message
+from pykraft.protocol.messages.fetch_request import FetchPartition
+from pykraft.protocol.messages.fetch_response import PartitionData as FetchedPartition
+from pykraft.protocol.record_frame import encode_record
+from pykraft.protocol.records.no_op_record import NoOpRecord
+
+NO_LIMIT: Final = sys.maxsize
+RESPONSE_DELAY_S: Final = 0.02
+"""A broker repeats its Fetch at once when the records are withheld."""
+
+
+def partition_of(fetch: Request) -> FetchPartition:
+    """Return the first partition of a Fetch request. Raises FailedError when the request has none."""
+    partitions: list[FetchPartition] = [partition for topic in fetch.message.topics for partition in topic.partitions]
+    require(partitions, "FetchRequest.topics", "a Fetch of a partition", "a Fetch without partitions")
+    return partitions[0]
+
+
+class Feed:
+    """Edits the successful responses to the broker's metadata Fetch, until the case ends.
+
+    While `is_frozen`, they have no records. The high watermark does not advance beyond `commit_limit`, so 0 holds it
+    where it is. `change` edits the partition of each response last, in the controller's thread.
+    """
+
+    def __init__(self, broker: Broker) -> None:
+        self.is_frozen = False
+        self.commit_limit = NO_LIMIT
+        self.change: Callable[[FetchPartition, FetchedPartition], None] | None = None
+        self._broker = broker
+        self._high_watermark = -1
+        self._batches: dict[int, Batch] = {}
+        self._injected: dict[int, bytes] = {}
+        self._to_inject: list[tuple[int, bytes]] = []
+        """Each record that waits for a NoOpRecord behind an offset."""
+        broker.on("Fetch", change=self._edit, delay_s=RESPONSE_DELAY_S, times=None)
+
+    @classmethod
+    async def of_serving(cls, broker: Broker) -> Feed:
+        """Bring the broker to SERVING, and return a feed through which it fetches by now. Raises FailedError."""
+        await broker.serving()
+        feed = cls(broker)
+        await broker.until(lambda: feed._high_watermark >= 0 or None, "a Fetch without an error")
+        return feed
+
+    def _edit(self, request: Request, response: Any) -> None:
+        for partition in (partition for topic in response.responses for partition in topic.partitions):
+            if partition.error_code:
+                continue
+            records = b"".join(self._with_injected(partition.records or b""))
+            partition.records = b"" if self.is_frozen else records
+            self._high_watermark = max(self._high_watermark, min(partition.high_watermark, self.commit_limit))
+            partition.high_watermark = self._high_watermark
+            if (change := self.change) is not None:
+                change(partition_of(request), partition)
+
+    def _with_injected(self, records: bytes) -> Iterator[bytes]:
+        for position, header in iter_headers(records):
+            offset, batch = header.base_offset, decode_batch(records, position)
+            is_new_no_op = offset not in self._batches and list(batch.values) == [encode_record(NoOpRecord(), 0)]
+            if is_new_no_op and self._to_inject and offset > self._to_inject[0][0]:
+                self._injected[offset] = self._to_inject[0][1]
+                del self._to_inject[0]
+            self._batches[offset] = batch
+            value = self._injected.get(offset)
+            yield records[position : position + header.size] if value is None else batch_like(header, [value])
+
+    async def inject(self, record: Message) -> int:
+        """Put a record in place of the controller's next NoOpRecord, and return its offset. Raises FailedError."""
+        broker = self._broker
+        self._to_inject.append((await broker.controller.read(lambda image: image.offset), encode_record(record, 0)))
+        within_s = broker.settings.timeout_s + IDLE_INTERVAL_MS / 1000
+        await broker.until(lambda: not self._to_inject or None, "a Fetch of a NoOpRecord", within_s)
+        return max(self._injected)
+
+    def withdraw_injected(self) -> None:
+        """Respond with the controller's own records if the broker fetches the offsets of injected ones again."""
+        self._injected.clear()
+
+    def batches_of(self, topic: Topic) -> list[BatchHeader]:
+        """Return the batches with a topic's id that the controller has responded with, also if they were withheld."""
+        return [batch.header for batch in list(self._batches.values()) if topic.id in b"".join(batch.values)]
+
+    def start_of(self, epoch: int) -> int:
+        """Return the first offset of a leader epoch that has begun during the case, once the broker has fetched it."""
+        return min(offset for offset, batch in self._batches.copy().items() if batch.header.leader_epoch == epoch)
+
+    async def position(self) -> FetchPartition:
+        """Return what the broker fetches after a response with the present settings. Raises FailedError."""
+        broker = self._broker
+        return partition_of(await broker.next("Fetch", await broker.next("Fetch", broker.requests.latest)))
+
+    async def fail_over(self) -> int:
+        """Tell the broker of a new leader epoch without any of its records. Returns that epoch, and stays frozen."""
+        self.is_frozen = True
+        epoch = await self._broker.fail_over()
+        await fetches_in(self._broker, epoch)
+        return epoch
+
+
+async def fetches_in(broker: Broker, epoch: int) -> None:
+    """Wait until the broker fetches in a leader epoch. Raises FailedError."""
+
+    def found() -> bool | None:
+        return partition_of(next(broker.requests.newest("Fetch"))).current_leader_epoch == epoch or None
+
+    await broker.until(found, f"a Fetch of epoch {epoch}")

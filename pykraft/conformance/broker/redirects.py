@@ -1,0 +1,93 @@
+"""Makes proxies act as voters, and moves the quorum's leadership among them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+from typing import Any, Final
+
+from pykraft.conformance.broker.cluster import OtherVoter
+from pykraft.conformance.broker.feed import RESPONSE_DELAY_S, partition_of
+from pykraft.conformance.broker.target import Broker
+from pykraft.conformance.case import require
+from pykraft.faults.requests import request_rule
+from pykraft.journal.request import Request
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.fetch_response import (
+    FetchableTopicResponse,
+    FetchResponseData,
+    LeaderIdAndEpoch,
+    NodeEndpoint,
+)
+from pykraft.protocol.messages.fetch_response import PartitionData as FetchedPartition
+from pykraft.protocol.uuids import METADATA_TOPIC_ID
+
+OTHER_LEADER: Final = 2
+THIRD_LEADER: Final = 3
+ADDRESSES_FROM: Final = 16
+"""The first version of Fetch whose responses have NodeEndpoints. Source: FetchResponse.json."""
+FETCHES: Final = 3
+"""How often a broker must fetch from a new leader to show that it stays there."""
+
+
+def ignores_new_leader(_: Request, response: Any) -> None:
+    """Mutate the broker so that it ignores CurrentLeader and NodeEndpoints."""
+    partition = response.responses[0].partitions[0]
+    if partition.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:
+        partition.current_leader, response.node_endpoints = LeaderIdAndEpoch(), []
+
+
+def naming_leader(
+    request: Request, error: ErrorCode, leader: LeaderIdAndEpoch, voters: Mapping[int, OtherVoter]
+) -> FetchResponseData:
+    """Build a response without records that has a CurrentLeader, and the endpoints of `voters` if its version can."""
+    partition = FetchedPartition(error_code=error, high_watermark=-1, current_leader=leader, records=b"")
+    response = FetchResponseData(responses=[FetchableTopicResponse(topic_id=METADATA_TOPIC_ID, partitions=[partition])])
+    if request.version >= ADDRESSES_FROM:
+        response.node_endpoints = [NodeEndpoint(node_id, *voter.address) for node_id, voter in voters.items()]
+    return response
+
+
+async def expect_redirects(broker: Broker, *, are_configured: bool) -> None:
+    """Move the leadership three times. Raises FailedError unless the broker fetches from each new leader.
+
+    The leaders' addresses are in NodeEndpoints. If they `are_configured`, the broker has them as voters too.
+    """
+    voters = {node_id: await broker.cluster.other_voter() for node_id in (OTHER_LEADER, THIRD_LEADER)}
+    listed = [f"{broker.controller.node_id}@{broker.controller.address}"]
+    if are_configured:
+        listed += [f"{node_id}@{voter.address}" for node_id, voter in voters.items()]
+    await broker.restart(controller_quorum_voters=",".join(listed), log_dirs=broker.new_directory())
+    await broker.serving()
+    epoch = await broker.controller.read(lambda image: image.epoch)
+    leader, error = LeaderIdAndEpoch(THIRD_LEADER, epoch + 1), ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+    def respond(node_id: int, request: Request) -> FetchResponseData:
+        is_current = partition_of(request).current_leader_epoch == leader.leader_epoch
+        as_leader = ErrorCode.NONE if is_current else ErrorCode.FENCED_LEADER_EPOCH
+        return naming_leader(request, as_leader if node_id == leader.leader_id else error, leader, voters)
+
+    async def is_followed() -> None:
+        voter = voters[leader.leader_id]
+
+        def found() -> bool | None:
+            epochs = [partition_of(fetch).current_leader_epoch for fetch in voter.fetches()]
+            return epochs.count(leader.leader_epoch) >= FETCHES or None
+
+        await broker.until(found, f"a Fetch at {voter.address}, where node {leader.leader_id} leads")
+
+    always: dict[str, Any] = {"times": None, "delay_s": RESPONSE_DELAY_S}
+    former = broker.on("Fetch", respond=partial(respond, broker.controller.node_id), **always)
+    for node_id, voter in voters.items():
+        request_rule(voter.rules, "Fetch", respond=partial(respond, node_id), optional=True, **always)
+    await is_followed()
+    before = len(former.requests)
+    leader = LeaderIdAndEpoch(OTHER_LEADER, epoch + 4)
+    await is_followed()
+    if not are_configured:
+        error = ErrorCode.FENCED_LEADER_EPOCH
+    leader = LeaderIdAndEpoch(THIRD_LEADER, epoch + 5)
+    await is_followed()
+    strays = len(former.requests) - before
+    require(not strays, "Fetch requests to a voter that no response has named", 0, strays)
+    await broker.kill()  # The broker has stored a leader epoch that the controller is not in.

@@ -1,0 +1,124 @@
+"""A broker that breaks only a part of a rule fails that rule's case."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+import trio
+
+from pykraft.conformance.case import on
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.default_principal_data import DefaultPrincipalData
+from tests.conformance.broker_mutants import assert_mutants_are_found
+from tests.conformance.broker_runs import CASES, run_cases
+
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
+
+
+def first_partitions(request):
+    for topic in request.message.topic_states:
+        del topic.partition_states[1:]
+
+
+def first_topic(request):
+    del request.message.topic_states[1:]
+
+
+def deletes_in(*epochs):
+    def change(request):
+        for topic in request.message.topic_states:
+            for state in topic.partition_states:
+                state.delete_partition = state.leader_epoch in epochs
+
+    return change
+
+
+def applies_although_rejected(api):
+    """The response is right, but the request has its effect."""
+    return on(api, broker_epoch=0, change_request={"broker_epoch": -1}, change={"error_code": "STALE_BROKER_EPOCH"})
+
+
+def one_error_for_a_topic(_, response):
+    for topic in response.topics:
+        for partition in topic.partition_errors:
+            partition.error_code = topic.partition_errors[0].error_code
+
+
+def is_shrink(request):
+    return len(request.message.topics[0].partitions[0].new_isr_with_epochs) == 1
+
+
+def epoch_as_float(request):
+    request.message.broker_epoch = int(float(request.message.broker_epoch))
+
+
+def first_directory(request):
+    del request.message.log_dirs[1:]
+
+
+def next_offset(request):
+    request.message.current_metadata_offset += 1
+
+
+def one_more_committed(_, response):
+    response.responses[0].partitions[0].high_watermark += 1
+
+
+def mixes_up_epochs(request):
+    for topic in request.message.topics:
+        for partition in topic.partitions:
+            partition.partition_epoch = partition.leader_epoch
+
+
+def caught_up_if_unfenced(_, response):
+    response.is_caught_up |= not response.is_fenced
+
+
+def shuts_down_after_an_error(_, response):
+    if response.error_code:
+        response.error_code, response.should_shut_down = ErrorCode.NONE, True
+
+
+def anonymous(request):
+    request.message.request_principal = bytes(2) + DefaultPrincipalData("User", "ANONYMOUS").encode(0)
+
+
+ZOOKEEPER_MODE = [
+    ("Z-REG-01", on("BrokerRegistration", nth=3, change_request={"is_migrating_zk_broker": False}), "isMigrating"),
+    ("Z-UMR-02", applies_although_rejected("UpdateMetadata"), "leaderId"),
+    ("Z-UMR-04", on("UpdateMetadata", change_request={"live_brokers": {"rack": None}}), "MetadataResponse.brokers"),
+    ("Z-LSR-01", on("LeaderAndIsr", change_request=first_partitions), "got 3 UNKNOWN_TOPIC"),
+    ("Z-LSR-01", on("LeaderAndIsr", change_request=first_topic), "got 3 UNKNOWN_TOPIC"),
+    ("Z-LSR-03", on("LeaderAndIsr", change=one_error_for_a_topic), "stale LeaderEpoch"),
+    ("Z-LSR-07", applies_although_rejected("LeaderAndIsr"), "got 3 UNKNOWN_TOPIC"),
+    ("Z-STP-01", on("StopReplica", change_request=deletes_in(-2)), "expected 6 NOT_LEADER"),
+    ("Z-STP-02", on("StopReplica", change_request=deletes_in(-2)), "offset of the next record"),
+    ("Z-STP-05", applies_although_rejected("StopReplica"), "got 3 UNKNOWN_TOPIC"),
+    ("Z-STP-06", on("AlterPartition", when=is_shrink, change_request={"broker_epoch": 0}), "brokerEpoch"),
+    ("Z-STP-08", on("AllocateProducerIds", nth=3, times=1, change_request={"broker_epoch": 0}), "brokerEpoch"),
+]
+KRAFT_MODE = [
+    ("B-REG-03", on("BrokerRegistration", change_request=first_directory), "logDirs"),
+    ("B-REG-09", on("BrokerHeartbeat", change_request=epoch_as_float), "brokerEpoch"),
+    ("B-HB-02", on("BrokerHeartbeat", change=caught_up_if_unfenced), "wantFence"),
+    ("B-HB-06", on("BrokerHeartbeat", change_request=next_offset), "currentMetadataOffset"),
+    ("B-FET-04", on("Fetch", change=one_more_committed), "got 3 UNKNOWN_TOPIC"),
+    ("B-ISR-01", on("AlterPartition", change_request=mixes_up_epochs), "partitionEpoch"),
+    ("B-FWD-01", on("Envelope", change_request=anonymous), "requestPrincipal"),
+    ("B-PID-02", on("AllocateProducerIds", change={"producer_id_len": 1000}), "ids of the allocated blocks"),
+    ("B-SHD-01", on("BrokerHeartbeat", change=shuts_down_after_an_error), "expected BrokerHeartbeat"),
+]
+
+
+@pytest.mark.parametrize("mutants", [ZOOKEEPER_MODE, KRAFT_MODE], ids=["zookeeper", "kraft"])
+def test_the_rules_own_case_fails(tmp_path, mutants):
+    cases = {case.id: case for case in CASES}
+    altered = [replace(cases[id_], mutant=mutant, symptom=symptom) for id_, mutant, symptom in mutants]
+    assert_mutants_are_found(tmp_path, altered)
+
+
+def test_a_broker_that_serves_only_first_partitions_passes_the_other_rules(tmp_path):
+    mutant = on("LeaderAndIsr", change_request=first_partitions)
+    (result,) = trio.run(run_cases, tmp_path, "Z-STP-01", mutant, 5.0, 1.0).results
+    assert result.verdict == "pass"
