@@ -7,7 +7,7 @@ from functools import cache
 
 from pykraft.log.batch import encode_batch
 from pykraft.protocol.uuids import uuid_from_text
-from tests.log_tools.disks import write_epochs
+from tests.log_tools.disks import write_epochs, write_offsets, write_segment
 from tests.log_tools.model_cluster import Replica, is_old
 
 _VALUE = re.compile(rb"<(\d+) (\d+) (-?\d+)>")
@@ -66,11 +66,50 @@ def remove_old_segments(directory, acknowledged, *, is_by_hand):
     if not starts:
         return False
     _remove_segments_before(starts[-1])
-    if not is_by_hand:  # Kafka also drops the epochs before the new start.
-        entries = map(str.split, (directory / "leader-epoch-checkpoint").read_text().splitlines()[2:])
-        epoch_by_start = {max(int(start), int(starts[-1].stem)): epoch for epoch, start in entries}
-        write_epochs(directory, [(epoch, start) for start, epoch in epoch_by_start.items()])
+    if not is_by_hand:
+        _trim_epochs(directory, int(starts[-1].stem))
     return True
+
+
+def _trim_epochs(directory, log_start):
+    entries = map(str.split, (directory / "leader-epoch-checkpoint").read_text().splitlines()[2:])
+    epoch_by_start = {max(int(start), log_start): epoch for epoch, start in entries}
+    write_epochs(directory, [(epoch, start) for start, epoch in epoch_by_start.items()])
+
+
+def _segment_with(directory, offset):
+    return max(file for file in directory.glob("*.log") if int(file.stem) <= offset)
+
+
+def remove_local_segments(directory, before):
+    """Remove the segments that end before an offset, as tiered storage does. The log start offset stays."""
+    _remove_segments_before(_segment_with(directory, before))
+
+
+def apply_retention(directory, before):
+    """Remove the segments that end before an offset, as a limit of time or size does."""
+    delete_records(directory, int(_segment_with(directory, before).stem))
+
+
+def delete_records(directory, before):
+    """Raise the log start offset since the last log-start-offset-checkpoint."""
+    remove_local_segments(directory, before)
+    _trim_epochs(directory, before)
+
+
+def compact(directory, before, is_superseded):
+    """Clean the segments that end before an offset. The cleaner keeps the last batch of a round."""
+    first_dirty = int(_segment_with(directory, before).stem)
+    for file in sorted(directory.glob("*.log")):
+        if int(file.stem) < first_dirty:
+            batches = _intact(file.read_bytes())
+            kept = [batch for batch in batches if batch[0] == first_dirty - 1 or not is_superseded(batch[0])]
+            write_segment(directory, int(file.stem), [batch_of(*batch) for batch in kept])
+            file.with_suffix(".index").write_bytes(b"")  # So few bytes get no entry.
+    checkpoint = directory.parent / "cleaner-offset-checkpoint"
+    rows = map(str.split, checkpoint.read_text().splitlines()[2:]) if checkpoint.exists() else []
+    offsets = {(topic, number): offset for topic, number, offset in rows}
+    write_offsets(checkpoint, offsets | {tuple(directory.name.split("-")): first_dirty})
 
 
 def partial_copy(draw, data, target):
@@ -114,7 +153,7 @@ def load(directory):
         data = file.read_bytes()
         for offset, epoch, serial in _intact(data):
             if data.startswith(batch := batch_of(offset, epoch, serial)):
-                messages.append((epoch, serial))
+                messages += [*[None] * (offset - len(messages)), (epoch, serial)]
                 data = data.removeprefix(batch)
         if data and not is_clean and base >= unflushed and file.with_suffix(".index").exists():
             break

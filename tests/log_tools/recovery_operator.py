@@ -3,6 +3,7 @@
 import io
 import re
 import subprocess
+import zipfile
 from contextlib import redirect_stderr, redirect_stdout
 
 from pykraft.cli.main import main
@@ -40,3 +41,12 @@ def paste(text):
 
 def saved_segments(log_dir, partition):
     return sorted(log_dir.glob(f"*.{partition}.*saved-*.log"))
+
+
+def as_of_0_5_0(survey):
+    """Return a copy of a survey without the field that 0.6.0 has added. No later release has added one."""
+    target = f"{survey}.old"
+    with zipfile.ZipFile(survey) as new, zipfile.ZipFile(target, "w") as old:
+        for name in new.namelist():
+            old.writestr(name, re.sub(rb',"config_file":(null|"[a-z-]+")', b"", new.read(name)))
+    return target

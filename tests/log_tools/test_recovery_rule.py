@@ -8,6 +8,7 @@ then load what is on the disks. Afterwards:
 - If only crashes have damaged a partition, all its acknowledged messages that a disk holds are readable.
 - If the copies of a partition have not diverged, and one has all acknowledged messages, these are readable.
 - Retention never hides the newest messages, and costs no broker its replica if the survey had the broker's own file.
+- If Kafka alone has removed messages, in any way and under any former settings, the newest ones are readable.
 
 The operator knows which brokers are lost, and says so only when the command tells them to. A seed fixes the whole run;
 with -s the test prints how often the command refused.
@@ -20,7 +21,7 @@ import shutil
 from collections import Counter, defaultdict
 from copy import deepcopy
 from functools import partial
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from pathlib import Path
 
 import pytest
@@ -35,12 +36,16 @@ from tests.log_tools.disks import FUTURE, STRAY, write_metadata, write_offsets, 
 from tests.log_tools.logs import config
 from tests.log_tools.model_cluster import Broker, ModelCluster, is_old
 from tests.log_tools.model_disks import (
+    apply_retention,
     batch_of,
+    compact,
     damage,
+    delete_records,
     key_of,
     load,
     messages_in,
     partial_copy,
+    remove_local_segments,
     remove_old_segments,
     timestamp_of,
 )
@@ -81,7 +86,12 @@ class Story:
         if name not in c.image.topics_by_name and all(c.brokers[each[0]].runs for each in assignment):
             configs = draw.choice(({}, {}, {UNCLEAN: "true"}, {"min.insync.replicas": "2"}))
             c.controller.create(name, *assignment, configs=configs)
+            for key, value in self.retention_configs(name).items():
+                c.append(config(2, name, key, value))
             c.publish()
+
+    def retention_configs(self, name):
+        return {}
 
     def act(self, key, node):
         c, draw = self.c, self.draw
@@ -461,6 +471,73 @@ class RetentionStory(Story):
         return {message for message in wanted if not (is_old(message) and (self.has_expiry or is_misled))}
 
 
+class RemovalStory(RetentionStory):
+    """Kafka alone removes messages, at other offsets on each broker, and under settings that may have changed since."""
+
+    KEEPS_ALL = (("retention.ms", "-1"), ("cleanup.policy", "delete"))
+    LATEST_CONFIGS = (
+        KEEPS_ALL,
+        KEEPS_ALL,
+        (),
+        (("retention.bytes", "300"),),
+        (("cleanup.policy", "compact"),),
+        (("cleanup.policy", "compact,delete"), ("retention.ms", "86400000")),
+    )
+    TIERED_TOPIC = "a"
+
+    def __init__(self, seed, path):
+        super().__init__(seed, path)
+        self.configs = {name: self.draw.choice(self.LATEST_CONFIGS) for name in "abcdef"}
+        self.configs[self.TIERED_TOPIC] = (("remote.storage.enable", "true"), *self.KEEPS_ALL)
+        self.removed = set()
+        self.superseded = set()  # A survey does not see the cleaner's gaps inside a segment.
+
+    def retention_configs(self, name):
+        return dict(self.configs[name])
+
+    def clean(self, directory, before):
+        readable = load(directory).readable
+        compact(directory, before, is_superseded=lambda offset: offset % 3 != 1)
+        self.superseded |= readable - load(directory).readable
+
+    def removals_for(self, topic):
+        if topic == self.TIERED_TOPIC:
+            return self.draw.choice(([remove_local_segments], [delete_records, remove_local_segments]))
+        clean = self.clean
+        return self.draw.choice(
+            ([apply_retention], [delete_records], [clean], [clean, apply_retention], [delete_records, clean])
+        )
+
+    def damage_the_disks(self):
+        removals = {topic: self.removals_for(topic) for topic in self.configs}
+        for (node, name), key in self.keys.items():
+            directory = self.path / str(node) / name
+            replica = load(directory)
+            committed = {None, *self.c.acknowledged[key]} - self.newest[key]
+            limit = len([*takewhile(committed.__contains__, replica.messages)])
+            for remove in removals[replica.topic]:
+                if self.draw.random() < (0.8 if node in self.late_brokers else 0.2):
+                    remove(directory, self.draw.choice((limit, self.draw.randint(load(directory).start, limit))))
+            self.removed |= replica.readable - load(directory).readable
+
+    def recover(self):
+        found = Story.recover(self)
+        self.restored = found["restored_topics"]
+        return found
+
+    def shown(self, key, image):
+        """Unless a setting explains their removal, messages that another replica still has must be saved."""
+        keeps_all = self.configs[self.c.image.topics_by_id[key[0]].name][-2:] == self.KEEPS_ALL
+        return Story.shown(self, key, image) - (self.superseded if keeps_all else self.removed)
+
+    def to_be_readable(self, key, image):
+        name = self.c.image.topics_by_id[key[0]].name
+        if name == self.TIERED_TOPIC and name in self.restored:  # No input shows that this cluster has tiered storage.
+            return set()
+        held = set().union(*(load(directory).readable for directory in self.directories(key, self.named)))
+        return (Story.to_be_readable(self, key, image) - self.removed) | (self.newest[key] & held)
+
+
 def run(seed, path, kind=Story, **options):
     story = kind(seed, path)
     story.live()
@@ -496,6 +573,13 @@ def test_every_message_that_an_input_holds_is_readable_or_saved(tmp_path):
 def test_the_newest_messages_are_readable_with_any_retention_and_properties_file(tmp_path):
     counts = run_all(seeds(80, nightly=500), tmp_path, partial(run, kind=RetentionStory))
     assert counts["readable"] > 800
+
+
+@pytest.mark.integration
+@pytest.mark.timeout(1800)
+def test_the_newest_messages_are_readable_whatever_kafka_itself_has_removed(tmp_path):
+    counts = run_all(seeds(50, nightly=500), tmp_path, partial(run, kind=RemovalStory))
+    assert counts["readable"] > 500
 
 
 def spoil(draw, placement):

@@ -3,7 +3,6 @@
 import json
 import shutil
 import time
-import zipfile
 from pathlib import Path
 
 import pytest
@@ -20,7 +19,15 @@ from pykraft.protocol.records.register_broker_record import BrokerFeature
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 from tests.log_tools.disks import FUTURE, STRAY, write_offsets, write_replica, write_segment
 from tests.log_tools.logs import Log, change, config, register, topic, topic_id
-from tests.log_tools.recovery_operator import host_commands, in_shell, log_command, output_of, paste, saved_segments
+from tests.log_tools.recovery_operator import (
+    as_of_0_5_0,
+    host_commands,
+    in_shell,
+    log_command,
+    output_of,
+    paste,
+    saved_segments,
+)
 
 WHOLE = {0: [0] * 10, 10: [0] * 10, 20: [0] * 5}
 """The epoch of each message, by segment. None stands for a message that compaction has removed."""
@@ -257,6 +264,47 @@ def test_a_directory_from_a_config_provider_contradicts_nothing(directories, cap
     assert "not confirmed" in caplog.text
 
 
+@pytest.mark.parametrize("is_survey_old", [False, True])
+@pytest.mark.parametrize(
+    ("epochs", "configs", "leader"),
+    [
+        pytest.param([(0, 15)], {"retention.ms": -1}, 2, id="DeleteRecords"),
+        pytest.param([(0, 10)], {"cleanup.policy": "compact,delete"}, 2, id="cleaned and then expired"),
+        pytest.param([(0, 0)], {"remote.storage.enable": "true"}, 2, id="tiered storage"),
+        pytest.param([], {}, 2, id="no evidence"),
+        pytest.param([(0, 0)], {}, 1, id="by hand"),
+        pytest.param([(0, 5)], {}, 1, id="by Kafka and then by hand"),
+    ],
+)
+def test_the_disk_says_who_removed_the_beginning_of_the_newest_replica(epochs, configs, leader, is_survey_old, log):
+    log.add(*(config(2, "a", key, str(value)) for key, value in configs.items()))
+    replica(1, {0: [0] * 10, 10: [0] * 10})
+    replica(2, TRIMMED, epochs=epochs)
+    checkpoint(2, "replication", 20)
+    first, survey, controller = surveyed_with(OWN)
+    found, electable = recover(first, as_of_0_5_0(survey) if is_survey_old else survey, controller)
+    assert electable == {leader}
+    assert saved(found) == [(1, "copied", [[0, 9]]) if leader == 2 else (2, "moved", [[20, 24]])]
+
+
+def test_among_the_newest_replicas_the_most_complete_leads_whoever_removed_their_beginnings():
+    replica(1, TAIL, epochs=[(0, 20)])
+    replica(1, {0: [0] * 20}, FUTURE)
+    replica(2, TRIMMED)
+    checkpoint(1, "replication", 20)
+    assert recover()[1] == {2}
+
+
+@pytest.mark.parametrize("has_tiered_storage", [False, True])
+def test_a_restored_topic_may_have_been_tiered_if_the_cluster_has_tiered_storage(has_tiered_storage, log):
+    if has_tiered_storage:
+        log.add(*topic("__remote_log_metadata", [1]))
+    replica(1, {0: [0] * 20}, name="later")
+    replica(2, TRIMMED, name="later")
+    write_offsets(DISKS[2] / "replication-offset-checkpoint", {("later", 0): 20})
+    assert saved(recover()[0]) == [(1, "copied", [[0, 9]]) if has_tiered_storage else (2, "moved", [[20, 24]])]
+
+
 def test_the_newest_messages_of_a_restored_topic_lead():
     replica(1, {0: [0] * 10, 10: [0] * 10}, name="later", hours=FIRST_SEGMENT_EXPIRED)
     replica(2, TRIMMED, name="later", hours=FIRST_SEGMENT_EXPIRED)
@@ -315,10 +363,7 @@ def test_the_settings_in_a_survey_of_0_5_0_are_not_confirmed():
     replica(1, WHOLE, hours=FIRST_SEGMENT_EXPIRED)
     replica(2, TRIMMED, hours=FIRST_SEGMENT_EXPIRED)
     surveyed_with(OWN + WEEK)
-    with zipfile.ZipFile("two") as new, zipfile.ZipFile("old", "w") as old:
-        for name in new.namelist():
-            old.writestr(name, new.read(name).replace(b',"config_file":"own"', b""))
-    found, electable = recover(DISKS[1], "old", "c")
+    found, electable = recover(DISKS[1], as_of_0_5_0("two"), "c")
     assert (electable, saved(found)) == ({1, 2}, [(1, "copied", [])])
 
 

@@ -5,15 +5,16 @@ the chosen copy lacks is saved.
 
 1. The copy of the latest leader epoch tells which history counts.
 2. A crash may have shortened that copy. The *tip* is the copy that continues it furthest.
-3. The tip may lack its beginning or a part of its middle. If retention or compaction could explain that, it does not
-   count: the tip's newest messages may be acknowledged, whatever a checkpointed high watermark says.
+3. The tip may lack its beginning or a part of its middle. If Kafka itself may have removed that, it does not count: the
+   tip's newest messages may be acknowledged, whatever a checkpointed high watermark says. Today's settings can explain
+   a removal, and so can the checkpoints, which also tell of DeleteRecords and of settings that have changed since.
 4. Otherwise a copy that has these parts leads, unless it ends before messages that are known to be acknowledged.
-5. Among copies with equal ends, the most complete one leads.
+5. Among copies with equal ends, the most complete one leads, whatever the checkpoints explain.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from pykraft.image.model import LeaderRecoveryState, PartitionRegistration
 from pykraft.log_tools.recovery.differences import Lack, joined, served_differences
@@ -41,13 +42,21 @@ def choose_leader(
             if lack is not Lack.PERHAPS_COMPACTED
         )
 
-    holes_end = max((end for _, end in lacked(tip, retentions[tip].possible)), default=0)
+    def lacked_by_accident(copy: Replica) -> list[tuple[int, int]]:
+        """Return those of the `lacked` offsets that neither a setting nor a checkpoint explains."""
+        retention = retentions[copy].possible
+        if not retention.is_compacted:  # Only a cleaner leaves a gap inside a segment, whatever the policy is now.
+            retention = retention._replace(is_compacted=True, has_benefit_of_doubt=False)
+        # Tiered storage removes local segments without a trace in the leader-epoch-checkpoint.
+        trimmed_before = copy.start_offset if retention.is_tiered else copy.trimmed_before
+        cleaned_before = max(other.cleaner_offset for other in copies)  # A follower fetches its leader's gaps.
+        untrimmed = _outside(lacked(copy, retention), 0, trimmed_before)
+        return joined(_outside(untrimmed, copy.start_offset, max(copy.start_offset, cleaned_before)))
 
-    def rank(copy: Replica) -> tuple[int, ...]:
-        needed_end = max(shared[copy], holes_end)
-        unexplained = lacked(copy, retentions[copy].possible)
+    def rank(copy: Replica, holes: Mapping[Replica, list[tuple[int, int]]]) -> tuple[int, ...]:
+        needed_end = max([shared[copy], *(end for _, end in holes[tip])])
         return (
-            -sum(min(end, needed_end) - first for first, end in unexplained if first < needed_end),
+            -sum(min(end, needed_end) - first for first, end in holes[copy] if first < needed_end),
             shared[copy],
             -sum(end - first for first, end in lacked(copy, retentions[copy].likely)),
             -copy.end_offset,
@@ -63,7 +72,21 @@ def choose_leader(
     candidates = [copy for copy in copies if shared[copy] >= acknowledged_end]
     if tip.high_watermark is None or tip.is_stray:  # Then only the ISR suggests that a shorter copy has enough.
         candidates = [copy for copy in candidates if shared[copy] == tip.end_offset or copy in in_sync]
-    return max(candidates, key=rank)
+    by_settings = {copy: lacked(copy, retentions[copy].possible) for copy in copies}
+    leader = max(candidates, key=lambda copy: rank(copy, by_settings))
+    if newer := [copy for copy in candidates if shared[copy] > shared[leader]]:
+        by_checkpoints = {copy: lacked_by_accident(copy) for copy in copies}
+        best = max([leader, *newer], key=lambda copy: rank(copy, by_checkpoints))
+        equally_new = [copy for copy in candidates if shared[copy] == shared[best]]
+        leader = max(equally_new, key=lambda copy: rank(copy, by_settings))
+    return leader
+
+
+def _outside(ranges: Iterable[tuple[int, int]], first: int, end: int) -> Iterator[tuple[int, int]]:
+    """Yield the parts of each range before `first` and from `end` on, which may be empty."""
+    for own_first, own_end in ranges:
+        yield own_first, min(own_end, first)
+        yield max(own_first, end), own_end
 
 
 def _tip(state: PartitionRegistration, copies: Sequence[Replica], in_sync: Collection[Replica]) -> Replica:

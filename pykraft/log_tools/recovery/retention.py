@@ -14,6 +14,7 @@ from pykraft.image.model import ConfigResource, ResourceType
 from pykraft.log_tools.recovery.survey import CLEANUP_POLICY, ConfigFile, Disk, Replica
 
 _KAFKA_DEFAULTS: Final = {"log.retention.hours": "168"}
+_TIERED_STORAGE_TOPIC: Final = "__remote_log_metadata"
 _COARSER_TIMES: Final = {"log.retention.minutes": 60_000, "log.retention.hours": 3_600_000}
 
 
@@ -27,6 +28,7 @@ class Retention(NamedTuple):
     """A hole between segments counts as compacted unless the surveys show that the cleaner cannot have left it."""
     covers_unknown_ages: bool = False
     """Messages of unknown age count as expired, unless the first one of their segment has not expired."""
+    is_tiered: bool = False
 
 
 class Retentions(NamedTuple):
@@ -46,6 +48,7 @@ def retentions(image: MetadataImage, disks: Iterable[Disk], restored: Container[
     The `restored` topics have lost their configs, so those in the image did not apply to their replicas.
     """
     found = {}
+    lost_configs = {"remote.storage.enable": "true"} if _TIERED_STORAGE_TOPIC in image.topics_by_name else {}
     for disk in disks:
         dynamic: dict[str, str] = {}
         for name in ("", str(disk.node_id)):
@@ -54,7 +57,8 @@ def retentions(image: MetadataImage, disks: Iterable[Disk], restored: Container[
             if replica.topic_id is not None and (topic := image.topics_by_id.get(replica.topic_id)):
                 own = _retentions(replica, disk, dynamic, image.topic_configs(topic.name))
                 if topic.name in restored:
-                    own = own._replace(possible=_either(own.possible, _retentions(replica, disk, dynamic, {}).possible))
+                    former = _retentions(replica, disk, dynamic, lost_configs)
+                    own = own._replace(possible=_either(own.possible, former.possible))
                 found[replica] = own
     return found
 
@@ -102,6 +106,7 @@ def _either(first: Retention, second: Retention) -> Retention:
         min(sizes, default=None),
         has_benefit_of_doubt=True,
         covers_unknown_ages=True,
+        is_tiered=first.is_tiered or second.is_tiered,
     )
 
 
@@ -121,6 +126,7 @@ def _retention(configs: Mapping[str, str], replica: Replica, now_ms: int) -> Ret
         is_compacted="compact" in policy,
         expired_before_ms=now_ms - time_ms if time_ms >= 0 else None,
         size_bytes=size_bytes if size_bytes >= 0 else None,
+        is_tiered=is_tiered,
     )
 
 

@@ -150,6 +150,15 @@ class Replica(msgspec.Struct, frozen=True, eq=False, dict=True):
         """Whether the leader-epoch-checkpoint begins with the replica. Retention trims that file, and `rm` does not."""
         return bool(self.checkpointed_epochs) and self.checkpointed_epochs[0][1] == self.start_offset
 
+    @property
+    def trimmed_before(self) -> int:
+        """The offset before which the disk does not show that anything but Kafka has removed messages.
+
+        Kafka trims the leader-epoch-checkpoint whenever it raises the log start offset, after DeleteRecords also to the
+        middle of a segment. Source: UnifiedLog.maybeIncrementLogStartOffset.
+        """
+        return min([self.start_offset, *(start for _, start in self.checkpointed_epochs)])
+
     @cached_property
     def has_true_epochs(self) -> bool:
         """Whether the leader-epoch-checkpoint agrees with the batches. Kafka truncates followers by that file."""
