@@ -1,18 +1,24 @@
-"""Decides after the healing whether clients have caught up, are on their way, or have stalled; no IO."""
+"""Decides after the healing whether clients have caught up, are on their way, or have stalled; no IO.
+
+Once its input has ended, a service that waits for a full batch looks like one that hangs. So the clients first get
+their time to catch up by themselves. If a service is still behind then, it gets further input and that time again. It
+owes only the input up to the healing.
+"""
 
 from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from enum import Enum, auto
 from typing import Final
 
 from pykraft.chaos import consumers
+from pykraft.chaos.commits import GroupCommits, Lag
 from pykraft.chaos.consumers import Behind, Bounds, PartitionName
 from pykraft.chaos.evidence import Doubt, Evidence
 from pykraft.chaos.ledger import Ledger
-from pykraft.chaos.tokens import Input
+from pykraft.chaos.service import Service
 from pykraft.image.model import TopicPartition
 
 RESUME_S: Final = 5.0
@@ -29,15 +35,14 @@ class Phase(Enum):
     CONSUMERS = auto()
     """Consumers have to fetch, and groups to commit, what the partitions held when this phase began."""
     DECIDED = auto()
-    """Each client has caught up, has stalled, or has run out of time. New output leads back to CONSUMERS."""
+    """Each client has caught up, has stalled, or has run out of time. New output or input leads back to CONSUMERS."""
 
 
 class CatchUp:
     """Takes the clients through the phases. A client that does not advance for `patience_s` has stalled.
 
     A reader that was at the end before `first_fault_s` and has not fetched since is done. With an `input_topic`, a
-    producer that is silent after the healing has run out of work. So may one whose write has failed at the end of
-    the `inputs`.
+    producer that is silent after the healing has run out of work.
     """
 
     def __init__(
@@ -47,20 +52,22 @@ class CatchUp:
         patience_s: float,
         first_fault_s: float,
         input_topic: str | None,
-        inputs: Sequence[Input] = (),
+        service: Service | None = None,
     ) -> None:
         self._ledger, self._healed_s, self._patience_s = ledger, healed_s, patience_s
         self._first_fault_s, self._input_topic = first_fault_s, input_topic
-        by_offset = sorted(inputs, key=lambda record: record.offset)
-        self._last_tokens = set({record.key: record.number for record in by_offset}.values())
-        self._input_ended_s = max((record.time_s for record in inputs), default=math.inf)
+        self._service = service
+        self._further_input_s = -math.inf
         self.phase = Phase.PRODUCERS
         self._wanted: dict[PartitionName, Bounds] = {}
         self._wanted_s = healed_s
         """These two are the offsets and the time at the end of the phase PRODUCERS."""
-        self._failing: list[Evidence] = []
-        self._idle_after_failure: list[str] = []
-        self._given_up: list[Evidence] = []
+        self._failed_producers: list[Evidence] = []
+        self._never_fetched: list[Evidence] = []
+        self._left_open: list[Evidence] = []
+        self._tested_groups: set[str] = set()
+        """The groups that are behind, and that further input may cause to commit."""
+        self._awaits_output = False
         self._unfetched: list[Behind] = []
         self._uncommitted: dict[str, list[Evidence | Doubt]] = {}
         self._progress: dict[str | None, tuple[list[int], float]] = {}
@@ -80,6 +87,18 @@ class CatchUp:
         self._outputs = max(inputs_found, self._outputs or 0)
         return has_grown
 
+    def offer_further_input(self, now_s: float) -> None:
+        """Give more time to the clients that may only lack work. If the next `advance` has not decided, there are such
+        clients, and the caller writes input until it has. A service that is still busy needs none."""
+        if not self._slow:
+            self._further_input_s = now_s
+            self.phase = Phase.CONSUMERS
+
+    @property
+    def _tested_service(self) -> Service | None:
+        """The service, once further input has been offered."""
+        return self._service if self._further_input_s > -math.inf else None
+
     def advance(
         self,
         now_s: float,
@@ -96,6 +115,7 @@ class CatchUp:
             self._wanted_s = now_s
         if self.phase is Phase.CONSUMERS:
             self._follow_consumers(now_s, self._wanted, stored, count_from)
+            self._follow_output(now_s)
             if not self._waits_for_consumers(now_s):
                 self.phase = Phase.DECIDED
         return self.phase
@@ -106,43 +126,62 @@ class CatchUp:
         return (bool(self._retrying) or may_resume) and waited_s < self._patience_s
 
     def _waits_for_consumers(self, now_s: float) -> bool:
-        waited_s = now_s - self._wanted_s
-        may_resume = bool(self._progress) and waited_s < RESUME_S
-        is_under_way = bool(self._retrying or self._slow) and waited_s < CATCH_UPS_MAX * self._patience_s
-        return may_resume or is_under_way
+        may_resume = bool(self._progress) and now_s - self._wanted_s < RESUME_S
+        is_under_way = bool(self._retrying or self._slow or self._awaits_output)
+        has_time = now_s - max(self._wanted_s, self._further_input_s) < CATCH_UPS_MAX * self._patience_s
+        return may_resume or (is_under_way and has_time)
 
     def _follow_failures(self, now_s: float, topic_ids: dict[str, bytes]) -> None:
-        ledger, healed_s = self._ledger, self._healed_s
+        def recent(failures: list[Evidence], since_s: float) -> list[Evidence]:
+            return [failure for failure in failures if now_s - max(failure.from_s, since_s) < self._patience_s]
+
+        ledger, healed_s, tested = self._ledger, self._healed_s, self._tested_service
         has_input = self._input_topic is not None
+        may_lack_work = has_input if tested is None else tested.is_output_complete
         filled = ledger.filled_topics(topic_ids).union(filter(None, [self._input_topic]))
-        self._failing = [
-            *ledger.producers.stalled(healed_s, topic_ids, has_input=has_input),
-            *ledger.consumers.never_fetched(filled),
-            *ledger.left_open(healed_s),
-        ]
+        self._failed_producers = list(ledger.producers.stalled(healed_s, topic_ids, may_lack_work=may_lack_work))
+        self._never_fetched = list(ledger.consumers.never_fetched(filled))
+        if tested is None:  # A transaction that only further input ends has held up its readers all the same.
+            self._left_open = ledger.left_open(healed_s)
         self._retrying = [
-            failure for failure in self._failing if now_s - max(failure.from_s, healed_s) < self._patience_s
+            *recent(self._failed_producers, max(healed_s, self._further_input_s)),
+            *recent(self._never_fetched + self._left_open, healed_s),
         ]
         self._silent = [] if has_input else ledger.producers.silent(healed_s)
-        self._idle_after_failure = ledger.producers.idle_after_failure(healed_s, topic_ids) if has_input else []
-        self._given_up = list(ledger.producers.given_up(healed_s, topic_ids, self._input_ended_s))
 
-    def _was_sent_last_results(self, topic: str | None) -> bool:
-        """Return whether the Produce requests for a topic had the token of the last record of each input partition."""
-        partitions = (writes for writes in self._ledger.writes.values() if writes.topic == topic)
-        sent = (token for writes in partitions for attempt in writes.attempts for token in attempt.tokens)
-        return self._last_tokens.issubset(sent)
+    def _follow_output(self, now_s: float) -> None:
+        if (tested := self._tested_service) is not None:
+            idle_s = now_s - max(self._further_input_s, self._output_grown_s)
+            self._awaits_output = idle_s < self._patience_s and bool(tested.awaited_in_output())
 
     @property
     def _found(self) -> list[Evidence | Doubt]:
         """The verdict on the last look, given the contents of the partitions in the ledger."""
-        out_of_work = [failing for failing in self._given_up if self._was_sent_last_results(failing.topic)]
-        ended = [failing for failing in self._failing if failing not in self._retrying]
         return [
-            *(_done_or_stuck(failing) if failing in out_of_work else failing for failing in ended),
+            *(self._stalled_producer(failure) for failure in self._failed_producers if failure not in self._retrying),
+            *(failure for failure in self._never_fetched + self._left_open if failure not in self._retrying),
             *self._stalled_consumers(self._wanted),
             *(Doubt(("stalled",), f"client {failing.client!r} was still retrying") for failing in self._retrying),
         ]
+
+    def _stalled_producer(self, failure: Evidence) -> Evidence | Doubt:
+        tested = self._tested_service
+        if tested is None or tested.had_further_work(failure, self._further_input_s):
+            return failure
+        reason = "has not written since a failure, but further input may have given it no work, as behind a filter"
+        return Doubt(("stalled",), f"producer {failure.client!r} {reason}")
+
+    @property
+    def _has_one_consumer(self) -> bool:
+        """Whether the output can only be the work of one group, or of one reader without a group."""
+        return len(self._ledger.consumers.commits) + len(self._ledger.consumers.without_commits()) == 1
+
+    def _owed(self, group: GroupCommits, lags: list[Lag]) -> list[Lag]:
+        """Return the lags without those that the output makes up for. It does not make up for a failed commit."""
+        tested = self._tested_service
+        if tested is None or group.failed_s or not self._has_one_consumer:
+            return lags
+        return [lag for lag in lags if not tested.is_in_output(lag)]
 
     def _follow_consumers(
         self,
@@ -153,23 +192,30 @@ class CatchUp:
     ) -> None:
         known, offsets = self._ledger.consumers, defaultdict[str | None, list[int]](list)
         ends = {TopicPartition(each.topic_id, name[1]): each.stable for name, each in wanted.items()}
-        self._uncommitted = {}
-        for group in known.committing():
-            group.adopt(stored.get(group.name, {}), now_s)
-            if lags := group.lags(ends, count_from):
-                self._uncommitted[group.name] = list(group.stalled(lags))
-                offsets[group.name] += [each.offset for each in lags]
         behind = known.behind(wanted, self._first_fault_s)
         self._unfetched = [
             e for e in behind if not e.may_be_done or e.fetched_s > max(self._healed_s, now_s - RESUME_S)
         ]
         for each in self._unfetched:
             offsets[each.group].append(each.offset)
+        self._uncommitted, self._tested_groups = {}, set()
+        tested = self._tested_service
+        for group in known.committing():
+            group.adopt(stored.get(group.name, {}), now_s)
+            if lags := self._owed(group, group.lags(ends, count_from)):
+                has_fetched_all = group.name not in offsets
+                is_tested = has_fetched_all and any(tested and tested.is_fed_by_input(lag.topic) for lag in lags)
+                if is_tested:
+                    self._tested_groups.add(group.name)
+                self._uncommitted[group.name] = list(group.stalled(lags, had_further_input=is_tested))
+                offsets[group.name] += [lag.offset for lag in lags]
         before, self._progress = self._progress, {}
         for name, places in offsets.items():
             self._progress[name] = before[name] if name in before and before[name][0] == places else (places, now_s)
         idle_s = {name: now_s - max(since_s, self._output_grown_s) for name, (_, since_s) in self._progress.items()}
         self._slow = {name for name, each_s in idle_s.items() if each_s < self._patience_s}
+        if now_s - self._further_input_s < self._patience_s:
+            self._slow.update(self._tested_groups)
 
     def _stalled_consumers(self, wanted: Mapping[PartitionName, Bounds]) -> Iterator[Evidence | Doubt]:
         stuck = [(wanted[each.name], each) for each in self._unfetched if each.group not in self._slow]
@@ -178,17 +224,21 @@ class CatchUp:
         for name, stalls in self._uncommitted.items():
             if name not in self._slow and all(each.group != name for each in unread):
                 yield from stalls
+        if (tested := self._tested_service) is not None and not self._awaits_output:
+            yield from tested.stalls_in_output()
+            yield from tested.unread_partitions()
 
     @property
     def has_caught_up(self) -> bool:
         """Whether no client is stalled or on its way."""
-        return not self._slow and not any(isinstance(each, Evidence) for each in self._found)
+        is_behind = self._slow or self._tested_groups or self._awaits_output
+        return not is_behind and not any(isinstance(each, Evidence) for each in self._found)
 
     def evidence(self, *, is_output_complete: bool) -> Iterator[Evidence | Doubt]:
         """Yield the stalls, the open transactions and the doubts. With one group and a complete output, missing
         commits count as a stall only if a commit has failed."""
         commits, uncommitting = self._ledger.consumers.commits, self._ledger.consumers.without_commits()
-        if is_output_complete and len(commits) + len(uncommitting) == 1:
+        if is_output_complete and self._has_one_consumer:
             has_failed = any(each.failed_s for each in commits.values())
             yield from (e for e in self._found if isinstance(e, Evidence) and (has_failed or e.api != "OffsetCommit"))
             return
@@ -200,13 +250,5 @@ class CatchUp:
                 f"producer {client!r} sent nothing after the faults ended: see in its log whether it was done or stuck"
             )
             yield Doubt(("stalled", "abandoned"), reason)
-        for client in () if is_output_complete else self._idle_after_failure:
-            reason = f"producer {client!r} failed, and no successor has written since: it had no work left, or is stuck"
-            yield Doubt(("stalled",), reason)
         for each in uncommitting:
             yield Doubt(("stalled",), f"{each} commits no offsets, and its fetches do not show that it works")
-
-
-def _done_or_stuck(failure: Evidence) -> Doubt:
-    reason = f"producer {failure.client!r} failed at the end of the input: it had no work left, or is stuck"
-    return Doubt(("stalled",), reason)

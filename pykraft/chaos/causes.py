@@ -55,6 +55,8 @@ class Cause:
 
 def cause_of(evidence: Evidence, faults: Sequence[Cause]) -> Cause | None:
     """Return the nearest fault in time that can have the effect. Only a loss can be the work of a later fault."""
+    if evidence.kind == "crashed":
+        return _only_fault_at(evidence.from_s, faults)
 
     def distance_s(fault: Cause) -> float:
         ahead_s = fault.began_ms / 1000 - evidence.until_s
@@ -75,9 +77,18 @@ def cause_of(evidence: Evidence, faults: Sequence[Cause]) -> Cause | None:
 
 def faults_before(time_s: float, faults: Sequence[Cause]) -> list[Cause]:
     """Return the faults that were in effect at a time or shortly before it, or else the last one before it."""
-    begun = [fault for fault in faults if fault.took_effect and fault.began_ms / 1000 <= time_s]
-    recent = [fault for fault in begun if fault.ended_ms is None or time_s - fault.ended_ms / 1000 <= _AFTERMATH_S]
-    return recent or begun[-1:]
+    return _in_effect(time_s, faults, _AFTERMATH_S) or _in_effect(time_s, faults, math.inf)[-1:]
+
+
+def _only_fault_at(time_s: float, faults: Sequence[Cause]) -> Cause | None:
+    """Return the fault that was in effect at a time, or else shortly before it, unless there were several."""
+    candidates = _in_effect(time_s, faults, 0) or _in_effect(time_s, faults, _AFTERMATH_S)
+    return candidates[0] if len(candidates) == 1 else None
+
+
+def _in_effect(time_s: float, faults: Sequence[Cause], aftermath_s: float) -> list[Cause]:
+    begun = (fault for fault in faults if fault.took_effect and fault.began_ms / 1000 <= time_s)
+    return [fault for fault in begun if fault.ended_ms is None or time_s - fault.ended_ms / 1000 <= aftermath_s]
 
 
 def _api_of(rule: Cause) -> str:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
-from statistics import median_low
+from statistics import median_high, median_low
 from typing import Final, NamedTuple
 
 from pykraft.chaos.evidence import Doubt, Evidence
@@ -34,12 +34,14 @@ class _Committed:
 
 
 class Lag(NamedTuple):
-    """A partition in which a group has not committed `records` records from `offset` on."""
+    """A partition in which a group has not committed `records` records from `offset` on. The last `further` of them
+    came after the healing."""
 
     topic: str
     key: TopicPartition
     offset: int
     records: int
+    further: int
 
 
 class GroupCommits:
@@ -97,18 +99,36 @@ class GroupCommits:
     def lags(self, wanted: Mapping[TopicPartition, int], count: Callable[[TopicPartition, int], int]) -> list[Lag]:
         """Return the partitions with uncommitted records before the `wanted` offsets. `count` returns the number of
         records that a consumer has to read from an offset on."""
-        return [
-            Lag(each.topic, key, each.offset, records)
-            for key, each in self._partitions.items()
-            if each.offset < wanted.get(key, 0) and (records := count(key, each.offset)) > count(key, wanted[key])
-        ]
+        behind = (
+            Lag(known.topic, key, known.offset, count(key, known.offset), count(key, wanted[key]))
+            for key, known in self._partitions.items()
+            if known.offset < wanted.get(key, 0)
+        )
+        return [lag for lag in behind if lag.records > lag.further]
 
-    def stalled(self, lags: list[Lag]) -> Iterator[Evidence | Doubt]:
+    def _got_a_batch(self, lags: list[Lag]) -> bool:
+        """Return whether some partitions have got as many further records as the group usually commits at once.
+
+        The input's rate is constant, so a group that commits by a timer has then had its usual time too.
+        """
+        all_steps = [step for known in self._partitions.values() for step in known.steps]
+        batch = sum(median_high(self._partitions[lag.key].steps or all_steps or [1]) for lag in lags)
+        return sum(lag.further for lag in lags) >= batch
+
+    def stalled(self, lags: list[Lag], *, had_further_input: bool) -> Iterator[Evidence | Doubt]:
         """Yield the verdict on lags that have stopped shrinking."""
-        usual = sum(median_low(each.steps or [1]) for each in self._partitions.values())
-        if (records := sum(each.records for each in lags)) <= STEPS_BEHIND_MAX * usual:
-            reason = f"group {self.name!r} left its last {records:,} record(s) uncommitted, which may be its habit"
-            yield Doubt(("stalled",), reason)
+        has_ignored_a_batch = had_further_input and self._got_a_batch(lags)
+        if had_further_input:
+            lags = [lag._replace(records=lag.records - lag.further) for lag in lags]
+        records = sum(lag.records for lag in lags)
+        usual = sum(median_low(known.steps or [1]) for known in self._partitions.values())
+        if records <= STEPS_BEHIND_MAX * usual and not has_ignored_a_batch:
+            why = (
+                "and its commits are rarer than --catch-up: raise that"
+                if had_further_input
+                else "which may be its habit"
+            )
+            yield Doubt(("stalled",), f"group {self.name!r} left its last {records:,} record(s) uncommitted, {why}")
             return
         times = self.failed_s or self._moved_s, self.failed_s or self._moved_s + max(1, self._interval_s)
         for each in lags:

@@ -130,7 +130,8 @@ def _finding(group: Sequence[Evidence], cause: Cause | None, begun_s: float) -> 
     if cause is not None:
         parts.append(f"cause: at {cause.began_ms / 1000 - begun_s:.1f} s, {cause.description}")
     context = sorted({(round(time_s - begun_s, 1), event) for evidence in group for time_s, event in evidence.context})
-    parts += (f"context: {line}" for line in context_lines(context))
+    other_events = [(at_s, event) for at_s, event in context if cause is None or event != cause.description]
+    parts += (f"context: {line}" for line in context_lines(other_events))
     return Finding(
         kind=first.kind, message="; ".join([*parts, *filter(None, [first.advice])]), what=what, client=first.client,
         group=first.group, topic=first.topic, partition=first.partition, records=count, offsets=runs[:RANGES_KEPT_MAX],

@@ -5,11 +5,14 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
-from pykraft.chaos.catch_up import CatchUp
 from pykraft.chaos.causes import Cause
 from pykraft.chaos.ledger import Ledger
 from pykraft.chaos.tokens import Input, Tally, Tokens
+
+if TYPE_CHECKING:
+    from pykraft.chaos.catch_up import CatchUp
 
 
 @dataclass
@@ -20,14 +23,16 @@ class WrittenInput:
     tokens: Tokens
     acknowledged: list[Input] = field(default_factory=list)
     failure: str | None = None
+    further: list[Input] = field(default_factory=list)
+    """The records that were written after the healing, only to provoke work. They are not among `acknowledged`."""
 
 
 @dataclass
 class ReadOutput:
-    """The latest read of the output. `topic` is None for a command or a function."""
+    """The latest read of the output. `topics` is empty for a command or a function."""
 
     input: WrittenInput
-    topic: str | None
+    topics: tuple[str, ...]
     tally: Tally = field(default_factory=lambda: Tally(Counter(), may_hide_repeats=False))
     failure: str | None = None
     is_growing: bool = False

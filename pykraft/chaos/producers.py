@@ -14,8 +14,6 @@ from pykraft.chaos.writes import Attempt
 
 FAILURES_MIN: Final = 3
 """A producer that succeeds at other partitions keeps failing at one if it has failed there this often."""
-END_OF_INPUT_S: Final = 5.0
-"""A producer that gives up a write this close to the last input record may get no further work."""
 _UNUSUAL_PAUSES: Final = 5
 _UNEXPLAINED_S: Final = 1.5
 """A pause may hide dropped records if it lasts as long as several usual ones, and this much longer than any wait."""
@@ -176,29 +174,15 @@ class Producers:
                     reason = f"producer {producer.client!r} {pause}; only its log can show whether sends failed then"
                     yield Doubt(("abandoned",), reason)
 
-    def stalled(self, healed_s: float, topics: Container[str], *, has_input: bool = False) -> Iterator[Evidence]:
+    def stalled(self, healed_s: float, topics: Container[str], *, may_lack_work: bool = False) -> Iterator[Evidence]:
         """Yield the producers that keep failing at an existing topic, or have had no success since a failure.
 
-        A service that `has_input` may have no work left for the producer that it has started after a failure.
+        If the application `may_lack_work`, it is enough that it has started a new producer after the failure.
         """
         for producer in self._producers.values():
-            if has_input and self._initialized_s.get(producer.client, -math.inf) > producer.failed_s:
+            if may_lack_work and self._initialized_s.get(producer.client, -math.inf) > producer.failed_s:
                 continue
             yield from [*self._failing_writes(producer, healed_s, topics)] or self._failing_step(producer)
-
-    def idle_after_failure(self, healed_s: float, topics: Container[str]) -> list[str]:
-        """Return the client ids that would have stalled, had no producer with that id started since the failure."""
-        excused = {*self.stalled(healed_s, topics)} - {*self.stalled(healed_s, topics, has_input=True)}
-        return sorted({failure.client or "" for failure in excused})
-
-    def given_up(self, healed_s: float, topics: Container[str], input_ended_s: float) -> Iterator[Evidence]:
-        """Yield the stalls of the producers whose last failed write was at the end of the input."""
-        for producer in self._producers.values():
-            failures = (attempt for progress in producer.partitions.values() for attempt in progress.failures)
-            has_reached_end = any(attempt.ended_s > input_ended_s - END_OF_INPUT_S for attempt in failures)
-            has_failed_later = producer.failed_s > input_ended_s + END_OF_INPUT_S
-            if has_reached_end and not has_failed_later and not producer.failed_steps:
-                yield from self._failing_writes(producer, healed_s, topics)
 
     def _failing_step(self, producer: _Producer) -> Iterator[Evidence]:
         if (failed := producer.failed_steps) and not self._was_replaced(producer, failed[-1].arrived_s):

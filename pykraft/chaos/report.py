@@ -166,7 +166,7 @@ def figure_lines(figures: Figures) -> list[str]:
     )
     consumed = (
         f"Consumers: {_records(figures.records_delivered)} fetched, {figures.records_redelivered:,} of them again;"
-        f" up to {figures.longest_stall_s:.1f} s without progress while records waited."
+        f" up to {figures.longest_stall_s:.1f} s without a fetch of waiting records."
     )
     lines = [produced if figures.producers else "No producer.", consumed if figures.consumers else "No consumer."]
     if figures.inputs_found is not None:
@@ -192,7 +192,7 @@ def report_lines(report: ChaosReport) -> Iterator[Line]:
             yield [(f"{kind:<11}", "bad"), (each.what, "")]
             if (fault := times.get(each.fault_number or 0)) is not None:
                 yield [("  cause    ", "quiet"), (f"at {fault.at_s:.1f} s, {fault.description}", "")]
-            for line in context_lines(each.context):
+            for line in context_lines(event for event in each.context if event[1] != each.fault):
                 yield [("  context  ", "quiet"), (line, ""), (" (may be unrelated)", "quiet")]
             if each.tokens:
                 yield [("  tokens   ", "quiet"), (", ".join(each.tokens), ""), (_ABOUT_TOKENS, "quiet")]

@@ -60,12 +60,15 @@ class Tokens:
         """Return the number of each token in some bytes, in either form, and with or without a UUID's dashes."""
         return [int(digits) for digits in self._pattern.findall(data)]
 
-    def count(self, items: Iterable[bytes]) -> Tally:
-        """Count the tokens in some records or lines."""
-        copies = Counter[int]()
+    def count(self, *sources: Iterable[bytes]) -> Tally:
+        """Count the tokens in the records or lines of some sources. A token counts in the source that has it most."""
+        most_copies = Counter[int]()
         may_hide_repeats = False
-        for item in items:
-            mentions = Counter(self.numbers_in(item))
-            copies.update(mentions.keys())
-            may_hide_repeats |= 1 < len(mentions) < mentions.total()
-        return Tally(copies, may_hide_repeats)
+        for items in sources:
+            copies = Counter[int]()
+            for item in items:
+                mentions = Counter(self.numbers_in(item))
+                copies.update(mentions.keys())
+                may_hide_repeats |= 1 < len(mentions) < mentions.total()
+            most_copies |= copies
+        return Tally(most_copies, may_hide_repeats)

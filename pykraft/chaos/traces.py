@@ -22,8 +22,6 @@ from pykraft.chaos.writes import Attempt, PartitionWrites
 
 NEARBY_S: Final = 10.0
 """A restart or a rebalance is listed with a record from its fetch until this long after its commit."""
-UNFINISHED_MIN: Final = 3
-"""A service that leaves fewer records at the ends of its partitions may have dropped them rather than stopped."""
 _HARMS: Final = {Occasion.RESTART: Harm.ENDS_APPLICATION, Occasion.REBALANCE: Harm.MOVES_PARTITIONS}
 
 
@@ -39,8 +37,7 @@ class Tracer:
         self._skipped = [e for e in on_the_wire if e.kind == "skipped" and e.topic == output.input.topic]
         self._restarts = [fault for fault in faults if fault.took_effect and Harm.ENDS_APPLICATION in fault.harms]
         self._committed = ledger.consumers.committed_offsets()
-        self._last_arrived = dict(sorted((record.key, record.offset) for record in output.inputs_with(1)))
-        changelogs = ledger.consumers.changelogs - {output.topic}
+        changelogs = ledger.consumers.changelogs - set(output.topics)
         self._attempts = defaultdict[int, list[tuple[PartitionWrites, Attempt]]](list)
         for writes in ledger.writes.values():
             for attempt in () if writes.topic in changelogs else writes.attempts:
@@ -63,13 +60,16 @@ class Tracer:
             self._write_failed,
             self._aborted,
             self._never_fetched,
+            self._in_another_topic,
             self._committed_without_result,
         )
-        explained = {record: next(filter(None, (rule(record) for rule in rules)), None) for record in records}
-        unfinished = {record for record in records if not explained[record] and self._follows_last_result(record)}
         for record in records:
-            has_stopped = record in unfinished and len(unfinished) >= UNFINISHED_MIN
-            yield explained[record] or (self._stopped(record) if has_stopped else self._passed_over(record))
+            yield next(filter(None, (rule(record) for rule in rules)), None) or self._passed_over(record)
+
+    def other_topics(self, record: Input) -> set[str]:
+        """Return the topics outside the output in which the application has stored a record's token."""
+        stored = {writes.topic for writes, attempt in self._attempts[record.number] if writes.may_be_delivered(attempt)}
+        return stored.difference(self._output.topics)
 
     def _written_and_lost(self, record: Input) -> Evidence | None:
         """Example: a result is acknowledged with acks=1, the service commits, and the leader's log is truncated."""
@@ -107,6 +107,14 @@ class Tracer:
                 return self._following(skipped, "missing", record, what)
         return self._evidence("missing", record, what, None, record.time_s, Harm.NONE)
 
+    def _in_another_topic(self, record: Input) -> Evidence | None:
+        """Example: a service writes the record to a dead-letter topic that was not given as an output."""
+        if not (topics := self.other_topics(record)):
+            return None
+        what = f"{{records}} {{were}} passed on to topic {' and '.join(sorted(topics))}, and not to the output"
+        evidence = self._evidence("missing", record, what, remedies.ADD_OUTPUT, record.time_s, Harm.NONE)
+        return evidence._replace(context=self._context(record))
+
     def _committed_without_result(self, record: Input) -> Evidence | None:
         """Example: a client commits by a timer, and the service is killed while it works on a committed record."""
         if not self._is_committed(record):
@@ -114,11 +122,6 @@ class Tracer:
         what = f"{{records}} {{were}} fetched and committed, and {self._absence(record)}"
         evidence = self._evidence("missing", record, what, remedies.COMMIT_LAST, record.time_s, Harm.NONE)
         return evidence._replace(context=self._context(record))
-
-    def _stopped(self, record: Input) -> Evidence:
-        """Example: a service's thread dies before its first commit, and its client goes on fetching."""
-        what = "{records} {were} fetched, and from there on no result reached the output and no offset was committed"
-        return self._evidence("missing", record, what, remedies.GO_ON, record.time_s, Harm.NONE)
 
     def _passed_over(self, record: Input) -> Evidence:
         """Example: a service that keeps its offsets in a database drops a record, and goes on with the next."""
@@ -129,11 +132,8 @@ class Tracer:
     def _is_committed(self, record: Input) -> bool:
         return record.offset < self._committed.get(record.key, 0)
 
-    def _follows_last_result(self, record: Input) -> bool:
-        return record.offset > self._last_arrived.get(record.key, -1)
-
     def _absence(self, record: Input) -> str:
-        if self._output.topic is None or self._results(record):
+        if not self._output.topics or self._attempts[record.number]:
             return "no result reached the output"
         return "no Produce request with a result was seen"
 
@@ -178,8 +178,8 @@ class Tracer:
                 yield self._evidence("repeated", record, what, remedies.ATOMIC_RESULT, record.time_s, Harm.NONE)
 
     def _results(self, record: Input) -> list[tuple[PartitionWrites, Attempt]]:
-        """Return the attempts that have a record's token, to the output topic or to one that the application reads."""
-        on_the_way = {self._output.topic, *(topic for topic, _ in self._ledger.consumers.partitions)}
+        """Return the attempts that have a record's token, to an output topic or to one that the application reads."""
+        on_the_way = {*self._output.topics, *(topic for topic, _ in self._ledger.consumers.partitions)}
         return [(writes, attempt) for writes, attempt in self._attempts[record.number] if writes.topic in on_the_way]
 
     def _fate_of_result(self, record: Input, kind: Kind) -> Evidence | None:

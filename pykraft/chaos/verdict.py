@@ -173,8 +173,10 @@ def _observed(history: History) -> Iterator[Evidence | Doubt]:
 
 
 def _of_the_output(history: History, output: ReadOutput, tracer: Tracer) -> Iterator[Evidence | Doubt]:
-    if output.failure or not output.tally.copies:
+    if output.failure or not output.inputs_with(1):
         reason = f"none of the {len(output.input.acknowledged):,} input tokens arrived in the output"
+        if others := {topic for record in output.absent for topic in tracer.other_topics(record)}:
+            reason += f", but some are in topic {' and '.join(sorted(others))}"
         yield Doubt(OUTPUT_KINDS, output.failure or reason, voids_run=True)
         return
     if history.is_exactly_once:
@@ -184,7 +186,7 @@ def _of_the_output(history: History, output: ReadOutput, tracer: Tracer) -> Iter
             yield Doubt(("repeated",), reason, voids_run="repeated" not in history.allowed)
     else:
         yield Doubt(("repeated",), "allowed without --exactly-once")
-    if output.topic in history.ledger.shrunk_topics:
+    if history.ledger.shrunk_topics.intersection(output.topics):
         reason = "records of the output topic were deleted or compacted"
         yield Doubt(("repeated",) if output.is_complete else OUTPUT_KINDS, reason, voids_run=not output.is_complete)
     elif not output.is_complete:
@@ -200,7 +202,7 @@ def _missing(history: History, output: ReadOutput, tracer: Tracer) -> Iterator[E
     if history.catch_up is None or not history.catch_up.has_caught_up or output.is_growing:
         reason = "the application had not caught up with its input"
         if history.exited_s is None:
-            reason += "; if it is only slow, lower the input rate"
+            reason += "; if it is only slow, lower the input rate or raise --catch-up"
         yield Doubt(("missing",), reason, voids_run=True)
         due = [record for record in due if tracer.is_finished(record)]
     yield from tracer.missing(due)

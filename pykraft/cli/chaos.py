@@ -82,7 +82,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     option("--junit-xml", dest="junit", type=Path, metavar="FILE", help="write the verdict as JUnit XML")
     option("--html", type=Path, metavar="FILE", help="write the page of the first run with a finding, or of the last")
     option = parser.add_argument_group("a service's input and output").add_argument
-    option("--input", metavar="TOPIC", help="write records with unique tokens, from the first Fetch until the healing")
+    option(
+        "--input",
+        metavar="TOPIC",
+        help="write records with unique tokens until the healing, and more to test for a hang",
+    )
     option(
         "--input-value", metavar="TEXT", help="the records' value, with {id} or {uuid} for the token (default: {id})"
     )
@@ -97,7 +101,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="a header of the records, which may have the token too; can be repeated",
     )
     option("--input-rate", type=float, metavar="N", help="records in a second, such as 0.5 (default: 10)")
-    option("--output-topic", metavar="TOPIC", help="look for the tokens in this topic's committed records")
+    option(
+        "--output-topic",
+        action="append",
+        metavar="TOPIC",
+        help="look for the tokens in this topic's committed records; can be repeated, as for a dead-letter topic",
+    )
     option(
         "--output-command", metavar="COMMAND",
         help="look for the tokens in the lines that this shell command prints; it runs several times",

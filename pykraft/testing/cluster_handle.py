@@ -418,7 +418,7 @@ class Cluster(Quorum):
         strict: bool = False,
         input: str | None = None,  # noqa: A002 - as --input
         input_value: str | bytes | None = None,
-        output_topic: str | None = None,
+        output_topic: str | Sequence[str] | None = None,
         output_command: str | None = None,
         output: OutputFunction | None = None,
         exactly_once: bool = False,
@@ -440,6 +440,8 @@ class Cluster(Quorum):
         `{id}` or `{uuid}`. By default the value is the token alone. Every token has to arrive in `output_topic`, in
         what the shell command `output_command` prints, or in the text or items that the function `output` returns; with
         `exactly_once`, only once. The command or function is called several times, also from another thread.
+        `output_topic` can be a list, of which one topic must have the token. A service that stays behind after the
+        healing gets further input, which shows whether it still works and need not arrive in the output.
 
         Raises ChaosError, an AssertionError, at the end of the block for a finding whose kind is not in `allow`, or
         if the run has no verdict; and FaultError for invalid options.

@@ -96,8 +96,8 @@ class Wire:
         self.recorder.close({"t": ID})
         return list(self.ledger.evidence())
 
-    def stalls(self, meanwhile=lambda: None, stored=(), input_topic="t", is_output_complete=False, inputs=()):
-        clients = self.clients = CatchUp(self.ledger, self.now_s + 0.001, 60, 0, input_topic, inputs)
+    def stalls(self, meanwhile=lambda: None, stored=(), input_topic="t", is_output_complete=False):
+        clients = self.clients = CatchUp(self.ledger, self.now_s + 0.001, 60, 0, input_topic)
         self.recorder.follow_bounds({"t": ID})
         while clients.advance(self.now_s, {"t": ID}, dict(stored), self.recorder.count_from) is not Phase.DECIDED:
             self.now_s += 20

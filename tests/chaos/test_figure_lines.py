@@ -12,6 +12,6 @@ def test_the_nouns_agree_with_their_numbers(count: int, records: str, batches: s
     figures = Figures(["shop"], ["billing"], count, count, count, 0, 0.2, 0.0, inputs=count)
     assert figure_lines(figures) == [
         f"Producers: {records} acknowledged, {batches} failed; up to 0.2 s between two writes to a partition.",
-        f"Consumers: {records} fetched, 0 of them again; up to 0.0 s without progress while records waited.",
+        f"Consumers: {records} fetched, 0 of them again; up to 0.0 s without a fetch of waiting records.",
         f"Input: {records}.",
     ]

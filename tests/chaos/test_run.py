@@ -4,6 +4,8 @@ import json
 import os
 import subprocess
 import sys
+import threading
+from contextlib import suppress
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
@@ -13,6 +15,7 @@ from pykraft.chaos import faults as f
 from pykraft.chaos.report import junit_xml
 from pykraft.chaos.schedule import Schedule, Step, load_schedule
 from pykraft.testing import ChaosError, FaultError, WaitTimeoutError, async_cluster, cluster
+from pykraft.testing.chaos.input_writer import InputWriter
 from pykraft.testing.chaos.run import ChaosDriver
 from pykraft.testing.chaos.schedule_runner import ScheduleRunner
 from tests.chaos.wire import PATIENT, commit, coordinator, fetch, produce, produce_request_of, send, until
@@ -92,17 +95,31 @@ def test_compacted_and_expired_records_are_neither_lost_nor_skipped(c):
     assert [(each.kind, each.offsets) for each in run.report.allowed] == [("skipped", [(2, 2)])]
 
 
-def test_a_block_without_clients_or_that_ends_early_does_not_pass_in_silence(c):
+def test_a_block_without_clients_does_not_pass(c):
     with pytest.raises(ChaosError) as raised, c.chaos(seed=1):
         pass
     assert not raised.value.report.was_used
+
+
+def test_a_block_that_ends_early_gets_a_warning(c):
+    with pytest.warns(UserWarning, match="run.wait"), c.chaos(schedule=endless()):
+        assert produce(c.broker(1), b"a") == "NONE"
+
+
+@pytest.mark.filterwarnings("ignore:the block ended")
+def test_a_batch_with_an_unknown_codec_is_left_out(c):
     request = produce_request_of([b"a"])
     data = request.topic_data[0].partition_data[0]
-    data.records = data.records[:22] + b"\x07" + data.records[23:]  # No codec has this number: the ledger must cope.
-    with pytest.warns(UserWarning, match="run.wait"), c.chaos(schedule=endless()):  # noqa: PT031 - one run
+    data.records = data.records[:22] + b"\x07" + data.records[23:]  # No codec has this number.
+    with c.chaos(schedule=endless()) as run:
         assert send(c.broker(1), request, 9).responses[0].partition_responses[0].error_code
         assert produce(c.broker(1), b"a") == "NONE"
-    for options, message in [
+    assert (run.report.figures.records_acknowledged, run.report.figures.failed_batches) == (1, 0)
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
         ({"seed": 1, "schedule": "backlog"}, "either"),
         ({"schedule": "backlogg"}, "did you mean 'backlog'"),
         ({"schedule": "new-addresses"}, "bootstrap_port"),
@@ -117,9 +134,15 @@ def test_a_block_without_clients_or_that_ends_early_does_not_pass_in_silence(c):
         ({"input": "t", "exactly_once": True}, "an input and an output"),
         ({"input": "t", "output": list, "output_topic": "u"}, "only one output"),
         ({"input": "t", "output": list, "input_value": "order"}, "for the token"),
-    ]:
-        with pytest.raises(FaultError, match=message):
-            c.chaos(**options)
+        ({"input": "t", "output_topic": ["u", "t"]}, "give another"),
+        ({"input": "t", "output_topic": []}, "output topic is empty"),
+        ({"input": "t", "output_topic": ["u", ""]}, "output topic is empty"),
+        ({"input": "t", "output_topic": ["u", 3]}, "output_topic"),
+    ],
+)
+def test_invalid_options_are_refused(c, options, message):
+    with pytest.raises(FaultError, match=message):
+        c.chaos(**options)
 
 
 def report_of(c, application, schedule=CALM, **options):
@@ -207,6 +230,17 @@ def test_tokens_are_found_in_keys_values_and_headers(c, serve):
     assert report.figures.inputs_found == report.figures.inputs >= 3
 
 
+def test_a_token_may_be_in_any_output_topic_and_is_repeated_only_within_one(c, serve):
+    def process(values):
+        for value in values[1:]:
+            c.produce("out", value)
+        for value in [*values[:3], values[2]]:
+            c.produce("rejected", value)
+
+    report = serve(process, output_topic=["out", "rejected"], exactly_once=True)
+    assert [(finding.kind, finding.offsets) for finding in report.findings] == [("repeated", [(2, 2)])]
+
+
 @pytest.mark.parametrize(
     ("options", "found"),
     [
@@ -253,6 +287,33 @@ def test_an_output_that_the_test_wrote_and_compacted_is_not_missing(c, serve):
     assert (report.findings, "compacted" in str(report.no_verdict)) == ([], True)
 
 
+@pytest.mark.parametrize(("hangs", "result"), [(True, "failed"), (False, "passed")])
+def test_further_input_tells_a_service_that_hangs_from_one_that_waits_for_more(c, monkeypatch, tmp_path, hangs, result):
+    def wait_for_input(_):
+        c.wait_records("t", count=3, timeout_s=60)
+
+    def write(writer, partition, number, acknowledged, original=InputWriter._write):
+        """The service commits a record when it gets the next."""
+        with in_step:
+            original(writer, partition, number, acknowledged)
+            last_offset = len(fetch(c.broker(1))) - 1
+            if not (hangs and writer._written.further):
+                assert commit(group, last_offset) == "NONE"
+
+    in_step = threading.Lock()
+    group = c.broker(coordinator(c.broker(1)))
+    until(lambda: commit(group, 0) == "NONE")
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    monkeypatch.setattr("pykraft.chaos.catch_up.RESUME_S", 0)
+    monkeypatch.setattr(ScheduleRunner, "run", wait_for_input)
+    monkeypatch.setattr(InputWriter, "_write", write)
+    with suppress(ChaosError), c.chaos(schedule=CALM, input="t", catch_up_s=4) as run:
+        fetch(c.broker(1))
+        run.wait()
+    assert [check.result for check in run.report.checks if check.kind == "stalled"] == [result], str(run.report)
+    assert run.report.figures.inputs < len(c.records("t"))
+
+
 def test_a_service_that_reads_another_topic_has_no_verdict(c, serve, monkeypatch):
     monkeypatch.setattr("pykraft.testing.chaos.input_writer.POSITIONING_S", 0)
     c.create_topic("other", assignments=[[1]])
@@ -295,6 +356,11 @@ def test_the_command_reports_a_crash_in_all_forms(tmp_path):
 def test_a_service_that_gives_up_with_exit_code_0_has_no_verdict(tmp_path):
     result = chaos(tmp_path, "until(lambda: fetch(a))", "--input", "t")
     assert (result.returncode, "No verdict: the run ended before" in result.stdout) == (2, True), result.stdout
+
+
+def test_the_command_keeps_every_output_topic(tmp_path):
+    result = chaos(tmp_path, "pass", "--input", "t", "--output-topic", "t", "--output-topic", "rejected")
+    assert (result.returncode, "the output topic is the input topic" in result.stderr) == (2, True), result.stderr
 
 
 def test_an_application_that_exits_at_its_restart_has_no_verdict(tmp_path):

@@ -2,6 +2,7 @@
 
 import pickle
 from collections import Counter
+from dataclasses import replace
 
 import pytest
 
@@ -70,7 +71,7 @@ class Service(Wire):
             self.ledger.consumers.on_commit(("orders", 0), BOUNDS, "c", "g", committed, self.now_s)
         self.recorder.close({"t": ID, "orders": ORDERS.topic_id})
         copies = Counter(TOKENS.numbers_in(b" ".join(batch for log in self.leaders for batch in log)))
-        output = ReadOutput(self.written, "t", Tally(copies - Counter(unread), may_hide_repeats=False))
+        output = ReadOutput(self.written, ("t",), Tally(copies - Counter(unread), may_hide_repeats=False))
         times = {"begun_s": 1000.0, "ended_s": self.now_s}
         history = History(
             ledger=self.ledger, schedule="s", input=self.written, output=output, faults=self.faults, **times, **options
@@ -213,6 +214,17 @@ def test_a_crash_in_a_fault_suggests_a_restart_loop_even_if_it_is_allowed(s):
     assert remedies.RESTART_LOOP in s.report(**crash, allowed={"crashed"}).no_verdict
 
 
+@pytest.mark.parametrize(
+    ("ended_before_s", "number"), [([-1], 1), ([2], 1), ([30], None), ([2, -1], 2), ([2, 3], None), ([-1, -1], None)]
+)
+def test_a_crash_names_the_only_fault_in_effect(s, ended_before_s, number):
+    s.write(*range(COUNT))
+    for own_number, before_s in enumerate(ended_before_s, 1):
+        s.faults.append(replace(injected(f.Isolate(broker=1)), number=own_number, ended_ms=(1060 - before_s) * 1000))
+    [found] = s.report(crash="the application exited with code 3", exited_s=1060).findings
+    assert (found.fault_number, bool(found.fault), bool(found.context)) == (number, bool(number), True)
+
+
 def test_a_crash_is_not_blamed_on_the_nearest_fault(s):
     s.write(*range(COUNT))
     for fault in f.PauseApplication(), f.Isolate(broker=1), f.Rebalance():
@@ -230,16 +242,23 @@ def test_a_service_that_stopped_before_its_commit_is_not_told_to_commit_later(s,
     s.hand_over(Occasion.REBALANCE, committed=committed, fetched=15)
     s.hand_over(Occasion.END_OF_RUN, committed=committed, fetched=COUNT)
     [found] = s.report(committed=committed).findings
-    assert (found.offsets, found.fault, found.advice) == ([(12, 19)], None, remedies.GO_ON)
+    assert (found.offsets, found.fault, found.advice) == ([(12, 19)], None, remedies.SEARCH_LOG)
 
 
-@pytest.mark.parametrize(
-    ("absent", "remedy"), [(1, remedies.SEARCH_LOG), (2, remedies.SEARCH_LOG), (3, remedies.GO_ON)]
-)
-def test_dropping_the_last_record_does_not_show_that_a_service_has_stopped(s, absent, remedy):
-    s.write(*range(COUNT - absent))
-    [found] = s.report(committed=10).findings
-    assert (found.kind, found.advice) == ("missing", remedy)
+def test_a_missing_token_is_traced_to_the_topic_that_has_it(s):
+    s.write(*all_but(3, 4))
+    s.write(3, to=1)
+    s.ledger.writes[KEY._replace(partition=1)].topic = "rejected"
+    found = {
+        finding.advice: (finding.offsets, "rejected" in finding.what)
+        for finding in s.report(committed=10, unread=[3]).findings
+    }
+    assert found == {remedies.ADD_OUTPUT: ([(3, 3)], True), remedies.COMMIT_LAST: ([(4, 4)], False)}
+
+
+def test_a_filter_is_told_that_its_output_cannot_be_checked(s):
+    s.write(*range(0, COUNT, 2))
+    assert "drops records on purpose" in s.report().findings[0].advice
 
 
 def test_lost_results_do_not_show_that_a_service_has_stopped(s):

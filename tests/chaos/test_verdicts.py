@@ -7,8 +7,6 @@ from pykraft.chaos.consumers import Bounds, Fetched
 from pykraft.chaos.evidence import Doubt
 from pykraft.chaos.findings import findings_of, merged
 from pykraft.chaos.harms import NoEffect
-from pykraft.chaos.history import WrittenInput
-from pykraft.chaos.tokens import AS_NUMBER, Input, Tokens
 from pykraft.protocol.api import response_class
 from pykraft.protocol.messages.add_offsets_to_txn_request import AddOffsetsToTxnRequestData
 from pykraft.protocol.messages.add_partitions_to_txn_request import AddPartitionsToTxnRequestData
@@ -194,46 +192,7 @@ def test_the_successor_of_a_failed_producer_need_not_write_once_the_input_is_don
     assert kinds(w.stalls()) == ["stalled"]
     w.exchange(sent := InitProducerIdRequestData("next"), response_class(sent.API_KEY)())
     assert w.stalls(is_output_complete=True) == []
-    # The new producer may also be that of another instance with the same client id.
-    assert [doubt.kinds for doubt in w.stalls()] == [("stalled",)]
     assert "stalled" in kinds(w.stalls(input_topic=None))
-
-
-@pytest.mark.parametrize(
-    ("stored", "failed", "before_end_s", "late_retries", "has_stalled"),
-    [
-        pytest.param([0, 1, 2], 3, 0, 0, False, id="gives up the last input"),
-        pytest.param([0, 2, 3], 1, 0, 0, False, id="finishes out of order"),
-        pytest.param([0], 1, 0, 0, True, id="stops before the last input"),
-        pytest.param([0], 2, 0, 0, True, id="leaves another partition"),
-        pytest.param([0, 2, 3], 1, 20, 0, True, id="fails long before the end"),
-        pytest.param([0, 1, 2], 3, 0, 1, True, id="fails once on the healed cluster"),
-        pytest.param([0, 1, 2], 3, 0, 9, True, id="keeps failing"),
-    ],
-)
-def test_a_producer_without_further_input_need_not_succeed_again(
-    monkeypatch, stored, failed, before_end_s, late_retries, has_stalled
-):
-    tokens = Tokens(12345678)
-    w = Wire(monkeypatch, WrittenInput("orders", tokens))
-    ended_s = w.now_s + before_end_s
-    inputs = [Input(number, KEY._replace(partition=number % 2), number // 2, ended_s) for number in range(4)]
-    errors = ["NOT_LEADER_OR_FOLLOWER"] * (1 + late_retries)
-
-    def fail():
-        if errors:
-            w.send(tokens.fill(AS_NUMBER, failed).decode(), errors.pop())
-
-    for number in range(4):
-        w.send(tokens.fill(AS_NUMBER, number).decode(), client="audit", to=1)
-    w.ledger.writes[KEY._replace(partition=1)].topic = "audit"
-    for number in stored:
-        w.send(tokens.fill(AS_NUMBER, number).decode())
-    fail()
-    healed_s = w.now_s = ended_s + 30  # The run has waited for a restarted instance.
-    [observed] = w.stalls(fail, inputs=inputs)
-    assert isinstance(observed, Doubt) is not has_stalled
-    assert w.now_s - healed_s >= 60, "a late retry gets the whole time to catch up"
 
 
 def read_orders(w):

@@ -52,26 +52,28 @@ class InputWriter:
         self._written = written
         self._template = template
         self._stopping = threading.Event()
+        self._numbers = iter(range(TOKENS_MAX))
         self._first_fetch_s: float | None = None
 
     @contextmanager
-    def writing(self) -> Iterator[None]:
+    def writing(self, *, is_further: bool = False) -> Iterator[None]:
         """Write while the block runs. A partition that hangs holds up no other."""
+        self._stopping.clear()
         with ThreadPoolExecutor(1, "pykraft input") as thread:
-            result = thread.submit(self._run)
+            result = thread.submit(self._run, self._written.further if is_further else self._written.acknowledged)
             try:
                 yield
             finally:
                 self._stopping.set()
             result.result()
 
-    def _run(self) -> None:
+    def _run(self, acknowledged: list[Input]) -> None:
         pending: dict[Future[None], TopicPartition] = {}
         rate = self._template.records_per_s
         pending_max = max(PENDING_MIN, PENDING_S * rate)
         due_s = real_time.monotonic() + min(1 / rate, FIRST_RECORD_S)
         with ThreadPoolExecutor(THREADS_MAX, "pykraft input") as threads:
-            for number in range(TOKENS_MAX):
+            for number in self._numbers:
                 if self._stopping.wait(due_s - real_time.monotonic()):
                     break
                 due_s = max(due_s + 1 / rate, real_time.monotonic() - PENDING_S)
@@ -83,7 +85,7 @@ class InputWriter:
                 free = [partition for partition in partitions if busy[partition] < pending_max]
                 if free and len(pending) < THREADS_MAX:
                     partition = free[number % len(free)]
-                    pending[threads.submit(self._write, partition, number)] = partition
+                    pending[threads.submit(self._write, partition, number, acknowledged)] = partition
         for write in pending:
             write.result()
 
@@ -100,7 +102,7 @@ class InputWriter:
     def _filled(self, part: bytes | None, number: int) -> bytes | None:
         return part and self._written.tokens.fill(part, number)
 
-    def _write(self, partition: TopicPartition, number: int) -> None:
+    def _write(self, partition: TopicPartition, number: int, acknowledged: list[Input]) -> None:
         batch = encode_with_headers(
             self._filled(self._template.key, number),
             self._filled(self._template.value, number),
@@ -112,4 +114,4 @@ class InputWriter:
         except (RejectedError, WaitTimeoutError) as error:
             self._written.failure = str(error)
         else:
-            self._written.acknowledged.append(Input(number, partition, record.offset, self._recorder.now_s()))
+            acknowledged.append(Input(number, partition, record.offset, self._recorder.now_s()))

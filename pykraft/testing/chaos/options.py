@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 import os
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
@@ -33,7 +33,7 @@ class ChaosOptions:
     start_timeout_s: float
     strict: bool
     input: str | None
-    output_topic: str | None
+    output_topic: str | Sequence[str] | None
     output_command: str | None
     exactly_once: bool
     template: InputTemplate = DEFAULT_TEMPLATE
@@ -47,9 +47,12 @@ class ChaosOptions:
             raise unknown("kind of finding", kind, KINDS)
         for name in ("catch_up_s", "start_timeout_s", "grace_period_s"):
             converted(name, getattr(self, name), Seconds)
-        for name in ("input", "output_topic", "output_command"):
+        for name in ("input", "output_command"):
             if converted(name, getattr(self, name), str | None) == "":
                 raise FaultError(f"the {name.replace('_', ' ')} is empty: give one, or leave out the option")
+        topics = converted("output_topic", self.output_topic, str | list[str] | None)
+        if topics == [] or "" in self.output_topics:
+            raise FaultError("the output topic is empty: give one, or leave out the option")
         outputs = self.output_topic, self.output_command, self.output
         is_function = callable(self.output) and not inspect.iscoroutinefunction(self.output)
         shapes_input = self.template != DEFAULT_TEMPLATE
@@ -66,7 +69,7 @@ class ChaosOptions:
             ),
             (self.has_output and not self.input, "an output is compared with the input: give an input topic too"),
             (self.exactly_once and not self.has_output, "to check for exactly once, give an input and an output"),
-            (self.input and self.input == self.output_topic, "the output topic is the input topic: give another"),
+            (self.input in self.output_topics, "the output topic is the input topic: give another"),
             (
                 self.has_output and lacks_token,
                 "put {id} or {uuid} into the input's value, key or a header, for the token",
@@ -79,6 +82,11 @@ class ChaosOptions:
     def allowed(self) -> set[str]:
         """The kinds of finding that do not fail the run."""
         return {self.allow} if isinstance(self.allow, str) else set(self.allow)
+
+    @property
+    def output_topics(self) -> tuple[str, ...]:
+        """The topics in which the run looks for the input's tokens."""
+        return (self.output_topic,) if isinstance(self.output_topic, str) else tuple(self.output_topic or ())
 
     @property
     def has_output(self) -> bool:

@@ -30,7 +30,7 @@ class OutputReader:
     """Counts the input's tokens in the output, and keeps the result of the latest `read` in `output`."""
 
     def __init__(self, brokers: ClusterBrokers, written: WrittenInput, options: ChaosOptions) -> None:
-        self.output = ReadOutput(written, options.output_topic)
+        self.output = ReadOutput(written, options.output_topics)
         self._brokers = brokers
         self._options = options
 
@@ -38,13 +38,13 @@ class OutputReader:
         """Read the whole output anew."""
         options = self._options
         if options.output is not None:
-            items = _returned(options.output)
+            sources = [_returned(options.output)]
         elif options.output_command is not None:
-            items = _printed(options.output_command)
+            sources = [_printed(options.output_command)]
         else:
-            items = self._records(options.output_topic or "")
+            sources = [self._records(topic) for topic in options.output_topics]
         try:
-            self.output.tally = self.output.input.tokens.count(items)
+            self.output.tally = self.output.input.tokens.count(*sources)
             self.output.failure = None
         except PykraftError as error:
             self.output.tally.copies.clear()

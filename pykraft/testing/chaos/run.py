@@ -12,6 +12,7 @@ import warnings
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
+from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Final
@@ -27,6 +28,7 @@ from pykraft.chaos.recorder import ATTEMPTS_MAX, Recorder
 from pykraft.chaos.report import ChaosReport
 from pykraft.chaos.schedule import Schedule, load_schedule
 from pykraft.chaos.seeded import DURATION_S, aimed, seeded_schedule
+from pykraft.chaos.service import Service
 from pykraft.chaos.verdict import verdict
 from pykraft.common.topic_names import INTERNAL_TOPICS
 from pykraft.faults.errors import FaultError
@@ -281,35 +283,57 @@ class ChaosDriver:
 
     def _catch_up(self) -> None:
         """Wait until each client has caught up or stalled, and then for the output."""
-        recorder = self.recorder
-        options = self._options
-
-        def is_over() -> bool:
-            stored = {g.id: {name: each.offset for name, each in own.items()} for g, own in self._brokers.groups()}
-            recorder.follow_bounds(self._topic_ids())
-            return clients.advance(recorder.now_s(), self._topic_ids(), stored, recorder.count_from) is Phase.DECIDED
-
+        history = self.history
+        patience_s = self._options.catch_up_s
         if self._restarter is not None:
             self._wait_until_back(self._restarter)
         self._say("waiting for the application to catch up")
         self._brokers.call(self._follow_direct_writes)
-        inputs = self.history.input.acknowledged if self.history.input else []
+        service = Service(history.ledger, history.input, history.output) if history.input else None
         clients = CatchUp(
-            recorder.ledger, recorder.now_s(), options.catch_up_s, self._first_fault_s(), options.input, inputs
+            history.ledger, self.recorder.now_s(), patience_s, self._first_fault_s(), self._options.input, service
         )
+        if not self._wait_for_clients(clients, max(OUTPUT_POLL_S, patience_s / OUTPUT_READS_PER_CATCH_UP)):
+            return
+        has_committed = not self._brokers.call(history.ledger.consumers.without_commits)
+        self._wait_for_output(clients, OUTPUT_QUIET_S if has_committed else patience_s)
+        if self._input is not None and self._needs_further_input(clients):
+            self._say(f"writing further input to see whether the application still works; it has {patience_s:g} s")
+            with self._input.writing(is_further=True):
+                if not self._wait_for_clients(clients, OUTPUT_POLL_S):
+                    return
+            self._wait_for_output(clients, OUTPUT_QUIET_S)
+        history.catch_up = clients
+
+    def _is_decided(self, clients: CatchUp) -> bool:
+        """Look at the clients; in the brokers' thread."""
+        recorder = self.recorder
+        stored = {g.id: {name: each.offset for name, each in own.items()} for g, own in self._brokers.groups()}
+        recorder.follow_bounds(self._topic_ids())
+        if clients.advance(recorder.now_s(), self._topic_ids(), stored, recorder.count_from) is not Phase.DECIDED:
+            return False
+        recorder.read_contents()
+        return True
+
+    def _has_caught_up(self, clients: CatchUp) -> bool:
+        return self._brokers.call(lambda: clients.has_caught_up)
+
+    def _wait_for_clients(self, clients: CatchUp, output_interval_s: float) -> bool:
+        """Return whether each client has caught up or stalled before the run was interrupted."""
         while True:
-            has_verdict = self._sleep_until(is_over, max(OUTPUT_POLL_S, options.catch_up_s / OUTPUT_READS_PER_CATCH_UP))
+            has_verdict = self._sleep_until(partial(self._is_decided, clients), output_interval_s)
             if not has_verdict and self.runner.interrupted.is_set():
-                return
-            if has_verdict:
-                self._brokers.call(recorder.read_contents)
-                if clients.has_caught_up:
-                    break
+                return False
+            if has_verdict and self._has_caught_up(clients):
+                return True
             if not self._has_output_grown(clients) and has_verdict:  # A token since the last read disproves a stall.
-                break
-        self.history.catch_up = clients
-        if self._output is not None and clients.has_caught_up:
-            self._output.output.is_growing = not self._wait_for_output(self._output)
+                return True
+
+    def _needs_further_input(self, clients: CatchUp) -> bool:
+        if self.history.output is not None and self.history.output.is_growing:
+            return False
+        clients.offer_further_input(self.recorder.now_s())
+        return not self._brokers.call(self._is_decided, clients)
 
     def _has_output_grown(self, clients: CatchUp) -> bool:
         if self._output is None:
@@ -317,11 +341,12 @@ class ChaosDriver:
         self._output.read()
         return clients.on_output(self.recorder.now_s(), len(self._output.output.inputs_with(1)))
 
-    def _wait_for_output(self, reader: OutputReader) -> bool:
-        """Return whether the output became complete, or stopped growing, in time."""
+    def _wait_for_output(self, clients: CatchUp, quiet_s: float) -> None:
+        """If the clients have caught up, wait for a bounded time until the output is complete or stops growing."""
+        reader = self._output
+        if reader is None or not self._has_caught_up(clients):
+            return
         patience_s = self._options.catch_up_s
-        has_committed = not self._brokers.call(self.history.ledger.consumers.without_commits)
-        quiet_s = min(patience_s, OUTPUT_QUIET_S) if has_committed else patience_s
         begun_s = grown_s = self.recorder.now_s()
         most_found = 0
         self._say("waiting for the output")
@@ -331,10 +356,11 @@ class ChaosDriver:
             if (found := len(reader.output.inputs_with(1))) > most_found:
                 most_found = found
                 grown_s = now_s
-            if reader.output.is_complete or now_s - grown_s >= quiet_s:
-                return True
+            if reader.output.is_complete or now_s - grown_s >= min(quiet_s, patience_s):
+                return
             if now_s - begun_s > CATCH_UPS_MAX * patience_s or self.runner.interrupted.wait(OUTPUT_POLL_S):
-                return False
+                reader.output.is_growing = True
+                return
 
     # -- the end of a run --------------------------------------------------------------------------------------------
 

@@ -50,6 +50,22 @@ SERVICES = (
     ("transactions", "none", "restart-loop"),
 )
 """The shape, flaw and oddity of each application in services.py."""
+END_OF_INPUT = (
+    ("filter", "hangs-late", "none"),
+    ("filter", "none", "rare-commits"),
+    ("dead-letter", "none", "none"),
+    ("batches", "none", "none"),
+    ("filter", "hangs-late", "rare-commits"),
+    ("dead-letter", "hangs-late", "no-commits"),
+    ("batches", "hangs-late", "none"),
+    ("batches", "none", "no-commits"),
+    ("dead-letter", "hangs-late", "none"),
+    ("filter", "none", "none"),
+)
+"""The same for the applications whose last inputs may get no result or no commit."""
+OUTPUT_TOPICS = {"producer": None, "consumer": None, "filter": None, "dead-letter": ["invoices", "rejected"]}
+UNDECIDABLE = ("commits no offsets", "rarer than --catch-up", "behind a filter")
+"""The only reasons for which a service that hangs may get exit code 0."""
 RESTART_LOOP = ["sh", "-c", 'until "$@"; do sleep 1; done', "sh"]
 REMEDIES = {
     "acks-1": (remedies.ACKS_ALL, remedies.IDEMPOTENCE),  # Clients have no idempotence without acks=all.
@@ -60,6 +76,7 @@ REMEDIES = {
     "commits-first": (remedies.COMMIT_LAST,),
     "commits-by-timer": (remedies.COMMIT_LAST,),
     "crashes": (remedies.RESTART_LOOP,),
+    "hangs-late": ("keep polling",),
     "dies": ("keep polling",),
     "drops": (remedies.COMMIT_LAST, remedies.SEARCH_LOG),
     "drops-on-revoke": (remedies.COMMIT_LAST, remedies.SEARCH_LOG),
@@ -91,6 +108,8 @@ class Case(NamedTuple):
         if seed % 4 == 0:
             shape, flaw, oddity = SERVICES[seed // 4 % len(SERVICES)]
             return cls(seed, "confluent", shape, flaw, oddity, 2 if shape == "transactions" else instances)
+        if seed % 4 == 2:
+            return cls(seed, "confluent", *END_OF_INPUT[seed // 4 % len(END_OF_INPUT)])
         return cls(seed, libraries[seed % len(libraries)], shape, flaw, oddity, instances)
 
 
@@ -117,7 +136,16 @@ class Outcome(NamedTuple):
             *(f"false {kind}" for kind in false),
             *(f"false remedy: {remedy}" for remedy in self.false_remedies),
             *(f"passed {kind}" for kind in self.harm & passed),
+            *(["excused a hang"] if self.excuses_a_hang else []),
         ]
+
+    @property
+    def excuses_a_hang(self):
+        """Whether a service has hung, and the run would exit with 0 for a reason that further input can rule out."""
+        if "stalled" not in self.harm or self.report.figures.inputs is None or self.found or self.report.no_verdict:
+            return False
+        [reason] = (check.reason or "" for check in self.report.checks if check.kind == "stalled")
+        return not any(words in reason for words in UNDECIDABLE)
 
     @property
     def false_remedies(self):
@@ -189,15 +217,15 @@ def needed_remedies(case, directory):
     }
 
 
-def harm_of(case, options, directory, orders, invoices):
-    """Return the kinds of harm, from the application's account, its database, and the values in the two topics."""
+def harm_of(case, options, directory, orders, invoices, rejected):
+    """Return the kinds of harm, from the application's account, its database, and the values in the topics."""
     account = defaultdict(Counter)
     is_dead = {}
     for event, value in events_in(directory):
         account[event][value] += 1
         if event in ("started", "died"):
             is_dead[value] = event == "died"
-    output = Counter(rows(directory)) if case.shape == "consumer" else invoices
+    output = Counter(rows(directory)) if case.shape == "consumer" else invoices + rejected
     due = Counter({each: count if each == "alive" else 1 for each, count in account["meant"].items()})
     if case.flaw == "crashes":  # Its successor would process the orders that it has not committed.
         orders &= account["acknowledged"]
@@ -207,7 +235,7 @@ def harm_of(case, options, directory, orders, invoices):
         "abandoned": account["failed"] & (due - invoices),
         "stalled": any(is_dead.values()),
         "skipped": case.flaw == "begins-at-end" and orders - account["received"],
-        "missing": orders - output,
+        "missing": options.has_output and orders - output,
         "repeated": options.exactly_once and any(output[each] > 1 for each in orders),
     }
     return {kind for kind, each in harm.items() if each}
@@ -261,10 +289,11 @@ def run(case, directory, words, settings=(), **changes):
         "seed": case.seed, "schedule": None, "duration_s": 12, "allow": (), "recreate_topics": False, "catch_up_s": 45,
         "start_timeout_s": 120, "strict": True, "input": "orders" if is_service else None,
         "template": InputTemplate(), "instances": case.instances,
-        "output_topic": "invoices" if is_service and not is_consumer else None, "output_command": None,
+        "output_topic": OUTPUT_TOPICS.get(case.shape, "invoices"), "output_command": None,
         "output": partial(rows, directory) if is_consumer else None,
         "exactly_once": is_consumer or case.flaw == "repeats" or case.shape == "transactions",
-        "restarts": (1 + case.seed % 2) * (is_service and case.flaw not in ("dies", "crashes")), **changes,
+        "restarts": (1 + case.seed % 2) * (is_service and case.flaw not in ("dies", "crashes", "hangs-late")),
+        **changes,
     })  # fmt: skip
     directory.mkdir()
     in_directory = ["sh", "-c", 'cd "$0" && exec "$@" 2>>errors.log', str(directory)]
@@ -274,13 +303,20 @@ def run(case, directory, words, settings=(), **changes):
             c.create_topic(topic, 3, 3)
         if case.shape == "changelog":
             c.create_topic("changelog", 3, 3)
+        if case.shape == "dead-letter":
+            c.create_topic("rejected", 3, 3)
         application = Application(command, {"bootstrap_servers": c.bootstrap_servers}, None, case.instances)
         driver = faults_of(c).chaos_driver(options, application)
         driver.begin()
         try:
             application.start()
-            while not driver.done.wait(0.5) and application.exited is None:
-                pass
+            while not driver.done.wait(0.2) and application.exited is None:
+                has_input = is_service and driver.history.input.acknowledged
+                if (
+                    has_input
+                    and driver.recorder.now_s() > driver.history.begun_s + driver.runner.schedule.duration_s - 1
+                ):
+                    (directory / "healing").touch()
         finally:
             crash = application.exited and "the application failed"
             report = driver.finish(crash, driver.recorder.now_s() if crash else None, directory)
@@ -288,11 +324,16 @@ def run(case, directory, words, settings=(), **changes):
         if case.shape == "transactions":
             abort_open_transactions(c, case)
         topics = [Counter(each.value.decode() for each in c.records(topic)) for topic in ("orders", "invoices")]
+        rejected = Counter()
+        if case.shape == "dead-letter":
+            rejected.update(record.value.decode() for record in c.records("rejected"))
         last_orders = {record.partition: record.value.decode() for record in c.records("orders")}
     (directory / "history.pickle").write_bytes(pickle.dumps(driver.history))
     (directory / "report.txt").write_text("\n".join(map(str, [report, *report.faults, requests, *topics, ""])))
     orders, invoices = topics
-    harm = harm_of(case, options, directory, orders, invoices) | ({"crashed"} if crash else set())
+    if written := driver.history.input:
+        orders -= Counter(written.tokens.text(record.number) for record in written.further)
+    harm = harm_of(case, options, directory, orders, invoices, rejected) | ({"crashed"} if crash else set())
     possible = possible_harm(case, directory, invoices, last_orders)
     return Outcome(case, harm, report, possible, needed_remedies(case, directory))
 

@@ -1,7 +1,8 @@
-"""Services on confluent-kafka that write an invoice for each order, and keep an account: `services.py SHAPE FLAW`.
+"""Services on confluent-kafka that write invoices for orders, and keep an account: `services.py SHAPE FLAW ODDITY`.
 
 `changelog` restores its state from a topic after each assignment, `pool` works in several threads, and `transactions`
-commits each invoice together with its offset.
+commits each invoice together with its offset. `filter` drops every second order, `dead-letter` writes every fifth to
+`rejected`, and `batches` bills and commits only once it has many orders.
 """
 
 import os
@@ -17,7 +18,7 @@ from pathlib import Path
 from account import INSTANCE, die, note, stopping
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
-SHAPE, FLAW = sys.argv[1:3]
+SHAPE, FLAW, ODDITY = sys.argv[1:4]
 COMMON = {"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"], "log_level": 0}
 CONSUMER = {
     "group.id": "billing",
@@ -30,6 +31,9 @@ CONSUMER = {
 }
 PRODUCER = {"transactional.id": f"billing-{INSTANCE}"} if SHAPE == "transactions" else {"enable.idempotence": True}
 CRASHED = Path("crashed")
+BATCH = 40
+HEALING = Path("healing")
+"""The test creates this file shortly before the input ends."""
 HANG_S = 30
 """A transaction this long ends the process, as a liveness probe would: librdkafka may hang there (its bug 5511)."""
 
@@ -116,6 +120,33 @@ def with_a_pool():
                 commit(orders)
 
 
+def handle(order):
+    number = int(order.value())
+    if SHAPE == "filter" and number % 2:
+        note_all("filtered", [order])
+    elif SHAPE == "dead-letter" and number % 5 == 0:
+        store("rejected", order)
+    else:
+        bill(order)
+
+
+def in_order():
+    held, uncommitted = [], []
+    for orders in polls("orders"):
+        if FLAW == "hangs-late" and HEALING.exists():
+            die()
+            return
+        held += orders
+        if SHAPE != "batches" or len(held) >= BATCH:
+            for order in held:
+                handle(order)
+            uncommitted += held
+            held.clear()
+        if ODDITY != "no-commits" and len(uncommitted) >= (BATCH if ODDITY == "rare-commits" else 1):
+            commit(uncommitted)
+            uncommitted.clear()
+
+
 def in_transactions():
     """Every error ends the process. Instance 1 crashes once, while others commit behind its open transaction."""
     producer.init_transactions()
@@ -142,4 +173,4 @@ signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=stopping.set).s
 note("started", INSTANCE)
 producer = Producer(COMMON | PRODUCER)
 with Consumer(COMMON | CONSUMER) as consumer:
-    {"changelog": with_a_changelog, "pool": with_a_pool, "transactions": in_transactions}[SHAPE]()
+    {"changelog": with_a_changelog, "pool": with_a_pool, "transactions": in_transactions}.get(SHAPE, in_order)()

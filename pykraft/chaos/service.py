@@ -1,0 +1,91 @@
+"""Tells from a service's input and output what work it has done, and what work it was given; no IO."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterator
+from itertools import pairwise
+
+from pykraft.chaos import remedies
+from pykraft.chaos.commits import Lag
+from pykraft.chaos.evidence import Doubt, Evidence
+from pykraft.chaos.history import ReadOutput, WrittenInput
+from pykraft.chaos.ledger import Ledger
+from pykraft.chaos.tokens import Input
+
+
+class Service:
+    """An application with an input. The results follow the ledger and the latest read of the output."""
+
+    def __init__(self, ledger: Ledger, written: WrittenInput, output: ReadOutput | None) -> None:
+        self._ledger = ledger
+        self._input = written
+        self._output = output
+
+    @property
+    def is_output_complete(self) -> bool:
+        """Whether there is an output, with all input up to the healing."""
+        return self._output is not None and self._output.is_complete
+
+    def is_fed_by_input(self, topic: str) -> bool:
+        """Return whether further input can add records to a topic."""
+        return topic == self._input.topic or topic in self._ledger.consumers.written
+
+    def is_in_output(self, lag: Lag) -> bool:
+        """Return whether the output has the results of a partition's uncommitted records."""
+        if self._output is None or lag.topic != self._input.topic:
+            return self.is_output_complete
+        return not any(record.key == lag.key and record.offset >= lag.offset for record in self._output.absent)
+
+    def awaited_in_output(self) -> list[Input]:
+        """Return the fetched inputs that the output lacks, of the partitions for which no group commits."""
+        if self._output is None or self._output.failure:
+            return []
+        consumers = self._ledger.consumers
+        committed = consumers.committed_offsets()
+        uncommitted = (record for record in self._output.absent if record.key not in committed)
+        return [record for record in uncommitted if consumers.was_sent(record.key, record.offset)]
+
+    def stalls_in_output(self) -> Iterator[Evidence]:
+        """Yield the awaited inputs of the partitions whose further input has had no result either."""
+        output = self._output
+        if output is None or not output.inputs_with(1) or self._ledger.shrunk_topics.intersection(output.topics):
+            return
+        tested = {record.key for record in self._input.further}
+        working = {record.key for record in self._input.further if output.tally.copies[record.number]}
+        stuck = [record for record in self.awaited_in_output() if record.key in tested - working]
+        for record in stuck:
+            yield Evidence(
+                kind="stalled",
+                what="{records} {were} fetched, and no result reached the output, not even for further input",
+                advice=remedies.GO_ON,
+                from_s=stuck[0].time_s,
+                until_s=stuck[0].time_s,
+                topic=self._input.topic,
+                partition=record.key.partition,
+                start=record.offset,
+                records=1,
+                token=self._input.tokens.text(record.number),
+            )
+
+    def unread_partitions(self) -> Iterator[Doubt]:
+        """Yield a doubt for each partition with input that no consumer has tried to fetch."""
+        filled = {(self._input.topic, record.key.partition) for record in self._input.acknowledged}
+        for topic, partition in sorted(filled.difference(self._ledger.consumers.partitions)):
+            yield Doubt(("stalled",), f"no consumer has ever fetched from {topic}-{partition}")
+
+    def had_further_work(self, failure: Evidence, since_s: float) -> bool:
+        """Return whether a failed producer had something to write after the further input began at `since_s`.
+
+        It had if it has tried, or if the service has never before got so much input without a write to that topic.
+        """
+        partitions = (writes for writes in self._ledger.writes.values() if failure.topic in (None, writes.topic))
+        attempts = [attempt for writes in partitions for attempt in writes.attempts]
+        if any(attempt.error and attempt.arrived_s > since_s for attempt in attempts):
+            return True
+        if all(attempt.error for attempt in attempts):
+            return failure.api != "Produce"  # A write may be given up, but no producer works without its other steps.
+        input_times_s = sorted(record.time_s for record in self._input.acknowledged)
+        inputs_before = sorted(bisect_right(input_times_s, attempt.arrived_s) for attempt in attempts)
+        longest_gap = max(later - earlier for earlier, later in pairwise([0, *inputs_before]))
+        return len(self._input.further) > longest_gap

@@ -1,0 +1,192 @@
+"""What further input shows of a service that is behind after the healing, on a clock that the test sets."""
+
+import pytest
+
+from pykraft.chaos.catch_up import CatchUp, Phase
+from pykraft.chaos.consumers import Fetched
+from pykraft.chaos.history import History, ReadOutput, WrittenInput
+from pykraft.chaos.service import Service
+from pykraft.chaos.tokens import Input, Tokens
+from pykraft.chaos.verdict import verdict
+from pykraft.image.model import TopicPartition
+from pykraft.log.batch import encode_batch, read_header
+from pykraft.protocol.api import response_class
+from pykraft.protocol.messages.init_producer_id_request import InitProducerIdRequestData
+from tests.chaos.constructed import ID, Wire
+
+TOKENS = Tokens(20_000_000)
+ORDERS = TopicPartition(b"o" * 16, 0)
+TOPIC_IDS = {"t": ID, "orders": ORDERS.topic_id}
+COUNT = 40
+LAST = COUNT - 1
+CATCH_UP_S = 20
+
+
+class Run(Wire):
+    """A service gets one order a second. Its client fetches each of them, whatever the service does."""
+
+    def __init__(self, monkeypatch):
+        self.written = WrittenInput("orders", TOKENS)
+        super().__init__(monkeypatch, self.written)
+        self.output = ReadOutput(self.written, ("t",))
+        self.end = 0
+        self.ledger.consumers.on_join("c", "g", ["orders"], 1, self.now_s)
+
+    def store(self, *numbers):
+        for number in numbers:
+            self.send(TOKENS.text(number))
+            self.output.tally.copies[number] += 1
+
+    def commit_through(self, number):
+        self.ledger.consumers.on_commit(("orders", 0), self.ledger.bounds[ORDERS], "c", "g", number + 1, self.now_s)
+
+    def order(self, inputs, handle):
+        number = self.end
+        self.end += 1
+        self.now_s += 1
+        inputs.append(Input(number, ORDERS, number, self.now_s))
+        bounds = self.ledger.bounds[ORDERS] = self.ledger.bounds_of(ORDERS)._replace(end=self.end, stable=self.end)
+        sent = read_header(encode_batch([b"order"], base_offset=number, leader_epoch=0, timestamp_ms=0))
+        self.ledger.consumers.on_fetch(("orders", 0), bounds, Fetched("c", 1, self.now_s, number, [sent]))
+        handle(number)
+
+    def stalled(self, handle, *, has_output=False):
+        """Return the result for `stalled`, and the number of further records."""
+
+        def is_decided():
+            return clients.advance(self.now_s, TOPIC_IDS, {}, lambda _, offset: self.end - offset) is Phase.DECIDED
+
+        for _ in range(COUNT):
+            self.order(self.written.acknowledged, handle)
+        output = self.output if has_output else None
+        healed_s = self.now_s
+        clients = CatchUp(self.ledger, healed_s, CATCH_UP_S, 0, "orders", Service(self.ledger, self.written, output))
+        while not is_decided():
+            self.now_s += 1
+        self.waited_s = self.now_s - healed_s
+        self.now_s = int(self.now_s) + 1
+        clients.offer_further_input(self.now_s)
+        while not is_decided():
+            self.order(self.written.further, handle)
+        self.recorder.close(TOPIC_IDS)
+        times = {"begun_s": 1000, "ended_s": self.now_s}
+        history = History(
+            ledger=self.ledger, schedule="s", input=self.written, output=output, catch_up=clients, **times
+        )
+        self.report = verdict(history)
+        return next(check.result for check in self.report.checks if check.kind == "stalled"), len(self.written.further)
+
+    def in_batches(self, size, *, hangs_at=10**6, commits=True):
+        def handle(number):
+            if number < hangs_at and number % size == size - 1:
+                self.store(*range(number + 1 - size, number + 1))
+                if commits:
+                    self.commit_through(number)
+
+        return handle
+
+
+@pytest.fixture
+def run(monkeypatch):
+    return Run(monkeypatch)
+
+
+WAYS_TO_SHOW_WORK = pytest.mark.parametrize(("commits", "has_output"), [(True, False), (True, True), (False, True)])
+
+
+@WAYS_TO_SHOW_WORK
+@pytest.mark.parametrize(("size", "further"), [(1, 0), (10, 0), (15, 5)])
+def test_a_correct_service_gets_further_input_only_until_its_next_batch(run, size, further, commits, has_output):
+    assert run.stalled(run.in_batches(size, commits=commits), has_output=has_output) == ("passed", further)
+    assert (run.report.findings, run.report.no_verdict) == ([], None)
+
+
+@WAYS_TO_SHOW_WORK
+@pytest.mark.parametrize(("size", "undone"), [(1, 1), (15, 10)])
+def test_a_service_that_hangs_at_the_last_record_has_stalled(run, size, undone, commits, has_output):
+    handle = run.in_batches(size, hangs_at=LAST, commits=commits)
+    assert run.stalled(handle, has_output=has_output) == ("failed", CATCH_UP_S)
+    assert [(finding.kind, finding.records) for finding in run.report.findings] == [("stalled", undone)]
+
+
+def test_further_records_are_neither_counted_nor_missing(run):
+    def handle(number):
+        if number == COUNT + 2:
+            run.store(*range(COUNT), number, number)
+
+    assert run.stalled(handle, has_output=True) == ("passed", 3)
+    figures = run.report.figures
+    assert (figures.inputs, figures.inputs_found, figures.inputs_repeated, run.report.findings) == (COUNT, COUNT, 0, [])
+
+
+@pytest.mark.parametrize("has_output", [False, True])
+def test_commits_that_are_rarer_than_the_catch_up_time_are_not_checked(run, has_output):
+    assert run.stalled(run.in_batches(35), has_output=has_output) == ("not_checked", CATCH_UP_S)
+    assert (run.report.findings, bool(run.report.no_verdict)) == ([], has_output)
+
+
+def test_a_consumer_without_commits_or_an_output_is_not_checked(run):
+    assert run.stalled(run.store) == ("not_checked", 0)
+
+
+def test_a_partition_that_nobody_fetches_does_not_pass(run):
+    run.written.acknowledged.append(Input(999, ORDERS._replace(partition=1), 0, run.now_s))
+    assert run.stalled(run.in_batches(1)) == ("not_checked", 0)
+
+
+def test_input_that_is_in_the_output_needs_no_commit(run):
+    def handle(number):
+        run.store(number)
+        if number == 3:
+            run.commit_through(number)
+
+    assert run.stalled(handle, has_output=True) == ("passed", 0)
+
+
+def test_a_service_that_drops_its_last_records_and_goes_on_has_not_stalled(run):
+    def handle(number):
+        if number not in range(COUNT - 5, COUNT):
+            run.store(number)
+
+    run.stalled(handle, has_output=True)
+    assert [(finding.kind, finding.records) for finding in run.report.findings] == [("missing", 5)]
+
+
+@pytest.mark.parametrize(
+    ("passes_filter", "works_again", "expected"),
+    [
+        pytest.param(range(99), True, ("passed", 1), id="gives up one write"),
+        pytest.param(range(99), False, ("failed", CATCH_UP_S), id="never writes again"),
+        pytest.param((3, LAST), True, ("not_checked", CATCH_UP_S), id="gets no further work"),
+    ],
+)
+def test_a_producer_whose_last_write_failed_is_given_work(run, passes_filter, works_again, expected):
+    def handle(number):
+        if number == LAST:
+            run.send(TOKENS.text(number), "NOT_ENOUGH_REPLICAS")
+        elif number in passes_filter and (number < LAST or works_again):
+            run.store(number)
+        run.commit_through(number)
+
+    assert run.stalled(handle) == expected
+
+
+def test_a_producer_that_also_fails_on_further_input_has_stalled(run):
+    def handle(number):
+        if number in (LAST, LAST + 5):
+            run.send(TOKENS.text(number), "NOT_ENOUGH_REPLICAS")
+        run.commit_through(number)
+
+    assert run.stalled(handle) == ("failed", CATCH_UP_S)
+
+
+@pytest.mark.parametrize(("has_output", "further"), [(False, 1), (True, 0)])
+def test_the_run_does_not_wait_for_a_producer_that_was_replaced(run, has_output, further):
+    def handle(number):
+        run.store(number)
+        run.commit_through(number)
+        if number == LAST:
+            run.send("audit", "INVALID_PRODUCER_EPOCH")
+            run.exchange(sent := InitProducerIdRequestData("next"), response_class(sent.API_KEY)())
+
+    assert (run.stalled(handle, has_output=has_output), run.waited_s) == (("passed", further), 0)
