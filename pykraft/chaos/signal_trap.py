@@ -36,6 +36,11 @@ class Aim(NamedTuple):
     moments: tuple[Moment, ...]
     held: Moment | None = None
 
+    @property
+    def needs_coordinator(self) -> bool:
+        """Whether the signal shows a flaw only if the commit just before it takes effect."""
+        return self.held is Moment.WRITING or self.moments == (Moment.COMMITTING,)
+
 
 @dataclass(slots=True)
 class Behaviour:
@@ -66,7 +71,7 @@ class Behaviour:
         if may_hold and seeks_repeat:  # The wire does not show when a result is stored elsewhere.
             return Aim((Moment.FETCHED, Moment.COMMITTING), held=Moment.COMMITTING)
         if may_hold and self.writes_output:  # A commit by a timer overtakes a write that takes long.
-            return Aim((Moment.WRITING, Moment.COMMITTING), held=Moment.WRITING)
+            return Aim((Moment.WRITING, Moment.COMMITTED), held=Moment.WRITING)
         return Aim((Moment.COMMITTING,))
 
 
@@ -84,7 +89,13 @@ class Trap:
         self._aim: Aim | None = None
         self._awaited: list[Moment] = []
         self._first_work_s = math.inf
-        self._hold_end_s = math.inf
+        self._held_since_s = math.inf
+        self._hold_s = 0.0
+
+    @property
+    def needs_commit(self) -> bool:
+        """Whether a commit that has just arrived has to take effect."""
+        return self.fired_at is Moment.COMMITTING or self._held_since_s < math.inf
 
     def on_moment(self, moment: Moment, now_s: float) -> bool:
         """Return whether the request of this moment must not arrive."""
@@ -92,17 +103,20 @@ class Trap:
             self._first_work_s = min(self._first_work_s, now_s)
             if self._is_due(moment, now_s - self._first_work_s):
                 self._fire_at(moment)
+        if moment is Moment.COMMITTING:  # A former coordinator may reject it, and then the client needs time to retry.
+            self._hold_s = HOLD_S_MAX
         if self._aim is None or moment is not self._aim.held:
             return False
         if moment is Moment.COMMITTING:
             return self.fired_at is moment
-        hold_s = min(HOLD_S_MAX, HELD_COMMIT_INTERVALS * self._behaviour.commit_interval_s)
-        self._hold_end_s = min(self._hold_end_s, now_s + hold_s)
+        if now_s < self._held_since_s:
+            self._held_since_s = now_s
+            self._hold_s = min(HOLD_S_MAX, HELD_COMMIT_INTERVALS * self._behaviour.commit_interval_s)
         return True
 
     def on_time(self, now_s: float) -> None:
         """Fire if the application cannot reach its moment, because a fault or the trap itself holds it up."""
-        if self.fired_at is None and now_s >= self._hold_end_s:
+        if self.fired_at is None and now_s >= self._held_since_s + self._hold_s:
             self._fire_at(Moment.WRITING)
         elif self.fired_at is None and self._in_fault_s is not None and now_s >= self._in_fault_s:
             self._fire_at(Moment.IN_FAULT)

@@ -198,6 +198,7 @@ class Rules:
         self.cleared: WeakSet[Rule[Any]] = WeakSet()
         """The rules that a handle's `reset` or `stop` has removed, which the pytest plugin still checks."""
         self._added = 0
+        self._first: WeakSet[Rule[Any]] = WeakSet()
         self._rules: tuple[Rule[Any], ...] = ()
         self._lock = threading.Lock()
         self._changes = Changes()
@@ -216,8 +217,17 @@ class Rules:
         with self._lock:
             self._added += 1
             rule.number = self._added
-            self._rules = tuple(sorted((*self._rules, rule), key=lambda each: each.frequency.times is None))
+            self._rules = tuple(sorted((*self._rules, rule), key=self._precedence))
         return rule
+
+    def put_first(self, rule: Rule[Any]) -> None:
+        """Give a rule of pykraft's own precedence over the user's at the brokers, also over later ones."""
+        with self._lock:
+            self._first.add(rule)
+            self._rules = tuple(sorted(self._rules, key=self._precedence))
+
+    def _precedence(self, rule: Rule[Any]) -> tuple[bool, bool]:
+        return rule not in self._first, rule.frequency.times is None
 
     def discard(self, rule: Rule[Any]) -> None:
         with self._lock:

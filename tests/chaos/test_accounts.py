@@ -83,6 +83,15 @@ def test_a_killed_pool_of_workers_is_told_to_commit_later(tmp_path):
 
 
 @pytest.mark.nightly
+def test_a_kill_waits_until_the_coordinator_can_accept_the_early_commit(tmp_path):
+    case = Case(0, "confluent", "pool", "commits-by-timer", "none")
+    steps = Step(4, f.Freeze(broker="coordinator", for_s=3)), Step(5, f.RestartApplication())
+    outcome = service(tmp_path, case, 9, *steps)
+    freeze, restart = outcome.report.faults[-2:]
+    assert (outcome.found, restart.at_s >= freeze.until_s) == ({"missing"}, True)
+
+
+@pytest.mark.nightly
 @pytest.mark.oracle
 @pytest.mark.timeout(3600)
 @pytest.mark.skipif(not all(map(shutil.which, ("go", "node", "npm"))), reason="needs go, node and npm")

@@ -5,12 +5,15 @@ from __future__ import annotations
 import signal
 import threading
 from collections.abc import Callable
-from typing import Final
+from functools import partial
+from typing import Any, Final
 
+from pykraft.chaos.faults import On
 from pykraft.chaos.recorder import Recorder
 from pykraft.chaos.signal_trap import AIM_S, Behaviour, Moment, Trap
 from pykraft.common.polling import poll
 from pykraft.faults.kinds import ON
+from pykraft.faults.rule import Rule
 from pykraft.faults.topics import concerns
 from pykraft.journal.request import Request
 from pykraft.testing.chaos.injector import FaultInjector
@@ -23,7 +26,7 @@ POLL_INTERVAL_S: Final = 0.05
 
 
 class Signaller:
-    """Watches the application's work. All methods but `wait_fired` run in the brokers' thread."""
+    """Watches the application's work. All but `wait_fired` and its waits runs in the brokers' thread."""
 
     def __init__(
         self, injector: FaultInjector, brokers: ClusterBrokers, recorder: Recorder, options: ChaosOptions, turn: int
@@ -46,13 +49,12 @@ class Signaller:
         if self._is_idle:
             return None
         is_kill = number is signal.SIGKILL
+        if is_kill and self._options.has_output and self._behaviour.aim(is_kill=True).needs_coordinator:
+            poll(lambda: interrupted.is_set() or not self._may_commits_fail(), AIM_S, interval_s=POLL_INTERVAL_S)
         is_in_fault = number is signal.SIGTERM and any(fault.ended_ms is None for fault in self._injector.faults)
         in_fault_s = self._recorder.now_s() + IN_FAULT_S if is_in_fault else None
-        trap = self._trap = Trap(self._behaviour, fire, is_kill=is_kill, in_fault_s=in_fault_s)
-        rules = [
-            ON.add(self._injector.effects.rules, api, drop=True, times=None, optional=True, when=when)
-            for api, when in (("Produce", self._on_writing), ("OffsetCommit", self._on_committing))
-        ]
+        trap = Trap(self._behaviour, fire, is_kill=is_kill, in_fault_s=in_fault_s)
+        rules = self._brokers.call(self._set_trap, trap)
 
         def is_over() -> bool:
             self._brokers.call(trap.on_time, self._recorder.now_s())
@@ -66,6 +68,26 @@ class Signaller:
         if is_kill:
             self._behaviour.kills += 1
         return trap.fired_at
+
+    def _may_commits_fail(self) -> bool:
+        """Return whether a fault lasts that will end by itself, and that the trap's rules cannot override."""
+        lasting = (fault for fault in self._injector.faults if fault.ended_ms is None)
+        return any(fault.name != On.name and fault.options.get("for_s") for fault in lasting)
+
+    def _set_trap(self, trap: Trap) -> list[Rule[Any]]:
+        """Add the rules of a trap. No rule of the schedule may deliver a write that the trap holds, or fail the commit
+        at which the application gets its signal."""
+        self._trap = trap
+        cluster_rules = self._injector.effects.rules
+        add = partial(ON.add, cluster_rules, times=None, optional=True)
+        rules = [
+            add("Produce", drop=True, when=self._on_writing),
+            add("OffsetCommit", drop=True, when=self._on_committing),
+            add("OffsetCommit", change_request=_unchanged, when=lambda _: trap.needs_commit),
+        ]
+        for rule in rules:
+            cluster_rules.put_first(rule)
+        return rules
 
     def _on_work(self, moment: Moment, topic: str) -> None:
         behaviour = self._behaviour
@@ -88,7 +110,7 @@ class Signaller:
 
     def _holds_results(self, topic: str) -> bool:
         """Return whether a topic is the output, or one on the way there, such as a repartition topic of Streams."""
-        if not self._options.has_output or topic == self._options.output_topic:
+        if not self._options.has_output or topic in self._options.output_topics:
             return True
         return any(name == topic for name, _ in self._recorder.ledger.consumers.partitions)
 
@@ -103,3 +125,7 @@ class Signaller:
 
     def _on_moment(self, moment: Moment) -> bool:
         return self._trap is not None and self._trap.on_moment(moment, self._recorder.now_s())
+
+
+def _unchanged(_: Request) -> None:
+    """Leave a request as it is. A rule with this action only keeps later rules from firing."""
