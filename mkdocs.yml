@@ -137,6 +137,8 @@ nav:
       - Cluster: reference/cluster.md
       - Migration fixture: reference/migration-testing.md
       - Security settings: reference/security.md
+      - Chaos runs: reference/chaos.md
+      - Recovery of a quorum: reference/lost-quorum.md
       - APIs and settings: supported.md
       - Events: events.md
       - Limits: limits.md

@@ -92,7 +92,7 @@ if __name__ == "__main__":
     pages: dict[Path, Callable[[str], str]] = {
         DOCS / "faults.md": render_faults,
         DOCS / "control-api.md": render_routes,
-        DOCS / "chaos.md": render_chaos,
+        DOCS / "reference/chaos.md": render_chaos,
         DOCS / "reference/cluster.md": partial(render_more_routes, [*RECORDS, *BROKERS]),
         DOCS / "replay.md": partial(render_more_routes, REPLAY),
     }

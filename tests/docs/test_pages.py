@@ -201,7 +201,7 @@ def test_the_fault_rules_can_be_loaded(tmp_path: Path) -> None:
 
 
 def test_the_schedule_can_be_loaded(tmp_path: Path) -> None:
-    [block] = blocks(PAGES["docs/chaos.md"], "toml")
+    [block] = blocks(PAGES["docs/reference/chaos.md"], "toml")
     (tmp_path / "schedule.toml").write_text(block)
     assert len(load_schedule(tmp_path / "schedule.toml").steps) == 2
 
