@@ -18,8 +18,10 @@ from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import FailedError, Group, Level, on, setting_up
 from pykraft.conformance.causes import causes
 from pykraft.conformance.report import Verdict
+from pykraft.conformance.zk_broker.target import ZkBroker
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.alter_partition_request import AlterPartitionRequestData, TopicData
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 from tests.conformance import broker_runs
 from tests.conformance.broker_mutants import assert_mutants_are_found, at_once, not_so
 from tests.conformance.broker_runs import CASES, GROUPS, RELEASE, TIMINGS, run_cases
@@ -72,6 +74,15 @@ async def test_a_late_request_for_the_topic_of_an_earlier_case_is_left_alone(
             for topic in past, await Topic.create(target):
                 await target.cluster.send(AlterPartitionRequestData(target.id, topics=[TopicData(topic_id=topic.id)]))
                 assert len(rule.requests) == len(target.requests.sent("AlterPartition")) == (topic is not past)
+
+
+async def test_a_broker_can_be_killed_before_the_takeover(tmp_path, nursery):
+    zookeeper = FakeZooKeeper()
+    process = SimulatedProcess(nursery, str(RELEASE), zookeeper=zookeeper, quiet_s=3)
+    async with ZkBroker.started(Settings(process, tmp_path, RELEASE, zookeeper=zookeeper)) as target, target.case():
+        await target.registered()
+        await target.kill()
+        assert process.ended
 
 
 @pytest.mark.parametrize("group", GROUPS, ids=lambda group: group.id)

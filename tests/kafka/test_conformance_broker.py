@@ -17,7 +17,7 @@ VERSION: Final = "3.9.1"
 CASES: Final = (
     "B-REG-05", "B-HB-03", "B-FET-04", "B-APP", "B-ISR-02", "B-FWD-01", "B-PID", "B-SHD-03",
 )  # fmt: skip
-ZK_CASES: Final = ("Z-REG-02", "Z-UMR", "Z-LSR", "Z-STP")
+ZK_CASES: Final = ("Z-REG", "Z-UMR", "Z-LSR", "Z-STP")
 
 
 @pytest.fixture
@@ -32,7 +32,7 @@ def passes(
     """Run some cases, which all have to pass."""
     chosen = [word for case in cases for word in ("--run", case)]
     # A loaded machine may need more than a user's.
-    judge = "conformance", "broker", "--like-kafka", VERSION, "--strict", "--patience", "60", "--json"
+    judge = "conformance", "broker", "--strict", "--patience", "60", "--json"
     code = main.main([*judge, *chosen, *options, "--", *command])
     found = json.loads(output.readouterr().out)["cases"]
     assert [(each["id"], each["expected"], each["got"]) for each in found if each["verdict"] != "pass"] == []
@@ -41,8 +41,14 @@ def passes(
 
 
 def test_a_broker_of_3_9(command: list[str], capsys: pytest.CaptureFixture[str]) -> None:
-    passes(CASES, [], command, capsys)
+    passes(CASES, ["--like-kafka", VERSION], command, capsys)
 
 
 def test_a_broker_in_zookeeper_mode(lab: Lab, command: list[str], capsys: pytest.CaptureFixture[str]) -> None:
-    passes(ZK_CASES, ["--mode", "zk", "--zookeeper", lab.zookeeper().address], command, capsys)
+    passes(ZK_CASES, ["--like-kafka", VERSION, "--mode", "zk", "--zookeeper", lab.zookeeper().address], command, capsys)
+
+
+def test_the_release_of_a_zookeeper_mode_broker_is_found(lab, command, capsys):
+    options = "--mode", "zk", "--zookeeper", lab.zookeeper().address, "--case", "Z-REG-01", "--json"
+    assert main.main(["conformance", "broker", *options, "--", *command]) == 0
+    assert json.loads(capsys.readouterr().out)["target"]["version"] == "3.9"

@@ -147,7 +147,8 @@ class Broker:
         if release is None:
             # Every release supports the lowest metadata.version.
             latest = next(each for each in reversed(RELEASES) if cls.MODE == "kraft" or each.has_zookeeper)
-            async with cls._with_controller(settings, latest, RELEASES[0]) as broker:
+            probing = latest if cls.MODE == "kraft" else RELEASES[0]  # A later release cannot migrate at that level.
+            async with cls._with_controller(settings, probing, RELEASES[0]) as broker:
                 release = min(latest, await broker._find_release())  # noqa: SLF001 - same class
         async with cls._with_controller(settings, release, release) as broker:
             yield broker

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import Any, ClassVar, Final, Literal, Self
 
 from msgspec import structs
 
 from pykraft.conformance.broker.target import Broker, Settings
 from pykraft.conformance.case import expect, setting_up
+from pykraft.controller.errors import ApiError
 from pykraft.controller.releases import RELEASES, Release
 from pykraft.faults.requests import standing_rule
 from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
@@ -98,7 +99,8 @@ class ZkBroker(Broker):
 
     async def kill(self) -> None:
         """Kill the broker, and end its ZooKeeper session."""
-        await super().kill()
+        with suppress(ApiError):  # Before the takeover the controller fences nobody, so the session has to expire.
+            await super().kill()
         path = f"{paths.BROKER_IDS}/{self.id}"
         if await get_data(self.zookeeper, path) is not None:
             ops = [Delete(path, ANY_VERSION)]
