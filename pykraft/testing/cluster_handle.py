@@ -429,19 +429,31 @@ class Cluster(Quorum):
     ) -> AbstractContextManager[ChaosRun]:
         """Put the cluster through a schedule of faults while the block runs, and give a verdict on its clients.
 
-        The schedule is drawn from `seed` (by default a random one) and lasts `duration_s` (30), or is a file or a
-        shipped `schedule`. It begins with the first Produce or Fetch, for which it waits `start_timeout_s`. With
-        `recreate_topics` a seed also deletes a topic and creates it again. Then the cluster heals, and a client that
-        does not advance for `catch_up_s` has stalled. The block should last while `run.is_running`; if it ends sooner,
-        so does the run, with a warning. With `strict`, records that were sent and never stored are a finding.
+        The schedule begins with the first Produce or Fetch, and at its end the cluster heals. The block should last
+        while `run.is_running`; if it ends sooner, so does the run, with a warning.
 
-        The topic `input` gets `input_rate` records a second (10), from the first Fetch until the healing. Each has
-        `input_key`, `input_headers`, and `input_value` or the bytes of `input_file`, with a unique token in place of
-        `{id}` or `{uuid}`. By default the value is the token alone. Every token has to arrive in `output_topic`, in
-        what the shell command `output_command` prints, or in the text or items that the function `output` returns; with
-        `exactly_once`, only once. The command or function is called several times, also from another thread.
-        `output_topic` can be a list, of which one topic must have the token. A service that stays behind after the
-        healing gets further input, which shows whether it still works and need not arrive in the output.
+        Args:
+            seed: The seed from which the schedule is drawn; by default a random one.
+            schedule: A file or a shipped schedule, instead of a drawn one.
+            duration_s: The length of a drawn schedule; 30 by default.
+            allow: The kinds of finding that do not fail the test.
+            recreate_topics: Whether a drawn schedule also deletes a topic and creates it again.
+            catch_up_s: After the healing, a client that does not advance for so long has stalled.
+            start_timeout_s: How long the schedule waits for the first Produce or Fetch.
+            strict: Whether records that were sent and never stored are a finding.
+            input: A topic that gets records from the first Fetch until the healing, each with a unique token in place
+                of `{id}` or `{uuid}`. A service that stays behind after the healing gets further input, which shows
+                whether it still works and need not arrive in the output.
+            input_value: The value of these records; by default the token alone.
+            output_topic: The topic in which every token has to arrive, or a list of which one topic must have it.
+            output_command: A shell command that has to print every token. It is run several times.
+            output: A function whose text or items have to contain every token. It is called several times, also from
+                another thread.
+            exactly_once: Whether a token may arrive only once.
+            input_key: The key of the input records.
+            input_headers: Their headers.
+            input_file: A file with their value, instead of `input_value`.
+            input_rate: Their number in a second; 10 by default.
 
         Raises ChaosError, an AssertionError, at the end of the block for a finding whose kind is not in `allow`, or
         if the run has no verdict; and FaultError for invalid options.
