@@ -13,6 +13,7 @@ from crc32c import crc32c
 from msgspec import Struct
 from msgspec.structs import replace
 
+from pykraft.broker.unsupported import REJECTED_APIS, missing_feature
 from pykraft.journal.request import Request
 from pykraft.protocol.api import ApiKey, api_name, request_class
 from pykraft.protocol.errors import ProtocolError
@@ -115,6 +116,14 @@ def offered(cluster):
         yield from ((ApiKey(api.api_key), version) for version in range(lowest, api.max_version + 1))
 
 
+def open_to_rules(cluster):
+    """Leave out the old versions that are always rejected, and the share coordinator's APIs, which get no response."""
+    for key, version in offered(cluster):
+        is_rejected_by_its_handler = key in REJECTED_APIS and "STATE" not in key.name
+        if missing_feature(key, version) is None or is_rejected_by_its_handler:
+            yield key, version
+
+
 def errors_logged(caplog):
     return [each.getMessage() + (each.exc_text or "") for each in caplog.records if each.levelno >= logging.ERROR]
 
@@ -188,7 +197,7 @@ def drop_lists_until_encodable(header, request):
 def test_an_injected_error_appears_in_the_response_of_every_api_and_version(release):
     missing = []
     with serving(release=release) as cluster:
-        versions = list(offered(cluster))
+        versions = list(open_to_rules(cluster))
         for key in {key for key, _ in versions}:
             cluster.c.on(api_name(key), client_id="fault", error="REQUEST_TIMED_OUT", times=None)
         for key, version in versions:

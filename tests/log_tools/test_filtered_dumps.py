@@ -1,5 +1,6 @@
 """What a dump has lost in `grep` does not become a statement about the cluster. The whole log is the oracle."""
 
+import json
 import re
 from functools import cache
 
@@ -43,9 +44,18 @@ def test_a_new_topic_has_its_true_number_of_partitions_or_none(grep, kept):
         assert whole[offset].startswith(text.partition(", at least")[0])
 
 
-def test_a_missing_change_of_the_isr_makes_no_election_unclean(grep):
-    found = of_kind(grep('TOPIC_RECORD|"leader":'), "unclean-election")
-    assert found.keys() == of_kind(open_log(INCIDENT), "unclean-election").keys()
+@pytest.mark.parametrize(("recovery_state", "unclean"), [(0, []), (1, [12])])
+def test_after_a_gap_only_kafkas_mark_makes_an_election_unclean(tmp_path, recovery_state, unclean):
+    """The missing record 11 may have added broker 2 to the ISR."""
+    line = next(line for line in lines() if "PARTITION_CHANGE" in line)
+    head, payload = line[line.index(" CreateTime") :].split("payload: ")
+    record, text = json.loads(payload), ""
+    partition = {"topicId": record["data"]["topicId"], "partitionId": 0}
+    for offset, leader, state in (10, 1, 0), (12, 2, recovery_state):
+        data = partition | {"leader": leader, "isr": [leader], "leaderRecoveryState": state}
+        text += f"| offset: {offset}{head}payload: {json.dumps(record | {'data': data})}\n"
+    (tmp_path / "dump.txt").write_text(text)
+    assert list(of_kind(open_log(tmp_path / "dump.txt"), "unclean-election")) == unclean
 
 
 def test_a_partition_that_the_text_lacks_is_not_denied(grep):
