@@ -135,6 +135,11 @@ def _checkpoint(directory, kind):
     return int(found[1]) if found else 0
 
 
+def hides_who_removed_its_beginning(directory):
+    epochs = directory / "leader-epoch-checkpoint"
+    return not (directory / f"{0:020}.log").exists() and not (epochs.exists() and epochs.read_bytes())
+
+
 def key_of(directory):
     """Return the topic id and the number of a partition's directory, or None if it has no topic id."""
     file = directory / "partition.metadata"

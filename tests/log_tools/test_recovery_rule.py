@@ -41,6 +41,7 @@ from tests.log_tools.model_disks import (
     compact,
     damage,
     delete_records,
+    hides_who_removed_its_beginning,
     key_of,
     load,
     messages_in,
@@ -329,6 +330,8 @@ class Story:
             return acknowledged & {message for copy in copies for message in copy.readable}
         if state is None or any(message not in self.c.history[key] for copy in copies for message in copy.readable):
             return set()
+        if any(map(hides_who_removed_its_beginning, self.directories(key, self.named))):
+            return set()  # Such a copy leads if it is the newest, and its beginning is saved.
         return {*acknowledged} if any(acknowledged <= copy.readable for copy in copies) else set()
 
     def file_contents(self):
