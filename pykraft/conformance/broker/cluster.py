@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import AsyncExitStack
 from typing import Any, Final, NamedTuple
 
@@ -19,10 +20,13 @@ from pykraft.journal.journal import Journal
 from pykraft.journal.request import Request
 from pykraft.protocol.api import ApiKey, response_class
 from pykraft.protocol.message import Message
+from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
+from pykraft.protocol.uuids import Uuid
 from pykraft.server.proxy.relay import Route, run_proxy
 from pykraft.testing.async_handle import AsyncController
 from pykraft.transport import connect
 
+TIMEOUT_MS: Final = 10_000
 PEER_ID: Final = 102
 SECOND_PEER_ID: Final = 103
 PEER_HEARTBEAT_INTERVAL_S: Final = 0.1
@@ -95,6 +99,11 @@ class BrokerCluster:
         journal, rules, route = Journal(), Rules(seed=0), Route((self._address.host, 0), self._address)
         (address,) = await self.nursery.start(run_proxy, [route], Gate(journal, RequestFaults(rules)))
         return OtherVoter(HostPort(*address), journal, rules)
+
+    async def delete_topics(self, ids: Iterable[Uuid]) -> None:
+        """Delete topics in one batch, if they exist."""
+        if topics := [DeleteTopicState(name=None, topic_id=topic_id) for topic_id in ids]:
+            await self.send(DeleteTopicsRequestData(topics=topics, timeout_ms=TIMEOUT_MS))
 
     async def send(self, request: Message) -> Any:
         """Send a request to the controller, as an admin client, and return the response."""

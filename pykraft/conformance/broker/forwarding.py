@@ -8,10 +8,11 @@ from typing import Any, Final
 from uuid import uuid4
 
 from pykraft.broker.state import HOST
+from pykraft.conformance.broker.cluster import TIMEOUT_MS
 from pykraft.conformance.broker.connections import offer
 from pykraft.conformance.broker.mutants import gives_up
 from pykraft.conformance.broker.target import RETRIES, SASL_LISTENER, Broker
-from pykraft.conformance.broker.topic import TIMEOUT_MS, Topic
+from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import Group, Level, Option, expect, expect_errors, on, only, require
 from pykraft.conformance.controller.quorum_requests import describe_request
 from pykraft.conformance.wire import WireConnection, framed

@@ -8,12 +8,12 @@ from functools import partial
 from typing import Any, Final
 
 from pykraft.client.metadata_log import REPLICA_STATE_SINCE
-from pykraft.conformance.broker.cluster import PEER_ID, SECOND_PEER_ID
+from pykraft.conformance.broker.cluster import PEER_ID, SECOND_PEER_ID, TIMEOUT_MS
 from pykraft.conformance.broker.feed import Feed
 from pykraft.conformance.broker.mutants import misreads
 from pykraft.conformance.broker.records import instead_of
 from pykraft.conformance.broker.target import NODE_ID, Broker
-from pykraft.conformance.broker.topic import ALL, TIMEOUT_MS, Topic, by_topic, delete_topics, elect, served, split
+from pykraft.conformance.broker.topic import ALL, Topic, by_topic, delete_topics, elect, served, split
 from pykraft.conformance.case import FailedError, Group, Level, expect, on, require
 from pykraft.image.model import TopicPartition
 from pykraft.journal.request import Request
@@ -178,6 +178,9 @@ async def deleted(broker: Broker) -> None:
     await delete_topics(partitions)
     again = await _recreate(partitions)
     feed.is_frozen = False
+    # Kafka's broker shows a change in Metadata before its replicas have it, but applies changes one after another.
+    await again[0].shown()
+    await (await Topic.create(broker)).shown()
     await _expect_empty(again)
 
 
@@ -187,7 +190,7 @@ async def deleted_and_recreated(broker: Broker) -> list[Topic]:
     if partitions[1:]:
         with suppress(FailedError):
             await elect(partitions[-1:], PEER_ID)
-    elsewhere, kept = await Topic.create_on(broker, [PEER_ID]), await Topic.create(broker)
+    elsewhere, kept = await Topic.create_several(broker, [[PEER_ID]], [[broker.id]])
     end = await kept.accepts() + 1
     await delete_topics([*partitions, elsewhere])
     await expect_deleted([*partitions, elsewhere])
@@ -216,9 +219,6 @@ async def _recreate(partitions: Sequence[Topic]) -> list[Topic]:
 
 
 async def _expect_empty(partitions: Sequence[Topic]) -> None:
-    # Kafka's broker shows a change in Metadata before its replicas have it, but applies changes one after another.
-    await partitions[0].shown()
-    await (await Topic.create(partitions[0].broker)).shown()
     for partition in partitions:
         await partition.shown(leader_id=partition.broker.id)
         await partition.continues_at(0)

@@ -234,7 +234,7 @@ def _forgets_log(request: Request) -> None:
 )  # fmt: skip
 async def own_log(broker: Broker) -> None:
     await broker.serving()
-    await broker.restart()
+    await broker.restart_with_data()
     found = partition_of(await broker.next("Fetch")).fetch_offset
     require(found > 0, "fetchOffset after a restart", "above 0", found)
 

@@ -118,7 +118,7 @@ async def unique(broker: Broker) -> None:
     await producers.use_blocks(BLOCKS)
     broker.on("AllocateProducerIds", error="UNKNOWN_SERVER_ERROR")
     await producers.use_blocks(BLOCKS, ErrorCode.UNKNOWN_SERVER_ERROR)
-    await broker.restart()
+    await broker.restart_with_data()
     await broker.serving()
     await producers.use_blocks(1)
 

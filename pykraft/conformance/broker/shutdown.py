@@ -41,6 +41,7 @@ async def keeps_records(broker: Broker) -> None:
         await write(partitions[-1], b"during the shutdown", 1)
     leading.remove()
     await broker.shut_down()
+    await broker.restart_with_data()
     await broker.serving()
     for partition, records in written.items():
         await partition.shown(leader_id=broker.id)
@@ -60,9 +61,9 @@ async def previous_epoch(broker: Broker) -> None:
     await broker.serving()
     epoch = broker.epoch
     await broker.shut_down()
-    expect((await broker.registering()).message, previous_broker_epoch=epoch)
+    expect((await broker.restart_with_data()).message, previous_broker_epoch=epoch)
     await broker.serving()
-    expect((await broker.restart()).message, previous_broker_epoch=-1)
+    expect((await broker.restart_with_data()).message, previous_broker_epoch=-1)
 
 
 @GROUP.case(

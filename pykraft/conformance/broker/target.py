@@ -28,6 +28,7 @@ from pykraft.controller.releases import RELEASES, Release
 from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.journal.request import Request
 from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.uuids import Uuid
 from pykraft.testing.async_handle import AsyncController, AsyncRule, async_controller
 from pykraft.testing.zookeeper_access import ZooKeeper
 
@@ -53,6 +54,7 @@ PROPERTIES: Final = {
     "replica_lag_time_max_ms": 1500,  # Cases wait for the ISR to shrink.
     "replica_fetch_wait_max_ms": 50,  # Cases wait for the broker to follow a new leader.
     "replica_fetch_backoff_ms": 50,
+    "log_cleaner_dedupe_buffer_size": 2**21,  # Kafka allocates it at each start, by default 128 MiB.
 }
 
 T = TypeVar("T")
@@ -128,6 +130,8 @@ class Broker:
         self._begin_case()
 
     def _begin_case(self) -> None:
+        self.topic_ids: set[Uuid] = set()
+        """The topics to delete when the case ends."""
         self._traffic = BrokerTraffic(self.controller.journal)
         self.client = BrokerClient(self._listener, self._traffic, self.settings.timeout_s, self._exits)
 
@@ -220,6 +224,10 @@ class Broker:
             registration = await self.next("BrokerRegistration", within_s=self.settings.start_timeout_s)
         self.incarnations.append(registration)
         return registration
+
+    async def restart_with_data(self) -> Request:
+        """Call `restart` with the present log directories, which an earlier case may have chosen."""
+        return await self.restart(log_dirs=",".join(map(str, self.log_dirs)))
 
     @contextmanager
     def _counting_failed_starts(self) -> Iterator[None]:
@@ -336,7 +344,11 @@ class Broker:
         self._begin_case()
         try:
             async with self._exits:
-                yield self._traffic
+                try:
+                    yield self._traffic
+                finally:
+                    self.requests.past_topics |= self.topic_ids
+                    await self.cluster.delete_topics(self.topic_ids)
         except Exception:
             await self.kill()
             raise

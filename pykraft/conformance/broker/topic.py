@@ -11,6 +11,7 @@ from typing import Any, Final, TypeAlias
 from msgspec import structs
 
 from pykraft.common import real_time
+from pykraft.conformance.broker.cluster import TIMEOUT_MS
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.case import FailedError, expect, one_of, only, require, setting_up
 from pykraft.image.model import PartitionRegistration
@@ -31,7 +32,6 @@ from pykraft.protocol.messages.create_topics_request import (
     CreatableTopic,
     CreateTopicsRequestData,
 )
-from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
 from pykraft.protocol.messages.elect_leaders_request import ElectLeadersRequestData, TopicPartitions
 from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic
 from pykraft.protocol.messages.fetch_response import PartitionData
@@ -44,7 +44,6 @@ from pykraft.protocol.uuids import Uuid
 PREFERRED: Final = 0
 ALL: Final = -1
 """The value of `acks` that waits for every replica in the ISR."""
-TIMEOUT_MS: Final = 10_000
 FETCH_BYTES: Final = 1 << 20
 PRODUCE_VERSIONS: Final = 3, 12
 _FETCH: Final = 9, 12
@@ -96,12 +95,7 @@ class Topic:
             partitions += [
                 cls(broker, created.name, created.topic_id, index) for index in range(created.num_partitions)
             ]
-
-        async def end() -> None:
-            broker.requests.past_topics.update(partition.id for partition in partitions)
-            await delete_topics(partitions)
-
-        broker.at_end(end)
+            broker.topic_ids.add(created.topic_id)
         return partitions
 
     @classmethod
@@ -301,8 +295,7 @@ def by_topic(partitions: Iterable[Topic]) -> list[list[Topic]]:
 
 async def delete_topics(partitions: Sequence[Topic]) -> None:
     """Delete the topics of some partitions in one batch, if they exist."""
-    topics = [DeleteTopicState(name=None, topic_id=group[0].id) for group in by_topic(partitions)]
-    await partitions[0].broker.cluster.send(DeleteTopicsRequestData(topics=topics, timeout_ms=TIMEOUT_MS))
+    await partitions[0].broker.cluster.delete_topics(same[0].id for same in by_topic(partitions))
 
 
 async def elect(partitions: Sequence[Topic], leader: int) -> None:

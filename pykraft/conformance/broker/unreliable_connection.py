@@ -9,10 +9,11 @@ from typing import Any, Final
 import trio
 
 from pykraft.common.address import HostPort
+from pykraft.conformance.broker.cluster import TIMEOUT_MS
 from pykraft.conformance.broker.forwarding import leader_of_quorum
 from pykraft.conformance.broker.mutants import gives_up
 from pykraft.conformance.broker.target import Broker
-from pykraft.conformance.broker.topic import TIMEOUT_MS, Topic
+from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import Group, Level, defect, expect, only, own_check
 from pykraft.conformance.controller.quorum_requests import describe_request
 from pykraft.journal.request import Request

@@ -128,12 +128,16 @@ def _expect_partition_errors(
     )
 
 
-async def led(broker: ZkBroker) -> list[Topic]:
+async def led(broker: ZkBroker, *, is_one_enough: bool = False) -> list[Topic]:
     """Return partitions with one record, which the broker leads in LEADER_EPOCH. Raises FailedError."""
     await broker.serving()
     await broker.cluster.peer()
     with setting_up("making the broker a leader"):
-        partitions = await served(broker)
+        if is_one_enough:
+            partitions = [await Topic.create(broker)]
+            await partitions[0].accepts()
+        else:
+            partitions = await served(broker)
         await assign(broker, "newer LeaderEpoch", dict.fromkeys(partitions, Role()))
     return partitions
 

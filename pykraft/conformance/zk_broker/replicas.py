@@ -115,7 +115,7 @@ def _rejects_new_replicas(request: Request, response: Any) -> None:
 )  # fmt: skip
 async def same_epoch(broker: ZkBroker) -> None:
     grown = Role(replicas=[PEER_ID, broker.id, SECOND_PEER_ID], partition_epoch=4)
-    await assign(broker, "same LeaderEpoch", dict.fromkeys(await led(broker), grown))
+    await assign(broker, "same LeaderEpoch", dict.fromkeys(await led(broker, is_one_enough=True), grown))
 
 
 @GROUP.case(
@@ -177,7 +177,7 @@ async def no_replica(broker: ZkBroker) -> None:
     mutant=on("LeaderAndIsr", change={"error_code": "NONE"}), symptom="stale BrokerEpoch",
 )  # fmt: skip
 async def stale(broker: ZkBroker) -> None:
-    partitions = await led(broker)
+    partitions = await led(broker, is_one_enough=True)
     request = leader_and_isr(dict.fromkeys(partitions, following(LEADER_EPOCH + 1)), broker.live_brokers)
     omits_all = LeaderAndIsrRequestData(type=RequestType.FULL)
     await expect_stale_epochs_rejected(broker, request, omits_all, unchanged=partial(expect_leading, partitions))

@@ -134,7 +134,7 @@ async def unknown(broker: ZkBroker) -> None:
     mutant=on("StopReplica", change={"error_code": "NONE"}), symptom="stale BrokerEpoch",
 )  # fmt: skip
 async def stale(broker: ZkBroker) -> None:
-    partitions = await led(broker)
+    partitions = await led(broker, is_one_enough=True)
     stops = (EPOCH_DURING_DELETE, True), (LEADER_EPOCH, False)
     requests = [stop_replica({}), *(stop_replica(dict.fromkeys(partitions, state)) for state in stops)]
     await expect_stale_epochs_rejected(broker, *requests, unchanged=partial(expect_leading, partitions))
