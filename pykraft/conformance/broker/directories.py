@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -118,7 +117,7 @@ async def offline_directory(broker: Broker) -> None:
     failing = broker.log_dirs[-1]
     if not any(failing.iterdir()):
         raise SkippedError("the broker's log directories are on another machine")
-    shutil.rmtree(failing)
+    failing.rename(failing.with_suffix(".failed"))  # At once, because the broker may be deleting replicas in it.
     failing.write_bytes(b"")  # A file in place of the directory makes every write fail.
     for _ in range(DIRECTORIES):
         await Topic.create(broker)  # New partitions go to the directory that has the fewest.
