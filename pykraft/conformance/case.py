@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from functools import partial
 from typing import Any, Final, Generic, TypeAlias, TypeVar
 
 import trio
@@ -143,6 +144,33 @@ def recommended(*, is_harmless: bool = True) -> Iterator[None]:
         _departures.get().append(failure)
 
 
+_omissions: Final = ContextVar[list[str]]("omissions")
+
+
+@contextmanager
+def collected_omissions() -> Iterator[list[str]]:
+    """Yield a list that receives the parts of the set-up without which the block has run."""
+    token = _omissions.set([])
+    try:
+        yield _omissions.get()
+    finally:
+        _omissions.reset(token)
+
+
+def omit(part: str, error: FailedError | SkippedError) -> None:
+    """Note for the report that the case runs without a part of its set-up, and why."""
+    _omissions.get([]).append(f"{part} ({error})")
+
+
+@contextmanager
+def if_possible(part: str) -> Iterator[None]:
+    """Set up a part that the rule does not need. If the target lacks it or gets it wrong, the case goes on without."""
+    try:
+        yield
+    except (FailedError, SkippedError) as error:
+        omit(part, error)
+
+
 @dataclass(frozen=True, slots=True)
 class Case(Generic[T]):
     """One test case. `source` names the class and method of Kafka that has or tests the behaviour, and maybe a KIP.
@@ -187,6 +215,8 @@ class Group(Generic[T]):
     title: str
     cases: list[Case[T]] = field(default_factory=list)
     tests_listener: bool = False
+    runs: Callable[[Case[T], T], Awaitable[None]] | None = None
+    """Runs the function of a case, if that takes more than one call."""
 
     def __iter__(self) -> Iterator[Case[T]]:
         return iter(self.cases)
@@ -217,7 +247,7 @@ class Group(Generic[T]):
                 id, level, title, check, source, mutant, first, last, needs, rule, parse_needs(apis),
                 self.tests_listener, symptom, deposes,
             )  # fmt: skip
-            self.cases.append(case)
+            self.cases.append(replace(case, check=partial(self.runs, case)) if self.runs else case)
             return check
 
         return add
@@ -259,6 +289,16 @@ def require(condition: object, field: str, expected: object, got: object) -> Non
         raise FailedError(expected, got, field)
 
 
+def expect_equal(field: str, expected: object, got: object) -> None:
+    """Raises FailedError unless the two values are equal, with rows as in `require`."""
+    require(got == expected, field, expected, got)
+
+
+def expect_all(found: Mapping[str, int], error_code: object) -> None:
+    """Expect the same error code of several requests, by their labels. Raises FailedError."""
+    expect_errors(dict.fromkeys(found, error_code), found)
+
+
 def expect_errors(wanted: Mapping[str, object], found: Mapping[str, int]) -> None:
     """Compare error codes, keyed by a label for each request. Raises FailedError with all of them."""
     rows = [compared("errorCode", code, found.get(label), label) for label, code in wanted.items()]
@@ -275,7 +315,7 @@ def expect_rejection(response: Any, error_code: int, **wanted: object) -> None:
 def expect_rejections(found: Mapping[str, int], error_code: int) -> None:
     """As `expect_rejection`, for the error codes of several requests by their labels."""
     with recommended(is_harmless=all(found.values())):
-        expect_errors(dict.fromkeys(found, error_code), found)
+        expect_all(found, error_code)
 
 
 def expect_error_pairs(pairs: Mapping[str, tuple[int, object]]) -> None:

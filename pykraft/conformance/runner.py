@@ -23,6 +23,7 @@ from pykraft.conformance.case import (
     Option,
     SkippedError,
     collected_departures,
+    collected_omissions,
     decisive,
 )
 from pykraft.conformance.known import KnownFailures
@@ -234,8 +235,14 @@ async def _run(case: Case[T], target: T) -> Result:
     try:
         async with target.case() as traffic:
             try:
-                with trio.fail_after(CASE_TIMEOUT_S), collected_departures() as departures:
+                with (
+                    trio.fail_after(CASE_TIMEOUT_S),
+                    collected_departures() as departures,
+                    collected_omissions() as omissions,
+                ):
                     await case.check(target)
+                if omissions:
+                    fields["reason"] = f"ran without {'; '.join(dict.fromkeys(omissions))}"
                 if departures:
                     verdict, fields = Verdict.WARN, _judged(departures[0])[1]
                     fields["rows"] = list(dict.fromkeys(row for each in departures for row in each.rows))

@@ -10,11 +10,13 @@ from pykraft.broker.controller_client.identity import BrokerIdentity
 from pykraft.conformance.case import expect
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData
-from pykraft.protocol.messages.broker_registration_request import Feature
+from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData, Feature, Listener
 from pykraft.protocol.messages.broker_registration_response import BrokerRegistrationResponseData
 from pykraft.protocol.uuids import random_uuid
 
 UNUSED_PORT: Final = 9
+WISHES: Final[tuple[dict[str, Any], ...]] = ({}, {"want_fence": True}, {"want_shut_down": True})
+"""The fields of the heartbeats with which a broker asks to be unfenced, to be fenced, and to shut down."""
 
 
 class Broker(BrokerIdentity):
@@ -32,6 +34,29 @@ class Broker(BrokerIdentity):
         super().__init__(broker_id, cluster_id, features, incarnation, directory, ("127.0.0.1", UNUSED_PORT))
         self._send = send
         self._random = rng
+        self.is_active = False
+        """Whether the last response said that the broker is unfenced, and the broker is not shutting down."""
+        self.previous_epoch = -1
+        self._varied_fields: dict[str, Any] = {}
+
+    def vary(self) -> None:
+        """Give the broker a rack, a second listener and a second log directory."""
+        self.rack = f"rack-{self.id % 2}"
+        self._varied_fields = {
+            "listeners": [Listener("OTHER", "localhost", UNUSED_PORT + 1, 1), Listener("PLAINTEXT", *self.address)],
+            "log_dirs": [random_uuid(self._random), self.directory],
+        }
+
+    def registration(self, **fields: Any) -> BrokerRegistrationRequestData:
+        """Build the broker's registration; `fields` override fields of the request."""
+        return super().registration(**(self._varied_fields | fields))
+
+    def wrong_epochs(self) -> dict[str, int]:
+        """Return broker epochs that are not the registered one, by a label."""
+        epochs = {"BrokerEpoch - 1": self.epoch - 1, "BrokerEpoch + 1": self.epoch + 1}
+        if self.previous_epoch >= 0:
+            epochs["the previous BrokerEpoch"] = self.previous_epoch
+        return epochs | {"BrokerEpoch + 2^32": self.epoch + 2**32, "BrokerEpoch 0": 0, "BrokerEpoch -1": -1}
 
     def restart(self) -> None:
         """Become a new, unregistered incarnation."""
@@ -42,14 +67,31 @@ class Broker(BrokerIdentity):
         response: BrokerRegistrationResponseData = await self._send(self.registration(**fields), version)
         if not response.error_code:
             self.epoch = response.broker_epoch
+            self.incarnation = fields.get("incarnation_id", self.incarnation)
         return response
 
     async def heartbeat(self, version: int | None = None, **fields: Any) -> BrokerHeartbeatResponseData:
         """Send `heartbeat_request`."""
         response: BrokerHeartbeatResponseData = await self._send(self.heartbeat_request(**fields), version)
+        if not response.error_code:
+            self.is_active = not response.is_fenced and not fields.get("want_shut_down")
         return response
+
+    async def fence(self) -> None:
+        """Ask to be fenced. Raises FailedError if the heartbeat is rejected."""
+        expect(await self.heartbeat(want_fence=True), error_code=ErrorCode.NONE)
+
+    async def unfence(self) -> None:
+        """Get unfenced. Raises FailedError."""
+        expect(await self.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
+
+    async def reincarnate(self, **fields: Any) -> None:
+        """Register another incarnation. Raises FailedError, after which the broker is the one that it was."""
+        epoch = self.epoch
+        expect(await self.register(incarnation_id=random_uuid(self._random), **fields), error_code=ErrorCode.NONE)
+        self.previous_epoch = epoch
 
     async def serve(self) -> None:
         """Register and get unfenced. Raises FailedError."""
         expect(await self.register(), error_code=ErrorCode.NONE)
-        expect(await self.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
+        await self.unfence()

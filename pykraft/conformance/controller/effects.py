@@ -70,10 +70,12 @@ class Effects:
 
     def missing(self, log: MetadataLog, *, has_read_log: bool) -> str | None:
         """Return the cause for the first change that `log` lacks, if any. `has_read_log` says that of the case."""
-        recorded = {_effect(record.message) for record in log.records}
+        recorded = {effect_of(record.message) for record in log.records}
         # A snapshot has only the outcome of the changes before it.
         last_in_snapshot = -1 if log.snapshot is None else log.snapshot.end_offset - 1
-        if any(each.offset <= last_in_snapshot and _effect(each.message) in self._acknowledged for each in log.records):
+        if any(
+            each.offset <= last_in_snapshot and effect_of(each.message) in self._acknowledged for each in log.records
+        ):
             return None
         for effect in self._acknowledged:
             if effect not in recorded and (has_read_log or effect[0] not in _SET_UP):
@@ -82,7 +84,8 @@ class Effects:
         return STILL_LEADS if fenced & _fenced_leaders(log.image) else None
 
 
-def _effect(record: Message) -> Effect | None:
+def effect_of(record: Message) -> Effect | None:
+    """Return the change that a record makes, if it is one that a response acknowledges."""
     match record:
         case RegisterBrokerRecord():
             return NOT_REGISTERED, record.broker_id

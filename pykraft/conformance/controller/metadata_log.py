@@ -7,6 +7,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+import trio
+
 from pykraft.client.metadata_log import (
     FETCH_BYTES,
     FetchError,
@@ -97,12 +99,14 @@ class MetadataLog:
         self.irregularities: dict[Irregularity, str] = {}
         self.counts = Counter[Irregularity]()
         self._send = send
+        self._reading = trio.Lock()
         self.end_offset, self._last_epoch = start
 
     async def read(self) -> Sequence[Record]:
         """Read up to the high watermark, and return the new records. Raises FailedError, SkippedError."""
         try:
-            return await self._read()
+            async with self._reading:
+                return await self._read()
         except FailedError as failure:
             failure.cause = failure.cause or UNREADABLE
             raise

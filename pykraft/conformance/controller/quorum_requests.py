@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from contextlib import suppress
+from typing import Any, Final
 
-from pykraft.client.metadata_log import fetch_request
+from pykraft.client.metadata_log import fetch_request, set_replica
 from pykraft.common.address import AddressError, HostPort
 from pykraft.conformance.case import FailedError, expect, only, require
 from pykraft.conformance.controller.metadata_log import metadata_partition
-from pykraft.conformance.controller.target import Controller
+from pykraft.conformance.controller.target import Controller, Send
 from pykraft.log.batch import HEADER_SIZE, BatchHeader, read_header
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
@@ -25,6 +26,8 @@ from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestDat
 from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.protocol.messages.fetch_response import PartitionData
 from pykraft.protocol.metadata_topic import METADATA_TOPIC
+
+EPOCHS_BACK_MAX: Final = 8
 
 
 def describe_request(topic: str = METADATA_TOPIC, partition: int = 0) -> Message:
@@ -54,11 +57,32 @@ async def leadership(controller: Controller) -> describe_quorum_response.Partiti
     )  # fmt: skip
 
 
-async def fetch_at_end(controller: Controller, max_wait_ms: int = 0) -> FetchRequestData:
-    """Build a Fetch request at the leader's log end offset."""
+def earlier_epochs(epoch: int) -> list[int]:
+    """Return the last leader epochs before this one, latest first, and 0."""
+    return [*range(epoch - 1, max(0, epoch - 1 - EPOCHS_BACK_MAX), -1), 0]
+
+
+def fetch_from(
+    controller: Controller, epoch: int, offset: int, last_epoch: int, max_wait_ms: int = 0
+) -> FetchRequestData:
+    """Build a Fetch request. It is anonymous, except in a varied round, where it has a ReplicaId as a broker's has."""
+    request = fetch_request(epoch, offset, last_epoch, max_wait_ms=max_wait_ms)
+    if controller.is_varied:
+        set_replica(request, controller.version(ApiKey.FETCH), controller.observer_id)
+    return request
+
+
+async def log_end(controller: Controller) -> tuple[int, int]:
+    """Return the leader's log end offset and its epoch."""
     quorum = await leadership(controller)
     leader = only([each for each in quorum.current_voters if each.replica_id == quorum.leader_id])
-    return fetch_request(quorum.leader_epoch, leader.log_end_offset, quorum.leader_epoch, max_wait_ms=max_wait_ms)
+    return leader.log_end_offset, quorum.leader_epoch
+
+
+async def fetch_at_end(controller: Controller, max_wait_ms: int = 0) -> FetchRequestData:
+    """Build a Fetch request at the leader's log end offset."""
+    offset, epoch = await log_end(controller)
+    return fetch_from(controller, epoch, offset, epoch, max_wait_ms)
 
 
 async def fetch(controller: Controller, request: FetchRequestData, version: int | None = None) -> PartitionData:
@@ -94,6 +118,10 @@ async def expect_leader_endpoint(controller: Controller, node_endpoints: Sequenc
     leader = only(node_endpoints)
     expect(leader, node_id=controller.quorum.leader_id)
     await expect_reachable(controller, leader.host, leader.port)
+    if len(controller.quorum.voters) > 1 and controller.offers(ApiKey.DESCRIBE_QUORUM):
+        send = await controller.new_sender(str(HostPort(leader.host, leader.port)))
+        code = metadata_partition((await send(describe_request())).topics).error_code
+        require(not code, "endpoint", "the leader's address", "a follower's address")
 
 
 async def expect_reachable(controller: Controller, host: str, port: int) -> None:
@@ -125,3 +153,13 @@ def end_epoch(
     """Build an EndQuorumEpoch request with these partition fields."""
     m = end_quorum_epoch_request
     return m.EndQuorumEpochRequestData(cluster_id, topics=[m.TopicData(topic, [m.PartitionData(**fields)])])
+
+
+async def every_controller(controller: Controller) -> list[Send]:
+    """Return a sender for the leader, and one for each other bootstrap controller that accepts connections."""
+    senders: list[Send] = [controller.send]
+    for address in controller.settings.addresses:
+        if address != controller.address:
+            with suppress(OSError):
+                senders.append(await controller.new_sender(address))
+    return senders

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any, Final
 
+import trio
+
 from pykraft.conformance.case import FailedError, SkippedError
 from pykraft.conformance.wire import WireConnection, unanswered
 from pykraft.protocol.api import api_name
@@ -27,11 +29,14 @@ class Silence:
     async def send(self, connection: WireConnection, request: Message, version: int) -> Any:
         """Send a request and return the response. Raises FailedError."""
         key = request.API_KEY
-        self._unanswered[key] += 1  # A request that is cancelled stays counted.
+
         try:
             response = await connection.send(request, version)
         except FailedError:
-            self._unanswered[key] -= not connection.has_timed_out
+            self._unanswered[key] += connection.has_timed_out
+            raise
+        except trio.Cancelled:
+            self._unanswered[key] += 1
             raise
         self.answered.add(key)
         return response

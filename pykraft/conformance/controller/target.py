@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import random
 import string
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import count
@@ -24,7 +24,8 @@ from pykraft.conformance.case import (
     SkippedError,
     concurrently,
     expect,
-    only,
+    expect_equal,
+    if_possible,
     setting_up,
 )
 from pykraft.conformance.controller.brokers import Broker
@@ -33,7 +34,7 @@ from pykraft.conformance.controller.effects import Effects
 from pykraft.conformance.controller.metadata_log import LOG, MetadataLog
 from pykraft.conformance.controller.silence import Silence
 from pykraft.conformance.needs import Need
-from pykraft.conformance.wire import CONNECT_TIMEOUT_S, Traffic, WireConnection, connected
+from pykraft.conformance.wire import CONNECT_TIMEOUT_S, Traffic, WireConnection, connected, unanswered
 from pykraft.controller.describe_cluster import EndpointType
 from pykraft.controller.releases import RELEASES, Release
 from pykraft.image.metadata_image import MetadataImage
@@ -60,7 +61,7 @@ from pykraft.zookeeper.port import ZooKeeperPort
 
 T = TypeVar("T")
 Send: TypeAlias = Callable[..., Awaitable[Any]]
-"""Sends a request, in the highest common version unless one is given. Raises FailedError and SkippedError."""
+"""Sends a request, in the version of the case's round unless one is given. Raises FailedError and SkippedError."""
 
 RESPONSE_TIMEOUT_S: Final = 5.0
 QUIET_PERIOD_S: Final = 0.3
@@ -73,6 +74,7 @@ _UNREGISTERED: Final = (ErrorCode.NONE, ErrorCode.BROKER_ID_NOT_REGISTERED)
 CLUSTER_ID: Final = Need(ApiKey.DESCRIBE_CLUSTER, 1)
 DELETES_BY_ID_SINCE_VERSION: Final = 6
 FEATURES_SINCE_VERSION: Final = 3
+LOG_DIRS_SINCE_VERSION: Final = 2
 ADMIN_APIS: Final = frozenset({
     ApiKey.CREATE_TOPICS, ApiKey.DELETE_TOPICS, ApiKey.CREATE_PARTITIONS, ApiKey.ELECT_LEADERS,
     ApiKey.ALTER_PARTITION_REASSIGNMENTS, ApiKey.LIST_PARTITION_REASSIGNMENTS, ApiKey.ALTER_CONFIGS,
@@ -129,6 +131,8 @@ class Controller:
         self.random = random.Random(settings.seed)
         self.prefix = "pykraft-" + "".join(self.random.choices(string.ascii_lowercase, k=8)) + "-"
         """The prefix of the topic names of this run."""
+        self.observer_id = self.random.choice(BROKER_IDS)
+        """The ReplicaId with which the varied rounds fetch."""
         self.traffic = Traffic()
         self.log = MetadataLog(self.send, quorum.leader_epoch)
         self.finalized = {each.name: each.max_version_level for each in versions.finalized_features}
@@ -138,8 +142,11 @@ class Controller:
         self._admin_broker = admin_broker
         self._silence = Silence()
         self._effects = Effects()
-        self._connections: dict[str, WireConnection] = {}
-        """The connection of `send` to each address."""
+        self._connections: dict[str, list[WireConnection]] = {}
+        """The idle connections of `send` to each address."""
+        self.is_varied = False
+        """Whether the case is in a round with the varied set-up, which `rounds` describes."""
+        self._round_versions: Mapping[int, int] = {}
         self._brokers: list[Broker] = []
         self.topic_ids: dict[str, Uuid] = {}
         """The ids of the topics that `topic` has created, by name."""
@@ -194,8 +201,17 @@ class Controller:
                 raise
             finally:
                 with trio.CancelScope(shield=True, deadline=trio.current_time() + 2 * self.settings.timeout_s):
-                    await self._remove()
+                    await self.remove_created()
                 self._connections.clear()
+
+    @contextmanager
+    def varied(self, versions: Mapping[int, int]) -> Iterator[None]:
+        """Use the varied set-up in the block, and send the APIs in `versions` in these versions."""
+        self.is_varied, self._round_versions = True, versions
+        try:
+            yield
+        finally:
+            self.is_varied, self._round_versions = False, {}
 
     async def _missing_effect(self) -> str | None:
         """Describe a change that the controller has acknowledged in this case, and that its log lacks."""
@@ -248,21 +264,42 @@ class Controller:
         return await self._exits.enter_async_context(connection)
 
     def version(self, key: int, at_least: int = 0, *, exactly: int | None = None) -> int:
-        """Return the highest common version of an API within the limits. Raises MissingApiError when there is none."""
+        """Return this round's version of an API within the limits. Raises MissingApiError when there is none."""
+        if exactly is None and self._round_versions.get(key, -1) >= at_least:
+            return self._round_versions[key]
         return _version(key, self._route(key)[1], exactly, at_least)
 
     def each_version(self, key: int, at_least: int = 0) -> range:
         """Return the common versions of an API from `at_least` on. Raises MissingApiError when there is none."""
-        highest = self.version(key, at_least)
+        highest = _version(key, self._route(key)[1], at_least=at_least)
         return range(max(at_least, self._route(key)[1][key][0], request_class(key).MIN_VERSION), highest + 1)
 
+    def usable_versions(self, key: int, at_least: int = 0) -> Sequence[int]:
+        """As `each_version`, but without the versions of BrokerRegistration that a metadata.version may rule out."""
+        versions = self.each_version(key, at_least)
+        if key == ApiKey.BROKER_REGISTRATION:
+            return [version for version in versions if version >= LOG_DIRS_SINCE_VERSION] or versions
+        return versions
+
+    def tried_versions(self, key: int) -> Sequence[int]:
+        """Return the versions in which to send a request that changes nothing: this round's, and all newer ones."""
+        return self.each_version(key, self.version(key))
+
     async def send(self, request: Message, version: int | None = None, *, prefers_broker: bool = False) -> Any:
-        """Send a request, in the highest common version unless one is given. Raises FailedError, MissingApiError."""
-        address, versions = self._route(request.API_KEY, prefers_broker=prefers_broker)
-        version = _version(request.API_KEY, versions, version)
-        if address not in self._connections or not self._connections[address].is_usable:
-            self._connections[address] = await self._connect_to_route(address)
-        return await self._send_on(self._connections[address], request, version)
+        """Send a request, in this round's version unless one is given. Raises FailedError, SkippedError.
+
+        Several tasks may send at once. The set-up sends with `prefers_broker`, in the highest common version.
+        """
+        key = request.API_KEY
+        if self.is_varied and self._silence.is_silent(key):
+            raise SkippedError(unanswered(key))
+        address, versions = self._route(key, prefers_broker=prefers_broker)
+        version = _version(key, versions, version) if prefers_broker else self.version(key, exactly=version)
+        idle = self._connections.setdefault(address, [])
+        connection = idle.pop() if idle else await self._connect_to_route(address)
+        response = await self._send_on(connection, request, version)
+        idle.append(connection)
+        return response
 
     async def _send_on(self, connection: WireConnection, request: Message, version: int) -> Any:
         response = await self._silence.send(connection, request, version)
@@ -284,6 +321,8 @@ class Controller:
         connection = await self.connect(address)
 
         async def send(request: Message, version: int | None = None) -> Any:
+            if version is None:
+                version = self._round_versions.get(request.API_KEY)
             return await self._send_on(connection, request, _version(request.API_KEY, self.versions, version))
 
         return send
@@ -292,8 +331,8 @@ class Controller:
         """Send the requests concurrently, each on its own connection, and return the responses. Raises FailedError."""
         tasks = []
         for request in requests:
-            address, versions = self._route(request.API_KEY)
-            version = _version(request.API_KEY, versions)
+            address, _ = self._route(request.API_KEY)
+            version = self.version(request.API_KEY)
             tasks.append(partial(self._send_on, await self._connect_to_route(address), request, version))
         return await concurrently(*tasks)
 
@@ -375,24 +414,60 @@ class Controller:
         """Return a new, unregistered broker, which sends its requests with `send` if given."""
         broker_id = self.random.choice(BROKER_IDS)
         broker = Broker(broker_id, await self.cluster_id(), self.features, send or self.send, self.random)
+        if self.is_varied:
+            broker.vary()
         self._brokers.append(broker)
         return broker
 
+    @property
+    def broker_ids(self) -> list[int]:
+        """The ids of the brokers of this case."""
+        return [broker.id for broker in self._brokers]
+
+    @property
+    def has_registered_brokers(self) -> bool:
+        """Whether a broker of this case has registered."""
+        return any(broker.epoch >= 0 for broker in self._brokers)
+
     async def fenced_broker(self) -> Broker:
         """Return a new broker that is registered and still fenced. Raises FailedError."""
-        broker = await self.broker()
-        with setting_up("registering a broker"):
-            expect(await broker.register(), error_code=ErrorCode.NONE)
-        return broker
+        return (await self.fenced_brokers(1))[0]
+
+    async def fenced_brokers(self, number: int) -> list[Broker]:
+        """Return new brokers that are registered and still fenced. Raises FailedError."""
+        return await self.brokers(live=0, fenced=number, has_restarted=True)
+
+    async def _registered(self, number: int) -> list[Broker]:
+        brokers = [await self.broker() for _ in range(number)]
+        with setting_up("registering a broker"):  # Concurrently, because Kafka lingers for 25 ms before each commit.
+            for response in await concurrently(*(broker.register for broker in brokers)):
+                expect(response, error_code=ErrorCode.NONE)
+
+        return brokers
 
     async def live_brokers(self, number: int) -> list[Broker]:
         """Return new brokers that are registered and unfenced. Raises FailedError."""
-        brokers = []
-        for _ in range(number):
-            brokers.append(await self.fenced_broker())
-            with setting_up("unfencing a broker"):
-                expect(await brokers[-1].heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
+        return await self.brokers(live=number, fenced=0)
+
+    async def brokers(self, *, live: int, fenced: int, has_restarted: bool = False) -> list[Broker]:
+        """Return new, registered brokers: first the unfenced ones, then those still fenced. Raises FailedError.
+
+        With `has_restarted`, the first broker of a varied round is in its second incarnation.
+        """
+        brokers = await self._registered(live + fenced)
+        if has_restarted and self.is_varied:
+            with if_possible("a restarted broker"):
+                await brokers[0].reincarnate()
+        with setting_up("unfencing a broker"):
+            await concurrently(*(broker.unfence for broker in brokers[:live]))
         return brokers
+
+    async def image_if_served(self) -> MetadataImage | None:
+        """Return `image` for a further check of a case that does not need the log, or None if it cannot be read."""
+        if self.serves_log:
+            with if_possible("the metadata log"):
+                return await self.image()
+        return None
 
     async def image(self) -> MetadataImage:
         """Read the metadata log up to the high watermark, and return its image. Raises FailedError."""
@@ -406,46 +481,53 @@ class Controller:
             raise FailedError(f"broker {broker.id}", "no such broker", "metadata log")
         return found
 
-    def topic_name(self, end: str = "") -> str:
-        """Return an unused topic name. A topic of that name is deleted when the case ends."""
-        self._topics.append(f"{self.prefix}{next(self._numbers)}{end}")
-        return self._topics[-1]
+    def topic_name(self, end: str = "", length: int = 0) -> str:
+        """Return an unused topic name, padded to `length`. A topic of that name is deleted when the case ends."""
+        name = f"{self.prefix}{next(self._numbers)}{end}".ljust(length, "a")
+        self.delete_at_end(name)
+        return name
+
+    def delete_at_end(self, *topics: str) -> None:
+        """Delete these topics when the case ends, if they exist."""
+        self._topics += topics
 
     async def topic(self, *replicas: Sequence[Broker]) -> str:
         """Create a topic with a partition for each of `replicas`, and return its name. Raises FailedError."""
-        name = self.topic_name()
-        assignments = [
-            CreatableReplicaAssignment(partition_index=index, broker_ids=[each.id for each in brokers])
-            for index, brokers in enumerate(replicas)
-        ]
-        topic = CreatableTopic(name=name, num_partitions=-1, replication_factor=-1, assignments=assignments)
+        return (await self.topics(replicas))[0]
+
+    async def topics(self, *assignments: Sequence[Sequence[Broker]]) -> list[str]:
+        """Create a topic for each assignment in one request, and return their names. Raises FailedError."""
+        topics = [assigned_topic(self.topic_name(), *assignment) for assignment in assignments]
+        names = [topic.name for topic in topics]
         with setting_up("creating a topic"):
-            created = only((await self.send(CreateTopicsRequestData(topics=[topic]), prefers_broker=True)).topics)
-            expect(created, error_code=ErrorCode.NONE)
-        self.topic_ids[name] = created.topic_id
-        return name
+            results = (await self.send(CreateTopicsRequestData(topics), prefers_broker=True)).topics
+            expect_equal("CreateTopicsResponse.topics[].name", sorted(names), sorted(topic.name for topic in results))
+            for created in results:
+                expect(created, error_code=ErrorCode.NONE)
+                self.topic_ids[created.name] = created.topic_id
+        return names
 
     def send_at_end(self, request: Message) -> None:
         """Send a clean-up request when the case ends."""
         self._last_requests.append(request)
 
-    async def _remove(self) -> None:
+    async def remove_created(self) -> None:
         """Remove what the case has created. Leftovers are harmless, because their ids and names are not reused."""
         requests, self._last_requests = self._last_requests, []
         topics, self._topics = self._topics, []
         brokers, self._brokers = self._brokers, []
+        await concurrently(*(partial(self._clean_up, request) for request in requests))
+        removals = [partial(self._remove_broker, broker) for broker in brokers if broker.epoch >= 0]
         if topics:
             highest = self._route(ApiKey.DELETE_TOPICS)[1].latest_usable(ApiKey.DELETE_TOPICS) or 0
-            states = [DeleteTopicState(name=name) for name in topics]
-            by_name = {"topics": states} if highest >= DELETES_BY_ID_SINCE_VERSION else {"topic_names": topics}
-            requests.append(DeleteTopicsRequestData(timeout_ms=1000, **by_name))
-        for request in requests:
-            await self._clean_up(request)
-        for broker in (each for each in brokers if each.epoch >= 0):
-            response = await self._clean_up(UnregisterBrokerRequestData(broker_id=broker.id))
-            if response is None or response.error_code not in _UNREGISTERED:
-                # An unfenced broker would get replicas, and delay shutdowns.
-                await self._clean_up(broker.heartbeat_request(want_fence=True))
+            removals.append(partial(self._clean_up, deletion_by_name(topics, highest)))
+        await concurrently(*removals)
+
+    async def _remove_broker(self, broker: Broker) -> None:
+        response = await self._clean_up(UnregisterBrokerRequestData(broker_id=broker.id))
+        if response is None or response.error_code not in _UNREGISTERED:
+            # An unfenced broker would get replicas, and delay shutdowns.
+            await self._clean_up(broker.heartbeat_request(want_fence=True))
 
     async def _clean_up(self, request: Message) -> Any:
         """Send a request if its API works, and return the response or None."""
@@ -453,6 +535,21 @@ class Controller:
             with suppress(FailedError, OSError):
                 return await self.send(request)
         return None
+
+
+def assigned_topic(name: str, *replicas: Sequence[Broker]) -> CreatableTopic:
+    """Build an entry of a CreateTopics request, with a partition for each of `replicas`."""
+    assignments = [
+        CreatableReplicaAssignment(index, [broker.id for broker in brokers]) for index, brokers in enumerate(replicas)
+    ]
+    return CreatableTopic(name, num_partitions=-1, replication_factor=-1, assignments=assignments)
+
+
+def deletion_by_name(names: Sequence[str], version: int) -> DeleteTopicsRequestData:
+    """Build a DeleteTopics request, with the names in the field that `version` has for them."""
+    if version >= DELETES_BY_ID_SINCE_VERSION:
+        return DeleteTopicsRequestData([DeleteTopicState(name=name) for name in names], timeout_ms=5000)
+    return DeleteTopicsRequestData(topic_names=list(names), timeout_ms=5000)
 
 
 def _version(key: int, versions: NodeApiVersions, exactly: int | None = None, at_least: int = 0) -> int:

@@ -1,0 +1,46 @@
+"""Runs a MUST case several times, because a target often breaks a rule only for some data or in some version.
+
+The first round has the least data and the newest versions, so that a failure is easy to read. The second round has the
+oldest versions and a *varied* set-up: brokers that have restarted and have racks and several listeners, and partitions
+that are not alone and have had another leader. A case that registers no broker is quick, and gets a round for each
+version. The other cases send only the requests that must be rejected in each version.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from pykraft.conformance.case import Case, FailedError, Level, MissingApiError, SkippedError, omit
+from pykraft.conformance.controller.target import Controller
+
+
+async def in_rounds(case: Case[Controller], controller: Controller) -> None:
+    """Run the function of a case in each of its rounds. Raises FailedError, SkippedError."""
+    await case.check(controller)
+    if case.level is not Level.MUST or case.options or not case.apis:
+        return
+    rounds = _versions_by_round(case, controller)
+    if controller.has_registered_brokers:
+        del rounds[1:]
+    for versions in rounds:
+        try:
+            with controller.varied(versions):
+                await case.check(controller)
+        except SkippedError as skipped:
+            omit("the varied set-up", skipped)
+        except FailedError as failure:
+            if failure.step is None:
+                raise
+            omit("the varied set-up", failure)
+
+
+def _versions_by_round(case: Case[Controller], controller: Controller) -> list[dict[int, int]]:
+    """Return the version of each API of the case for each varied round, oldest first."""
+    usable = {}
+    for need in case.apis:
+        with suppress(MissingApiError):
+            usable[need.key] = controller.usable_versions(need.key, need.lowest)
+    return [
+        {key: versions[min(number, len(versions) - 1)] for key, versions in usable.items()}
+        for number in range(max(map(len, usable.values()), default=0))
+    ]
