@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from enum import IntEnum
 from functools import partial
-from typing import Any, Final
+from itertools import cycle, product
+from typing import Any, Final, TypeAlias
 
 from msgspec.structs import replace
 
@@ -15,18 +16,25 @@ from pykraft.conformance.case import (
     Option,
     SkippedError,
     expect,
+    expect_all,
+    expect_equal,
     expect_error_pairs,
     expect_errors,
     on,
     one_of,
     only,
     require,
+    setting_up,
 )
+from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.partitions import new_partition
 from pykraft.conformance.controller.quorum_requests import describe
+from pykraft.conformance.controller.rejections import changing_nothing
+from pykraft.conformance.controller.rounds import in_rounds
 from pykraft.conformance.controller.target import Controller
 from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
-from pykraft.image.model import ResourceType
+from pykraft.image.model import ConfigResource, ResourceType
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import alter_configs_request as legacy
 from pykraft.protocol.messages.alter_client_quotas_request import (
@@ -49,12 +57,17 @@ from pykraft.protocol.messages.incremental_alter_configs_request import (
     IncrementalAlterConfigsRequestData,
 )
 
-GROUP: Final = Group[Controller]("C-CFG", "configs, quotas, SCRAM and ACLs")
+GROUP: Final = Group[Controller]("C-CFG", "configs, quotas, SCRAM and ACLs", runs=in_rounds)
 ACCEPTED: Final = on("IncrementalAlterConfigs", change={"responses": {"error_code": "NONE"}})
 UNKNOWN: Final = 99
 """A resource type, operation and SCRAM mechanism that no release has."""
 SCRAM_SHA_256: Final = 1
 SCRAM_ITERATIONS: Final = 4096
+LIST_KEY: Final = "leader.replication.throttled.replicas"
+SCRAM_SHA_512: Final = 2
+Edit: TypeAlias = tuple[str, int, str | None]
+"""The key, ConfigOperation and value of one change."""
+BROKER_CONFIGS: Final = {"log.cleaner.backoff.ms": "20000", "log.retention.bytes": "123456789"}
 
 
 class Operation(IntEnum):
@@ -93,6 +106,52 @@ async def configs(controller: Controller, topic: str) -> Mapping[str, str]:
     return (await controller.image()).topic_configs(topic)
 
 
+async def edit_configs(
+    controller: Controller, resources: Sequence[ConfigResource], *edits: Edit, validate_only: bool = False
+) -> dict[str, int]:
+    """Make the same changes to each resource in one request, and return the error codes by name. Raises FailedError."""
+    entries = [AlterConfigsResource(*resource, [AlterableConfig(*edit) for edit in edits]) for resource in resources]
+    response = await controller.send(IncrementalAlterConfigsRequestData(entries, validate_only))
+    codes = {result.resource_name: result.error_code for result in response.responses}
+    expect_equal("resources in the response", {resource.name for resource in resources}, set(codes))
+    return codes
+
+
+async def replace_configs(
+    controller: Controller, resources: Sequence[ConfigResource], wanted: Mapping[str, str], version: int | None = None
+) -> None:
+    """Give each resource exactly these configs with AlterConfigs. Raises FailedError."""
+    entries = [legacy.AlterableConfig(key, value) for key, value in wanted.items()]
+    request = legacy.AlterConfigsRequestData(
+        [legacy.AlterConfigsResource(*resource, entries) for resource in resources]
+    )
+    codes = {result.resource_name: result.error_code for result in (await controller.send(request, version)).responses}
+    expect_errors({resource.name: ErrorCode.NONE for resource in resources}, codes)
+
+
+async def _resources(controller: Controller) -> tuple[list[ConfigResource], list[ConfigResource]]:
+    """Return a new topic, or in a varied round three, and their broker, whose configs are removed after the case."""
+    (broker,) = await controller.live_brokers(1)
+    names = await controller.topics(*[[[broker]]] * (3 if controller.is_varied else 1))
+    return [ConfigResource(ResourceType.TOPIC, name) for name in names], [broker_resource(controller, broker)]
+
+
+def broker_resource(controller: Controller, broker: Broker) -> ConfigResource:
+    """Return a broker as a resource. Its BROKER_CONFIGS, which would outlast it, are removed when the case ends."""
+    resource = ConfigResource(ResourceType.BROKER, str(broker.id))
+    removals = [AlterableConfig(key, Operation.DELETE, None) for key in BROKER_CONFIGS]
+    controller.send_at_end(IncrementalAlterConfigsRequestData([AlterConfigsResource(*resource, removals)]))
+    return resource
+
+
+async def _expect_configs(
+    controller: Controller, resources: Sequence[ConfigResource], wanted: Mapping[str, str]
+) -> None:
+    image = await controller.image()
+    for resource in resources:
+        expect_equal(f"{ResourceType(resource.type).name.lower()} config", wanted, image.configs.get(resource, {}))
+
+
 @GROUP.case(
     "C-CFG-01", Level.MUST, "IncrementalAlterConfigs applies SET, APPEND, SUBTRACT and DELETE",
     rule="IncrementalAlterConfigs must SET and DELETE a topic config, APPEND to and SUBTRACT from a list config, and "
@@ -102,20 +161,26 @@ async def configs(controller: Controller, topic: str) -> Mapping[str, str]:
     mutant=on("IncrementalAlterConfigs", change_request={"validate_only": True}),
 )  # fmt: skip
 async def altered(controller: Controller) -> None:
-    topic = await new_topic(controller)
-    changes: tuple[tuple[Operation, str | None, dict[str, str]], ...] = (
-        (Operation.SET, "delete", {"cleanup.policy": "delete"}),
-        (Operation.APPEND, "compact", {"cleanup.policy": "delete,compact"}),
-        (Operation.SUBTRACT, "delete", {"cleanup.policy": "compact"}),
-        (Operation.DELETE, None, {}),
-    )
-    for operation, value, wanted in changes:
-        expect_errors(
-            {operation.name: ErrorCode.NONE},
-            {operation.name: await alter(controller, change(topic, "cleanup.policy", value, operation))},
-        )
-        found = dict(await configs(controller, topic))
-        require(found == wanted, "topic config", wanted, found)
+    topics, _ = await _resources(controller)
+    policy, retention = "cleanup.policy", "retention.ms"
+    changes: list[list[tuple[str, Operation, str | None, str | None]]] = [  # Each with the value afterwards.
+        [(policy, Operation.SET, "delete", "delete")],
+        [(policy, Operation.APPEND, "compact", "delete,compact"), (LIST_KEY, Operation.APPEND, "0:11", "0:11")],
+        [(retention, Operation.SET, "1", "1"), (LIST_KEY, Operation.APPEND, "0:1,0:11,2:2,3:3", "0:11,0:1,2:2,3:3")],
+        [(policy, Operation.SUBTRACT, "delete", "compact"), (LIST_KEY, Operation.SUBTRACT, "3:3,9:9,0:1", "0:11,2:2")],
+        [(retention, Operation.SET, "2", "2"), (policy, Operation.DELETE, None, None)],
+        [(policy, Operation.APPEND, "compact", "delete,compact"), (LIST_KEY, Operation.SUBTRACT, "0:11,2:2", "")],
+        [
+            (policy, Operation.DELETE, "", None),
+            (retention, Operation.DELETE, "2", None),
+            (LIST_KEY, Operation.DELETE, None, None),
+        ],
+    ]
+    values: dict[str, str | None] = {}
+    for edits in changes:
+        expect_all(await edit_configs(controller, topics, *(edit[:3] for edit in edits)), ErrorCode.NONE)
+        values |= {key: result for key, _, _, result in edits}
+        await _expect_configs(controller, topics, {key: value for key, value in values.items() if value is not None})
 
 
 @GROUP.case(
@@ -184,11 +249,24 @@ async def resource_twice(controller: Controller) -> None:
     mutant=ACCEPTED,
 )  # fmt: skip
 async def unknown_operation(controller: Controller) -> None:
-    topic, before = await new_topic(controller), await describe(controller)
-    found = await alter(controller, change(topic, "retention.ms", "1", UNKNOWN))
+    (topics, brokers), before = await _resources(controller), await describe(controller)
+    valid = "retention.bytes", Operation.SET, "1"
+    requests: dict[str, tuple[list[ConfigResource], list[Edit]]] = {
+        "operation 99": (topics, [("retention.ms", UNKNOWN, "1")]),
+        "after a valid operation": (topics, [valid, ("retention.ms", UNKNOWN, "1")]),
+        "before a valid operation": (topics, [("retention.ms", UNKNOWN, None), valid]),
+        "operation 4": (topics, [("cleanup.policy", max(Operation) + 1, "compact")]),
+        "operation -1": (topics, [("cleanup.policy", -1, "compact")]),
+        "of a broker": (brokers, [("log.retention.bytes", UNKNOWN, "1")]),
+    }
+    key = ApiKey.INCREMENTAL_ALTER_CONFIGS
+    for version, validate_only in product(controller.each_version(key)[::-1], (False, True)):
+        with controller.varied({key: version}):
+            async with changing_nothing(controller):
+                for label, (resources, edits) in requests.items():
+                    (code,) = (await edit_configs(controller, resources, *edits, validate_only=validate_only)).values()
+                    expect_all({label: code}, one_of(ErrorCode.INVALID_REQUEST, ErrorCode.INVALID_CONFIG))
     await controller.follow_leader()
-    wanted = one_of(ErrorCode.INVALID_REQUEST, ErrorCode.INVALID_CONFIG)
-    expect_errors({"operation 99": wanted}, {"operation 99": found})
     expect(await describe(controller), leader_id=before.leader_id, leader_epoch=before.leader_epoch)
 
 
@@ -200,23 +278,37 @@ async def unknown_operation(controller: Controller) -> None:
     mutant=on("AlterConfigs", change_request={"validate_only": True}),
 )  # fmt: skip
 async def replaced(controller: Controller) -> None:
-    topic = await new_topic(controller)
-    for keys in (("retention.ms", "retention.bytes"), ("retention.ms",)):
-        resource = legacy.AlterConfigsResource(
-            ResourceType.TOPIC, topic, [legacy.AlterableConfig(key, "12345") for key in keys]
-        )
-        expect(
-            only((await controller.send(legacy.AlterConfigsRequestData([resource]))).responses),
-            error_code=ErrorCode.NONE,
-        )
-        found = await configs(controller, topic)
-        require(set(found) == set(keys), "configs of the topic in the log", keys, tuple(found))
+    topics, brokers = await _resources(controller)
+    three = {"retention.ms": "12345", "retention.bytes": "12345", "cleanup.policy": "compact"}
+    steps = [(topics, wanted) for wanted in (three, {"retention.ms": "12345"}, {"segment.ms": "7000000"}, {})]
+    if controller.is_varied and ApiKey.ALTER_CONFIGS in controller.versions:  # A broker takes only its own configs.
+        steps += [(brokers, wanted) for wanted in (BROKER_CONFIGS, {"log.retention.bytes": "7"}, {})]
+    for (resources, wanted), version in zip(steps, cycle(controller.tried_versions(ApiKey.ALTER_CONFIGS))):
+        await replace_configs(controller, resources, wanted, version)
+        await _expect_configs(controller, resources, wanted)
 
 
-def quota(entity: Mapping[str, str | None], key: str, value: float, **fields: Any) -> AlterClientQuotasRequestData:
-    """Build a request that changes one quota."""
-    entry = EntryData([EntityData(kind, name) for kind, name in entity.items()], [OpData(key, value, **fields)])
-    return AlterClientQuotasRequestData([entry])
+def quota_changes(
+    entities: Sequence[Mapping[str, str | None]], values: Mapping[str, float | None]
+) -> AlterClientQuotasRequestData:
+    """Build a request that sets the same quotas for each entity, and removes those whose value is None."""
+    ops = [OpData(key, float(value or 1), remove=value is None) for key, value in values.items()]
+    return AlterClientQuotasRequestData(
+        [EntryData([EntityData(kind, name) for kind, name in entity.items()], ops) for entity in entities]
+    )
+
+
+async def set_quotas(
+    controller: Controller, entities: Sequence[Mapping[str, str | None]], values: Mapping[str, float | None]
+) -> None:
+    """Send `quota_changes`. Raises FailedError."""
+    codes = [entry.error_code for entry in (await controller.send(quota_changes(entities, values))).entries]
+    expect_equal("AlterClientQuotasResponse.entries[].errorCode", [ErrorCode.NONE] * len(entities), codes)
+
+
+def quota(entity: Mapping[str, str | None], key: str, value: float) -> AlterClientQuotasRequestData:
+    """Build a request that sets one quota."""
+    return quota_changes([entity], {key: value})
 
 
 @GROUP.case(
@@ -311,14 +403,32 @@ async def acls(controller: Controller) -> None:
     mutant=on("IncrementalAlterConfigs", nth=2, change_request={"validate_only": True}),
 )  # fmt: skip
 async def concurrent(controller: Controller) -> None:
-    topic = await new_topic(controller)
-    values = [f"{partition}:1" for partition in range(5)]
-    key = "leader.replication.throttled.replicas"
-    responses = await controller.send_concurrently(*(change(topic, key, value, Operation.APPEND) for value in values))
-    for response in responses:
-        expect(only(response.responses), error_code=ErrorCode.NONE)
-    found = (await configs(controller, topic)).get(key, "")
-    require(sorted(found.split(",")) == values, f"{key} in the log", ",".join(values), found)
+    topic, values = await new_topic(controller), list[str]()
+    for broker_id in 1, 2:  # The config is unset at first, and then has a value.
+        added = [f"{partition}:{broker_id}" for partition in range(5)]
+        for response in await controller.send_concurrently(
+            *(change(topic, LIST_KEY, value, Operation.APPEND) for value in added)
+        ):
+            expect(only(response.responses), error_code=ErrorCode.NONE)
+        values += added
+        found = (await configs(controller, topic)).get(LIST_KEY, "")
+        expect_equal(f"{LIST_KEY} in the log", sorted(values), sorted(found.split(",")))
+
+
+async def _expect_quotas(
+    controller: Controller, entities: Sequence[Mapping[str, str | None]], *changes: Mapping[str, float | None]
+) -> None:
+    """Make each change and then remove what is left, and compare the log after each request."""
+    removal = dict.fromkeys(key for values in changes for key in values)
+    controller.send_at_end(quota_changes(entities, removal))
+    current: dict[str, float | None] = {}
+    for values in *changes, removal:
+        await set_quotas(controller, entities, values)
+        current |= values
+        image, wanted = await controller.image(), {key: value for key, value in current.items() if value is not None}
+        for entity in entities:
+            found = image.client_quotas.get(tuple(sorted(entity.items())), {})
+            expect_equal(f"quota in the log of {' and '.join(entity)}:", wanted, found)
 
 
 @GROUP.case(
@@ -329,16 +439,19 @@ async def concurrent(controller: Controller) -> None:
     mutant=on("AlterClientQuotas", change_request={"validate_only": True}),
 )  # fmt: skip
 async def quotas(controller: Controller) -> None:
-    entity = {"user": controller.prefix}
-    removal = quota(entity, "consumer_byte_rate", 0.0, remove=True)
-    controller.send_at_end(removal)
-    for request, wanted in (
-        (quota(entity, "consumer_byte_rate", 1000.0), {"consumer_byte_rate": 1000.0}),
-        (removal, None),
-    ):
-        expect(only((await controller.send(request)).entries), error_code=ErrorCode.NONE)
-        found = (await controller.image()).client_quotas.get((("user", controller.prefix),))
-        require((found or None) == wanted, "quota in the log", wanted or "no quota", found)
+    name = controller.prefix
+    entities: list[Mapping[str, str | None]] = [{"user": name}]
+    if controller.is_varied:
+        entities += [{"client-id": name}, {"user": f"CN={name}", "client-id": "a b"}, {"user": name, "client-id": None}]
+        address = f"2001:db8:0:0:0:0:{controller.random.randrange(2**16):x}:1"  # Reserved for documentation.
+        await _expect_quotas(controller, [{"ip": address}], {"connection_creation_rate": 50})
+    await _expect_quotas(
+        controller,
+        entities,
+        {"consumer_byte_rate": 1000},
+        {"producer_byte_rate": 2**33, "request_percentage": 12.5, "controller_mutation_rate": 0.5},
+        {"consumer_byte_rate": 2000, "producer_byte_rate": None},
+    )
 
 
 @GROUP.case(
@@ -350,11 +463,27 @@ async def quotas(controller: Controller) -> None:
     mutant=on("IncrementalAlterConfigs", change_request={"validate_only": False}),
 )  # fmt: skip
 async def only_validated(controller: Controller) -> None:
-    topic = await new_topic(controller)
-    code = await alter(controller, change(topic, "retention.ms", "1", validate_only=True))
-    expect_errors({"retention.ms": ErrorCode.NONE}, {"retention.ms": code})
-    found = dict(await configs(controller, topic))
-    require(not found, "configs of the topic in the log", "no configs", found)
+    topics, brokers = await _resources(controller)
+    initial = {"retention.ms": "5", LIST_KEY: "0:1,0:2"} if controller.is_varied else {}
+    if initial:
+        with setting_up("changing a config"):
+            await edit_configs(controller, topics, *((key, Operation.SET, value) for key, value in initial.items()))
+            await _expect_configs(controller, topics, initial)
+    edits = [
+        ("retention.ms", Operation.SET, "1"),
+        ("retention.ms", Operation.DELETE, None),
+        (LIST_KEY, Operation.APPEND, "0:3"),
+        (LIST_KEY, Operation.SUBTRACT, "0:1"),
+    ]
+    for edit in edits:
+        expect_all(await edit_configs(controller, topics, edit, validate_only=True), ErrorCode.NONE)
+        await _expect_configs(controller, topics, initial)
+    await edit_configs(controller, brokers, ("log.retention.bytes", Operation.SET, "1"), validate_only=True)
+    await _expect_configs(controller, brokers, {})
+    for resources, value in (topics, "soon"), ([ConfigResource(ResourceType.TOPIC, controller.topic_name())], "1"):
+        edit = "retention.ms", Operation.SET, value
+        validated = await edit_configs(controller, resources, edit, validate_only=True)
+        expect_errors(await edit_configs(controller, resources, edit), validated)
 
 
 @GROUP.case(

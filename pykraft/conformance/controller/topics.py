@@ -2,13 +2,34 @@
 
 from __future__ import annotations
 
+import re
+import string
 from collections.abc import Mapping, Sequence
+from itertools import product
 from typing import Any, Final
 
-from pykraft.conformance.case import Group, Level, expect, expect_error_pairs, expect_errors, on, one_of, only, require
+from pykraft.conformance.case import (
+    Group,
+    Level,
+    expect,
+    expect_all,
+    expect_equal,
+    expect_errors,
+    if_possible,
+    on,
+    one_of,
+    only,
+    own_check,
+    require,
+)
 from pykraft.conformance.controller.brokers import Broker
-from pykraft.conformance.controller.partitions import new_partition
-from pykraft.conformance.controller.target import Controller
+from pykraft.conformance.controller.partitions import created_partition, new_partition
+from pykraft.conformance.controller.rejections import changing_nothing, responses_to
+from pykraft.conformance.controller.rounds import in_rounds
+from pykraft.conformance.controller.situations import fenced_brokers
+from pykraft.conformance.controller.target import Controller, assigned_topic, deletion_by_name
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.create_partitions_request import (
     CreatePartitionsAssignment,
@@ -23,12 +44,23 @@ from pykraft.protocol.messages.create_topics_request import (
 )
 from pykraft.protocol.messages.create_topics_response import CreatableTopicResult
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
-from pykraft.protocol.uuids import METADATA_TOPIC_ID, ZERO_UUID, uuid_to_text
+from pykraft.protocol.metadata_topic import METADATA_TOPIC
+from pykraft.protocol.uuids import METADATA_TOPIC_ID, ZERO_UUID, Uuid
 
-GROUP: Final = Group[Controller]("C-TOP", "topic creation and deletion")
+GROUP: Final = Group[Controller]("C-TOP", "topic creation and deletion", runs=in_rounds)
 NAME_LENGTH_MAX: Final = 249
 CREATED: Final = on("CreateTopics", change={"topics": {"error_code": "NONE"}})
 DELETED: Final = on("DeleteTopics", change={"responses": {"error_code": "NONE"}})
+VALIDATE_ONLY_SINCE_VERSION: Final = 1
+COUNTS_SINCE_VERSION: Final = 5
+"""The first version of CreateTopics whose response has the numbers of partitions and replicas, and the configs."""
+CONFIGS: Final = {
+    "retention.ms": "12345",
+    "cleanup.policy": "compact,delete",
+    "segment.jitter.ms": "0",
+    "leader.replication.throttled.replicas": "",
+}
+"""The configs of a new topic. The last two have their default values."""
 
 
 def topic(name: str, partitions: int = 1, replicas: int = 1, **fields: Any) -> CreatableTopic:
@@ -36,9 +68,11 @@ def topic(name: str, partitions: int = 1, replicas: int = 1, **fields: Any) -> C
     return CreatableTopic(name=name, num_partitions=partitions, replication_factor=replicas, **fields)
 
 
-async def create(controller: Controller, *topics: CreatableTopic, **fields: Any) -> dict[str, CreatableTopicResult]:
+async def create(
+    controller: Controller, *topics: CreatableTopic, version: int | None = None, **fields: Any
+) -> dict[str, CreatableTopicResult]:
     """Send CreateTopics and return the results by topic name. Raises FailedError when a topic has none."""
-    response = await controller.send(CreateTopicsRequestData(topics=list(topics), **fields))
+    response = await controller.send(CreateTopicsRequestData(topics=list(topics), **fields), version)
     results = {each.name: each for each in response.topics}
     names = {each.name for each in topics}
     require(names <= results.keys(), "CreateTopicsResponse.topics[].name", names, set(results))
@@ -46,17 +80,66 @@ async def create(controller: Controller, *topics: CreatableTopic, **fields: Any)
 
 
 async def expect_rejected(controller: Controller, code: object, topics: Mapping[str, CreatableTopic]) -> None:
-    """Expect the error `code` for each topic, with ValidateOnly. The keys describe what is invalid."""
-    found = {}
-    for label, each in topics.items():
-        found[label] = only(list((await create(controller, each, validate_only=True)).values())).error_code
-    expect_errors(dict.fromkeys(topics, code), found)
+    """Expect the error `code` for each topic, with ValidateOnly. The keys describe what is invalid.
+
+    A varied round sends them together between valid topics in each version, and those with a name of this run also
+    without ValidateOnly. Their names must then differ.
+    """
+
+    async def send(checked: Mapping[str, CreatableTopic], *valid: CreatableTopic, **options: Any) -> dict[str, int]:
+        results = await create(controller, *valid[:1], *checked.values(), *valid[1:], **options)
+        return {label: results[entry.name].error_code for label, entry in checked.items()}
+
+    if not controller.is_varied:
+        codes: dict[str, int] = {}
+        for label, entry in topics.items():
+            codes |= await send({label: entry}, validate_only=True)
+        expect_all(codes, code)
+        return
+    valid = topic(controller.topic_name()), topic(controller.topic_name())
+    own = {label: entry for label, entry in topics.items() if entry.name.startswith(controller.prefix)}
+    async with changing_nothing(controller):
+        for version in controller.each_version(ApiKey.CREATE_TOPICS):
+            expect_all(await send(own, version=version), code)
+    for version in controller.each_version(ApiKey.CREATE_TOPICS)[::-1]:
+        if version >= VALIDATE_ONLY_SINCE_VERSION:
+            expect_all(await send(topics, *valid, version=version, validate_only=True), code)
 
 
 async def delete(controller: Controller, *states: DeleteTopicState) -> list[int]:
     """Send DeleteTopics and return the error code of each entry of the response."""
     response = await controller.send(DeleteTopicsRequestData(topics=list(states), timeout_ms=5000))
     return [each.error_code for each in response.responses]
+
+
+def config_entries(configs: Mapping[str, str]) -> list[CreatableTopicConfig]:
+    """Return configs as CreateTopics has them."""
+    return [CreatableTopicConfig(key, value) for key, value in configs.items()]
+
+
+async def delete_topics(controller: Controller, *names: str) -> None:
+    """Delete topics by name, in one request. Raises FailedError."""
+    response = await controller.send(deletion_by_name(names, controller.version(ApiKey.DELETE_TOPICS)))
+    expect_errors(
+        dict.fromkeys(names, ErrorCode.NONE), {result.name: result.error_code for result in response.responses}
+    )
+
+
+def _growth(name: str, count: int, *replicas: Sequence[Broker]) -> CreatePartitionsTopic:
+    assignments = [CreatePartitionsAssignment([broker.id for broker in brokers]) for brokers in replicas]
+    return CreatePartitionsTopic(name, count, assignments or None)
+
+
+async def add_partitions(controller: Controller, name: str, count: int, *replicas: Sequence[Broker]) -> None:
+    """Grow a topic to `count` partitions. Without `replicas`, the controller places them. Raises FailedError."""
+    response = await controller.send(CreatePartitionsRequestData([_growth(name, count, *replicas)], timeout_ms=5000))
+    expect(only(response.results), error_code=ErrorCode.NONE)
+
+
+def _assignment(image: MetadataImage, name: str) -> dict[int, tuple[int, ...]]:
+    """Return the replicas of each partition of a topic in the log, or nothing if the topic is not there."""
+    found = image.topics_by_name.get(name)
+    return {index: state.replicas for index, state in found.partitions.items()} if found else {}
 
 
 @GROUP.case(
@@ -68,26 +151,35 @@ async def delete(controller: Controller, *states: DeleteTopicState) -> list[int]
     mutant=on("CreateTopics", change={"topics": {"num_partitions": 1}}),
 )  # fmt: skip
 async def created(controller: Controller) -> None:
-    await controller.live_brokers(3)
-    name = controller.topic_name()
-    found = (await create(controller, topic(name, 2, 3)))[name]
-    expect(found, error_code=ErrorCode.NONE, num_partitions=2, replication_factor=3)
-    require(found.configs, "CreateTopicsResponse.topics[].configs", "the configs of the topic", "none")
-    require(
-        found.topic_id not in (ZERO_UUID, METADATA_TOPIC_ID),
-        "CreateTopicsResponse.topics[].topicId",
-        "a new topic id",
-        uuid_to_text(found.topic_id),
-    )
-    made = (await controller.image()).topics_by_name.get(name)
-    replicas = made and [len(set(each.replicas)) for each in made.partitions.values()]
-    require(replicas == [3, 3], "replicas of each partition in the log", [3, 3], replicas)
-    require(
-        made and made.id == found.topic_id,
-        "CreateTopicsResponse.topics[].topicId",
-        "the topic id of the metadata log",
-        uuid_to_text(found.topic_id),
-    )
+    a, b, c, _ = await controller.brokers(live=3, fenced=1)
+    shapes = {controller.topic_name(): shape for shape in ((2, 3), (13, 2), (1, 1), (7, 3))}
+    topics = [topic(name, *shape) for name, shape in shapes.items()]
+    topics.append(assigned_topic(controller.topic_name(), [b, a], [c, b], [a, c]))
+    shapes[topics[-1].name] = 3, 2
+    topics[1].configs = config_entries({"retention.ms": "12345"})
+    for version in controller.each_version(ApiKey.CREATE_TOPICS, COUNTS_SINCE_VERSION)[:-1]:
+        name = controller.topic_name()
+        found = (await create(controller, topic(name, 3, 2), version=version))[name]
+        expect(found, error_code=ErrorCode.NONE, num_partitions=3, replication_factor=2)
+        require(found.configs, "CreateTopicsResponse.topics[].configs", "the configs of the topic", "none")
+    results, image = await create(controller, *topics), await controller.image()
+    taken_ids, id_field = {ZERO_UUID, METADATA_TOPIC_ID}, "CreateTopicsResponse.topics[].topicId"
+    for name, (partitions, replicas) in shapes.items():
+        found = results[name]
+        expect(found, error_code=ErrorCode.NONE, num_partitions=partitions, replication_factor=replicas)
+        require(found.configs, "CreateTopicsResponse.topics[].configs", "the configs of the topic", "none")
+        has_config = any(config.value == "12345" for config in found.configs or ())
+        expect_equal(f"retention.ms 12345 is among the configs of {name}", name == topics[1].name, has_config)
+        require(found.topic_id not in taken_ids, id_field, "a new topic id", found.topic_id)
+        taken_ids.add(found.topic_id)
+        sizes = {index: len(set(ids)) for index, ids in _assignment(image, name).items()}
+        expect_equal("distinct replicas in the log of partition", dict.fromkeys(range(partitions), replicas), sizes)
+        require(
+            image.topics_by_name[name].id == found.topic_id,
+            id_field,
+            "the topic id of the metadata log",
+            found.topic_id,
+        )
 
 
 @GROUP.case(
@@ -115,13 +207,25 @@ async def default_numbers(controller: Controller) -> None:
     mutant=on("CreateTopics", nth=2, change={"topics": {"error_code": "NONE"}}),
 )  # fmt: skip
 async def taken(controller: Controller) -> None:
-    taken = (await new_partition(controller, *await controller.live_brokers(1))).topic
-    twice = controller.topic_name()
-    found = {
-        "existing": (await create(controller, topic(taken)))[taken].error_code,
-        "duplicate": (await create(controller, topic(twice), topic(twice)))[twice].error_code,
+    (broker,) = await controller.live_brokers(1)
+    existing = await controller.topics(*[[[broker]]] * 4)
+    topics = {
+        "existing": topic(existing[0]),
+        "with more partitions": topic(existing[1], 3),
+        "with an assignment": assigned_topic(existing[2], [broker]),
+        "with configs": topic(existing[3], configs=config_entries(CONFIGS)),
     }
-    expect_errors({"existing": ErrorCode.TOPIC_ALREADY_EXISTS, "duplicate": ErrorCode.INVALID_REQUEST}, found)
+    twice, other = controller.topic_name(), topics["existing"]
+    duplicates = [topic(twice)] * 2, [other, *[topic(twice)] * 3], [topic(twice), other, topic(twice, 2)]
+    results = await create(controller, *topics.values())
+    expect_all(
+        {label: results[entry.name].error_code for label, entry in topics.items()}, ErrorCode.TOPIC_ALREADY_EXISTS
+    )
+    if controller.is_varied:
+        await expect_rejected(controller, ErrorCode.TOPIC_ALREADY_EXISTS, topics)
+    async with changing_nothing(controller):
+        for version, entries in product(controller.tried_versions(ApiKey.CREATE_TOPICS), duplicates):
+            expect((await create(controller, *entries, version=version))[twice], error_code=ErrorCode.INVALID_REQUEST)
 
 
 @GROUP.case(
@@ -134,10 +238,16 @@ async def taken(controller: Controller) -> None:
 )  # fmt: skip
 async def names(controller: Controller) -> None:
     await controller.live_brokers(1)
-    long = controller.prefix.ljust(NAME_LENGTH_MAX, "a")
-    bad = {repr(name): topic(name) for name in ("", ".", "..", "a b", "ä")}
-    await expect_rejected(controller, ErrorCode.INVALID_TOPIC_EXCEPTION, {**bad, "250 characters": topic(long + "a")})
-    expect((await create(controller, topic(long), validate_only=True))[long], error_code=ErrorCode.NONE)
+    characters = " /ä\n"
+    if not controller.is_varied:
+        characters += "\t\0٣²東" + re.sub(r"[._-]", "", string.punctuation)
+    bad = {repr(name): topic(name) for name in ("", ".", "..", "a b", "ä", " a", "$a")}
+    bad |= {f"{character!r} at the end": topic(controller.topic_name(character)) for character in characters}
+    for length in NAME_LENGTH_MAX + 1, 256:
+        bad[f"{length} characters"] = topic(controller.topic_name(length=length))
+    await expect_rejected(controller, ErrorCode.INVALID_TOPIC_EXCEPTION, bad)
+    for name in controller.topic_name(length=NAME_LENGTH_MAX), controller.topic_name("AZaz09.._-"):
+        expect((await create(controller, topic(name), validate_only=True))[name], error_code=ErrorCode.NONE)
 
 
 @GROUP.case(
@@ -149,12 +259,13 @@ async def names(controller: Controller) -> None:
     mutant=CREATED,
 )  # fmt: skip
 async def own_topic(controller: Controller) -> None:
-    await controller.live_brokers(1)
+    brokers = await controller.live_brokers(1)
     code: object = one_of(ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.INVALID_REQUEST)
     if controller.settings.like_kafka is not None:
         is_invalid = controller.release.refuses_own_topic_as_invalid
         code = ErrorCode.INVALID_REQUEST if is_invalid else ErrorCode.TOPIC_AUTHORIZATION_FAILED
-    await expect_rejected(controller, code, {"__cluster_metadata": topic("__cluster_metadata")})
+    for entry in topic(METADATA_TOPIC), topic(METADATA_TOPIC, 3), assigned_topic(METADATA_TOPIC, brokers):
+        await expect_rejected(controller, code, {METADATA_TOPIC: entry})
 
 
 @GROUP.case(
@@ -166,12 +277,20 @@ async def own_topic(controller: Controller) -> None:
     mutant=CREATED,
 )  # fmt: skip
 async def numbers(controller: Controller) -> None:
-    await controller.live_brokers(1)
-    name = controller.topic_name()
-    factors = {f"replication factor {number}": topic(name, replicas=number) for number in (0, -2, 32_767)}
+    await controller.live_brokers(2)
+    wrong_factors = [0, -2, -32_768, 32_767]
+    if controller.is_varied and (image := await controller.image_if_served()) is not None:
+        wrong_factors.append(len(image.brokers.keys() | controller.broker_ids) + 1)
+    factors = {
+        f"replication factor {number} with {partitions} partitions": topic(controller.topic_name(), partitions, number)
+        for number, partitions in product(wrong_factors, (1, -1))
+    }
     await expect_rejected(controller, ErrorCode.INVALID_REPLICATION_FACTOR, factors)
-    partitions = {f"{number} partitions": topic(name, number) for number in (0, -2)}
-    await expect_rejected(controller, ErrorCode.INVALID_PARTITIONS, partitions)
+    counts = {
+        f"{number} partitions with replication factor {factor}": topic(controller.topic_name(), number, factor)
+        for number, factor in product((0, -2, -100), (1, -1))
+    }
+    await expect_rejected(controller, ErrorCode.INVALID_PARTITIONS, counts)
 
 
 @GROUP.case(
@@ -190,12 +309,11 @@ async def configs(controller: Controller) -> None:
     await expect_rejected(controller, ErrorCode.INVALID_CONFIG, topics)
 
 
-def _assigned(name: str, *replicas: Sequence[int], indexes: Sequence[int] | None = None) -> CreatableTopic:
-    assignments = [
-        CreatableReplicaAssignment(partition_index=index, broker_ids=list(ids))
-        for index, ids in zip(indexes or range(len(replicas)), replicas, strict=True)
-    ]
-    return topic(name, -1, -1, assignments=assignments)
+def _assigned(name: str, *replicas: Sequence[Broker], indexes: Sequence[int]) -> CreatableTopic:
+    entry = assigned_topic(name, *replicas)
+    for assignment, index in zip(entry.assignments, indexes, strict=True):
+        assignment.partition_index = index
+    return entry
 
 
 @GROUP.case(
@@ -208,17 +326,31 @@ def _assigned(name: str, *replicas: Sequence[int], indexes: Sequence[int] | None
     mutant=CREATED,
 )  # fmt: skip
 async def assignments(controller: Controller) -> None:
-    a, b = await controller.live_brokers(2)
-    fenced, unknown = await controller.fenced_broker(), await controller.broker()
-    name = controller.topic_name()
-    topics = {
-        "a partition is missing": _assigned(name, [a.id], [b.id], indexes=(0, 2)),
-        "a duplicate replica": _assigned(name, [a.id, a.id]),
-        "an unknown broker": _assigned(name, [a.id, unknown.id]),
-        "different numbers of replicas": _assigned(name, [a.id], [a.id, b.id]),
-        "no replicas": _assigned(name, []),
-        "only fenced brokers": _assigned(name, [fenced.id]),
+    a, b, c, *fenced = await controller.brokers(live=3, fenced=2)
+    unknown = await controller.broker()
+    wrong: dict[str, list[list[Broker]]] = {
+        "more replicas": [[a], [a, b]],
+        "fewer replicas": [[a, b], [a]],
+        "fewer replicas in the middle": [[a, b], [b, c], [a], [c, a]],
     }
+    partitions = {
+        "a duplicate replica": [a, a],
+        "a duplicate replica apart": [a, b, a],
+        "an unknown broker": [a, unknown, b],
+        "an unknown broker first": [unknown, a],
+        "an unknown broker last": [a, unknown],
+        "no replicas": [],
+        "only a fenced broker": fenced[:1],
+        "only fenced brokers": fenced,
+    }
+    for label, replicas in partitions.items():
+        valid = [a, b, c][: max(1, len(replicas))]
+        wrong[label] = [valid, replicas, valid] if controller.is_varied else [replicas]
+    topics = {label: assigned_topic(controller.topic_name(), *assignment) for label, assignment in wrong.items()}
+    for indexes in (0, 2), (1,), (1, 2), (0, 1, 3), (0, 3, 2):
+        topics[f"partitions {list(indexes)}"] = _assigned(
+            controller.topic_name(), *[[a]] * len(indexes), indexes=indexes
+        )
     await expect_rejected(controller, ErrorCode.INVALID_REPLICA_ASSIGNMENT, topics)
 
 
@@ -231,9 +363,22 @@ async def assignments(controller: Controller) -> None:
     mutant=on("CreateTopics", change={"topics": {"topic_id": "AAAAAAAAAAAAAAAAAAAAAQ"}}),
 )  # fmt: skip
 async def fenced_replica(controller: Controller) -> None:
-    (live,), fenced = await controller.live_brokers(1), await controller.fenced_broker()
-    partition = await new_partition(controller, fenced, live)
-    await partition.expect_state(replicas=(fenced.id, live.id), isr=(live.id,), leader=live.id)
+    a, b, never_unfenced = await controller.brokers(live=2, fenced=1)
+    fenced = (await fenced_brokers(controller))[-1]
+    layouts = [fenced, a, b], [a, fenced, b], [b, a, fenced], [never_unfenced, fenced, a]
+    with own_check():
+        name = await controller.topic(*layouts)
+    first, count = await created_partition(controller, name, controller.topic_ids[name]), len(layouts)
+    if controller.is_varied:
+        with if_possible("added partitions"):
+            await add_partitions(controller, name, 2 * count, *layouts)
+            count *= 2
+    for index in range(count):
+        replicas = layouts[index % len(layouts)]
+        isr = [broker.id for broker in replicas if broker.is_active]
+        await first.at(index).expect_state(
+            replicas=tuple(broker.id for broker in replicas), isr=isr, leader=one_of(*isr)
+        )
 
 
 @GROUP.case(
@@ -245,13 +390,26 @@ async def fenced_replica(controller: Controller) -> None:
     mutant=CREATED,
 )  # fmt: skip
 async def errors_by_topic(controller: Controller) -> None:
-    await controller.live_brokers(1)
-    good, bad = controller.topic_name(), controller.topic_name()
-    found = await create(controller, topic(bad, 0), topic(good))
-    expect_errors(
-        {bad: ErrorCode.INVALID_PARTITIONS, good: ErrorCode.NONE}, {each: found[each].error_code for each in found}
-    )
-    expect((await create(controller, topic(good)))[good], error_code=ErrorCode.TOPIC_ALREADY_EXISTS)
+    (broker,) = await controller.live_brokers(1)
+    name = controller.topic_name
+    invalid = [topic(name(), 0)]
+    if controller.is_varied:
+        invalid += [
+            topic(name(), 1, 32_767),
+            topic(name(" ")),
+            topic(await controller.topic([broker])),
+            assigned_topic(name(), [broker, broker]),
+            topic(name(), configs=config_entries({"retention.ms": "soon"})),
+            *[topic(name())] * 2,
+        ]
+    entries = [topic(name())]
+    for entry in invalid:
+        entries += [entry, topic(name())]
+    results, valid = await create(controller, *entries), entries[::2]
+    expect(results[invalid[0].name], error_code=ErrorCode.INVALID_PARTITIONS)
+    expect_all({entry.name: results[entry.name].error_code for entry in valid}, ErrorCode.NONE)
+    for entry in valid:
+        expect((await create(controller, entry))[entry.name], error_code=ErrorCode.TOPIC_ALREADY_EXISTS)
 
 
 @GROUP.case(
@@ -262,11 +420,28 @@ async def errors_by_topic(controller: Controller) -> None:
     mutant=on("CreateTopics", nth=2, change={"topics": {"error_code": "TOPIC_ALREADY_EXISTS"}}),
 )  # fmt: skip
 async def only_validated(controller: Controller) -> None:
-    await controller.live_brokers(1)
-    name = controller.topic_name()
-    for _ in range(2):
-        expect((await create(controller, topic(name), validate_only=True))[name], error_code=ErrorCode.NONE)
-    require(name not in (await controller.image()).topics_by_name, "metadata log", "no such topic", "the topic")
+    brokers = await controller.live_brokers(2)
+    topics = [
+        topic(controller.topic_name(), 3, 2),
+        topic(controller.topic_name(), 3, 2, configs=config_entries(CONFIGS)),
+        assigned_topic(controller.topic_name(), brokers, brokers, brokers),
+    ]
+    async with changing_nothing(controller):
+        for version, entries in product(controller.tried_versions(ApiKey.CREATE_TOPICS), (topics[:1], topics)):
+            validated = await create(controller, *entries, version=version, validate_only=True)
+            expect_all({name: result.error_code for name, result in validated.items()}, ErrorCode.NONE)
+    written = (await controller.image()).topics_by_name.keys() & validated.keys()
+    require(not written, "metadata log", "no such topic", "the topic")
+    for name, real in (await create(controller, *topics, version=version)).items():
+        expect(
+            validated[name],
+            error_code=real.error_code,
+            num_partitions=real.num_partitions,
+            replication_factor=real.replication_factor,
+        )
+        expect_equal("config in the response:", _returned_configs(real), _returned_configs(validated[name]))
+    again = await create(controller, *topics, validate_only=True)
+    expect_all({name: result.error_code for name, result in again.items()}, ErrorCode.TOPIC_ALREADY_EXISTS)
 
 
 @GROUP.case(
@@ -284,6 +459,10 @@ async def zero_timeout(controller: Controller) -> None:
     expect((await create(controller, topic(name)))[name], error_code=ErrorCode.NONE)
 
 
+def _returned_configs(result: CreatableTopicResult) -> dict[str, str | None]:
+    return {config.name: config.value for config in result.configs or ()}
+
+
 @GROUP.case(
     "C-TOP-13", Level.MUST, "DeleteTopics deletes a topic by name and by topic id",
     rule="DeleteTopics must delete a topic by name or by id, and respond to a second deletion with "
@@ -294,20 +473,32 @@ async def zero_timeout(controller: Controller) -> None:
 )  # fmt: skip
 async def deleted(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
-    first, second = await new_partition(controller, broker), await new_partition(controller, broker)
-    codes = {
-        "by name": (only(await delete(controller, DeleteTopicState(name=first.topic))), ErrorCode.NONE),
-        "by name again": (
-            only(await delete(controller, DeleteTopicState(name=first.topic))),
-            ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-        ),
-        "by id": (only(await delete(controller, DeleteTopicState(topic_id=second.topic_id))), ErrorCode.NONE),
-        "by id again": (
-            only(await delete(controller, DeleteTopicState(topic_id=second.topic_id))),
-            ErrorCode.UNKNOWN_TOPIC_ID,
-        ),
-    }
-    expect_error_pairs(codes)
+    names = await controller.topics(*[[[broker]] * 2] * 7)
+    by_name = [DeleteTopicState(name=name) for name in names]
+    by_id = [DeleteTopicState(topic_id=controller.topic_ids[name]) for name in names]
+    for states in by_name[:1], by_id[1:2], [by_name[2], by_id[3], by_name[4], by_id[5]]:
+        expect_equal(
+            "DeleteTopicsResponse.responses[].errorCode",
+            [ErrorCode.NONE] * len(states),
+            await delete(controller, *states),
+        )
+    for states, code in (by_name[:-1], ErrorCode.UNKNOWN_TOPIC_OR_PARTITION), (by_id[:-1], ErrorCode.UNKNOWN_TOPIC_ID):
+        expect_equal(
+            "DeleteTopicsResponse.responses[].errorCode", [code] * len(states), await delete(controller, *states)
+        )
+    if not controller.is_varied:
+        return
+    if (image := await controller.image_if_served()) is not None:
+        left = [name for name in names[:-1] if name in image.topics_by_name]
+        require(not left, "deleted topics in the log", "none", left)
+    await create(controller, topic(names[0]))
+    expect_all({"the id of an earlier topic": only(await delete(controller, by_id[0]))}, ErrorCode.UNKNOWN_TOPIC_ID)
+    versions = controller.each_version(ApiKey.DELETE_TOPICS)
+    for version, name in zip(versions, await controller.topics(*[[[broker]]] * len(versions)), strict=True):
+        for code in ErrorCode.NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            results = (await controller.send(deletion_by_name([names[1], name], version), version)).responses
+            wanted = {names[1]: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, name: code}
+            expect_errors(wanted, {result.name: result.error_code for result in results})
 
 
 @GROUP.case(
@@ -343,24 +534,38 @@ async def unclear_deletion(controller: Controller) -> None:
     mutant=on("CreatePartitions", change={"results": {"error_code": "NONE"}}),
 )  # fmt: skip
 async def more_partitions(controller: Controller) -> None:
-    a, b = await controller.live_brokers(2)
-    name = await controller.topic([a], [b])
-
-    async def send(count: int, *brokers: Sequence[Broker], topic: str = name) -> int:
-        assignments = [CreatePartitionsAssignment([each.id for each in replicas]) for replicas in brokers]
-        wanted = CreatePartitionsTopic(topic, count, assignments or None)
-        response = await controller.send(CreatePartitionsRequestData([wanted], timeout_ms=5000))
-        return int(only(response.results).error_code)
-
-    codes = {
-        "same count": (await send(2), ErrorCode.INVALID_PARTITIONS),
-        "lower count": (await send(1), ErrorCode.INVALID_PARTITIONS),
-        "an unknown topic": (await send(3, topic=controller.topic_name()), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
-        "one new partition, two assignments": (await send(3, [a], [b]), ErrorCode.INVALID_REPLICA_ASSIGNMENT),
-        "another replication factor": (await send(3, [a, b]), ErrorCode.INVALID_REPLICA_ASSIGNMENT),
-        "one new partition": (await send(3, [a]), ErrorCode.NONE),
+    a, b, c = await controller.live_brokers(3)
+    name, other = await controller.topics([[a, b], [b, c]], [[c, a]])
+    unknown = _growth(controller.topic_name(), 3)
+    wrong = {
+        ErrorCode.INVALID_PARTITIONS: {f"count {count}": _growth(name, count) for count in (2, 1, 0, -1)},
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: {"an unknown topic": _growth(controller.topic_name(), 3)},
+        ErrorCode.INVALID_REPLICA_ASSIGNMENT: {
+            "too many assignments": _growth(name, 3, [a, b], [b, c]),
+            "too few assignments": _growth(name, 4, [a, b]),
+            "an assignment for each partition": _growth(name, 3, [a, b], [b, c], [c, a]),
+            "more replicas": _growth(name, 3, [a, b, c]),
+            "fewer replicas": _growth(name, 3, [a]),
+            "fewer replicas in the middle": _growth(name, 5, [a, b], [c], [b, c]),
+        },
     }
-    expect_error_pairs(codes)
+    earlier = [unknown] if controller.is_varied else []
+    for code, entries in wrong.items():
+        requests = {label: CreatePartitionsRequestData([*earlier, entry], 5000) for label, entry in entries.items()}
+        responses = await responses_to(controller, requests)
+        codes = {
+            label: only([result for result in response.results if result.name != unknown.name]).error_code
+            for label, response in responses.items()
+        }
+        expect_all(codes, code)
+    request = CreatePartitionsRequestData([_growth(name, 4, [c, a], [b, a]), _growth(other, 4)], 5000)
+    results = (await controller.send(request)).results
+    expect_errors(dict.fromkeys((name, other), ErrorCode.NONE), {result.name: result.error_code for result in results})
+    if controller.is_varied and (image := await controller.image_if_served()) is not None:
+        wanted = dict(enumerate([(a.id, b.id), (b.id, c.id), (c.id, a.id), (b.id, a.id)]))
+        expect_equal("replicas in the log of partition", wanted, _assignment(image, name))
+        sizes = {index: len(set(ids)) for index, ids in _assignment(image, other).items()}
+        expect_equal("distinct replicas in the log of partition", dict.fromkeys(range(4), 2), sizes)
 
 
 @GROUP.case(
@@ -374,10 +579,12 @@ async def more_partitions(controller: Controller) -> None:
 async def concurrent(controller: Controller) -> None:
     await controller.live_brokers(1)
     name = controller.topic_name()
-    responses = await controller.send_concurrently(*(CreateTopicsRequestData([topic(name)]) for _ in range(5)))
-    codes = sorted(only(each.topics).error_code for each in responses)
-    wanted = [ErrorCode.NONE, *[ErrorCode.TOPIC_ALREADY_EXISTS] * 4]
-    require(codes == wanted, "errorCode of the five requests", wanted, codes)
+    entries = [[topic(name)]] * 5
+    if controller.is_varied:
+        entries = [[topic(controller.topic_name()), topic(name, partitions)] for partitions in range(1, 6)]
+    responses = await controller.send_concurrently(*map(CreateTopicsRequestData, entries))
+    codes = sorted(result.error_code for response in responses for result in response.topics if result.name == name)
+    expect_equal("errorCode of the five requests", [ErrorCode.NONE, *[ErrorCode.TOPIC_ALREADY_EXISTS] * 4], codes)
 
 
 @GROUP.case(
@@ -390,11 +597,16 @@ async def concurrent(controller: Controller) -> None:
 )  # fmt: skip
 async def colliding(controller: Controller) -> None:
     await controller.live_brokers(1)
-    dotted = controller.topic_name(".a.b")
-    expect((await create(controller, topic(dotted)))[dotted], error_code=ErrorCode.NONE)
-    await expect_rejected(
-        controller, ErrorCode.INVALID_TOPIC_EXCEPTION, {"'_' in place of '.'": topic(dotted.replace(".", "_"))}
-    )
+    endings = ".a.b", "_a_b", ".a_b", "_a.b"
+    existing = {ending: controller.topic_name(ending) for ending in endings}
+    for result in (await create(controller, *map(topic, existing.values()))).values():
+        expect(result, error_code=ErrorCode.NONE)
+    for new in endings:
+        topics = {
+            f"{new} beside {old}": topic(name.removesuffix(old) + new) for old, name in existing.items() if old != new
+        }
+        controller.delete_at_end(*(entry.name for entry in topics.values()))
+        await expect_rejected(controller, ErrorCode.INVALID_TOPIC_EXCEPTION, topics)
 
 
 @GROUP.case(
@@ -406,14 +618,15 @@ async def colliding(controller: Controller) -> None:
     mutant=on("CreateTopics", change={"topics": {"topic_id": "AAAAAAAAAAAAAAAAAAAAzA"}}),
 )  # fmt: skip
 async def recreated(controller: Controller) -> None:
-    await controller.live_brokers(1)
-    name, ids = controller.topic_name(), []
-    for _ in range(2):
-        found = (await create(controller, topic(name)))[name]
+    brokers = await controller.live_brokers(1)
+    name, ids = controller.topic_name(), list[Uuid]()
+    entry = assigned_topic(name, brokers, brokers) if controller.is_varied else topic(name)
+    for deletes_by_id in False, True, False:
+        found = (await create(controller, entry))[name]
         expect(found, error_code=ErrorCode.NONE)
+        require(found.topic_id not in ids, "CreateTopicsResponse.topics[].topicId", "a new topic id", found.topic_id)
         ids.append(found.topic_id)
-        await delete(controller, DeleteTopicState(name=name))
-    require(ids[0] != ids[1], "CreateTopicsResponse.topics[].topicId", "a new topic id", uuid_to_text(ids[0]))
+        await delete(controller, DeleteTopicState(topic_id=ids[-1]) if deletes_by_id else DeleteTopicState(name=name))
 
 
 @GROUP.case(
@@ -443,27 +656,32 @@ async def number_and_assignments(controller: Controller) -> None:
     mutant=on("CreateTopics", change={"topics": {"configs": []}}),
 )  # fmt: skip
 async def own_configs(controller: Controller) -> None:
-    await controller.live_brokers(1)
-    name, key, value = controller.topic_name(), "retention.ms", "12345"
-    for wanted in ([CreatableTopicConfig(key, value)], []):
-        found = (await create(controller, topic(name, configs=wanted)))[name]
-        expect(found, error_code=ErrorCode.NONE)
-        returned = [each.value for each in found.configs or () if each.name == key]
-        is_right = returned == [value] if wanted else returned and value not in returned
-        require(
-            is_right,
-            "CreateTopicsResponse.topics[].configs",
-            f"{key} {value if wanted else 'with its default'}",
-            returned,
-        )
-        recorded = dict((await controller.image()).topic_configs(name))
-        require(
-            recorded == {each.name: each.value for each in wanted},
-            "configs of the topic in the log",
-            wanted or "no configs",
-            recorded,
-        )
-        await delete(controller, DeleteTopicState(name=name))
+    brokers = await controller.live_brokers(1)
+    topics = [
+        topic(controller.topic_name()),
+        assigned_topic(controller.topic_name(), brokers),
+        topic(controller.topic_name()),
+    ]
+    generations: list[list[dict[str, str]]] = [
+        [CONFIGS, CONFIGS | {"retention.ms": "23456"}, {}],
+        [{}, {"retention.bytes": "7"}, CONFIGS],
+    ]
+    for configs_by_topic in generations:
+        for entry, wanted in zip(topics, configs_by_topic, strict=True):
+            entry.configs = config_entries(wanted)
+        results, image = await create(controller, *topics), await controller.image()
+        for entry, wanted in zip(topics, configs_by_topic, strict=True):
+            expect(results[entry.name], error_code=ErrorCode.NONE)
+            returned = _returned_configs(results[entry.name])
+            expect_equal("config in the response:", wanted, {key: returned.get(key) for key in wanted})
+            if "retention.ms" not in wanted:
+                found = returned.get("retention.ms")
+                require(found not in (None, "12345", "23456"), "retention.ms in the response", "the default", found)
+            expect_equal("config of the topic in the log:", wanted, dict(image.topic_configs(entry.name)))
+        states = [DeleteTopicState(name=entry.name) for entry in topics]
+        if (topic_id := results[topics[1].name].topic_id) != ZERO_UUID:
+            states[1] = DeleteTopicState(topic_id=topic_id)
+        await delete(controller, *states)
 
 
 @GROUP.case(
