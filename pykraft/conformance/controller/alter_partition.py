@@ -2,19 +2,43 @@
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Mapping, Sequence
+from functools import partial
+from itertools import cycle, pairwise, permutations, product
+from typing import Any, Final
 
-from pykraft.conformance.case import Group, Level, expect, expect_errors, expect_rejections, on, only, require
-from pykraft.conformance.controller.partitions import BROKER_EPOCHS_SINCE_VERSION, Partition, new_partition
+from pykraft.conformance.case import (
+    Group,
+    Level,
+    concurrently,
+    expect,
+    expect_equal,
+    expect_errors,
+    expect_rejections,
+    if_possible,
+    on,
+    one_of,
+    setting_up,
+)
+from pykraft.conformance.controller.brokers import Broker
+from pykraft.conformance.controller.partitions import (
+    BROKER_EPOCHS_SINCE_VERSION,
+    TOPIC_IDS_SINCE_VERSION,
+    Partition,
+    created_partition,
+    new_partition,
+)
+from pykraft.conformance.controller.rounds import in_rounds
+from pykraft.conformance.controller.situations import unregistered_senders
 from pykraft.conformance.controller.target import Controller
-from pykraft.image.model import LeaderRecoveryState
+from pykraft.conformance.controller.topics import delete_topics
+from pykraft.image.model import LeaderRecoveryState, ZkMigrationState
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.alter_partition_request import BrokerState
 from pykraft.protocol.uuids import random_uuid
 
-GROUP: Final = Group[Controller]("C-ISR", "AlterPartition")
-TOPIC_IDS_SINCE_VERSION: Final = 2
+GROUP: Final = Group[Controller]("C-ISR", "AlterPartition", runs=in_rounds)
 ACCEPTED: Final = on("AlterPartition", change={"topics": {"partitions": {"error_code": "NONE"}}})
 
 
@@ -23,15 +47,23 @@ async def in_sync(controller: Controller, replicas: int) -> Partition:
     return await new_partition(controller, *await controller.live_brokers(replicas))
 
 
-def _lowest_version(controller: Controller) -> int:
-    return controller.each_version(ApiKey.ALTER_PARTITION)[0]
-
-
 async def _after_shrinking(controller: Controller) -> tuple[int, ErrorCode]:
-    """Return the leader epoch after the first ISR shrink, and the error for a request with the epochs before it."""
-    if (await controller.image()).metadata_version.is_leader_epoch_bump_required_on_isr_shrink:
+    """Return by how much an ISR shrink raises the leader epoch, and the error for a request with the earlier epochs."""
+    image = await controller.image()
+    is_migrating = image.zk_migration_state is ZkMigrationState.MIGRATION
+    if is_migrating or image.metadata_version.is_leader_epoch_bump_required_on_isr_shrink:
         return 1, ErrorCode.FENCED_LEADER_EPOCH
     return 0, ErrorCode.INVALID_UPDATE_VERSION
+
+
+async def _shrunk(controller: Controller) -> tuple[Partition, list[Sequence[Broker]]]:
+    """Return a partition, and new ISRs for it: a smaller one, the current one, and in a varied round a larger one."""
+    partition = await in_sync(controller, 3 if controller.is_varied else 2)
+    if controller.is_varied:
+        with setting_up("shrinking an ISR"):
+            expect(await partition.alter(*partition.replicas[:2]), error_code=ErrorCode.NONE)
+    await partition.state()
+    return partition, [partition.replicas[: size + 1] for size in range(len(partition.replicas))]
 
 
 @GROUP.case(
@@ -43,18 +75,16 @@ async def _after_shrinking(controller: Controller) -> tuple[int, ErrorCode]:
     mutant=on("AlterPartition", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def other_broker_epoch(controller: Controller) -> None:
-    partition = await in_sync(controller, 2)
-    leader, unknown = partition.replicas[0], await controller.broker()
-    codes = {}
-    for label, broker_id, epoch in (
-        ("stale BrokerEpoch", leader.id, leader.epoch - 1),
-        ("newer BrokerEpoch", leader.id, leader.epoch + 1),
-        ("unregistered broker", unknown.id, 0),
-    ):
-        request = partition.request(*partition.replicas)
-        request.broker_id, request.broker_epoch = broker_id, epoch
-        codes[label] = (await controller.send(request)).error_code
-    expect_rejections(codes, ErrorCode.STALE_BROKER_EPOCH)
+    partition = await new_partition(controller, *await controller.brokers(live=2, fenced=0, has_restarted=True))
+    leader = partition.replicas[0]
+    senders = {label: (leader.id, epoch) for label, epoch in leader.wrong_epochs().items()}
+    senders |= await unregistered_senders(controller)
+    for version, isr in product(controller.tried_versions(ApiKey.ALTER_PARTITION), ([leader], partition.replicas)):
+        codes, request = {}, partition.request(*isr, version=version)
+        for label, sender in senders.items():
+            request.broker_id, request.broker_epoch = sender
+            codes[label] = (await controller.send(request, version)).error_code
+        expect_rejections(codes, ErrorCode.STALE_BROKER_EPOCH)
     await partition.expect_unchanged()
 
 
@@ -68,10 +98,16 @@ async def other_broker_epoch(controller: Controller) -> None:
 )  # fmt: skip
 async def unknown_topic(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
-    unknown = Partition(controller, controller.topic_name(), random_uuid(controller.random), (broker,))
-    expect(await unknown.alter(broker), error_code=ErrorCode.UNKNOWN_TOPIC_ID)
-    if (lowest := _lowest_version(controller)) < TOPIC_IDS_SINCE_VERSION:
-        expect(await unknown.alter(broker, version=lowest), error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+    partitions = [Partition(controller, controller.topic_name(), random_uuid(controller.random), (broker,))]
+    if controller.is_varied:
+        with if_possible("a deleted topic"):
+            deleted = await new_partition(controller, broker)
+            await delete_topics(controller, *(name for name, _ in deleted.indexes))
+            partitions.append(deleted)
+    for unknown in partitions:
+        await unknown.expect_rejected(
+            ErrorCode.UNKNOWN_TOPIC_ID, broker, before_v2=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        )
 
 
 @GROUP.case(
@@ -83,14 +119,19 @@ async def unknown_topic(controller: Controller) -> None:
     mutant=ACCEPTED,
 )  # fmt: skip
 async def newer_epochs(controller: Controller) -> None:
-    partition = await in_sync(controller, 2)
-    leader = partition.replicas[0]
-    codes = {
-        "newer LeaderEpoch": (await partition.alter(leader, leader_epoch=1)).error_code,
-        "newer PartitionEpoch": (await partition.alter(leader, partition_epoch=1)).error_code,
-    }
-    expect_errors(dict.fromkeys(codes, ErrorCode.NOT_CONTROLLER), codes)
-    await partition.expect_unchanged()
+    partition, isrs = await _shrunk(controller)
+    for isr, (leader_by, partition_by) in product(isrs, ((1, 0), (0, 1), (1, 1), (9, 0), (0, 9), (1, -1), (-1, 1))):
+        await partition.expect_rejected(
+            ErrorCode.NOT_CONTROLLER,
+            *isr,
+            leader_epoch=partition.leader_epoch + leader_by,
+            partition_epoch=partition.partition_epoch + partition_by,
+        )
+    follower = partition.replicas[1]  # A newer controller may have made it the leader.
+    await partition.expect_rejected(
+        ErrorCode.NOT_CONTROLLER, follower, by=follower, leader_epoch=partition.leader_epoch + 1
+    )
+    await partition.expect_state(leader_epoch=partition.leader_epoch, partition_epoch=partition.partition_epoch)
 
 
 @GROUP.case(
@@ -102,13 +143,16 @@ async def newer_epochs(controller: Controller) -> None:
     mutant=ACCEPTED,
 )  # fmt: skip
 async def old_leader_epoch(controller: Controller) -> None:
-    partition = await in_sync(controller, 2)
-    old, new = partition.replicas
+    partition = await in_sync(controller, 3)
+    old, *others = partition.replicas
     expect(await old.heartbeat(want_fence=True), is_fenced=True)
     expect(await old.heartbeat(), is_fenced=False)
-    response = await partition.alter(old)
-    expect(response, error_code=ErrorCode.FENCED_LEADER_EPOCH)
-    await partition.expect_state(isr=(new.id,), leader=new.id, leader_epoch=1)
+    await partition.expect_rejected(ErrorCode.FENCED_LEADER_EPOCH, old)
+    await partition.expect_state(isr=[broker.id for broker in others], leader_epoch=partition.leader_epoch + 1)
+    leader_id = (await partition.state()).leader
+    new = next((broker for broker in others if broker.id == leader_id), old)
+    for isr, epoch in product(([new], others, partition.replicas), range(-1, partition.leader_epoch)):
+        await partition.expect_rejected(ErrorCode.FENCED_LEADER_EPOCH, *isr, by=new, leader_epoch=epoch)
 
 
 @GROUP.case(
@@ -120,10 +164,10 @@ async def old_leader_epoch(controller: Controller) -> None:
     mutant=ACCEPTED,
 )  # fmt: skip
 async def old_partition_epoch(controller: Controller) -> None:
-    partition = await in_sync(controller, 2)
-    response = await partition.alter(partition.replicas[0], partition_epoch=-1)
-    expect(response, error_code=ErrorCode.INVALID_UPDATE_VERSION)
-    await partition.expect_unchanged()
+    partition, isrs = await _shrunk(controller)
+    for isr, epoch in product(isrs, range(-1, partition.partition_epoch)):
+        await partition.expect_rejected(ErrorCode.INVALID_UPDATE_VERSION, *isr, partition_epoch=epoch)
+    await partition.expect_state(leader_epoch=partition.leader_epoch, partition_epoch=partition.partition_epoch)
 
 
 @GROUP.case(
@@ -163,6 +207,21 @@ async def invalid_isr(controller: Controller) -> None:
     await partition.expect_unchanged()
 
 
+async def _expect_ineligible(partition: Partition, ineligible: Broker, follower: Broker, **options: Any) -> None:
+    """Propose ISRs with a broker at each position, in place of a follower, and without the members' epochs."""
+    leader, code = partition.replicas[0], ErrorCode.INELIGIBLE_REPLICA
+    for isr in (
+        (leader, follower, ineligible),
+        (leader, ineligible, follower),
+        (ineligible, leader),
+        (leader, ineligible),
+    ):
+        await partition.expect_rejected(code, *isr, **options)
+    if partition.controller.version(ApiKey.ALTER_PARTITION) >= BROKER_EPOCHS_SINCE_VERSION:
+        members = [BrokerState(broker.id, -1) for broker in (leader, follower, ineligible)]
+        await partition.expect_rejected(code, new_isr_with_epochs=members)
+
+
 @GROUP.case(
     "C-ISR-08", Level.MUST, "adding a fenced broker to the ISR gets INELIGIBLE_REPLICA",
     rule="A controller must reject a new ISR that has a fenced broker: with INELIGIBLE_REPLICA from AlterPartition v2 "
@@ -172,13 +231,18 @@ async def invalid_isr(controller: Controller) -> None:
     mutant=ACCEPTED,
 )  # fmt: skip
 async def fenced_member(controller: Controller) -> None:
-    (leader,), fenced = await controller.live_brokers(1), await controller.fenced_broker()
-    partition = await new_partition(controller, leader, fenced)
-    expect(await partition.alter(leader, fenced), error_code=ErrorCode.INELIGIBLE_REPLICA)
-    if (lowest := _lowest_version(controller)) < TOPIC_IDS_SINCE_VERSION:
-        response = await partition.alter(leader, fenced, version=lowest)
-        expect(response, error_code=ErrorCode.OPERATION_NOT_ATTEMPTED)
-    await partition.expect_state(isr=(leader.id,), partition_epoch=0)
+    leader, follower, fenced, lagging = await controller.brokers(live=2, fenced=2)
+    if controller.is_varied:
+        await fenced.heartbeat()
+    partition = await new_partition(controller, leader, follower, fenced, lagging)
+    if controller.is_varied:
+        with setting_up("fencing a broker"):
+            await concurrently(fenced.fence, lagging.unfence)
+            await partition.expect_state(isr=(leader.id, follower.id))
+        for joining in permutations((lagging, fenced)):
+            await partition.expect_rejected(ErrorCode.INELIGIBLE_REPLICA, leader, follower, *joining)
+    await _expect_ineligible(partition, fenced, follower, before_v2=ErrorCode.OPERATION_NOT_ATTEMPTED)
+    await partition.expect_state(isr=(leader.id, follower.id), partition_epoch=partition.partition_epoch)
 
 
 @GROUP.case(
@@ -191,11 +255,22 @@ async def fenced_member(controller: Controller) -> None:
 )  # fmt: skip
 async def restarted_member(controller: Controller) -> None:
     controller.version(ApiKey.ALTER_PARTITION, at_least=BROKER_EPOCHS_SINCE_VERSION)
-    partition = await in_sync(controller, 2)
-    leader, follower = partition.replicas
-    for epoch, code in ((follower.epoch - 1, ErrorCode.INELIGIBLE_REPLICA), (-1, ErrorCode.NONE)):
-        members = [BrokerState(leader.id, leader.epoch), BrokerState(follower.id, epoch)]
-        expect(await partition.alter(new_isr_with_epochs=members), error_code=code)
+    partition = await in_sync(controller, 3)
+    if controller.is_varied:
+        with setting_up("shrinking an ISR"):
+            expect(await partition.alter(*partition.replicas[:2]), error_code=ErrorCode.NONE)
+    registered = {broker.id: broker.epoch for broker in partition.replicas}
+    unchecked = dict.fromkeys(registered, -1)
+
+    def members(epochs: Mapping[int, int]) -> list[BrokerState]:
+        return [BrokerState(broker_id, epoch) for broker_id, epoch in epochs.items()]
+
+    for broker, others in product(partition.replicas, (registered, unchecked)):
+        for epoch in broker.epoch - 1, broker.epoch + 1, 0:
+            isr = members(others | {broker.id: epoch})
+            await partition.expect_rejected(ErrorCode.INELIGIBLE_REPLICA, new_isr_with_epochs=isr)
+    for epochs in registered | {partition.replicas[-1].id: -1}, unchecked:
+        expect(await partition.alter(new_isr_with_epochs=members(epochs)), error_code=ErrorCode.NONE)
 
 
 @GROUP.case(
@@ -223,14 +298,36 @@ async def unchanged(controller: Controller) -> None:
 async def leaves_and_joins(controller: Controller) -> None:
     partition = await in_sync(controller, 3)
     leader, follower, last = partition.replicas
-    leader_epoch, _ = await _after_shrinking(controller)
-    for number, members in enumerate(((leader, follower), (leader, follower, last)), 1):
-        isr = [each.id for each in members]
+    raised_by, _ = await _after_shrinking(controller)
+    isrs = [
+        partition.replicas,
+        (leader, follower),
+        partition.replicas,
+        (leader,),
+        (last, leader),
+        (leader, follower),
+        (leader,),
+        partition.replicas,
+    ]
+    versions = cycle(controller.tried_versions(ApiKey.ALTER_PARTITION))
+    for old, new in pairwise(isrs):
+        isr = [broker.id for broker in new]
+        shrinks = any(broker.id not in isr for broker in old)
+        epochs = {
+            "leader_epoch": partition.leader_epoch + (raised_by if shrinks else 0),
+            "partition_epoch": partition.partition_epoch + 1,
+        }
+        result = await partition.alter(*new, version=next(versions))
+        result.isr.sort()
         expect(
-            await partition.alter(*members), error_code=ErrorCode.NONE, leader_id=leader.id, leader_epoch=leader_epoch,
-            isr=isr, leader_recovery_state=LeaderRecoveryState.RECOVERED, partition_epoch=number,
-        )  # fmt: skip
-        await partition.expect_state(isr=tuple(isr), leader_epoch=leader_epoch, partition_epoch=number)
+            result,
+            error_code=ErrorCode.NONE,
+            leader_id=leader.id,
+            isr=sorted(isr),
+            leader_recovery_state=LeaderRecoveryState.RECOVERED,
+            **epochs,
+        )
+        await partition.expect_state(isr=isr, leader=leader.id, **epochs)
 
 
 @GROUP.case(
@@ -245,9 +342,13 @@ async def repeated_request(controller: Controller) -> None:
     partition = await in_sync(controller, 2)
     leader, follower = partition.replicas
     _, rejection = await _after_shrinking(controller)
-    expect(await partition.alter(leader), error_code=ErrorCode.NONE)
-    expect(await partition.alter(leader, follower), error_code=ErrorCode.NONE)
-    expect(await partition.alter(leader, leader_epoch=0, partition_epoch=0), error_code=rejection)
+    retries = []
+    for isr, code in ((leader,), rejection), ((leader, follower), ErrorCode.INVALID_UPDATE_VERSION):
+        epochs: dict[str, Any] = {"leader_epoch": partition.leader_epoch, "partition_epoch": partition.partition_epoch}
+        expect(await partition.alter(*isr), error_code=ErrorCode.NONE)
+        retries.append(partial(partition.expect_rejected, code, *isr, **epochs))
+        for retry in retries:
+            await retry()
 
 
 @GROUP.case(
@@ -260,12 +361,15 @@ async def repeated_request(controller: Controller) -> None:
     mutant=ACCEPTED,
 )  # fmt: skip
 async def reassignment_removes_leader(controller: Controller) -> None:
-    leader, follower, added = await controller.live_brokers(3)
-    partition = await new_partition(controller, leader, follower)
-    expect(await partition.reassign(follower, added), error_code=ErrorCode.NONE)
-    await partition.state()
-    expect(await partition.alter(leader, follower, added), error_code=ErrorCode.NEW_LEADER_ELECTED)
-    await partition.expect_state(replicas=(follower.id, added.id), leader=follower.id, removing_replicas=())
+    leader, follower, added, fourth = await controller.live_brokers(4)
+    for target in (follower, added), (added, fourth):
+        partition = await new_partition(controller, leader, follower)
+        expect(await partition.reassign(*target), error_code=ErrorCode.NONE)
+        await partition.state()
+        isr = {broker.id: broker for broker in (leader, follower, *target)}.values()
+        expect(await partition.alter(*isr), error_code=ErrorCode.NEW_LEADER_ELECTED)
+        ids = tuple(broker.id for broker in target)
+        await partition.expect_state(replicas=ids, leader=one_of(*ids), removing_replicas=())
 
 
 @GROUP.case(
@@ -279,10 +383,18 @@ async def reassignment_removes_leader(controller: Controller) -> None:
 async def concurrent(controller: Controller) -> None:
     partition = await in_sync(controller, 3)
     leader, follower, last = partition.replicas
-    responses = await controller.send_concurrently(partition.request(leader, follower), partition.request(leader, last))
-    codes = sorted(only(only(response.topics).partitions).error_code for response in responses)
-    _, rejection = await _after_shrinking(controller)
-    require(codes == [ErrorCode.NONE, rejection], "errorCode of the two requests", [ErrorCode.NONE, rejection], codes)
+    _, after_shrink = await _after_shrinking(controller)
+    different: list[tuple[Broker, ...]] = [(leader, follower), (leader, last)]
+    for isrs, rejection in (
+        (different, after_shrink),
+        ([(leader,)] * 2, after_shrink),
+        (different, ErrorCode.INVALID_UPDATE_VERSION),
+    ):
+        responses = await controller.send_concurrently(*(partition.request(*isr) for isr in isrs))
+        codes = [partition.altered(response).error_code for response in responses]
+        expect_equal("errorCode of the two requests", [ErrorCode.NONE, rejection], sorted(codes))
+        accepted = [broker.id for broker in isrs[codes.index(ErrorCode.NONE)]]
+        await partition.expect_state(isr=accepted, partition_epoch=partition.partition_epoch + 1)
 
 
 @GROUP.case(
@@ -295,9 +407,12 @@ async def concurrent(controller: Controller) -> None:
 )  # fmt: skip
 async def unknown_partition(controller: Controller) -> None:
     partition = await in_sync(controller, 1)
-    response = await partition.alter(*partition.replicas, partition_index=1)
-    expect(response, error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-    await partition.expect_unchanged()
+    for unknown in partition.missing():
+        await unknown.expect_rejected(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, *partition.replicas)
+        request = partition.request(*partition.replicas)
+        request.topics[0].partitions += unknown.request(*partition.replicas).topics[0].partitions
+        expect(unknown.altered(await controller.send(request)), error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+    await partition.expect_state(isr=[partition.replicas[0].id])
 
 
 @GROUP.case(
@@ -324,22 +439,38 @@ async def recovers_again(controller: Controller) -> None:
     mutant=ACCEPTED,
 )  # fmt: skip
 async def errors_by_partition(controller: Controller) -> None:
-    good = await in_sync(controller, 2)
-    leader, follower = good.replicas
-    bad = await new_partition(controller, follower, leader)
-    request = good.request(leader)
-    request.topics += bad.request(leader, by=leader).topics
+    controller.version(ApiKey.ALTER_PARTITION, at_least=TOPIC_IDS_SINCE_VERSION)
+    leader, follower, fenced = await controller.brokers(live=2, fenced=1)
+    invalid: list[tuple[Sequence[Broker], dict[str, Any]]] = [
+        ([leader], {"partition_epoch": -1}),
+        ([leader], {"leader_epoch": -1}),
+        ([leader], {"leader_epoch": 1}),
+        ([leader, follower, fenced], {}),
+        ([follower], {}),
+    ]
+    count = 2 * len(invalid) + 1
+    name = await controller.topic(*[[leader, follower, fenced]] * count)
+    first = await created_partition(controller, name, controller.topic_ids[name], leader)
+    foreign, last = await new_partition(controller, follower, leader), await new_partition(controller, leader, follower)
+    unknown = Partition(controller, controller.topic_name(), random_uuid(controller.random), (leader,))
+    # Within one topic, valid and invalid changes alternate.
+    request = first.request(leader)
+    entries = request.topics[0].partitions
+    for isr, fields in invalid:
+        entries += first.at(len(entries)).request(*isr, **fields).topics[0].partitions
+        entries += first.at(len(entries)).request(leader).topics[0].partitions
+    entries.insert(1, first.at(count).request(leader).topics[0].partitions[0])
+    for partition in unknown, foreign, last:
+        request.topics += partition.request(leader, by=leader).topics
     response = await controller.send(request)
-    found = {topic.topic_id: only(topic.partitions).error_code for topic in response.topics}
-    expect_errors(
-        {"as leader": ErrorCode.NONE, "as follower": ErrorCode.INVALID_REQUEST},
-        {
-            label: found.get(each.topic_id, ErrorCode.NONE)
-            for label, each in (("as leader", good), ("as follower", bad))
-        },
-    )
-    await good.expect_state(isr=(leader.id,))
-    await bad.expect_unchanged()
+    expect(foreign.altered(response), error_code=ErrorCode.INVALID_REQUEST)
+    for partition in last, *map(first.at, range(0, count, 2)):
+        expect(partition.altered(response), error_code=ErrorCode.NONE)
+        await partition.expect_state(isr=(leader.id,))
+    for partition in map(first.at, range(1, count, 2)):
+        if partition.altered(response).error_code:  # Each kind of invalid change has a case of its own.
+            await partition.expect_state(partition_epoch=0)
+    await foreign.expect_unchanged()
 
 
 @GROUP.case(
@@ -352,9 +483,9 @@ async def errors_by_partition(controller: Controller) -> None:
 )  # fmt: skip
 async def member_shuts_down(controller: Controller) -> None:
     leader, follower, other = await controller.live_brokers(3)
-    partition = await new_partition(controller, leader, follower)
-    await new_partition(controller, follower, other)  # The follower leads this one, which delays its shutdown.
+    partition = await new_partition(controller, leader, follower, other)
+    await controller.topic([follower, other])  # The follower leads this one, which delays its shutdown.
     expect(await other.heartbeat(current_metadata_offset=0), is_fenced=False)
     expect(await follower.heartbeat(want_shut_down=True), is_fenced=False, should_shut_down=False)
-    await partition.expect_state(isr=(leader.id,))
-    expect(await partition.alter(leader, follower), error_code=ErrorCode.INELIGIBLE_REPLICA)
+    await partition.expect_state(isr=(leader.id, other.id))
+    await _expect_ineligible(partition, follower, other)

@@ -8,18 +8,21 @@ from pykraft.conformance.case import (
     Group,
     Level,
     expect,
+    expect_all,
+    expect_equal,
     expect_error_pairs,
-    expect_errors,
-    expect_rejection,
+    expect_rejections,
     on,
     only,
-    require,
 )
 from pykraft.conformance.controller.brokers import Broker
-from pykraft.conformance.controller.partitions import Partition, new_partition
+from pykraft.conformance.controller.partitions import Partition, new_partition, partition_with_twins
 from pykraft.conformance.controller.registration import image_with_directories
+from pykraft.conformance.controller.rejections import error_codes
+from pykraft.conformance.controller.rounds import in_rounds
+from pykraft.conformance.controller.situations import expect_fencing_in_log, unregistered_senders
 from pykraft.conformance.controller.target import Controller
-from pykraft.image.model import DIRECTORY_UNASSIGNED
+from pykraft.image.model import DIRECTORY_LOST, DIRECTORY_UNASSIGNED
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.assign_replicas_to_dirs_request import (
     AssignReplicasToDirsRequestData,
@@ -29,30 +32,38 @@ from pykraft.protocol.messages.assign_replicas_to_dirs_request import (
 )
 from pykraft.protocol.uuids import Uuid, random_uuid
 
-GROUP: Final = Group[Controller]("C-DIR", "log directories")
+GROUP: Final = Group[Controller]("C-DIR", "log directories", runs=in_rounds)
 ASSIGNED: Final = on("AssignReplicasToDirs", change={"directories": {"topics": {"partitions": {"error_code": "NONE"}}}})
 
 
-async def broker_with_two_dirs(controller: Controller) -> tuple[Broker, Uuid, Uuid]:
-    """Return an unfenced broker and its two directories. Raises SkippedError before metadata.version 3.7-IV2."""
+async def broker_with_dirs(controller: Controller, count: int = 2) -> tuple[Broker, list[Uuid]]:
+    """Return an unfenced broker and its directories. Raises SkippedError before metadata.version 3.7-IV2."""
     await image_with_directories(controller)
-    broker, second = await controller.broker(), random_uuid(controller.random)
-    directories = sorted((broker.directory, second))
+    broker = await controller.broker()
+    directories = sorted(random_uuid(controller.random) for _ in range(count))
     expect(await broker.register(log_dirs=directories), error_code=ErrorCode.NONE)
-    expect(await broker.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
-    return broker, broker.directory, second
+    await broker.unfence()
+    return broker, directories
 
 
-async def assign(broker: Broker, partition: Partition, directory: Uuid, index: int = 0) -> int:
-    """Assign the broker's replica to a directory and return the error code.
-
-    Raises FailedError for a top-level error.
-    """
-    topic = TopicData(partition.topic_id, [PartitionData(index)])
-    request = AssignReplicasToDirsRequestData(broker.id, broker.epoch, [DirectoryData(directory, [topic])])
-    response = await partition.controller.send(request)
-    expect(response, error_code=ErrorCode.NONE)
-    return int(only(only(only(response.directories).topics).partitions).error_code)
+async def assign(broker: Broker, *assignments: tuple[Partition, Uuid]) -> list[int]:
+    """Assign the broker's replicas to directories, and return an error code for each. Raises FailedError."""
+    directories: dict[Uuid, DirectoryData] = {}
+    names = {}
+    for partition, directory in assignments:
+        topics = directories.setdefault(directory, DirectoryData(directory)).topics
+        for (name, topic_id), indexes in partition.indexes.items():
+            topics.append(TopicData(topic_id, [PartitionData(index) for index in indexes]))
+            names[topic_id] = name
+    request = AssignReplicasToDirsRequestData(broker.id, broker.epoch, list(directories.values()))
+    response = await assignments[0][0].send(request)
+    results = {
+        (names.get(topic.topic_id, "unknown"), result.partition_index): result
+        for directory in response.directories
+        for topic in directory.topics
+        for result in topic.partitions
+    }
+    return [partition.result(results).error_code for partition, _ in assignments]
 
 
 @GROUP.case(
@@ -64,12 +75,14 @@ async def assign(broker: Broker, partition: Partition, directory: Uuid, index: i
     mutant=on("AssignReplicasToDirs", change_request={"directories": []}),
 )  # fmt: skip
 async def assigned(controller: Controller) -> None:
-    broker, _, directory = await broker_with_two_dirs(controller)
-    partition = await new_partition(controller, broker)
-    for _ in range(2):
-        code = await assign(broker, partition, directory)
-        expect_errors({"the broker's own replica": ErrorCode.NONE}, {"the broker's own replica": code})
-        await partition.expect_state(directories=(directory,))
+    (broker, directories), (other,) = await broker_with_dirs(controller), await controller.live_brokers(1)
+    led, followed = await new_partition(controller, broker, other), await new_partition(controller, other, broker)
+    of_other = (await led.state()).directory(other.id)
+    for first, second in directories, directories, directories[::-1]:
+        codes = await assign(broker, (led, first), (followed, second))
+        expect_all(dict(zip(("as leader", "as follower"), codes, strict=True)), ErrorCode.NONE)
+        await led.expect_state(directories=(first, of_other))
+        await followed.expect_state(directories=(of_other, second))
 
 
 @GROUP.case(
@@ -82,15 +95,16 @@ async def assigned(controller: Controller) -> None:
     mutant=ASSIGNED,
 )  # fmt: skip
 async def foreign_replica(controller: Controller) -> None:
-    (broker, directory, _), (other, *_) = await broker_with_two_dirs(controller), await broker_with_two_dirs(controller)
+    (broker, (directory, _)), (other, _) = await broker_with_dirs(controller), await broker_with_dirs(controller)
     partition = await new_partition(controller, other)
-    unknown = Partition(controller, "", random_uuid(controller.random), ())
-    codes = {
-        "an unknown topic": (await assign(broker, unknown, directory), ErrorCode.UNKNOWN_TOPIC_ID),
-        "an unknown partition": (await assign(broker, partition, directory, 1), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
-        "another broker's replica": (await assign(broker, partition, directory), ErrorCode.NOT_LEADER_OR_FOLLOWER),
+    cases = {
+        "an unknown topic": (Partition(controller, "", random_uuid(controller.random), ()), ErrorCode.UNKNOWN_TOPIC_ID),
+        "an unknown partition": (partition.at(1), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
+        "another broker's replica": (partition, ErrorCode.NOT_LEADER_OR_FOLLOWER),
     }
-    expect_error_pairs(codes)
+    expect_error_pairs(
+        {label: (only(await assign(broker, (named, directory))), code) for label, (named, code) in cases.items()}
+    )
 
 
 @GROUP.case(
@@ -102,18 +116,22 @@ async def foreign_replica(controller: Controller) -> None:
     mutant=on("BrokerHeartbeat", change_request={"offline_log_dirs": []}),
 )  # fmt: skip
 async def offline_directory(controller: Controller) -> None:
-    (broker, failed, left), (other, *_) = await broker_with_two_dirs(controller), await broker_with_two_dirs(controller)
-    partition = await new_partition(controller, broker, other)
-    await assign(broker, partition, failed)
-    expect(await broker.heartbeat(offline_log_dirs=[failed]), error_code=ErrorCode.NONE, is_fenced=False)
-    await partition.expect_state(leader=other.id, isr=(other.id,))
-    found = controller.log.image.brokers[broker.id].directories
-    require(
-        found == (left,),
-        "logDirs of the broker in the log",
-        "one directory in the registration",
-        f"{len(found)} directories",
-    )
+    (broker, directories), (other,) = await broker_with_dirs(controller, 4), await controller.live_brokers(1)
+    layouts = (broker, other), (other, broker), (broker, other), (broker, other)
+    partitions = [await partition_with_twins(controller, *replicas) for replicas in layouts]
+    assignments = list(zip(partitions, directories, strict=True))
+    await assign(broker, *assignments)
+    for count in 1, 3:  # A broker keeps listing the directories that failed earlier.
+        failed = directories[:count]
+        expect(await broker.heartbeat(offline_log_dirs=failed), error_code=ErrorCode.NONE, is_fenced=False)
+        for partition, directory in assignments:
+            if directory in failed:
+                await partition.expect_state(leader=other.id, isr=(other.id,))
+            else:
+                await partition.expect_state(leader=partition.replicas[0].id, isr=(broker.id, other.id))
+        found = sorted((await controller.registration(broker)).directories)
+        expect_equal("logDirs of the broker in the log", directories[count:], found)
+        await expect_fencing_in_log(controller, broker, fenced=False)
 
 
 @GROUP.case(
@@ -125,10 +143,19 @@ async def offline_directory(controller: Controller) -> None:
     mutant=on("AssignReplicasToDirs", change_request={"directories": []}),
 )  # fmt: skip
 async def unknown_directory(controller: Controller) -> None:
-    (broker, *_), (other, *_) = await broker_with_two_dirs(controller), await broker_with_two_dirs(controller)
-    partition = await new_partition(controller, broker, other)
-    await assign(broker, partition, random_uuid(controller.random))
-    await partition.expect_state(leader=other.id, isr=(other.id,))
+    broker, (own, *_) = await broker_with_dirs(controller, 1 if controller.is_varied else 2)
+    (other,) = await controller.live_brokers(1)
+    sound = await partition_with_twins(controller, broker, other)
+    offline = [
+        (await partition_with_twins(controller, broker, other), random_uuid(controller.random)),
+        (await partition_with_twins(controller, other, broker), random_uuid(controller.random)),
+        (await partition_with_twins(controller, broker, other), other.directory),
+        (await partition_with_twins(controller, broker, other), DIRECTORY_LOST),
+    ]
+    await assign(broker, (sound, own), *offline)
+    await sound.expect_state(leader=broker.id, isr=(broker.id, other.id))
+    for partition, _ in offline:
+        await partition.expect_state(leader=other.id, isr=(other.id,))
 
 
 @GROUP.case(
@@ -140,9 +167,16 @@ async def unknown_directory(controller: Controller) -> None:
     mutant=on("AssignReplicasToDirs", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def other_broker_epoch(controller: Controller) -> None:
-    broker, *_ = await broker_with_two_dirs(controller)
-    request = AssignReplicasToDirsRequestData(broker.id, broker.epoch - 1, [])
-    expect_rejection(await controller.send(request), ErrorCode.STALE_BROKER_EPOCH)
+    broker, (directory, _) = await broker_with_dirs(controller)
+    senders = {label: (broker.id, epoch) for label, epoch in broker.wrong_epochs().items()}
+    directories = []
+    if controller.is_varied:
+        partition, fenced = await new_partition(controller, broker), await controller.fenced_broker()
+        directories.append(DirectoryData(directory, [TopicData(partition.topic_id, [PartitionData(partition.index)])]))
+        senders |= {f"fenced broker with {label}": (fenced.id, epoch) for label, epoch in fenced.wrong_epochs().items()}
+    senders |= await unregistered_senders(controller)
+    requests = {label: AssignReplicasToDirsRequestData(*sender, directories) for label, sender in senders.items()}
+    expect_rejections(await error_codes(controller, requests), ErrorCode.STALE_BROKER_EPOCH)
 
 
 @GROUP.case(
@@ -154,6 +188,6 @@ async def other_broker_epoch(controller: Controller) -> None:
     mutant=on("BrokerRegistration", nth=2, change_request={"log_dirs": ["AAAAAAAAAAAAAAAAAAAAzA"]}),
 )  # fmt: skip
 async def default_directory(controller: Controller) -> None:
-    (with_several, *_), (with_one,) = await broker_with_two_dirs(controller), await controller.live_brokers(1)
+    (with_several, *_), (with_one,) = await broker_with_dirs(controller), await controller.live_brokers(1)
     partition = await new_partition(controller, with_several, with_one)
     await partition.expect_state(directories=(DIRECTORY_UNASSIGNED, with_one.directory))

@@ -2,24 +2,41 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
-from pykraft.conformance.case import Group, Level, expect, expect_error_pairs, expect_errors, on, only, require
+from pykraft.conformance.case import (
+    Group,
+    Level,
+    concurrently,
+    expect,
+    expect_all,
+    expect_equal,
+    expect_errors,
+    if_possible,
+    on,
+    one_of,
+)
 from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.configs import alter, change
-from pykraft.conformance.controller.partitions import Election, Partition, new_partition
+from pykraft.conformance.controller.partitions import Election, Partition, expect_partition, new_partition
+from pykraft.conformance.controller.rejections import changing_nothing
+from pykraft.conformance.controller.rounds import in_rounds
+from pykraft.conformance.controller.situations import unregister
 from pykraft.conformance.controller.target import Controller
 from pykraft.image.model import NO_LEADER, LeaderRecoveryState
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.list_partition_reassignments_request import (
     ListPartitionReassignmentsRequestData,
     ListPartitionReassignmentsTopics,
 )
-from pykraft.protocol.messages.list_partition_reassignments_response import OngoingPartitionReassignment
+from pykraft.protocol.uuids import ZERO_UUID
 
-GROUP: Final = Group[Controller]("C-ELE", "elections and reassignments")
+GROUP: Final = Group[Controller]("C-ELE", "elections and reassignments", runs=in_rounds)
 ELECTED: Final = on("ElectLeaders", change={"replica_election_results": {"partition_result": {"error_code": "NONE"}}})
 REASSIGNED: Final = on("AlterPartitionReassignments", change={"responses": {"partitions": {"error_code": "NONE"}}})
+UNCLEAN_KEY: Final = "unclean.leader.election.enable"
 
 
 @GROUP.case(
@@ -31,18 +48,19 @@ REASSIGNED: Final = on("AlterPartitionReassignments", change={"responses": {"par
     mutant=ELECTED,
 )  # fmt: skip
 async def not_needed(controller: Controller) -> None:
-    partition = await new_partition(controller, *await controller.live_brokers(2))
-    codes = {
-        "preferred replica leads": (
-            (await partition.elect(Election.PREFERRED)).error_code,
-            ErrorCode.ELECTION_NOT_NEEDED,
-        ),
-        "an unknown partition": (
-            (await partition.elect(Election.PREFERRED, partition=1)).error_code,
-            ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-        ),
-    }
-    expect_error_pairs(codes)
+    leader, follower, fenced = await controller.brokers(live=2, fenced=1)
+    partitions = [await new_partition(controller, leader, follower)]
+    if controller.is_varied:
+        partitions += [await new_partition(controller, leader), await new_partition(controller, leader, fenced)]
+    missing = [*partitions[0].missing(), Partition(controller, controller.topic_name(), ZERO_UUID, ())]
+    async with changing_nothing(controller):
+        for version in controller.tried_versions(ApiKey.ELECT_LEADERS):
+            for partition in partitions:
+                expect(await partition.elect(Election.PREFERRED, version), error_code=ErrorCode.ELECTION_NOT_NEEDED)
+            for partition in missing:
+                expect(
+                    await partition.elect(Election.PREFERRED, version), error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+                )
 
 
 @GROUP.case(
@@ -54,13 +72,17 @@ async def not_needed(controller: Controller) -> None:
     mutant=on("ElectLeaders", version=2, change_request={"election_type": Election.UNCLEAN.value}),
 )  # fmt: skip
 async def preferred(controller: Controller) -> None:
-    (leader,), broker = await controller.live_brokers(1), await controller.fenced_broker()
-    partition = await new_partition(controller, broker, leader)
-    expect(await broker.heartbeat(), is_fenced=False)
-    expect(await partition.alter(leader, broker, by=leader), error_code=ErrorCode.NONE)
-    epoch = partition.leader_epoch
+    leader, follower, broker, lagging = await controller.brokers(live=2, fenced=2)
+    partition = await new_partition(controller, broker, leader, lagging, follower)
+    await concurrently(broker.unfence, lagging.unfence)
+    await partition.elect(Election.PREFERRED)
+    await partition.expect_state(leader=leader.id)
+    expect(await partition.alter(leader, broker, follower, by=leader), error_code=ErrorCode.NONE)
+    before = await partition.state()
     expect(await partition.elect(Election.PREFERRED), error_code=ErrorCode.NONE)
-    await partition.expect_state(leader=broker.id, leader_epoch=epoch + 1, isr=(leader.id, broker.id))
+    await partition.expect_state(leader=broker.id, leader_epoch=before.leader_epoch + 1)
+    for state in await partition.states():
+        expect_equal("PartitionRecord.isr", before.isr, state.isr)
 
 
 @GROUP.case(
@@ -109,25 +131,49 @@ async def unclean_election_errors(controller: Controller) -> None:
     mutant=REASSIGNED,
 )  # fmt: skip
 async def invalid_reassignment(controller: Controller) -> None:
-    (broker,), unknown = await controller.live_brokers(1), await controller.broker()
-    partition = await new_partition(controller, broker)
-    found = {
-        "an unknown partition": await partition.reassign(broker, partition_index=1),
-        "no replicas": await partition.reassign(),
-        "an unknown broker": await partition.reassign(broker, unknown),
-        "a duplicate replica": await partition.reassign(broker, broker),
+    (a, b, c), unknown = await controller.live_brokers(3), await controller.broker()
+    partition = await new_partition(controller, a)
+    if controller.is_varied:
+        await partition.reassign(a, c)
+        with if_possible("a replica that was unregistered"):
+            await unregister(controller, c)
+            unknown = c
+    targets = {
+        "no replicas": (),
+        "an unknown broker": (a, unknown),
+        "only an unknown broker": (unknown,),
+        "an unknown broker in the middle": (b, unknown, a),
+        "a duplicate replica": (a, a),
+        "a duplicate replica apart": (a, b, a),
+        "a duplicate new replica": (a, b, b),
     }
-    wanted = dict.fromkeys(found, ErrorCode.INVALID_REPLICA_ASSIGNMENT)
-    wanted["an unknown partition"] = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-    expect_errors(wanted, {label: each.error_code for label, each in found.items()})
+    async with changing_nothing(controller):
+        codes = {label: (await partition.reassign(*target)).error_code for label, target in targets.items()}
+        expect_all(codes, ErrorCode.INVALID_REPLICA_ASSIGNMENT)
+        for missing in *partition.missing(), Partition(controller, controller.topic_name(), ZERO_UUID, ()):
+            expect(await missing.reassign(a), error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+            expect(await missing.reassign(replicas=None), error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 
 
-async def reassignments(partition: Partition) -> list[OngoingPartitionReassignment]:
-    """Return the ongoing reassignments of the partition."""
-    topic = ListPartitionReassignmentsTopics(partition.topic, [0])
-    response = await partition.controller.send(ListPartitionReassignmentsRequestData(topics=[topic]))
-    expect(response, error_code=ErrorCode.NONE)
-    return [each for topic in response.topics for each in topic.partitions]
+def _ids(*brokers: Broker) -> tuple[int, ...]:
+    return tuple(broker.id for broker in brokers)
+
+
+async def _expect_listed(partition: Partition, **wanted: Sequence[int]) -> None:
+    """Compare the partition's ongoing reassignment, listed by name and among all. Without fields, expect none."""
+    places = partition.places if wanted else []
+    expected = {str(place): {name: sorted(ids) for name, ids in wanted.items()} for place in places}
+    indexes = {name: sorted({0, *numbers}) for (name, _), numbers in partition.indexes.items()}
+    for topics in [ListPartitionReassignmentsTopics(name, numbers) for name, numbers in indexes.items()], None:
+        response = await partition.controller.send(ListPartitionReassignmentsRequestData(topics=topics))
+        expect(response, error_code=ErrorCode.NONE)
+        found = {
+            f"{topic.name}-{ongoing.partition_index}": {name: sorted(getattr(ongoing, name)) for name in wanted}
+            for topic in response.topics
+            if topic.name in indexes
+            for ongoing in topic.partitions
+        }
+        expect_equal("listed reassignment of", expected, found)
 
 
 @GROUP.case(
@@ -140,17 +186,24 @@ async def reassignments(partition: Partition) -> list[OngoingPartitionReassignme
     mutant=on("ListPartitionReassignments", change={"topics": []}),
 )  # fmt: skip
 async def cancelled(controller: Controller) -> None:
-    a, b, c = await controller.live_brokers(3)
+    a, b, c, d = await controller.live_brokers(4)
     partition = await new_partition(controller, a, b)
-    expect(await partition.reassign(a, c), error_code=ErrorCode.NONE)
-    expect(
-        only(await reassignments(partition)),
-        replicas=[a.id, c.id, b.id], adding_replicas=[c.id], removing_replicas=[b.id],
-    )  # fmt: skip
-    expect(await partition.reassign(replicas=None), error_code=ErrorCode.NONE)
-    left = await reassignments(partition)
-    require(not left, "ListPartitionReassignmentsResponse.topics", "no reassignment", left)
-    await partition.expect_state(replicas=(a.id, b.id), adding_replicas=(), removing_replicas=())
+    for target, adding, removing in ((a, c), (c,), (b,)), ((a, b, c), (c,), ()), ((c, d), (c, d), (a, b)):
+        expect(await partition.reassign(*target), error_code=ErrorCode.NONE)
+        if len(adding) > 1 and controller.is_varied:
+            with if_possible("a new replica that has caught up"):
+                await partition.state()
+                await partition.alter(a, b, c)
+        await _expect_listed(
+            partition,
+            replicas=_ids(*target, *removing),
+            adding_replicas=_ids(*adding),
+            removing_replicas=_ids(*removing),
+        )
+        expect(await partition.reassign(replicas=None), error_code=ErrorCode.NONE)
+        await _expect_listed(partition)
+        original = _ids(a, b) if a in target else one_of(_ids(a, b), _ids(b, a))  # Kafka sorts the removing replicas.
+        await partition.expect_state(replicas=original, isr=_ids(a, b), adding_replicas=(), removing_replicas=())
 
 
 @GROUP.case(
@@ -175,15 +228,19 @@ async def nothing_to_cancel(controller: Controller) -> None:
     mutant=on("ElectLeaders", change_request={"election_type": Election.PREFERRED.value}),
 )  # fmt: skip
 async def unclean(controller: Controller) -> None:
-    (leader,), broker = await controller.live_brokers(1), await controller.fenced_broker()
-    partition = await new_partition(controller, leader, broker)
+    leader, fenced, second, third = await controller.brokers(live=1, fenced=3)
+    layouts = (leader, second), (fenced, leader, second, third), (second, leader)
+    partitions = [await new_partition(controller, *replicas) for replicas in layouts]
     expect(await leader.heartbeat(want_fence=True), is_fenced=True)
-    expect(await broker.heartbeat(), is_fenced=False)
-    await partition.expect_state(leader=NO_LEADER)
-    expect(await partition.elect(Election.UNCLEAN), error_code=ErrorCode.NONE)
-    await partition.expect_state(
-        leader=broker.id, isr=(broker.id,), leader_recovery_state=LeaderRecoveryState.RECOVERING
-    )
+    await concurrently(second.unfence, third.unfence)
+    for partition in partitions:
+        await partition.expect_state(leader=NO_LEADER)
+        expect(await partition.elect(Election.UNCLEAN), error_code=ErrorCode.NONE)
+        candidates = one_of(*(broker.id for broker in partition.replicas if broker.is_active))
+        for state in await partition.states():
+            expect_partition(
+                state, leader=candidates, isr=[state.leader], leader_recovery_state=LeaderRecoveryState.RECOVERING
+            )
 
 
 @GROUP.case(
@@ -196,14 +253,24 @@ async def unclean(controller: Controller) -> None:
     mutant=on("AlterPartition", respond={"topics": []}),
 )  # fmt: skip
 async def reassigned(controller: Controller) -> None:
-    a, b, c = await controller.live_brokers(3)
-    partition = await new_partition(controller, a, b)
-    expect(await partition.reassign(a, c), error_code=ErrorCode.NONE)
-    await partition.expect_state(replicas=(a.id, c.id, b.id), adding_replicas=(c.id,), removing_replicas=(b.id,))
-    expect(await partition.alter(a, b, c), error_code=ErrorCode.NONE, isr=[a.id, c.id])
-    await partition.expect_state(replicas=(a.id, c.id), adding_replicas=(), removing_replicas=())
-    left = await reassignments(partition)
-    require(not left, "ListPartitionReassignmentsResponse.topics", "no reassignment", left)
+    a, b, c, d, e = await controller.live_brokers(5)
+    old, new = ((b, d), (c, e)) if controller.is_varied else ((b,), (c,))
+    partition, isr = await new_partition(controller, a, *old), [a, *old]
+    expect(await partition.reassign(a, *new), error_code=ErrorCode.NONE)
+    for joining in new:
+        await partition.expect_state(isr=_ids(*isr), adding_replicas=_ids(*new), removing_replicas=_ids(*old))
+        for state in await partition.states():
+            expect_equal("PartitionRecord.replicas", sorted(_ids(a, *new, *old)), sorted(state.replicas))
+        isr.append(joining)
+        epoch = partition.partition_epoch
+        result = await partition.alter(*isr)
+        expect(result, error_code=ErrorCode.NONE)
+    target = _ids(a, *new)
+    expect(result, isr=list(target))
+    await partition.expect_state(
+        replicas=target, isr=target, adding_replicas=(), removing_replicas=(), partition_epoch=epoch + 1
+    )
+    await _expect_listed(partition)
 
 
 @GROUP.case(
@@ -216,13 +283,19 @@ async def reassigned(controller: Controller) -> None:
     mutant=on("AlterPartitionReassignments", nth=2, change_request={"topics": {"partitions": {"replicas": None}}}),
 )  # fmt: skip
 async def replaced(controller: Controller) -> None:
-    a, b, c = await controller.live_brokers(3)
+    a, b, c, d = await controller.live_brokers(4)
     partition = await new_partition(controller, a)
     expect(await partition.reassign(b), error_code=ErrorCode.NONE)
     expect(await partition.reassign(c), error_code=ErrorCode.NONE)
     await partition.expect_state(adding_replicas=(c.id,), leader=a.id)
     expect(await partition.alter(a, c), error_code=ErrorCode.NEW_LEADER_ELECTED)
     await partition.expect_state(replicas=(c.id,), adding_replicas=(), removing_replicas=(), leader=c.id)
+    # The later target keeps a replica that the earlier one removes, and one that it adds.
+    expect(await partition.reassign(a, b), error_code=ErrorCode.NONE)
+    expect(await partition.reassign(c, b, d), error_code=ErrorCode.NONE)
+    await partition.state()
+    expect(await partition.alter(c, b, d, by=c), error_code=ErrorCode.NONE)
+    await partition.expect_state(replicas=_ids(c, b, d), adding_replicas=(), removing_replicas=())
 
 
 @GROUP.case(
@@ -234,10 +307,11 @@ async def replaced(controller: Controller) -> None:
     mutant=on("AlterPartitionReassignments", change_request={"topics": []}),
 )  # fmt: skip
 async def reordered(controller: Controller) -> None:
-    a, b = await controller.live_brokers(2)
-    partition = await new_partition(controller, a, b)
-    expect(await partition.reassign(b, a), error_code=ErrorCode.NONE)
-    await partition.expect_state(replicas=(b.id, a.id), adding_replicas=(), removing_replicas=(), leader=a.id)
+    a, b, c = await controller.brokers(live=2, fenced=1) if controller.is_varied else await controller.live_brokers(3)
+    partition = await new_partition(controller, a, b, c)
+    for order in (a, c, b), (b, c, a), (b, a, c):
+        expect(await partition.reassign(*order), error_code=ErrorCode.NONE)
+        await partition.expect_state(replicas=_ids(*order), adding_replicas=(), removing_replicas=(), leader=a.id)
     expect(await partition.elect(Election.PREFERRED), error_code=ErrorCode.NONE)
     await partition.expect_state(leader=b.id)
 
@@ -260,10 +334,15 @@ async def same_number(controller: Controller) -> None:
 
 async def allows_unclean_elections(controller: Controller) -> tuple[Partition, Broker]:
     """Return a leaderless partition that allows unclean elections, and its unfenced replica outside the ISR."""
-    (leader,), broker = await controller.live_brokers(1), await controller.fenced_broker()
-    partition = await new_partition(controller, leader, broker)
-    code = await alter(controller, change(partition.topic, "unclean.leader.election.enable", "true"))
-    expect_errors({"IncrementalAlterConfigs": ErrorCode.NONE}, {"IncrementalAlterConfigs": code})
+    leader, fenced, broker = await controller.brokers(live=1, fenced=2)
+    replicas = (broker, leader) if controller.is_varied else (leader, fenced, broker)
+    partition = await new_partition(controller, *replicas)
+    if controller.is_varied:  # The config also counts if it is set after the leader is lost.
+        await leader.fence()
+    for name, _ in partition.indexes:
+        expect_all(
+            {"IncrementalAlterConfigs": await alter(controller, change(name, UNCLEAN_KEY, "true"))}, ErrorCode.NONE
+        )
     expect(await leader.heartbeat(want_fence=True), is_fenced=True)
     await partition.expect_state(leader=NO_LEADER)
     expect(await broker.heartbeat(), is_fenced=False)
@@ -289,17 +368,22 @@ async def automatic_unclean_election(controller: Controller) -> None:
     "unfenced, and elect the last ISR member when that broker is unfenced.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ReplicationControlManager.handleBrokerUnfenced",
-    mutant=on("BrokerHeartbeat", nth=4, change_request={"want_fence": True}),
+    mutant=on("BrokerHeartbeat", nth=7, change_request={"want_fence": True}),
 )  # fmt: skip
 async def last_member(controller: Controller) -> None:
-    leader, follower = await controller.live_brokers(2)
-    partition = await new_partition(controller, leader, follower)
-    expect(await follower.heartbeat(want_fence=True), error_code=ErrorCode.NONE)
-    expect(await leader.heartbeat(want_fence=True), error_code=ErrorCode.NONE)
-    expect(await follower.heartbeat(), error_code=ErrorCode.NONE)
-    await partition.expect_state(leader=NO_LEADER)
-    expect(await leader.heartbeat(), error_code=ErrorCode.NONE)
-    await partition.expect_state(leader=leader.id)
+    leader, follower, never_in_sync = await controller.brokers(live=2, fenced=1)
+    layouts = (leader, follower), (follower, leader), (never_in_sync, follower, leader)
+    partitions = [await new_partition(controller, *replicas) for replicas in layouts]
+    if controller.is_varied:
+        with if_possible("topics that set unclean.leader.election.enable"):
+            await alter(controller, change(partitions[0].topic, UNCLEAN_KEY, "false"))
+            await alter(controller, change(await controller.topic([leader, follower]), UNCLEAN_KEY, "true"))
+    await follower.fence()
+    await leader.fence()
+    for broker, wanted in (follower, NO_LEADER), (never_in_sync, NO_LEADER), (leader, leader.id):
+        expect(await broker.heartbeat(), error_code=ErrorCode.NONE)
+        for partition in partitions:
+            await partition.expect_state(leader=wanted)
 
 
 @GROUP.case(

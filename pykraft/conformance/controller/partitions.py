@@ -2,37 +2,56 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import Any, Final
+from typing import Any, Final, NamedTuple, TypeVar
 
-from pykraft.conformance.case import FailedError, expect, fields_differ, only, require
+from pykraft.conformance.case import (
+    FailedError,
+    expect,
+    expect_equal,
+    fields_differ,
+    if_possible,
+    require,
+    setting_up,
+)
 from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.metadata_log import LOG
+from pykraft.conformance.controller.rejections import changing_nothing
 from pykraft.conformance.controller.target import Controller
+from pykraft.conformance.rows import matches
 from pykraft.image.model import PartitionRegistration
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.message import AnyStruct, Message
 from pykraft.protocol.messages.alter_partition_reassignments_request import (
     AlterPartitionReassignmentsRequestData,
     ReassignablePartition,
     ReassignableTopic,
 )
-from pykraft.protocol.messages.alter_partition_reassignments_response import ReassignablePartitionResponse
+from pykraft.protocol.messages.alter_partition_reassignments_response import (
+    AlterPartitionReassignmentsResponseData,
+    ReassignablePartitionResponse,
+)
 from pykraft.protocol.messages.alter_partition_request import (
     AlterPartitionRequestData,
     BrokerState,
     PartitionData,
     TopicData,
 )
+from pykraft.protocol.messages.alter_partition_response import AlterPartitionResponseData
 from pykraft.protocol.messages.alter_partition_response import PartitionData as PartitionResponse
 from pykraft.protocol.messages.elect_leaders_request import ElectLeadersRequestData, TopicPartitions
-from pykraft.protocol.messages.elect_leaders_response import PartitionResult
+from pykraft.protocol.messages.elect_leaders_response import ElectLeadersResponseData, PartitionResult
 from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.uuids import ZERO_UUID, Uuid, uuid_to_text
 
+S = TypeVar("S", bound=AnyStruct)
+
 BROKER_EPOCHS_SINCE_VERSION: Final = 3
 """The first version of AlterPartition with NewIsrWithEpochs (KIP-903)."""
+TOPIC_IDS_SINCE_VERSION: Final = 2
 
 
 class Election(IntEnum):
@@ -42,9 +61,33 @@ class Election(IntEnum):
     UNCLEAN = 1
 
 
+class Place(NamedTuple):
+    """The topic and the index of a partition."""
+
+    topic: str
+    topic_id: Uuid
+    partition: int
+
+    def __str__(self) -> str:
+        return f"{self.topic}-{self.partition}"
+
+
+def expect_partition(state: PartitionRegistration, **wanted: Any) -> None:
+    """Compare fields of a partition in the log. Only `replicas` and `directories` have an order. Raises FailedError."""
+    found = {name: getattr(state, name) for name in wanted}
+    for name in wanted.keys() & {"isr", "adding_replicas", "removing_replicas"}:
+        wanted[name], found[name] = sorted(wanted[name]), sorted(found[name])
+    if not all(matches(value, found[name]) for name, value in wanted.items()):
+        raise fields_differ(PartitionRecord, wanted, found)
+
+
 @dataclass(slots=True)
 class Partition:
-    """Partition 0 of a topic. The epochs are the last ones seen, in a response or by `state`."""
+    """The partition under test. The epochs are the last ones seen, in a response or by `state`.
+
+    Its `twins` are in the same state. Each request names them too, and each check holds for them too. No request names
+    its `neighbours`, which must not change with it.
+    """
 
     controller: Controller
     topic: str
@@ -52,6 +95,31 @@ class Partition:
     replicas: tuple[Broker, ...]
     leader_epoch: int = 0
     partition_epoch: int = 0
+    index: int = 0
+    twins: Sequence[Place] = ()
+    neighbours: Sequence[Place] = ()
+
+    @property
+    def places(self) -> list[Place]:
+        """The partition and its twins."""
+        return [Place(self.topic, self.topic_id, self.index), *self.twins]
+
+    @property
+    def indexes(self) -> dict[tuple[str, Uuid], list[int]]:
+        """The indexes of `places` by the name and id of their topic."""
+        found: dict[tuple[str, Uuid], list[int]] = {}
+        for topic, topic_id, index in self.places:
+            found.setdefault((topic, topic_id), []).append(index)
+        return found
+
+    def at(self, index: int) -> Partition:
+        """Return another partition of the topic, without twins."""
+        return Partition(self.controller, self.topic, self.topic_id, self.replicas, index=index)
+
+    def missing(self) -> list[Partition]:
+        """Return partitions that the topic does not have: the next one, a distant one, and one below 0."""
+        count = max(self.indexes[self.topic, self.topic_id]) + 1
+        return [self.at(index) for index in (count, 2**16, -1)]
 
     def request(
         self, *isr: Broker, by: Broker | None = None, version: int | None = None, **fields: Any
@@ -64,79 +132,166 @@ class Partition:
         else:
             members = {"new_isr": [each.id for each in isr]}
         usual = {"leader_epoch": self.leader_epoch, "partition_epoch": self.partition_epoch, **members}
-        topic = TopicData(self.topic, self.topic_id, [PartitionData(**(usual | fields))])
-        return AlterPartitionRequestData(sender.id, sender.epoch, [topic])
+        topics = [
+            TopicData(*topic, [PartitionData(index, **(usual | fields)) for index in indexes])
+            for topic, indexes in self.indexes.items()
+        ]
+        return AlterPartitionRequestData(sender.id, sender.epoch, topics)
 
     async def alter(
         self, *isr: Broker, by: Broker | None = None, version: int | None = None, **fields: Any
     ) -> PartitionResponse:
         """Send `request` and return the partition's response. Raises FailedError for a top-level error."""
-        response = await self.controller.send(self.request(*isr, by=by, version=version, **fields), version)
+        result = self.altered(await self.send(self.request(*isr, by=by, version=version, **fields), version))
+        if not result.error_code:
+            self.leader_epoch, self.partition_epoch = result.leader_epoch, result.partition_epoch
+        return result
+
+    def altered(self, response: AlterPartitionResponseData) -> PartitionResponse:
+        """Return the partition's part of a response. Raises FailedError, also for a top-level error."""
         expect(response, error_code=ErrorCode.NONE)
-        topic = only(response.topics)
-        partition: PartitionResponse = only(topic.partitions)
-        expect(partition, partition_index=fields.get("partition_index", 0))
-        if topic.topic_id != ZERO_UUID:  # The earliest versions have the topic name instead.
-            require(
-                topic.topic_id == self.topic_id,
-                "AlterPartitionResponse.topics[].topicId",
-                uuid_to_text(self.topic_id),
-                uuid_to_text(topic.topic_id),
-            )
-        if not partition.error_code:
-            self.leader_epoch, self.partition_epoch = partition.leader_epoch, partition.partition_epoch
-        return partition
+        names = {topic_id: name for name, topic_id in self.indexes}
+        results = {
+            (
+                topic.topic_name or names.get(topic.topic_id, uuid_to_text(topic.topic_id)),
+                result.partition_index,
+            ): result
+            for topic in response.topics
+            for result in topic.partitions
+        }
+        return self.result(results, "leader_id", "leader_epoch", "partition_epoch", "isr")
+
+    async def expect_rejected(self, code: int, *isr: Broker, before_v2: int | None = None, **options: Any) -> None:
+        """Expect an error of `alter` in each tried version, and no change. Raises FailedError."""
+        async with changing_nothing(self.controller):
+            for version in self.controller.tried_versions(ApiKey.ALTER_PARTITION):
+                response = await self.controller.send(self.request(*isr, version=version, **options), version)
+                expect(self.altered(response), error_code=code)
+            if before_v2 is not None:
+                for version in range(self.controller.each_version(ApiKey.ALTER_PARTITION)[0], TOPIC_IDS_SINCE_VERSION):
+                    expect(await self.alter(*isr, version=version, **options), error_code=before_v2)
 
     async def reassign(
         self, *replicas: Broker, allow_replication_factor_change: bool = True, **fields: Any
     ) -> ReassignablePartitionResponse:
         """Reassign the partition to `replicas`; `fields` override the partition's. Raises FailedError."""
         usual: dict[str, Any] = {"replicas": [each.id for each in replicas]}
-        topic = ReassignableTopic(self.topic, [ReassignablePartition(**(usual | fields))])
+        topics = [
+            ReassignableTopic(name, [ReassignablePartition(index, **(usual | fields)) for index in indexes])
+            for (name, _), indexes in self.indexes.items()
+        ]
         request = AlterPartitionReassignmentsRequestData(
-            topics=[topic], allow_replication_factor_change=allow_replication_factor_change
+            topics=topics, allow_replication_factor_change=allow_replication_factor_change
         )
-        response = await self.controller.send(request)
-        expect(response, error_code=ErrorCode.NONE)
-        partition: ReassignablePartitionResponse = only(only(response.responses).partitions)
-        expect(partition, partition_index=fields.get("partition_index", 0))
-        return partition
+        response: AlterPartitionReassignmentsResponseData = await self.send(request)
+        return self.result(
+            {
+                (topic.name, result.partition_index): result
+                for topic in response.responses
+                for result in topic.partitions
+            }
+        )
 
-    async def elect(self, election: Election, partition: int = 0) -> PartitionResult:
+    async def elect(self, election: Election, version: int | None = None) -> PartitionResult:
         """Send ElectLeaders for the partition. Raises FailedError for a top-level error."""
-        topic = TopicPartitions(self.topic, [partition])
-        response = await self.controller.send(ElectLeadersRequestData(election, [topic]))
+        topics = [TopicPartitions(name, indexes) for (name, _), indexes in self.indexes.items()]
+        response: ElectLeadersResponseData = await self.send(ElectLeadersRequestData(election, topics), version)
+        return self.result(
+            {
+                (topic.topic, result.partition_id): result
+                for topic in response.replica_election_results
+                for result in topic.partition_result
+            }
+        )
+
+    async def send(self, request: Message, version: int | None = None) -> Any:
+        """Send a request about the partition. Raises FailedError for a top-level error, and if a neighbour changes."""
+        before = await self._neighbour_states()
+        response = await self.controller.send(request, version)
         expect(response, error_code=ErrorCode.NONE)
-        result: PartitionResult = only(only(response.replica_election_results).partition_result)
-        expect(result, partition_id=partition)
-        return result
+        if before and (after := await self._neighbour_states()):
+            expect_equal("partition that the request does not name:", before, after)
+        return response
+
+    async def _neighbour_states(self) -> dict[str, object]:
+        if not self.neighbours or (image := await self.controller.image_if_served()) is None:
+            return {}
+        return {str(place): image.partition(place.topic_id, place.partition) for place in self.neighbours}
+
+    def result(self, results: Mapping[tuple[str, int], S], *fields: str) -> S:
+        """Return the partition's result. Raises FailedError unless each twin has the same error code and `fields`."""
+        keys = [(place.topic, place.partition) for place in self.places]
+        require(results.keys() >= set(keys), "partitions in the response", keys, list(results))
+        own, *others = (results[key] for key in keys)
+        for other in others:
+            expect(other, **{name: getattr(own, name) for name in ("error_code", *fields)})
+        return own
 
     async def expect_state(self, **wanted: object) -> None:
         """Compare fields of the partition in the metadata log. Raises FailedError with all of these fields."""
-        state = await self.state()
-        found = {name: getattr(state, name) for name in wanted}
-        if found != wanted:
-            raise fields_differ(PartitionRecord, wanted, found)
+        for state in await self.states():
+            expect_partition(state, **wanted)
 
     async def expect_unchanged(self) -> None:
-        """Raises FailedError unless the partition is in its initial state, with all replicas in sync."""
+        """Raises FailedError unless the epochs are the last ones seen, with all replicas in sync."""
         ids = tuple(each.id for each in self.replicas)
-        await self.expect_state(replicas=ids, isr=ids, leader=ids[0], leader_epoch=0, partition_epoch=0)
+        await self.expect_state(
+            replicas=ids, isr=ids, leader=ids[0], leader_epoch=self.leader_epoch, partition_epoch=self.partition_epoch
+        )
 
     async def state(self) -> PartitionRegistration:
         """Read the metadata log and return the partition's state. Raises FailedError."""
-        await self.controller.log.read()
-        state = self.controller.log.image.partition(self.topic_id, 0)
-        if state is None:
-            raise FailedError(f"topic {self.topic} with the id of CreateTopics", "no such topic", "metadata log")
-        self.leader_epoch, self.partition_epoch = state.leader_epoch, state.partition_epoch
-        return state
+        return (await self.states())[0]
+
+    async def states(self) -> list[PartitionRegistration]:
+        """Read the metadata log and return the state of each of `places`. Raises FailedError."""
+        image, states = await self.controller.image(), []
+        for place in self.places:
+            if (state := image.partition(place.topic_id, place.partition)) is None:
+                raise FailedError(f"topic {place.topic} with the id of CreateTopics", "no such topic", "metadata log")
+            states.append(state)
+        self.leader_epoch, self.partition_epoch = states[0].leader_epoch, states[0].partition_epoch
+        return states
+
+    async def move_leadership(self) -> None:
+        """Make the second replica the preferred one, and elect it. Raises FailedError."""
+        first, second, *others = self.replicas
+        self.replicas = (second, first, *others)
+        with setting_up("electing a leader"):
+            expect(await self.reassign(*self.replicas), error_code=ErrorCode.NONE)
+            expect(await self.elect(Election.PREFERRED), error_code=ErrorCode.NONE)
+            await self.expect_state(replicas=tuple(broker.id for broker in self.replicas), leader=second.id)
+
+
+async def partition_with_twins(controller: Controller, *replicas: Broker) -> Partition:
+    """Create two topics. Their partitions 0 are the neighbours, and the others the partition and its twins."""
+    first, second = [
+        await created_partition(controller, name, controller.topic_ids[name], *replicas)
+        for name in await controller.topics([replicas] * 3, [replicas] * 2)
+    ]
+    partition = first.at(1)
+    partition.twins = first.at(2).places + second.at(1).places
+    partition.neighbours = first.places + second.places
+    return partition
 
 
 async def new_partition(controller: Controller, *replicas: Broker) -> Partition:
-    """Create a topic with one partition. Its unfenced replicas are in sync, and the first of them leads."""
-    topic = await controller.topic(replicas)
-    return await created_partition(controller, topic, controller.topic_ids[topic], *replicas)
+    """Create a partition. Its unfenced replicas are in sync, and the first of them leads.
+
+    In a varied round it has twins. If all replicas are active, it has also had another leader, so that its epochs
+    differ from each other and from 0, and its ISR has another order than its replicas.
+    """
+    if not controller.is_varied:
+        topic = await controller.topic(replicas)
+        return await created_partition(controller, topic, controller.topic_ids[topic], *replicas)
+    if len(replicas) > 1 and all(broker.is_active for broker in replicas):
+        with if_possible("an earlier leader"):
+            first, second, *others = replicas
+            partition = await partition_with_twins(controller, second, first, *others)
+            await partition.move_leadership()
+            await partition.expect_unchanged()
+            return partition
+    return await partition_with_twins(controller, *replicas)
 
 
 async def created_partition(controller: Controller, topic: str, topic_id: Uuid, *replicas: Broker) -> Partition:

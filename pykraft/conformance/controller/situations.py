@@ -1,0 +1,146 @@
+"""Set-ups that several cases share: brokers in each state, and partitions in which a broker has each role."""
+
+from __future__ import annotations
+
+from typing import TypeAlias
+
+from pykraft.conformance.case import expect, expect_equal, if_possible, one_of, require, setting_up
+from pykraft.conformance.controller.brokers import Broker
+from pykraft.conformance.controller.partitions import Partition, Place, expect_partition, new_partition
+from pykraft.conformance.controller.target import Controller
+from pykraft.image.model import PartitionRegistration
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.unregister_broker_request import UnregisterBrokerRequestData
+
+States: TypeAlias = dict[Place, PartitionRegistration]
+
+
+async def begin_shutdown(controller: Controller, broker: Broker) -> None:
+    """Put an unfenced broker into controlled shutdown, where it stays until its next heartbeat. Raises FailedError."""
+    await controller.topic([broker])  # A broker that leads nothing may stop at once.
+    with setting_up("beginning a controlled shutdown"):
+        response = await broker.heartbeat(want_shut_down=True)
+        expect(response, error_code=ErrorCode.NONE, is_fenced=False, should_shut_down=False)
+
+
+async def unfenced_brokers(controller: Controller) -> list[Broker]:
+    """Return an unfenced broker. A varied round adds one that is in controlled shutdown."""
+    if not controller.is_varied:
+        return await controller.live_brokers(1)
+    *brokers, leaving = await controller.brokers(live=2, fenced=0, has_restarted=True)
+    with if_possible("a broker in controlled shutdown"):
+        await begin_shutdown(controller, leaving)
+        brokers.append(leaving)
+    return brokers
+
+
+async def fenced_brokers(controller: Controller) -> list[Broker]:
+    """Return a broker that was never unfenced. A varied round adds one that was, and is the last member of an ISR."""
+    if not controller.is_varied:
+        return await controller.fenced_brokers(1)
+    *brokers, former_leader = await controller.fenced_brokers(2)
+    with if_possible("a broker that is fenced again"):
+        await former_leader.unfence()
+        await controller.topic([former_leader])
+        await former_leader.fence()
+        await expect_fencing_in_log(controller, former_leader, fenced=True)
+        brokers.append(former_leader)
+    return brokers
+
+
+async def registered_brokers(controller: Controller) -> list[Broker]:
+    """Return `unfenced_brokers`. A varied round adds a fenced one."""
+    brokers = await unfenced_brokers(controller)
+    if controller.is_varied:
+        brokers.append(await controller.fenced_broker())
+    return brokers
+
+
+async def unregistered_senders(controller: Controller) -> dict[str, tuple[int, int]]:
+    """Return the ids and epochs of brokers that are not registered, by a label."""
+    unknown = await controller.broker()
+    senders = {"unregistered broker": (unknown.id, 0), "unregistered broker with epoch -1": (unknown.id, -1)}
+    if controller.is_varied:
+        with if_possible("a broker that was unregistered"):
+            removed, other = await controller.live_brokers(2)
+            senders["unregistered broker with another one's epoch"] = unknown.id, other.epoch
+            await unregister(controller, removed)
+            senders["broker that was unregistered"] = removed.id, removed.epoch
+    return senders
+
+
+async def unregister(controller: Controller, broker: Broker) -> None:
+    """Send UnregisterBroker. Raises FailedError."""
+    expect(await controller.send(UnregisterBrokerRequestData(broker.id)), error_code=ErrorCode.NONE)
+
+
+async def expect_fencing_in_log(controller: Controller, broker: Broker, *, fenced: bool) -> None:
+    """Raises FailedError if the controller serves its log, and the broker has the other state there."""
+    if controller.serves_log:
+        found = (await controller.registration(broker)).fenced
+        expect_equal("the broker is fenced in the metadata log", fenced, found)
+
+
+async def states_with(controller: Controller, broker: Broker) -> States:
+    """Return the partitions of this run's topics on a broker, and the other partitions of these topics."""
+    states: States = {}
+    for name, topic in (await controller.image()).topics_by_name.items():
+        is_on_broker = any(broker.id in state.replicas for state in topic.partitions.values())
+        if is_on_broker and name.startswith(controller.prefix):
+            states |= {Place(name, topic.id, index): state for index, state in topic.partitions.items()}
+    return states
+
+
+async def share_partitions(controller: Controller, broker: Broker, other: Broker) -> list[Broker]:
+    """Create a partition that `broker` leads and `other` follows. Returns the unfenced brokers besides `broker`.
+
+    A varied round adds partitions that the broker leads without being preferred, follows, or is no replica of. Their
+    next replicas are out of sync or fenced.
+    """
+    await (await new_partition(controller, broker, other)).state()
+    others = [other]
+    if controller.is_varied:
+        with if_possible("replicas that are out of sync"):
+            third, lagging, fenced = await controller.brokers(live=1, fenced=2)
+            others.append(third)
+            await controller.topic(
+                [third, lagging, fenced, other],
+                [broker, lagging, fenced, other],
+                [fenced, broker, third, other],
+                [other, lagging, broker, third],
+                [lagging, fenced, broker, third],
+            )
+            await lagging.unfence()
+            others.append(lagging)
+    return others
+
+
+async def expect_left_isrs(controller: Controller, broker: Broker, before: States) -> None:
+    """Raises FailedError unless the broker has left each ISR of `before`, and only its partitions have new leaders."""
+    after = await states_with(controller, broker)
+    for place, old in before.items():
+        require(place in after, "metadata log", f"partition {place} with broker {broker.id}", "no such partition")
+        isr = [member for member in old.isr if member != broker.id]
+        if old.leader == broker.id:
+            expect_partition(after[place], leader=one_of(*isr), isr=isr, leader_epoch=old.leader_epoch + 1)
+        else:
+            expect_partition(after[place], leader=old.leader, isr=isr)
+        expect_partition(after[place], replicas=old.replicas)
+
+
+async def last_member_partitions(controller: Controller) -> tuple[Broker, list[Partition]]:
+    """Return an unfenced broker, and partitions whose ISR has only that broker.
+
+    In a varied round some have further replicas, which are out of sync or fenced.
+    """
+    if not controller.is_varied:
+        (broker,) = await controller.live_brokers(1)
+        return broker, [await new_partition(controller, broker)]
+    broker, lagging, fenced = await controller.brokers(live=1, fenced=2)
+    partitions = [await new_partition(controller, broker)]
+    with if_possible("replicas that are out of sync"):
+        partition = await new_partition(controller, lagging, broker, fenced)
+        await lagging.unfence()
+        await partition.expect_state(leader=broker.id, isr=[broker.id])
+        partitions.append(partition)
+    return broker, partitions
