@@ -75,7 +75,8 @@ def test_replay_sends_the_requests_again(
     assert conformance(*command_line, "C-REG-07") == 0
     capsys.readouterr()
     assert conformance("replay", path, "--case", "C-REG-07") == 0
-    assert capsys.readouterr().out.count("as before") == 5
+    (case,) = json.loads(Path(path).read_text())["cases"]
+    assert capsys.readouterr().out.count("as before") == sum(frame["to"] == "target" for frame in case["wire"]) > 5
     controller.on("BrokerHeartbeat", nth=2, error="NOT_CONTROLLER")
     assert conformance("replay", path, "--case", "C-REG-07", "--json") == 1
     responses = [json.loads(line) for line in capsys.readouterr().out.splitlines()]

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from pykraft.conformance.case import Group, Level, expect, expect_errors, on, require
+from pykraft.conformance.case import Group, Level, expect, expect_all, expect_errors, on, require
+from pykraft.conformance.controller.rounds import in_rounds
 from pykraft.conformance.controller.target import Controller
 from pykraft.controller.features import RESULTS_UNTIL_VERSION, UpgradeType
 from pykraft.image.metadata_version import FEATURE_NAME
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.update_features_request import FeatureUpdateKey, UpdateFeaturesRequestData
 
-GROUP: Final = Group[Controller]("C-FEA", "UpdateFeatures")
+GROUP: Final = Group[Controller]("C-FEA", "UpdateFeatures", runs=in_rounds)
 UPDATED: Final = on("UpdateFeatures", change={"error_code": "NONE", "results": {"error_code": "NONE"}})
 VALIDATE_ONLY_SINCE_VERSION: Final = 1
 FAR_ABOVE: Final = 50
@@ -62,8 +63,10 @@ async def updates(controller: Controller) -> None:
     mutant=UPDATED,
 )  # fmt: skip
 async def lower(controller: Controller) -> None:
-    code = error(await update(controller, FEATURE_NAME, await level(controller) - 1))
-    expect_errors({"one level lower": ErrorCode.INVALID_UPDATE_VERSION}, {"one level lower": code})
+    codes = {
+        f"level {to}": error(await update(controller, FEATURE_NAME, to)) for to in range(1, await level(controller))
+    }
+    expect_all(codes, ErrorCode.INVALID_UPDATE_VERSION)
 
 
 @GROUP.case(

@@ -2,36 +2,57 @@
 
 from __future__ import annotations
 
-from typing import Final
+from functools import partial
+from itertools import product
+from typing import Any, Final
 
+from msgspec.structs import replace
+
+from pykraft.broker.controller_client.identity import CAUGHT_UP_OFFSET
 from pykraft.conformance.case import (
     Group,
     Level,
     SkippedError,
+    concurrently,
     expect,
-    expect_rejection,
+    expect_equal,
     expect_rejections,
+    if_possible,
     on,
+    one_of,
     only,
     require,
 )
-from pykraft.conformance.controller.brokers import Broker
-from pykraft.conformance.controller.partitions import created_partition, new_partition
-from pykraft.conformance.controller.target import Controller
+from pykraft.conformance.controller.brokers import WISHES, Broker
+from pykraft.conformance.controller.partitions import Partition, created_partition, expect_partition, new_partition
+from pykraft.conformance.controller.rejections import error_codes, rejects, responses_to
+from pykraft.conformance.controller.rounds import in_rounds
+from pykraft.conformance.controller.situations import (
+    expect_fencing_in_log,
+    expect_left_isrs,
+    fenced_brokers,
+    last_member_partitions,
+    registered_brokers,
+    share_partitions,
+    states_with,
+    unregistered_senders,
+)
+from pykraft.conformance.controller.target import Controller, assigned_topic
 from pykraft.image.model import NO_LEADER, PartitionRegistration
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.message import Message
+from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.protocol.messages.create_topics_request import (
-    CreatableReplicaAssignment,
     CreatableTopic,
     CreateTopicsRequestData,
 )
+from pykraft.protocol.uuids import random_uuid
 
-GROUP: Final = Group[Controller]("C-HB", "BrokerHeartbeat and fencing")
+GROUP: Final = Group[Controller]("C-HB", "BrokerHeartbeat and fencing", runs=in_rounds)
 
 MANY_PARTITIONS: Final = 1000
 REPEATED: Final = 20
-RACES: Final = 5
 NOT_FENCED: Final = on("BrokerHeartbeat", wantFence=True, change_request={"want_fence": False})
 """The mutant that ignores WantFence."""
 
@@ -49,8 +70,9 @@ def _leaders(state: PartitionRegistration) -> str:
     mutant=on("BrokerHeartbeat", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def not_registered(controller: Controller) -> None:
-    broker = await controller.broker()
-    expect_rejection(await broker.heartbeat(), ErrorCode.STALE_BROKER_EPOCH, is_fenced=True)
+    for (broker_id, epoch), wish in product((await unregistered_senders(controller)).values(), WISHES):
+        request = BrokerHeartbeatRequestData(broker_id, epoch, CAUGHT_UP_OFFSET, **wish)
+        await rejects(controller, request, ErrorCode.STALE_BROKER_EPOCH, is_fenced=True)
 
 
 @GROUP.case(
@@ -62,10 +84,17 @@ async def not_registered(controller: Controller) -> None:
     mutant=on("BrokerHeartbeat", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def another_epoch(controller: Controller) -> None:
-    (broker,) = await controller.live_brokers(1)
-    epochs = {"BrokerEpoch - 1": broker.epoch - 1, "BrokerEpoch + 1": broker.epoch + 1}
-    codes = {label: (await broker.heartbeat(broker_epoch=epoch)).error_code for label, epoch in epochs.items()}
-    expect_rejections(codes, ErrorCode.STALE_BROKER_EPOCH)
+    for broker, wish in product(await registered_brokers(controller), WISHES):
+        requests = {
+            label: broker.heartbeat_request(broker_epoch=epoch, **wish)
+            for label, epoch in broker.wrong_epochs().items()
+        }
+        expect_rejections(await error_codes(controller, requests), ErrorCode.STALE_BROKER_EPOCH)
+
+
+async def _expect_stays_fenced(controller: Controller, request: Message, *, is_caught_up: bool) -> None:
+    for response in (await responses_to(controller, {"": request})).values():
+        expect(response, error_code=ErrorCode.NONE, is_caught_up=is_caught_up, is_fenced=True)
 
 
 @GROUP.case(
@@ -77,9 +106,10 @@ async def another_epoch(controller: Controller) -> None:
     mutant=on("BrokerHeartbeat", change={"is_fenced": False}),
 )  # fmt: skip
 async def behind(controller: Controller) -> None:
-    broker = await controller.fenced_broker()
-    response = await broker.heartbeat(current_metadata_offset=broker.epoch - 1)
-    expect(response, error_code=ErrorCode.NONE, is_caught_up=False, is_fenced=True)
+    for broker in await fenced_brokers(controller):
+        for offset, want_fence in product((broker.epoch - 1, 0, -1), (False, True)):
+            request = broker.heartbeat_request(current_metadata_offset=offset, want_fence=want_fence)
+            await _expect_stays_fenced(controller, request, is_caught_up=False)
 
 
 @GROUP.case(
@@ -91,8 +121,10 @@ async def behind(controller: Controller) -> None:
     mutant=on("BrokerHeartbeat", change={"is_caught_up": False}),
 )  # fmt: skip
 async def wants_to_wait(controller: Controller) -> None:
-    broker = await controller.fenced_broker()
-    expect(await broker.heartbeat(want_fence=True), error_code=ErrorCode.NONE, is_caught_up=True, is_fenced=True)
+    for broker in await fenced_brokers(controller):
+        for offset in CAUGHT_UP_OFFSET, broker.epoch, broker.epoch + 1:
+            request = broker.heartbeat_request(current_metadata_offset=offset, want_fence=True)
+            await _expect_stays_fenced(controller, request, is_caught_up=True)
 
 
 @GROUP.case(
@@ -104,9 +136,12 @@ async def wants_to_wait(controller: Controller) -> None:
     mutant=on("BrokerHeartbeat", change_request={"current_metadata_offset": 0}),
 )  # fmt: skip
 async def caught_up(controller: Controller) -> None:
-    broker = await controller.fenced_broker()
-    response = await broker.heartbeat(current_metadata_offset=broker.epoch)
-    expect(response, error_code=ErrorCode.NONE, is_caught_up=True, is_fenced=False)
+    for ahead_by in 0, 1:
+        for broker in await fenced_brokers(controller):
+            if ahead_by:  # As a real broker does while it starts.
+                await broker.heartbeat(current_metadata_offset=-1, want_fence=True)
+            response = await broker.heartbeat(current_metadata_offset=broker.epoch + ahead_by)
+            expect(response, error_code=ErrorCode.NONE, is_caught_up=True, is_fenced=False)
 
 
 @GROUP.case(
@@ -132,17 +167,32 @@ async def falls_behind(controller: Controller) -> None:
     mutant=NOT_FENCED,
 )  # fmt: skip
 async def fenced_and_back(controller: Controller) -> None:
-    (broker,) = await controller.live_brokers(1)
-    expect(await broker.heartbeat(want_fence=True), error_code=ErrorCode.NONE, is_fenced=True)
-    await _expect_in_log(controller, broker, fenced=True)
-    expect(await broker.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
-    await _expect_in_log(controller, broker, fenced=False)
+    broker, other = await controller.live_brokers(2)
+    if controller.is_varied:
+        with if_possible("a partition leader"):
+            await controller.topics([[broker]], [[broker, other], [other, broker]])
+    for _ in range(2):
+        expect(await broker.heartbeat(want_fence=True), error_code=ErrorCode.NONE, is_fenced=True)
+        await expect_fencing_in_log(controller, broker, fenced=True)
+        await broker.unfence()
+        await expect_fencing_in_log(controller, broker, fenced=False)
 
 
-async def _expect_in_log(controller: Controller, broker: Broker, *, fenced: bool) -> None:
-    if controller.serves_log:
-        found = (await controller.registration(broker)).fenced
-        require(found == fenced, "the broker is fenced in the metadata log", fenced, found)
+async def _responses_of_a_life(broker: Broker, version: int) -> dict[str, object]:
+    """Send the heartbeats from a broker's start to its shutdown, and return the responses."""
+    heartbeats: dict[str, dict[str, Any]] = {
+        "behind": {"current_metadata_offset": 0},
+        "starting": {"want_fence": True},
+        "ready": {},
+        "with a wrong epoch": {"broker_epoch": 0},
+        "WantFence": {"want_fence": True},
+        "ready again": {},
+        "WantShutDown": {"want_shut_down": True},
+    }
+    return {
+        label: replace(await broker.heartbeat(version, **fields), throttle_time_ms=0)
+        for label, fields in heartbeats.items()
+    }
 
 
 @GROUP.case(
@@ -153,10 +203,14 @@ async def _expect_in_log(controller: Controller, broker: Broker, *, fenced: bool
     mutant=on("BrokerHeartbeat", version=0, change={"is_caught_up": False}),
 )  # fmt: skip
 async def each_version(controller: Controller) -> None:
-    (broker,) = await controller.live_brokers(1)
-    for version in controller.each_version(ApiKey.BROKER_HEARTBEAT):
+    versions = controller.each_version(ApiKey.BROKER_HEARTBEAT)
+    broker, *others = await controller.brokers(live=1, fenced=len(versions))
+    for version in versions:
         response = await broker.heartbeat(version)
         expect(response, error_code=ErrorCode.NONE, is_caught_up=True, is_fenced=False, should_shut_down=False)
+    lives = await concurrently(*(partial(_responses_of_a_life, *pair) for pair in zip(others, versions, strict=True)))
+    for version, responses in zip(versions, lives, strict=True):
+        expect_equal(f"response in v{version}:", lives[-1], responses)
 
 
 @GROUP.case(
@@ -169,10 +223,19 @@ async def each_version(controller: Controller) -> None:
 )  # fmt: skip
 async def leader_is_fenced(controller: Controller) -> None:
     first, second = await controller.live_brokers(2)
-    partition = await new_partition(controller, first, second)
-    epoch = (await partition.state()).leader_epoch
-    expect(await first.heartbeat(want_fence=True), error_code=ErrorCode.NONE)
-    await partition.expect_state(leader=second.id, isr=(second.id,), leader_epoch=epoch + 1)
+    await share_partitions(controller, first, second)
+    before = await states_with(controller, first)
+    await first.fence()
+    await expect_left_isrs(controller, first, before)
+
+
+async def _expect_leaderless(partition: Partition, *candidates: Broker) -> None:
+    """Raises FailedError unless the partition has no leader, and one of the brokers can become its leader."""
+    ids = {broker.id for broker in candidates}
+    for state in await partition.states():
+        can_recover = state.leader == NO_LEADER and ids.intersection(state.isr + state.elr)
+        wanted = f"no leader, and {' or '.join(map(str, sorted(ids)))} in the ISR or ELR"
+        require(can_recover, "partition in the log", wanted, _leaders(state))
 
 
 @GROUP.case(
@@ -184,17 +247,12 @@ async def leader_is_fenced(controller: Controller) -> None:
     mutant=NOT_FENCED,
 )  # fmt: skip
 async def last_replica_is_fenced(controller: Controller) -> None:
-    (broker,) = await controller.live_brokers(1)
-    partition = await new_partition(controller, broker)
-    expect(await broker.heartbeat(want_fence=True), error_code=ErrorCode.NONE)
-    state = await partition.state()
-    can_lead = broker.id in state.isr + state.elr
-    require(
-        state.leader == NO_LEADER and can_lead,
-        "partition in the log",
-        f"no leader, and {broker.id} in the ISR or ELR",
-        _leaders(state),
-    )
+    broker, partitions = await last_member_partitions(controller)
+    for _ in range(2):
+        await broker.fence()
+        for partition in partitions:
+            await _expect_leaderless(partition, broker)
+        await broker.heartbeat()
 
 
 @GROUP.case(
@@ -206,12 +264,15 @@ async def last_replica_is_fenced(controller: Controller) -> None:
     mutant=on("BrokerHeartbeat", nth=3, change_request={"want_fence": True}),
 )  # fmt: skip
 async def back_to_lead(controller: Controller) -> None:
-    (broker,) = await controller.live_brokers(1)
-    partition = await new_partition(controller, broker)
-    expect(await broker.heartbeat(want_fence=True), error_code=ErrorCode.NONE)
-    epoch = (await partition.state()).leader_epoch
-    expect(await broker.heartbeat(), error_code=ErrorCode.NONE)
-    await partition.expect_state(leader=broker.id, isr=(broker.id,), leader_epoch=epoch + 1)
+    broker, partitions = await last_member_partitions(controller)
+    for restarts in False, controller.is_varied:
+        await broker.fence()
+        if restarts:  # From 4.0 on, Kafka rejects this until the session has expired.
+            await broker.register(incarnation_id=random_uuid(controller.random), previous_broker_epoch=broker.epoch)
+        epochs = [(await partition.state()).leader_epoch for partition in partitions]
+        expect(await broker.heartbeat(), error_code=ErrorCode.NONE)
+        for partition, epoch in zip(partitions, epochs, strict=True):
+            await partition.expect_state(leader=broker.id, isr=(broker.id,), leader_epoch=epoch + 1)
 
 
 @GROUP.case(
@@ -290,23 +351,18 @@ def _is_about(record: object, broker_id: int) -> bool:
     mutant=NOT_FENCED,
 )  # fmt: skip
 async def fenced_together(controller: Controller) -> None:
-    brokers = await controller.live_brokers(2)
-    partition = await new_partition(controller, *brokers)
+    brokers = await controller.live_brokers(3 if controller.is_varied else 2)
+    partitions = [await new_partition(controller, *replicas) for replicas in (brokers, brokers[::-1])]
     responses = await controller.send_concurrently(*(each.heartbeat_request(want_fence=True) for each in brokers))
     for response in responses:
         expect(response, error_code=ErrorCode.NONE, is_fenced=True)
-    state = await partition.state()
-    last = {each.id for each in brokers}.intersection(state.isr + state.elr)
-    require(
-        state.leader == NO_LEADER and last,
-        "partition in the log",
-        "no leader, and a replica in the ISR or ELR",
-        _leaders(state),
-    )
+    for partition in partitions:
+        await _expect_leaderless(partition, *brokers)
+    before = await states_with(controller, brokers[0])
     for broker in brokers:
-        expect(await broker.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
-    state = await partition.state()
-    require(state.leader in last, "leader in the log", f"one of {sorted(last)}", state.leader)
+        await broker.unfence()
+    for place, state in (await states_with(controller, brokers[0])).items():
+        expect_partition(state, leader=one_of(*before[place].isr, *before[place].elr))
 
 
 @GROUP.case(
@@ -318,13 +374,22 @@ async def fenced_together(controller: Controller) -> None:
     mutant=NOT_FENCED,
 )  # fmt: skip
 async def created_meanwhile(controller: Controller) -> None:
-    first, second = await controller.live_brokers(2)
-    for _ in range(RACES):
+    brokers = await controller.live_brokers(3 if controller.is_varied else 2)
+    first, second, *_ = brokers
+    for order in "concurrent", "fencing first", "creation first", "concurrent":
         name = controller.topic_name()
-        topic = CreatableTopic(name, -1, -1, [CreatableReplicaAssignment(0, [first.id, second.id])])
-        fence = first.heartbeat_request(want_fence=True)
-        created, _ = await controller.send_concurrently(CreateTopicsRequestData([topic]), fence)
+        creation = CreateTopicsRequestData([assigned_topic(name, brokers, brokers)])
+        fencing = first.heartbeat_request(want_fence=True)
+        if order == "concurrent":
+            created, _ = await controller.send_concurrently(creation, fencing)
+        elif order == "fencing first":
+            await controller.send(fencing)
+            created = await controller.send(creation)
+        else:
+            created = await controller.send(creation)
+            await controller.send(fencing)
         expect(only(created.topics), error_code=ErrorCode.NONE)
-        partition = await created_partition(controller, name, created.topics[0].topic_id, first, second)
+        partition = await created_partition(controller, name, created.topics[0].topic_id, *brokers)
+        partition.twins = partition.at(1).places
         await partition.expect_state(leader=second.id)
-        expect(await first.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
+        await first.unfence()

@@ -5,9 +5,28 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from pykraft.conformance.case import Group, Level, Option, expect, expect_error_pairs, expect_rejection, on, require
+from pykraft.conformance.case import (
+    Group,
+    Level,
+    Option,
+    expect,
+    expect_all,
+    expect_error_pairs,
+    on,
+    require,
+)
+from pykraft.conformance.controller.brokers import WISHES
 from pykraft.conformance.controller.partitions import new_partition
 from pykraft.conformance.controller.quorum_requests import expect_reachable
+from pykraft.conformance.controller.rejections import error_codes, rejects
+from pykraft.conformance.controller.rounds import in_rounds
+from pykraft.conformance.controller.situations import (
+    expect_left_isrs,
+    registered_brokers,
+    share_partitions,
+    states_with,
+    unregister,
+)
 from pykraft.conformance.controller.target import Controller
 from pykraft.controller.describe_cluster import EndpointType
 from pykraft.image.model import NO_LEADER
@@ -23,7 +42,7 @@ from pykraft.protocol.messages.unregister_broker_request import UnregisterBroker
 from pykraft.protocol.messages.unregister_controller_request import UnregisterControllerRequestData
 from pykraft.protocol.uuids import random_uuid
 
-GROUP: Final = Group[Controller]("C-CLU", "DescribeCluster and unregistration")
+GROUP: Final = Group[Controller]("C-CLU", "DescribeCluster and unregistration", runs=in_rounds)
 UNKNOWN_ENDPOINT_TYPE: Final = 7
 UNREGISTERED: Final = on("UnregisterBroker", change={"error_code": "NONE"})
 
@@ -79,12 +98,17 @@ async def endpoint_types(controller: Controller) -> None:
     mutant=UNREGISTERED,
 )  # fmt: skip
 async def unregistered(controller: Controller) -> None:
-    broker, other = await controller.live_brokers(2)
-    partition = await new_partition(controller, broker, other)
-    request = UnregisterBrokerRequestData(broker.id)
-    expect(await controller.send(request), error_code=ErrorCode.NONE)
-    await partition.expect_state(leader=other.id, isr=(other.id,))
-    expect(await controller.send(request), error_code=ErrorCode.BROKER_ID_NOT_REGISTERED)
+    broker, other, fenced = await controller.brokers(live=2, fenced=1)
+    await share_partitions(controller, broker, other)
+    before = await states_with(controller, broker)
+    await unregister(controller, broker)
+    await expect_left_isrs(controller, broker, before)
+    await unregister(controller, fenced)
+    gone = {"unfenced before": broker, "fenced before": fenced, "never registered": await controller.broker()}
+    requests = {label: UnregisterBrokerRequestData(each.id) for label, each in gone.items()}
+    expect_all(await error_codes(controller, requests), ErrorCode.BROKER_ID_NOT_REGISTERED)
+    left = (await controller.image()).brokers.keys() & {broker.id, fenced.id}
+    require(not left, "unregistered brokers in the log", "none", left)
 
 
 @GROUP.case(
@@ -132,10 +156,13 @@ async def unknown_controller(controller: Controller) -> None:
     mutant=on("BrokerHeartbeat", nth=2, change={"error_code": "NONE"}),
 )  # fmt: skip
 async def unregistered_alive(controller: Controller) -> None:
-    (broker,) = await controller.live_brokers(1)
-    expect(await controller.send(UnregisterBrokerRequestData(broker.id)), error_code=ErrorCode.NONE)
-    expect_rejection(await broker.heartbeat(), ErrorCode.STALE_BROKER_EPOCH)
-    await broker.serve()
+    for broker in await registered_brokers(controller):
+        await unregister(controller, broker)
+        for wish in WISHES:
+            await rejects(controller, broker.heartbeat_request(**wish), ErrorCode.STALE_BROKER_EPOCH)
+        if controller.is_varied:
+            broker.restart()
+        await broker.serve()
 
 
 @GROUP.case(
@@ -147,7 +174,10 @@ async def unregistered_alive(controller: Controller) -> None:
     mutant=on("UnregisterBroker", respond={}),
 )  # fmt: skip
 async def only_replica(controller: Controller) -> None:
-    (broker,) = await controller.live_brokers(1)
-    partition = await new_partition(controller, broker)
-    expect(await controller.send(UnregisterBrokerRequestData(broker.id)), error_code=ErrorCode.NONE)
-    await partition.expect_state(replicas=(broker.id,), leader=NO_LEADER)
+    broker, fenced = await controller.live_brokers(2)
+    partitions = [await new_partition(controller, broker), await new_partition(controller, fenced)]
+    await fenced.heartbeat(want_fence=controller.is_varied)
+    for partition in partitions:
+        (replica,) = partition.replicas
+        await unregister(controller, replica)
+        await partition.expect_state(replicas=(replica.id,), leader=NO_LEADER)

@@ -5,13 +5,16 @@ from __future__ import annotations
 from itertools import pairwise
 from typing import Final
 
-from pykraft.conformance.case import Group, Level, expect, expect_rejections, on, require
+from pykraft.conformance.case import Group, Level, expect, expect_equal, expect_rejections, if_possible, on, require
+from pykraft.conformance.controller.rejections import error_codes
+from pykraft.conformance.controller.rounds import in_rounds
+from pykraft.conformance.controller.situations import registered_brokers, unregister, unregistered_senders
 from pykraft.conformance.controller.target import Controller
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.allocate_producer_ids_request import AllocateProducerIdsRequestData
 from pykraft.protocol.messages.allocate_producer_ids_response import AllocateProducerIdsResponseData
 
-GROUP: Final = Group[Controller]("C-PID", "AllocateProducerIds")
+GROUP: Final = Group[Controller]("C-PID", "AllocateProducerIds", runs=in_rounds)
 REQUESTS_AT_ONCE: Final = 5
 
 
@@ -38,16 +41,17 @@ def _require_disjoint(blocks: list[AllocateProducerIdsResponseData]) -> None:
     mutant=on("AllocateProducerIds", change={"producer_id_start": 0}),
 )  # fmt: skip
 async def blocks(controller: Controller) -> None:
-    (broker,) = await controller.live_brokers(1)
-    request = AllocateProducerIdsRequestData(broker.id, broker.epoch)
-    first, second = await controller.send(request), await controller.send(request)
-    _require_disjoint([first, second])
-    require(
-        first.producer_id_start < second.producer_id_start,
-        "AllocateProducerIdsResponse.producerIdStart",
-        f"above {first.producer_id_start}",
-        second.producer_id_start,
-    )
+    first, second, fenced = await controller.brokers(live=2, fenced=1)
+    found: list[AllocateProducerIdsResponseData] = []
+    for broker in first, first, second, first, fenced:
+        if broker is fenced:
+            with if_possible("a broker that was unregistered"):
+                await unregister(controller, first)
+            await fenced.heartbeat()
+        found.append(await controller.send(AllocateProducerIdsRequestData(broker.id, broker.epoch)))
+    _require_disjoint(found)
+    starts = [block.producer_id_start for block in found]
+    expect_equal("AllocateProducerIdsResponse.producerIdStart", sorted(starts), starts)
 
 
 @GROUP.case(
@@ -59,15 +63,13 @@ async def blocks(controller: Controller) -> None:
     mutant=on("AllocateProducerIds", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def other_broker_epoch(controller: Controller) -> None:
-    (broker,), unknown = await controller.live_brokers(1), await controller.broker()
-    found = {
-        label: (await controller.send(AllocateProducerIdsRequestData(broker_id, epoch))).error_code
-        for label, broker_id, epoch in (
-            ("stale BrokerEpoch", broker.id, broker.epoch - 1),
-            ("unregistered broker", unknown.id, 0),
-        )
-    }
-    expect_rejections(found, ErrorCode.STALE_BROKER_EPOCH)
+    senders = await unregistered_senders(controller)
+    for broker in await registered_brokers(controller):
+        if controller.is_varied:
+            await controller.send(AllocateProducerIdsRequestData(broker.id, broker.epoch))
+        senders |= {label: (broker.id, epoch) for label, epoch in broker.wrong_epochs().items()}
+        requests = {label: AllocateProducerIdsRequestData(*sender) for label, sender in senders.items()}
+        expect_rejections(await error_codes(controller, requests), ErrorCode.STALE_BROKER_EPOCH)
 
 
 @GROUP.case(

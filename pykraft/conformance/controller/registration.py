@@ -2,41 +2,48 @@
 
 from __future__ import annotations
 
-from typing import Final
+from itertools import product
+from typing import Any, Final
 
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
 from pykraft.conformance.case import (
     Group,
     Level,
     SkippedError,
     expect,
+    expect_equal,
     expect_errors,
     expect_rejection,
     expect_rejections,
+    if_possible,
     on,
     require,
+    setting_up,
 )
-from pykraft.conformance.controller.brokers import UNUSED_PORT
-from pykraft.conformance.controller.target import Controller
+from pykraft.conformance.controller.brokers import UNUSED_PORT, WISHES, Broker
+from pykraft.conformance.controller.rejections import error_codes, other_cluster_ids, rejects
+from pykraft.conformance.controller.rounds import in_rounds
+from pykraft.conformance.controller.situations import unfenced_brokers, unregister
+from pykraft.conformance.controller.target import LOG_DIRS_SINCE_VERSION, Controller
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import FEATURE_NAME
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
-from pykraft.protocol.messages.broker_registration_request import Feature, Listener
+from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData, Feature, Listener
 from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
-from pykraft.protocol.uuids import random_uuid, uuid_to_text
+from pykraft.protocol.uuids import random_uuid
 
-GROUP: Final = Group[Controller]("C-REG", "BrokerRegistration")
+GROUP: Final = Group[Controller]("C-REG", "BrokerRegistration", runs=in_rounds)
 
 ACCEPTED: Final = on("BrokerRegistration", change={"error_code": "NONE"})
 REJECTED: Final = on("BrokerRegistration", nth=2, error="DUPLICATE_BROKER_REGISTRATION")
 ANOTHER_EPOCH: Final = on("BrokerRegistration", nth=2, change={"broker_epoch": 7})
 EPOCH: Final = "BrokerRegistrationResponse.brokerEpoch"
-LOG_DIRS_SINCE_VERSION: Final = 2
 UNKNOWN_FEATURE: Final = "unknown.version"
 FEATURES_FROM_0_SINCE_VERSION: Final = 4
-RESERVED_DIRECTORY: Final = bytes(15) + b"\x05"
+RESERVED_DIRECTORIES: Final = (0, 1, 2, 5, 99)
+"""The first hundred ids are reserved. Source: DirectoryId.reserved."""
 
 
 async def image_with_directories(controller: Controller) -> MetadataImage:
@@ -44,6 +51,15 @@ async def image_with_directories(controller: Controller) -> MetadataImage:
     if not (await controller.image()).metadata_version.is_directory_assignment_supported:
         raise SkippedError("metadata.version is below 3.7-IV2")
     return controller.log.image
+
+
+async def _applicants(controller: Controller) -> list[Broker]:
+    """Return a new broker. A varied round adds one that is registered, and the next incarnation of another."""
+    brokers = [await controller.broker()]
+    if controller.is_varied:
+        brokers += await controller.fenced_brokers(2)
+        brokers[-1].incarnation = random_uuid(controller.random)
+    return brokers
 
 
 @GROUP.case(
@@ -55,8 +71,16 @@ async def image_with_directories(controller: Controller) -> MetadataImage:
     mutant=on("BrokerRegistration", change={"broker_epoch": 7}),
 )  # fmt: skip
 async def new_broker(controller: Controller) -> None:
-    first, second = await controller.fenced_broker(), await controller.fenced_broker()
-    require(0 <= first.epoch < second.epoch, EPOCH, f"above {first.epoch}", second.epoch)
+    latest = await controller.fenced_broker()
+    brokers = [await controller.broker() for _ in controller.tried_versions(ApiKey.BROKER_REGISTRATION)]
+    brokers.sort(key=lambda broker: -broker.id)
+    for broker, version in zip(brokers, controller.tried_versions(ApiKey.BROKER_REGISTRATION), strict=True):
+        expect(await broker.register(version), error_code=ErrorCode.NONE)
+        require(0 <= latest.epoch < broker.epoch, EPOCH, f"above {latest.epoch}", broker.epoch)
+        latest = broker
+        if controller.is_varied:
+            with if_possible("a broker that was unregistered"):
+                await unregister(controller, broker)
 
 
 @GROUP.case(
@@ -68,10 +92,9 @@ async def new_broker(controller: Controller) -> None:
     mutant=ACCEPTED,
 )  # fmt: skip
 async def another_cluster(controller: Controller) -> None:
-    broker = await controller.broker()
-    for cluster_id in (uuid_to_text(random_uuid(controller.random)), ""):
-        response = await broker.register(cluster_id=cluster_id)
-        expect_rejection(response, ErrorCode.INCONSISTENT_CLUSTER_ID, broker_epoch=-1)
+    for broker, cluster_id in product(await _applicants(controller), await other_cluster_ids(controller)):
+        request = broker.registration(cluster_id=cluster_id)
+        await rejects(controller, request, ErrorCode.INCONSISTENT_CLUSTER_ID, broker_epoch=-1)
 
 
 @GROUP.case(
@@ -85,11 +108,13 @@ async def another_cluster(controller: Controller) -> None:
 async def other_metadata_version(controller: Controller) -> None:
     level = (await controller.image()).metadata_version.value
     others = [each for each in controller.features if each.name != FEATURE_NAME]
-    codes, broker = {}, await controller.broker()
-    for lowest, highest in ((level + 1, level + 1), (1, level - 1)):
-        response = await broker.register(features=[Feature(FEATURE_NAME, lowest, highest), *others])
-        codes[f"levels {lowest} to {highest}, finalized {level}"] = response.error_code
-    expect_rejections(codes, ErrorCode.UNSUPPORTED_VERSION)
+    for broker in await _applicants(controller):
+        requests = {}
+        for lowest, highest in (level + 1, level + 1), (1, level - 1), (level + 1, level + 9), (level - 1, level - 1):
+            feature = Feature(FEATURE_NAME, lowest, highest)
+            features = [*others, feature] if controller.is_varied else [feature, *others]
+            requests[f"levels {lowest} to {highest}, finalized {level}"] = broker.registration(features=features)
+        expect_rejections(await error_codes(controller, requests), ErrorCode.UNSUPPORTED_VERSION)
 
 
 @GROUP.case(
@@ -137,6 +162,9 @@ async def feature_from_level_1(controller: Controller) -> None:
 async def feature_of_newer_brokers(controller: Controller) -> None:
     controller.version(ApiKey.BROKER_REGISTRATION, at_least=FEATURES_FROM_0_SINCE_VERSION)
     expect_errors({UNKNOWN_FEATURE: ErrorCode.NONE}, {UNKNOWN_FEATURE: await with_feature(controller, 0)})
+    unknown = [Feature(f"unknown-{highest}", 0, highest) for highest in (0, 1, 32_767)]
+    for broker in await _applicants(controller):
+        expect(await broker.register(features=[*unknown, *controller.features]), error_code=ErrorCode.NONE)
 
 
 @GROUP.case(
@@ -149,10 +177,19 @@ async def feature_of_newer_brokers(controller: Controller) -> None:
     mutant=on("BrokerRegistration", nth=2, change={"error_code": "NONE"}),
 )  # fmt: skip
 async def another_incarnation(controller: Controller) -> None:
-    (broker,) = await controller.live_brokers(1)
-    response = await broker.register(incarnation_id=random_uuid(controller.random))
-    expect_rejection(response, ErrorCode.DUPLICATE_BROKER_REGISTRATION, broker_epoch=-1)
-    expect(await broker.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
+    brokers = await unfenced_brokers(controller)
+    for broker in brokers:
+        variants: list[dict[str, Any]] = [{}]
+        if controller.is_varied:
+            elsewhere = {
+                "listeners": [Listener("PLAINTEXT", "localhost", UNUSED_PORT)],
+                "log_dirs": [random_uuid(controller.random)],
+            }
+            variants += [elsewhere, {"previous_broker_epoch": broker.epoch}]
+        for fields in variants:
+            request = broker.registration(incarnation_id=random_uuid(controller.random), **fields)
+            await rejects(controller, request, ErrorCode.DUPLICATE_BROKER_REGISTRATION, broker_epoch=-1)
+    await brokers[0].unfence()
 
 
 @GROUP.case(
@@ -205,10 +242,13 @@ async def fenced_broker_again(controller: Controller) -> None:
 )  # fmt: skip
 async def replaces_inactive_incarnation(controller: Controller) -> None:
     broker = await controller.fenced_broker()
-    epoch = broker.epoch
-    broker.restart()
-    expect(await broker.register(), error_code=ErrorCode.NONE)
-    require(broker.epoch > epoch, EPOCH, f"above {epoch}", broker.epoch)
+    elsewhere = {
+        "listeners": [Listener("PLAINTEXT", "localhost", UNUSED_PORT)],
+        "log_dirs": [random_uuid(controller.random)],
+    }
+    for fields in {}, elsewhere:
+        await broker.reincarnate(**fields)
+        require(broker.epoch > broker.previous_epoch, EPOCH, f"above {broker.previous_epoch}", broker.epoch)
 
 
 @GROUP.case(
@@ -236,10 +276,14 @@ async def back_after_shutdown(controller: Controller) -> None:
 )  # fmt: skip
 async def replaced(controller: Controller) -> None:
     broker = await controller.fenced_broker()
-    epoch = broker.epoch
-    broker.restart()
-    expect(await broker.register(), error_code=ErrorCode.NONE)
-    expect_rejection(await broker.heartbeat(broker_epoch=epoch), ErrorCode.STALE_BROKER_EPOCH)
+    epochs = broker.epoch, broker.previous_epoch
+    await broker.reincarnate()
+    for _ in "before the new incarnation's first heartbeat", "after it":
+        for epoch, wish in product(epochs, WISHES):
+            await rejects(
+                controller, broker.heartbeat_request(broker_epoch=epoch, **wish), ErrorCode.STALE_BROKER_EPOCH
+            )
+        await broker.heartbeat()
 
 
 @GROUP.case(
@@ -253,8 +297,12 @@ async def replaced(controller: Controller) -> None:
 async def zookeeper_mode(controller: Controller) -> None:
     if controller.is_migrating:
         raise SkippedError("this controller migrates a cluster from ZooKeeper")
-    response = await (await controller.broker()).register(is_migrating_zk_broker=True)
-    expect_rejection(response, ErrorCode.BROKER_ID_NOT_REGISTERED)
+    for broker in await _applicants(controller):
+        request = broker.registration(is_migrating_zk_broker=True)
+        await rejects(controller, request, ErrorCode.BROKER_ID_NOT_REGISTERED)
+        if level := controller.finalized.get(FEATURE_NAME):  # A ZooKeeper-mode broker supports exactly one level.
+            request.features = [Feature(FEATURE_NAME, level, level)]
+            await rejects(controller, request, ErrorCode.BROKER_ID_NOT_REGISTERED)
 
 
 @GROUP.case(
@@ -267,15 +315,21 @@ async def zookeeper_mode(controller: Controller) -> None:
 )  # fmt: skip
 async def wrong_directories(controller: Controller) -> None:
     await image_with_directories(controller)
-    other, broker = await controller.fenced_broker(), await controller.broker()
-    wrong = {
-        "no directory": [],
-        "a reserved id": [RESERVED_DIRECTORY],
-        "a duplicate id": [broker.directory, broker.directory],
-        "another broker's id": [other.directory],
-    }
-    codes = {label: (await broker.register(log_dirs=directories)).error_code for label, directories in wrong.items()}
-    expect_rejections(codes, ErrorCode.INVALID_REGISTRATION)
+    others = await controller.fenced_brokers(2)
+    if controller.is_varied:
+        with if_possible("an unfenced broker"):
+            await others[1].unfence()
+    bad_ids = {f"the reserved id {number}": number.to_bytes(16) for number in RESERVED_DIRECTORIES}
+    for other in others:
+        for number, directory in enumerate(other.registration().log_dirs, 1):
+            bad_ids[f"id {number} of broker {other.id}"] = directory
+    for broker in await _applicants(controller):
+        own, second = broker.directory, random_uuid(controller.random)
+        wrong = {"no directory": [], "a duplicate id": [own, own], "a duplicate id apart": [own, second, own]}
+        for label, bad in bad_ids.items():
+            wrong[label] = [own, bad, second] if controller.is_varied else [bad]
+        requests = {label: broker.registration(log_dirs=directories) for label, directories in wrong.items()}
+        expect_rejections(await error_codes(controller, requests), ErrorCode.INVALID_REGISTRATION)
 
 
 @GROUP.case(
@@ -294,6 +348,25 @@ async def without_directories(controller: Controller) -> None:
     expect_errors(dict.fromkeys(codes, ErrorCode.INVALID_REGISTRATION), codes)
 
 
+async def _expect_recorded(controller: Controller, broker: Broker, request: BrokerRegistrationRequestData) -> None:
+    registration = await controller.registration(broker)
+    has_directories = controller.log.image.metadata_version.is_directory_assignment_supported
+    wanted = {
+        "incarnation_id": request.incarnation_id,
+        "listeners": {(each.name, each.host, each.port, each.security_protocol) for each in request.listeners},
+        "features": {(each.name, each.min_supported_version, each.max_supported_version) for each in request.features},
+        "rack": request.rack,
+        "is_migrating_zk_broker": False,
+        "in_controlled_shutdown": False,
+        "directories": sorted(request.log_dirs) if has_directories else [],
+    }
+    found = {name: getattr(registration, name) for name in wanted}
+    found["directories"] = sorted(registration.directories)
+    for name in ("listeners", "features"):
+        found[name] = set(map(astuple, found[name]))
+    expect_equal("registered broker's", wanted, found)
+
+
 @GROUP.case(
     "C-REG-16", Level.MUST, "the metadata log has the fields of a registration as the broker sent them",
     rule="A controller must write a broker's IncarnationId, listeners, features, rack and log directories to the "
@@ -303,24 +376,30 @@ async def without_directories(controller: Controller) -> None:
     mutant=on("BrokerRegistration", change_request={"rack": "r"}),
 )  # fmt: skip
 async def recorded(controller: Controller) -> None:
-    listeners = [Listener("A", "host-a", 65_535, 0), Listener("B", "::1", UNUSED_PORT, 3)]
+    listeners = [
+        Listener("A", "host-a", 65_535, 0),
+        Listener("B", "::1", UNUSED_PORT, 3),
+        Listener("zürich", "Höst-東.invalid", 32_768, 2),
+        Listener("D", "host-a", 40_000, 0),
+    ]
+    features = [replace(each, max_supported_version=each.max_supported_version + 3) for each in controller.features]
+    if controller.version(ApiKey.BROKER_REGISTRATION) >= FEATURES_FROM_0_SINCE_VERSION:
+        features.append(Feature(UNKNOWN_FEATURE, 0, 2))
+    directories = [random_uuid(controller.random) for _ in range(4)]
     broker = await controller.broker()
-    expect(await broker.register(listeners=listeners, rack="r/ä"), error_code=ErrorCode.NONE)
-    registration = await controller.registration(broker)
-    has_directories = controller.log.image.metadata_version.is_directory_assignment_supported
-    wanted = {
-        "incarnation_id": broker.incarnation,
-        "listeners": {(each.name, each.host, each.port, each.security_protocol) for each in listeners},
-        "features": {(each.name, each.min_supported_version, each.max_supported_version) for each in broker.features},
-        "rack": "r/ä",
-        "is_migrating_zk_broker": False,
-        "in_controlled_shutdown": False,
-        "directories": (broker.directory,) if has_directories else (),
-    }
-    found = {name: getattr(registration, name) for name in wanted}
-    for name in ("listeners", "features"):
-        found[name] = set(map(astuple, found[name]))
-    require(found == wanted, "registered broker's", wanted, found)
+    first: dict[str, Any] = {"listeners": listeners, "rack": "R/ä 東", "log_dirs": directories}
+    expect(await broker.register(**first), error_code=ErrorCode.NONE)
+    await _expect_recorded(controller, broker, broker.registration(**first))
+    if controller.is_varied:
+        later_incarnations: list[dict[str, Any]] = [{"rack": None}, {"rack": "", "features": features}]
+        for fields in later_incarnations:
+            with setting_up("registering a broker"):
+                await broker.reincarnate(**fields)
+            await _expect_recorded(controller, broker, broker.registration(**fields))
+        return
+    newer = await controller.broker()
+    if not (await newer.register(features=features)).error_code:  # C-REG-06 reports a rejection.
+        await _expect_recorded(controller, newer, newer.registration(features=features))
 
 
 @GROUP.case(
@@ -333,14 +412,17 @@ async def recorded(controller: Controller) -> None:
 )  # fmt: skip
 async def register_broker_record(controller: Controller) -> None:
     await controller.log.read()
-    broker = await controller.fenced_broker()
-    for record in await controller.log.read():
-        if isinstance(record.message, RegisterBrokerRecord) and record.message.broker_id == broker.id:
-            expect(record.message, broker_epoch=broker.epoch, fenced=True)
-            version = controller.log.image.metadata_version.register_broker_record_version
-            require(record.version == version, "version of RegisterBrokerRecord", version, record.version)
-            return
-    require(False, "metadata log", "a RegisterBrokerRecord", "none")
+    brokers = await controller.fenced_brokers(2)
+    records = {
+        record.message.broker_id: record
+        for record in await controller.log.read()
+        if isinstance(record.message, RegisterBrokerRecord)
+    }
+    version = controller.log.image.metadata_version.register_broker_record_version
+    for broker in brokers:
+        require(broker.id in records, "metadata log", "a RegisterBrokerRecord", "none")
+        expect(records[broker.id].message, broker_epoch=broker.epoch, fenced=True)
+        expect_equal("version of RegisterBrokerRecord", version, records[broker.id].version)
 
 
 @GROUP.case(
@@ -377,8 +459,9 @@ async def at_the_same_time(controller: Controller) -> None:
         expect_rejection(response, ErrorCode.DUPLICATE_BROKER_REGISTRATION)
     loser, winner = sorted(each.broker_epoch for each in responses)
     broker.epoch = winner
-    expect_rejection(await broker.heartbeat(broker_epoch=loser), ErrorCode.STALE_BROKER_EPOCH)
-    expect(await broker.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
+    for wish in WISHES:
+        await rejects(controller, broker.heartbeat_request(broker_epoch=loser, **wish), ErrorCode.STALE_BROKER_EPOCH)
+        await broker.unfence()
 
 
 @GROUP.case(
@@ -392,4 +475,9 @@ async def at_the_same_time(controller: Controller) -> None:
 async def response_was_lost(controller: Controller) -> None:
     broker = await controller.broker()
     await broker.register()
+    if controller.is_varied:
+        await controller.fenced_broker()
+        expect(await broker.register(), error_code=ErrorCode.NONE)
     await broker.serve()
+    if controller.is_varied:  # A retry can also arrive late, while the broker has a session.
+        await broker.serve()

@@ -3,20 +3,35 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from functools import partial
+from typing import Any, Final
 
 import trio
 
-from pykraft.conformance.case import FailedError, Group, Level, expect, expect_errors, on, recommended
+from pykraft.conformance.case import (
+    FailedError,
+    Group,
+    Level,
+    expect,
+    expect_errors,
+    if_possible,
+    on,
+    one_of,
+    recommended,
+    require,
+)
 from pykraft.conformance.controller.brokers import Broker
-from pykraft.conformance.controller.partitions import new_partition
+from pykraft.conformance.controller.partitions import expect_partition, new_partition
+from pykraft.conformance.controller.rounds import in_rounds
+from pykraft.conformance.controller.situations import fenced_brokers, share_partitions, states_with
 from pykraft.conformance.controller.target import Controller
+from pykraft.conformance.controller.topics import add_partitions, create, topic
 from pykraft.image.model import NO_LEADER
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.controlled_shutdown_request import ControlledShutdownRequestData
 
-GROUP: Final = Group[Controller]("C-SHD", "controlled shutdown")
+GROUP: Final = Group[Controller]("C-SHD", "controlled shutdown", runs=in_rounds)
 
 PAUSE_S: Final = 0.02
 """The heartbeat interval of a broker that waits for its shutdown."""
@@ -43,13 +58,15 @@ async def wait_for_shutdown(controller: Controller, *brokers: Broker, others: Se
     raise FailedError(True, f"false for {timeout_s:g} s", "BrokerHeartbeatResponse.shouldShutDown")
 
 
-async def _expect_prompt_shutdown(controller: Controller, broker: Broker) -> None:
-    response = await broker.heartbeat(want_shut_down=True)
+async def _expect_prompt_shutdown(controller: Controller, broker: Broker, **fields: Any) -> None:
+    send = partial(broker.heartbeat, want_shut_down=True, **fields)
+    response = await send()
     expect(response, error_code=ErrorCode.NONE)
     with recommended():
         expect(response, is_fenced=True, should_shut_down=True)
-    if not response.should_shut_down:
-        await wait_for_shutdown(controller, broker)
+    # A broker also asks again if the response is lost.
+    response = await controller.repeat(send, lambda found: found.should_shut_down or bool(found.error_code))
+    expect(response, error_code=ErrorCode.NONE, should_shut_down=True)
 
 
 @GROUP.case(
@@ -61,7 +78,10 @@ async def _expect_prompt_shutdown(controller: Controller, broker: Broker) -> Non
     mutant=STAYS_UP,
 )  # fmt: skip
 async def leads_nothing(controller: Controller) -> None:
-    (broker,) = await controller.live_brokers(1)
+    broker, leader = await controller.live_brokers(2)
+    if controller.is_varied:
+        await controller.topic([leader, broker], [leader, broker])
+        await leader.heartbeat(current_metadata_offset=leader.epoch)
     await _expect_prompt_shutdown(controller, broker)
 
 
@@ -75,13 +95,12 @@ async def leads_nothing(controller: Controller) -> None:
 )  # fmt: skip
 async def hands_over(controller: Controller) -> None:
     first, second = await controller.live_brokers(2)
-    partition = await new_partition(controller, first, second)
-    response = await first.heartbeat(want_shut_down=True)
-    expect(response, error_code=ErrorCode.NONE, should_shut_down=False)
-    with recommended():
-        expect(response, is_fenced=False)
-    await partition.expect_state(leader=second.id)
-    await wait_for_shutdown(controller, first, others=[second])
+    others = await share_partitions(controller, first, second)
+    await _expect_handover(controller, first, others)
+    if controller.is_varied:
+        substitute, preferred = await controller.brokers(live=1, fenced=1)
+        await controller.topic([second, preferred, substitute], [preferred, substitute, second])
+        await _expect_handover(controller, substitute, others)
 
 
 @GROUP.case(
@@ -161,6 +180,17 @@ async def old_request(controller: Controller) -> None:
         expect_errors({f"v{version}": ErrorCode.UNKNOWN_SERVER_ERROR}, {f"v{version}": response.error_code})
 
 
+async def _expect_handover(controller: Controller, broker: Broker, others: Sequence[Broker]) -> None:
+    before = await states_with(controller, broker)
+    response = await broker.heartbeat(want_shut_down=True)
+    expect(response, error_code=ErrorCode.NONE, should_shut_down=False)
+    with recommended():
+        expect(response, is_fenced=False)
+    for place, state in (await states_with(controller, broker)).items():
+        expect_partition(state, leader=one_of(*(member for member in before[place].isr if member != broker.id)))
+    await wait_for_shutdown(controller, broker, others=others)
+
+
 @GROUP.case(
     "C-SHD-08", Level.MUST, "all replicas of a partition can shut down concurrently without a deadlock",
     rule="When all replicas of a partition ask to shut down at the same time, a controller must give each of them "
@@ -170,8 +200,10 @@ async def old_request(controller: Controller) -> None:
     mutant=STAYS_UP,
 )  # fmt: skip
 async def together(controller: Controller) -> None:
-    brokers = await controller.live_brokers(3)
+    brokers = await controller.live_brokers(2 if controller.is_varied else 3)
     partitions = [await new_partition(controller, *replicas) for replicas in (brokers, brokers[::-1])]
+    if controller.is_varied:
+        await controller.send_concurrently(*(broker.heartbeat_request(want_shut_down=True) for broker in brokers))
     await wait_for_shutdown(controller, *brokers)
     for partition in partitions:
         await partition.expect_state(leader=NO_LEADER)
@@ -186,8 +218,11 @@ async def together(controller: Controller) -> None:
     mutant=STAYS_UP,
 )  # fmt: skip
 async def never_served(controller: Controller) -> None:
-    broker = await controller.fenced_broker()
-    await _expect_prompt_shutdown(controller, broker)
+    for broker in await fenced_brokers(controller):
+        await _expect_prompt_shutdown(controller, broker)
+    behind, starting = await controller.fenced_brokers(2)
+    await _expect_prompt_shutdown(controller, behind, current_metadata_offset=-1)
+    await _expect_prompt_shutdown(controller, starting, want_fence=True)
 
 
 @GROUP.case(
@@ -199,7 +234,17 @@ async def never_served(controller: Controller) -> None:
     mutant=on("BrokerHeartbeat", wantShutDown=True, change_request={"want_shut_down": False}),
 )  # fmt: skip
 async def leads_nothing_new(controller: Controller) -> None:
-    first, second = await controller.live_brokers(2)
-    await controller.topic([first, second])
+    first, second, _ = await controller.live_brokers(3)
+    name = await controller.topic([first, second])
     expect(await first.heartbeat(want_shut_down=True), error_code=ErrorCode.NONE)
-    await (await new_partition(controller, first, second)).expect_state(leader=second.id, isr=(second.id,))
+    for replicas in (first, second), (second, first):
+        await (await new_partition(controller, *replicas)).expect_state(leader=second.id, isr=(second.id,))
+    if controller.is_varied:
+        before = await states_with(controller, first)
+        await create(controller, topic(controller.topic_name(), 4, 2))
+        with if_possible("added partitions"):
+            await add_partitions(controller, name, 3, [first, second], [second, first])
+            await add_partitions(controller, name, 6)
+        for place, state in (await states_with(controller, first)).items():
+            is_left_out = place in before or first.id not in (state.leader, *state.isr)
+            require(is_left_out, f"leader and ISR of {place}", f"not {first.id}", [state.leader, state.isr])
