@@ -7,7 +7,19 @@ from contextlib import suppress
 from typing import Any, Final
 
 from pykraft.client.api_versions import NodeApiVersions
-from pykraft.conformance.case import FailedError, Group, Level, SkippedError, expect, on, recommended, require
+from pykraft.conformance.case import (
+    FailedError,
+    Group,
+    Level,
+    SkippedError,
+    expect,
+    expect_equal,
+    on,
+    recommended,
+    require,
+)
+from pykraft.conformance.controller.quorum_requests import every_controller
+from pykraft.conformance.controller.samples import answered_samples
 from pykraft.conformance.controller.target import Controller
 from pykraft.conformance.needs import Need, unmet
 from pykraft.conformance.rows import Comparison
@@ -16,7 +28,7 @@ from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode, UnsupportedVersionError
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
-from pykraft.protocol.messages.api_versions_response import ApiVersion
+from pykraft.protocol.messages.api_versions_response import ApiVersion, ApiVersionsResponseData
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
 
 GROUP: Final = Group[Controller]("C-AV", "ApiVersions")
@@ -45,6 +57,7 @@ LISTS_NOTHING: Final = on("ApiVersions", change={"api_keys": []})
 SUPPORTED_SINCE_VERSION: Final = 3
 IDENTITY_SINCE_VERSION: Final = 5
 """The first version of ApiVersions with ClusterId and NodeId (KIP-1242)."""
+REPEATED: Final = 12
 
 
 def _request(**fields: object) -> ApiVersionsRequestData:
@@ -113,7 +126,8 @@ async def first_versions(controller: Controller) -> None:
 
 
 async def _send_unknown_version(connection: WireConnection, version: int) -> None:
-    await connection.send_bytes(framed(raw_request(ApiKey.API_VERSIONS, version, b"\x7f" * 9, tags=NO_TAGS)))
+    request = raw_request(ApiKey.API_VERSIONS, version, b"\x7f" * 9, correlation_id=version, tags=NO_TAGS)
+    await connection.send_bytes(framed(request))
 
 
 @GROUP.case(
@@ -131,13 +145,14 @@ async def unknown_version(controller: Controller) -> None:
     lowest, highest = controller.versions[ApiKey.API_VERSIONS]
     for version in (highest + 1, 99, 32_767):
         await _send_unknown_version(connection, version)
-        response = await connection.response(ApiKey.API_VERSIONS, 0, sent_version=version)
+        response = await connection.response(ApiKey.API_VERSIONS, 0, correlation_id=version, sent_version=version)
         own = [ApiVersion(ApiKey.API_VERSIONS, lowest, highest)]
         expect(response, error_code=ErrorCode.UNSUPPORTED_VERSION)
         # A client retries with the MaxVersion of ApiVersions, or with 0 if the response does not list it.
         retried = NodeApiVersions.of(response).get(ApiKey.API_VERSIONS, (0, 0))[1]
         with recommended(is_harmless=lowest <= retried <= highest):
             expect(response, api_keys=own)
+        expect(await connection.send(_request(), controller.version(ApiKey.API_VERSIONS)), error_code=ErrorCode.NONE)
 
 
 @GROUP.case(
@@ -169,6 +184,12 @@ async def software_name(controller: Controller) -> None:
             expect(response, error_code=ErrorCode.INVALID_REQUEST, api_keys=[])
 
 
+async def _lists(controller: Controller, connection: WireConnection) -> list[NodeApiVersions]:
+    """Return the version ranges that each version of ApiVersions lists."""
+    versions = controller.each_version(ApiKey.API_VERSIONS) if ApiKey.API_VERSIONS in controller.versions else [0]
+    return [NodeApiVersions.of(await connection.send(_request(), version)) for version in versions]
+
+
 @GROUP.case(
     "C-AV-05", Level.MUST, "repeated ApiVersions requests on a connection get the same version ranges",
     rule="A controller must respond to ApiVersions any number of times on one connection, each time with the same "
@@ -178,9 +199,15 @@ async def software_name(controller: Controller) -> None:
 )  # fmt: skip
 async def repeated(controller: Controller) -> None:
     connection = await controller.connect()
-    first, *others = [await _listed(controller, connection) for _ in range(3)]
-    for other in others:
-        require(other == first, "versions of", _names(first), _names(other))
+    first = await _listed(controller, connection)
+    keys = controller.versions.keys() & {ApiKey.BROKER_HEARTBEAT, ApiKey.DESCRIBE_QUORUM}
+    others = await answered_samples(controller, map(ApiKey, keys))
+    for _ in range(REPEATED):
+        for found in await _lists(controller, connection):
+            expect_equal("versions of", _names(first), _names(found))
+        if others:
+            request, version, _ = others.pop()
+            await connection.send(request, version)
 
 
 @GROUP.case(
@@ -198,7 +225,8 @@ async def needed_by_brokers(controller: Controller) -> None:
             level = (await controller.image()).metadata_version
     has_directories = level >= MetadataVersion.IBP_3_7_IV2
     needed = NEEDED | (NEEDED_WITH_DIRECTORIES if has_directories else {})
-    _require_listed(await _listed(controller), (Need(key, version) for key, version in needed.items()))
+    for listed in await _lists(controller, await controller.connect()):
+        _require_listed(listed, (Need(key, version) for key, version in needed.items()))
 
 
 @GROUP.case(
@@ -238,10 +266,13 @@ async def like_the_release(controller: Controller) -> None:
     mutant=on("ApiVersions", change={"supported_features": {"min_version": 0}}),
 )  # fmt: skip
 async def features_from_level_0(controller: Controller) -> None:
-    response = await controller.send(_request(), SUPPORTED_SINCE_VERSION)
-    require(response.supported_features, "ApiVersionsResponse.supportedFeatures", "at least one feature", "none")
-    from_0 = [each.name for each in response.supported_features if each.min_version < 1]
-    require(not from_0, "ApiVersionsResponse.supportedFeatures", "no feature with MinVersion 0", from_0)
+    for send in await every_controller(controller):
+        for _ in "before a request in the newest version", "after it":
+            features = (await send(_request(), SUPPORTED_SINCE_VERSION)).supported_features
+            require(features, "ApiVersionsResponse.supportedFeatures", "at least one feature", "none")
+            from_0 = [each.name for each in features if each.min_version < 1]
+            require(not from_0, "ApiVersionsResponse.supportedFeatures", "no feature with MinVersion 0", from_0)
+            await send(_request())
 
 
 @GROUP.case(
@@ -316,10 +347,10 @@ async def identity(controller: Controller) -> None:
     source="ControllerApis.handleApiVersionsRequest",
     mutant=LISTS_NOTHING,
 )  # fmt: skip
-async def every_controller(controller: Controller) -> None:
+async def same_everywhere(controller: Controller) -> None:
     for address in controller.settings.addresses:
-        found = await _listed(controller, await controller.connect(address))
-        require(found == controller.versions, "versions of", _names(controller.versions), _names(found))
+        for found in await _lists(controller, await controller.connect(address)):
+            expect_equal("versions of", _names(controller.versions), _names(found))
 
 
 @GROUP.case(
@@ -330,9 +361,13 @@ async def every_controller(controller: Controller) -> None:
     mutant=on("ApiVersions", change={"supported_features": {"max_version": 1}}),
 )  # fmt: skip
 async def supports_finalized_levels(controller: Controller) -> None:
-    response = await controller.features_response()
+    for version in controller.each_version(ApiKey.API_VERSIONS, SUPPORTED_SINCE_VERSION):
+        _expect_supported(await controller.send(_request(), version), version)
+
+
+def _expect_supported(response: ApiVersionsResponseData, version: int) -> None:
     supported = {each.name: range(each.min_version, each.max_version + 1) for each in response.supported_features}
-    omits_level_0 = controller.version(ApiKey.API_VERSIONS) == SUPPORTED_SINCE_VERSION  # See C-AV-09.
+    omits_level_0 = version == SUPPORTED_SINCE_VERSION  # See C-AV-09.
     for feature in response.finalized_features:
         if omits_level_0 and feature.name not in (*supported, FEATURE_NAME):
             continue

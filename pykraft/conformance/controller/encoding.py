@@ -5,24 +5,33 @@ Most cases send a heartbeat of an unregistered broker, which changes no state.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Any, Final
 
-from pykraft.client.metadata_log import fetch_snapshot_request
-from pykraft.conformance.case import KEEPS_OPEN, FailedError, Group, Level, SkippedError, expect, on
+from msgspec.structs import replace
+
+from pykraft.conformance.case import (
+    KEEPS_OPEN,
+    FailedError,
+    Group,
+    Level,
+    SkippedError,
+    expect,
+    expect_equal,
+    if_possible,
+    on,
+)
 from pykraft.conformance.controller import frames
-from pykraft.conformance.controller.quorum_requests import begin_epoch, describe_request, end_epoch, vote
+from pykraft.conformance.controller.samples import Samples, answered_samples, error_codes_in, listed_apis, structs_in
 from pykraft.conformance.controller.target import BROKER_IDS, Controller
 from pykraft.conformance.rows import Comparison
 from pykraft.conformance.wire import CLIENT_ID, NO_TAGS, WireConnection, framed, raw_request, unanswered
-from pykraft.protocol.api import ApiKey, api_name, request_class
-from pykraft.protocol.message import Message
+from pykraft.protocol.api import ApiKey, api_name
+from pykraft.protocol.frame import encode_request
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.protocol.messages.create_topics_request import CreateTopicsRequestData
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData
-from pykraft.protocol.messages.describe_user_scram_credentials_request import UserName
-from pykraft.protocol.messages.fetch_response import SnapshotId
-from pykraft.protocol.uuids import random_uuid, uuid_to_text
+from pykraft.protocol.messages.request_header import RequestHeaderData
 
 GROUP: Final = Group[Controller]("C-COD", "header and body encoding", tests_listener=True)
 
@@ -35,17 +44,8 @@ UNKNOWN_TAG: Final = b"\x01\x63\x02ab"
 """A block with one tagged field, number 99, of two bytes."""
 TAG_BEYOND_THE_FRAME: Final = b"\x01\x63\x7fab"
 NO_RESPONSE: Final = on("BrokerHeartbeat", close=True)
-LEFT_OUT: Final = frozenset({ApiKey.CONTROLLER_REGISTRATION})
-"""ControllerRegistration would leave a registration behind that cannot be removed."""
-_EMPTY: Final[Mapping[int, Mapping[str, Any]]] = {
-    ApiKey.API_VERSIONS: {"client_software_name": "pykraft", "client_software_version": "1"},
-    ApiKey.DESCRIBE_ACLS: {
-        "resource_type_filter": 1, "resource_name_filter": "nobody", "operation": 1, "permission_type": 1
-    },
-    ApiKey.DESCRIBE_USER_SCRAM_CREDENTIALS: {"users": [UserName("nobody")]},
-    ApiKey.LIST_PARTITION_REASSIGNMENTS: {"topics": []},
-}  # fmt: skip
-"""The fields that a valid request needs besides the defaults."""
+UNKNOWN_FIELDS: Final = ((20, b""), (99, b"ab"), (1000, b"\xff" * 300))
+"""Tagged fields of which one is empty, and one needs two bytes each for its tag and its size."""
 
 
 async def heartbeat(controller: Controller) -> tuple[WireConnection, int, bytes]:
@@ -94,6 +94,23 @@ async def old_header(controller: Controller) -> None:
     await heartbeat_closes(controller, tags=b"")
 
 
+async def _expect_alike(controller: Controller, *, in_body: bool = False, **header_fields: Any) -> None:
+    """Expect the usual errors of each API and version, with these header fields or with unknown fields in the body."""
+    connection = await controller.connect()
+    has_tags = in_body or "unknown_tagged_fields" in header_fields
+    for request, version, usual in await answered_samples(controller, listed_apis(controller)):
+        is_flexible = request.FLEXIBLE_FROM is not None and version >= request.FLEXIBLE_FROM
+        if has_tags and not is_flexible:
+            continue
+        if in_body:
+            for struct in structs_in(request):
+                struct.unknown_tagged_fields = UNKNOWN_FIELDS
+        header = replace(RequestHeaderData(request.API_KEY, version, 1, CLIENT_ID), **header_fields)
+        await connection.send_bytes(framed(encode_request(header, request)))
+        response = await connection.response(ApiKey(request.API_KEY), version, 1)
+        expect_equal(f"errorCodes of {api_name(request.API_KEY)} v{version}", usual, error_codes_in(response))
+
+
 @GROUP.case(
     "C-COD-02", Level.MUST, "a null ClientId is accepted",
     rule="A controller must handle a request whose ClientId is null like any other.",
@@ -103,6 +120,7 @@ async def old_header(controller: Controller) -> None:
 )  # fmt: skip
 async def no_client_id(controller: Controller) -> None:
     await expect_response(controller, client_id=None)
+    await _expect_alike(controller, client_id=None)
 
 
 @GROUP.case(
@@ -126,6 +144,7 @@ async def no_utf8(controller: Controller) -> None:
 )  # fmt: skip
 async def tag_in_the_header(controller: Controller) -> None:
     await expect_response(controller, tags=UNKNOWN_TAG)
+    await _expect_alike(controller, unknown_tagged_fields=((0, b"a"), *UNKNOWN_FIELDS))
 
 
 @GROUP.case(
@@ -138,6 +157,7 @@ async def tag_in_the_header(controller: Controller) -> None:
 )  # fmt: skip
 async def tag_in_the_body(controller: Controller) -> None:
     await expect_response(controller, lambda body: body.removesuffix(NO_TAGS) + UNKNOWN_TAG)
+    await _expect_alike(controller, in_body=True)
 
 
 @GROUP.case(
@@ -274,11 +294,11 @@ async def unknown_version(controller: Controller) -> None:
     mutant=on("ApiVersions", truncate=9),
 )  # fmt: skip
 async def response_headers(controller: Controller) -> None:
-    connection = await controller.connect()
-    for version in (0, controller.version(ApiKey.API_VERSIONS)):
-        await connection.send(_smallest(controller, ApiKey.API_VERSIONS), version)
-    for version in (_version_without_tags(controller), controller.version(ApiKey.DELETE_TOPICS)):
-        await connection.send(DeleteTopicsRequestData(), version)
+    connection, samples = await controller.connect(), Samples(controller)
+    _version_without_tags(controller)
+    for key in ApiKey.API_VERSIONS, ApiKey.DELETE_TOPICS:
+        for version in controller.each_version(key):
+            await connection.send(samples.request(key, version), version)
 
 
 @GROUP.case(
@@ -290,15 +310,13 @@ async def response_headers(controller: Controller) -> None:
 )  # fmt: skip
 async def every_version(controller: Controller) -> None:
     failures: dict[str, FailedError] = {}
-    for key in controller.versions:
-        if key not in tuple(ApiKey) or key in LEFT_OUT or controller.versions.latest_usable(key) is None:
-            continue
-        lowest, highest = controller.versions[key]
-        for version in range(
-            max(lowest, request_class(key).MIN_VERSION), min(highest, request_class(key).MAX_VERSION) + 1
-        ):
+    samples = Samples(controller)
+    with if_possible("a registered broker"):
+        samples = Samples(controller, *await controller.live_brokers(1))
+    for key in listed_apis(controller):
+        for version in controller.each_version(key):
             try:
-                await controller.send(_smallest(controller, key), version)
+                await controller.send(samples.request(key, version), version)
             except FailedError as failure:
                 failures[f"{api_name(key)} v{version}"] = failure
                 if failure.cause == unanswered(key) and not controller.offers(key):
@@ -326,34 +344,6 @@ async def long_client_id(controller: Controller) -> None:
     size_at = request.index(CLIENT_ID.encode()) - 2
     await connection.send_bytes(framed(request[:size_at] + b"\x7f\xff" + request[size_at + 2 :]))
     await connection.closes()
-
-
-def _smallest(controller: Controller, key: int) -> Message:
-    """Build a valid request that changes no state: it names an unknown node or another cluster."""
-    unknown_id = controller.random.choice(BROKER_IDS)
-    other_cluster = uuid_to_text(random_uuid(controller.random))
-    match key:
-        case ApiKey.VOTE:
-            return vote(cluster_id=other_cluster, last_offset_epoch=0, candidate_epoch=1, candidate_id=unknown_id)
-        case ApiKey.BEGIN_QUORUM_EPOCH:
-            return begin_epoch(cluster_id=other_cluster, leader_id=unknown_id)
-        case ApiKey.END_QUORUM_EPOCH:
-            return end_epoch(cluster_id=other_cluster, leader_id=unknown_id)
-        case ApiKey.FETCH_SNAPSHOT:
-            request = fetch_snapshot_request(controller.log.leader_epoch, SnapshotId(1, 1), 0)
-            request.cluster_id = other_cluster
-            return request
-        case ApiKey.DESCRIBE_QUORUM:
-            return describe_request()
-    fields = request_class(key).__struct_fields__
-    unknown_ids = {
-        "cluster_id": other_cluster,
-        "broker_id": unknown_id,
-        "controller_id": unknown_id,
-        "voter_id": unknown_id,
-    }
-    usual = {name: value for name, value in unknown_ids.items() if name in fields and key != ApiKey.API_VERSIONS}
-    return request_class(key)(**{**usual, **_EMPTY.get(key, {})})
 
 
 def _version_without_tags(controller: Controller) -> int:

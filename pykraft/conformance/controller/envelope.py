@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
-from typing import Final
+from itertools import cycle
+from typing import Any, Final
 
-from pykraft.conformance.case import FailedError, Group, Level, expect, expect_errors, on, only
-from pykraft.conformance.controller.target import Controller
+from pykraft.conformance.case import FailedError, Group, Level, expect, expect_errors, if_possible, on, only
+from pykraft.conformance.controller.api_versions import FORWARDED
+from pykraft.conformance.controller.samples import CORRELATION_IDS, answered_samples
+from pykraft.conformance.controller.target import Controller, deletion_by_name
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.frame import decode_response, encode_request
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.default_principal_data import DefaultPrincipalData
-from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
 from pykraft.protocol.messages.delete_topics_response import DeleteTopicsResponseData
 from pykraft.protocol.messages.envelope_request import EnvelopeRequestData
 from pykraft.protocol.messages.envelope_response import EnvelopeResponseData
@@ -44,19 +46,19 @@ async def forward(
     return envelope
 
 
-def sent(request: Message, version: int) -> bytes:
+def sent(request: Message, version: int, correlation_id: int = CORRELATION_ID) -> bytes:
     """Return the frame of a client's request, without its size prefix."""
-    return encode_request(RequestHeaderData(request.API_KEY, version, CORRELATION_ID, "a client"), request)
+    return encode_request(RequestHeaderData(request.API_KEY, version, correlation_id, "a client"), request)
 
 
 def deletion(controller: Controller, version: int) -> bytes:
     """Return the frame of a DeleteTopics request for a topic that does not exist."""
-    name = controller.topic_name()
-    topics = {"topics": [DeleteTopicState(name=name)]} if version >= 6 else {"topic_names": [name]}
-    return sent(DeleteTopicsRequestData(timeout_ms=1000, **topics), version)
+    return sent(deletion_by_name([controller.topic_name()], version), version)
 
 
-def inner_response(envelope: EnvelopeResponseData, key: ApiKey, version: int) -> Message:
+def inner_response(
+    envelope: EnvelopeResponseData, key: ApiKey, version: int, correlation_id: int = CORRELATION_ID
+) -> Any:
     """Return the response inside an Envelope response. Raises FailedError."""
     expect(envelope, error_code=ErrorCode.NONE)
     try:
@@ -65,7 +67,7 @@ def inner_response(envelope: EnvelopeResponseData, key: ApiKey, version: int) ->
         raise FailedError(
             f"a response in v{version}, without a size prefix", str(error), "EnvelopeResponse.responseData"
         ) from error
-    expect(header, correlation_id=CORRELATION_ID)
+    expect(header, correlation_id=correlation_id)
     return body
 
 
@@ -74,6 +76,17 @@ async def _deleted(controller: Controller, version: int) -> None:
     response = inner_response(envelope, ApiKey.DELETE_TOPICS, version)
     assert isinstance(response, DeleteTopicsResponseData)
     expect(only(response.responses), error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+
+
+async def _expect_inner_responses(controller: Controller, *, of_newest_versions: bool) -> None:
+    """Forward each admin API, in its newest version or in all others. Raises FailedError for a malformed response."""
+    answered = await answered_samples(controller, [key for key in FORWARDED if key in controller.versions])
+    correlation_ids = cycle(CORRELATION_IDS if of_newest_versions else [CORRELATION_ID])
+    for request, version, _ in answered:
+        if (version == controller.version(request.API_KEY)) == of_newest_versions:
+            correlation_id = next(correlation_ids)
+            envelope = await forward(controller, sent(request, version, correlation_id))
+            inner_response(envelope, ApiKey(request.API_KEY), version, correlation_id)
 
 
 @GROUP.case(
@@ -85,7 +98,16 @@ async def _deleted(controller: Controller, version: int) -> None:
     mutant=on("DeleteTopics", change={"responses": {"error_code": "NONE"}}),
 )  # fmt: skip
 async def forwarded(controller: Controller) -> None:
-    await _deleted(controller, controller.version(ApiKey.DELETE_TOPICS))
+    version = controller.version(ApiKey.DELETE_TOPICS)
+    await _deleted(controller, version)
+    await _expect_inner_responses(controller, of_newest_versions=True)
+    name = None
+    with if_possible("a topic"):
+        name = await controller.topic(await controller.live_brokers(1))
+    if name is not None:
+        for code in ErrorCode.NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            envelope = await forward(controller, sent(deletion_by_name([name], version), version))
+            expect(only(inner_response(envelope, ApiKey.DELETE_TOPICS, version).responses), error_code=code)
 
 
 @GROUP.case(
@@ -170,3 +192,4 @@ async def not_forwardable(controller: Controller) -> None:
 )  # fmt: skip
 async def old_client(controller: Controller) -> None:
     await _deleted(controller, controller.version(ApiKey.DELETE_TOPICS, exactly=1))
+    await _expect_inner_responses(controller, of_newest_versions=False)

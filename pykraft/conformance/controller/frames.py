@@ -3,22 +3,33 @@
 from __future__ import annotations
 
 import struct
+from collections.abc import Sequence
+from functools import partial
+from itertools import cycle, product
 from typing import Final
 
 import trio
+from msgspec.structs import replace
 
 from pykraft.client.metadata_log import fetch_request
-from pykraft.conformance.case import KEEPS_OPEN, Group, Level, expect, on
+from pykraft.conformance.case import KEEPS_OPEN, Group, Level, concurrently, expect, expect_equal, if_possible, on
 from pykraft.conformance.controller.quorum_requests import fetch_at_end
+from pykraft.conformance.controller.samples import CORRELATION_IDS, answered_samples, error_codes_in
 from pykraft.conformance.controller.target import Controller
-from pykraft.conformance.wire import framed, raw_request
-from pykraft.protocol.api import ApiKey
+from pykraft.conformance.wire import CLIENT_ID, framed
+from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.frame import encode_request
+from pykraft.protocol.message import Message
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
+from pykraft.protocol.messages.request_header import RequestHeaderData
+from pykraft.protocol.uuids import random_uuid
 
 GROUP: Final = Group[Controller]("C-FRM", "frames and connections", tests_listener=True)
 
-REQUESTS_AT_ONCE: Final = 20
+REQUESTS_AT_ONCE: Final = 150
+SEGMENT_PAUSE_S: Final = 0.003
+"""Without a pause, the target's kernel joins the segments before the target reads them."""
 FRAME_BYTES_MAX: Final = 104_857_600
 """Kafka's default of socket.request.max.bytes."""
 LOST_CONNECTIONS: Final = 100
@@ -38,6 +49,14 @@ async def closes(controller: Controller, data: bytes) -> None:
     await controller.connect()  # A process that ends closes the connection too.
 
 
+async def _mixed_requests(controller: Controller) -> list[tuple[Message, int]]:
+    """Return requests with their versions, for each part of a controller: its listener, its quorum and its metadata."""
+    keys = ApiKey.CREATE_TOPICS, ApiKey.DESCRIBE_QUORUM, ApiKey.BROKER_HEARTBEAT, ApiKey.FETCH_SNAPSHOT
+    answered = await answered_samples(controller, [key for key in keys if key in controller.versions])
+    newest = {request.API_KEY: (request, version) for request, version, _ in answered}
+    return [(ApiVersionsRequestData(), 0), *newest.values()]
+
+
 @GROUP.case(
     "C-FRM-01", Level.MUST, "a request that arrives one byte at a time gets a response",
     rule="A controller must assemble a request from any number of TCP segments, even single bytes, and respond to it.",
@@ -45,10 +64,28 @@ async def closes(controller: Controller, data: bytes) -> None:
     mutant=on("ApiVersions", close=True),
 )  # fmt: skip
 async def byte_by_byte(controller: Controller) -> None:
-    connection = await controller.connect()
-    for byte in framed(connection.encode(ApiVersionsRequestData(), 0)):
-        await connection.send_bytes(bytes([byte]))
-    await connection.response(ApiKey.API_VERSIONS, 0, 1)
+    connection, request = await controller.connect(), ApiVersionsRequestData()
+    first, second, third = (framed(connection.encode(request, 0)) for _ in range(3))
+    # One segment has the end of a request, and a part of the next one's size.
+    for segment in *(bytes([byte]) for byte in first), second[:9], second[9:] + third[:2], third[2:]:
+        await connection.send_bytes(segment)
+        await trio.sleep(SEGMENT_PAUSE_S)
+    for correlation_id in 1, 2, 3:
+        await connection.response(ApiKey.API_VERSIONS, 0, correlation_id)
+
+
+async def _expect_in_order(
+    controller: Controller, requests: Sequence[tuple[Message, int]], correlation_ids: Sequence[int]
+) -> None:
+    """Write the requests at once, and read their responses. Raises FailedError."""
+    connection, sent = await controller.connect(), list(zip(cycle(requests), correlation_ids))
+    frames = [
+        framed(encode_request(RequestHeaderData(request.API_KEY, version, correlation_id, CLIENT_ID), request))
+        for (request, version), correlation_id in sent
+    ]
+    await connection.send_bytes(b"".join(frames))
+    for (request, version), correlation_id in sent:
+        await connection.response(ApiKey(request.API_KEY), version, correlation_id)
 
 
 @GROUP.case(
@@ -59,11 +96,14 @@ async def byte_by_byte(controller: Controller) -> None:
     mutant=on("ApiVersions", nth=5, close=True),
 )  # fmt: skip
 async def pipelined(controller: Controller) -> None:
-    connection = await controller.connect()
-    requests = [framed(connection.encode(ApiVersionsRequestData(), 0)) for _ in range(REQUESTS_AT_ONCE)]
-    await connection.send_bytes(b"".join(requests))
-    for number in range(1, REQUESTS_AT_ONCE + 1):
-        await connection.response(ApiKey.API_VERSIONS, 0, number)
+    requests = await _mixed_requests(controller)
+    await _expect_in_order(controller, requests, controller.random.sample(range(1, 1000), REQUESTS_AT_ONCE))
+    if ApiKey.BROKER_REGISTRATION in controller.versions:
+        with if_possible("a request that waits for a commit"):
+            broker = await controller.fenced_broker()
+            write = broker.registration(incarnation_id=random_uuid(controller.random))
+            requests.insert(0, (write, controller.version(write.API_KEY)))
+        await _expect_in_order(controller, requests, range(1, len(requests) + 1))
 
 
 @GROUP.case(
@@ -75,9 +115,10 @@ async def pipelined(controller: Controller) -> None:
 )  # fmt: skip
 async def correlation_ids(controller: Controller) -> None:
     connection = await controller.connect()
-    for correlation_id in (0, -1, 2**31 - 1, -(2**31)):
-        await connection.send_bytes(framed(raw_request(ApiKey.API_VERSIONS, 0, b"", correlation_id=correlation_id)))
-        await connection.response(ApiKey.API_VERSIONS, 0, correlation_id)
+    for (request, version), correlation_id in product(await _mixed_requests(controller), CORRELATION_IDS):
+        header = RequestHeaderData(request.API_KEY, version, correlation_id, CLIENT_ID)
+        await connection.send_bytes(framed(encode_request(header, request)))
+        await connection.response(ApiKey(request.API_KEY), version, correlation_id)
 
 
 @GROUP.case(
@@ -163,10 +204,19 @@ async def other_protocols(controller: Controller) -> None:
     mutant=on("ApiVersions", close=True),
 )  # fmt: skip
 async def behind_a_fetch(controller: Controller) -> None:
-    fetch, connection = await fetch_at_end(controller, PARKED_MS), await controller.connect()
     version = controller.version(ApiKey.FETCH)
-    requests = (fetch, version), (ApiVersionsRequestData(), 0)
-    await connection.send_bytes(b"".join(framed(connection.encode(*each)) for each in requests))
+    parked, prompt = await fetch_at_end(controller, PARKED_MS), await fetch_at_end(controller)
+    following = [*await _mixed_requests(controller), (prompt, version)]
+    await concurrently(
+        *(
+            partial(_expect_in_order, controller, [(parked, version), request, request], (1, 2, 3))
+            for request in following
+        )
+    )
+    connection = await controller.connect()  # Here the second request arrives while the Fetch waits.
+    await connection.send_bytes(framed(connection.encode(await fetch_at_end(controller, PARKED_MS), version)))
+    await trio.sleep(PARKED_MS / 1000 / 4)
+    await connection.send_bytes(framed(connection.encode(ApiVersionsRequestData(), 0)))
     await connection.response(ApiKey.FETCH, version, 1)
     await connection.response(ApiKey.API_VERSIONS, 0, 2)
 
@@ -181,14 +231,18 @@ async def behind_a_fetch(controller: Controller) -> None:
 )  # fmt: skip
 async def lost_connections(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
+    connections = [await controller.connect() for _ in range(LOST_CONNECTIONS)]
     fetch, version = await fetch_at_end(controller, 60_000), controller.version(ApiKey.FETCH)
-    for _ in range(LOST_CONNECTIONS):
-        connection = await controller.connect()
+    for connection in connections:
         await connection.send_bytes(framed(connection.encode(fetch, version)))
+    await trio.sleep(PARKED_MS / 1000)  # A reset discards a request that the controller has not read yet.
+    for connection in connections:
         connection.stream.reset()
         await connection.stream.aclose()
-    await (await controller.connect()).send(ApiVersionsRequestData(), 0)
-    expect(await broker.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
+    for _ in "before an append completes the abandoned requests", "after it":
+        await (await controller.connect()).send(ApiVersionsRequestData(), 0)
+        await broker.unfence()
+        expect(await (await controller.broker()).register(), error_code=ErrorCode.NONE)
 
 
 @GROUP.case(
@@ -235,4 +289,14 @@ async def large(controller: Controller) -> None:
     heartbeat = (await controller.broker()).heartbeat_request()
     usual = await connection.send(heartbeat, version)
     heartbeat.unknown_tagged_fields = ((UNKNOWN_TAG, bytes(MEGABYTE)),)
-    expect(await connection.send(heartbeat, version), error_code=usual.error_code)
+    for sender in connection, connection, await controller.connect():
+        expect(await sender.send(heartbeat, version), error_code=usual.error_code)
+    for request, version in await _mixed_requests(controller):
+        if request.FLEXIBLE_FROM is not None and version >= request.FLEXIBLE_FROM:
+            codes = error_codes_in(await connection.send(request, version))
+            padded = replace(request, unknown_tagged_fields=heartbeat.unknown_tagged_fields)
+            expect_equal(
+                f"errorCodes of {api_name(request.API_KEY)}",
+                codes,
+                error_codes_in(await connection.send(padded, version)),
+            )
