@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
+from itertools import cycle, product
 from typing import Final
 
 import trio
+from msgspec.structs import replace
 
-from pykraft.client.metadata_log import fetch_request, set_replica
+from pykraft.client.metadata_log import FETCH_BYTES, fetch_request, set_replica
 from pykraft.conformance.case import (
     FailedError,
     Group,
@@ -15,32 +19,41 @@ from pykraft.conformance.case import (
     SkippedError,
     concurrently,
     expect,
+    expect_equal,
     expect_errors,
     expect_rejection,
+    if_possible,
     on,
+    own_check,
     recommended,
     require,
 )
 from pykraft.conformance.controller.batches import read_batches
-from pykraft.conformance.controller.metadata_log import UNREADABLE, metadata_partition
+from pykraft.conformance.controller.metadata_log import AFTER_FIRST_RECORD, UNREADABLE, metadata_partition
 from pykraft.conformance.controller.quorum_requests import (
     describe,
+    earlier_epochs,
+    every_controller,
     expect_leader_endpoint,
     fetch,
     fetch_at_end,
+    fetch_from,
     first_batch,
     leadership,
+    log_end,
 )
-from pykraft.conformance.controller.target import BROKER_IDS, Controller
-from pykraft.log.batch import BatchHeader
+from pykraft.conformance.controller.rejections import other_cluster_ids
+from pykraft.conformance.controller.rounds import in_rounds
+from pykraft.conformance.controller.target import BROKER_IDS, Controller, Send
+from pykraft.log.batch import Batch, BatchHeader
 from pykraft.log.errors import CorruptBatchError
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequestData, FetchTopic
 from pykraft.protocol.messages.fetch_response import PartitionData
-from pykraft.protocol.uuids import random_uuid, uuid_to_text
+from pykraft.protocol.uuids import random_uuid
 
-GROUP: Final = Group[Controller]("C-FET", "Fetch of the metadata log")
+GROUP: Final = Group[Controller]("C-FET", "Fetch of the metadata log", runs=in_rounds)
 
 FIRST_VERSION: Final = 13
 """The first version of Fetch with topic ids."""
@@ -48,7 +61,12 @@ ENDPOINTS_SINCE_VERSION: Final = 17
 WAIT_MS: Final = 200
 BEYOND: Final = 2**40
 """An offset that no log has."""
-REPEATED: Final = 100
+REPEATED: Final = 60
+WAITING_FETCHES: Final = 24
+"""So many that the records of an idle controller cannot complete them one by one within the response timeout."""
+SHORT_WAIT_MS: Final = 20
+LONG_WAIT_MS: Final = 1000
+WAIT_ATTEMPTS: Final = 6
 PARTITION: Final = "FetchResponse.responses[].partitions[]"
 ACCEPTED: Final = on("Fetch", change={"error_code": "NONE", "responses": {"partitions": {"error_code": "NONE"}}})
 WITHOUT_RECORDS: Final = on("Fetch", change={"responses": {"partitions": {"records": ""}}})
@@ -76,13 +94,20 @@ async def fetch_of_new_records(controller: Controller) -> FetchRequestData:
 )  # fmt: skip
 async def from_the_beginning(controller: Controller) -> None:
     quorum = await leadership(controller)
-    partition = await fetch(controller, fetch_request(quorum.leader_epoch, 0, 0))
+    partition = await fetch(controller, fetch_from(controller, quorum.leader_epoch, 0, 0))
     expect(partition, error_code=ErrorCode.NONE)
     expect(partition.current_leader, leader_id=quorum.leader_id, leader_epoch=quorum.leader_epoch)
     require(
         partition.high_watermark >= quorum.high_watermark,
         f"{PARTITION}.highWatermark",
         f">= {quorum.high_watermark}",
+        partition.high_watermark,
+    )
+    log_end_offset, _ = await log_end(controller)
+    require(
+        partition.high_watermark <= log_end_offset,
+        f"{PARTITION}.highWatermark",
+        f"<= {log_end_offset}",
         partition.high_watermark,
     )
     if partition.snapshot_id.epoch < 0:
@@ -101,6 +126,15 @@ async def from_the_beginning(controller: Controller) -> None:
             require(0 <= start <= end, f"{PARTITION}.logStartOffset", f"0 to {end}", start)
 
 
+def _batches(partition: PartitionData) -> list[Batch]:
+    """Return the whole batches of a response. Raises FailedError."""
+    expect(partition, error_code=ErrorCode.NONE)
+    try:
+        return list(read_batches(partition.records or b""))
+    except CorruptBatchError as error:
+        raise FailedError("records that can be decoded", str(error), "metadata log", cause=UNREADABLE) from error
+
+
 @GROUP.case(
     "C-FET-02", Level.MUST, "every version of Fetch from v13 on gets the same records",
     rule="The quorum leader must return the same records in every version of Fetch that it lists from v13 on.",
@@ -109,16 +143,23 @@ async def from_the_beginning(controller: Controller) -> None:
     mutant=on("Fetch", version=13, change={"responses": {"partitions": {"records": ""}}}),
 )  # fmt: skip
 async def each_version(controller: Controller) -> None:
-    request, found = await fetch_of_new_records(controller), {}
-    for version in controller.each_version(ApiKey.FETCH, FIRST_VERSION):
-        set_replica(request, version, -1)
-        found[f"v{version}"] = first_batch(await fetch(controller, request, version))
-    require(
-        len(set(found.values())) == 1,
-        "first batch",
-        "the same in every version",
-        {version: _batch(each) for version, each in found.items()},
-    )
+    recent = await fetch_of_new_records(controller)
+    await controller.fenced_broker()
+    quorum = await leadership(controller)
+    requests = [recent] if controller.is_varied else [recent, fetch_request(quorum.leader_epoch, *AFTER_FIRST_RECORD)]
+    for request in requests:
+        found = {}
+        for version in controller.each_version(ApiKey.FETCH, FIRST_VERSION):
+            set_replica(request, version, controller.observer_id if controller.is_varied else -1)
+            partition = await fetch(controller, request, version)
+            if request is recent:
+                first_batch(partition)
+            headers = [batch.header for batch in _batches(partition)]
+            found[version] = {
+                header.base_offset: header for header in headers if header.next_offset <= quorum.high_watermark
+            }
+        for version, batches in found.items():
+            expect_equal(f"batch in v{version} at offset", found[max(found)], batches)
 
 
 @GROUP.case(
@@ -143,10 +184,16 @@ async def topic_by_name(controller: Controller) -> None:
     mutant=ACCEPTED,
 )  # fmt: skip
 async def another_cluster(controller: Controller) -> None:
-    request = await fetch_at_end(controller)
-    expect(await fetch(controller, request), error_code=ErrorCode.NONE)
-    request.cluster_id = uuid_to_text(random_uuid(controller.random))
-    expect_rejection(await controller.send(request), ErrorCode.INCONSISTENT_CLUSTER_ID)
+    offset, epoch = await log_end(controller)
+    expect(await fetch(controller, await fetch_at_end(controller)), error_code=ErrorCode.NONE)
+    for position, cluster_id in product(
+        ((epoch, offset, epoch), (epoch, 0, 0), (0, 0, 0)), await other_cluster_ids(controller)
+    ):
+        request = replace(fetch_from(controller, *position), cluster_id=cluster_id)
+        expect_rejection(await controller.send(request), ErrorCode.INCONSISTENT_CLUSTER_ID)
+    with suppress(SkippedError):
+        request = replace(await fetch_at_end(controller), cluster_id=await controller.cluster_id())
+        expect(await fetch(controller, request), error_code=ErrorCode.NONE)
 
 
 @GROUP.case(
@@ -177,15 +224,6 @@ async def another_partition(controller: Controller) -> None:
     expect_errors(dict.fromkeys(wrong, ErrorCode.INVALID_REQUEST), codes)
 
 
-async def with_epoch(controller: Controller, higher_by: int) -> tuple[FetchRequestData, PartitionData]:
-    """Send a Fetch whose leader epoch is off by `higher_by`; return the request and the partition's response."""
-    request = await fetch_at_end(controller)
-    (partition,) = request.topics[0].partitions
-    partition.current_leader_epoch += higher_by
-    partition.last_fetched_epoch = 0
-    return request, await fetch(controller, request)
-
-
 @GROUP.case(
     "C-FET-06", Level.MUST, "a stale CurrentLeaderEpoch gets FENCED_LEADER_EPOCH with CurrentLeader",
     rule="The quorum leader must reject a Fetch whose CurrentLeaderEpoch is below its own with FENCED_LEADER_EPOCH and "
@@ -196,9 +234,11 @@ async def with_epoch(controller: Controller, higher_by: int) -> tuple[FetchReque
 )  # fmt: skip
 async def earlier_epoch(controller: Controller) -> None:
     quorum = await leadership(controller)
-    _, partition = await with_epoch(controller, -1)
-    expect(partition, error_code=ErrorCode.FENCED_LEADER_EPOCH)
-    expect(partition.current_leader, leader_id=quorum.leader_id, leader_epoch=quorum.leader_epoch)
+    for epoch in earlier_epochs(quorum.leader_epoch):
+        for position in (quorum.high_watermark, 0), (0, 0), (1, epoch), (BEYOND, epoch):
+            partition = await fetch(controller, fetch_from(controller, epoch, *position))
+            expect(partition, error_code=ErrorCode.FENCED_LEADER_EPOCH)
+            expect(partition.current_leader, leader_id=quorum.leader_id, leader_epoch=quorum.leader_epoch)
 
 
 @GROUP.case(
@@ -209,8 +249,13 @@ async def earlier_epoch(controller: Controller) -> None:
     mutant=ACCEPTED,
 )  # fmt: skip
 async def later_epoch(controller: Controller) -> None:
-    _, partition = await with_epoch(controller, 1)
-    expect(partition, error_code=ErrorCode.UNKNOWN_LEADER_EPOCH)
+    offset, own = await log_end(controller)
+    for epoch in own + 1, own + 2, own + 1000:
+        for position in (offset, 0), (offset, own), (0, 0), (BEYOND, epoch):
+            expect(
+                await fetch(controller, fetch_from(controller, epoch, *position)),
+                error_code=ErrorCode.UNKNOWN_LEADER_EPOCH,
+            )
 
 
 @GROUP.case(
@@ -233,6 +278,14 @@ async def invalid_fields(controller: Controller) -> None:
     expect_errors(dict.fromkeys(wrong, ErrorCode.INVALID_REQUEST), codes)
 
 
+async def _redirection(controller: Controller, request: FetchRequestData) -> PartitionData:
+    """Send a Fetch that does not match the leader's log. Raises FailedError for an error, and for records."""
+    response = await fetch(controller, request)
+    expect(response, error_code=ErrorCode.NONE)
+    require(not response.records, f"{PARTITION}.records", "none", response.records)
+    return response
+
+
 @GROUP.case(
     "C-FET-09", Level.MUST, "a FetchOffset beyond the log end offset gets a DivergingEpoch",
     rule="To a Fetch beyond its log end offset, the quorum leader must respond with no error, no records, and a "
@@ -242,20 +295,21 @@ async def invalid_fields(controller: Controller) -> None:
     mutant=on("Fetch", change={"responses": {"partitions": {"diverging_epoch": {"end_offset": 2**40}}}}),
 )  # fmt: skip
 async def beyond_the_end(controller: Controller) -> None:
-    request = await fetch_at_end(controller)
-    (partition,) = request.topics[0].partitions
-    partition.fetch_offset = BEYOND
-    response = await fetch(controller, request)
-    expect(response, error_code=ErrorCode.NONE)
-    require(not response.records, f"{PARTITION}.records", "none", response.records)
-    diverging = response.diverging_epoch
-    expect(diverging, epoch=partition.last_fetched_epoch)
-    require(
-        0 < diverging.end_offset < partition.fetch_offset,
-        f"{PARTITION}.divergingEpoch.endOffset",
-        "the log end offset",
-        diverging.end_offset,
-    )
+    for beyond_by, wait_ms in (BEYOND, 0), (1, 0), (50, SHORT_WAIT_MS):
+        before, epoch = await log_end(controller)
+        response = await fetch(controller, fetch_from(controller, epoch, before + beyond_by, epoch, wait_ms))
+        if not controller.offers(ApiKey.DESCRIBE_QUORUM) and beyond_by < BEYOND:
+            return  # Fetch shows only the high watermark, which the log's end can exceed.
+        after = (await log_end(controller))[0] if controller.offers(ApiKey.DESCRIBE_QUORUM) else BEYOND - 1
+        if after >= before + beyond_by:
+            continue  # The log has grown meanwhile.
+        expect(response, error_code=ErrorCode.NONE)
+        require(not response.records, f"{PARTITION}.records", "none", response.records)
+        expect(response.diverging_epoch, epoch=epoch)
+        found = response.diverging_epoch.end_offset
+        require(
+            before <= found <= after, f"{PARTITION}.divergingEpoch.endOffset", f"the log end offset, {before}", found
+        )
 
 
 @GROUP.case(
@@ -267,9 +321,25 @@ async def beyond_the_end(controller: Controller) -> None:
     mutant=WITHOUT_RECORDS,
 )  # fmt: skip
 async def few_bytes(controller: Controller) -> None:
-    request = await fetch_of_new_records(controller)
-    request.max_bytes, request.topics[0].partitions[0].partition_max_bytes = 1, 0
-    first_batch(await fetch(controller, request))
+    requests = [await fetch_of_new_records(controller)]
+    if controller.is_varied:
+        with if_possible("a large batch"):
+            brokers, request = await controller.live_brokers(1), await fetch_at_end(controller)
+            await controller.topic(*[brokers] * 100)
+            requests.append(request)
+    for request, version in product(requests, controller.tried_versions(ApiKey.FETCH)):
+        set_replica(request, version, controller.observer_id if controller.is_varied else -1)
+        size = first_batch(await fetch(controller, request, version)).size
+        for limits in (
+            (1, 0),
+            (1, FETCH_BYTES),
+            (FETCH_BYTES, 1),
+            (size - 1, size - 1),
+            (0, 0),
+            (FETCH_BYTES, FETCH_BYTES),
+        ):
+            request.max_bytes, request.topics[0].partitions[0].partition_max_bytes = limits
+            first_batch(await fetch(controller, request, version))
 
 
 @GROUP.case(
@@ -291,6 +361,20 @@ async def inside_a_batch(controller: Controller) -> None:
     require(found == batch, "first batch's", batch, found)
 
 
+async def _expect_held(controller: Controller, wait_ms: int) -> float:
+    """Send a Fetch at the log end offset, and return its duration in ms. Raises FailedError for an early response."""
+    high_watermark = (await leadership(controller)).high_watermark
+    await fetch(controller, await fetch_at_end(controller))  # A leader may tell a replica a new high watermark at once.
+    request = await fetch_at_end(controller, wait_ms)
+    begun_s = trio.current_time()
+    response = await fetch(controller, request)
+    waited_ms = (trio.current_time() - begun_s) * 1000
+    expect(response, error_code=ErrorCode.NONE)
+    has_changed = response.records or (await leadership(controller)).high_watermark > high_watermark
+    require(has_changed or waited_ms > 0.9 * wait_ms, "time until the response", f"{wait_ms} ms", f"{waited_ms:.0f} ms")
+    return waited_ms
+
+
 @GROUP.case(
     "C-FET-12", Level.MUST, "a Fetch at the log end offset waits for new records for MaxWaitMs",
     rule="The quorum leader must hold a Fetch at its log end offset while its log and its HighWatermark do not change, "
@@ -300,33 +384,24 @@ async def inside_a_batch(controller: Controller) -> None:
     mutant=on("Fetch", drop=True),
 )  # fmt: skip
 async def waits(controller: Controller) -> None:
-    request = await fetch_at_end(controller, WAIT_MS)
-    begun_s = trio.current_time()
-    response = await fetch(controller, request)
-    expect(response, error_code=ErrorCode.NONE)
-    waited_ms = (trio.current_time() - begun_s) * 1000
-    quorum = await leadership(controller)
-    has_new_records = response.records or quorum.high_watermark > request.topics[0].partitions[0].fetch_offset
-    require(
-        has_new_records or waited_ms > 0.9 * WAIT_MS, "time until the response", f"{WAIT_MS} ms", f"{waited_ms:.0f} ms"
-    )
+    if not controller.is_varied:
+        await _expect_held(controller, WAIT_MS)
+        for _ in range(2):  # The second wait has an idle controller's whole pause between two records.
+            await _expect_held(controller, min(LONG_WAIT_MS, int(controller.settings.timeout_s * 1000 / 2)))
+    # An idle controller's next record can end a wait that has no limit, but not two in a row so soon.
+    for _ in range(WAIT_ATTEMPTS):
+        waited_ms = max([await _expect_held(controller, SHORT_WAIT_MS) for _ in range(2)])
+        if waited_ms < SHORT_WAIT_MS + controller.settings.quiet_s * 1000:
+            return
+    raise FailedError(f"about {SHORT_WAIT_MS} ms", f"{waited_ms:.0f} ms", "time until the response")
 
 
-async def fetch_until(controller: Controller, request: FetchRequestData, text: bytes) -> None:
+async def fetch_until(controller: Controller, send: Send, request: FetchRequestData, version: int, text: bytes) -> None:
     """Fetch from the request's offset until the records contain `text`. Raises FailedError."""
-    connection, version = await controller.connect(), controller.version(ApiKey.FETCH)
     (partition,) = request.topics[0].partitions
     with trio.move_on_after(controller.settings.timeout_s):
         while True:
-            response = metadata_partition((await connection.send(request, version)).responses)
-            expect(response, error_code=ErrorCode.NONE)
-            try:
-                batches = list(read_batches(response.records or b""))
-            except CorruptBatchError as error:
-                raise FailedError(
-                    "records that can be decoded", str(error), "metadata log", cause=UNREADABLE
-                ) from error
-            for batch in batches:
+            for batch in _batches(metadata_partition((await send(request, version)).responses)):
                 if any(text in value for value in batch.values):
                     return
                 partition.fetch_offset = batch.header.next_offset
@@ -342,12 +417,24 @@ async def fetch_until(controller: Controller, request: FetchRequestData, text: b
     mutant=WITHOUT_RECORDS,
 )  # fmt: skip
 async def wakes_parked_fetches(controller: Controller) -> None:
-    brokers = await controller.live_brokers(1)
-    requests = [await fetch_at_end(controller, 60_000) for _ in range(3)]
-    text = controller.prefix.encode()
-    await concurrently(
-        *(partial(fetch_until, controller, request, text) for request in requests), partial(controller.topic, brokers)
-    )
+    brokers, newcomer = await controller.live_brokers(1), await controller.broker()
+    text = newcomer.incarnation if controller.is_varied else controller.prefix.encode()
+    senders = [await controller.new_sender() for _ in range(WAITING_FETCHES)]
+    offset, epoch = await log_end(controller)
+    fetches: list[Callable[[], Awaitable[None]]] = []
+    for send, version in zip(senders, cycle(controller.tried_versions(ApiKey.FETCH))):
+        request = fetch_request(epoch, offset, epoch, max_wait_ms=60_000)
+        set_replica(request, version, controller.observer_id + len(fetches) if controller.is_varied else -1)
+        fetches.append(partial(fetch_until, controller, send, request, version, text))
+
+    async def append() -> None:
+        await trio.sleep(
+            min(controller.settings.quiet_s, controller.settings.timeout_s / 4)
+        )  # Until the requests wait.
+        with own_check():
+            await (newcomer.register() if controller.is_varied else controller.topic(brokers))
+
+    await concurrently(*fetches, append)
 
 
 @GROUP.case(
@@ -360,16 +447,19 @@ async def wakes_parked_fetches(controller: Controller) -> None:
 )  # fmt: skip
 async def high_watermark(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
-    request, highest = await fetch_at_end(controller), -1
+    (start, epoch), highest = await log_end(controller), -1
+    end = start
     for number in range(REPEATED):
         if number % 20 == 0:
             await broker.heartbeat()
             await controller.topic([broker])
+        request = fetch_from(controller, epoch, (start, end, start, BEYOND)[number % 4], epoch)
+        if number % 3 == 0:
+            request.max_bytes = request.topics[0].partitions[0].partition_max_bytes = 1
         found = (await fetch(controller, request)).high_watermark
-        require(found >= highest, f"{PARTITION}.highWatermark", f">= {highest}", found)
+        end, _ = await log_end(controller)
+        require(highest <= found <= end, f"{PARTITION}.highWatermark", f"{highest} to {end}", found)
         highest = found
-    end = (await fetch_at_end(controller)).topics[0].partitions[0].fetch_offset
-    require(highest <= end, f"{PARTITION}.highWatermark", f"<= {end}", highest)
 
 
 @GROUP.case(
@@ -381,13 +471,12 @@ async def high_watermark(controller: Controller) -> None:
     mutant=on("Fetch", change={"responses": {"partitions": {"high_watermark": 1}}}),
 )  # fmt: skip
 async def committed(controller: Controller) -> None:
-    broker = await controller.fenced_broker()
-
-    async def high_watermark() -> int:
-        return (await fetch(controller, await fetch_at_end(controller, WAIT_MS))).high_watermark
-
-    found = await controller.repeat(high_watermark, lambda each: each > broker.epoch)
-    require(found > broker.epoch, f"{PARTITION}.highWatermark", f"> {broker.epoch}", found)
+    for version in controller.tried_versions(ApiKey.FETCH):
+        request = await fetch_at_end(controller)
+        set_replica(request, version, controller.observer_id if controller.is_varied else -1)
+        broker = await controller.fenced_broker()
+        found = (await fetch(controller, request, version)).high_watermark
+        require(found > broker.epoch, f"{PARTITION}.highWatermark", f"> {broker.epoch}", found)
 
 
 @GROUP.case(
@@ -414,11 +503,19 @@ async def as_the_leader(controller: Controller) -> None:
 )  # fmt: skip
 async def leader_endpoint(controller: Controller) -> None:
     controller.version(ApiKey.FETCH, at_least=ENDPOINTS_SINCE_VERSION)
-    request = await fetch_at_end(controller)
-    for lower_by in (0, 1):
-        request.topics[0].partitions[0].current_leader_epoch -= lower_by
-        request.topics[0].partitions[0].last_fetched_epoch = 0
-        await expect_leader_endpoint(controller, (await controller.send(request)).node_endpoints)
+    offset, epoch = await log_end(controller)
+    positions = (
+        (epoch, offset, 0),
+        (epoch, offset, epoch),
+        (epoch, offset - 1, epoch),
+        (epoch - 1, offset, 0),
+        (0, 0, 0),
+        (epoch + 1, 0, 0),
+    )
+    for send, position in product(await every_controller(controller), positions):
+        await expect_leader_endpoint(
+            controller, (await send(fetch_from(controller, *position, SHORT_WAIT_MS))).node_endpoints
+        )
 
 
 @GROUP.case(
@@ -447,14 +544,16 @@ async def observer(controller: Controller) -> None:
     mutant=on("Fetch", change={"responses": {"partitions": {"diverging_epoch": {"epoch": -1}}}}),
 )  # fmt: skip
 async def epoch_without_records(controller: Controller) -> None:
-    request = await fetch_at_end(controller)
-    (partition,) = request.topics[0].partitions
-    partition.last_fetched_epoch = 0
-    response = await fetch(controller, request)
-    expect(response, error_code=ErrorCode.NONE)
-    require(not response.records, f"{PARTITION}.records", "none", response.records)
-    is_redirected = response.diverging_epoch.epoch >= 0 or response.snapshot_id.epoch >= 0
-    require(is_redirected, PARTITION, "a DivergingEpoch or a SnapshotId", "neither")
+    end, epoch = await log_end(controller)
+    lacking = [0]
+    for earlier in earlier_epochs(epoch)[:-1]:  # An election that nobody wins leaves an epoch without records.
+        response = await fetch(controller, fetch_from(controller, epoch, BEYOND, earlier))
+        if 0 <= response.diverging_epoch.epoch < earlier:
+            lacking.append(earlier)
+    for last_epoch, offset in product(lacking, (end, 1, max(1, end // 2), BEYOND)):
+        response = await _redirection(controller, fetch_from(controller, epoch, offset, last_epoch))
+        is_redirected = response.diverging_epoch.epoch >= 0 or response.snapshot_id.epoch >= 0
+        require(is_redirected, PARTITION, "a DivergingEpoch or a SnapshotId", "neither")
 
 
 @GROUP.case(
@@ -466,15 +565,19 @@ async def epoch_without_records(controller: Controller) -> None:
     mutant=on("Fetch", change={"responses": {"partitions": {"diverging_epoch": {"end_offset": 1}}}}),
 )  # fmt: skip
 async def diverging_epoch(controller: Controller) -> None:
-    epoch, no_earlier = (await leadership(controller)).leader_epoch, "the log has no records of an earlier epoch"
-    if epoch < 2:
-        raise SkippedError(no_earlier)
-    response = await fetch(controller, fetch_request(epoch, BEYOND, epoch - 1))
-    expect(response, error_code=ErrorCode.NONE)
-    end = response.diverging_epoch
-    if response.snapshot_id.epoch >= 0 or end.epoch == 0:
-        raise SkippedError(no_earlier)
-    require(0 < end.epoch < epoch, f"{PARTITION}.divergingEpoch.epoch", f"1 to {epoch - 1}", end.epoch)
-    following = first_batch(await fetch(controller, fetch_request(epoch, end.end_offset, end.epoch)))
-    is_next = following.base_offset == end.end_offset and following.leader_epoch > end.epoch
-    require(is_next, "first batch", f"a batch of a later epoch at offset {end.end_offset}", _batch(following))
+    (log_end_offset, epoch), is_checked = await log_end(controller), False
+    for earlier in earlier_epochs(epoch)[:-1]:
+        response = await _redirection(controller, fetch_from(controller, epoch, BEYOND, earlier))
+        end = response.diverging_epoch
+        if response.snapshot_id.epoch >= 0 or end.epoch == 0:
+            continue
+        require(0 < end.epoch <= earlier, f"{PARTITION}.divergingEpoch.epoch", f"1 to {earlier}", end.epoch)
+        following = first_batch(await fetch(controller, fetch_from(controller, epoch, end.end_offset, end.epoch)))
+        is_next = following.base_offset == end.end_offset and following.leader_epoch > earlier
+        require(is_next, "first batch", f"a batch of a later epoch at offset {end.end_offset}", _batch(following))
+        for offset in end.end_offset + 1, log_end_offset:
+            overrun = await _redirection(controller, fetch_from(controller, epoch, offset, earlier))
+            expect(overrun.diverging_epoch, epoch=end.epoch, end_offset=end.end_offset)
+        is_checked = True
+    if not is_checked:
+        raise SkippedError("the log has no records of an earlier epoch")

@@ -2,19 +2,37 @@
 
 from __future__ import annotations
 
+from functools import partial
+from itertools import product
 from typing import Final
 
 import trio
+from msgspec.structs import replace
 
-from pykraft.client.metadata_log import fetch_request, fetch_snapshot_request
-from pykraft.conformance.case import Group, Level, SkippedError, expect, expect_errors, on, only, require
+from pykraft.client.metadata_log import fetch_snapshot_request
+from pykraft.conformance.case import (
+    Group,
+    Level,
+    SkippedError,
+    expect,
+    expect_all,
+    expect_equal,
+    if_possible,
+    on,
+    only,
+    require,
+)
+from pykraft.conformance.controller.api_versions import FORWARDED
+from pykraft.conformance.controller.brokers import WISHES
 from pykraft.conformance.controller.configs import change
-from pykraft.conformance.controller.envelope import forwarded_request, sent
+from pykraft.conformance.controller.envelope import forwarded_request, inner_response, sent
 from pykraft.conformance.controller.partitions import new_partition
-from pykraft.conformance.controller.quorum_requests import describe, describe_request
-from pykraft.conformance.controller.target import Controller, Send
+from pykraft.conformance.controller.quorum_requests import describe, describe_request, fetch_from
+from pykraft.conformance.controller.rounds import in_rounds
+from pykraft.conformance.controller.samples import Samples, error_codes_in
+from pykraft.conformance.controller.target import DELETES_BY_ID_SINCE_VERSION, Controller, Send, deletion_by_name
 from pykraft.conformance.controller.topics import topic
-from pykraft.protocol.api import ApiKey
+from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.allocate_producer_ids_request import AllocateProducerIdsRequestData
@@ -22,8 +40,9 @@ from pykraft.protocol.messages.create_topics_request import CreateTopicsRequestD
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
 from pykraft.protocol.messages.fetch_response import SnapshotId
 from pykraft.protocol.messages.unregister_broker_request import UnregisterBrokerRequestData
+from pykraft.protocol.uuids import ZERO_UUID
 
-GROUP: Final = Group[Controller]("C-FOL", "follower controllers", tests_listener=True)
+GROUP: Final = Group[Controller]("C-FOL", "follower controllers", tests_listener=True, runs=in_rounds)
 REPEATED: Final = 10
 
 
@@ -56,18 +75,55 @@ async def followers(controller: Controller) -> list[Send]:
     mutant=on("BrokerHeartbeat", change={"error_code": "STALE_BROKER_EPOCH"}),
 )  # fmt: skip
 async def brokers(controller: Controller) -> None:
-    partition = await new_partition(controller, *await controller.live_brokers(1))
+    senders = await followers(controller)
+    (known,), unknown = await controller.live_brokers(1), await controller.broker()
+    partition = await new_partition(controller, known)
+    await trio.sleep(controller.settings.quiet_s)  # A follower may respond from its own copy of the metadata.
+    for send, broker in product(senders, (unknown, known)):
+        found = {}
+        for version in controller.tried_versions(ApiKey.ALTER_PARTITION):
+            found[f"AlterPartition v{version}"] = (
+                await send(partition.request(known, by=broker, version=version), version)
+            ).error_code
+        requests = [
+            AllocateProducerIdsRequestData(broker.id, broker.epoch),
+            UnregisterBrokerRequestData(broker.id),
+            broker.registration(),
+            *(broker.heartbeat_request(**wish) for wish in WISHES),
+        ]
+        expect_all(found, ErrorCode.NOT_CONTROLLER)
+        for request in requests:
+            for version in controller.tried_versions(request.API_KEY):
+                expect(await send(request, version), error_code=ErrorCode.NOT_CONTROLLER)
+
+
+async def _admin_requests(controller: Controller) -> list[tuple[Message, int]]:
+    """Return valid changes of two topics each, in each version. Waits until the followers know these topics."""
+    brokers = await controller.live_brokers(1)
+    names = await controller.topics([brokers], [brokers])
+    alteration = change(names[0], "retention.ms", "1")
+    alteration.resources += change(names[1], "retention.ms", "1").resources
+    creation = CreateTopicsRequestData([topic(controller.topic_name()), topic(names[0])])
+    by_id = DeleteTopicsRequestData(
+        [DeleteTopicState(topic_id=controller.topic_ids[name]) for name in names], timeout_ms=5000
+    )
+    key = ApiKey.DELETE_TOPICS
+    requests: list[tuple[Message, int]] = [
+        (deletion_by_name(names, version), version) for version in controller.each_version(key)
+    ]
     for send in await followers(controller):
-        broker = await controller.broker(send)
-        requests: dict[str, Message] = {
-            "AlterPartition": partition.request(*partition.replicas),
-            "AllocateProducerIds": AllocateProducerIdsRequestData(broker.id, 0),
-            "UnregisterBroker": UnregisterBrokerRequestData(broker.id),
-        }
-        found = {label: (await send(request)).error_code for label, request in requests.items()}
-        found["BrokerRegistration"] = (await broker.register()).error_code
-        found["BrokerHeartbeat"] = (await broker.heartbeat(broker_epoch=0)).error_code
-        expect_errors(dict.fromkeys(found, ErrorCode.NOT_CONTROLLER), found)
+        await controller.repeat(
+            partial(send, *requests[-1]),
+            lambda response: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION not in error_codes_in(response),
+        )
+    if controller.topic_ids[names[0]] != ZERO_UUID:
+        requests.append((by_id, controller.version(key, DELETES_BY_ID_SINCE_VERSION)))
+    for request in creation, alteration:
+        for version in controller.each_version(request.API_KEY):
+            requests.append((request, version))
+            if version > 0:
+                requests.append((replace(request, validate_only=True), version))
+    return requests
 
 
 @GROUP.case(
@@ -79,22 +135,9 @@ async def brokers(controller: Controller) -> None:
     mutant=on("CreateTopics", change={"topics": {"error_code": "INVALID_REPLICATION_FACTOR"}}),
 )  # fmt: skip
 async def topics(controller: Controller) -> None:
-    name = (await new_partition(controller, *await controller.live_brokers(1))).topic
-    deletion = DeleteTopicsRequestData([DeleteTopicState(name=name)], timeout_ms=1000)
-    for send in await followers(controller):
-        creation = await send(CreateTopicsRequestData([topic(controller.topic_name())]))
-        altered = await send(change(name, "retention.ms", "1"))
-
-        async def delete(send: Send = send) -> int:
-            return int(only((await send(deletion)).responses).error_code)
-
-        found = {
-            "CreateTopics": only(creation.topics).error_code,
-            "IncrementalAlterConfigs": only(altered.responses).error_code,
-            # The follower may not have replayed the topic yet.
-            "DeleteTopics": await controller.repeat(delete, lambda code: code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
-        }
-        expect_errors(dict.fromkeys(found, ErrorCode.NOT_CONTROLLER), found)
+    for send, (request, version) in product(await followers(controller), await _admin_requests(controller)):
+        codes = error_codes_in(await send(request, version))
+        expect_equal(f"errorCodes of {api_name(request.API_KEY)} v{version}", [ErrorCode.NOT_CONTROLLER] * 2, codes)
 
 
 @GROUP.case(
@@ -107,12 +150,13 @@ async def topics(controller: Controller) -> None:
 )  # fmt: skip
 async def fetch(controller: Controller) -> None:
     quorum = await describe(controller)
-    for send in await followers(controller):
-        response = await send(fetch_request(quorum.leader_epoch, 0, 0))
+    epoch, end = quorum.leader_epoch, quorum.high_watermark
+    for send, position in product(await followers(controller), ((0, 0), (1, 1), (end, epoch), (end + 1000, epoch))):
+        response = await send(fetch_from(controller, epoch, *position))
         expect(response, error_code=ErrorCode.NONE)
         partition = only(only(response.responses).partitions)
         expect(partition, error_code=ErrorCode.NOT_LEADER_OR_FOLLOWER)
-        expect(partition.current_leader, leader_id=quorum.leader_id, leader_epoch=quorum.leader_epoch)
+        expect(partition.current_leader, leader_id=quorum.leader_id, leader_epoch=epoch)
 
 
 @GROUP.case(
@@ -162,7 +206,23 @@ async def fetch_snapshot(controller: Controller) -> None:
     mutant=on("Envelope", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def forwarded(controller: Controller) -> None:
+    senders, samples = await followers(controller), Samples(controller)
     creation = CreateTopicsRequestData([topic(controller.topic_name())])
-    request = forwarded_request(sent(creation, controller.version(ApiKey.CREATE_TOPICS)))
-    for send in await followers(controller):
-        expect(await send(request), error_code=ErrorCode.NOT_CONTROLLER)
+    requests: list[tuple[Message, int]] = [(creation, controller.version(ApiKey.CREATE_TOPICS))]
+    if not controller.is_varied:
+        with if_possible("changes of existing topics"):
+            requests += await _admin_requests(controller)
+        keys = [key for key in FORWARDED if key in controller.versions]
+        requests += [(samples.request(key, controller.version(key)), controller.version(key)) for key in keys]
+    for send, (request, version) in product(senders, requests):
+        envelope = await send(forwarded_request(sent(request, version)))
+        if envelope.error_code or request is creation:
+            expect(envelope, error_code=ErrorCode.NOT_CONTROLLER)
+        else:  # A follower may find a request invalid by itself.
+            codes = error_codes_in(inner_response(envelope, ApiKey(request.API_KEY), version))
+            require(
+                ErrorCode.NOT_CONTROLLER not in codes,
+                f"NOT_CONTROLLER for {api_name(request.API_KEY)} v{version}",
+                "in the Envelope response",
+                "only in the response inside",
+            )

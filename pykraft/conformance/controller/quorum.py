@@ -2,12 +2,33 @@
 
 from __future__ import annotations
 
+from itertools import product
 from typing import Any, Final
 
-from pykraft.conformance.case import Group, Level, SkippedError, expect, expect_errors, on, one_of, only, require
+from msgspec.structs import replace
+
+from pykraft.conformance.case import (
+    Group,
+    Level,
+    SkippedError,
+    expect,
+    expect_all,
+    expect_errors,
+    on,
+    one_of,
+    only,
+    require,
+)
 from pykraft.conformance.controller.brokers import UNUSED_PORT
 from pykraft.conformance.controller.metadata_log import metadata_partition
-from pykraft.conformance.controller.quorum_requests import describe, describe_request, expect_reachable
+from pykraft.conformance.controller.quorum_requests import (
+    describe,
+    describe_request,
+    every_controller,
+    expect_reachable,
+)
+from pykraft.conformance.controller.rejections import other_cluster_ids
+from pykraft.conformance.controller.rounds import in_rounds
 from pykraft.conformance.controller.target import BROKER_IDS, Controller
 from pykraft.image.metadata_version import KRAFT_VERSION
 from pykraft.protocol.api import ApiKey
@@ -16,9 +37,9 @@ from pykraft.protocol.message import Message
 from pykraft.protocol.messages import add_raft_voter_request, update_raft_voter_request
 from pykraft.protocol.messages.describe_quorum_request import DescribeQuorumRequestData
 from pykraft.protocol.messages.remove_raft_voter_request import RemoveRaftVoterRequestData
-from pykraft.protocol.uuids import random_uuid, uuid_to_text
+from pykraft.protocol.uuids import random_uuid
 
-GROUP: Final = Group[Controller]("C-QRM", "DescribeQuorum and voter changes")
+GROUP: Final = Group[Controller]("C-QRM", "DescribeQuorum and voter changes", runs=in_rounds)
 
 TIMES_SINCE_VERSION: Final = 1
 NODES_SINCE_VERSION: Final = 2
@@ -51,6 +72,11 @@ async def kraft_version(controller: Controller) -> int:
     return next((each.max_version_level for each in features if each.name == KRAFT_VERSION), 0)
 
 
+async def _fetched(controller: Controller) -> int | None:
+    """Return the high watermark that a Fetch reports, if the controller serves its log."""
+    return None if await controller.image_if_served() is None else controller.log.end_offset
+
+
 async def errors(controller: Controller, requests: dict[str, Message]) -> dict[str, int]:
     """Send each request and return the error codes."""
     return {label: (await controller.send(request)).error_code for label, request in requests.items()}
@@ -66,7 +92,17 @@ async def errors(controller: Controller, requests: dict[str, Message]) -> dict[s
 )  # fmt: skip
 async def each_version(controller: Controller) -> None:
     for version in controller.each_version(ApiKey.DESCRIBE_QUORUM):
+        before = await _fetched(controller)
         quorum = await describe(controller, version)
+        expect(quorum, leader_id=controller.quorum.leader_id)
+        if before is not None and (after := await _fetched(controller)) is not None:
+            expect(quorum, leader_epoch=controller.log.leader_epoch)
+            require(
+                before <= quorum.high_watermark <= after,
+                "highWatermark",
+                f"{before} to {after}, as in Fetch",
+                quorum.high_watermark,
+            )
         require(
             quorum.leader_id >= 0 and quorum.leader_epoch > 0,
             "leaderId and leaderEpoch",
@@ -108,8 +144,12 @@ async def another_partition(controller: Controller) -> None:
     mutant=on("AddRaftVoter", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def another_cluster(controller: Controller) -> None:
-    requests = await changes(controller, uuid_to_text(random_uuid(controller.random)))
-    expect_errors(dict.fromkeys(requests, ErrorCode.INCONSISTENT_CLUSTER_ID), await errors(controller, requests))
+    for send, cluster_id in product(await every_controller(controller), await other_cluster_ids(controller)):
+        codes = {
+            label: (await send(request)).error_code
+            for label, request in (await changes(controller, cluster_id)).items()
+        }
+        expect_all(codes, ErrorCode.INCONSISTENT_CLUSTER_ID)
 
 
 @GROUP.case(
@@ -125,11 +165,13 @@ async def static_voters(controller: Controller) -> None:
     if await kraft_version(controller) > 0:
         raise SkippedError("the quorum is dynamic (kraft.version 1)")
     requests = await changes(controller)
+    requests["AddRaftVoter of a voter"] = replace(requests["AddRaftVoter"], voter_id=controller.quorum.leader_id)
     wanted = dict.fromkeys(requests, one_of(ErrorCode.UNSUPPORTED_VERSION))
     wanted["UpdateRaftVoter"] = one_of(ErrorCode.UNSUPPORTED_VERSION, ErrorCode.VOTER_NOT_FOUND)
     expect_errors(wanted, await errors(controller, requests))
     leader = (await controller.send(requests["UpdateRaftVoter"])).current_leader
     expect(leader, leader_id=controller.quorum.leader_id, leader_epoch=controller.log.leader_epoch)
+    await expect_reachable(controller, leader.host, leader.port)
 
 
 @GROUP.case(

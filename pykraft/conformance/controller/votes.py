@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from itertools import product
 from typing import Any, Final
 
 from pykraft.conformance.case import (
@@ -19,18 +21,21 @@ from pykraft.conformance.controller.metadata_log import metadata_partition
 from pykraft.conformance.controller.quorum_requests import (
     begin_epoch,
     describe,
+    earlier_epochs,
     end_epoch,
+    every_controller,
     expect_leader_endpoint,
     vote,
 )
+from pykraft.conformance.controller.rejections import other_cluster_ids
+from pykraft.conformance.controller.rounds import in_rounds
 from pykraft.conformance.controller.target import BROKER_IDS, Controller
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.describe_quorum_response import PartitionData as Quorum
-from pykraft.protocol.uuids import random_uuid, uuid_to_text
 
-GROUP: Final = Group[Controller]("C-VOT", "Vote, BeginQuorumEpoch, EndQuorumEpoch")
+GROUP: Final = Group[Controller]("C-VOT", "Vote, BeginQuorumEpoch, EndQuorumEpoch", runs=in_rounds)
 
 PRE_VOTE_SINCE_VERSION: Final = 2
 VOTER_SINCE_VERSION: Final = 1
@@ -63,6 +68,23 @@ async def expect_same_leader(controller: Controller, before: Quorum) -> None:
     expect(await describe(controller), **leader_of(before))
 
 
+def _candidates(controller: Controller, quorum: Quorum) -> list[dict[str, Any]]:
+    """Return the fields that name a non-voter, and each voter besides the leader."""
+    voters = [
+        {"candidate_id": voter.replica_id, "candidate_directory_id": voter.replica_directory_id}
+        for voter in quorum.current_voters
+        if voter.replica_id != quorum.leader_id
+    ]
+    return [{"candidate_id": controller.random.choice(BROKER_IDS)}, *voters]
+
+
+def _votes(controller: Controller, quorum: Quorum, epoch: int, *, pre_vote: bool = False) -> Iterator[Message]:
+    """Yield the Vote of each candidate for an epoch, with the longest log that it could have, and with shorter ones."""
+    last_epoch = epoch if pre_vote else epoch - 1
+    for candidate, log in product(_candidates(controller, quorum), ((0, LONG_LOG), (last_epoch, LONG_LOG), (0, 0))):
+        yield vote(candidate_epoch=epoch, last_offset_epoch=log[0], last_offset=log[1], pre_vote=pre_vote, **candidate)
+
+
 @GROUP.case(
     "C-VOT-01", Level.MUST, "a wrong ClusterId gets INCONSISTENT_CLUSTER_ID, and a null ClusterId is accepted",
     rule="A controller must reject Vote, BeginQuorumEpoch and EndQuorumEpoch with the ClusterId of another cluster "
@@ -72,13 +94,18 @@ async def expect_same_leader(controller: Controller, before: Quorum) -> None:
     mutant=VOTE_ACCEPTED,
 )  # fmt: skip
 async def another_cluster(controller: Controller) -> None:
-    leader = leader_of(await describe(controller), epochs_ago=1)
-    fields = (vote, await candidacy(controller)), (begin_epoch, leader), (end_epoch, leader)
-    other = uuid_to_text(random_uuid(controller.random))
-    for request, partition in fields:
-        response = await controller.send(request(cluster_id=other, **partition))
-        expect(response, error_code=ErrorCode.INCONSISTENT_CLUSTER_ID)
-        expect(await controller.send(request(**partition)), error_code=ErrorCode.NONE)
+    quorum = await describe(controller)
+    stale = leader_of(quorum, epochs_ago=1)
+    fields = (
+        (vote, await candidacy(controller)),
+        (begin_epoch, stale),
+        (end_epoch, stale),
+        (begin_epoch, leader_of(quorum)),
+    )
+    for send, (request, partition) in product(await every_controller(controller), fields):
+        for other in await other_cluster_ids(controller):
+            expect(await send(request(cluster_id=other, **partition)), error_code=ErrorCode.INCONSISTENT_CLUSTER_ID)
+        expect(await send(request(**partition)), error_code=ErrorCode.NONE)
 
 
 @GROUP.case(
@@ -114,8 +141,11 @@ async def another_topic(controller: Controller) -> None:
 )  # fmt: skip
 async def earlier_leader(controller: Controller) -> None:
     quorum = await describe(controller)
-    for request in (begin_epoch, end_epoch):
-        partition = await partition_of(controller, request(**leader_of(quorum, epochs_ago=1)))
+    former_leaders = [quorum.leader_id, *(fields["candidate_id"] for fields in _candidates(controller, quorum))]
+    for request, leader_id, epoch in product(
+        (begin_epoch, end_epoch), former_leaders, earlier_epochs(quorum.leader_epoch)
+    ):
+        partition = await partition_of(controller, request(leader_id=leader_id, leader_epoch=epoch))
         expect(partition, error_code=ErrorCode.FENCED_LEADER_EPOCH, **leader_of(quorum))
     await expect_same_leader(controller, quorum)
 
@@ -132,8 +162,10 @@ async def earlier_candidate(controller: Controller) -> None:
     quorum = await describe(controller)
     if quorum.leader_epoch < 2:
         raise SkippedError("this quorum is in its first epoch")
-    partition = await partition_of(controller, vote(**await candidacy(controller, -1)))
-    expect(partition, error_code=ErrorCode.FENCED_LEADER_EPOCH, vote_granted=False, **leader_of(quorum))
+    for epoch in earlier_epochs(quorum.leader_epoch)[:-1]:
+        for request in _votes(controller, quorum, epoch):
+            partition = await partition_of(controller, request)
+            expect(partition, error_code=ErrorCode.FENCED_LEADER_EPOCH, vote_granted=False, **leader_of(quorum))
 
 
 @GROUP.case(
@@ -146,9 +178,10 @@ async def earlier_candidate(controller: Controller) -> None:
 )  # fmt: skip
 async def same_epoch(controller: Controller) -> None:
     quorum = await describe(controller)
-    partition = await partition_of(controller, vote(**await candidacy(controller)))
-    expect(partition, error_code=one_of(ErrorCode.NONE, ErrorCode.INCONSISTENT_VOTER_SET), vote_granted=False)
-    expect(partition, **leader_of(quorum))
+    for request in _votes(controller, quorum, quorum.leader_epoch):
+        partition = await partition_of(controller, request)
+        expect(partition, error_code=one_of(ErrorCode.NONE, ErrorCode.INCONSISTENT_VOTER_SET), vote_granted=False)
+        expect(partition, **leader_of(quorum))
     await expect_same_leader(controller, quorum)
 
 
@@ -183,8 +216,8 @@ async def invalid_candidate(controller: Controller) -> None:
 async def pre_vote(controller: Controller) -> None:
     controller.version(ApiKey.VOTE, at_least=PRE_VOTE_SINCE_VERSION)
     quorum = await describe(controller)
-    partition = await partition_of(controller, vote(pre_vote=True, **await candidacy(controller)))
-    expect(partition, error_code=ErrorCode.NONE, vote_granted=False)
+    for request in _votes(controller, quorum, quorum.leader_epoch, pre_vote=True):
+        expect(await partition_of(controller, request), error_code=ErrorCode.NONE, vote_granted=False)
     await expect_same_leader(controller, quorum)
 
 
@@ -198,13 +231,16 @@ async def pre_vote(controller: Controller) -> None:
 async def announced_again(controller: Controller) -> None:
     quorum = await describe(controller)
     leader = leader_of(quorum)
-    expect(await partition_of(controller, begin_epoch(**leader)), error_code=ErrorCode.NONE, **leader)
+    for send in await every_controller(controller):
+        response = await send(begin_epoch(**leader))
+        expect(response, error_code=ErrorCode.NONE)
+        expect(metadata_partition(response.topics), error_code=ErrorCode.NONE, **leader)
     await expect_same_leader(controller, quorum)
 
 
 async def expect_new_leader(controller: Controller, **log: Any) -> None:
     """Send a non-voter's Vote for the next epoch; expect a leader afterwards that still knows the brokers."""
-    (broker,) = await controller.live_brokers(1)
+    brokers = await controller.brokers(live=2, fenced=1)
     before = await describe(controller)
     partition = await partition_of(controller, vote(**await candidacy(controller, 1) | log))
     expect(partition, error_code=one_of(ErrorCode.NONE, ErrorCode.INCONSISTENT_VOTER_SET))
@@ -216,7 +252,8 @@ async def expect_new_leader(controller: Controller, **log: Any) -> None:
         f">= {before.leader_epoch}",
         after.leader_epoch,
     )
-    expect(await broker.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
+    for broker in brokers:
+        await broker.unfence()
 
 
 @GROUP.case(
@@ -225,7 +262,7 @@ async def expect_new_leader(controller: Controller, **log: Any) -> None:
     "which still accepts the heartbeats of registered brokers.",
     apis="BrokerRegistration, BrokerHeartbeat, DescribeQuorum, Vote",
     source="KafkaRaftClient.handleVoteRequest", needs=Option.DISRUPTIVE,
-    mutant=on("BrokerHeartbeat", nth=2, change={"error_code": "STALE_BROKER_EPOCH"}),
+    mutant=on("BrokerHeartbeat", nth=3, change={"error_code": "STALE_BROKER_EPOCH"}),
 )  # fmt: skip
 async def non_voter(controller: Controller) -> None:
     await expect_new_leader(controller)
@@ -240,11 +277,19 @@ async def non_voter(controller: Controller) -> None:
     mutant=GRANTED,
 )  # fmt: skip
 async def empty_log(controller: Controller) -> None:
-    candidate = await candidacy(controller, 1)
-    candidate["last_offset"] = 0
-    partition = await partition_of(controller, vote(**candidate))
-    expect(partition, vote_granted=False)
-    await controller.follow_leader()
+    for behind in "by one record", "by an epoch", "by everything":
+        quorum = await describe(controller)
+        epoch = quorum.leader_epoch
+        logs = {
+            "by one record": (epoch, quorum.high_watermark - 1),
+            "by an epoch": (epoch - 1, LONG_LOG),
+            "by everything": (0, 0),
+        }
+        last_epoch, last_offset = logs[behind]
+        candidate = _candidates(controller, quorum)[-1]
+        request = vote(candidate_epoch=epoch + 1, last_offset_epoch=last_epoch, last_offset=last_offset, **candidate)
+        expect(await partition_of(controller, request), vote_granted=False)
+        await controller.follow_leader()
     await controller.live_brokers(1)
 
 
@@ -276,9 +321,12 @@ async def another_voter(controller: Controller) -> None:
 )  # fmt: skip
 async def leader_endpoint(controller: Controller) -> None:
     controller.version(ApiKey.VOTE, at_least=VOTER_SINCE_VERSION)
-    leader = leader_of(await describe(controller), epochs_ago=1)
-    for request in (vote(**await candidacy(controller)), begin_epoch(**leader), end_epoch(**leader)):
-        await expect_leader_endpoint(controller, (await controller.send(request)).node_endpoints)
+    quorum = await describe(controller)
+    stale = leader_of(quorum, epochs_ago=1)
+    votes = [vote(**await candidacy(controller, higher_by)) for higher_by in (0, -1)]
+    requests = *votes, begin_epoch(**stale), end_epoch(**stale), begin_epoch(**leader_of(quorum))
+    for send, request in product(await every_controller(controller), requests):
+        await expect_leader_endpoint(controller, (await send(request)).node_endpoints)
 
 
 @GROUP.case(
