@@ -19,6 +19,7 @@ from pykraft.controller.releases import Release
 from tests.conformance.blame import unrelated_to
 from tests.conformance.controller_runs import (
     MUTANT_TIMEOUT_S,
+    RELEASE,
     Controllers,
     UnchangedError,
     each_case,
@@ -37,6 +38,9 @@ def controllers() -> Iterator[Controllers]:
 def test_pykraft_passes(controllers: Controllers, case: Case[Controller], release: Release) -> None:
     result = run_case(controllers(release, case), release, case)
     assert result.verdict in (Verdict.PASS, Verdict.SKIP), "\n".join(details(result, ""))
+    depends_on_load = case.id.startswith(("C-TIM", "C-SNP-08"))  # Their set-up waits for sessions or a snapshot.
+    if result.verdict is Verdict.PASS and release == RELEASE and not depends_on_load:
+        assert result.reason is None, "the case has left out a part of its set-up"
 
 
 @pytest.mark.integration

@@ -4,45 +4,77 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from functools import cache
+from itertools import cycle, pairwise
 from typing import Final
+from weakref import WeakSet
 
 from pykraft.client.metadata_log import fetch_request
-from pykraft.conformance.case import FailedError, Group, Level, Mutant, SkippedError, expect, on, require
-from pykraft.conformance.controller.metadata_log import Record
+from pykraft.conformance.case import (
+    FailedError,
+    Group,
+    Level,
+    Mutant,
+    SkippedError,
+    expect,
+    expect_equal,
+    if_possible,
+    on,
+    one_of,
+    require,
+)
+from pykraft.conformance.controller.metadata_log import AFTER_FIRST_RECORD, LOG, MetadataLog, Record
 from pykraft.conformance.controller.quorum_requests import fetch, first_batch
-from pykraft.conformance.controller.target import Controller
+from pykraft.conformance.controller.situations import begin_shutdown
+from pykraft.conformance.controller.snapshots import COMPARED_MAX, latest
+from pykraft.conformance.controller.target import Controller, assigned_topic
+from pykraft.conformance.controller.topics import CONFIGS, config_entries, create, topic
+from pykraft.conformance.controller.workload import write_all_kinds
 from pykraft.conformance.needs import joined
 from pykraft.conformance.rows import Comparison
 from pykraft.image.errors import ReplayError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
-from pykraft.image.model import NO_LEADER
-from pykraft.log.batch import CRC_START, HEADER_SIZE, ControlRecordType, batch_crc, encode_batch
+from pykraft.image.model import NO_LEADER, ResourceType
+from pykraft.log.batch import (
+    CRC_START,
+    HEADER_SIZE,
+    ControlRecordType,
+    batch_crc,
+    encode_batch,
+    read_header,
+    whole_batches,
+)
 from pykraft.log.irregular import Irregularity
-from pykraft.protocol.api import record_versions, releases
+from pykraft.protocol.api import ApiKey, record_versions, releases
 from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.message import Message
-from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
+from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.fence_broker_record import FenceBrokerRecord
 from pykraft.protocol.records.no_op_record import NoOpRecord
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.protocol.records.partition_record import PartitionRecord
+from pykraft.protocol.records.producer_ids_record import ProducerIdsRecord
 from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 from pykraft.protocol.records.register_controller_record import RegisterControllerRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 
 GROUP: Final = Group[Controller]("C-LOG", "metadata log contents")
 
-TOPICS: Final = 3
+_exercised: Final = WeakSet[Controller]()
+"""The controllers whose log has the records of `write_all_kinds`."""
+
 TIMESTAMP_DELTA_AT: Final = 2
 OFFSET_DELTA_AT: Final = 3
 """Where a short record has its deltas: after its length and its attributes."""
 EMPTY: Final = on("Fetch", change={"responses": {"partitions": {"records": ""}}})
+MANY_PARTITIONS: Final = 150
+REFETCHED_MAX: Final = 30
 
 
 def log_with(*records: Message, byte: int = 0, value: int | None = None) -> Mutant:
@@ -72,8 +104,13 @@ async def expect_regular(controller: Controller, *kinds: Irregularity) -> None:
 
 
 async def records_of(controller: Controller) -> list[Record]:
-    """Return all committed records. Raises FailedError."""
+    """Return all committed records, once the controller has written each kind and removed it. Raises FailedError."""
     await controller.log.read()
+    if controller not in _exercised:
+        _exercised.add(controller)
+        await write_all_kinds(controller)
+        await controller.remove_created()
+        await controller.log.read()
     return controller.log.records
 
 
@@ -147,6 +184,22 @@ async def leader_changes(controller: Controller) -> None:
         )
 
 
+async def _beginnings(controller: Controller) -> list[Sequence[Record]]:
+    """Return the records that a new broker reads, and those of the latest snapshot and of the log before that."""
+    await controller.log.read()
+    found: list[Sequence[Record]] = [controller.log.records]
+    with suppress(SkippedError):
+        snapshot, loaded = await latest(controller), MetadataLog(controller.send, controller.log.leader_epoch)
+        with if_possible("the snapshot"):
+            await loaded.load(snapshot)
+            found.append(loaded.records)
+            if snapshot.end_offset <= COMPARED_MAX:
+                log = MetadataLog(controller.send, controller.log.leader_epoch, AFTER_FIRST_RECORD)
+                if await log.read():
+                    found.append(log.records)
+    return found
+
+
 @GROUP.case(
     "C-LOG-04", Level.MUST, "the first metadata record is the FeatureLevelRecord of metadata.version",
     rule="The first metadata record of a log or snapshot must be the FeatureLevelRecord of metadata.version. Only a "
@@ -156,13 +209,14 @@ async def leader_changes(controller: Controller) -> None:
     mutant=log_with(NoOpRecord()),
 )  # fmt: skip
 async def begins_with_version(controller: Controller) -> None:
-    messages = [each.message for each in (await records_of(controller))[:2]]
-    require(messages, "metadata log", "records", "none")
-    first = messages[-1] if isinstance(messages[0], BeginTransactionRecord) else messages[0]
-    require(
-        isinstance(first, FeatureLevelRecord), "first metadata record", "a FeatureLevelRecord", type(first).__name__
-    )
-    expect(first, name=FEATURE_NAME)
+    for records in await _beginnings(controller):
+        messages = [each.message for each in records[:2]]
+        require(messages, "metadata log", "records", "none")
+        first = messages[-1] if isinstance(messages[0], BeginTransactionRecord) else messages[0]
+        require(
+            isinstance(first, FeatureLevelRecord), "first metadata record", "a FeatureLevelRecord", type(first).__name__
+        )
+        expect(first, name=FEATURE_NAME)
 
 
 @GROUP.case(
@@ -217,23 +271,39 @@ def _record_versions(level: MetadataVersion) -> Mapping[str, tuple[int, int]]:
     mutant=EMPTY,
 )  # fmt: skip
 async def created_together(controller: Controller) -> None:
-    await controller.live_brokers(1)
+    a, b, fenced = await controller.brokers(live=2, fenced=1)
+    inactive = [fenced]
+    with if_possible("a broker in controlled shutdown"):
+        (leaving,) = await controller.live_brokers(1)
+        await begin_shutdown(controller, leaving)
+        inactive.append(leaving)
+    manual = assigned_topic(controller.topic_name(), [*inactive, a, b], [a, b, *inactive], [b, *inactive, a])
+    manual.assignments.reverse()
+    topics = [
+        topic(controller.topic_name(), 2),
+        manual,
+        topic(controller.topic_name(), MANY_PARTITIONS, 3, configs=config_entries(CONFIGS)),
+        topic(controller.topic_name(), 12, 2),
+    ]
+    wanted = {entry.name: list(range(len(entry.assignments) or entry.num_partitions)) for entry in topics}
     await controller.log.read()
-    names = [controller.topic_name() for _ in range(TOPICS)]
-    request = CreateTopicsRequestData([CreatableTopic(name, 2, 1) for name in names], timeout_ms=5000)
-    for topic in (await controller.send(request)).topics:
-        expect(topic, error_code=ErrorCode.NONE)
-    found: dict[str, list[int]] = {name: [] for name in names}
-    offsets = []
+    for result in (await create(controller, *topics)).values():
+        expect(result, error_code=ErrorCode.NONE)
+    found: dict[str, list[int]] = {name: [] for name in wanted}
+    names, offsets = {}, []
     for record in await controller.log.read():
-        if isinstance(partition := record.message, PartitionRecord):
-            topic = controller.log.image.topics_by_id.get(partition.topic_id)
-            if topic is not None and topic.name in found:
-                _expect_initial_state(partition)
-                found[topic.name].append(partition.partition_id)
-                offsets.append(record.offset)
-    wanted = {name: [0, 1] for name in names}
-    require(found == wanted, "partition indexes of topic", wanted, found)
+        match message := record.message:
+            case TopicRecord() if message.name in wanted:
+                names[message.topic_id] = message.name
+            case PartitionRecord() if message.topic_id in names:
+                _expect_initial_state(message, controller.log.image)
+                found[names[message.topic_id]].append(message.partition_id)
+            case ConfigRecord() if message.resource_name in wanted:
+                pass
+            case _:
+                continue
+        offsets.append(record.offset)
+    expect_equal("partition indexes of topic", wanted, found)
     ends = [each.next_offset for each in controller.log.batches if min(offsets) < each.next_offset <= max(offsets)]
     require(
         not ends,
@@ -243,16 +313,13 @@ async def created_together(controller: Controller) -> None:
     )
 
 
-def _expect_initial_state(partition: PartitionRecord) -> None:
+def _expect_initial_state(partition: PartitionRecord, image: MetadataImage) -> None:
     """Raises FailedError unless the record has the state of a new partition."""
+    inactive = {broker.id for broker in image.brokers.values() if broker.fenced or broker.in_controlled_shutdown}
+    isr = [replica for replica in partition.replicas if replica not in inactive]
     initial = {"leader_epoch": 0, "partition_epoch": 0, "leader_recovery_state": 0}
-    expect(partition, isr=partition.replicas, removing_replicas=[], adding_replicas=[], **initial)
-    require(
-        partition.leader in partition.replicas,
-        "PartitionRecord.leader",
-        f"a leader among {partition.replicas}",
-        partition.leader,
-    )
+    expect(partition, leader=one_of(*isr), removing_replicas=[], adding_replicas=[], **initial)
+    expect_equal("PartitionRecord.isr", sorted(isr), sorted(partition.isr))
 
 
 @GROUP.case(
@@ -264,6 +331,7 @@ def _expect_initial_state(partition: PartitionRecord) -> None:
     mutant=log_with(BeginTransactionRecord("never ends")),
 )  # fmt: skip
 async def transactions(controller: Controller) -> None:
+    await records_of(controller)
     await controller.repeat(controller.log.read, lambda _: not controller.log.image.in_transaction)
     image = controller.log.image
     require(
@@ -313,6 +381,25 @@ async def leaders_in_sync(controller: Controller) -> None:
 )  # fmt: skip
 async def known_to_the_log(controller: Controller) -> None:
     await expect_regular(controller, Irregularity.REPLAY)
+    log, epochs, topics = controller.log, dict[int, int](), set[str]()
+    for record in log.records:  # A broker replays these references without an error.
+        is_after_snapshot = log.snapshot is None or record.offset >= log.snapshot.end_offset
+        match message := record.message:
+            case RegisterBrokerRecord():
+                epochs[message.broker_id] = message.broker_epoch
+            case TopicRecord():
+                topics.add(message.name)
+            case ProducerIdsRecord() if is_after_snapshot and message.broker_epoch >= 0:  # A migration copies -1.
+                expect(message, broker_epoch=epochs.get(message.broker_id))
+            case ConfigRecord(resource_type=ResourceType.TOPIC) if (
+                is_after_snapshot and message.resource_name.startswith(controller.prefix)
+            ):
+                require(
+                    message.resource_name in topics,
+                    f"ConfigRecord at offset {record.offset}",
+                    "an earlier TopicRecord",
+                    "none",
+                )
 
 
 @GROUP.case(
@@ -339,16 +426,25 @@ async def idle(controller: Controller) -> None:
 )  # fmt: skip
 async def read_again(controller: Controller) -> None:
     await controller.log.read()
-    batches = controller.log.batches
-    if len(batches) < 2:
+    log = controller.log
+    if len(log.batches) < 2:
         raise SkippedError("the log has fewer than two batches after the snapshot")
-    for number in {1, len(batches) // 2, len(batches) - 1}:
-        before, batch = batches[number - 1], batches[number]
-        request = fetch_request(controller.log.leader_epoch, batch.base_offset, before.leader_epoch)
-        partition = await fetch(controller, request)
+    known, pairs = {batch.base_offset: batch for batch in log.batches}, list(pairwise(log.batches))
+    # The first response has most of the log. The others begin at a control batch, or near the log's end.
+    starts = [pairs[0], *[pair for pair in pairs if pair[1].is_control][-3:], *pairs[-REFETCHED_MAX::3], pairs[-1]]
+    for (before, batch), version in zip(starts, cycle(controller.each_version(ApiKey.FETCH, LOG.lowest))):
+        partition = await fetch(
+            controller, fetch_request(log.leader_epoch, batch.base_offset, before.leader_epoch), version
+        )
         if partition.snapshot_id.epoch < 0:  # A snapshot may have replaced the batch meanwhile.
-            found = first_batch(partition)
-            require(found == batch, "refetched batch's", batch, found)
+            expect_equal("refetched batch's", batch, first_batch(partition))
+            data, position = whole_batches(partition.records or b""), 0
+            while (
+                position + HEADER_SIZE <= len(data)
+                and (header := read_header(data, position)).base_offset < log.end_offset
+            ):
+                expect_equal("refetched batch's", known.get(header.base_offset), header)
+                position += header.size
 
 
 @GROUP.case(

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
+from itertools import product
 from operator import attrgetter
 from typing import Final
 
 from msgspec.structs import replace
 
-from pykraft.client.metadata_log import fetch_request, fetch_snapshot_request
+from pykraft.client.metadata_log import FETCH_BYTES, fetch_request, fetch_snapshot_request
+from pykraft.common.polling import async_poll
 from pykraft.conformance.case import (
     Group,
     Level,
@@ -16,13 +20,19 @@ from pykraft.conformance.case import (
     expect,
     expect_errors,
     expect_rejection,
+    if_possible,
+    omit,
     on,
     only,
     require,
 )
+from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.metadata_log import AFTER_FIRST_RECORD, MetadataLog, metadata_partition
-from pykraft.conformance.controller.quorum_requests import describe, expect_leader_endpoint, fetch
-from pykraft.conformance.controller.target import Controller
+from pykraft.conformance.controller.quorum_requests import describe, expect_leader_endpoint, fetch, fetch_from, log_end
+from pykraft.conformance.controller.rejections import other_cluster_ids
+from pykraft.conformance.controller.rounds import in_rounds
+from pykraft.conformance.controller.target import RETRY_S, Controller
+from pykraft.conformance.controller.workload import write_all_kinds
 from pykraft.image.errors import ReplayError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import BrokerRegistration, ControllerRegistration
@@ -30,15 +40,16 @@ from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.fetch_response import SnapshotId
 from pykraft.protocol.messages.fetch_snapshot_request import FetchSnapshotRequestData
-from pykraft.protocol.uuids import random_uuid, uuid_to_text
+from pykraft.protocol.messages.fetch_snapshot_response import FetchSnapshotResponseData
 
-GROUP: Final = Group[Controller]("C-SNP", "FetchSnapshot")
+GROUP: Final = Group[Controller]("C-SNP", "FetchSnapshot", runs=in_rounds)
 
 CHUNKS: Final = 5
 COMPARED_MAX: Final = 100_000
 ENDPOINTS_SINCE_VERSION: Final = 1
 MISSING_SNAPSHOT: Final = SnapshotId(end_offset=2**40, epoch=1)
 ACCEPTED: Final = on("FetchSnapshot", change={"error_code": "NONE", "topics": {"partitions": {"error_code": "NONE"}}})
+FILLING_PARTITIONS: Final = 100
 
 
 async def latest(controller: Controller) -> SnapshotId:
@@ -65,9 +76,13 @@ async def error_of(controller: Controller, request: FetchSnapshotRequestData) ->
     mutant=ACCEPTED,
 )  # fmt: skip
 async def another_cluster(controller: Controller) -> None:
-    request = fetch_snapshot_request(controller.log.leader_epoch, MISSING_SNAPSHOT, 0)
-    request.cluster_id = uuid_to_text(random_uuid(controller.random))
-    expect_rejection(await controller.send(request), ErrorCode.INCONSISTENT_CLUSTER_ID)
+    snapshots = [MISSING_SNAPSHOT]
+    with if_possible("a snapshot"):
+        snapshots.append(await latest(controller))
+    for snapshot, position, cluster_id in product(snapshots, (0, 1), await other_cluster_ids(controller)):
+        request = fetch_snapshot_request(controller.log.leader_epoch, snapshot, position)
+        request.cluster_id, request.replica_id = cluster_id, controller.observer_id if controller.is_varied else -1
+        expect_rejection(await controller.send(request), ErrorCode.INCONSISTENT_CLUSTER_ID)
 
 
 @GROUP.case(
@@ -122,6 +137,19 @@ async def in_chunks(controller: Controller) -> None:
     whole = await controller.log.read_snapshot(snapshot)
     chunks = await controller.log.read_snapshot(snapshot, max(1, len(whole) // CHUNKS))
     require(chunks == whole, "snapshot in chunks", f"the same {len(whole)} bytes", f"{len(chunks)} different bytes")
+    for position, max_bytes in (
+        (len(whole) - 1, 100),
+        (len(whole) // 2, 1),
+        (1, len(whole)),
+        (1, 7),
+        (0, len(whole) - 1),
+    ):
+        send = await controller.new_sender()
+        response = await send(fetch_snapshot_request(controller.log.leader_epoch, snapshot, position, max_bytes))
+        chunk = metadata_partition(response.topics)
+        expect(chunk, error_code=ErrorCode.NONE, position=position, size=len(whole))
+        is_part = chunk.unaligned_records and whole.startswith(chunk.unaligned_records, position)
+        require(is_part, f"chunk at position {position}", "the snapshot's bytes from there", "other bytes, or none")
 
 
 @GROUP.case(
@@ -153,7 +181,7 @@ async def outside(controller: Controller) -> None:
 )  # fmt: skip
 async def continues_after_snapshot(controller: Controller) -> None:
     snapshot = await latest(controller)
-    request = fetch_request(controller.log.leader_epoch, snapshot.end_offset, snapshot.epoch)
+    request = fetch_from(controller, controller.log.leader_epoch, snapshot.end_offset, snapshot.epoch)
     response = await fetch(controller, request)
     expect(response, error_code=ErrorCode.NONE)
     is_redirected = response.snapshot_id.epoch >= 0 or response.diverging_epoch.epoch >= 0
@@ -174,14 +202,21 @@ async def continues_after_snapshot(controller: Controller) -> None:
     mutant=on("FetchSnapshot", change={"topics": {"partitions": {"unaligned_records": "", "size": 0}}}),
 )  # fmt: skip
 async def same_metadata(controller: Controller) -> None:
-    (broker,) = await controller.live_brokers(1)
-    await controller.topic([broker])
-    snapshot, epoch = await latest(controller), controller.log.leader_epoch
+    if controller.is_varied:
+        return  # The first round has all kinds of metadata already.
+    await latest(controller)
+    await controller.log.read()
+    brokers = await controller.live_brokers(1)
+    await write_all_kinds(controller)
+    snapshot, epoch = await _next_snapshot(controller, brokers), controller.log.leader_epoch
     log, loaded = MetadataLog(controller.send, epoch, AFTER_FIRST_RECORD), MetadataLog(controller.send, epoch)
     if snapshot.end_offset > COMPARED_MAX:
         raise SkippedError(f"the snapshot covers more than {COMPARED_MAX} records")
     await log.read()
-    if log.snapshot is not None or not log.records:
+    if log.snapshot is not None:  # The suite may have followed the log since an earlier snapshot.
+        log = controller.log
+        await log.read()
+    if not log.records or (log.snapshot is not None and log.snapshot.end_offset >= snapshot.end_offset):
         raise SkippedError("the records that the snapshot covers are deleted")
     replayed = MetadataImage()
     for record in log.records:
@@ -196,9 +231,31 @@ async def same_metadata(controller: Controller) -> None:
     )
 
 
+async def _next_snapshot(controller: Controller, brokers: Sequence[Broker]) -> SnapshotId:
+    """Write a few kilobytes. Returns the snapshot that a controller with a low limit takes then, else the last."""
+    end_offset, _ = await log_end(controller)
+    for _ in range(2):
+        await controller.topic(*[brokers] * FILLING_PARTITIONS)
+        snapshot = await async_poll(
+            partial(latest, controller),
+            controller.settings.quiet_s,
+            until=lambda found: found.end_offset >= end_offset,
+            interval_s=RETRY_S,
+        )
+        if snapshot.end_offset >= end_offset:
+            return snapshot
+    omit(
+        "a snapshot of each kind of metadata",
+        SkippedError("set metadata.log.max.record.bytes.between.snapshots to 5000"),
+    )
+    return snapshot
+
+
 def _in_order(node: BrokerRegistration | ControllerRegistration) -> BrokerRegistration | ControllerRegistration:
-    """Sort the features and listeners of a node: Kafka keeps them in hash maps, so a snapshot may reorder them."""
+    """Sort the features, listeners and directories of a node, which a snapshot of Kafka's may reorder."""
     name = attrgetter("name")
+    if isinstance(node, BrokerRegistration):
+        node = replace(node, directories=tuple(sorted(node.directories)))
     return replace(
         node, features=tuple(sorted(node.features, key=name)), listeners=tuple(sorted(node.listeners, key=name))
     )
@@ -229,8 +286,17 @@ def _contents(image: MetadataImage) -> dict[str, object]:
     mutant=on("FetchSnapshot", change={"topics": {"partitions": {"current_leader": {"leader_id": -1}}}}),
 )  # fmt: skip
 async def names_the_leader(controller: Controller) -> None:
-    request = fetch_snapshot_request(controller.log.leader_epoch, await latest(controller), 0)
-    response = await controller.send(request)
+    snapshot = await latest(controller)
+    for chunk in (0, FETCH_BYTES), (0, 1), (1, 1), (1, FETCH_BYTES):
+        response = await controller.send(fetch_snapshot_request(controller.log.leader_epoch, snapshot, *chunk))
+        await _expect_leader(controller, response)
+    for epoch, named in (controller.log.leader_epoch - 1, snapshot), (controller.log.leader_epoch, MISSING_SNAPSHOT):
+        response = await controller.send(fetch_snapshot_request(epoch, named, 0))
+        if not response.error_code:  # Kafka fails to encode these responses, as C-SNP-02 and C-SNP-03 show.
+            await _expect_leader(controller, response)
+
+
+async def _expect_leader(controller: Controller, response: FetchSnapshotResponseData) -> None:
     leader = metadata_partition(response.topics).current_leader
     expect(leader, leader_id=controller.quorum.leader_id, leader_epoch=controller.log.leader_epoch)
     if controller.version(ApiKey.FETCH_SNAPSHOT) >= ENDPOINTS_SINCE_VERSION:

@@ -6,9 +6,9 @@ their results.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Final, TypeAlias
+from functools import partial
+from typing import Final
 
 import trio
 
@@ -18,148 +18,41 @@ from pykraft.conformance.case import (
     Level,
     Option,
     SkippedError,
+    concurrently,
     expect,
+    expect_equal,
+    if_possible,
     on,
-    only,
     require,
-    setting_up,
 )
-from pykraft.conformance.controller.brokers import Broker
-from pykraft.conformance.controller.effects import NOT_FENCED
-from pykraft.conformance.controller.observation import Failures, Observation
+from pykraft.conformance.controller.metadata_log import MetadataLog
 from pykraft.conformance.controller.quorum_requests import describe, vote
+from pykraft.conformance.controller.sessions import SESSION, expect_expiry, session_s, was_fenced
+from pykraft.conformance.controller.situations import begin_shutdown
 from pykraft.conformance.controller.target import BROKER_IDS, Controller
 from pykraft.conformance.controller.topics import create, topic
-from pykraft.image.model import ResourceType
-from pykraft.protocol.api import ApiKey
+from pykraft.conformance.controller.workload import write_all_kinds
+from pykraft.image.metadata_image import MetadataImage
 from pykraft.protocol.errors import ErrorCode
-from pykraft.protocol.messages.describe_configs_request import DescribeConfigsRequestData, DescribeConfigsResource
-from pykraft.protocol.uuids import random_uuid
 
 GROUP: Final = Group[Controller]("C-TIM", "sessions, timeouts and durability")
 
-SESSION_KEY: Final = "broker.session.timeout.ms"
-HEARTBEATS_IN_SESSION: Final = 4.5
-WATCHED_SESSIONS: Final = 1.3
-PROBES_IN_SESSION: Final = 30
-SLACK: Final = 0.25
-SLACK_S: Final = 1.0
-"""A session may expire late by the fraction SLACK of its length, plus SLACK_S."""
 WITHOUT_LEADER_S_MAX: Final = 3.0
 """Twice Kafka's default of controller.quorum.election.timeout.ms, plus a second."""
 RESTART_S_MAX: Final = 60.0
 TOPICS_BEFORE_RESTART: Final = 50
 
 
-async def session_s(controller: Controller) -> float:
-    """Return broker.session.timeout.ms in seconds, from DescribeConfigs or else from the settings."""
-    leader = DescribeConfigsResource(ResourceType.BROKER, str(controller.quorum.leader_id), [SESSION_KEY])
-    values = []
-    if controller.offers(ApiKey.DESCRIBE_CONFIGS):
-        with suppress(FailedError):
-            found = only((await controller.send(DescribeConfigsRequestData([leader]))).results)
-            values = [
-                each.value for each in found.configs if each.name == SESSION_KEY and (each.value or "").isdecimal()
-            ]
-    return int(values[0]) / 1000 if values else controller.settings.session_s
-
-
-async def watch(controller: Controller) -> Failures:
-    """Run all of WATCHES, each with a broker of its own."""
-    session, failures = await session_s(controller), dict[str, FailedError | SkippedError | None]()
-    brokers = [await controller.broker(await controller.new_sender()) for _ in WATCHES]
-
-    async def run(scenario: Watch, broker: Broker) -> None:
-        failures[scenario.__name__] = None
-        try:
-            await scenario(controller, broker, session)
-        except (FailedError, SkippedError) as failure:
-            failures[scenario.__name__] = failure
-
-    for broker in brokers:
-        with setting_up("starting a broker"):
-            await broker.serve()
-    async with trio.open_nursery() as nursery:
-        for scenario, broker in zip(WATCHES, brokers, strict=True):
-            nursery.start_soon(run, scenario, broker)
-    return failures
-
-
-async def restarts(controller: Controller, broker: Broker, session: float) -> None:
-    """Register another incarnation of a broker, retrying until the session has expired."""
-    sent_s = trio.current_time()
-    expect(await broker.heartbeat(), error_code=ErrorCode.NONE)
-    responded_s = trio.current_time()
-    incarnation, latest_s = random_uuid(controller.random), responded_s + session * (1 + SLACK) + SLACK_S
-    while (await broker.register(incarnation_id=incarnation)).error_code:
-        late_s = trio.current_time() - responded_s
-        require(
-            trio.current_time() < latest_s,
-            "registration of a new incarnation",
-            f"accepted after {session:g} s",
-            f"rejected after {late_s:.1f} s",
-        )
-        await trio.sleep(session / PROBES_IN_SESSION)
-    early_s = trio.current_time() - sent_s
-    require(
-        early_s >= session,
-        "registration of a new incarnation",
-        f"rejected for {session:g} s",
-        f"accepted after {early_s:.1f} s",
-    )
-
-
-async def stops_heartbeats(controller: Controller, broker: Broker, session: float) -> None:
-    """Send no more heartbeats, and wait until the broker is fenced."""
-    begun_s = trio.current_time()
-    while True:
-        found = (await controller.image()).brokers.get(broker.id)
-        after_s = trio.current_time() - begun_s
-        if found is None or found.fenced:
-            break
-        if after_s > session * (1 + SLACK) + SLACK_S:
-            wanted, got = f"fenced after {session:g} s", f"unfenced after {after_s:.1f} s"
-            raise FailedError(wanted, got, "broker without heartbeats", cause=NOT_FENCED)
-        await trio.sleep(session / PROBES_IN_SESSION)
-    require(found, "metadata log", f"broker {broker.id}", "no such broker")
-    # Its last heartbeat was a little earlier.
-    require(
-        after_s >= session * (1 - SLACK),
-        "broker without heartbeats",
-        f"fenced after {session:g} s",
-        f"fenced after {after_s:.1f} s",
-    )
-
-
-async def serves(controller: Controller, broker: Broker, session: float, offset: int | None = None) -> None:
-    """Send heartbeats for longer than a session."""
-    fields = {} if offset is None else {"current_metadata_offset": offset}
-    end_s = trio.current_time() + session * WATCHED_SESSIONS
-    while trio.current_time() < end_s:
-        await trio.sleep(session / HEARTBEATS_IN_SESSION)
-        expect(await broker.heartbeat(**fields), error_code=ErrorCode.NONE, is_fenced=False)
-
-
-async def stops_fetching(controller: Controller, broker: Broker, session: float) -> None:
-    """Send heartbeats whose CurrentMetadataOffset does not advance."""
-    await serves(controller, broker, session, offset=broker.epoch)
-
-
-Watch: TypeAlias = Callable[[Controller, Broker, float], Awaitable[None]]
-WATCHES: Final[tuple[Watch, ...]] = (restarts, stops_heartbeats, serves, stops_fetching)
-SESSION: Final = Observation(watch)
-
-
 @GROUP.case(
     "C-TIM-01", Level.MUST, "a new incarnation can register only after the session of the previous one has expired",
-    rule="A controller must reject a new incarnation of a broker for broker.session.timeout.ms after the last "
-    "heartbeat of the previous one, and accept it soon after that.",
+    rule="A controller must reject a new incarnation of an unfenced broker for broker.session.timeout.ms after the "
+    "last heartbeat of the previous one, and accept it soon after that.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="BrokerHeartbeatManager.hasValidSession",
-    mutant=on("BrokerRegistration", nth=5, change={"error_code": "NONE"}),
+    mutant=on("BrokerRegistration", change={"error_code": "NONE"}),
 )  # fmt: skip
 async def another_incarnation(controller: Controller) -> None:
-    await SESSION.check(controller, restarts.__name__)
+    await SESSION.check(controller, "restarts")
 
 
 @GROUP.case(
@@ -168,10 +61,10 @@ async def another_incarnation(controller: Controller) -> None:
     "arrive in time.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="BrokerHeartbeatManager.touch",
-    mutant=on("BrokerHeartbeat", nth=9, change={"is_fenced": True}),
+    mutant=on("BrokerHeartbeat", version=0, change={"is_fenced": True}),
 )  # fmt: skip
 async def heartbeats(controller: Controller) -> None:
-    await SESSION.check(controller, serves.__name__)
+    await SESSION.check(controller, "serves")
 
 
 @GROUP.case(
@@ -180,10 +73,10 @@ async def heartbeats(controller: Controller) -> None:
     "no longer advances.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="BrokerHeartbeatManager.touch",
-    mutant=on("BrokerHeartbeat", nth=9, change={"is_fenced": True}),
+    mutant=on("BrokerHeartbeat", nth=11, change={"is_fenced": True}),
 )  # fmt: skip
 async def behind(controller: Controller) -> None:
-    await SESSION.check(controller, stops_fetching.__name__)
+    await SESSION.check(controller, "stops fetching")
 
 
 @GROUP.case(
@@ -240,21 +133,35 @@ async def force_election(controller: Controller) -> None:
     "session for each unfenced broker instead of fencing it.",
     apis="BrokerRegistration, BrokerHeartbeat, DescribeQuorum, Vote, Fetch v13+",
     source="ClusterControlManager.activate", needs=Option.DISRUPTIVE,
-    mutant=on("BrokerHeartbeat", nth=4, error="STALE_BROKER_EPOCH"),
+    mutant=on("BrokerHeartbeat", nth=6, error="STALE_BROKER_EPOCH"),
 )  # fmt: skip
 async def next_leader(controller: Controller) -> None:
     session = await session_s(controller)
-    serving, idle = await controller.live_brokers(2)
+    await controller.log.read()
+    with controller.varied({}):
+        serving, idle, idle_leader, leaving, fenced = await controller.brokers(live=4, fenced=1)
+    silent = [idle, idle_leader]
+    with if_possible("partition leaders"):
+        await controller.topic([idle_leader, serving])
+        await begin_shutdown(controller, leaving)
+        silent.append(leaving)
+    await trio.sleep(min(session / 4, 1))  # A session that goes on from before the election then ends too early.
+    deposed_s = trio.current_time()
     await force_election(controller)
-    expect(await serving.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
-    await trio.sleep(session / 2)
-    require(
-        not (await controller.registration(idle)).fenced,
-        "broker without heartbeats",
-        f"no fencing within {session:g} s",
-        "fencing",
+    await concurrently(serving.unfence, fenced.unfence)
+    await controller.log.read()
+    epoch_start = min(
+        (batch.base_offset for batch in controller.log.batches if batch.leader_epoch == controller.leader_epoch),
+        default=0,
     )
-    expect(await serving.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
+    # On a slow machine, a session may have expired before the election.
+    silent = [
+        broker for broker in silent if was_fenced(controller, broker) == was_fenced(controller, broker, epoch_start)
+    ]
+    await concurrently(
+        *(partial(expect_expiry, controller, broker, session, deposed_s, serving.unfence) for broker in silent)
+    )
+    await serving.unfence()
 
 
 @GROUP.case(
@@ -266,11 +173,17 @@ async def next_leader(controller: Controller) -> None:
     mutant=on("CreateTopics", validate_only=True, change={"topics": {"error_code": "NONE"}}),
 )  # fmt: skip
 async def crash(controller: Controller) -> None:
-    (broker,), before = await controller.live_brokers(1), await describe(controller)
+    brokers, before = await controller.brokers(live=2, fenced=1), await describe(controller)
+    await write_all_kinds(controller)
     names = [controller.topic_name() for _ in range(TOPICS_BEFORE_RESTART)]
     for name in names:
         expect((await create(controller, topic(name)))[name], error_code=ErrorCode.NONE)
+    brokers.append(await controller.fenced_broker())
+    acknowledged = _durable(controller, await controller.image_if_served())
     await _restart(controller)
+    controller.log = MetadataLog(controller.send, controller.leader_epoch)
+    if acknowledged:
+        expect_equal("after the restart:", acknowledged, _durable(controller, await controller.image()))
     after = await describe(controller)
     require(
         after.leader_epoch > before.leader_epoch,
@@ -286,7 +199,24 @@ async def crash(controller: Controller) -> None:
         f"{len(names)} topics",
         f"{len(lost)} of them are lost, such as {lost[0]}" if lost else "",
     )
-    expect(await broker.heartbeat(), error_code=ErrorCode.NONE)
+    for broker in brokers:
+        expect(await broker.heartbeat(), error_code=ErrorCode.NONE)
+    highest, epoch = brokers[-1].epoch, (await controller.fenced_broker()).epoch
+    require(epoch > highest, "BrokerEpoch after the restart", f"above {highest}", epoch)
+
+
+def _durable(controller: Controller, image: MetadataImage | None) -> dict[str, object]:
+    """Return what no expiring session changes about the topics and registrations of this run."""
+    found: dict[str, object] = {}
+    if image is None:
+        return found
+    for name, created in image.topics_by_name.items():
+        if name.startswith(controller.prefix):
+            found[f"topic {name}"] = created.id, len(created.partitions), dict(image.topic_configs(name))
+    for broker in image.brokers.values():
+        if broker.id in controller.broker_ids:
+            found[f"broker {broker.id}"] = broker.epoch, broker.incarnation_id, broker.rack, set(broker.listeners)
+    return found
 
 
 @GROUP.case(
@@ -298,4 +228,4 @@ async def crash(controller: Controller) -> None:
     mutant=on("Fetch", change={"responses": {"partitions": {"high_watermark": 0}}}),
 )  # fmt: skip
 async def idle(controller: Controller) -> None:
-    await SESSION.check(controller, stops_heartbeats.__name__)
+    await SESSION.check(controller, "stops heartbeats")

@@ -1,0 +1,195 @@
+"""The scenarios that take a whole broker session. They run concurrently, each with brokers of its own."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final, TypeAlias
+
+import trio
+
+from pykraft.broker.controller_client.identity import CAUGHT_UP_OFFSET
+from pykraft.client.metadata_log import set_replica
+from pykraft.conformance.case import FailedError, SkippedError, expect, if_possible, omit, only, require
+from pykraft.conformance.controller.brokers import Broker
+from pykraft.conformance.controller.effects import NOT_FENCED, effect_of
+from pykraft.conformance.controller.observation import Failures, Observation
+from pykraft.conformance.controller.quorum_requests import fetch_at_end
+from pykraft.conformance.controller.target import Controller
+from pykraft.image.model import ResourceType
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.describe_configs_request import DescribeConfigsRequestData, DescribeConfigsResource
+from pykraft.protocol.uuids import random_uuid
+
+SESSION_KEY: Final = "broker.session.timeout.ms"
+WATCHED_SESSIONS: Final = 1.2
+PROBES_IN_SESSION: Final = 30
+SLACK: Final = 0.25
+SLACK_S: Final = 1.0
+"""A session may expire late by the fraction SLACK of its length, plus SLACK_S."""
+EARLY: Final = 0.98
+"""The fraction of a session before which it must not expire. A controller's clock has a coarser resolution."""
+
+
+async def session_s(controller: Controller) -> float:
+    """Return broker.session.timeout.ms in seconds, from DescribeConfigs or else from the settings."""
+    leader = DescribeConfigsResource(ResourceType.BROKER, str(controller.quorum.leader_id), [SESSION_KEY])
+    values = []
+    if controller.offers(ApiKey.DESCRIBE_CONFIGS):
+        with suppress(FailedError):
+            found = only((await controller.send(DescribeConfigsRequestData([leader]))).results)
+            values = [
+                each.value for each in found.configs if each.name == SESSION_KEY and (each.value or "").isdecimal()
+            ]
+    return int(values[0]) / 1000 if values else controller.settings.session_s
+
+
+def was_fenced(controller: Controller, broker: Broker, since_offset: int = 0) -> bool:
+    """Return whether the log has a record that fences the broker. A heartbeat's response does not show that."""
+    return any(
+        record.offset >= since_offset and effect_of(record.message) == (NOT_FENCED, broker.id)
+        for record in controller.log.records
+    )
+
+
+async def _restarts(controller: Controller, broker: Broker, session: float, **last_heartbeat: Any) -> None:
+    """Register another incarnation of a broker, retrying until the session of its last heartbeat has expired."""
+    await trio.sleep(session / 7)
+    sent_s = trio.current_time()
+    response = await broker.heartbeat(**last_heartbeat)
+    expect(response, error_code=ErrorCode.NONE)
+    if response.is_fenced:
+        return
+    responded_s, field = trio.current_time(), "registration of a new incarnation"
+    incarnation = random_uuid(controller.random)
+    while (await broker.register(incarnation_id=incarnation)).error_code:
+        late_s = trio.current_time() - responded_s
+        require(
+            late_s < session * (1 + SLACK) + SLACK_S,
+            field,
+            f"accepted after {session:g} s",
+            f"rejected after {late_s:.1f} s",
+        )
+        await trio.sleep(session / PROBES_IN_SESSION)
+    early_s = trio.current_time() - sent_s
+    require(early_s >= session * EARLY, field, f"rejected for {session:g} s", f"accepted after {early_s:.1f} s")
+
+
+async def expect_expiry(
+    controller: Controller,
+    broker: Broker,
+    session: float,
+    sent_s: float,
+    meanwhile: Callable[[], Awaitable[object]] | None = None,
+) -> None:
+    """Wait until the log has fenced a broker whose session began between `sent_s` and now. Raises FailedError."""
+    latest_s = trio.current_time() + session * (1 + SLACK) + SLACK_S
+    field, wanted = "broker without heartbeats", f"fenced after {session:g} s"
+    while True:
+        is_overdue = trio.current_time() > latest_s
+        if (await controller.registration(broker)).fenced:
+            break
+        if is_overdue:
+            raise FailedError(wanted, f"unfenced after {trio.current_time() - sent_s:.1f} s", field, cause=NOT_FENCED)
+        if meanwhile is not None:
+            await meanwhile()
+        await trio.sleep(session / PROBES_IN_SESSION)
+    after_s = trio.current_time() - sent_s
+    require(after_s >= session * EARLY, field, wanted, f"fenced after {after_s:.1f} s")
+
+
+async def _stops(controller: Controller, broker: Broker, session: float, **last_heartbeat: Any) -> None:
+    """Send a last heartbeat, and wait until the broker is fenced."""
+    sent_s = trio.current_time()
+    if not (await broker.heartbeat(**last_heartbeat)).is_fenced:
+        await expect_expiry(controller, broker, session, sent_s)
+
+
+async def _only_fetches(controller: Controller, broker: Broker, session: float) -> None:
+    """Stop the heartbeats of a broker that was fenced before, and keep fetching the log in its name."""
+
+    async def fetch_as_broker() -> None:
+        request = await fetch_at_end(controller)
+        set_replica(request, controller.version(ApiKey.FETCH), broker.id)
+        await controller.send(request)
+
+    await broker.heartbeat(want_fence=True)
+    sent_s = trio.current_time()
+    if not (await broker.heartbeat()).is_fenced:
+        await expect_expiry(controller, broker, session, sent_s, fetch_as_broker)
+
+
+async def _serves(
+    controller: Controller,
+    broker: Broker,
+    session: float,
+    *,
+    pause: float = 0.2,
+    is_stuck: bool = False,
+    is_old: bool = False,
+    want_shut_down: bool = False,
+) -> None:
+    """Send heartbeats for longer than a session, with a `pause` that is a fraction of the session."""
+    version = controller.each_version(ApiKey.BROKER_HEARTBEAT)[0] if is_old else None
+    send = partial(
+        broker.heartbeat,
+        version,
+        want_shut_down=want_shut_down,
+        current_metadata_offset=broker.epoch if is_stuck else CAUGHT_UP_OFFSET,
+    )
+    sent_s = trio.current_time()
+    response = await send()
+    has_log = await controller.image_if_served() is not None
+    since_offset = controller.log.end_offset
+    for _ in range(round(WATCHED_SESSIONS / pause)):
+        if want_shut_down and response.should_shut_down:
+            return
+        await trio.sleep_until(sent_s + session * pause)
+        if has_log:
+            await controller.log.read()
+        previous_s, sent_s, is_fenced = sent_s, trio.current_time(), was_fenced(controller, broker, since_offset)
+        response = await send()
+        expect(response, error_code=ErrorCode.NONE)
+        if not want_shut_down:
+            expect(response, is_fenced=False)
+        if trio.current_time() - previous_s >= session * EARLY:
+            omit("some heartbeats", SkippedError("this machine sent one too late"))
+            return
+        require(not is_fenced, "broker with heartbeats", "no fencing in the metadata log", "fencing")
+
+
+Scenario: TypeAlias = Callable[[Controller, Broker, float], Awaitable[None]]
+SCENARIOS: Final[Mapping[str, Sequence[Scenario]]] = {
+    "restarts": (_restarts, partial(_restarts, want_shut_down=True)),
+    "stops heartbeats": (_stops, _stops, partial(_stops, want_shut_down=True), _only_fetches),
+    "serves": (_serves, partial(_serves, pause=0.6, is_old=True), partial(_serves, want_shut_down=True)),
+    "stops fetching": (partial(_serves, is_stuck=True),),
+}
+"""The scenarios of each case. All but a case's first broker lead a partition. The stuck one delays each shutdown."""
+
+
+async def _watch(controller: Controller) -> Failures:
+    session, failures = await session_s(controller), dict[str, FailedError | SkippedError | None].fromkeys(SCENARIOS)
+    runs = [
+        (name, number, scenario) for name, scenarios in SCENARIOS.items() for number, scenario in enumerate(scenarios)
+    ]
+    await controller.image_if_served()  # The first read can be long.
+    brokers = await controller.live_brokers(len(runs))
+    with if_possible("partition leaders"):
+        await controller.topic(*([broker] for broker, (_, number, _) in zip(brokers, runs, strict=True) if number))
+
+    async def run(name: str, scenario: Scenario, broker: Broker) -> None:
+        try:
+            await scenario(controller, broker, session)
+        except (FailedError, SkippedError) as failure:
+            failures[name] = failures[name] or failure
+
+    async with trio.open_nursery() as nursery:
+        for (name, _, scenario), broker in zip(runs, brokers, strict=True):
+            nursery.start_soon(run, name, scenario, broker)
+    return failures
+
+
+SESSION: Final = Observation(_watch)
