@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from pykraft.zookeeper import paths
-from pykraft.zookeeper.ops import ensure_paths, get_children, get_data, require_applied
-from pykraft.zookeeper.port import ANY_VERSION, Create, SetData, ZooKeeperPort
+from pykraft.zookeeper.ops import (
+    ensure_paths,
+    get_children_many,
+    get_data,
+    get_data_many,
+    require_applied,
+)
+from pykraft.zookeeper.port import ANY_VERSION, ChildrenResult, Create, DataResult, SetData, ZooKeeperPort
 
 
 class Znodes:
@@ -19,13 +25,23 @@ class Znodes:
 
     async def read(self, path: str) -> Any:
         """Return the JSON of a znode, its text if that is no JSON, or None when the znode does not exist."""
-        if (found := await get_data(self.port, path)) is None:
-            return None
-        text = (found.data or b"").decode(errors="replace")
-        try:
-            return json.loads(text)
-        except ValueError:
-            return text
+        found = await get_data(self.port, path)
+        return None if found is None else _content(found)
+
+    async def read_all(self, wanted: Sequence[str]) -> dict[str, tuple[Any, int]]:
+        """Return the content, as in `read`, and the version of those of these znodes that exist."""
+        results = zip(wanted, await get_data_many(self.port, wanted), strict=True)
+        return {path: (_content(found), found.stat.version) for path, found in results if isinstance(found, DataResult)}
+
+    async def children(self, *parents: str) -> list[str]:
+        """Return the paths of the children of those of these znodes that exist."""
+        results = zip(parents, await get_children_many(self.port, parents), strict=True)
+        return [
+            f"{parent}/{name}"
+            for parent, found in results
+            if isinstance(found, ChildrenResult)
+            for name in sorted(found.children)
+        ]
 
     async def field(self, path: str, name: str) -> Any:
         """Return a field of the JSON object in a znode, or None when there is no such field."""
@@ -39,16 +55,24 @@ class Znodes:
 
     async def notifications(self, prefix: str) -> list[Any]:
         """Return the contents of the sequential znodes whose paths begin with `prefix`."""
-        parent = paths.parent(prefix)
-        children = [f"{parent}/{name}" for name in sorted(await get_children(self.port, parent) or ())]
-        return [await self.read(path) for path in children if path.startswith(prefix)]
+        children = await self.children(paths.parent(prefix))
+        sequential = [path for path in children if path.removeprefix(prefix).isdecimal()]
+        return [content for content, _ in (await self.read_all(sequential)).values()]
 
     async def write(self, values: Mapping[str, object]) -> None:
         """Create or replace znodes in one transaction. A value is JSON, or None for a znode without data."""
         await ensure_paths(self.port, {paths.parent(path) for path in values} - {"/"})
-        ops = []
+        ops, existing = [], await self.read_all(list(values))
         for path, value in values.items():
             data = None if value is None else json.dumps(value).encode()
-            exists = await get_data(self.port, path) is not None
-            ops.append(SetData(path, data, ANY_VERSION) if exists else Create(path, data))
+
+            ops.append(SetData(path, data, ANY_VERSION) if path in existing else Create(path, data))
         require_applied("preparing ZooKeeper", ops, await self.port.multi(ops))
+
+
+def _content(znode: DataResult) -> Any:
+    text = (znode.data or b"").decode(errors="replace")
+    try:
+        return json.loads(text)
+    except ValueError:
+        return text

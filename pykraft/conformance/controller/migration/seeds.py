@@ -1,0 +1,161 @@
+"""The znodes of the ZooKeeper-mode cluster before its migration. No two values that could be confused are equal."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final, TypeAlias
+
+from msgspec.structs import replace
+
+from pykraft.conformance.controller.migration.facts import acl_entry, acl_path, token_fields
+from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
+from pykraft.image.model import NO_LEADER, Acl, DelegationToken
+from pykraft.protocol.uuids import Uuid, uuid_to_text
+from pykraft.zookeeper import paths
+from pykraft.zookeeper.fake.small_cluster import CONTROLLER_EPOCH
+
+RESOURCE_TYPES: Final = ("Topic", "Group", "Cluster", "TransactionalId", "DelegationToken", "User")
+STATE_VERSIONS: Final = (5, 0, 3, 2, 8, 1, 6)
+"""The versions that the state znodes get in turn. They are the partition epochs."""
+
+SeededPartition: TypeAlias = tuple[list[int], int, list[int]]
+"""The replicas, the leader and the ISR."""
+
+
+def config_znode(values: Mapping[str, str]) -> object:
+    """Return the JSON of a znode below /config."""
+    return {"version": 1, "config": values}
+
+
+def seeded_id(name: str) -> Uuid:
+    """Return the id of a seeded topic."""
+    return b"\x10\xbf\xfe" + hashlib.sha256(name.encode()).digest()[:13]  # Its text has `_` and `-`.
+
+
+def usual_partitions(ids: Sequence[int]) -> list[SeededPartition]:
+    """Return three partitions: one in sync, one whose preferred replica is out of sync, and one with a lone leader."""
+    a, b, c, *_ = ids
+    return [([a, b, c], a, [a, b, c]), ([a, b, c], b, [c, b]), ([b, c, a], a, [a])]
+
+
+def topic_znodes(
+    name: str, partitions: Sequence[SeededPartition], configs: Mapping[str, str], **assignment: object
+) -> dict[str, object]:
+    """Return the znodes of a topic. `assignment` has further fields of the topic's own znode."""
+    replicas = {str(index): partitions[index][0] for index in reversed(range(len(partitions)))}
+    znodes: dict[str, object] = {
+        paths.topic(name): {
+            "version": 3,
+            "topic_id": uuid_to_text(seeded_id(name)),
+            "partitions": replicas,
+            **assignment,
+        },
+        paths.topic_config(name): config_znode(configs),
+    }
+    for index, (_, leader, isr) in enumerate(partitions):
+        znodes[paths.topic_partition_state(name, index)] = {
+            "version": 1,
+            "leader": leader,
+            "leader_epoch": (len(name) + 3 * index) % 11,
+            "controller_epoch": CONTROLLER_EPOCH - index % 2,
+            "isr": isr,
+        }
+    return znodes
+
+
+def usual_topic(name: str, ids: Sequence[int]) -> dict[str, object]:
+    """Return the znodes of a topic with `usual_partitions` and two configs."""
+    return topic_znodes(
+        name, usual_partitions(ids), {"retention.ms": f"{len(name)}000000", "cleanup.policy": "compact"}
+    )
+
+
+def common_topics(ids: Sequence[int]) -> dict[str, object]:
+    """Return the topics of every migration. The fourth broker has one replica, which is out of sync and comes last."""
+    a, b, c, absent, *_ = ids
+    usual = usual_partitions(ids)
+    many = [*usual, ([c, b, a], NO_LEADER, [c]), *usual, ([b, a, absent], a, [a, b]), *usual, ([c, a, b], c, [a, b, c])]
+    configs = {
+        "cleanup.policy": "compact,delete",
+        "retention.bytes": "-1",
+        "min.insync.replicas": "2",
+        "preallocate": "false",
+        "min.cleanable.dirty.ratio": "0.25",
+        "leader.replication.throttled.replicas": f"0:{a},1:{b}",
+        "follower.replication.throttled.replicas": "",
+        "max.message.bytes": "2000000",
+    }
+    return {
+        **usual_topic("__consumer_offsets", ids),
+        **topic_znodes("bare", [([b], b, [b])], {}),
+        **topic_znodes("eu.Orders_v2", many, configs),
+        **usual_topic("payments", ids),
+    }
+
+
+def acl_znodes(acls: Iterable[Acl] = ()) -> dict[str, object]:
+    """Return the znodes of these ACLs, and the empty ones that the authorizer of a ZooKeeper-mode broker creates."""
+    stores = [f"{store}/{kind}" for store in (paths.ACLS_LITERAL, paths.ACLS_PREFIXED) for kind in RESOURCE_TYPES]
+    znodes: dict[str, Any] = dict.fromkeys([*stores, paths.ACL_CHANGES_LITERAL, paths.ACL_CHANGES_EXTENDED])
+    for acl in acls:
+        znodes.setdefault(acl_path(acl), {"version": 1, "acls": []})["acls"].append(acl_entry(acl))
+    return znodes
+
+
+def similar_acls(name: str, pattern: PatternType) -> list[Acl]:
+    """Return ACLs of a topic, each of which differs from the first in one field."""
+    first = Acl(AclResourceType.TOPIC, name, pattern, "User:ann", "*", AclOperation.READ, AclPermission.ALLOW)
+    return [
+        first,
+        replace(first, principal="User:CN=bob,O=x y"),
+        replace(first, host="192.0.2.1"),
+        replace(first, operation=AclOperation.DESCRIBE_CONFIGS),
+        replace(first, permission_type=AclPermission.DENY),
+    ]
+
+
+def acls_of_each_kind(name: str) -> list[Acl]:
+    """Return `similar_acls` and an ACL of each other resource type in both pattern types, and those with wildcards."""
+    literal, allow = PatternType.LITERAL, AclPermission.ALLOW
+    acls = [
+        Acl(
+            AclResourceType.CLUSTER, "kafka-cluster", literal, f"User:{name}", "*", AclOperation.IDEMPOTENT_WRITE, allow
+        ),
+        Acl(AclResourceType.GROUP, "*", literal, f"Group:{name}", "2001:db8::1", AclOperation.ALL, allow),
+    ]
+    others = (
+        AclResourceType.GROUP,
+        AclResourceType.TRANSACTIONAL_ID,
+        AclResourceType.DELEGATION_TOKEN,
+        AclResourceType.USER,
+    )
+    for pattern in literal, PatternType.PREFIXED:
+        acls += similar_acls(name, pattern)
+        acls += [Acl(kind, f"{name}:1%20", pattern, "User:*", "*", AclOperation.DESCRIBE, allow) for kind in others]
+    return acls
+
+
+def token_znodes(tokens: Iterable[DelegationToken] = ()) -> dict[str, object]:
+    """Return the znodes of these tokens, and the empty ones that a ZooKeeper-mode broker creates for tokens."""
+    znodes: dict[str, object] = dict.fromkeys([paths.DELEGATION_TOKENS, paths.DELEGATION_TOKEN_CHANGES])
+    return znodes | {paths.delegation_token(token.token_id): {"version": 3, **token_fields(token)} for token in tokens}
+
+
+def client_entities(user: str, client: str) -> list[Mapping[str, str | None]]:
+    """Return each kind of entity that has quotas for clients, with plain names, names to escape, and defaults."""
+    odd_user, odd_client = f"CN={user}/x y+z@ü", f"{client}*:%41 +"
+    return [
+        {"user": user},
+        {"user": odd_user},
+        {"user": None},
+        {"client-id": client},
+        {"client-id": odd_client},
+        {"client-id": None},
+        {"user": user, "client-id": client},
+        {"user": user, "client-id": None},
+        {"user": odd_user, "client-id": odd_client},
+        {"user": None, "client-id": client},
+        {"user": None, "client-id": None},
+        {"user": f"{user}-without-quota", "client-id": client},
+    ]

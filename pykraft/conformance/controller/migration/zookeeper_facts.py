@@ -1,0 +1,118 @@
+"""Reads all metadata in ZooKeeper as facts. What is malformed counts as missing, so that it shows as a difference."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from contextlib import suppress
+from typing import Any, Final
+
+from pykraft.conformance.controller.migration.facts import FRACTIONAL_QUOTAS, MECHANISMS, Aspect, Facts, acl_key
+from pykraft.conformance.controller.migration.znodes import Znodes
+from pykraft.zookeeper import paths
+
+_CONFIG_DIRECTORIES: Final = {
+    Aspect.TOPIC_CONFIG: [paths.CONFIG_TOPICS],
+    Aspect.BROKER_CONFIG: [paths.CONFIG_BROKERS],
+    Aspect.QUOTA: [paths.CONFIG_USERS, paths.CONFIG_CLIENTS, paths.CONFIG_IPS],
+    Aspect.CREDENTIAL: [paths.CONFIG_USERS],
+}
+
+
+async def of_zookeeper(znodes: Znodes, aspects: Collection[Aspect]) -> Facts:
+    """Return these aspects of ZooKeeper. Raises ZooKeeperError."""
+    facts: Facts = {}
+    if {Aspect.TOPIC_ID, Aspect.ASSIGNMENT, Aspect.REASSIGNMENT}.intersection(aspects):
+        facts |= await _assignments(znodes)
+    if {Aspect.STATE, Aspect.PARTITION_EPOCH}.intersection(aspects):
+        facts |= await _states(znodes)
+    for aspect in _CONFIG_DIRECTORIES:
+        if aspect in aspects:
+            facts |= await _configs(znodes, aspect)
+    if Aspect.ACL in aspects:
+        facts |= await _acls(znodes)
+    if Aspect.TOKEN in aspects:
+        facts |= await _tokens(znodes)
+    return {key: value for key, value in facts.items() if key[0] in aspects}
+
+
+def _object(value: object) -> dict[str, Any]:
+    return value if isinstance(value, dict) else {}
+
+
+def _unordered(value: Any) -> Any:
+    with suppress(TypeError):
+        return sorted(value)
+    return value
+
+
+async def _below(znodes: Znodes, *parents: str) -> dict[str, dict[str, Any]]:
+    """Return the JSON object in each child of these znodes, by its path."""
+    found = await znodes.read_all(await znodes.children(*parents))
+    return {path: _object(content) for path, (content, _) in found.items()}
+
+
+async def _assignments(znodes: Znodes) -> Facts:
+    facts: Facts = {}
+    for path, topic in (await _below(znodes, paths.BROKER_TOPICS)).items():
+        name = path.rpartition("/")[2]
+        facts[Aspect.TOPIC_ID, name] = topic.get("topic_id") or "a znode without an id"
+        for index, replicas in _object(topic.get("partitions")).items():
+            facts[Aspect.ASSIGNMENT, f"{name}-{index}"] = replicas
+        for kind in "adding_replicas", "removing_replicas":
+            for index, replicas in _object(topic.get(kind)).items():
+                if replicas:
+                    facts[Aspect.REASSIGNMENT, f"{name}-{index}: {kind}"] = _unordered(replicas)
+    return facts
+
+
+async def _states(znodes: Znodes) -> Facts:
+    topics = await znodes.children(paths.BROKER_TOPICS)
+    partitions = await znodes.children(*(f"{topic}/partitions" for topic in topics))
+    facts: Facts = {}
+    for path, (content, version) in (await znodes.read_all([f"{partition}/state" for partition in partitions])).items():
+        *_, name, _, index, _ = path.split("/")
+        state = _object(content)
+        facts[Aspect.STATE, f"{name}-{index}"] = {
+            "leader": state.get("leader"),
+            "leader_epoch": state.get("leader_epoch"),
+            "isr": _unordered(state.get("isr")),
+        }
+        facts[Aspect.PARTITION_EPOCH, f"{name}-{index}"] = version
+    return facts
+
+
+async def _configs(znodes: Znodes, aspect: Aspect) -> Facts:
+    entities = await _below(znodes, *_CONFIG_DIRECTORIES[aspect])
+    if aspect is Aspect.QUOTA:
+        entities |= await _below(
+            znodes, *(f"{path}/clients" for path in entities if path.startswith(paths.CONFIG_USERS))
+        )
+    facts: Facts = {}
+    for path, entity in entities.items():
+        for key, value in _object(entity.get("config")).items():
+            if (key in MECHANISMS.values()) == (aspect is Aspect.CREDENTIAL):
+                subject = f"{key} of {path.removeprefix(f'{paths.CONFIG}/')}"
+                facts[aspect, subject] = "null" if value is None else value
+                if key in FRACTIONAL_QUOTAS:
+                    with suppress(TypeError, ValueError):
+                        facts[aspect, subject] = float(value)
+    return facts
+
+
+async def _acls(znodes: Znodes) -> Facts:
+    facts: Facts = {}
+    for path, resource in (
+        await _below(znodes, *await znodes.children(paths.ACLS_LITERAL, paths.ACLS_PREFIXED))
+    ).items():
+        if isinstance(entries := resource.get("acls"), list):
+            facts |= {acl_key(path, _object(entry)): "present" for entry in entries}
+    return facts
+
+
+async def _tokens(znodes: Znodes) -> Facts:
+    facts: Facts = {}
+    for path, token in (await _below(znodes, paths.DELEGATION_TOKENS)).items():
+        token.pop("version", None)
+        token.setdefault("tokenRequester", token.get("owner"))  # Before version 3, the owner has requested it.
+        facts[Aspect.TOKEN, path.rpartition("/")[2]] = token | {"renewers": _unordered(token.get("renewers"))}
+    return facts
