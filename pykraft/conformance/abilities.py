@@ -33,7 +33,7 @@ ABILITIES: Final[Mapping[str, tuple[str, str]]] = {
     "migrate from ZooKeeper": (
         _migration_cases(6, 7, 14, 17, 27, 35, 37, 40, 53),
         _migration_cases(
-            1, *range(8, 13), 15, 16, *range(18, 26), *range(28, 34), 36, 38, 39, *range(41, 50), 52, 54, 55, 56
+            1, *range(8, 13), 15, 16, *range(18, 26), *range(28, 34), 36, 38, 39, *range(41, 50), 52, *range(54, 59)
         ),
     ),
     "migrate ACLs": ("C-MIG-21 C-MIG-45", "C-MIG-46"),

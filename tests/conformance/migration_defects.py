@@ -15,7 +15,7 @@ from pykraft.migration.zk_planner import ZkPlanner
 from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.server.migration import broker_channels, fenced_writes, jobs
 from pykraft.zookeeper import paths, znodes
-from pykraft.zookeeper.port import ANY_VERSION, Create
+from pykraft.zookeeper.port import ANY_VERSION, Create, Delete
 
 AS_RULES = {
     "serves_another_state": misreads("ZkMigrationStateRecord", zk_migration_state=ZkMigrationState.PRE_MIGRATION)
@@ -156,3 +156,33 @@ def ignores_controller_epoch():
 
 def ignores_migration_version():
     return _ignores_version(paths.MIGRATION)
+
+
+def deletes_without_fence():
+    def unconditional(fenced, *arguments, **options):
+        ops = fenced(*arguments, **options)
+        if not any(isinstance(op, Delete) for op in ops):
+            return ops
+        return [replace(op, version=ANY_VERSION) if op.path == paths.CONTROLLER_EPOCH else op for op in ops]
+
+    return _around(fenced_writes, "fenced", unconditional)
+
+
+def copies_configs_of_one_topic():
+    first = {}
+
+    def is_kept(message):
+        is_config = type(message).__name__ == "ConfigRecord"
+        return not is_config or first.setdefault("name", message.resource_name) == message.resource_name
+
+    return _around(
+        jobs.BatchBuffer,
+        "add",
+        lambda add, buffer, records: add(buffer, [record for record in records if is_kept(record.message)]),
+    )
+
+
+def writes_all_replicas_as_isr():
+    return _around(
+        ZkPlanner, "_encode_state", lambda encode, planner, state: encode(planner, replace(state, isr=state.replicas))
+    )

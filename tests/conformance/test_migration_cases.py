@@ -17,6 +17,7 @@ from pykraft.conformance.abilities import abilities
 from pykraft.conformance.case import Case, Mutant, Option, defect
 from pykraft.conformance.controller.migration import GROUP, steps
 from pykraft.conformance.controller.migration import run as migration_run
+from pykraft.conformance.controller.migration.mutants import miscopies, omits
 from pykraft.conformance.controller.target import Controller, Settings
 from pykraft.conformance.report import Result, Verdict
 from pykraft.conformance.runner import Selection, run
@@ -42,6 +43,17 @@ PATIENT: Final = 20.0, 5.0
 TAKEOVER: Final = ("C-MIG-02", "C-MIG-01", "C-MIG-06", "C-MIG-07")
 
 pytestmark = pytest.mark.integration
+PARTIAL_MUTANTS: Final = {
+    "C-MIG-14": miscopies("PartitionRecord", partition_epoch=1),
+    "C-MIG-17": defect("copies_configs_of_one_topic"),
+    "C-MIG-35": defect("writes_all_replicas_as_isr"),
+    "C-MIG-37": omits("SetData .*/partitions/[^0]/state"),
+    "C-MIG-39": omits("Delete /config/topics/(?!pykraft).*"),
+    "C-MIG-42": omits("SetData /config/users/<default>/clients/.*"),
+    "C-MIG-46": omits("SetData /kafka-acl-extended/.*"),
+    "C-MIG-53": defect("deletes_without_fence"),
+}
+"""Each breaks its rule only for some data."""
 
 
 @contextmanager
@@ -93,9 +105,13 @@ def test_pykraft_passes(release: Release) -> None:
     assert not wrong, "\n".join(wrong)
     passed = [each.id for each in results if each.verdict is Verdict.PASS]
     assert passed == [case.id for case in GROUP if case.applies_to(release)]
+    if release == RELEASE:
+        assert [each.reason for each in results if each.reason] == [], "a part of the set-up was left out"
 
 
-@pytest.mark.parametrize("hidden", [None, ApiKey.DELETE_TOPICS, ApiKey.BROKER_HEARTBEAT], ids=str)
+@pytest.mark.parametrize(
+    "hidden", [pytest.param(None, marks=pytest.mark.nightly), ApiKey.DELETE_TOPICS, ApiKey.BROKER_HEARTBEAT], ids=str
+)
 def test_the_declared_apis_are_enough_and_a_missing_one_only_skips(hidden) -> None:
     zookeeper, listed = FakeZooKeeper(), {}
     for case in GROUP:
@@ -126,7 +142,8 @@ def with_mutant(mutant: Mutant, ids: Sequence[str], timeout_s: float, quiet_s: f
         return step._replace(check=check) if step.case.id in ids else step
 
     mutant = AS_RULES.get(mutant.get("defect"), mutant)
-    chosen = [hurried(each) for each in steps.STEPS if each.case.id in (*TAKEOVER, *ids)]
+    takeover = [next(each for each in steps.STEPS if each.case.id == id_) for id_ in TAKEOVER]
+    chosen = [hurried(each) for each in steps.STEPS if each in takeover or each.case.id in ids]
     while chosen[-1].case.id not in ids:
         chosen.pop()
     zookeeper = FakeZooKeeper()
@@ -143,12 +160,16 @@ def with_mutant(mutant: Mutant, ids: Sequence[str], timeout_s: float, quiet_s: f
         return run_cases(c, zookeeper, RELEASE, ids, RESPONSE_TIMEOUT_S)
 
 
-@pytest.mark.parametrize("case", list(GROUP), ids=lambda case: case.id)
-def test_the_mutant_is_found(case: Case[Controller]) -> None:
-    (result,) = with_mutant(case.mutant, [case.id], *QUICK)
-    if unrelated_to(case.mutant, result):  # On a loaded machine, the short waits may be to blame.
-        (result,) = with_mutant(case.mutant, [case.id], *PATIENT)
-    assert not (problem := unrelated_to(case.mutant, result)), "\n".join([problem, *details(result, "")])
+@pytest.mark.parametrize(
+    ("case_id", "mutant"),
+    [pytest.param(case.id, case.mutant, id=case.id) for case in GROUP]
+    + [pytest.param(id_, mutant, id=f"{id_}-partial") for id_, mutant in PARTIAL_MUTANTS.items()],
+)
+def test_the_mutant_is_found(case_id: str, mutant: Mutant) -> None:
+    (result,) = with_mutant(mutant, [case_id], *QUICK)
+    if unrelated_to(mutant, result):  # On a loaded machine, the short waits may be to blame.
+        (result,) = with_mutant(mutant, [case_id], *PATIENT)
+    assert not (problem := unrelated_to(mutant, result)), "\n".join([problem, *details(result, "")])
 
 
 @pytest.mark.nightly

@@ -2,55 +2,102 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from collections.abc import Awaitable, Iterable
+from functools import partial
+from itertools import product
+from operator import lt
+from typing import Any
 
 import trio
+from msgspec.structs import replace
 
-from pykraft.conformance.case import Level, Mutant, defect, expect, on, require, setting_up
-from pykraft.conformance.controller.migration.run import MigrationRun
+from pykraft.broker.broker import SimulatedBroker
+from pykraft.conformance.case import Level, Mutant, defect, expect, if_possible, on, require, setting_up
+from pykraft.conformance.controller.migration.broker_view import (
+    EPOCH_DURING_DELETE,
+    FULL,
+    LEADER_DURING_DELETE,
+    BrokerView,
+)
+from pykraft.conformance.controller.migration.facts import SENT_PARTITIONS, Aspect
+from pykraft.conformance.controller.migration.mirror import Mirror
+from pykraft.conformance.controller.migration.run import HOSTS, MigrationRun
+from pykraft.conformance.controller.migration.seeds import usual_topic
 from pykraft.conformance.controller.migration.steps import step
-from pykraft.conformance.controller.partitions import Partition
-from pykraft.conformance.controller.topics import create, topic
-from pykraft.migration.propagator import EPOCH_DURING_DELETE, RequestType
+from pykraft.conformance.controller.partitions import Election, Partition, Place
+from pykraft.conformance.controller.situations import States, unregister
+from pykraft.conformance.controller.target import assigned_topic
+from pykraft.conformance.controller.topics import add_partitions, create
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrRequestData
 from pykraft.protocol.messages.stop_replica_request import StopReplicaRequestData
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData
+from pykraft.protocol.uuids import random_uuid
 from pykraft.transport import FrameError
 
-TOPICS: Final = 3
-LEADER_DURING_DELETE: Final = -2
-"""Source: LeaderAndIsr.scala."""
 
+async def expect_sent(
+    migration: MigrationRun, broker_ids: Iterable[int], kind: type, place: Place, **wanted: object
+) -> None:
+    """Wait until each broker's latest request of a kind for a partition has these fields. Raises FailedError."""
 
-async def expect_sent(migration: MigrationRun, broker_id: int, kind: type, name: str, **wanted: object) -> None:
-    """Wait until a broker's latest request of a kind for a topic has these partition fields. Raises FailedError."""
+    async def latest(view: BrokerView) -> object:
+        state = view.last_state(kind, place.topic, place.partition)
+        return "no request" if state is None else {field: getattr(state, field) for field in wanted}
 
-    async def latest() -> object:
-        requests: list[Any] = [each for each in migration.received[broker_id] if type(each) is kind]
-        topics = [each for request in requests for each in request.topic_states if each.topic_name == name]
-        states = [state for each in topics for state in each.partition_states]
-        return {field: getattr(states[-1], field) for field in wanted} if states else "no request"
-
-    await migration.becomes(f"partition in {kind.__name__.removesuffix('Data')}", latest, wanted)
-
-
-async def expect_informed(migration: MigrationRun, partition: Partition, *broker_ids: int) -> None:
-    """Wait until these brokers, or all, have been sent the partition's state in the log. Raises FailedError."""
-    state = await partition.state()
-    wanted = {"leader": state.leader, "leader_epoch": state.leader_epoch}
-    lists = {"isr": list(state.isr), "replicas": list(state.replicas)}
-    for broker_id in broker_ids or migration.ids:
-        await expect_sent(migration, broker_id, UpdateMetadataRequestData, partition.topic, **wanted, **lists)
-        if broker_id in state.replicas:
-            await expect_sent(
-                migration, broker_id, LeaderAndIsrRequestData, partition.topic, **wanted, **lists,
-                partition_epoch=state.partition_epoch,
-            )  # fmt: skip
+    for broker_id in broker_ids:
+        if broker_id in migration.views:
+            field = f"{place} in {kind.__name__.removesuffix('Data')} to broker {broker_id}"
+            await migration.becomes(field, partial(latest, migration.views[broker_id]), wanted)
 
 
 def _with_partitions(api: str, **fields: object) -> Mutant:
     return on(api, change_request={"topic_states": {"partition_states": fields}})
+
+
+async def _announces(migration: MigrationRun, *brokers: SimulatedBroker) -> str:
+    """Create a topic on all hosts, and wait until these brokers have heard of it. Raises FailedError."""
+    name = await migration.controller.topic((await migration.replicas())[:HOSTS])
+
+    async def uninformed() -> list[int]:
+        return [
+            broker.broker_id
+            for broker in brokers
+            if migration.views[broker.broker_id].last_state(UpdateMetadataRequestData, name, 0) is None
+        ]
+
+    await migration.becomes("brokers that lack a new topic", uninformed, [])
+    return name
+
+
+async def _survives(
+    migration: MigrationRun, faulty: SimulatedBroker, api: str, error: ErrorCode | None, times: int
+) -> None:
+    """Let a broker reject the requests of an API, or close the connection without an `error`, and then recover."""
+    usual, failed = faulty.answers[api], []
+
+    def fail(request: Any, response: Any) -> Any:
+        failed.append(usual(request, response))
+        if error is None:
+            raise FrameError("the broker closes the connection")
+        return replace(response, error_code=error)
+
+    async def failures() -> int:
+        return len(failed)
+
+    others = [broker for broker in migration.brokers[:HOSTS] if broker is not faulty]
+    faulty.answers[api] = fail
+    try:
+        for count in range(times):
+            name = await _announces(migration, *others)
+            if api == "StopReplica":
+                await migration.delete(name)
+            await migration.poll(failures, partial(lt, count))
+        await _announces(migration, *others)
+    finally:
+        faulty.answers[api] = usual
+    await _announces(migration, faulty, *others)
 
 
 @step(
@@ -62,46 +109,50 @@ def _with_partitions(api: str, **fields: object) -> Mutant:
     mutant=on("UpdateMetadata", change_request={"topic_states": []}),
 )  # fmt: skip
 async def faulty_broker(migration: MigrationRun) -> None:
-    """Create topics while one broker rejects a request and closes the connection at the next."""
-    controller, faulty = migration.controller, migration.brokers[0]
-    usual, faults = faulty.answers["UpdateMetadata"], ["reject", "close"]
+    first, second, third = sorted(migration.brokers[:HOSTS], key=lambda broker: broker.broker_id)
+    await _survives(migration, first, "UpdateMetadata", ErrorCode.STALE_BROKER_EPOCH, 1)
+    await _survives(migration, first, "UpdateMetadata", None, 4)
+    await _survives(migration, second, "LeaderAndIsr", ErrorCode.STALE_CONTROLLER_EPOCH, 1)
+    await _survives(migration, first, "LeaderAndIsr", None, 1)
+    if migration.controller.offers(ApiKey.DELETE_TOPICS):
+        await _survives(migration, third, "StopReplica", ErrorCode.UNKNOWN_SERVER_ERROR, 1)
 
-    def faulty_handler(request: Any, response: Any) -> Any:
-        fault = faults.pop(0) if faults else None
-        if fault == "close":
-            raise FrameError("the broker closes the connection")
-        response.error_code = ErrorCode.STALE_BROKER_EPOCH if fault else ErrorCode.NONE
-        return usual(request, response)
 
-    faulty.answers["UpdateMetadata"] = faulty_handler
-    names = [controller.topic_name() for _ in range(TOPICS)]
-    for name in names:
-        expect((await create(controller, topic(name)))[name], error_code=ErrorCode.NONE)
-
-    async def unknown() -> object:
-        wanted = {broker.broker_id: names[-1:] if broker is faulty else names for broker in migration.brokers}
-        known = {broker.broker_id: {name for name, _ in broker.leaders} for broker in migration.brokers}
-        return {broker_id: missing for broker_id in wanted if (missing := set(wanted[broker_id]) - known[broker_id])}
-
-    await migration.becomes("brokers that lack a new topic", unknown, "none", lambda found: not found)
+async def _deleted_partitions(migration: MigrationRun, copied: str) -> States:
+    """Delete a copied topic, and then new ones together, which are being reassigned. Returns their last states."""
+    deletions, states = [[copied]], States()
+    with if_possible("new topics"):
+        a, b, c, *_ = await migration.replicas()
+        partition = await migration.partition(a, b)
+        deletions.append([name for name, _ in partition.indexes])
+        await partition.reassign(b, c)
+        await expect_sent(migration, [c.id], LeaderAndIsrRequestData, partition.places[0], adding_replicas=[c.id])
+    for names in deletions:
+        for name, found in (await migration.controller.image()).topics_by_name.items():
+            if name in names:
+                states |= {Place(name, found.id, index): state for index, state in found.partitions.items()}
+        await migration.delete(*names)
+    return states
 
 
 @step(
     "C-MIG-09", Level.MUST, "deleting a topic sends StopReplica with DeletePartition to its replicas",
     rule="When a topic is deleted during a migration, the controller must send each replica a StopReplica with "
     "DeletePartition and LeaderEpoch -2.",
-    sends="DeleteTopics v6+",
+    sends="DeleteTopics v6+", seed=lambda migration: usual_topic("stopped", migration.ids),
     source="MigrationPropagator.sendRPCsToBrokersFromMetadataDelta",
     mutant=on("StopReplica", change_request={"topic_states": {"partition_states": {"delete_partition": False}}}),
 )  # fmt: skip
 async def deletes(migration: MigrationRun) -> None:
-    """Delete the topic."""
-    await migration.delete(migration.topic)
-    for broker_id in migration.ids:
+    for place, state in (await _deleted_partitions(migration, "stopped")).items():
         await expect_sent(
-            migration, broker_id, StopReplicaRequestData, migration.topic,
-            delete_partition=True, leader_epoch=EPOCH_DURING_DELETE,
-        )  # fmt: skip
+            migration,
+            state.replicas,
+            StopReplicaRequestData,
+            place,
+            delete_partition=True,
+            leader_epoch=EPOCH_DURING_DELETE,
+        )
 
 
 @step(
@@ -112,9 +163,28 @@ async def deletes(migration: MigrationRun) -> None:
     mutant=on("LeaderAndIsr", change_request={"type": 0}),
 )  # fmt: skip
 async def full(migration: MigrationRun) -> None:
-    for broker_id in migration.ids[1:]:  # The first broker may have been fenced until after the copy.
-        types = [each.type for each in migration.received[broker_id] if isinstance(each, LeaderAndIsrRequestData)]
-        require(RequestType.FULL in types, "LeaderAndIsrRequest.type", int(RequestType.FULL), types)
+    for broker_id in migration.ids[:HOSTS]:
+        types = [each.type for each in migration.views[broker_id].requests if isinstance(each, LeaderAndIsrRequestData)]
+        require(FULL in types, "LeaderAndIsrRequest.type", FULL, types)
+
+
+async def create_topics(migration: MigrationRun, mirror: Mirror) -> str:
+    """Create topics in several ways, and compare after each request. Returns one of three partitions and replicas."""
+    controller, (a, b, c, d, _) = migration.controller, await migration.replicas()
+    name = controller.topic_name()
+    several = (
+        assigned_topic(name, [a, b, c], [c, b, a], [b, d, a]),
+        assigned_topic(controller.topic_name(), *[[b], [c], [a]] * 4),
+    )
+    await mirror.follows(create(controller, assigned_topic(controller.topic_name(), [b, a])))
+    await mirror.follows(create(controller, *several))
+    for fenced in await migration.kraft_broker(is_fenced=True):
+        await mirror.follows(controller.topic([a, fenced, b], [fenced, c, a]), "a fenced replica")
+    for other_mode in await migration.kraft_broker():
+        await mirror.follows(controller.topics([[other_mode, a], [b, other_mode]], [[other_mode]]), "a KRaft replica")
+        await other_mode.heartbeat(want_fence=True)
+        await mirror.excuse()
+    return name
 
 
 @step(
@@ -125,12 +195,34 @@ async def full(migration: MigrationRun) -> None:
     mutant=_with_partitions("LeaderAndIsr", partition_epoch=9),
 )  # fmt: skip
 async def creates(migration: MigrationRun) -> None:
-    partition = await migration.partition(2)
-    await expect_informed(migration, partition)
-    for request in (each for each in migration.received[migration.ids[0]] if isinstance(each, LeaderAndIsrRequestData)):
-        expect(request, is_kraft_controller=True)
-        for state in (each for each in request.topic_states if each.topic_name == partition.topic):
-            expect(state, topic_id=partition.topic_id)
+    mirror, (a, b, c, *_) = await Mirror.from_now(migration, *SENT_PARTITIONS), await migration.replicas()
+    name = await create_topics(migration, mirror)
+    await mirror.follows(add_partitions(migration.controller, name, 5, [c, a, b], [b, c, a]), "added partitions")
+    for view in migration.views.values():
+        for request in view.requests:
+            if isinstance(request, LeaderAndIsrRequestData):
+                expect(request, is_kraft_controller=True)
+
+
+async def elect_leaders(migration: MigrationRun, mirror: Mirror, copied: str) -> None:
+    """Change leaders in each way, and compare after each change."""
+    (a, b, c, *_), partition = await migration.replicas(), await migration.partition()
+    await mirror.excuse()
+    await mirror.follows(partition.move_leadership())
+    with if_possible("a replica that is out of sync"):
+        await partition.alter(b, a)
+    await mirror.follows(partition.move_leadership())
+    await mirror.follows((await migration.copied(copied)).move_leadership(), "a copied partition")
+    for leader in await migration.kraft_broker():
+        await migration.controller.topic([leader, a, b], [leader, c, a])
+        lone = await migration.partition(leader, b)
+        with if_possible("a lone leader"):
+            await lone.alter(leader)
+        await mirror.excuse()
+        for change in leader.fence, leader.unfence, leader.fence:
+            await mirror.follows(change(), "a fenced leader")
+        if migration.controller.version(ApiKey.ELECT_LEADERS) > 0:
+            await mirror.follows(lone.elect(Election.UNCLEAN), "an unclean election")
 
 
 @step(
@@ -139,12 +231,11 @@ async def creates(migration: MigrationRun) -> None:
     "ZooKeeper-mode brokers in an UpdateMetadata.",
     sends="CreateTopics, AlterPartitionReassignments, ElectLeaders",
     source="MigrationPropagator.sendRPCsToBrokersFromMetadataDelta; KIP-866",
+    seed=lambda migration: usual_topic("elected", migration.ids),
     mutant=_with_partitions("UpdateMetadata", leader_epoch=0),
 )  # fmt: skip
 async def elects(migration: MigrationRun) -> None:
-    partition = await migration.partition(2)
-    await migration.elect_second(partition)
-    await expect_informed(migration, partition)
+    await elect_leaders(migration, Mirror(migration, Aspect.CACHED_STATE, Aspect.LEADERSHIP), "elected")
 
 
 @step(
@@ -156,9 +247,37 @@ async def elects(migration: MigrationRun) -> None:
     mutant=_with_partitions("StopReplica", delete_partition=False),
 )  # fmt: skip
 async def reassigns(migration: MigrationRun) -> None:
-    partition = await migration.partition()
-    expect(await partition.reassign(*partition.replicas[:2]), error_code=ErrorCode.NONE)
-    await expect_sent(migration, migration.ids[2], StopReplicaRequestData, partition.topic, delete_partition=True)
+    a, b, c, d, _ = await migration.replicas()
+
+    async def removes(partition: Partition, change: Awaitable[object]) -> None:
+        before = (await partition.state()).replicas
+        await change
+        after = (await partition.state()).replicas
+        for place in partition.places:
+            await expect_sent(migration, set(before) - set(after), StopReplicaRequestData, place, delete_partition=True)
+        staying = {*product(partition.places, after), *product(partition.neighbours, before)}
+        stopped = [
+            f"{place} on {replica}"
+            for place, replica in staying
+            if migration.views[replica].last_state(StopReplicaRequestData, place.topic, place.partition)
+        ]
+        require(not stopped, "remaining replicas that got StopReplica", "none", stopped)
+
+    shrinking, moving = await migration.partition(a, b, c, d), await migration.partition(a, b)
+    await removes(shrinking, shrinking.reassign(a, c))
+    await removes(shrinking, shrinking.reassign(c))
+    with setting_up("reassigning a partition"):
+        await shrinking.expect_state(replicas=(c.id,))
+    for added in d, c:  # The first reassignment is cancelled, and the second one completes.
+        with if_possible("a reassignment in progress"):
+            await moving.reassign(a, added)
+            await expect_sent(
+                migration, [added.id], LeaderAndIsrRequestData, moving.places[0], adding_replicas=[added.id]
+            )
+        if added is d:
+            await removes(moving, moving.reassign(replicas=None))
+        elif migration.controller.offers(ApiKey.ALTER_PARTITION):
+            await removes(moving, moving.alter(a, b, c))
 
 
 @step(
@@ -166,13 +285,41 @@ async def reassigns(migration: MigrationRun) -> None:
     rule="When a topic is deleted, every ZooKeeper-mode broker must get an UpdateMetadata in which its partitions have "
     "the Leader -2, so that clients no longer see the topic.",
     sends="CreateTopics, DeleteTopics v6+", source="MigrationPropagator.sendRPCsToBrokersFromMetadataDelta",
+    seed=lambda migration: usual_topic("forgotten", migration.ids),
     mutant=_with_partitions("UpdateMetadata", leader=-1),
 )  # fmt: skip
 async def forgets(migration: MigrationRun) -> None:
-    name = (await migration.partition(1)).topic
-    await migration.delete(name)
-    for broker_id in migration.ids:
-        await expect_sent(migration, broker_id, UpdateMetadataRequestData, name, leader=LEADER_DURING_DELETE)
+    for place in await _deleted_partitions(migration, "forgotten"):
+        await expect_sent(migration, migration.ids, UpdateMetadataRequestData, place, leader=LEADER_DURING_DELETE)
+
+
+async def _expect_higher_epochs(migration: MigrationRun, change: Awaitable[object]) -> None:
+    """Raises FailedError unless each partition whose ISR loses a member in the change tells its leader so."""
+
+    async def all_states() -> States:
+        topics = (await migration.controller.image()).topics_by_name.values()
+        return {
+            Place(topic.name, topic.id, index): state for topic in topics for index, state in topic.partitions.items()
+        }
+
+    before = await all_states()
+    await change
+    for place, state in (await all_states()).items():
+        if (old := before.get(place)) and set(old.isr) - set(state.isr):
+            require(
+                state.leader_epoch > old.leader_epoch,
+                "leader epoch after the ISR shrank",
+                f"above {old.leader_epoch}",
+                state.leader_epoch,
+            )
+            await expect_sent(
+                migration,
+                [state.leader],
+                LeaderAndIsrRequestData,
+                place,
+                leader_epoch=state.leader_epoch,
+                isr=list(state.isr),
+            )
 
 
 @step(
@@ -183,12 +330,21 @@ async def forgets(migration: MigrationRun) -> None:
     mutant=_with_partitions("LeaderAndIsr", leader_epoch=0),
 )  # fmt: skip
 async def shrinks(migration: MigrationRun) -> None:
-    partition, follower = await migration.partition(), migration.brokers[2]
-    await migration.shut_down(follower)
-    await migration.start(follower)
-    epoch = (await partition.state()).leader_epoch
-    require(epoch > 0, "leader epoch after the ISR shrank", "above 0", epoch)
-    await expect_informed(migration, partition, migration.ids[0])
+    controller, (a, b, c, d, _) = migration.controller, await migration.replicas()
+    fenced, unregistered = await migration.kraft_broker(), await migration.kraft_broker()
+    partition = await migration.partition(a, b, *fenced, c, *unregistered, d)
+    for broker in fenced:
+        await _expect_higher_epochs(migration, broker.fence())
+    for broker in unregistered:
+        can_unregister = controller.offers(ApiKey.UNREGISTER_BROKER)
+        await _expect_higher_epochs(migration, unregister(controller, broker) if can_unregister else broker.fence())
+    if controller.offers(ApiKey.ALTER_PARTITION):
+        await partition.state()
+        await _expect_higher_epochs(migration, partition.alter(a, c, d))
+    for stopping in migration.brokers[3], migration.brokers[2]:  # Only the second one leads partitions.
+        await _expect_higher_epochs(migration, migration.restart(stopping))
+    state = await partition.state()
+    require(c.id not in state.isr, "ISR after a follower's shutdown", f"without {c.id}", state.isr)
 
 
 @step(
@@ -199,12 +355,10 @@ async def shrinks(migration: MigrationRun) -> None:
     mutant=defect("sends_all_once"),
 )  # fmt: skip
 async def restarts(migration: MigrationRun) -> None:
-    partitions, broker = [await migration.partition(1), await migration.partition()], migration.brokers[2]
-    await migration.shut_down(broker)
-    migration.received[broker.broker_id].clear()
-    await migration.start(broker)
-    for partition in partitions:
-        await expect_informed(migration, partition, broker.broker_id)
+    await migration.topic()
+    for brokers in migration.brokers[2:], migration.brokers[2:3]:
+        await migration.restart(*brokers)
+        await Mirror(migration, *SENT_PARTITIONS, brokers=brokers).agrees()
 
 
 @step(
@@ -215,17 +369,25 @@ async def restarts(migration: MigrationRun) -> None:
     mutant=on("UpdateMetadata", change_request={"live_brokers": {"endpoints": {"port": 1}}}),
 )  # fmt: skip
 async def lists_brokers(migration: MigrationRun) -> None:
-    (joined,) = await migration.controller.live_brokers(1)
-    wanted = {str(each.broker_id): [each.port] for each in migration.brokers} | {str(joined.id): [joined.address[1]]}
-
-    async def ports() -> object:
-        updates = [each for each in migration.received[migration.ids[0]] if type(each) is UpdateMetadataRequestData]
-        live = updates[-1].live_brokers if updates else []
-        found = {str(each.id): [endpoint.port for endpoint in each.endpoints] for each in live}
-        return {broker_id: found.get(broker_id) for broker_id in wanted}
-
-    await migration.becomes("ports in UpdateMetadata of broker", ports, wanted)
-    await joined.heartbeat(want_fence=True)
+    controller, mirror = migration.controller, Mirror(migration, Aspect.LIVE_BROKER)
+    joined = [await controller.broker(), await controller.broker()]
+    joined[1].address = "localhost", 40_009
+    joined[1].vary()
+    for broker in joined:
+        await broker.serve()
+        await mirror.agrees()
+    with if_possible("a new topic"):
+        await migration.topic()
+    await mirror.agrees()
+    await joined[0].fence()
+    joined[0].address = "localhost", 40_010
+    await joined[0].register(incarnation_id=random_uuid(controller.random))
+    await joined[0].unfence()
+    await mirror.agrees()
+    await migration.restart(migration.brokers[-1])
+    await mirror.agrees()
+    for broker in joined:
+        await broker.heartbeat(want_fence=True)
 
 
 @step(
@@ -242,8 +404,8 @@ async def spares_kraft_brokers(migration: MigrationRun) -> None:
         broker.address = listener.socket.getsockname()
         with setting_up("unfencing a broker"):
             await broker.serve()
-        await migration.partition()
-        await migration.pause()
+        await migration.topic()
+        await migration.pause(0.5)
         with trio.move_on_after(migration.controller.settings.quiet_s) as wait:
             await (await listener.accept()).aclose()
     await broker.heartbeat(want_fence=True)

@@ -2,96 +2,102 @@
 
 from __future__ import annotations
 
-from base64 import b64encode
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from pykraft.conformance.case import Level, SkippedError, defect, require
-from pykraft.conformance.controller.configs import SCRAM_SHA_256
+from msgspec.structs import replace
+
+from pykraft.conformance.case import Level, SkippedError, defect, expect_equal, require
+from pykraft.conformance.controller.migration.facts import (
+    TOPICS,
+    Aspect,
+    Key,
+    credential_text,
+    differences,
+    entity_path,
+    escaped,
+    expect_none,
+    of_log,
+)
 from pykraft.conformance.controller.migration.mutants import miscopies
 from pykraft.conformance.controller.migration.run import MigrationRun
+from pykraft.conformance.controller.migration.seeds import (
+    acl_znodes,
+    acls_of_each_kind,
+    client_entities,
+    config_znode,
+    similar_acls,
+    token_znodes,
+    topic_znodes,
+    usual_partitions,
+    usual_topic,
+)
 from pykraft.conformance.controller.migration.steps import step
-from pykraft.conformance.controller.partitions import Partition
-from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
+from pykraft.conformance.controller.migration.takeover import copied_offsets
+from pykraft.controller.authorizer import PatternType
+from pykraft.image.errors import ReplayError
+from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import (
-    Acl,
-    ConfigResource,
     DelegationToken,
-    ResourceType,
     ScramCredential,
-    ScramKey,
     ZkMigrationState,
 )
-from pykraft.protocol.uuids import uuid_to_text
+from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
+from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
+from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 from pykraft.zookeeper import paths
-from pykraft.zookeeper.fake.small_cluster import CONTROLLER_EPOCH
 
-LEADER_EPOCH: Final = 7
-LAST_PRODUCER_ID: Final = 41_999
-RESOURCE_TYPES: Final = ("Topic", "Group", "Cluster", "TransactionalId", "DelegationToken", "User")
-CREDENTIAL: Final = ScramCredential(b"salt", b"s" * 32, b"k" * 32, 8192)
-TOKEN: Final = DelegationToken("Y29waWVkLXRva2VuLTAwMQ", "User:a", "User:b", ("User:c",), 1, 2**43, 2**42)
-COPIED: Final = frozenset({
-    "TopicRecord", "PartitionRecord", "ConfigRecord", "ClientQuotaRecord", "UserScramCredentialRecord",
-    "AccessControlEntryRecord", "DelegationTokenRecord", "ProducerIdsRecord",
-})  # fmt: skip
-QUOTAS: Final = {
-    "users/ann": (("user", "ann"),),
-    "clients/app": (("client-id", "app"),),
-    "users/ann/clients/app": (("client-id", "app"), ("user", "ann")),
-    "ips/192.0.2.1": (("ip", "192.0.2.1"),),
-    "users/CN%3Dann": (("user", "CN=ann"),),
-    "clients/<default>": (("client-id", None),),
-}
-"""Entities by their path below /config."""
+LAST_PRODUCER_ID: Final = 2**32 + 41_499
+PRODUCER_ID_BLOCK_SIZE: Final = 2500
+MARKED: Final = ("__marked", "marked", "marked.too")
+MANY_ACLS: Final = 250
+"""More records than Kafka's zookeeper.metadata.migration.min.batch.size, so that the copy has several batches."""
 
 
-def _config(values: Mapping[str, str]) -> object:
-    return {"version": 1, "config": values}
+async def _copy(migration: MigrationRun) -> MetadataImage:
+    """Return the metadata as it was copied, without the elections and deletions that the controller has made since."""
+    log, image = migration.controller.log, MetadataImage()
+    await log.read()
+    for record in log.records:
+        if not isinstance(record.message, PartitionChangeRecord | RemoveTopicRecord):
+            with suppress(ReplayError):  # C-LOG-10 reports it.
+                image.apply(record.message, record.offset, record.epoch)
+    return image
 
 
-def _topic_id(name: str) -> bytes:
-    return name.encode().ljust(16, b"-")
+def _is_of_marked_topic(key: Key) -> bool:
+    return any(name in key[1] for name in MARKED)
 
 
-def _topic(name: str, migration: MigrationRun, **assignment: object) -> dict[str, object]:
-    """Return the znodes of a topic whose second replica leads, and whose first one is out of sync."""
-    ids, topic_id = migration.ids, uuid_to_text(_topic_id(name))
-    state = {"leader": ids[1], "leader_epoch": LEADER_EPOCH, "controller_epoch": CONTROLLER_EPOCH, "isr": ids[1:]}
-    return {
-        paths.topic(name): {"version": 3, "topic_id": topic_id, "partitions": {"0": ids}, **assignment},
-        paths.topic_config(name): _config({}),
-        paths.topic_partition_state(name, 0): {"version": 1, **state},
-    }
-
-
-def _expect_copy(subject: str, wanted: object, found: object) -> None:
-    require(found == wanted, f"{subject} in the log", wanted, found)
-
-
-async def _partition(migration: MigrationRun, name: str) -> Partition:
-    """Return the partition of a copied topic. Raises FailedError unless the topic has kept its id."""
-    found = (await migration.controller.image()).topics_by_name.get(name)
-    _expect_copy(f"id of topic {name}", uuid_to_text(_topic_id(name)), uuid_to_text(found.id) if found else None)
-    return Partition(migration.controller, name, _topic_id(name), ())
+async def _expect_copy(migration: MigrationRun, *aspects: Aspect) -> None:
+    """Compare these aspects of the copy with all that ZooKeeper held. Raises FailedError."""
+    wanted = {key: value for key, value in migration.seeded.items() if key[0] in aspects}
+    found = differences(wanted, of_log(await _copy(migration), aspects))
+    expect_none({key: values for key, values in found.items() if not _is_of_marked_topic(key)}, "the log's")
 
 
 @step(
     "C-MIG-14", Level.MUST, "topics are copied with their ids, replicas, leaders, ISRs and epochs",
     rule="The copy must keep the id of each topic, and the replicas, leader, ISR and leader epoch of each partition. "
     "The partition epoch must be the version of the partition's state znode.",
-    source="ZkMigrationClient.migrateTopics; KIP-866", seed=partial(_topic, "copied"),
+    source="ZkMigrationClient.migrateTopics; KIP-866",
     mutant=miscopies("PartitionRecord", partition_epoch=0),
 )  # fmt: skip
 async def topics(migration: MigrationRun) -> None:
-    ids, partition = tuple(migration.ids), await _partition(migration, "copied")
-    await partition.expect_state(replicas=ids, isr=ids[1:], leader=ids[1], leader_epoch=LEADER_EPOCH, partition_epoch=1)
+    await _expect_copy(migration, *TOPICS, Aspect.PARTITION_EPOCH)
 
 
 def _moving_topic(migration: MigrationRun) -> Mapping[str, object]:
-    ids = migration.ids
-    return _topic("moving", migration, adding_replicas={"0": ids[:1]}, removing_replicas={"0": ids[2:]})
+    a, b, c, *_ = migration.ids
+    partitions = [([a, b], a, [a, b]), ([a, b, c], b, [b, c]), ([a, b, c], a, [a, b]), ([a, b, c], b, [b, c])]
+    adding, removing = {"1": [a], "2": [b, c]}, {"1": [c], "3": [b, c]}
+    return {
+        **topic_znodes("moving", partitions, {}, adding_replicas=adding, removing_replicas=removing),
+        **topic_znodes("growing", partitions[2:3], {}, adding_replicas={"0": [c]}, removing_replicas={}),
+        **topic_znodes("shrinking", partitions[3:], {}, adding_replicas={}, removing_replicas={"0": [b, c]}),
+    }
 
 
 @step(
@@ -101,8 +107,14 @@ def _moving_topic(migration: MigrationRun) -> Mapping[str, object]:
     mutant=miscopies("PartitionRecord", removing_replicas=[]),
 )  # fmt: skip
 async def reassignments(migration: MigrationRun) -> None:
-    ids, partition = tuple(migration.ids), await _partition(migration, "moving")
-    await partition.expect_state(replicas=ids, adding_replicas=ids[:1], removing_replicas=ids[2:])
+    await _expect_copy(migration, Aspect.REASSIGNMENT)
+
+
+def _marked_topics(migration: MigrationRun) -> Mapping[str, object]:
+    znodes: dict[str, object] = dict.fromkeys(map(paths.delete_topic, MARKED))
+    for name in MARKED[1:]:
+        znodes |= usual_topic(name, migration.ids)
+    return znodes | topic_znodes(MARKED[0], usual_partitions(migration.ids)[:1], {})
 
 
 @step(
@@ -110,14 +122,15 @@ async def reassignments(migration: MigrationRun) -> None:
     rule="A migrating controller must not copy a topic that is in /admin/delete_topics, and must delete both the mark "
     "and the topic's znode.",
     source="ZkTopicMigrationClient.iterateTopics; KAFKA-15605", since="3.6",
-    seed=lambda migration: _topic("marked", migration) | {paths.delete_topic("marked"): None},
+    seed=_marked_topics,
     mutant=defect("ignores_deletion_marks"),
 )  # fmt: skip
 async def pending_deletions(migration: MigrationRun) -> None:
-    names = (await migration.controller.image()).topics_by_name
-    require("marked" not in names, "metadata log", "no topic that is marked for deletion", "the topic")
-    for path in paths.delete_topic("marked"), paths.topic("marked"):
-        await migration.becomes(path, partial(migration.znodes.read, path), None)
+    copied = of_log(await _copy(migration), (Aspect.TOPIC_ID, Aspect.TOPIC_CONFIG))
+    expect_none({key: (None, value) for key, value in copied.items() if _is_of_marked_topic(key)}, "the log's")
+    for name in MARKED:
+        for path in paths.delete_topic(name), paths.topic(name):
+            await migration.becomes(path, partial(migration.znodes.read, path), None)
 
 
 @step(
@@ -126,8 +139,22 @@ async def pending_deletions(migration: MigrationRun) -> None:
     source="ZkMigrationClient.migrateTopics; KIP-866", mutant=miscopies("ConfigRecord"),
 )  # fmt: skip
 async def topic_configs(migration: MigrationRun) -> None:
-    found = dict((await migration.controller.image()).topic_configs(migration.topic))
-    _expect_copy("topic config", {"retention.ms": "3600000"}, found)
+    await _expect_copy(migration, Aspect.TOPIC_CONFIG)
+
+
+def _broker_configs(migration: MigrationRun) -> Mapping[str, object]:
+    """One broker has no configs, and one that has configs is no longer in the cluster."""
+    znodes = {paths.broker_config(migration.ids[0]): config_znode({})}
+    for number, broker_id in enumerate((*migration.ids[1:], 0, None), 1):
+        configs = {
+            "log.retention.ms": f"{number}200000",
+            "log.cleanup.policy": "compact,delete",
+            "listener.name.plaintext.max.connections": f"{number}00",
+        }
+        if broker_id is not None:
+            configs["leader.replication.throttled.rate"] = f"{number}000"
+        znodes[paths.broker_config(broker_id)] = config_znode(configs)
+    return znodes
 
 
 @step(
@@ -135,20 +162,25 @@ async def topic_configs(migration: MigrationRun) -> None:
     rule="The copy must have the dynamic configs in /config/brokers, and those of the default entity under the empty "
     "resource name.",
     source="ZkMigrationClient.migrateBrokerConfigs; KAFKA-15374", mutant=miscopies("ConfigRecord", value="1"),
-    seed=lambda migration: {
-        paths.broker_config(migration.ids[1]): _config({"log.retention.ms": "7200000"}),
-        paths.broker_config(None): _config({"log.retention.ms": "9000000"}),
-    },
+    seed=_broker_configs,
 )  # fmt: skip
 async def broker_configs(migration: MigrationRun) -> None:
-    configs = (await migration.controller.image()).configs
-    for name, value in (str(migration.ids[1]), "7200000"), ("", "9000000"):
-        found = configs.get(ConfigResource(ResourceType.BROKER, name), {}).get("log.retention.ms")
-        _expect_copy(f"log.retention.ms of broker {name!r}", value, found)
+    await _expect_copy(migration, Aspect.BROKER_CONFIG)
 
 
-def _quota_key(path: str) -> str:
-    return "connection_creation_rate" if path.startswith("ips/") else "producer_byte_rate"
+def _quotas(_: MigrationRun) -> Mapping[str, object]:
+    quotas = {
+        entity_path(entity): {
+            "producer_byte_rate": f"{number}001",
+            "consumer_byte_rate": str(2**33 + number),
+            "request_percentage": f"{number}.3",
+            "controller_mutation_rate": f"{number}.5",
+        }
+        for number, entity in enumerate(client_entities("ann", "app"), 1)
+    }
+    for number, address in enumerate(("192.0.2.1", "192.0.2.9", None), 1):
+        quotas[entity_path({"ip": address})] = {"connection_creation_rate": f"{number}000"}
+    return {f"{paths.CONFIG}/{path}": config_znode(values) for path, values in quotas.items()}
 
 
 @step(
@@ -156,19 +188,32 @@ def _quota_key(path: str) -> str:
     rule="The copy must have the quotas of users, client ids, their pairs and IP addresses. Names must lose the "
     "percent-encoding of their znodes, and the name of a default entity must be null.",
     source="ZkMigrationClient.migrateClientQuotas; KAFKA-16222; KAFKA-16411", since="3.6",
-    seed=lambda _: {f"{paths.CONFIG}/{path}": _config({_quota_key(path): "5000"}) for path in QUOTAS},
+    seed=_quotas,
     mutant=defect("keeps_names_escaped"),
 )  # fmt: skip
 async def quotas(migration: MigrationRun) -> None:
-    copied = {frozenset(key): dict(each) for key, each in (await migration.controller.image()).client_quotas.items()}
-    for path, entity in QUOTAS.items():
-        _expect_copy(f"quota of {path}", {_quota_key(path): 5000.0}, copied.get(frozenset(entity)))
+    await _expect_copy(migration, Aspect.QUOTA)
 
 
-def credential_text(credential: ScramCredential) -> str:
-    """Return a SCRAM credential as a user's config has it. Source: ScramCredentialUtils.credentialToString."""
-    keys = (f"{name}={b64encode(getattr(credential, name)).decode()}" for name in ("salt", "stored_key", "server_key"))
-    return f"{','.join(keys)},iterations={credential.iterations}"
+def _credentials(migration: MigrationRun) -> Mapping[str, object]:
+    rng = migration.controller.random
+
+    def credential(bits: int) -> dict[str, str]:
+        salt, size = b"\xfb\xff\xfe" + rng.randbytes(23), bits // 8  # The salt's Base64 has `+`, `/` and `=`.
+        return {
+            f"SCRAM-SHA-{bits}": credential_text(
+                ScramCredential(salt, rng.randbytes(size), rng.randbytes(size), rng.randrange(4097, 16_384))
+            )
+        }
+
+    users = {
+        "sam": credential(256),
+        "sue": credential(512),
+        "tom": credential(256) | {"producer_byte_rate": "7000"} | credential(512),
+    }
+    if migration.controller.release.migrates_entity_names:
+        users["CN=uma x@y"] = credential(256)
+    return {f"{paths.CONFIG_USERS}/{escaped(name)}": config_znode(values) for name, values in users.items()}
 
 
 @step(
@@ -176,60 +221,41 @@ def credential_text(credential: ScramCredential) -> str:
     rule="The copy must have the salt, stored key, server key and iterations of each SCRAM credential in "
     "/config/users.",
     source="ZkMigrationClient.migrateClientQuotas; KAFKA-14859", since="3.5",
-    seed=lambda _: {paths.user_config("sam"): _config({"SCRAM-SHA-256": credential_text(CREDENTIAL)})},
-    mutant=miscopies("UserScramCredentialRecord", server_key=CREDENTIAL.stored_key),
+    seed=_credentials,
+    mutant=miscopies("UserScramCredentialRecord", server_key=bytes(32)),
 )  # fmt: skip
 async def credentials(migration: MigrationRun) -> None:
-    found = (await migration.controller.image()).scram.get(ScramKey(SCRAM_SHA_256, "sam"))
-    _expect_copy("credential of user sam", credential_text(CREDENTIAL), credential_text(found) if found else None)
-
-
-def acl_stores(_: MigrationRun) -> dict[str, object]:
-    """Return the empty znodes that the authorizer of a ZooKeeper-mode broker creates."""
-    stores = [paths.acl_resource_type(pattern, each) for pattern in paths.PatternType for each in RESOURCE_TYPES]
-    return dict.fromkeys([*stores, paths.ACL_CHANGES_LITERAL, paths.ACL_CHANGES_EXTENDED])
-
-
-def _acls(migration: MigrationRun) -> Mapping[str, object]:
-    allow = {"principal": "User:ann", "permissionType": "Allow", "operation": "Read", "host": "*"}
-    deny = {"principal": "User:sam", "permissionType": "Deny", "operation": "Write", "host": "192.0.2.1"}
-    return acl_stores(migration) | {
-        f"{paths.ACLS_LITERAL}/Topic/secured": {"version": 1, "acls": [allow, deny]},
-        f"{paths.ACLS_PREFIXED}/Group/secured": {"version": 1, "acls": [allow]},
-    }
+    await _expect_copy(migration, Aspect.CREDENTIAL)
 
 
 @step(
     "C-MIG-21", Level.MUST, "literal and prefixed ACLs are copied",
     rule="The copy must have each entry in /kafka-acl and /kafka-acl-extended, with its pattern type, host and "
     "permission.",
-    source="ZkMigrationClient.migrateAcls; KAFKA-14796", since="3.5", seed=_acls,
+    source="ZkMigrationClient.migrateAcls; KAFKA-14796", since="3.5",
+    seed=lambda _: acl_znodes(acls_of_each_kind("secured")),
     mutant=miscopies("AccessControlEntryRecord", pattern_type=PatternType.LITERAL),
 )  # fmt: skip
 async def acls(migration: MigrationRun) -> None:
-    allow = "User:ann", "*", AclOperation.READ, AclPermission.ALLOW
-    deny = "User:sam", "192.0.2.1", AclOperation.WRITE, AclPermission.DENY
-    wanted = [
-        Acl(AclResourceType.TOPIC, "secured", PatternType.LITERAL, *allow),
-        Acl(AclResourceType.TOPIC, "secured", PatternType.LITERAL, *deny),
-        Acl(AclResourceType.GROUP, "secured", PatternType.PREFIXED, *allow),
-    ]
-    found = (await migration.controller.image()).acls.values()
-    _expect_copy("ACLs", wanted, sorted(found, key=lambda acl: (acl.resource_type, acl.principal)))
+    await _expect_copy(migration, Aspect.ACL)
 
 
-def token_stores(_: MigrationRun) -> dict[str, object]:
-    """Return the empty znodes that a ZooKeeper-mode broker with delegation tokens creates."""
-    return dict.fromkeys([paths.DELEGATION_TOKENS, paths.DELEGATION_TOKEN_CHANGES])
-
-
-def _tokens(migration: MigrationRun) -> Mapping[str, object]:
-    token = {
-        "version": 3, "owner": "User%3Aa", "tokenRequester": "User%3Ab", "renewers": ["User%3Ac"],
-        "issueTimestamp": TOKEN.issue_timestamp_ms, "maxTimestamp": TOKEN.max_timestamp_ms,
-        "expiryTimestamp": TOKEN.expiration_timestamp_ms, "tokenId": TOKEN.token_id,
-    }  # fmt: skip
-    return token_stores(migration) | {paths.delegation_token(TOKEN.token_id): token}
+def _tokens(_: MigrationRun) -> Mapping[str, object]:
+    return token_znodes(
+        [
+            DelegationToken("Y29waWVkLXRva2VuLTAwMQ", "User:a", "User:b", ("User:c",), 1, 2**43, 2**42),
+            DelegationToken(
+                "Y29waWVkLXRva2VuLTAwMg",
+                "User:CN=d e",
+                "User:f@g",
+                ("User:CN=d e", "User:h", "Group:i"),
+                2**40 + 1,
+                2**43 + 2,
+                2**42 + 3,
+            ),
+            DelegationToken("Y29waWVkLXRva2VuLTAwMw", "User:a", "User:a", (), 4, 2**43 + 5, 2**42 + 6),
+        ]
+    )
 
 
 @step(
@@ -239,12 +265,12 @@ def _tokens(migration: MigrationRun) -> Mapping[str, object]:
     mutant=miscopies("DelegationTokenRecord", renewers=[]),
 )  # fmt: skip
 async def tokens(migration: MigrationRun) -> None:
-    _expect_copy("delegation token", TOKEN, (await migration.controller.image()).delegation_tokens.get(TOKEN.token_id))
+    await _expect_copy(migration, Aspect.TOKEN)
 
 
-def _producer_ids(migration: MigrationRun) -> Mapping[str, object]:
-    block = {"block_start": str(LAST_PRODUCER_ID - 999), "block_end": str(LAST_PRODUCER_ID)}
-    return {paths.PRODUCER_ID_BLOCK: {"version": 1, "broker": migration.ids[1], **block}}
+def _producer_ids(_: MigrationRun) -> Mapping[str, object]:
+    block = {"block_start": str(LAST_PRODUCER_ID + 1 - PRODUCER_ID_BLOCK_SIZE), "block_end": str(LAST_PRODUCER_ID)}
+    return {paths.PRODUCER_ID_BLOCK: {"version": 1, "broker": 0, **block}}
 
 
 @step(
@@ -267,8 +293,22 @@ async def producer_ids(migration: MigrationRun) -> None:
     mutant=defect("serves_another_state"),
 )  # fmt: skip
 async def state(migration: MigrationRun) -> None:
-    found = (await migration.controller.image()).zk_migration_state
-    _expect_copy("migration state", ZkMigrationState.MIGRATION.name, found.name)
+    found, log = (await migration.controller.image()).zk_migration_state, migration.controller.log
+    expect_equal("migration state in the log", ZkMigrationState.MIGRATION.name, found.name)
+    last_copied = max(copied_offsets(log), default=0)
+    for record in log.records:
+        if isinstance(record.message, ZkMigrationStateRecord) and record.message.zk_migration_state == found:
+            require(
+                record.offset >= last_copied,
+                "offset of the ZkMigrationStateRecord",
+                f"after the copy, which ends at {last_copied}",
+                record.offset,
+            )
+
+
+def _many_records(_: MigrationRun) -> Mapping[str, object]:
+    acl = similar_acls("crowded", PatternType.LITERAL)[0]
+    return acl_znodes(replace(acl, principal=f"User:{number}") for number in range(MANY_ACLS))
 
 
 @step(
@@ -276,11 +316,12 @@ async def state(migration: MigrationRun) -> None:
     rule="All copied records must be between one BeginTransactionRecord and its EndTransactionRecord, so that a "
     "failover during the copy leaves no partial metadata.",
     source="QuorumController.MigrationRecordConsumer; KIP-868", since="3.6", mutant=defect("has_no_transaction"),
+    seed=_many_records,
 )  # fmt: skip
 async def transaction(migration: MigrationRun) -> None:
     log = migration.controller.log
     await log.read()
-    copied = [each.offset for each in log.records if type(each.message).__name__ in COPIED]
+    copied = copied_offsets(log)
     require(copied, "metadata log", "copied records", "none")
     if log.snapshot is not None and copied[0] < log.snapshot.end_offset:
         raise SkippedError("the copy is only in a snapshot")
@@ -289,4 +330,4 @@ async def transaction(migration: MigrationRun) -> None:
     found = [name for offset, name in markers.items() if offset < copied[0]][-1:]
     found += [name for offset, name in markers.items() if copied[0] < offset < copied[-1]]
     found += [name for offset, name in markers.items() if offset > copied[-1]][:1]
-    _expect_copy("markers around the copy", ["BeginTransactionRecord", "EndTransactionRecord"], found)
+    expect_equal("markers around the copy in the log", ["BeginTransactionRecord", "EndTransactionRecord"], found)

@@ -2,24 +2,68 @@
 
 from __future__ import annotations
 
-import hashlib
-import hmac
-from collections.abc import Mapping
+from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
-from pykraft.conformance.case import Level, SkippedError, defect, expect, only, setting_up
-from pykraft.conformance.controller.configs import SCRAM_ITERATIONS, SCRAM_SHA_256, quota
-from pykraft.conformance.controller.envelope import forward, inner_response, sent
-from pykraft.conformance.controller.migration.copied_metadata import acl_stores, credential_text, token_stores
+from msgspec.structs import astuple, replace
+
+from pykraft.conformance.case import (
+    Level,
+    SkippedError,
+    concurrently,
+    defect,
+    expect,
+    if_possible,
+    on,
+    one_of,
+    require,
+    setting_up,
+)
+from pykraft.conformance.controller.brokers import Broker
+from pykraft.conformance.controller.configs import (
+    SCRAM_ITERATIONS,
+    SCRAM_SHA_256,
+    SCRAM_SHA_512,
+    Edit,
+    Operation,
+    edit_configs,
+    replace_configs,
+    set_quotas,
+)
+from pykraft.conformance.controller.envelope import PRINCIPAL, forward, inner_response, sent
+from pykraft.conformance.controller.migration.broker_requests import create_topics, elect_leaders
+from pykraft.conformance.controller.migration.facts import (
+    DEFAULT,
+    DUAL_WRITTEN,
+    TOPICS,
+    Aspect,
+    entity_path,
+    pascal_case,
+)
+from pykraft.conformance.controller.migration.mirror import Mirror
 from pykraft.conformance.controller.migration.mutants import omits
-from pykraft.conformance.controller.migration.run import MigrationRun
+from pykraft.conformance.controller.migration.run import MigrationRun, Seed
+from pykraft.conformance.controller.migration.seeds import (
+    acl_znodes,
+    acls_of_each_kind,
+    client_entities,
+    similar_acls,
+    token_znodes,
+    topic_znodes,
+    usual_partitions,
+    usual_topic,
+)
 from pykraft.conformance.controller.migration.steps import step
-from pykraft.conformance.controller.partitions import Partition
-from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
+from pykraft.conformance.controller.migration.takeover import copied_offsets
+from pykraft.conformance.controller.target import assigned_topic
+from pykraft.conformance.controller.topics import CONFIGS, add_partitions, config_entries, create
+from pykraft.conformance.rows import matches
+from pykraft.controller.authorizer import AclResourceType, PatternType
 from pykraft.image.model import (
+    Acl,
+    ConfigResource,
     ResourceType,
-    ScramCredential,
 )
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
@@ -30,28 +74,37 @@ from pykraft.protocol.messages.alter_user_scram_credentials_request import (
     ScramCredentialUpsertion,
 )
 from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
-from pykraft.protocol.messages.create_delegation_token_request import CreateDelegationTokenRequestData
-from pykraft.protocol.messages.create_partitions_request import (
-    CreatePartitionsAssignment,
-    CreatePartitionsRequestData,
-    CreatePartitionsTopic,
+from pykraft.protocol.messages.create_delegation_token_request import (
+    CreatableRenewers,
+    CreateDelegationTokenRequestData,
 )
+from pykraft.protocol.messages.default_principal_data import DefaultPrincipalData
 from pykraft.protocol.messages.delete_acls_request import DeleteAclsFilter, DeleteAclsRequestData
-from pykraft.protocol.uuids import uuid_to_text
 from pykraft.zookeeper import paths
 
-ACL_PATHS: Final = {PatternType.LITERAL: paths.ACLS_LITERAL, PatternType.PREFIXED: paths.ACLS_PREFIXED}
+TOKEN_OWNER_SINCE_VERSION: Final = 3
+ANONYMOUS: Final = bytes(2) + DefaultPrincipalData(type="User", name="ANONYMOUS").encode(0)
+"""The suite's own principal on a PLAINTEXT listener, which is therefore allowed to act for others."""
 
 
-async def _expect_state(migration: MigrationRun, partition: Partition) -> None:
-    """Wait until the partition's state znode agrees with the log. Raises FailedError."""
-    state, path = await partition.state(), paths.topic_partition_state(partition.topic, 0)
-    await migration.holds(path, leader=state.leader, leader_epoch=state.leader_epoch, isr=list(state.isr))
+def _copied(name: str) -> Seed:
+    return lambda migration: usual_topic(name, migration.ids)
 
 
-async def _expect_notification(migration: MigrationRun, prefix: str, wanted: object) -> None:
-    probe = partial(migration.znodes.notifications, prefix)
-    await migration.becomes(paths.parent(prefix), probe, [wanted], lambda found: wanted in found)
+async def _expect_notification(
+    migration: MigrationRun, prefix: str, change: Awaitable[object], *wanted: object
+) -> None:
+    """Make a change, and wait for a new sequential znode with each of the `wanted` contents. Raises FailedError."""
+    earlier = len(await migration.znodes.notifications(prefix))
+    await change
+
+    async def new() -> list[Any]:
+        return (await migration.znodes.notifications(prefix))[earlier:]
+
+    def has_all(found: list[Any]) -> bool:
+        return all(any(matches(content, actual) for actual in found) for content in wanted)
+
+    await migration.becomes(f"new znodes in {paths.parent(prefix)}", new, list(wanted), has_all)
 
 
 @step(
@@ -61,10 +114,11 @@ async def _expect_notification(migration: MigrationRun, prefix: str, wanted: obj
     sends="CreateTopics", source="ZkTopicMigrationClient.createTopic; KIP-866", mutant=omits("Create .*/state"),
 )  # fmt: skip
 async def topics(migration: MigrationRun) -> None:
-    partition = await migration.partition()
-    topic_id = uuid_to_text(partition.topic_id)
-    await migration.holds(paths.topic(partition.topic), topic_id=topic_id, partitions={"0": migration.ids})
-    await _expect_state(migration, partition)
+    mirror, replicas = await Mirror.from_now(migration, *TOPICS), await migration.replicas()
+    await create_topics(migration, mirror)
+    entry = assigned_topic(migration.controller.topic_name(), replicas[:2], replicas[1:3])
+    entry.configs = config_entries(CONFIGS)
+    await mirror.follows(create(migration.controller, entry), "a topic with configs")
 
 
 @step(
@@ -72,16 +126,15 @@ async def topics(migration: MigrationRun) -> None:
     rule="During dual write, a partition that CreatePartitions adds must be in the topic's znode and have a state "
     "znode.",
     sends="CreateTopics, CreatePartitions", source="ZkTopicMigrationClient.createTopicPartitions; KAFKA-15149",
-    since="3.5", mutant=omits("Create .*/partitions/1.*"),
+    since="3.5", mutant=omits("Create .*/partitions/1.*"), seed=_copied("grown"),
 )  # fmt: skip
 async def partitions(migration: MigrationRun) -> None:
-    name, (first, second, _) = (await migration.partition(1)).topic, migration.ids
-    request = CreatePartitionsRequestData(
-        [CreatePartitionsTopic(name, 2, [CreatePartitionsAssignment([second])])], 5000
-    )
-    expect(only((await migration.controller.send(request)).results), error_code=ErrorCode.NONE)
-    await migration.holds(paths.topic(name), partitions={"0": [first], "1": [second]})
-    await migration.holds(paths.topic_partition_state(name, 1), leader=second, isr=[second])
+    name, (a, b, c, *_) = await migration.topic(), await migration.replicas()
+    mirror, add = await Mirror.from_now(migration, *TOPICS), partial(add_partitions, migration.controller)
+    await mirror.follows(add(name, 2, [b, c]))
+    await mirror.follows(add(name, 11, *[[c, a], [b, a], [a, c]] * 3))
+    fenced = await migration.kraft_broker(is_fenced=True) or [c]
+    await mirror.follows(add("grown", 5, [b, a, c], [*fenced, b, a]), "a copied topic")
 
 
 @step(
@@ -89,13 +142,16 @@ async def partitions(migration: MigrationRun) -> None:
     rule="During dual write, a partition's state znode must follow each change of its ISR, leader and leader epoch.",
     sends="CreateTopics, AlterPartition, AlterPartitionReassignments, ElectLeaders",
     source="ZkTopicMigrationClient.updateTopicPartitions; KIP-866", mutant=omits("SetData .*/state"),
+    seed=_copied("changed"),
 )  # fmt: skip
 async def states(migration: MigrationRun) -> None:
     partition = await migration.partition()
-    expect(await partition.alter(*partition.replicas[:2]), error_code=ErrorCode.NONE)
-    await _expect_state(migration, partition)
-    await migration.elect_second(partition)
-    await _expect_state(migration, partition)
+    (a, b, c), mirror = partition.replicas, await Mirror.from_now(migration, Aspect.STATE)
+    for isr in (a, b), (a, c), (a,), (a, b, c):
+        await mirror.follows(partition.alter(*isr))
+    await mirror.follows(partition.alter(a, b))
+    await mirror.follows(partition.reassign(a, b), "a change of only the leader epoch")
+    await elect_leaders(migration, mirror, "changed")
 
 
 @step(
@@ -106,48 +162,86 @@ async def states(migration: MigrationRun) -> None:
     source="ZkTopicMigrationClient.updateTopic; KAFKA-15003", mutant=omits("SetData /brokers/topics/[^/]+"),
 )  # fmt: skip
 async def reassignments(migration: MigrationRun) -> None:
-    partition, (leader, old, new) = await migration.partition(2), await migration.replicas()
-    path = paths.topic(partition.topic)
-    expect(await partition.reassign(leader, new), error_code=ErrorCode.NONE)
-    await migration.holds(path, adding_replicas={"0": [new.id]}, removing_replicas={"0": [old.id]})
+    a, b, c, d, _ = await migration.replicas()
+    partition = await migration.partition(a, b)
+    neighbour, mirror = partition.at(0), await Mirror.from_now(migration, Aspect.ASSIGNMENT, Aspect.REASSIGNMENT)
+    await mirror.follows(partition.reassign(a, c))
+    await mirror.follows(neighbour.reassign(c, d))
     await partition.state()
-    expect(await partition.alter(leader, old, new), error_code=ErrorCode.NONE)
-    await migration.holds(path, partitions={"0": [leader.id, new.id]})
+    await mirror.follows(partition.alter(a, b, c))
+    await mirror.follows(neighbour.reassign(replicas=None), "a cancelled reassignment")
+    await mirror.follows(partition.reassign(a, c, d))  # Its end leaves the replicas as they are.
+    await partition.state()
+    await mirror.follows(partition.alter(a, c, d))
+    for target in (d, a, c), (d, a):
+        await mirror.follows(partition.reassign(*target), "a reassignment that completes at once")
+
+
+def _doomed_topics(migration: MigrationRun) -> Mapping[str, object]:
+    return usual_topic("doomed", migration.ids) | topic_znodes("doomed.bare", usual_partitions(migration.ids) * 4, {})
 
 
 @step(
     "C-MIG-39", Level.MUST, "a deleted topic and its configs leave ZooKeeper",
     rule="During dual write, deleting a topic must delete its znodes in /brokers/topics and /config/topics.",
     sends="CreateTopics, IncrementalAlterConfigs, DeleteTopics v6+", source="ZkTopicMigrationClient.deleteTopic",
-    since="3.5", mutant=omits("Delete /config/topics/.*"),
+    since="3.5", mutant=omits("Delete /config/topics/.*"), seed=_doomed_topics,
 )  # fmt: skip
 async def deletions(migration: MigrationRun) -> None:
-    name = await configured_topic(migration)
-    await migration.delete(name)
-    for path in paths.topic(name), paths.topic_config(name):
-        await migration.becomes(path, partial(migration.znodes.read, path), None)
+    first, emptied, bare = await configured_topic(migration), await configured_topic(migration), await migration.topic()
+    await migration.configure(emptied, "retention.ms", None)
+    mirror = await Mirror.from_now(migration, Aspect.TOPIC_ID, Aspect.TOPIC_CONFIG)
+    copied = (await migration.controller.image()).topics_by_name.keys() & {"doomed", "doomed.bare"}
+    for names in [first], [bare, emptied, *sorted(copied)]:
+        await mirror.follows(migration.delete(*names))
+        for path in *map(paths.topic, names), *map(paths.topic_config, names):
+            await migration.becomes(path, partial(migration.znodes.read, path), None)
 
 
 async def configured_topic(migration: MigrationRun) -> str:
     """Return the name of a new topic, once ZooKeeper has its retention.ms of 1000. Raises FailedError."""
-    name = (await migration.partition()).topic
+    name = await migration.topic()
     await migration.configure(name, "retention.ms", "1000")
     with setting_up("writing a topic config to ZooKeeper"):
         await migration.holds_config(paths.topic_config(name), "retention.ms", "1000")
     return name
 
 
+def _edits(first: str, second: str, third: str) -> list[list[Edit]]:
+    """Return requests that set three numeric configs, change one, delete one among others, and delete the last."""
+    return [
+        [(first, Operation.SET, "1000")],
+        [(second, Operation.SET, "20000"), (third, Operation.SET, "30000")],
+        [(first, Operation.SET, "2000")],
+        [(second, Operation.DELETE, None)],
+        [(first, Operation.DELETE, None), (third, Operation.DELETE, None)],
+    ]
+
+
+TOPIC_KEYS: Final = ("retention.ms", "retention.bytes", "flush.ms")
+
+
+BROKER_KEYS: Final = ("log.cleaner.backoff.ms", "log.retention.bytes", "log.flush.interval.ms")
+
+
 @step(
     "C-MIG-40", Level.MUST, "topic configs are written to ZooKeeper",
     rule="During dual write, a topic's znode in /config/topics must follow each config that is set or deleted.",
     sends="CreateTopics, IncrementalAlterConfigs", source="ZkConfigMigrationClient.writeConfigs; KIP-866",
-    mutant=omits("SetData /config/topics/.*"),
+    mutant=omits("SetData /config/topics/.*"), seed=_copied("configured"),
 )  # fmt: skip
 async def topic_configs(migration: MigrationRun) -> None:
-    name = (await migration.partition()).topic
-    for value in "1000", "2000", None:
-        await migration.configure(name, "retention.ms", value)
-        await migration.holds_config(paths.topic_config(name), "retention.ms", value)
+    controller, mirror = migration.controller, await Mirror.from_now(migration, Aspect.TOPIC_CONFIG)
+    resources = [
+        ConfigResource(ResourceType.TOPIC, name)
+        for name in (await migration.topic(), "configured", await migration.topic())
+    ]
+    for edits in _edits(*TOPIC_KEYS):
+        await mirror.follows(edit_configs(controller, resources, *edits))
+    await mirror.follows(replace_configs(controller, resources, CONFIGS), "AlterConfigs")
+    entry = assigned_topic(controller.topic_name(), (await migration.replicas())[:1])
+    entry.configs = config_entries(CONFIGS)
+    await mirror.follows(create(controller, entry), "a topic with configs")
 
 
 @step(
@@ -158,18 +252,12 @@ async def topic_configs(migration: MigrationRun) -> None:
     mutant=omits("SetData /config/brokers/<default>"),
 )  # fmt: skip
 async def broker_configs(migration: MigrationRun) -> None:
-    for broker_id in migration.ids[0], None:
-        for value in "20000", None:
-            await migration.configure(str(broker_id or ""), "log.cleaner.backoff.ms", value, ResourceType.BROKER)
-            await migration.holds_config(paths.broker_config(broker_id), "log.cleaner.backoff.ms", value)
-
-
-async def _write_quota(migration: MigrationRun, entity: Mapping[str, str | None], path: str, value: int | None) -> None:
-    """Set or remove a quota, and wait until the znode at `path` below /config agrees. Raises FailedError."""
-    key = "connection_creation_rate" if "ip" in entity else "consumer_byte_rate"
-    response = await migration.controller.send(quota(entity, key, float(value or 0), remove=value is None))
-    expect(only(response.entries), error_code=ErrorCode.NONE)
-    await migration.holds_config(f"{paths.CONFIG}/{path}", key, None if value is None else str(value))
+    mirror = await Mirror.from_now(migration, Aspect.BROKER_CONFIG)
+    ids = [*migration.ids[:2], *(broker.id for broker in await migration.kraft_broker(is_fenced=True))]
+    resources = [ConfigResource(ResourceType.BROKER, name) for name in (*map(str, ids), "")]
+    for edits in _edits(*BROKER_KEYS):
+        await mirror.follows(edit_configs(migration.controller, resources, *edits))
+    await mirror.follows(replace_configs(migration.controller, resources, {}), "AlterConfigs")
 
 
 @step(
@@ -180,11 +268,19 @@ async def _write_quota(migration: MigrationRun, entity: Mapping[str, str | None]
     mutant=omits("SetData /config/users/.*/clients/.*"),
 )  # fmt: skip
 async def quotas(migration: MigrationRun) -> None:
-    await _write_quota(migration, {"user": "CN=bob"}, "users/CN%3Dbob", 1000)
-    await _write_quota(migration, {"user": None}, "users/<default>", 2000)
-    await _write_quota(migration, {"client-id": "web"}, "clients/web", 3000)
-    await _write_quota(migration, {"user": "bob", "client-id": "web"}, "users/bob/clients/web", 4000)
-    await _write_quota(migration, {"ip": "192.0.2.2"}, "ips/192.0.2.2", 5000)
+    controller, mirror = migration.controller, await Mirror.from_now(migration, Aspect.QUOTA)
+    changes: list[Mapping[str, float | None]] = [
+        {"consumer_byte_rate": 1000},
+        {"producer_byte_rate": 2**34 + 1, "request_percentage": 12.5},
+        {"consumer_byte_rate": 20_000_000, "controller_mutation_rate": 2.5},
+        {"producer_byte_rate": None},
+    ]
+    for values in changes:
+        await mirror.follows(set_quotas(controller, client_entities("bob", "web"), values))
+    for rate in 5000, 20_000_000:
+        await mirror.follows(
+            set_quotas(controller, [{"ip": "192.0.2.2"}, {"ip": None}], {"connection_creation_rate": rate})
+        )
 
 
 @step(
@@ -195,10 +291,52 @@ async def quotas(migration: MigrationRun) -> None:
     since="3.5", mutant=omits("Create /config/changes/.*"),
 )  # fmt: skip
 async def config_changes(migration: MigrationRun) -> None:
-    name = await configured_topic(migration)
-    await _write_quota(migration, {"client-id": name}, f"clients/{name}", 1000)
-    for path in f"topics/{name}", f"clients/{name}":
-        await _expect_notification(migration, paths.CONFIG_CHANGE_PREFIX, {"version": 2, "entity_path": path})
+    controller, name = migration.controller, await migration.topic()
+
+    async def announces(change: Awaitable[object], entity_paths: Iterable[str]) -> None:
+        wanted = ({"version": 2, "entity_path": path} for path in entity_paths)
+        await _expect_notification(migration, paths.CONFIG_CHANGE_PREFIX, change, *wanted)
+
+    entities: list[Mapping[str, str | None]] = [{"client-id": name}, {"user": name}]
+    broker_names = [str(migration.ids[2])]
+    if controller.release.migrates_entity_names:
+        entities, broker_names = client_entities("cy", name), [*broker_names, ""]
+    for kind, directory, names, keys in (
+        (ResourceType.TOPIC, "topics", [name, await migration.topic()], TOPIC_KEYS),
+        (ResourceType.BROKER, "brokers", broker_names, BROKER_KEYS),
+    ):
+        resources = [ConfigResource(kind, resource) for resource in names]
+        for edits in _edits(*keys):
+            await announces(
+                edit_configs(controller, resources, *edits),
+                [f"{directory}/{resource or DEFAULT}" for resource in names],
+            )
+    changes: list[Mapping[str, float | None]] = [
+        {"producer_byte_rate": 1, "consumer_byte_rate": 1},
+        {"producer_byte_rate": 2},
+        {"producer_byte_rate": None},
+    ]
+    for values in changes:
+        await announces(set_quotas(controller, entities, values), map(entity_path, entities))
+    await announces(set_quotas(controller, [{"ip": "192.0.2.3"}], {"connection_creation_rate": 9}), ["ips/192.0.2.3"])
+    if controller.offers(ApiKey.ALTER_USER_SCRAM_CREDENTIALS):
+        await announces(set_credentials(migration, ["dee"], SCRAM_SHA_256, SCRAM_ITERATIONS), ["users/dee"])
+
+
+async def set_credentials(
+    migration: MigrationRun, users: Sequence[str], mechanism: int, iterations: int | None
+) -> None:
+    """Give users new credentials of a mechanism, or delete these without `iterations`. Raises FailedError."""
+    request, rng = AlterUserScramCredentialsRequestData(), migration.controller.random
+    for user in users:
+        if iterations is None:
+            request.deletions.append(ScramCredentialDeletion(user, mechanism))
+        else:
+            request.upsertions.append(
+                ScramCredentialUpsertion(user, mechanism, iterations, rng.randbytes(26), rng.randbytes(32 * mechanism))
+            )
+    for result in (await migration.controller.send(request)).results:
+        expect(result, error_code=ErrorCode.NONE)
 
 
 @step(
@@ -208,85 +346,111 @@ async def config_changes(migration: MigrationRun) -> None:
     since="3.5", mutant=omits("SetData /config/users/.*"),
 )  # fmt: skip
 async def credentials(migration: MigrationRun) -> None:
-    upsertion = ScramCredentialUpsertion("eve", SCRAM_SHA_256, SCRAM_ITERATIONS, b"salt", bytes(32))
-    client_key, server_key = (hmac.digest(bytes(32), each, "sha256") for each in (b"Client Key", b"Server Key"))
-    stored = ScramCredential(b"salt", hashlib.sha256(client_key).digest(), server_key, SCRAM_ITERATIONS)
-    for request, wanted in (
-        (AlterUserScramCredentialsRequestData(upsertions=[upsertion]), credential_text(stored)),
-        (AlterUserScramCredentialsRequestData(deletions=[ScramCredentialDeletion("eve", SCRAM_SHA_256)]), None),
+    controller, mirror = migration.controller, await Mirror.from_now(migration, Aspect.CREDENTIAL, Aspect.QUOTA)
+    users = ["eve", "fay", "CN=gil x@y"] if controller.release.migrates_entity_names else ["eve", "fay"]
+    await mirror.follows(set_credentials(migration, users, SCRAM_SHA_256, SCRAM_ITERATIONS))
+    with if_possible("a user with a quota"):  # The quota shares the user's znode.
+        await set_quotas(controller, [{"user": "fay"}], {"producer_byte_rate": 1000})
+        await migration.holds_config(paths.user_config("fay"), "producer_byte_rate", "1000")
+    await mirror.agrees(unless=lambda key: key[0] is Aspect.QUOTA)
+    await mirror.excuse()
+    for mechanism, iterations in (
+        (SCRAM_SHA_512, 8192),
+        (SCRAM_SHA_256, 5000),
+        (SCRAM_SHA_256, None),
+        (SCRAM_SHA_512, None),
     ):
-        expect(only((await migration.controller.send(request)).results), error_code=ErrorCode.NONE)
-        await migration.holds_config(paths.user_config("eve"), "SCRAM-SHA-256", wanted)
+        await mirror.follows(set_credentials(migration, users, mechanism, iterations))
 
 
-async def _allow(migration: MigrationRun, name: str, pattern: PatternType, *users: str) -> None:
-    """Let users read a topic, and wait until ZooKeeper has these ACLs. Raises FailedError, SkippedError."""
-    for user in users:
-        acl = AclCreation(AclResourceType.TOPIC, name, pattern, user, "*", AclOperation.READ, AclPermission.ALLOW)
-        result = only((await migration.controller.send(CreateAclsRequestData([acl]))).results)
+async def create_acls(migration: MigrationRun, *acls: Acl) -> None:
+    """Create ACLs in one request. Raises FailedError, and SkippedError without an authorizer."""
+    request = CreateAclsRequestData([AclCreation(*astuple(acl)) for acl in acls])
+    for result in (await migration.controller.send(request)).results:
         if result.error_code == ErrorCode.SECURITY_DISABLED:
             raise SkippedError("this controller has no authorizer")
         expect(result, error_code=ErrorCode.NONE)
-    await _expect_readers(migration, name, pattern, *users)
 
 
-async def _expect_readers(migration: MigrationRun, name: str, pattern: PatternType, *users: str) -> None:
-    path = f"{ACL_PATHS[pattern]}/Topic/{name}"
-    wanted = [{"principal": each, "permissionType": "Allow", "operation": "Read", "host": "*"} for each in users]
+async def delete_acls(migration: MigrationRun, *acls: Acl) -> None:
+    """Delete ACLs in one request. Raises FailedError."""
+    request = DeleteAclsRequestData([DeleteAclsFilter(*astuple(acl)) for acl in acls])
+    for result in (await migration.controller.send(request)).filter_results:
+        expect(result, error_code=ErrorCode.NONE)
 
-    def are_wanted(found: Any) -> bool:
-        entries = found if isinstance(found, list) else []
-        return len(entries) == len(wanted) and all(each in entries for each in wanted)
 
-    await migration.becomes(path, partial(migration.znodes.field, path, "acls"), wanted, are_wanted)
+def _announcement(acl: Acl) -> object:
+    """Return the contents of a notification that a broker understands. Source: ZkAclChangeStore."""
+    kind, name = AclResourceType(acl.resource_type).name, acl.resource_name
+    if acl.pattern_type == PatternType.LITERAL:
+        return one_of(f"{kind}:{name}", f"{pascal_case(AclResourceType, acl.resource_type)}:{name}")
+    return {"version": 1, "resourceType": kind, "name": name, "patternType": "PREFIXED"}
 
 
 @step(
     "C-MIG-45", Level.MUST, "new ACLs are written to ZooKeeper and announced",
     rule="During dual write, a literal ACL must be written to /kafka-acl and announced in /kafka-acl-changes, and a "
     "prefixed one to /kafka-acl-extended and in /kafka-acl-extended-changes.",
-    sends="CreateAcls v1+", source="ZkAclMigrationClient.writeResourceAcls; KAFKA-14796", since="3.5", seed=acl_stores,
+    sends="CreateAcls v1+", source="ZkAclMigrationClient.writeResourceAcls; KAFKA-14796", since="3.5",
+    seed=lambda _: acl_znodes(),
     mutant=omits("Create /kafka-acl-extended-changes/.*"),
 )  # fmt: skip
 async def acls(migration: MigrationRun) -> None:
-    for pattern in ACL_PATHS:
-        await _allow(migration, "granted", pattern, "User:ann")
-    await migration.becomes(
-        paths.ACL_CHANGES_LITERAL, partial(migration.znodes.notifications, paths.ACL_CHANGE_PREFIX_LITERAL),
-        ["TOPIC:granted"], lambda found: "TOPIC:granted" in found or "Topic:granted" in found,
-    )  # fmt: skip
-    change = {"version": 1, "resourceType": "TOPIC", "name": "granted", "patternType": "PREFIXED"}
-    await _expect_notification(migration, paths.ACL_CHANGE_PREFIX_EXTENDED, change)
+    mirror = await Mirror.from_now(migration, Aspect.ACL)
+    for pattern, prefix in (
+        (PatternType.LITERAL, paths.ACL_CHANGE_PREFIX_LITERAL),
+        (PatternType.PREFIXED, paths.ACL_CHANGE_PREFIX_EXTENDED),
+    ):
+        first = similar_acls("granted", pattern)[0]
+        others = [acl for acl in acls_of_each_kind("granted") if acl.pattern_type == pattern and acl != first]
+        for new in [first], others:
+            await _expect_notification(
+                migration, prefix, mirror.follows(create_acls(migration, *new)), *map(_announcement, new)
+            )
 
 
 @step(
     "C-MIG-46", Level.MUST, "a deleted ACL leaves ZooKeeper, and the others of its resource stay",
     rule="During dual write, deleting an ACL must remove that entry, and no other, from the znode of its resource.",
     sends="CreateAcls v1+, DeleteAcls v1+", source="KRaftMigrationZkWriter.handleAclsDelta", since="3.6",
-    seed=acl_stores, mutant=omits("Delete /kafka-acl/.*"),
+    seed=lambda _: acl_znodes(similar_acls("revoked", PatternType.PREFIXED)), mutant=omits("Delete /kafka-acl/.*"),
 )  # fmt: skip
 async def deleted_acls(migration: MigrationRun) -> None:
-    resource, users = ("revoked", PatternType.LITERAL), ["User:ann", "User:bob"]
-    await _allow(migration, *resource, *users)
-    while users:
-        acl = DeleteAclsFilter(AclResourceType.TOPIC, *resource, users.pop(), None, AclOperation.ANY, AclPermission.ANY)
-        response = await migration.controller.send(DeleteAclsRequestData([acl]))
-        expect(only(response.filter_results), error_code=ErrorCode.NONE)
-        await _expect_readers(migration, *resource, *users)
+    literal, prefixed = (similar_acls("revoked", pattern) for pattern in (PatternType.LITERAL, PatternType.PREFIXED))
+    of_group = [replace(acl, resource_type=AclResourceType.GROUP) for acl in literal[:2]]
+    mirror = await Mirror.from_now(migration, Aspect.ACL)
+    with setting_up("writing ACLs to ZooKeeper"):
+        await mirror.follows(create_acls(migration, *literal, *prefixed, *of_group))
+    for deleted in (
+        literal[:1],
+        prefixed[:1],
+        [*literal[3:], prefixed[4], of_group[0]],
+        literal[1:2],
+        literal[2:3],
+        prefixed[1:4],
+    ):
+        await mirror.follows(delete_acls(migration, *deleted))
 
 
-async def _write_token(migration: MigrationRun) -> str:
-    """Create a delegation token, and return its id once ZooKeeper has it. Raises FailedError, SkippedError."""
+async def create_token(migration: MigrationRun, *renewers: str) -> str:
+    """Create a delegation token, and return its id. Raises FailedError, SkippedError.
+
+    One with several renewers is requested for another owner, if the controller has a version for that.
+    """
     controller, key = migration.controller, ApiKey.CREATE_DELEGATION_TOKEN
-    request = CreateDelegationTokenRequestData(max_lifetime_ms=-1)
-    token: Any = inner_response(await forward(controller, sent(request, 2)), key, 2)
+    request = CreateDelegationTokenRequestData(
+        renewers=[CreatableRenewers("User", name) for name in renewers],
+        max_lifetime_ms=len(renewers) * 86_400_000 or -1,
+    )
+    version = controller.version(key) if len(renewers) > 1 else 2
+    if version >= TOKEN_OWNER_SINCE_VERSION:
+        request.owner_principal_type, request.owner_principal_name = "User", "CN=owner"
+    token = inner_response(
+        await forward(controller, sent(request, version), ANONYMOUS if len(renewers) > 1 else PRINCIPAL), key, version
+    )
     if token.error_code == ErrorCode.DELEGATION_TOKEN_AUTH_DISABLED:
         raise SkippedError("this controller has no delegation.token.secret.key")
     expect(token, error_code=ErrorCode.NONE)
-    await migration.holds(
-        paths.delegation_token(token.token_id), tokenId=token.token_id, expiryTimestamp=token.expiry_timestamp_ms,
-        owner=paths.sanitize(f"{token.principal_type}:{token.principal_name}"),
-    )  # fmt: skip
     return str(token.token_id)
 
 
@@ -294,10 +458,20 @@ async def _write_token(migration: MigrationRun) -> str:
     "C-MIG-47", Level.MUST, "delegation tokens are written to ZooKeeper",
     rule="During dual write, a new delegation token must get a znode in /delegation_token/tokens.",
     sends="Envelope, CreateDelegationToken v2", source="ZkDelegationTokenMigrationClient.writeDelegationToken",
-    since="3.6", seed=token_stores, mutant=omits(".* /delegation_token/tokens/.*"),
+    since="3.6", seed=lambda _: token_znodes(), mutant=omits(".* /delegation_token/tokens/.*"),
 )  # fmt: skip
 async def tokens(migration: MigrationRun) -> None:
-    await _write_token(migration)
+    mirror = await Mirror.from_now(migration, Aspect.TOKEN)
+    await mirror.follows(create_token(migration))
+    await mirror.follows(create_token(migration, "ann"))
+    await mirror.follows(create_token(migration, "ann", "CN=bob x"), "a token for another owner")
+
+
+async def allocate_producer_ids(migration: MigrationRun, broker: Broker) -> range:
+    """Return a new block of producer ids. Raises FailedError."""
+    block = await migration.controller.send(AllocateProducerIdsRequestData(broker.id, broker.epoch))
+    expect(block, error_code=ErrorCode.NONE)
+    return range(block.producer_id_start, block.producer_id_start + block.producer_id_len)
 
 
 @step(
@@ -308,11 +482,32 @@ async def tokens(migration: MigrationRun) -> None:
     mutant=omits("SetData /latest_producer_id_block"),
 )  # fmt: skip
 async def producer_ids(migration: MigrationRun) -> None:
-    broker = migration.brokers[0]
-    for _ in range(2):  # ZooKeeper may already cover the first block.
-        block = await migration.controller.send(AllocateProducerIdsRequestData(broker.broker_id, broker.epoch))
-        expect(block, error_code=ErrorCode.NONE)
-    await migration.reaches(paths.PRODUCER_ID_BLOCK, "block_end", block.producer_id_start + block.producer_id_len - 1)
+    (a, b, *_), other_mode = await migration.replicas(), await migration.kraft_broker(is_fenced=True)
+    # Each broker asks several times in a row, because ZooKeeper may be a block ahead.
+    for senders in [a], [a], [a], [b], [b], other_mode, other_mode, [a, b] * 3:
+        if blocks := await concurrently(*(partial(allocate_producer_ids, migration, broker) for broker in senders)):
+            await migration.reaches(paths.PRODUCER_ID_BLOCK, "block_end", max(block.stop for block in blocks) - 1)
+
+
+async def _expect_offset(migration: MigrationRun) -> None:
+    """Wait until /migration has the last change that ZooKeeper needs. Raises FailedError."""
+    controller = migration.controller
+    await controller.log.read()
+    await migration.reaches(paths.MIGRATION, "kraft_metadata_offset", max(copied_offsets(controller.log), default=0))
+    found = int(await migration.znodes.field(paths.MIGRATION, "kraft_metadata_offset"))
+    await controller.log.read()
+    require(
+        found < controller.log.end_offset,
+        f"kraft_metadata_offset in {paths.MIGRATION}",
+        f"an offset of the log, below {controller.log.end_offset}",
+        found,
+    )
+    await migration.holds(
+        paths.MIGRATION,
+        kraft_controller_id=controller.quorum.leader_id,
+        kraft_controller_epoch=controller.leader_epoch,
+        kraft_metadata_epoch=controller.leader_epoch,
+    )
 
 
 @step(
@@ -323,15 +518,48 @@ async def producer_ids(migration: MigrationRun) -> None:
     mutant=defect("keeps_first_offset"),
 )  # fmt: skip
 async def offset(migration: MigrationRun) -> None:
-    controller = migration.controller
-    await controller.log.read()
-    before = controller.log.end_offset
+    name = await migration.topic()
+    await _expect_offset(migration)
+    for change in (
+        partial(migration.configure, name, "retention.ms", "1000"),
+        partial(set_quotas, migration.controller, [{"user": name}], {"producer_byte_rate": 1}),
+    ):
+        with if_possible("changes of configs and quotas"):
+            await change()
+        await _expect_offset(migration)
+
+
+@step(
+    "C-MIG-57",
+    Level.MUST,
+    "after the dual writes, all of ZooKeeper has the metadata of the log",
+    rule="Once the changes of a migrating controller are written, ZooKeeper must have exactly the topics, assignments, "
+    "partition states, configs, quotas, credentials, ACLs and delegation tokens of the metadata log.",
+    sends="CreateTopics",
+    source="KRaftMigrationZkWriter.handleDelta; KIP-866",
+    since="3.6",
+    mutant=omits("Create .*/partitions/2/state"),
+)
+async def all_of_zookeeper(migration: MigrationRun) -> None:
     await migration.partition()
-    await migration.reaches(paths.MIGRATION, "kraft_metadata_offset", before)
-    await migration.holds(
-        paths.MIGRATION, kraft_controller_id=controller.quorum.leader_id,
-        kraft_controller_epoch=controller.leader_epoch, kraft_metadata_epoch=controller.leader_epoch,
-    )  # fmt: skip
+    await Mirror(migration, *DUAL_WRITTEN).agrees(unless=lambda key: key[0] in migration.reported)
+
+
+@step(
+    "C-MIG-58",
+    Level.MUST,
+    "after the dual writes, each ZooKeeper-mode broker knows the metadata of the log",
+    rule="The requests to each ZooKeeper-mode broker must add up to the metadata log: exactly its partitions with "
+    "their states, all unfenced brokers, and the leader, leader epoch and replicas of each partition that the broker "
+    "hosts.",
+    sends="CreateTopics",
+    source="MigrationPropagator.sendRPCsToBrokersFromMetadataDelta; KIP-866",
+    mutant=on("UpdateMetadata", change_request={"live_brokers": {"endpoints": {"host": "localhost"}}}),
+)
+async def all_brokers(migration: MigrationRun) -> None:
+    await migration.topic()
+    mirror = Mirror(migration, Aspect.CACHED_STATE, Aspect.LIVE_BROKER, Aspect.LEADERSHIP)
+    await mirror.agrees(unless=lambda key: key[0] in migration.reported)
 
 
 @step(
@@ -342,8 +570,11 @@ async def offset(migration: MigrationRun) -> None:
     mutant=defect("keeps_last_quota"),
 )  # fmt: skip
 async def last_quota(migration: MigrationRun) -> None:
-    for value in 1000, None:
-        await _write_quota(migration, {"client-id": "batch"}, "clients/batch", value)
+    for rate in 1000, None:
+        await set_quotas(migration.controller, [{"client-id": "batch"}], {"consumer_byte_rate": rate})
+        await migration.holds_config(
+            paths.client_config("batch"), "consumer_byte_rate", None if rate is None else str(rate)
+        )
 
 
 @step(
@@ -351,7 +582,9 @@ async def last_quota(migration: MigrationRun) -> None:
     rule="During dual write, a new delegation token should be announced in /delegation_token/token_changes, or else "
     "ZooKeeper-mode brokers accept it only after a restart.",
     sends="Envelope, CreateDelegationToken v2", source="DelegationTokenManagerZk.updateToken", since="3.6",
-    seed=token_stores, mutant=omits("Create /delegation_token/token_changes/.*"),
+    seed=lambda _: token_znodes(), mutant=omits("Create /delegation_token/token_changes/.*"),
 )  # fmt: skip
 async def token_changes(migration: MigrationRun) -> None:
-    await _expect_notification(migration, paths.DELEGATION_TOKEN_CHANGE_PREFIX, await _write_token(migration))
+    token_id, prefix = await create_token(migration), paths.DELEGATION_TOKEN_CHANGE_PREFIX
+    probe = partial(migration.znodes.notifications, prefix)
+    await migration.becomes(paths.parent(prefix), probe, [token_id], lambda found: token_id in found)

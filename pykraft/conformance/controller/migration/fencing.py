@@ -2,18 +2,53 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
-from typing import Final
+from itertools import cycle
+from typing import Final, TypeAlias
 
 from pykraft.common.address import HostPort
-from pykraft.conformance.case import FailedError, Level, defect, require, setting_up
-from pykraft.conformance.controller.migration.broker_requests import expect_informed
-from pykraft.conformance.controller.migration.dual_writes import configured_topic
+from pykraft.conformance.case import (
+    FailedError,
+    Level,
+    SkippedError,
+    defect,
+    expect_equal,
+    if_possible,
+    require,
+    setting_up,
+)
+from pykraft.conformance.controller.configs import SCRAM_ITERATIONS, SCRAM_SHA_512, set_quotas
+from pykraft.conformance.controller.migration.dual_writes import (
+    allocate_producer_ids,
+    configured_topic,
+    create_acls,
+    create_token,
+    delete_acls,
+    set_credentials,
+)
+from pykraft.conformance.controller.migration.facts import (
+    DUAL_WRITTEN,
+    ROWS_MAX,
+    SENT_PARTITIONS,
+    Aspect,
+    differences,
+    expect_none,
+    of_log,
+)
+from pykraft.conformance.controller.migration.mirror import Mirror
 from pykraft.conformance.controller.migration.run import MigrationRun
-from pykraft.conformance.controller.migration.steps import step
+from pykraft.conformance.controller.migration.seeds import similar_acls
+from pykraft.conformance.controller.migration.steps import again, step
+from pykraft.conformance.controller.migration.takeover import names_epochs
+from pykraft.conformance.controller.migration.zookeeper_facts import of_zookeeper
+from pykraft.conformance.controller.quorum_requests import describe
+from pykraft.conformance.controller.target import assigned_topic
 from pykraft.conformance.controller.timeouts import force_election
+from pykraft.conformance.controller.topics import CONFIGS, config_entries, create
+from pykraft.controller.authorizer import PatternType
+from pykraft.image.model import ResourceType
 from pykraft.zookeeper import paths
 
 RIVAL_ID: Final = 999_999
@@ -21,13 +56,14 @@ RIVAL_EPOCH: Final = 1_000_000
 """The node id and leader epoch of the later KRaft controller as which the cases write to ZooKeeper."""
 CHANGE: Final = "CreateTopics, IncrementalAlterConfigs"
 ELECTION: Final = "DescribeQuorum, Vote"
+Changes: TypeAlias = dict[str, Callable[[], Awaitable[object]]]
+SHORT_PAUSE: Final = 0.2
 
 
 async def _elect(migration: MigrationRun) -> None:
     """Force a quorum election, and point the brokers at its winner. Raises FailedError."""
     controller = migration.controller
-    for received in migration.received.values():
-        received.clear()
+
     with setting_up("electing a controller"):
         await force_election(controller)
     for broker in migration.brokers:
@@ -40,7 +76,7 @@ async def _fail_over(migration: MigrationRun) -> None:
     await _elect(migration)
 
     async def epochs() -> object:
-        sent = [max((each.controller_epoch for each in migration.received[id_]), default=-1) for id_ in migration.ids]
+        sent = [max((each.controller_epoch for each in view.requests), default=-1) for view in migration.views.values()]
         return [await migration.znodes.read(paths.CONTROLLER_EPOCH), *sent]
 
     await migration.until(
@@ -48,6 +84,8 @@ async def _fail_over(migration: MigrationRun) -> None:
         f"a higher {paths.CONTROLLER_EPOCH} after an election, and requests with it to every broker",
     )  # fmt: skip
     migration.has_lost_claim = False
+    for view in migration.views.values():
+        view.keep(lambda request: request.controller_epoch > before)
 
 
 @asynccontextmanager
@@ -70,21 +108,65 @@ async def _rival(migration: MigrationRun, path: str, **fields: int) -> AsyncIter
 _rival_claim: Final = partial(_rival, path=paths.CONTROLLER, brokerid=RIVAL_ID, kraftControllerEpoch=RIVAL_EPOCH)
 
 
-async def _written_topic(migration: MigrationRun) -> str:
-    """Return a `configured_topic`, which shows that the controller writes to ZooKeeper. Raises FailedError."""
+async def _changes(migration: MigrationRun) -> Changes:
+    """Return a change of each kind of znode, once the controller is seen to write to ZooKeeper. Raises FailedError."""
     if migration.has_lost_claim:
         with setting_up("electing a controller"):
             await _fail_over(migration)
-    return await configured_topic(migration)
+    controller, (a, b, *_) = migration.controller, await migration.replicas()
+    partition, doomed = await migration.partition(a, b), await migration.topic()
+    name = await configured_topic(migration)
+    return {
+        "a config": partial(migration.configure, name, "retention.ms", "2000"),
+        "a new topic": partial(controller.topic, [a, b], [b, a]),
+        "an ISR": partial(partition.alter, a),
+        "a deleted topic": partial(migration.delete, doomed),
+        "a quota": partial(set_quotas, controller, [{"user": name}, {"client-id": name}], {"producer_byte_rate": 1000}),
+        "an ACL": partial(create_acls, migration, *similar_acls(name, PatternType.LITERAL)),
+        "producer ids": partial(allocate_producer_ids, migration, a),
+    }
 
 
-async def _expect_no_write(migration: MigrationRun, name: str) -> None:
-    """Try to change a config of a `configured_topic`. Raises FailedError if the change reaches ZooKeeper."""
-    with suppress(FailedError):  # A controller that knows of its rival may reject the change.
-        await migration.configure(name, "retention.ms", "2000")
-    await migration.pause()
-    found = (await migration.znodes.configs(paths.topic_config(name))).get("retention.ms")
-    require(found == "1000", f"retention.ms in {paths.topic_config(name)}", "still 1000", found)
+async def _contents(migration: MigrationRun) -> dict[str, object]:
+    """Return all that dual writes change in ZooKeeper."""
+    facts = await of_zookeeper(migration.znodes, DUAL_WRITTEN)
+    others = await migration.znodes.read_all([paths.PRODUCER_ID_BLOCK, paths.MIGRATION, paths.CONTROLLER_EPOCH])
+    if await migration.znodes.field(paths.CONTROLLER, "brokerid") == RIVAL_ID:
+        # Kafka records its offset without a check of /controller_epoch (KafkaZkClient.updateMigrationState).
+        others.pop(paths.MIGRATION, None)
+    notifications = await migration.znodes.children(paths.CONFIG_CHANGES, paths.ACL_CHANGES_LITERAL)
+    return (
+        {f"{aspect} {subject}": value for (aspect, subject), value in facts.items()}
+        | others
+        | dict.fromkeys(notifications, "present")
+    )
+
+
+async def _expect_no_write(migration: MigrationRun, rival: Callable[[], AbstractAsyncContextManager[None]]) -> None:
+    """Raises FailedError if a change reaches ZooKeeper while there is a rival.
+
+    A controller may stop writing after its first failure, so each kind of change gets a new controller if possible.
+    """
+    can_elect = True
+    for number, (kind, change) in enumerate((await _changes(migration)).items()):
+        if migration.has_lost_claim and can_elect:
+            can_elect = False
+            with if_possible("a new controller for each kind of change"):
+                await _fail_over(migration)
+                await configured_topic(migration)
+                can_elect = True
+        async with rival():
+            before = await _contents(migration)
+            with suppress(FailedError, SkippedError):  # A controller that knows of its rival may reject the change.
+                await change()
+            await migration.pause(SHORT_PAUSE if number else 1)
+            after = await _contents(migration)
+            changed = [name for name in before | after if before.get(name) != after.get(name)][:ROWS_MAX]
+            expect_equal(
+                f"after a change of {kind}:",
+                {name: before.get(name) for name in changed},
+                {name: after.get(name) for name in changed},
+            )
 
 
 @step(
@@ -95,25 +177,63 @@ async def _expect_no_write(migration: MigrationRun, name: str) -> None:
     deposes=True, mutant=defect("keeps_earlier_claim"),
 )  # fmt: skip
 async def claims_again(migration: MigrationRun) -> None:
-    partition = await migration.partition()
-    await expect_informed(migration, partition)
-    await _fail_over(migration)
-    quorum = migration.controller.quorum
-    await migration.holds(paths.CONTROLLER, brokerid=quorum.leader_id, kraftControllerEpoch=quorum.leader_epoch)
-    await expect_informed(migration, partition)
+    await migration.topic()
+    for _ in range(2):
+        await _fail_over(migration)
+        quorum = migration.controller.quorum
+        await migration.holds(paths.CONTROLLER, brokerid=quorum.leader_id, kraftControllerEpoch=quorum.leader_epoch)
+        await Mirror(migration, *SENT_PARTITIONS).agrees()
+
+
+@again("C-MIG-08")
+async def names_new_epoch(migration: MigrationRun) -> None:
+    """Provoke each kind of request."""
+    with if_possible("a deleted topic"):
+        await migration.delete(await migration.topic())
+        await migration.topic()
+    await names_epochs(migration)
 
 
 @step(
     "C-MIG-53", Level.MUST, "nothing is written after another controller has increased /controller_epoch",
-    rule="Each write to ZooKeeper must be conditional on the version of /controller_epoch from the controller's own "
-    "claim, so that it fails once another controller has taken over.",
+    rule="Each write of metadata to ZooKeeper must be conditional on the version of /controller_epoch from the "
+    "controller's own claim, so that it fails once another controller has taken over.",
     sends=CHANGE, source="KafkaZkClient.retryMigrationRequestsUntilConnected; KIP-866",
     deposes=True, mutant=defect("ignores_controller_epoch"),
 )  # fmt: skip
 async def fenced_by_epoch(migration: MigrationRun) -> None:
-    name = await _written_topic(migration)
-    async with _rival_claim(migration):
-        await _expect_no_write(migration, name)
+    await _expect_no_write(migration, partial(_rival_claim, migration))
+
+
+async def _further_changes(migration: MigrationRun) -> Changes:
+    """Return changes that replace or remove what ZooKeeper has, and those of the remaining kinds of znode."""
+    controller, (a, b, c, *_) = migration.controller, await migration.replicas()
+    name, elected, moved = (
+        await configured_topic(migration),
+        await migration.partition(),
+        await migration.partition(a, b),
+    )
+    literal, prefixed = (similar_acls(name, pattern) for pattern in (PatternType.LITERAL, PatternType.PREFIXED))
+    entities = [{"user": name}, {"user": name, "client-id": name}]
+    configured = assigned_topic(controller.topic_name(), [c, a])
+    configured.configs = config_entries(CONFIGS)
+    with if_possible("quotas and ACLs to remove"):
+        await set_quotas(controller, entities, {"producer_byte_rate": 1, "consumer_byte_rate": 2})
+        await create_acls(migration, *literal, *prefixed)
+    return {
+        "a deleted config": partial(migration.configure, name, "retention.ms", None),
+        "a topic with configs": partial(create, controller, configured),
+        "a leader": elected.move_leadership,
+        "a reassignment": partial(moved.reassign, a, c),
+        "a broker config": partial(migration.configure, str(a.id), "log.retention.bytes", "54", ResourceType.BROKER),
+        "a default config": partial(migration.configure, "", "log.retention.bytes", "55", ResourceType.BROKER),
+        "a removed quota": partial(
+            set_quotas, controller, entities, {"producer_byte_rate": None, "consumer_byte_rate": 3}
+        ),
+        "a deleted ACL": partial(delete_acls, migration, *literal, prefixed[0]),
+        "a credential": partial(set_credentials, migration, ["hal"], SCRAM_SHA_512, SCRAM_ITERATIONS),
+        "a delegation token": partial(create_token, migration),
+    }
 
 
 @step(
@@ -124,14 +244,25 @@ async def fenced_by_epoch(migration: MigrationRun) -> None:
     deposes=True, mutant=defect("does_not_reconcile"),
 )  # fmt: skip
 async def catches_up(migration: MigrationRun) -> None:
-    name = await _written_topic(migration)
+    controller, changes = migration.controller, await _changes(migration)
+    if controller.release.migrates_entity_names:
+        changes |= await _further_changes(migration)
+    await configured_topic(migration)  # All earlier changes are then written too.
+    mirror = await Mirror.from_now(migration, *DUAL_WRITTEN)
     async with _rival_claim(migration):
-        await migration.configure(name, "retention.ms", "2000")
-        await migration.pause()
+        await changes.pop("a config")()
+        for kind, change in *changes.items(), ("producer ids", changes["producer ids"]):
+            with if_possible(kind):
+                await change()
+        await migration.pause(SHORT_PAUSE)
+    image = await controller.image()
+    committed, next_producer_id = of_log(image, DUAL_WRITTEN), image.producer_ids.next_producer_id
     await _fail_over(migration)
-    await migration.holds_config(paths.topic_config(name), "retention.ms", "2000")
-    found = (await migration.controller.image()).topic_configs(name).get("retention.ms")
-    require(found == "2000", "retention.ms in the log", "2000", found)
+    await mirror.agrees(unless=lambda key: key[0] in migration.reported)
+    if next_producer_id > 0:
+        await migration.reaches(paths.PRODUCER_ID_BLOCK, "block_end", next_producer_id - 1)
+    found = differences(committed, of_log(await controller.image(), DUAL_WRITTEN))
+    expect_none({key: values for key, values in found.items() if key[0] is not Aspect.STATE}, "the log's")
 
 
 @step(
@@ -142,9 +273,13 @@ async def catches_up(migration: MigrationRun) -> None:
     deposes=True, mutant=defect("ignores_migration_version"),
 )  # fmt: skip
 async def fenced_by_migration(migration: MigrationRun) -> None:
-    name = await _written_topic(migration)
-    async with _rival(migration, paths.MIGRATION, kraft_controller_id=RIVAL_ID, kraft_controller_epoch=RIVAL_EPOCH):
-        await _expect_no_write(migration, name)
+    def rival() -> AbstractAsyncContextManager[None]:
+        epoch = migration.controller.leader_epoch + 1
+        node_id = next(node_ids) or migration.controller.quorum.leader_id
+        return _rival(migration, paths.MIGRATION, kraft_controller_id=node_id, kraft_controller_epoch=epoch)
+
+    node_ids = cycle((RIVAL_ID, None))  # The later controller can also be the same node.
+    await _expect_no_write(migration, rival)
 
 
 @step(
@@ -155,8 +290,19 @@ async def fenced_by_migration(migration: MigrationRun) -> None:
     deposes=True, mutant=defect("claims_from_anyone"),
 )  # fmt: skip
 async def yields(migration: MigrationRun) -> None:
+    controller, znodes = migration.controller, migration.znodes
     async with _rival_claim(migration):
-        await _elect(migration)
-        await migration.pause()
-        found = await migration.znodes.field(paths.CONTROLLER, "kraftControllerEpoch")
-        require(found == RIVAL_EPOCH, f"kraftControllerEpoch in {paths.CONTROLLER}", RIVAL_EPOCH, found)
+        claim, written = await znodes.read(paths.CONTROLLER), await znodes.read(paths.CONTROLLER_EPOCH)
+        for is_same_node in False, True, False:
+            earlier = controller.leader_epoch
+            if is_same_node:
+                claim["brokerid"] = controller.quorum.leader_id
+            await znodes.write({paths.CONTROLLER: claim})
+            await _elect(migration)
+            await migration.pause(0.5)
+            if claim["kraftControllerEpoch"] <= (await describe(controller)).leader_epoch:
+                return  # The election has taken more epochs than the last one.
+            expect_equal(paths.CONTROLLER, claim, await znodes.read(paths.CONTROLLER))
+            expect_equal(paths.CONTROLLER_EPOCH, written, await znodes.read(paths.CONTROLLER_EPOCH))
+            # The next rival is only one epoch ahead of the next leader.
+            claim |= {"brokerid": RIVAL_ID, "kraftControllerEpoch": 2 * controller.leader_epoch - earlier + 1}

@@ -1,4 +1,4 @@
-"""The ZooKeeper-mode cluster that the controller under test migrates: its znodes and its three brokers."""
+"""The ZooKeeper-mode cluster that the controller under test migrates: its znodes and its five brokers."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import cycle
 from typing import Any, Final, TypeAlias
 
 import trio
@@ -13,24 +14,38 @@ import trio
 from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError
 from pykraft.common.address import HostPort
 from pykraft.common.polling import async_poll
-from pykraft.conformance.case import FailedError, expect, expect_errors, only, require, setting_up
+from pykraft.conformance.case import (
+    FailedError,
+    SkippedError,
+    expect_errors,
+    if_possible,
+    require,
+    setting_up,
+)
 from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.configs import Operation, alter, change
+from pykraft.conformance.controller.migration.broker_view import BrokerView
+from pykraft.conformance.controller.migration.facts import Aspect, Facts
+from pykraft.conformance.controller.migration.seeds import STATE_VERSIONS, common_topics, seeded_id
 from pykraft.conformance.controller.migration.znodes import Znodes
-from pykraft.conformance.controller.partitions import Election, Partition, new_partition
+from pykraft.conformance.controller.migration.zookeeper_facts import of_zookeeper
+from pykraft.conformance.controller.partitions import Partition, partition_with_twins
 from pykraft.conformance.controller.target import BROKER_IDS, RETRY_S, Controller
+from pykraft.conformance.controller.topics import delete_topics
 from pykraft.image.model import ResourceType
 from pykraft.protocol.errors import ErrorCode
-from pykraft.protocol.message import Message
-from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.small_cluster import cluster_znodes
 from pykraft.zookeeper.port import ZooKeeperPort
 
-BROKERS: Final = 3
+BROKERS: Final = 5
+HOSTS: Final = 3
+"""The first three brokers host the topics. The fourth has a single replica, and the fifth none."""
+HEARTBEAT_INTERVAL_S: Final = 0.2
 STEP_TIMEOUT_FACTOR: Final = 4
 """The timeout of a migration step, as a multiple of the response timeout."""
 QUIET_PERIODS: Final = 5
+POLL_S: Final = 0.02
 SENT_TO_BROKERS: Final = ("UpdateMetadata", "LeaderAndIsr", "StopReplica")
 
 Probe: TypeAlias = Callable[[], Awaitable[Any]]
@@ -50,10 +65,17 @@ class MigrationRun:
     ) -> None:
         self.controller = controller
         self.znodes = Znodes(zookeeper)
-        self.topic = controller.topic_name()
+
         self.brokers: list[SimulatedBroker] = []
-        self.received: dict[int, list[Any]] = {}
-        """The requests to each broker, oldest first."""
+        self.views: dict[int, BrokerView] = {}
+        self.seeded: Facts = {}
+        """What ZooKeeper held before the copy."""
+        self.reported: set[Aspect] = set()
+        """The aspects in which a step has found a difference."""
+        self.probes: dict[str, Any] = {}
+        """What the tasks of `meanwhile` have returned or raised, by their names."""
+        self.is_required = True
+        """Whether the running step is of level MUST. Other steps wait less, because Kafka fails some of them."""
         self.has_failed = False
         """Whether a required step has failed. Waits are then shorter, so that a run with many failures ends soon."""
         self.has_lost_claim = False
@@ -69,32 +91,41 @@ class MigrationRun:
     # -- brokers -------------------------------------------------------------------------------------------------
 
     async def fill(self) -> None:
-        """Write the znodes of a ZooKeeper-mode cluster whose first broker is down. Raises StuckError."""
+        """Write the znodes of a ZooKeeper-mode cluster whose last two brokers are down. Raises StuckError."""
         if await self.znodes.read(paths.CONTROLLER_EPOCH) is not None:
             cause = "the ZooKeeper of --zookeeper holds a cluster already: give one that has only /cluster/id"
             raise StuckError("no znode", "a znode", paths.CONTROLLER_EPOCH, cause=cause)
         self.brokers = [await self._new_broker() for _ in range(BROKERS)]
-        znodes = cluster_znodes(await self.controller.cluster_id(), self.ids, {self.topic: 1})
-        del znodes[paths.broker_id(self.ids[0])]
-        values = {path: data and json.loads(data) for path, data in znodes.items()}
+        znodes = cluster_znodes(await self.controller.cluster_id(), self.ids[:HOSTS], {})
+        values = {path: data and json.loads(data) for path, data in znodes.items()} | common_topics(self.ids)
         election = {path: values.pop(path) for path in (paths.CONTROLLER, paths.CONTROLLER_EPOCH)}
         for seed in self._seeds:
             values |= seed(self)
-        await self.znodes.write({path: each for path, each in values.items() if not await self.znodes.read(path)})
-        for path in (each for each in values if each.endswith("/state")):
-            await self.znodes.write({path: await self.znodes.read(path)})  # The version is the partition epoch.
+        present = {path for path, (content, _) in (await self.znodes.read_all(list(values))).items() if content}
+        await self.znodes.write({path: content for path, content in values.items() if path not in present})
+        versions = dict(zip([path for path in values if path.endswith("/state")], cycle(STATE_VERSIONS)))
+        for written in range(max(STATE_VERSIONS)):
+            await self.znodes.write({path: values[path] for path, version in versions.items() if version > written})
+        self.seeded = await of_zookeeper(self.znodes, list(Aspect))
         await self.znodes.write(election)  # Last, because Kafka 3.4 begins its copy as soon as these exist.
 
     async def _new_broker(self) -> SimulatedBroker:
         """Return a broker that is not started yet, and whose requests from the controller are kept."""
         controller = self.controller
         broker_id = controller.random.choice(BROKER_IDS)
-        received = self.received[broker_id] = []
-        handlers: dict[str, Any] = dict.fromkeys(SENT_TO_BROKERS, partial(_keep, received))
+        view = self.views[broker_id] = BrokerView(broker_id)
+        handlers: dict[str, Any] = dict.fromkeys(SENT_TO_BROKERS, view.receive)
         return SimulatedBroker(
-            broker_id, await controller.cluster_id(), HostPort.parse(controller.address),
-            release=str(controller.release), kind="zookeeper", fetches=False, answers=handlers,
-        )  # fmt: skip
+            broker_id,
+            await controller.cluster_id(),
+            HostPort.parse(controller.address),
+            release=str(controller.release),
+            kind="zookeeper",
+            fetches=False,
+            answers=handlers,
+            rack="east" if len(self.views) % 2 else None,
+            heartbeat_interval_s=HEARTBEAT_INTERVAL_S,
+        )
 
     async def start(self, *brokers: SimulatedBroker) -> None:
         """Start brokers with the migration enabled. Raises StuckError unless they can register."""
@@ -114,14 +145,26 @@ class MigrationRun:
 
         await self.until(rejected, lambda found: not found, f"{len(brokers)} registered brokers")
 
-    async def shut_down(self, broker: SimulatedBroker) -> None:
-        """Stop a broker with a controlled shutdown. Raises StuckError."""
+    async def restart(self, *brokers: SimulatedBroker) -> None:
+        """Stop brokers with a controlled shutdown, and start them without any metadata. Raises StuckError."""
 
         async def state() -> str:
-            return "running" if broker.running else "stopped"
+            return "running" if any(broker.running for broker in brokers) else "stopped"
 
-        broker.begin_shutdown()
+        for broker in brokers:
+            broker.begin_shutdown()
         await self.until(state, lambda found: found == "stopped", "the end of a controlled shutdown")
+        for broker in brokers:
+            self.views[broker.broker_id].clear()
+        await self.start(*brokers)
+        await self.replicas()
+
+    async def kraft_broker(self, *, is_fenced: bool = False) -> list[Broker]:
+        """Return a list with a new KRaft broker, which is empty if the controller accepts none."""
+        brokers: list[Broker] = []
+        with if_possible("a KRaft broker"):
+            brokers += await (self.controller.fenced_brokers(1) if is_fenced else self.controller.live_brokers(1))
+        return brokers
 
     async def replicas(self) -> list[Broker]:
         """Return the ZooKeeper-mode brokers as senders of requests, once they are unfenced. Raises StuckError."""
@@ -138,29 +181,35 @@ class MigrationRun:
 
     # -- changes, which raise FailedError ------------------------------------------------------------------------
 
-    async def partition(self, replicas: int = BROKERS) -> Partition:
-        """Create a topic with one partition on the first brokers, and wait until its leader has heard of it."""
-        partition = await new_partition(self.controller, *(await self.replicas())[:replicas])
-
-        async def is_known() -> bool:
-            return (partition.topic, 0) in self.brokers[0].leaders
-
-        with setting_up("creating a topic"):  # A controller may merge the creation with a change that follows at once.
-            await self.becomes("the new topic is in UpdateMetadata", is_known, True)
+    async def partition(self, *replicas: Broker) -> Partition:
+        """Create a partition with twins, by default on the first three brokers."""
+        partition = await partition_with_twins(self.controller, *(replicas or (await self.replicas())[:HOSTS]))
+        await self._announced(*(name for name, _ in partition.indexes))
         return partition
 
-    async def elect_second(self, partition: Partition) -> None:
-        """Make the second replica of a partition its preferred leader, and elect it."""
-        first, second, *others = partition.replicas
-        with setting_up("electing a leader"):
-            expect(await partition.reassign(second, first, *others), error_code=ErrorCode.NONE)
-            expect(await partition.elect(Election.PREFERRED), error_code=ErrorCode.NONE)
+    async def topic(self) -> str:
+        """Create a topic with one partition on the first two brokers, and return its name."""
+        name = await self.controller.topic((await self.replicas())[:2])
+        await self._announced(name)
+        return name
 
-    async def delete(self, topic: str) -> None:
-        """Delete a topic."""
-        request = DeleteTopicsRequestData([DeleteTopicState(name=topic)], timeout_ms=5000)
+    async def _announced(self, *names: str) -> None:
+        """Wait until a broker knows a new topic: a controller may merge its creation with a change that follows."""
+
+        async def is_known() -> bool:
+            return any(topic in names for broker in self.brokers for topic, _ in broker.leaders)
+
+        with setting_up("creating a topic"):
+            await self.becomes("the new topic is in UpdateMetadata", is_known, True)
+
+    async def copied(self, name: str, index: int = 0) -> Partition:
+        """Return a partition of a seeded `usual_topic`."""
+        return Partition(self.controller, name, seeded_id(name), tuple((await self.replicas())[:HOSTS]), index=index)
+
+    async def delete(self, *topics: str) -> None:
+        """Delete topics in one request."""
         with setting_up("deleting a topic"):
-            expect(only((await self.controller.send(request)).responses), error_code=ErrorCode.NONE)
+            await delete_topics(self.controller, *topics)
 
     async def configure(self, name: str, key: str, value: str | None, kind: int = ResourceType.TOPIC) -> None:
         """Set a config, or delete it if the value is None."""
@@ -170,9 +219,26 @@ class MigrationRun:
 
     # -- waits ---------------------------------------------------------------------------------------------------
 
-    async def pause(self) -> None:
-        """Wait long enough to see that the controller does not do something."""
-        await trio.sleep(self.controller.settings.quiet_s * QUIET_PERIODS)
+    async def pause(self, share: float = 1) -> None:
+        """Wait long enough to see that the controller does not do something, or for a share of that time."""
+        await trio.sleep(self.controller.settings.quiet_s * QUIET_PERIODS * share)
+
+    def meanwhile(self, name: str, task: Probe) -> None:
+        """Run a task beside the following steps. Its result, or its error, is then in `probes`."""
+
+        async def run() -> None:
+            try:
+                self.probes[name] = await task()
+            except (FailedError, SkippedError) as error:
+                self.probes[name] = error
+
+        self._nursery.start_soon(run)
+
+    async def poll(self, probe: Probe, accepts: Callable[[Any], object]) -> Any:
+        """Call `probe` until `accepts` is true for its result, or the step's time is over. Returns the last result."""
+        is_patient = self.is_required and not self.has_failed
+        factor = STEP_TIMEOUT_FACTOR if is_patient else min(1, STEP_TIMEOUT_FACTOR)
+        return await async_poll(probe, self.controller.settings.timeout_s * factor, until=accepts, interval_s=POLL_S)
 
     async def until(self, probe: Probe, accepts: Callable[[Any], object], wanted: object) -> None:
         """Poll `probe` until `accepts` is true for its result. Raises StuckError with the last result."""
@@ -185,8 +251,7 @@ class MigrationRun:
     ) -> None:
         """Poll `probe` until its result is `wanted`, or until `accepts` is true for it. Raises FailedError."""
         accepts = accepts or (lambda found: found == wanted)
-        factor = 1 if self.has_failed else STEP_TIMEOUT_FACTOR
-        found = await async_poll(probe, self.controller.settings.timeout_s * factor, until=accepts, interval_s=RETRY_S)
+        found = await self.poll(probe, accepts)
         require(accepts(found), field, wanted, found)
 
     async def holds(self, path: str, **wanted: object) -> None:
@@ -211,8 +276,3 @@ class MigrationRun:
             f"{name} in {path}", partial(self.znodes.field, path, name), f"at least {lowest}",
             lambda found: str(found).isdecimal() and int(found) >= lowest,
         )  # fmt: skip
-
-
-def _keep(received: list[Message], request: Any, usual: Any) -> Any:
-    received.append(request)
-    return usual

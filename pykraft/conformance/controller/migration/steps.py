@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 import trio
 
 from pykraft.conformance.case import Case, FailedError, Group, Level, Option, SkippedError
+from pykraft.conformance.controller.migration.mirror import note_reported
 from pykraft.conformance.controller.migration.run import MigrationRun, Seed, StuckError
 from pykraft.conformance.controller.observation import Failures, Observation
 from pykraft.conformance.controller.target import Controller
@@ -41,9 +42,10 @@ async def migrate(controller: Controller) -> Failures:
     async with controller.settings.zookeeper() as zookeeper, trio.open_nursery() as nursery:
         migration = MigrationRun(controller, zookeeper, nursery, [each.seed for each in steps if each.seed])
         for case, check, *_ in steps:
-            failures[case.id] = end
+            failures.setdefault(case.id, end)
+            migration.is_required = case.level is Level.MUST
             try:
-                if end is None:
+                if end is None and failures[case.id] is None:
                     controller.require_apis(case)
                     await check(migration)
             except StuckError as stuck:
@@ -52,7 +54,9 @@ async def migrate(controller: Controller) -> Failures:
                 end.step = "migrating"
             except (FailedError, SkippedError) as failure:
                 failures[case.id] = failure
-                migration.has_failed |= isinstance(failure, FailedError) and case.level is Level.MUST
+                if isinstance(failure, FailedError) and migration.is_required:
+                    migration.has_failed = True
+                    await note_reported(migration)
                 if isinstance(failure, SkippedError) and failure.cause and not migration.brokers:
                     end = failure  # Without the cluster id, no broker can start.
         nursery.cancel_scope.cancel()
@@ -74,6 +78,16 @@ def step(
 
         GROUP.case(case_id, level, title, until="3.9", needs=Option.ZOOKEEPER, **options)(check)
         STEPS.append(Step(GROUP.cases[-1], run_step, seed))
+        return run_step
+
+    return add
+
+
+def again(case_id: str) -> Callable[[Check], Check]:
+    """Add the decorated function as the next step, which checks the rule of an earlier case at this later moment."""
+
+    def add(run_step: Check) -> Check:
+        STEPS.append(Step(next(case for case in GROUP if case.id == case_id), run_step, None))
         return run_step
 
     return add

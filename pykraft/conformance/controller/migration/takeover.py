@@ -3,16 +3,26 @@
 from __future__ import annotations
 
 from functools import partial
+from itertools import product
 from typing import Final
 
-from pykraft.conformance.case import Level, defect, expect, on, require
-from pykraft.conformance.controller.migration.run import MigrationRun
-from pykraft.conformance.controller.migration.steps import step
+from pykraft.common.polling import async_poll
+from pykraft.conformance.case import Level, defect, expect, if_possible, on, one_of, require
+from pykraft.conformance.controller.metadata_log import MetadataLog
+from pykraft.conformance.controller.migration.broker_view import partition_states
+from pykraft.conformance.controller.migration.facts import SENT_PARTITIONS, Aspect, expect_none, of_log
+from pykraft.conformance.controller.migration.mirror import Mirror
+from pykraft.conformance.controller.migration.run import HOSTS, MigrationRun
+from pykraft.conformance.controller.migration.steps import again, step
+from pykraft.conformance.controller.quorum_requests import log_end
+from pykraft.conformance.controller.situations import unregister
 from pykraft.conformance.controller.topics import create, topic
 from pykraft.controller.releases import Release
 from pykraft.image.metadata_version import FEATURE_NAME
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.broker_registration_request import Feature, Listener
+from pykraft.protocol.messages.create_topics_request import CreatableReplicaAssignment, CreatableTopic
 from pykraft.protocol.messages.update_features_request import FeatureUpdateKey, UpdateFeaturesRequestData
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData
 from pykraft.zookeeper import paths
@@ -21,6 +31,20 @@ from pykraft.zookeeper.ops import get_data
 
 WAITS_SINCE: Final = Release(3, 5)
 """Kafka 3.4 waits only for brokers with replicas, so it has stopped waiting before the suite fills ZooKeeper."""
+PROBE_S: Final = 0.02
+PROBING_S_MAX: Final = 60.0
+COPIED: Final = frozenset(
+    {
+        "TopicRecord",
+        "PartitionRecord",
+        "ConfigRecord",
+        "ClientQuotaRecord",
+        "UserScramCredentialRecord",
+        "AccessControlEntryRecord",
+        "DelegationTokenRecord",
+        "ProducerIdsRecord",
+    }
+)
 
 
 @step(
@@ -32,10 +56,14 @@ WAITS_SINCE: Final = Release(3, 5)
     mutant=on("BrokerRegistration", is_migrating_zk_broker=False, change={"error_code": "NONE"}),
 )  # fmt: skip
 async def before_a_broker(migration: MigrationRun) -> None:
-    """Register a KRaft broker."""
-    broker = await migration.controller.broker()
-    code = (await broker.register()).error_code
-    require(code, "BrokerRegistrationResponse.errorCode", "an error", code)
+    """Register a KRaft broker in each version, and try again as a broker does."""
+    controller = migration.controller
+    for version in controller.usable_versions(ApiKey.BROKER_REGISTRATION):
+        broker = await controller.broker()
+        for _ in range(2):
+            code = (await broker.register(version)).error_code
+            require(code, "BrokerRegistrationResponse.errorCode", "an error", code)
+            broker.vary()
 
 
 @step(
@@ -47,9 +75,15 @@ async def before_a_broker(migration: MigrationRun) -> None:
     mutant=on("CreateTopics", change={"topics": {"error_code": "NONE"}}),
 )  # fmt: skip
 async def before_a_topic(migration: MigrationRun) -> None:
-    """Create a topic."""
-    name = migration.controller.topic_name()
-    expect((await create(migration.controller, topic(name)))[name], error_code=ErrorCode.NOT_CONTROLLER)
+    """Create topics in each version, and validate them."""
+    controller = migration.controller
+    manual = CreatableTopic(controller.topic_name(), -1, -1, [CreatableReplicaAssignment(0, migration.ids[:1] or [1])])
+    for version in controller.each_version(ApiKey.CREATE_TOPICS):
+        for topics, validate_only in product(
+            ([topic(controller.topic_name())], [manual], [topic("bare"), manual]), {False, version > 0}
+        ):
+            for result in (await create(controller, *topics, version=version, validate_only=validate_only)).values():
+                expect(result, error_code=ErrorCode.NOT_CONTROLLER)
 
 
 @step(
@@ -81,9 +115,9 @@ async def without_listener(migration: MigrationRun) -> None:
     mutant=on("BrokerRegistration", is_migrating_zk_broker=True, error="BROKER_ID_NOT_REGISTERED"),
 )  # fmt: skip
 async def registers(migration: MigrationRun) -> None:
-    """Register all brokers but one."""
+    """Register the brokers that are in /brokers/ids."""
     await migration.fill()
-    await migration.start(*migration.brokers[1:])
+    await migration.start(*migration.brokers[:HOSTS])
 
 
 @step(
@@ -99,6 +133,38 @@ async def waits_for_replicas(migration: MigrationRun) -> None:
     require(found == -1, f"kraftControllerEpoch in {paths.CONTROLLER}", "-1 while a broker is unregistered", found)
 
 
+@again("C-MIG-03")
+async def no_broker_while_waiting(migration: MigrationRun) -> None:
+    """Also try the id of a ZooKeeper-mode broker that is down, and then keep trying throughout the copy."""
+    await before_a_broker(migration)
+    controller = migration.controller
+    broker = await controller.broker()
+    for broker_id in migration.ids[HOSTS : HOSTS + 1]:
+        code = (await broker.register(broker_id=broker_id)).error_code
+        require(code, "BrokerRegistrationResponse.errorCode", "an error", code)
+
+    async def accepted_at() -> int:
+        await async_poll(broker.register, PROBING_S_MAX, until=lambda found: not found.error_code, interval_s=PROBE_S)
+        return broker.epoch
+
+    migration.meanwhile("a KRaft broker", accepted_at)
+
+
+@again("C-MIG-04")
+async def no_topic_while_waiting(migration: MigrationRun) -> None:
+    """Keep trying throughout the copy, but only with ValidateOnly, which leaves the copy as it is."""
+    await before_a_topic(migration)
+    controller, name = migration.controller, migration.controller.topic_name()
+
+    async def accepted_at() -> int:
+        version = controller.version(ApiKey.CREATE_TOPICS, at_least=1)
+        validate = partial(create, controller, topic(name), version=version, validate_only=True)
+        await async_poll(validate, PROBING_S_MAX, until=lambda found: not found[name].error_code, interval_s=PROBE_S)
+        return (await log_end(controller))[0]
+
+    migration.meanwhile("CreateTopics", accepted_at)
+
+
 @step(
     "C-MIG-06", Level.MUST, "the controller claims /controller only after all ZooKeeper-mode brokers have registered",
     rule="A migrating controller must leave the znode /controller alone until all ZooKeeper-mode brokers have "
@@ -106,21 +172,22 @@ async def waits_for_replicas(migration: MigrationRun) -> None:
     "/migration.",
     source="KRaftMigrationDriver.areZkBrokersReadyForMigration; "
     "KafkaZkClient.tryRegisterKRaftControllerAsActiveController",
-    mutant=on("BrokerRegistration", is_migrating_zk_broker=True, nth=4, error="BROKER_ID_NOT_REGISTERED"),
+    mutant=on("BrokerRegistration", is_migrating_zk_broker=True, nth=5, error="BROKER_ID_NOT_REGISTERED"),
 )  # fmt: skip
 async def takes_over(migration: MigrationRun) -> None:
-    """Register the last broker."""
+    """Register the broker that was down, and then one that is only in /brokers/ids."""
 
     async def are_unfenced() -> bool:
-        return not any(each.fenced for each in migration.brokers[1:])
+        return not any(each.fenced for each in migration.brokers[:-1])
 
-    await migration.controller.repeat(are_unfenced, bool)  # Only these are sure to get the requests after the copy.
     znodes = migration.znodes
-    await znodes.write({paths.broker_id(migration.ids[0]): {}})
+    await znodes.write({paths.broker_id(broker_id): {} for broker_id in migration.ids[HOSTS:]})
+    await migration.start(migration.brokers[HOSTS])
     await migration.pause()
+    await migration.controller.repeat(are_unfenced, bool)  # Only these are sure to get the requests after the copy.
     early = await znodes.field(paths.CONTROLLER, "kraftControllerEpoch")
     await migration.controller.log.read()  # Later, a snapshot could hide the records of the copy.
-    await migration.start(migration.brokers[0])
+    await migration.start(migration.brokers[-1])
     leader_id = migration.controller.quorum.leader_id
     await migration.until(
         partial(znodes.read, paths.CONTROLLER),
@@ -136,6 +203,38 @@ async def takes_over(migration: MigrationRun) -> None:
         require(early == -1, f"kraftControllerEpoch in {paths.CONTROLLER}", "-1 while a broker is unregistered", early)
     epoch = await znodes.read(paths.CONTROLLER_EPOCH)
     require(epoch == CONTROLLER_EPOCH + 1, paths.CONTROLLER_EPOCH, CONTROLLER_EPOCH + 1, epoch)
+    offset = await znodes.field(paths.MIGRATION, "kraft_metadata_offset")
+    await migration.controller.log.read()
+    log = migration.controller.log
+    last_copied = 0 if log.snapshot else max(copied_offsets(log), default=0)
+    require(
+        last_copied <= offset <= log.end_offset,
+        f"kraft_metadata_offset in {paths.MIGRATION}",
+        f"{last_copied} to {log.end_offset}",
+        offset,
+    )
+
+
+def copied_offsets(log: MetadataLog) -> list[int]:
+    """Return the offsets of the records that are of the kinds that a copy has."""
+    return [record.offset for record in log.records if type(record.message).__name__ in COPIED]
+
+
+async def _expect_accepted_after_copy(migration: MigrationRun, probe: str) -> None:
+    offset, log = migration.probes.get(probe, -1), migration.controller.log
+    was_accepted = isinstance(offset, int) and offset >= 0
+    if was_accepted and await migration.controller.image_if_served() is not None and log.snapshot is None:
+        last_copied = max(copied_offsets(log), default=0)
+        require(
+            offset > last_copied,
+            probe,
+            f"rejected until the copy ends at offset {last_copied}",
+            f"accepted at offset {offset}",
+        )
+
+
+again("C-MIG-03")(partial(_expect_accepted_after_copy, probe="a KRaft broker"))
+again("C-MIG-04")(partial(_expect_accepted_after_copy, probe="CreateTopics"))
 
 
 def _is_positive(znode: object, field: str) -> bool:
@@ -153,11 +252,23 @@ async def sends_metadata(migration: MigrationRun) -> None:
     """Check the first requests to each broker."""
 
     async def partitions() -> object:
-        return [list(broker.partitions) for broker in migration.brokers]
+        return [list(broker.partitions) for broker in migration.brokers[:HOSTS]]
 
     await migration.until(partitions, all, "a LeaderAndIsr of the topic to every broker")
-    for received in migration.received.values():
-        first = received[0]
+    mirror = Mirror(migration, *SENT_PARTITIONS)
+    found = await migration.poll(mirror.differences, lambda left: all(sent for _, sent in left.values()))
+    # The request for an election since the copy may still be on its way.
+    states = of_log(migration.controller.log.image, [Aspect.STATE])
+    elected = tuple(f"{key[1]} " for key, state in states.items() if state != migration.seeded.get(key))
+    expect_none({key: pair for key, pair in found.items() if not pair[1] or not key[1].startswith(elected)}, "last")
+    await begins_with_metadata(migration)
+
+
+async def begins_with_metadata(migration: MigrationRun) -> None:
+    """Check the first request to each broker since its start or the last election."""
+    image = await migration.controller.image()
+    copied = {subject for _, subject in of_log(image, [Aspect.STATE]).keys() & migration.seeded.keys()}
+    for first in (view.requests[0] for view in migration.views.values() if view.requests):
         require(
             isinstance(first, UpdateMetadataRequestData),
             "first request to a broker",
@@ -165,8 +276,10 @@ async def sends_metadata(migration: MigrationRun) -> None:
             type(first).__name__,
         )
         expect(first, is_kraft_controller=True, controller_id=migration.controller.quorum.leader_id)
-        names = [each.topic_name for each in first.topic_states]
-        require(migration.topic in names, "UpdateMetadataRequest.topicStates", f"topic {migration.topic}", names)
+        sent = {
+            f"{name}-{state.partition_index}" for name, states in partition_states(first).items() for state in states
+        }
+        require(sent >= copied, "partitions that the first UpdateMetadata lacks", "none", copied - sent)
 
 
 @step(
@@ -179,16 +292,11 @@ async def sends_metadata(migration: MigrationRun) -> None:
 )  # fmt: skip
 async def names_epochs(migration: MigrationRun) -> None:
     """Check the epochs by which brokers reject the requests of earlier controllers."""
-    require(all(migration.received.values()), "requests of the controller", "requests to every broker", "none")
+    require(any(view.requests for view in migration.views.values()), "requests of the controller", "some", "none")
+    written = await migration.znodes.read(paths.CONTROLLER_EPOCH)
     for broker in migration.brokers:
-        for request in migration.received[broker.broker_id]:
-            expect(request, controller_epoch=CONTROLLER_EPOCH + 1)
-            require(
-                request.broker_epoch in (-1, broker.epoch),
-                "brokerEpoch of a request",
-                f"{broker.epoch} or -1",
-                request.broker_epoch,
-            )
+        for request in migration.views[broker.broker_id].requests:
+            expect(request, controller_epoch=written, broker_epoch=one_of(broker.epoch, -1))
 
 
 @step(
@@ -216,3 +324,21 @@ async def keeps_metadata_version(migration: MigrationRun) -> None:
     response = await migration.controller.send(UpdateFeaturesRequestData(feature_updates=[update], validate_only=True))
     code = response.error_code or any(each.error_code for each in response.results)
     require(code, "UpdateFeaturesResponse.results[].errorCode", "an error", ErrorCode.NONE)
+
+
+@again("C-MIG-01")
+async def registers_later(migration: MigrationRun) -> None:
+    """Register further brokers during dual write: in each version, twice, and after a restart."""
+    controller = migration.controller
+    if (image := await controller.image_if_served()) is None:
+        return
+    level = int(image.metadata_version)
+    for version in controller.usable_versions(ApiKey.BROKER_REGISTRATION, at_least=1):
+        broker = await controller.broker()
+        broker.is_migrating_zk_broker, broker.features = True, [Feature(FEATURE_NAME, level, level)]
+        broker.vary()
+        for _ in range(2):
+            expect(await broker.register(version), error_code=ErrorCode.NONE)
+        await broker.reincarnate()
+        with if_possible("the removal of a broker"):
+            await unregister(controller, broker)

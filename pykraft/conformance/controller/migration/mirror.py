@@ -1,0 +1,97 @@
+"""Compares the metadata log with all of ZooKeeper, or with all that the ZooKeeper-mode brokers have been told."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from typing import Final
+
+from pykraft.broker.broker import SimulatedBroker
+from pykraft.conformance.case import FailedError, SkippedError, if_possible, require, setting_up
+from pykraft.conformance.controller.migration.facts import (
+    DUAL_WRITTEN,
+    SENT,
+    Aspect,
+    Differences,
+    Facts,
+    Key,
+    differences,
+    expect_none,
+    of_log,
+)
+from pykraft.conformance.controller.migration.run import MigrationRun
+from pykraft.conformance.controller.migration.zookeeper_facts import of_zookeeper
+
+_MAY_BE_STALE: Final = (Aspect.LIVE_BROKER, Aspect.LEADERSHIP, Aspect.SENT_ISR)
+"""Kafka lists fenced brokers as live (`fenced-broker-listed`), and can leave a broker a replica (`stray-replica`)."""
+
+
+class Mirror:
+    """Some aspects of the metadata, which must follow the log. Differences in `excused` are left to other cases."""
+
+    def __init__(self, migration: MigrationRun, *aspects: Aspect, brokers: Sequence[SimulatedBroker] = ()) -> None:
+        """`brokers` are those whose requests are compared, by default all."""
+        self.excused: Differences = {}
+        self._migration = migration
+        self._aspects = aspects
+        self._views = [migration.views[broker.broker_id] for broker in brokers or migration.brokers]
+        self._is_of_brokers = any(aspect in SENT for aspect in aspects)
+        self._compared: Facts = {}
+
+    @classmethod
+    async def from_now(cls, migration: MigrationRun, *aspects: Aspect) -> Mirror:
+        """Return a mirror that excuses what differs now, so that a case is not blamed for an earlier one's fault."""
+        mirror = cls(migration, *aspects)
+        await mirror.excuse()
+        return mirror
+
+    async def excuse(self) -> None:
+        """Leave the present differences to other cases. A fact counts again once it changes in the log."""
+        self.excused |= await self.differences()
+
+    async def _wanted(self) -> Facts:
+        image = await self._migration.controller.image()
+        if not self._is_of_brokers:
+            return of_log(image, self._aspects)
+        return {
+            key: value for view in self._views for key, value in view.wanted(image).items() if key[0] in self._aspects
+        }
+
+    async def differences(self) -> Differences:
+        """Return what differs from the log now, unless it is excused. Raises FailedError."""
+        wanted = self._compared = await self._wanted()
+        if self._is_of_brokers:
+            found = {
+                key: value
+                for view in self._views
+                for key, value in view.facts.items()
+                if key[0] in self._aspects and (key in wanted or key[0] not in _MAY_BE_STALE)
+            }
+        else:
+            found = await of_zookeeper(self._migration.znodes, self._aspects)
+        excused = {key for key, (value, _) in self.excused.items() if wanted.get(key) == value}
+        return {key: values for key, values in differences(wanted, found).items() if key not in excused}
+
+    async def agrees(self, unless: Callable[[Key], bool] = lambda _: False) -> None:
+        """Wait until nothing differs from the log, apart from the facts that `unless` accepts. Raises FailedError."""
+
+        async def remaining() -> Differences:
+            return {key: values for key, values in (await self.differences()).items() if not unless(key)}
+
+        left = await self._migration.poll(remaining, lambda found: not found)
+
+        expect_none(left, "last" if self._is_of_brokers else "ZooKeeper's")
+
+    async def follows(self, change: Awaitable[object], optional: str | None = None) -> None:
+        """Make a change, and wait as in `agrees`. An `optional` one, by this name, is left out if it fails."""
+        with if_possible(optional) if optional else setting_up("changing the metadata"):
+            await change
+            require(await self._wanted() != self._compared, "metadata log", "the change", "no change")
+        await self.agrees()
+
+
+async def note_reported(migration: MigrationRun) -> None:
+    """After a failed step, keep the aspects that differ, so that the comparisons of everything do not fail as well."""
+    with suppress(FailedError, SkippedError):
+        for aspects in DUAL_WRITTEN, SENT:
+            migration.reported |= {aspect for aspect, _ in await Mirror(migration, *aspects).differences()}
