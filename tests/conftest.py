@@ -14,6 +14,7 @@ from hypothesis import HealthCheck, settings
 
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab
+from tests.defects.plugin import CaughtDefects
 from tests.log_level import default_log_level  # noqa: F401 - a fixture of every test
 from tests.profile import FIRST_SEED, NIGHTLY
 from tests.recording import NIGHTLY_REASON, Recorder, skip_reason
@@ -64,6 +65,7 @@ def pytest_configure(config: pytest.Config) -> None:
         config.option.hypothesis_seed = FIRST_SEED
     if (path := config.getoption("--record")) and not hasattr(config, "workerinput"):
         config.pluginmanager.register(Recorder(path))
+    config.pluginmanager.register(CaughtDefects(config))
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -50,5 +50,5 @@ def test_its_examples_and_its_stable_names() -> None:
 def test_importing_pykraft_imports_only_typing() -> None:
     """Jedi completes the lazy names only if TYPE_CHECKING comes from `typing`."""
     program = "import sys, typing; before = set(sys.modules); import pykraft; print(*set(sys.modules) - before)"
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
+    done = subprocess.run([sys.executable, "-E", "-c", program], capture_output=True, text=True, check=True)
     assert done.stdout.split() == ["pykraft"]

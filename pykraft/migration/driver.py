@@ -364,7 +364,8 @@ class MigrationDriver:
             self._merged.needs_reconcile = True
             self._wait(
                 f"a change cannot be written to ZooKeeper ({type(error).__name__}: {error}): a full reconciliation"
-                " follows; please report this bug"
+                " follows; please report this bug",
+                defect=error,
             )
             return
         if operations:
@@ -421,11 +422,11 @@ class MigrationDriver:
         self._effects.append(effects.StateChanged(self.state, state))
         self.state, self._polls, self._waiting, self._poll_now = state, 0, None, True
 
-    def _wait(self, reason: str) -> None:
+    def _wait(self, reason: str, *, defect: Exception | None = None) -> None:
         """Report the reason for waiting once, and poll again later. An INACTIVE driver waits for a new leader."""
         if reason != self._waiting:
             self._waiting = reason
-            self._effects.append(effects.ReportWaiting(reason))
+            self._effects.append(effects.ReportWaiting(reason, defect))
         self._poll_now = False
         if self.state is S.INACTIVE and not self._may_lead:
             return

@@ -7,7 +7,7 @@ That event has the job's number, so that the driver can ignore the result of a c
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TypeAlias
 
 from pykraft.image.delta import MetadataDelta
@@ -132,6 +132,8 @@ class ReportWaiting:
     """The driver cannot continue; `reason` says who, what and what to do. Returned once for each reason."""
 
     reason: str
+    defect: Exception | None = field(default=None, compare=False, repr=False)
+    """The unexpected error behind the reason, whose traceback belongs in the log."""
 
 
 @dataclass(frozen=True, slots=True)

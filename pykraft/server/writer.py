@@ -338,7 +338,7 @@ class Writer:
 
     async def _recover(self, task: Task[Any], error: Exception) -> None:
         """An operation's records do not apply: write those of earlier operations, then load the image again."""
-        log.error("%s: its records do not apply (%s); loading the image from the log again", task.name, error)
+        log.exception("%s: its records do not apply (%s); loading the image from the log again", task.name, error)
         task.error = ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, str(error))
         await self._append_batches()
         self._image = self._reload(self._published_offset, self._next_offset)

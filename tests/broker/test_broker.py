@@ -109,6 +109,7 @@ def test_a_silent_broker_is_fenced(monkeypatch: pytest.MonkeyPatch) -> None:
             controller.wait_event("broker_fenced", DEADLINE_S, broker_id=0)
 
 
+@pytest.mark.defect("the test is wrong")
 def test_a_function_of_the_test_that_fails_is_reported() -> None:
     def fail(request: object, usual: object) -> Message:
         raise ZeroDivisionError("the test is wrong")

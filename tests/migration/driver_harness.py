@@ -35,6 +35,7 @@ What is committed to the log, and reported to the driver as a delta: what change
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Mapping, Sequence
 from random import Random
 from typing import Any, Final, TypeVar
@@ -250,6 +251,8 @@ class DriverHarness:
                 self._timer_ms = effect.at_ms
             elif isinstance(effect, effects.Job):
                 self._job = effect
+            elif isinstance(effect, effects.ReportWaiting) and effect.defect is not None:
+                logging.getLogger("pykraft.migration").warning("%s", effect.reason, exc_info=effect.defect)
         return found
 
 

@@ -132,6 +132,7 @@ def test_too_much_to_remember_becomes_a_reconcile(monkeypatch: pytest.MonkeyPatc
     only(effects.Reconcile, harness.done())
 
 
+@pytest.mark.defect("no such thing")
 def test_a_change_that_cannot_be_made_into_operations_is_not_lost(monkeypatch: pytest.MonkeyPatch) -> None:
     """Brokers are sent it all the same, and everything is compared as soon as the timer is due."""
     harness = DriverHarness()

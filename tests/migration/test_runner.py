@@ -58,7 +58,7 @@ def emitted(c, name, field):
         (errors.SessionExpiredError("x"), "CONNECTION", False),
         (ZnodeError("/x", "is broken", "repair it"), "ZNODE", False),
         (ApiError(ErrorCode.POLICY_VIOLATION, "x"), "METADATA", False),
-        (KeyError("x"), "DEFECT", False),
+        pytest.param(KeyError("x"), "DEFECT", False, marks=pytest.mark.defect("KeyError: 'x'")),
     ],
 )
 async def test_each_error_of_a_write_has_its_kind_and_is_named(

@@ -87,6 +87,7 @@ async def test_a_head_is_answered_without_the_body(connect: Connect) -> None:
         assert (await ask(stream, f"GET /a HTTP/1.1\r\n{LOCAL}\r\n"))[0] == 200
 
 
+@pytest.mark.defect("GET /broken failed")
 @pytest.mark.parametrize("connect", ["secret"], indirect=True)
 async def test_the_log_does_not_show_the_token(connect: Connect, caplog: pytest.LogCaptureFixture) -> None:
     async with connect() as stream:

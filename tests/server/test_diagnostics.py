@@ -32,6 +32,7 @@ async def fail_to_accept(self, listeners):
         fail()
 
 
+@pytest.mark.defect("a bug in a diagnostic")
 @pytest.mark.parametrize(
     ("owner", "name", "broken"),
     [
@@ -70,7 +71,7 @@ async def test_the_node_outlives(owner, name, broken, tmp_path, nursery, monkeyp
 
 
 @pytest.mark.parametrize("error", [OSError("the connection broke"), KilledError()])
-@pytest.mark.parametrize("is_broken", [False, True])
+@pytest.mark.parametrize("is_broken", [False, pytest.param(True, marks=pytest.mark.defect("a bug in a diagnostic"))])
 async def test_an_error_of_the_delivery_passes_an_observer_unchanged(error, is_broken, caplog):
     delivered = []
 

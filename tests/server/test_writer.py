@@ -101,6 +101,7 @@ async def test_a_read_sees_committed_state_only(harness: Harness, nursery: trio.
     assert await writer.read(configs) == {"a": "1", "b": "1"}
 
 
+@pytest.mark.defect("BatchTooLargeError")
 @pytest.mark.integration
 async def test_an_atomic_result_is_one_batch_and_another_is_split(harness: Harness, nursery: trio.Nursery) -> None:
     writer = await harness.start(nursery)
@@ -142,6 +143,7 @@ async def test_a_group_too_large_for_one_append_is_several(
     assert [len(batches) for batches in harness.appends] == [1, 2, 2, 2]
 
 
+@pytest.mark.defect("oops")
 async def test_an_operation_that_raises_leaves_everything_as_it_was(
     harness: Harness, nursery: trio.Nursery, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -164,6 +166,7 @@ async def test_an_operation_that_raises_leaves_everything_as_it_was(
     assert await writer.write(writes(config("a"))) == 0
 
 
+@pytest.mark.defect("its records do not apply")
 async def test_records_that_do_not_apply_leave_no_trace(
     harness: Harness, nursery: trio.Nursery, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -290,6 +293,7 @@ async def test_replies_that_are_ready_go_out_before_what_takes_long(harness: Har
     assert len(seen) == 21
 
 
+@pytest.mark.defect("publisher broken failed")
 async def test_a_publisher_that_fails_stops_nobody(
     harness: Harness, nursery: trio.Nursery, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -266,7 +266,7 @@ class MigrationRunner:
             case effects.StateChanged():
                 self._report_state(effect)
             case effects.ReportWaiting():
-                self._report_waiting(effect.reason, cause, image)
+                self._report_waiting(effect, cause, image)
             case effects.ReportWrites():
                 self._report_writes(effect)
             case _:
@@ -283,12 +283,12 @@ class MigrationRunner:
                 Difference.ZOOKEEPER_FIRST, named_topics({each.name for each in delta.topics.values()})
             )
 
-    def _report_waiting(self, reason: str, cause: events.Event, image: MetadataImage) -> None:
-        line = f"The migration waits in {self.driver.state.name}: {reason}"
+    def _report_waiting(self, effect: effects.ReportWaiting, cause: events.Event, image: MetadataImage) -> None:
+        line = f"The migration waits in {self.driver.state.name}: {effect.reason}"
         if isinstance(cause, events.BrokerIdsRead) and (words := kafkas_line_for_missing_brokers(image, cause.brokers)):
             line = f"{words} {line}"
-        log.warning("%s", line)
-        self._emit("migration_waiting", reason=reason)
+        log.warning("%s", line, exc_info=effect.defect)
+        self._emit("migration_waiting", reason=effect.reason)
 
     def _report_state(self, effect: effects.StateChanged) -> None:
         states = {"previous": effect.previous.name, "state": effect.state.name}

@@ -233,6 +233,7 @@ async def test_a_wrong_method_gets_the_allowed_ones(c, path, allowed):
     assert b"\r\nAllow: " + allowed + b"\r\n" in response
 
 
+@pytest.mark.defect("a bug in a diagnostic")
 async def test_the_controller_outlives_its_control_interface(nursery, tmp_path, monkeypatch, caplog):
     async def fail_to_accept(self, listeners):
         async with listeners[0]:
