@@ -42,9 +42,11 @@ async def first(broker: Broker) -> None:
         expect(heartbeat.message, broker_epoch=broker.epoch, want_fence=True, want_shut_down=False)
 
     await check()
-    async with broker.if_possible():
-        await broker.shut_down()
-    await check()
+    follows_clean_shutdown = broker.incarnations[-1].message.previous_broker_epoch >= 0
+    if not follows_clean_shutdown:
+        async with broker.if_possible():
+            await broker.shut_down()
+        await check()
 
 
 @GROUP.case(

@@ -21,7 +21,7 @@ GROUP: Final = Group[Broker]("B-REG", "BrokerRegistration")
 EPOCH: Final = 0x7123_4567_89AB_CDEF
 """Neither fewer bits nor a floating-point number can hold it."""
 DIRECTORIES: Final = 3
-SESSION_QUIET_PERIODS: Final = 5
+SESSION_QUIET_PERIODS: Final = 2.5
 """How long B-REG-05 lets the previous session last."""
 RESERVED_IDS_MAX: Final = 100
 """Lower directory ids are reserved (DirectoryId.java)."""
