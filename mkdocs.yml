@@ -55,66 +55,52 @@ nav:
   - Overview: README.md
   - Install: install.md
   - Choose a tool: choosing.md
-  - Tutorials:
-      - Test a migration: tutorials/migration.md
-      - Test for conformance: tutorials/conformance.md
-      - Replay an incident: tutorials/incident.md
-      - Test an application: tutorials/application.md
-  - Test:
-      - A cluster without Java: cluster.md
-      - Chaos runs of an application: chaos.md
-      - Test with a controller: testing.md
-      - Sharing a process with your tests: test-process.md
+  - Stand in for the controller of ZooKeeper-mode brokers:
+      - Tutorial: tutorials/migration.md
       - Migration tests: migration-testing.md
-      - Fault injection: faults.md
-      - HTTP control interface: control-api.md
-      - Go, Java and other languages: other-languages.md
-      - Real Kafka clusters: lab.md
       - Kafka's own start script: launcher.md
+      - Real Kafka clusters: lab.md
       - Kafka's system tests: system-tests.md
-      - Conformance suite: conformance.md
-      - Conformance of an endpoint: conformance-endpoint.md
-      - Conformance results: conformance/README.md
-      - Protocol rules:
-          - Overview: conformance/rules/README.md
-          - conformance/rules/controller-protocol.md
-          - conformance/rules/controller-log.md
-          - conformance/rules/controller-brokers.md
-          - conformance/rules/controller-admin.md
-          - conformance/rules/controller-partitions.md
-          - conformance/rules/controller-quorum.md
-          - conformance/rules/controller-migration.md
-          - conformance/rules/broker-startup.md
-          - conformance/rules/broker-log.md
-          - conformance/rules/broker-requests.md
-          - conformance/rules/broker-failures.md
-          - conformance/rules/broker-zookeeper.md
-  - Run:
-      - Run a controller: controller.md
-      - In a container: container.md
+  - Test protocol conformance:
+      - Tutorial: tutorials/conformance.md
+      - Controllers and brokers: conformance.md
+      - The client protocol: conformance-endpoint.md
+  - Replay recorded logs:
+      - Tutorial: tutorials/incident.md
+      - Replay: replay.md
+      - Inspect and share a log: recorded-logs.md
+      - Investigate an incident: incidents.md
+      - Logs and frames in Python: library.md
+  - Test an application or a broker:
+      - Tutorial: tutorials/application.md
+      - A cluster without Java: cluster.md
+      - asyncio and parallel tests: test-process.md
+      - Chaos runs: chaos.md
+      - Tests with a controller: testing.md
+      - Fault injection: faults.md
+      - Go, Java and other languages: other-languages.md
+      - HTTP control interface: control-api.md
+      - Protocol messages: messages.md
+  - Migrate or repair a real cluster:
+      - From ZooKeeper to KRaft: migration.md
+      - Migrate by hand: migration-manual.md
+      - Recover a lost quorum: lost-quorum.md
+  - Run a controller:
+      - Command line: controller.md
+      - Container: container.md
       - Configuration files: configuration.md
       - Quorum and failover: quorum.md
       - TLS and SASL: security.md
-      - Metrics: metrics.md
-      - Handover to Kafka: handover.md
-  - Migrate from ZooKeeper:
-      - Guide: migration.md
-      - The plan: migration-plan.md
-      - Checks: migration-checks.md
-      - Differences from Kafka's controller: migration-differences.md
-      - By hand: migration-manual.md
+      - Handover to Kafka's controllers: handover.md
   - Debug:
       - Troubleshooting: troubleshooting.md
-      - Metadata logs: recorded-logs.md
-      - Incidents: incidents.md
-      - Replay: replay.md
-      - Recover a lost quorum: lost-quorum.md
       - Request journal: journal.md
       - Web UI: ui.md
-  - Library:
-      - Logs and frames: library.md
-      - Protocol messages: messages.md
+  - Upgrade:
+      - Stability: stability.md
+      - Changelog: CHANGELOG.md
   - Reference:
+      - Index: reference/README.md
       - Commands: reference/commands.md
       - Python API:
           - Overview: reference/python.md
@@ -133,18 +119,46 @@ nav:
           - reference/python/errors.md
           - reference/python/library.md
           - reference/python/protocol.md
+      - Migration fixture: reference/migration-testing.md
+      - Differences from Kafka's controller: reference/migration-differences.md
+      - Launcher: reference/launcher.md
+      - Migration plan: reference/migration-plan.md
+      - Migration checks: reference/migration-checks.md
+      - Conformance suite: reference/conformance.md
+      - Endpoint suite: reference/conformance-endpoint.md
+      - Conformance results: conformance/README.md
+      - Protocol rules:
+          - Overview: conformance/rules/README.md
+          - conformance/rules/controller-protocol.md
+          - conformance/rules/controller-log.md
+          - conformance/rules/controller-brokers.md
+          - conformance/rules/controller-admin.md
+          - conformance/rules/controller-partitions.md
+          - conformance/rules/controller-quorum.md
+          - conformance/rules/controller-migration.md
+          - conformance/rules/broker-startup.md
+          - conformance/rules/broker-log.md
+          - conformance/rules/broker-requests.md
+          - conformance/rules/broker-failures.md
+          - conformance/rules/broker-zookeeper.md
+      - Metadata logs: reference/recorded-logs.md
+      - Diagnoses and histories: reference/incidents.md
+      - Recovery of a quorum: reference/lost-quorum.md
+      - Web UI: reference/ui.md
       - Fixtures: reference/testing.md
       - Cluster: reference/cluster.md
-      - Migration fixture: reference/migration-testing.md
-      - Security settings: reference/security.md
+      - Faults: reference/faults.md
       - Chaos runs: reference/chaos.md
-      - Recovery of a quorum: reference/lost-quorum.md
-      - APIs and settings: supported.md
-      - Events: events.md
-      - Limits: limits.md
-      - Performance: performance.md
-      - Stability: stability.md
-      - Changelog: CHANGELOG.md
+      - HTTP routes: reference/control-api.md
+      - Quorums: reference/quorum.md
+      - Security settings: reference/security.md
+      - APIs and settings: reference/supported.md
+      - Events: reference/events.md
+      - Metrics: reference/metrics.md
+      - Limits: reference/limits.md
+      - Performance: reference/performance.md
+      - Public names and formats: reference/stability.md
+      - Glossary: reference/glossary.md
   - Internals:
       - Contributing: CONTRIBUTING.md
       - Architecture: internals/architecture.md

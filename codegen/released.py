@@ -1,4 +1,4 @@
-"""Keeps the released classes, and their fields at the released positions (docs/stability.md).
+"""Keeps the released classes, and their fields at the released positions (docs/reference/stability.md).
 
 Kafka inserts a new field anywhere in a schema. Programs pass fields by position, so the generator takes the order of a
 class's attributes from the listings of the released surface, and puts every other field behind them.

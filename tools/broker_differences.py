@@ -1,4 +1,4 @@
-"""Writes the known differences between pykraft's brokers and Kafka's into docs/limits.md.
+"""Writes the known differences between pykraft's brokers and Kafka's into docs/reference/limits.md.
 
 python -m tools.broker_differences            write the table
 python -m tools.broker_differences --check    exit with 1 if it is out of date
@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from tools import page_parts
 
-PAGE: Final = Path(__file__).parents[1] / "docs/limits.md"
+PAGE: Final = Path(__file__).parents[1] / "docs/reference/limits.md"
 
 
 @cache

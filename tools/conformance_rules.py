@@ -40,7 +40,7 @@ write a controller, begin with [the wire protocol](controller-protocol.md).
 
 | part | meaning |
 |---|---|
-| MUST, SHOULD, KAFKA | its [level](../../conformance.md#read-the-results); a *should* in a MUST rule only warns |
+| MUST, SHOULD, KAFKA | its [level](../../reference/conformance.md#levels); a *should* in a MUST rule only warns |
 | releases | the Kafka releases to which the rule applies, unless that is all from 3.4 on |
 | source | the class and method of Kafka that has or tests the behaviour, or the KIP |
 | command | tests one rule. It stands at the top of the page, and at each rule that needs other options. Replace `HOST:PORT` with your controller's or ZooKeeper's address, `START_COMMAND` with what [starts your broker](../../conformance.md#test-a-broker), `COMMAND` with what restarts your controller, and the value of `--release` with the release that you replace. |

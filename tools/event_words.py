@@ -1,4 +1,4 @@
-"""Writes the events of a controller into docs/events.md.
+"""Writes the events of a controller into docs/reference/events.md.
 
 python -m tools.event_words            write the table
 python -m tools.event_words --check    exit with 1 if it is out of date
@@ -14,7 +14,7 @@ from pykraft.server.events import EVENTS
 from tools import page_parts
 from tools.page_parts import table
 
-PAGE: Final = Path(__file__).parents[1] / "docs" / "events.md"
+PAGE: Final = Path(__file__).parents[1] / "docs" / "reference/events.md"
 
 
 def render(page: str) -> str:

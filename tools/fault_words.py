@@ -90,8 +90,8 @@ def _route(route: Route) -> tuple[str, str, str]:
 
 if __name__ == "__main__":
     pages: dict[Path, Callable[[str], str]] = {
-        DOCS / "faults.md": render_faults,
-        DOCS / "control-api.md": render_routes,
+        DOCS / "reference/faults.md": render_faults,
+        DOCS / "reference/control-api.md": render_routes,
         DOCS / "reference/chaos.md": render_chaos,
         DOCS / "reference/cluster.md": partial(render_more_routes, [*RECORDS, *BROKERS]),
         DOCS / "replay.md": partial(render_more_routes, REPLAY),

@@ -1,4 +1,4 @@
-"""Writes the codes that `accept` takes into docs/migration-checks.md.
+"""Writes the codes that `accept` takes into docs/reference/migration-checks.md.
 
 python -m tools.finding_codes            write the list
 python -m tools.finding_codes --check    exit with 1 if it is out of date
@@ -14,7 +14,7 @@ from typing import Final
 from pykraft.migration_tools.codes import Code
 from tools import page_parts
 
-PAGE: Final = Path(__file__).parents[1] / "docs" / "migration-checks.md"
+PAGE: Final = Path(__file__).parents[1] / "docs" / "reference/migration-checks.md"
 
 
 def render(page: str) -> str:

@@ -1,4 +1,4 @@
-"""Writes the log lines that scripts can wait for, and Kafka's loggers, into docs/launcher.md.
+"""Writes the log lines that scripts can wait for, and Kafka's loggers, into docs/reference/launcher.md.
 
 python -m tools.log_lines            write the tables
 python -m tools.log_lines --check    exit with 1 if they are out of date
@@ -15,7 +15,7 @@ from pykraft.controller.log_lines import KAFKA_LOGGERS, LogLine
 from tools import page_parts
 from tools.page_parts import table
 
-PAGE: Final = Path(__file__).parents[1] / "docs" / "launcher.md"
+PAGE: Final = Path(__file__).parents[1] / "docs" / "reference/launcher.md"
 
 
 def render(page: str) -> str:

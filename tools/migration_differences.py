@@ -1,4 +1,4 @@
-"""Writes the differences between pykraft and Kafka's controller into docs/migration-differences.md.
+"""Writes the differences between pykraft and Kafka's controller into docs/reference/migration-differences.md.
 
 python -m tools.migration_differences            write the tables
 python -m tools.migration_differences --check    exit with 1 if they are out of date
@@ -15,7 +15,7 @@ from pykraft.controller.migration_differences import Difference
 from tools import page_parts
 from tools.page_parts import table
 
-PAGE: Final = Path(__file__).parents[1] / "docs" / "migration-differences.md"
+PAGE: Final = Path(__file__).parents[1] / "docs" / "reference/migration-differences.md"
 _BOTH: Final = "name | Kafka's controller | pykraft"
 HEADERS: Final = {
     "guards": f"{_BOTH} | consequence under Kafka",

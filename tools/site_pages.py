@@ -30,6 +30,15 @@ from tools.site_docstrings import with_code_blocks
 
 ROOT: Final = Path(__file__).parents[1]
 BESIDE_THE_CODE: Final = ("README.md", "CONTRIBUTING.md", "CHANGELOG.md")
+GUIDE_BOOST: Final = 3.0
+SEARCH_BOOSTS: Final = {
+    "reference": 1.0,
+    "CONTRIBUTING.md": 0.3,
+    "internals": 0.3,
+    "CHANGELOG.md": 0.1,
+    "conformance": 0.01,
+}
+"""The weight in the search of the directories and pages that are no part of the guide."""
 _RETURNED_BY_LAB: Final = ("admin.ToolResult", "clients.Accounts", "process.EventProcess")
 """The classes of results whose members are public, although their names and constructors are not."""
 
@@ -129,12 +138,12 @@ PYTHON_PAGES: Final = {
         [f"{module.__name__}.{name}" for module in (api, message, fields, layout) for name in module.__all__],
     ),
 }
-"""The names that docs/stability.md calls public, by the file name of their page."""
+"""The names that docs/reference/stability.md calls public, by the file name of their page."""
 _PYTHON_INTRODUCTION: Final = """# Python API
 
 These pages describe the public functions and classes. Import them from `pykraft.testing`, unless a heading names
 another module. [Protocol messages](../messages.md) explains the classes of Kafka's requests, responses and records.
-Some classes also show internal members: [stability](../stability.md) says which are public.
+Some classes also show internal members: [stability](stability.md) says which are public.
 
 | page | content |
 |---|---|
@@ -163,8 +172,9 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
 
 
 def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Files) -> str:
-    """Point links to pages of the site, and turn links to other source files into text."""
+    """Rank the page for the search, point its links to the site, and turn links to source files into text."""
     name = page.file.src_uri
+    page.meta["search"] = {"boost": SEARCH_BOOSTS.get(name.partition("/")[0], GUIDE_BOOST)}
     folder = posixpath.dirname(name if name in BESIDE_THE_CODE else f"docs/{name}")
 
     def changed(link: re.Match[str]) -> str:

@@ -1,4 +1,4 @@
-"""Writes the supported APIs, features and settings into docs/supported.md.
+"""Writes the supported APIs, features and settings into docs/reference/supported.md.
 
 python -m tools.supported            write the tables
 python -m tools.supported --check    exit with 1 if they are out of date
@@ -32,7 +32,7 @@ from tools import page_parts
 from tools.page_parts import table
 
 ROOT: Final = Path(__file__).parents[1]
-PAGE: Final = ROOT / "docs" / "supported.md"
+PAGE: Final = ROOT / "docs" / "reference/supported.md"
 
 READERS: Final = (
     "server/**/*.py",

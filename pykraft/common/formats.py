@@ -1,4 +1,4 @@
-"""Versions of the formats that pykraft itself defines. docs/stability.md lists the formats."""
+"""Versions of the formats that pykraft itself defines. docs/reference/stability.md lists the formats."""
 
 from __future__ import annotations
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs/limits.md").read_text() + (ROOT / "docs/internals/limits.md").read_text()
+PAGE = (ROOT / "docs/reference/limits.md").read_text() + (ROOT / "docs/internals/limits.md").read_text()
 ROWS = re.findall(r"^\|[^|]+\| ([\d,]+) ?(KiB|MiB|GiB|)[^|]*\|.*<!-- ([\w.]+) -->", PAGE, re.MULTILINE)
 UNITS = {"": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
 NOT_ON_INPUT = ("conformance/", "simulator/", "lab/", "protocol/")

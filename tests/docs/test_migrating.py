@@ -28,7 +28,7 @@ def test_the_parts_of_a_plan_are_right() -> None:
     written = first_plan("zk:2181", "id", {3000: "c1"}, {1: "b1"})
     own = written[written.index("[brokers]") : written.index("[brokers.hosts]")]
     *brokers, agents = shown("toml")
-    accept = shown("toml", "migration-checks.md")[0]
+    accept = shown("toml", "reference/migration-checks.md")[0]
     for text in brokers:
         nodes = parse_plan(written.replace(own, text)).brokers
         assert "{id}" not in nodes.command(nodes.restart + nodes.check, 1)
@@ -37,7 +37,7 @@ def test_the_parts_of_a_plan_are_right() -> None:
 
 
 def test_a_controller_with_the_settings_shown_can_migrate() -> None:
-    text = shown("properties", "migration-plan.md")[0]
+    text = shown("properties", "reference/migration-plan.md")[0]
     settings = parse_properties(text)
     migrating = in_mode(Mode.MIGRATION, Kind.CONTROLLER, text, text, settings, "zk:2181")
     found = check_properties({"controller.properties": parse_properties(migrating)}, None, "zk:2181")
@@ -46,6 +46,6 @@ def test_a_controller_with_the_settings_shown_can_migrate() -> None:
 
 def test_the_commands_shown_are_accepted() -> None:
     written = first_plan("zk:2181", "id", {3000: "c1"}, {1: "b1"})
-    *notifies, fetch = shown("toml", "migration-plan.md")
+    *notifies, fetch = shown("toml", "reference/migration-plan.md")
     assert [bool(parse_plan(notify + written).notify) for notify in notifies] == [True, True]
     assert parse_plan(written.replace("[brokers.hosts]", f"{fetch}[brokers.hosts]")).brokers.fetch

@@ -1,4 +1,4 @@
-"""The table and the examples of docs/migration-plan.md agree with the code."""
+"""The table and the examples of docs/reference/migration-plan.md agree with the code."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pykraft.migration_tools.setting_readers import GROUPS, Carry
 from tests.docs.checkout import ROOT, blocks
 from tests.migration_tools.orchestrator.generated_clusters import ACL_AUTHORIZER, ZOOKEEPER, cluster_of
 
-PAGE = "migration-plan.md"
+PAGE = "reference/migration-plan.md"
 
 
 def table():

@@ -278,7 +278,9 @@ def prose(text: str) -> str:
     return re.sub(r"^```.*?^```$", "", text, flags=re.DOTALL | re.MULTILINE)
 
 
-@pytest.mark.parametrize("page", [name for name in PAGES if name not in ("CHANGELOG.md", "docs/stability.md")])
+@pytest.mark.parametrize(
+    "page", [name for name in PAGES if name not in ("CHANGELOG.md", "docs/reference/stability.md")]
+)
 def test_every_command_exists_with_its_options(page: str) -> None:
     text = PAGES[page]
     lines = re.findall(r"`((?:pykraft|tools/\w+) [^`]+)`", prose(text))
@@ -301,7 +303,9 @@ def test_every_command_exists_with_its_options(page: str) -> None:
 def test_every_option_that_stands_alone_exists() -> None:
     commands = [(name, *below) for name in main.COMMANDS for below in [(), *zip(subcommands(name))]]
     known = FOREIGN_OPTIONS.union(*(options(*command) for command in commands))
-    manual = {name: text for name, text in PAGES.items() if name.startswith("docs/") and name != "docs/stability.md"}
+    manual = {
+        name: text for name, text in PAGES.items() if name.startswith("docs/") and name != "docs/reference/stability.md"
+    }
     named = {(name, option) for name, text in manual.items() for option in re.findall(r"`(--[a-z-]+)", prose(text))}
     assert len(named) > 50
     assert {each for each in named if each[1] not in known} == set()
@@ -332,6 +336,11 @@ def test_the_modules_of_the_architecture_exist() -> None:
 def test_the_readme_links_to_every_page_of_the_manual() -> None:
     pages = [str(path.relative_to(ROOT)) for path in ROOT.glob("docs/*.md")]
     assert [page for page in pages if f"]({page})" not in ALL["README.md"]] == []
+
+
+def test_the_index_links_to_every_page_of_the_reference() -> None:
+    pages = {path.name for path in ROOT.glob("docs/reference/*.md")} - {"README.md"}
+    assert [page for page in pages if f"]({page})" not in ALL["docs/reference/README.md"]] == []
 
 
 def test_the_wheel_has_no_markdown() -> None:

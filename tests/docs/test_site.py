@@ -4,6 +4,9 @@ import os
 import re
 import subprocess
 import sys
+import threading
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 from playwright.sync_api import sync_playwright
@@ -57,7 +60,7 @@ def test_the_site_is_complete_and_loads_nothing_from_elsewhere(site):
     assert "ContextManager[Cluster]" in cluster
     for mark in MARKS:
         assert f"@pytest.mark.{mark}(" in pages["reference/python/fixtures.html"], mark
-    assert "broker_refused" in pages["events.html"]
+    assert "broker_refused" in pages["reference/events.html"]
     assert len(re.findall(r'<div class="diagram default"><svg', pages["internals/states.html"])) == len(MACHINES)
     assert "orders" in (site / "search/search_index.json").read_text("utf-8")
 
@@ -67,10 +70,34 @@ def test_tables_fit_and_diagrams_follow_the_colour_scheme(site):
     with sync_playwright() as playwright, launched(playwright) as browser:
         page = browser.new_page(viewport={"width": 1440, "height": 900})
         names = "index", "conformance/index", "conformance/rules/index", "conformance/rules/broker-zookeeper"
-        for name in (*names, "supported", "performance", "troubleshooting", "internals/kip-866"):
+        for name in (*names, "reference/supported", "reference/performance", "troubleshooting", "internals/kip-866"):
             page.goto((site / f"{name}.html").as_uri())
             assert page.evaluate(_CUT_OFF) == [], name
         for scheme, colour in {"light": "rgb(51, 51, 51)", "dark": "rgb(204, 204, 204)"}.items():
             page = browser.new_page(color_scheme=scheme)
             page.goto((site / "internals/states.html").as_uri())
             assert page.evaluate(_DIAGRAM_TEXT_COLOURS) == [colour] * len(MACHINES)
+
+
+@pytest.fixture
+def site_url(site):
+    with ThreadingHTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=site)) as server:
+        threading.Thread(target=server.serve_forever).start()
+        yield f"http://127.0.0.1:{server.server_port}/"
+        server.shutdown()
+
+
+@pytest.mark.skipif(browser_path() is None, reason="there is no Chromium: tools/setup installs it")
+def test_the_search_finds_the_guide_before_the_conformance_rules(site_url):
+    with sync_playwright() as playwright, launched(playwright) as browser:
+
+        def pages_found(words):
+            page = browser.new_page(viewport={"width": 1440, "height": 900})
+            page.goto(f"{site_url}index.html?q={words}")
+            links = page.locator(".md-search-result__item > a:first-child")
+            links.first.wait_for(state="attached", timeout=120_000)
+            return [link.get_attribute("href").removeprefix(site_url).partition("?")[0] for link in links.all()]
+
+        first = pages_found("kill broker")[:5]
+        assert not [name for name in first if name.startswith("conformance/")], first
+        assert pages_found("FastAPI xdist")[0] == "test-process.html"

@@ -60,7 +60,7 @@ DOCUMENTED: Final = {
     ),
     "Mark": (),
 }  # fmt: skip
-"""Classes of which only the members in docs/library.md and docs/stability.md are public."""
+"""Classes of which only the members in docs/library.md and docs/reference/stability.md are public."""
 
 FOR_COMMANDS: Final = (".broker_gate", "Quorum.of")
 """Members without `_` that only pykraft's own commands use."""

@@ -101,5 +101,5 @@ def test_many_differences_are_counted_and_can_be_accepted_together():
 
 
 def test_the_docs_list_every_aspect_and_every_expected_difference():
-    page = (Path(__file__).parents[3] / "docs/migration-checks.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/reference/migration-checks.md").read_text()
     assert [word for word in (*Aspect, *EXPECTED_BROKER_CONFIGS) if f"`{word}`" not in page] == []
