@@ -75,7 +75,9 @@ class Starts:
                 if (search := self._searches.get((client, *name))) is not None and not partition.error_code:
                     search.listed_s = arrived_s
                     if times.get(name) == _LATEST:
-                        search.latest = partition.offset
+                        search.latest = next(
+                            iter(partition.old_style_offsets), partition.offset
+                        )  # Version 0 has a list.
                     else:
                         search.has_other_offset = True
 

@@ -24,12 +24,15 @@ def about_the_partition(kind, **fields):
     ],
     ids=["a reset", "watermarks and a jump", "only watermarks", "a pending commit"],
 )
-def test_a_start_at_the_end(error, timestamps, position, group):
+@pytest.mark.parametrize("version", [0, 1])
+def test_a_start_at_the_end(error, timestamps, position, group, version):
     starts = Starts()
     no_offset = about_the_partition(response_class(ApiKey.OFFSET_FETCH), committed_offset=-1, error_code=error)
     starts.on_offset_fetch("c", request_class(ApiKey.OFFSET_FETCH)(group_id="g"), no_offset, str)
     for timestamp in timestamps:
         request = about_the_partition(request_class(ApiKey.LIST_OFFSETS), timestamp=timestamp)
-        response = about_the_partition(response_class(ApiKey.LIST_OFFSETS), offset=END if timestamp == LATEST else 0)
+        offset = END if timestamp == LATEST else 0
+        fields = {"offset": offset} if version else {"old_style_offsets": [offset]}
+        response = about_the_partition(response_class(ApiKey.LIST_OFFSETS), **fields)
         starts.on_list_offsets("c", request, response, 1.0)
     assert starts.on_fetch("c", "t", 0, END, 2.0, position) == group
