@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Iterable
 from functools import partial
 from itertools import product
 from operator import lt
-from typing import Any
+from typing import Any, Final
 
 import trio
 from msgspec.structs import replace
@@ -28,6 +28,7 @@ from pykraft.conformance.controller.partitions import Election, Partition, Place
 from pykraft.conformance.controller.situations import States, unregister
 from pykraft.conformance.controller.target import assigned_topic
 from pykraft.conformance.controller.topics import add_partitions, create
+from pykraft.controller.releases import Release
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrRequestData
@@ -35,6 +36,9 @@ from pykraft.protocol.messages.stop_replica_request import StopReplicaRequestDat
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData
 from pykraft.protocol.uuids import random_uuid
 from pykraft.transport import FrameError
+
+ADDS_PARTITIONS_SINCE: Final = Release(3, 5)
+"""Kafka 3.4 cannot write an added partition to ZooKeeper, and then drops each change that touches it (KAFKA-15149)."""
 
 
 async def expect_sent(
@@ -197,7 +201,8 @@ async def create_topics(migration: MigrationRun, mirror: Mirror) -> str:
 async def creates(migration: MigrationRun) -> None:
     mirror, (a, b, c, *_) = await Mirror.from_now(migration, *SENT_PARTITIONS), await migration.replicas()
     name = await create_topics(migration, mirror)
-    await mirror.follows(add_partitions(migration.controller, name, 5, [c, a, b], [b, c, a]), "added partitions")
+    if migration.controller.release >= ADDS_PARTITIONS_SINCE:
+        await mirror.follows(add_partitions(migration.controller, name, 5, [c, a, b], [b, c, a]), "added partitions")
     for view in migration.views.values():
         for request in view.requests:
             if isinstance(request, LeaderAndIsrRequestData):

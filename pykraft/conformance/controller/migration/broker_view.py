@@ -28,6 +28,9 @@ class BrokerView:
         self.broker_id = broker_id
         self.requests: list[Any] = []
         self.facts: Facts = {}
+        self.former_epochs: set[int] = set()
+        """The epochs of the broker's earlier incarnations, for which the controller may still have requests queued."""
+        self.last_stale_request: Any = None
 
     def clear(self) -> None:
         """Forget all requests."""
@@ -42,6 +45,9 @@ class BrokerView:
 
     def receive(self, request: Any, response: Any = None) -> Any:
         """Apply a request, as the handler of a simulated broker. Returns `response`."""
+        if not self.requests and request.broker_epoch in self.former_epochs:
+            self.last_stale_request = request
+            return response
         self.requests.append(request)
         if isinstance(request, UpdateMetadataRequestData):
             replaced = (Aspect.LIVE_BROKER, Aspect.CACHED_STATE) if request.type == FULL else (Aspect.LIVE_BROKER,)

@@ -32,7 +32,7 @@ from pykraft.conformance.controller.configs import (
     set_quotas,
 )
 from pykraft.conformance.controller.envelope import PRINCIPAL, forward, inner_response, sent
-from pykraft.conformance.controller.migration.broker_requests import create_topics, elect_leaders
+from pykraft.conformance.controller.migration.broker_requests import ADDS_PARTITIONS_SINCE, create_topics, elect_leaders
 from pykraft.conformance.controller.migration.facts import (
     DEFAULT,
     DUAL_WRITTEN,
@@ -126,7 +126,7 @@ async def topics(migration: MigrationRun) -> None:
     rule="During dual write, a partition that CreatePartitions adds must be in the topic's znode and have a state "
     "znode.",
     sends="CreateTopics, CreatePartitions", source="ZkTopicMigrationClient.createTopicPartitions; KAFKA-15149",
-    since="3.5", mutant=omits("Create .*/partitions/1.*"), seed=_copied("grown"),
+    since=str(ADDS_PARTITIONS_SINCE), mutant=omits("Create .*/partitions/1.*"), seed=_copied("grown"),
 )  # fmt: skip
 async def partitions(migration: MigrationRun) -> None:
     name, (a, b, c, *_) = await migration.topic(), await migration.replicas()

@@ -156,6 +156,7 @@ class MigrationRun:
         await self.until(state, lambda found: found == "stopped", "the end of a controlled shutdown")
         for broker in brokers:
             self.views[broker.broker_id].clear()
+            self.views[broker.broker_id].former_epochs.add(broker.epoch)
         await self.start(*brokers)
         await self.replicas()
 

@@ -295,7 +295,10 @@ async def names_epochs(migration: MigrationRun) -> None:
     require(any(view.requests for view in migration.views.values()), "requests of the controller", "some", "none")
     written = await migration.znodes.read(paths.CONTROLLER_EPOCH)
     for broker in migration.brokers:
-        for request in migration.views[broker.broker_id].requests:
+        view = migration.views[broker.broker_id]
+        if not view.requests and view.last_stale_request is not None:
+            expect(view.last_stale_request, broker_epoch=one_of(broker.epoch, -1))
+        for request in view.requests:
             expect(request, controller_epoch=written, broker_epoch=one_of(broker.epoch, -1))
 
 
