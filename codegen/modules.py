@@ -122,7 +122,9 @@ def _class_lines(
 ) -> Iterator[str]:
     """Yield a class whose attributes are in `order`, and whose `WIRE` text is in the order of the schema."""
     frozen = _frozen(message)
-    keywords = ", frozen=True" * (base == "FrozenStruct") + ", metaclass=AcceptsFormerOrder" * bool(former)
+    keywords = ", frozen=True" if base == "FrozenStruct" else ""
+    if former:
+        keywords += ", metaclass=AcceptsFormerOrder"
     response = _response_class(message) if base == "Message" else None
     written = f'RequestMessage["{name}", "{response}"]' if response else base
     yield f"class {name}({written}{keywords}):"
@@ -147,7 +149,7 @@ def _class_lines(
         yield '    WIRE = """'
         for line, field in enumerate(fields):
             position = order.index(attribute(field.name))
-            yield "        " + _wire_line(field) + f" position={position}" * (position != line)
+            yield "        " + _wire_line(field) + ("" if position == line else f" position={position}")
         yield '    """'
     elif not message.flexible:
         yield "    pass"

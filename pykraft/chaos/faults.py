@@ -149,7 +149,7 @@ class Comeback(OfBroker, frozen=True, kw_only=True):
             raise FaultError(f"port={self.port}: brokers cannot share a port, so give 0 for free ones")
 
     def describe(self, subject: str) -> str:
-        return super().describe(subject) + _changes(self, "an empty disk" * self.empty_disk)
+        return super().describe(subject) + _changes(self, "an empty disk" if self.empty_disk else "")
 
 
 class Outage(Comeback, frozen=True, kw_only=True):
@@ -167,9 +167,11 @@ class OfPartitions(Fault, frozen=True, kw_only=True):
 
 def _changes(fault: Comeback | RollingRestart, *more: str) -> str:
     """Say how brokers differ when they come back."""
-    release, versions = fault.release and f"Kafka {fault.release}", "older API versions" * bool(fault.api_versions)
-    changes = " and ".join(filter(None, [*more, release, versions, "another port" * (fault.port is not None)]))
-    return changes and f", and comes back with {changes}"
+    release = f"Kafka {fault.release}" if fault.release else ""
+    versions = "older API versions" if fault.api_versions else ""
+    port = "" if fault.port is None else "another port"
+    changes = " and ".join(filter(None, [*more, release, versions, port]))
+    return f", and comes back with {changes}" if changes else ""
 
 
 def _cut_links(aimed: Sequence[int], others: Sequence[int]) -> Impaired:

@@ -112,9 +112,10 @@ def _finding(group: Sequence[Evidence], cause: Cause | None, begun_s: float) -> 
             offsets.add(each.start, each.start + each.records)
     runs, partition = [(start, end - 1) for start, end in offsets], f"{first.topic}-{first.partition}"
     shown = _first_few([str(a) if a == b else f"{a} to {b}" for a, b in runs])
-    records = f"{count:,} record{'s' * (count != 1)} of {partition}"
+    plural = "" if count == 1 else "s"
+    records = f"{count:,} record{plural} of {partition}"
     words: Mapping[str, str] = {
-        "records": records + (f" (offset{'s' * (count != 1)} {shown})" if runs else ""),
+        "records": records + (f" (offset{plural} {shown})" if runs else ""),
         "were": "was" if count == 1 else "were",
         "partition": partition,
     }

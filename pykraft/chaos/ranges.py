@@ -24,17 +24,22 @@ class Ranges:
         """Add the offsets from `start` to before `end`."""
         if start < end:
             low, high = bisect_left(self._bounds, start), bisect_right(self._bounds, end)
-            self._bounds[low:high] = [start] * (low % 2 == 0) + [end] * (high % 2 == 0)
+            self._bounds[low:high] = _if_in_gap(start, low) + _if_in_gap(end, high)
 
     def missing(self, start: int, end: int) -> list[tuple[int, int]]:
         """Return the parts of a range that this set lacks."""
         if start >= end:
             return []
         low, high = bisect_right(self._bounds, start), bisect_left(self._bounds, end)
-        bounds = [start] * (low % 2 == 0) + self._bounds[low:high] + [end] * (high % 2 == 0)
+        bounds = _if_in_gap(start, low) + self._bounds[low:high] + _if_in_gap(end, high)
         return list(zip(bounds[::2], bounds[1::2], strict=True))
 
     def within(self, start: int, end: int) -> list[tuple[int, int]]:
         """Return the parts of a range that this set has."""
         bounds = [start, *(bound for gap in self.missing(start, end) for bound in gap), end]
         return [(first, after) for first, after in zip(bounds[::2], bounds[1::2], strict=True) if first < after]
+
+
+def _if_in_gap(offset: int, bounds_before: int) -> list[int]:
+    """Return the offset as a new bound if it lies outside all ranges, that is, after an even number of bounds."""
+    return [offset] if bounds_before % 2 == 0 else []

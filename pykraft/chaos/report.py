@@ -116,13 +116,13 @@ class ChaosReport(msgspec.Struct, frozen=True, kw_only=True):
 def headline(report: ChaosReport) -> str:
     """Return the verdict in one line."""
     faults = sum(each.took_effect for each in report.faults)
-    run = f"{report.schedule}, {faults} fault{'s' * (faults != 1)} in {report.duration_s:.0f} s"
+    run = f"{report.schedule}, {faults} fault{'' if faults == 1 else 's'} in {report.duration_s:.0f} s"
     if flaws := merged(report.findings):
         records = Counter[Kind]()
         for finding in report.findings:
             records[finding.kind] += finding.records
         found = ", ".join(_OUTCOMES[kind].format(records=_records(count)) for kind, count in records.items())
-        verdict = f"{len(flaws)} finding{'s' * (len(flaws) != 1)}: {found}"
+        verdict = f"{len(flaws)} finding{'' if len(flaws) == 1 else 's'}: {found}"
     elif report.no_verdict:
         verdict = f"No verdict: {report.no_verdict}"
     else:
@@ -200,9 +200,8 @@ def report_lines(report: ChaosReport) -> Iterator[Line]:
                 yield [("  remedy   ", "quiet"), (each.advice, "")]
         if more := found[SHOWN_OF_A_KIND_MAX:]:
             records = sum(each.records for each in more)
-            yield [
-                (f"{'':<11}and {len(more)} more of this kind" + f", with {records:,} record(s)" * bool(records), "warn")
-            ]
+            with_records = f", with {records:,} record(s)" if records else ""
+            yield [(f"{'':<11}and {len(more)} more of this kind{with_records}", "warn")]
     yield []
     for result, text in check_rows(report):
         yield [(f"{result:<13}", "good" if result == "passed" else "warn"), (text, "")]

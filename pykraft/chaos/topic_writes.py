@@ -67,10 +67,11 @@ class TopicWrites:
         self, wanted: Collection[Hashable], keys: Callable[[PartitionWrites, Fingerprints], Iterable[Hashable]]
     ) -> dict[Hashable, list[Send]]:
         sends = defaultdict[Hashable, list[Send]](list)
-        for writes, attempt in self._attempts if wanted else ():
-            for position, key in enumerate(keys(writes, attempt.records)):
-                if key in wanted:
-                    sends[key].append(Send(writes, attempt, position, self._turn(attempt, position)))
+        if wanted:
+            for writes, attempt in self._attempts:
+                for position, key in enumerate(keys(writes, attempt.records)):
+                    if key in wanted:
+                        sends[key].append(Send(writes, attempt, position, self._turn(attempt, position)))
         return sends
 
     def _turn(self, attempt: Attempt, position: int) -> tuple[int, ...]:

@@ -40,9 +40,10 @@ class Tracer:
         changelogs = ledger.consumers.changelogs - set(output.topics)
         self._attempts = defaultdict[int, list[tuple[PartitionWrites, Attempt]]](list)
         for writes in ledger.writes.values():
-            for attempt in () if writes.topic in changelogs else writes.attempts:
-                for number in attempt.tokens:
-                    self._attempts[number].append((writes, attempt))
+            if writes.topic not in changelogs:
+                for attempt in writes.attempts:
+                    for number in attempt.tokens:
+                        self._attempts[number].append((writes, attempt))
 
     def is_finished(self, record: Input) -> bool:
         """Return whether the application is done with an input: it has committed it, and no result is on its way.

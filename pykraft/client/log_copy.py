@@ -158,14 +158,15 @@ class LogCopy:
     def _append(self, found: PartitionData) -> None:
         data, size = whole_batches(found.records or b""), 0
         offset, epoch = self.end
-        for position, header in iter_headers(data) if offset < found.high_watermark else ():
-            if header.base_offset != offset:
-                raise FetchError(f"Fetch returned a batch at offset {header.base_offset} instead of {offset}")
-            if header.next_offset > found.high_watermark:
-                break
-            offset, epoch, size = header.next_offset, header.leader_epoch, position + header.size
-            if offset == found.high_watermark:
-                break  # A leader that is deposed during the response may overwrite the rest.
+        if offset < found.high_watermark:
+            for position, header in iter_headers(data):
+                if header.base_offset != offset:
+                    raise FetchError(f"Fetch returned a batch at offset {header.base_offset} instead of {offset}")
+                if header.next_offset > found.high_watermark:
+                    break
+                offset, epoch, size = header.next_offset, header.leader_epoch, position + header.size
+                if offset == found.high_watermark:
+                    break  # A leader that is deposed during the response may overwrite the rest.
         if not size:
             return
         if self._write(data[:size], "ab") >= SEGMENT_BYTES:

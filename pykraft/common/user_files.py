@@ -64,7 +64,7 @@ def read_bytes(path: Path, bytes_max: int = TEXT_BYTES_MAX, *, gunzip: bool = Fa
     except MemoryError:
         raise UserFileError(f"{path} does not fit into the memory of this process") from None
     if data is None:
-        size = size_text(bytes_max) + " after decompression" * is_compressed
+        size = size_text(bytes_max) + (" after decompression" if is_compressed else "")
         raise UserFileError(f"{path} is larger than {size}, the limit for this kind of file: check the path")
     return data
 

@@ -28,7 +28,7 @@ KeyedAcl: TypeAlias = tuple[Uuid, Acl]
 
 
 class AclFilter(NamedTuple):
-    """What ACLs a request names, field by field as in an Acl; None and ANY match all."""
+    """A request's filter for ACLs, with the fields of an Acl. None and ANY match every value."""
 
     resource_type: int
     resource_name: str | None
@@ -47,7 +47,7 @@ class AclFilter(NamedTuple):
         return None
 
     def matches(self, acl: Acl) -> bool:
-        """Whether an ACL is among those that are meant."""
+        """Return whether the filter matches an ACL."""
         return (
             self.resource_type in (ANY, acl.resource_type)
             and self._matches_name(acl)
@@ -58,7 +58,8 @@ class AclFilter(NamedTuple):
         )
 
     def _matches_name(self, acl: Acl) -> bool:
-        """MATCH finds what would apply to a resource of that name; other types find patterns of that very name."""
+        """Compare resource names. MATCH finds every pattern that applies to the name; other types need the same
+        name."""
         name = self.resource_name
         if self.pattern_type not in (PatternType.ANY, PatternType.MATCH, acl.pattern_type):
             return False
@@ -99,11 +100,11 @@ class AclMatches:
 
     @property
     def kinds(self) -> int:
-        """With how many combinations of fields each ACL is compared."""
+        """The number of field combinations with which each ACL is compared."""
         return len(self._kinds)
 
     def add(self, acl_filter: AclFilter) -> None:
-        """Look for what a filter matches."""
+        """Add a filter whose matches `compare` collects."""
         if acl_filter in self._found:
             return
         found = self._found[acl_filter] = []
@@ -134,5 +135,5 @@ class AclMatches:
         return [*dict.fromkeys(acl_id for lists in self._found.values() for found in lists for acl_id, _ in found)]
 
     def of(self, acl_filter: AclFilter) -> list[KeyedAcl]:
-        """Those ACLs that a filter matches, of all that were compared."""
+        """Return the compared ACLs that a filter matches."""
         return [keyed for found in self._found.get(acl_filter, ()) for keyed in found]

@@ -52,14 +52,14 @@ _PERMISSION_MAX: Final = max(AclPermission)
 
 
 def check_create_acls_body(request: CreateAclsRequestData) -> None:
-    """Raises DecodeError for what Kafka refuses to parse: codes for unknown."""
+    """Raise DecodeError for a request with an UNKNOWN code, which Kafka refuses to parse."""
     for index, acl in enumerate(request.creations):
         if UNKNOWN in (acl.resource_pattern_type, acl.resource_type, acl.permission_type, acl.operation):
             raise DecodeError(f"creations[{index}]", 0, "a resource, pattern, permission or operation is UNKNOWN")
 
 
 def check_delete_acls_body(request: DeleteAclsRequestData, api_version: int) -> None:
-    """Raises DecodeError for what Kafka refuses to parse: codes for unknown, other than literal patterns in v0.
+    """Raise DecodeError, as Kafka does, for an UNKNOWN code, and in v0 for a pattern that is not literal.
 
     In v0, which has no pattern types, ANY becomes LITERAL.
     """
@@ -185,7 +185,7 @@ def delete_acls(ctx: OperationContext, request: DeleteAclsRequestData) -> Contro
 def describe_acls(
     acls: Iterable[Acl], config: ControllerConfig, request: DescribeAclsRequestData
 ) -> DescribeAclsResponseData:
-    """Those ACLs that a filter matches, by resource (v0 to v3). Raises ApiError SECURITY_DISABLED."""
+    """List the ACLs that a filter matches, by resource (v0 to v3). Raises ApiError SECURITY_DISABLED."""
     _check_authorizer(config, " on the broker")
     acl_filter = _filter(request)
     resources: dict[tuple[int, str, int], DescribeAclsResource] = {}

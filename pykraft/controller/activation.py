@@ -1,4 +1,4 @@
-"""What a new leader writes first, and what it writes when there is nothing to write.
+"""The first records of a new leader, and the NoOpRecord of an idle leader.
 
 Source: ActivationRecordsGenerator.java, QuorumController.maybeScheduleNextWriteNoOpRecord (Kafka 3.9), their
 predecessors in 3.4 to 3.6, and the first bytes that 4.0 and 4.1 controllers write.
@@ -189,7 +189,7 @@ def _migration_state(state: ZkMigrationState) -> ApiMessageAndVersion:
 
 
 def no_op_record(ctx: OperationContext) -> ControllerResult[None]:
-    """What moves the high watermark of an idle log; nothing where the metadata.version has no NoOpRecord."""
+    """Write a NoOpRecord to advance an idle log's high watermark, if the metadata.version has that record."""
     if not ctx.image.metadata_version.is_no_op_record_supported:
         return ControllerResult(None)
     return ControllerResult(None, [ApiMessageAndVersion(NoOpRecord(), 0)])

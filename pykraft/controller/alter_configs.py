@@ -175,7 +175,7 @@ def create_topic_configs(ctx: OperationContext, name: str, configs: Mapping[str,
 
 
 def _check_topic(ctx: OperationContext, name: str, configs: Mapping[str, str], existing: Mapping[str, str]) -> None:
-    """Check the configs that a topic would have against those it has.
+    """Validate a topic's new configs, and the change from its current configs.
 
     Raises ApiError: INVALID_REQUEST or INVALID_TOPIC_EXCEPTION for the name, INVALID_CONFIG for a config.
     """
@@ -193,7 +193,7 @@ def _check_topic(ctx: OperationContext, name: str, configs: Mapping[str, str], e
 def _accepted(
     turn: TimeSlice, entries: Iterable[_ResourceT], answer: _Answer[_AnswerT], answers: list[_AnswerT]
 ) -> Parts[dict[ConfigResource, _ResourceT]]:
-    """The resources of known types that are named once; what is refused goes to `answers`."""
+    """Select the resources that have a known type and are named once. The errors of the others go to `answers`."""
     accepted: dict[ConfigResource, _ResourceT] = {}
     seen: set[ConfigResource] = set()
     repeated: set[ConfigResource] = set()

@@ -59,7 +59,7 @@ def assign_replicas_to_dirs(
 
 
 class _Part:
-    """Assigns replicas of a broker, some of those that a request names."""
+    """Assigns a broker's replicas to directories, for one time slice of a request."""
 
     def __init__(self, ctx: OperationContext, request: AssignReplicasToDirsRequestData) -> None:
         """Raises ApiError STALE_BROKER_EPOCH."""
@@ -84,7 +84,7 @@ class _Part:
         return ErrorCode.NONE
 
     def records(self) -> list[ApiMessageAndVersion]:
-        """What is to be written."""
+        """Return the records for the assignments of this time slice."""
         return self._records + leader_and_isr_updates(self._ctx, self._offline.values(), remove=self._broker.id)
 
 

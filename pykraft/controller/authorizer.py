@@ -1,4 +1,4 @@
-"""Who may do what: the access control entries of the image, decided as StandardAuthorizer decides them.
+"""Authorizes requests by the image's ACLs, as Kafka's StandardAuthorizer does.
 
 Source: metadata/.../metadata/authorizer/StandardAuthorizerData.java, clients/.../acl/{AclOperation,AclPermissionType}
 .java, clients/.../resource/{ResourceType,PatternType}.java (Kafka 3.9). Left out: the audit log.
@@ -68,7 +68,7 @@ class AclPermission(IntEnum):
 CLUSTER_NAME: Final = "kafka-cluster"
 """The name of the only resource of type CLUSTER."""
 WILDCARD: Final = "*"
-"""As a host or as the name of a literal pattern: any."""
+"""Matches every host, or as the name of a literal pattern every resource."""
 EVERYONE: Final = "Everyone:pykraft"
 """Among super.users, this stands for all principals: ACLs are then stored and described, but not enforced."""
 WILDCARD_PRINCIPAL: Final = "User:*"

@@ -79,8 +79,9 @@ def describe_configs(
             configs = _describe(image, config, resource)
         except ApiError as error:
             code, message = error.code, error.message
-        for entry in configs if not request.include_synonyms else ():
-            entry.synonyms = []
+        if not request.include_synonyms:
+            for entry in configs:
+                entry.synonyms = []
         results.append(
             DescribeConfigsResult(
                 error_code=code,

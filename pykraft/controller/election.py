@@ -37,7 +37,7 @@ class ElectionType(IntEnum):
 def elect_leaders(
     ctx: OperationContext, request: ElectLeadersRequestData
 ) -> ControllerResult[ElectLeadersResponseData]:
-    """Elect leaders of the named partitions, or of all; of all, the response leaves out those that need no election.
+    """Elect leaders of the named partitions. If all are requested, the response omits those that need no election.
 
     Raises ApiError INVALID_REQUEST for an unknown election type, TooManyRecordsError.
     """

@@ -38,11 +38,11 @@ DEFAULT_MESSAGES: Final[Mapping[ErrorCode, str]] = {
         "The producer attempted to use a producer id which is not currently assigned to its transactional id."
     ),
 }
-"""What clients show for an error without a message (Errors.java)."""
+"""The text that clients show for an error without a message (Errors.java)."""
 
 
 class ApiError(PykraftError):
-    """A request is refused, or one entry of it where the operation answers entry by entry.
+    """The rejection of a request, or of one entry if the response has a result for each entry.
 
     When an operation raises it, the whole request is refused: the server puts the code where Kafka's
     getErrorResponse does.
@@ -58,7 +58,7 @@ class ApiError(PykraftError):
 
 
 def default_message(code: ErrorCode, addition: str = "") -> str:
-    """The message of a code for which Kafka has no more specific one, and what we add to it."""
+    """Return Kafka's default message for an error code, followed by pykraft's addition."""
     return f"{DEFAULT_MESSAGES[code]} {addition}".rstrip()
 
 
@@ -88,7 +88,7 @@ def check_record_limit(records: Sized, more: int = 0) -> None:
 
 
 def partition_limit_error(topics: Iterable[Sized]) -> ApiError | None:
-    """Why a request is refused that names too many partitions; `topics` are those of each topic. None if it is not."""
+    """Return the error for a request with too many partitions, or None. `topics` has each topic's partitions."""
     named = sum(map(len, topics))
     if named <= PARTITIONS_NAMED_MAX:
         return None

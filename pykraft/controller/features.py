@@ -90,12 +90,13 @@ def update_features(
             turn.write(records)
         response = UpdateFeaturesResponseData(error_message=None)
         updates.clear()  # Answers take much memory themselves.
-        for number, name in enumerate(names) if api_version <= RESULTS_UNTIL_VERSION else ():
-            if turn.is_over(ANSWERED_US):
-                yield
-            refusal, refusals[number] = refusals[number], None
-            code, message = (ErrorCode.NONE, None) if refusal is None else (refusal.code, refusal.message)
-            response.results.append(UpdatableFeatureResult(name, code, message))
+        if api_version <= RESULTS_UNTIL_VERSION:
+            for number, name in enumerate(names):
+                if turn.is_over(ANSWERED_US):
+                    yield
+                refusal, refusals[number] = refusals[number], None
+                code, message = (ErrorCode.NONE, None) if refusal is None else (refusal.code, refusal.message)
+                response.results.append(UpdatableFeatureResult(name, code, message))
         return response
 
     return in_parts(ctx, work)

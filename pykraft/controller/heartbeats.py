@@ -23,7 +23,7 @@ NEVER_REPORTED = -1
 
 
 class BrokerControlState(Enum):
-    """Where a broker stands in its life (BrokerControlState.java)."""
+    """The lifecycle state of a broker (BrokerControlState.java)."""
 
     FENCED = auto()
     UNFENCED = auto()
@@ -39,7 +39,7 @@ FENCED, UNFENCED, CONTROLLED_SHUTDOWN, SHUTDOWN_NOW = BrokerControlState
 
 
 class Wish(Enum):
-    """What a heartbeat asks for: its WantFence and WantShutDown. The values go on from "wants to"."""
+    """A heartbeat's WantFence and WantShutDown. Each value completes the phrase "wants to"."""
 
     NOTHING = "serve"
     FENCE = "be fenced"
@@ -54,7 +54,7 @@ class Wish(Enum):
 
 
 class Guard(Enum):
-    """What must hold for a move."""
+    """The condition of a transition between broker states."""
 
     ALWAYS = "always"
     CAUGHT_UP = "it has read its own registration"
@@ -94,10 +94,10 @@ HEARTBEAT_MOVES: Final = (
     Move(CONTROLLED_SHUTDOWN, _ANY, Guard.OTHERS_CAUGHT_UP, SHUTDOWN_NOW),
     Move(CONTROLLED_SHUTDOWN, _ANY, Guard.ALWAYS, CONTROLLED_SHUTDOWN),
 )
-"""What a heartbeat leads to: the first row that fits. SHUTDOWN_NOW is a response; a broker that got it is FENCED."""
+"""The transitions on a heartbeat; the first matching row applies. A broker that was sent SHUTDOWN_NOW is FENCED."""
 
 EXPIRY_MOVES: Final = {UNFENCED: FENCED, CONTROLLED_SHUTDOWN: FENCED}
-"""What the end of a session leads to; a fenced broker has none."""
+"""The transitions when a session expires. A fenced broker has no session."""
 
 
 class IllegalBrokerMoveError(Exception):
@@ -172,7 +172,7 @@ class BrokerHeartbeatManager:
             self.apply(SessionStarted(broker.id, broker.fenced), monotonic_ms)
 
     def apply(self, change: SessionChange, monotonic_ms: int) -> None:
-        """Do to a session what an operation returned."""
+        """Apply the session change that an operation has returned."""
         match change:
             case SessionStarted(broker_id, fenced):
                 self._remove(broker_id)
@@ -211,7 +211,7 @@ class BrokerHeartbeatManager:
         return session is not None and session.controlled_shutdown_offset is not None
 
     def session(self, broker_id: int) -> BrokerSession | None:
-        """What is known of a broker, None when it is not registered."""
+        """Return a broker's session, or None if the broker is not registered."""
         return self._sessions.get(broker_id)
 
     def has_valid_session(self, broker_id: int, monotonic_ms: int) -> bool:
@@ -249,7 +249,7 @@ class BrokerHeartbeatManager:
     def calculate_next_broker_state(
         self, broker: BrokerRegistration, wish: Wish, metadata_offset: int, leads_partitions: Callable[[], bool]
     ) -> StateChange:
-        """Where a heartbeat takes a broker; changes nothing. Raises IllegalBrokerMoveError when no row fits."""
+        """Return a broker's state after a heartbeat, and change nothing. Raises IllegalBrokerMoveError."""
         current = self.current_state(broker)
         for move in HEARTBEAT_MOVES:
             if (

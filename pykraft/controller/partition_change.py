@@ -36,7 +36,7 @@ RECOVERY_STATE_NO_CHANGE = -1
 
 UNCLEAN_ELECTION_CONFIG = "unclean.leader.election.enable"
 NO_TOPIC = ""
-"""No topic has this name, so what applies to it is what applies to topics without a value of their own."""
+"""A name that no topic has, with which a lookup finds the default of a topic config."""
 
 _WITHOUT_EPOCHS = attrgetter(*(name for name in PartitionRegistration.__struct_fields__ if not name.endswith("_epoch")))
 
@@ -330,7 +330,7 @@ def _changes_nothing(record: PartitionChangeRecord) -> bool:
 
 
 def _eligible(partition: PartitionRegistration, isr: tuple[int, ...], unclean_shutdown: int | None) -> tuple[int, ...]:
-    """Who is eligible while the ISR is too small: whoever was in sync or eligible and has not lost records since."""
+    """Compute the ELR while the ISR is too small: former members of the ISR or ELR that have lost no records."""
     return tuple(sorted({*partition.elr, *partition.isr}.difference(isr, (unclean_shutdown,))))
 
 

@@ -51,7 +51,7 @@ class TimeSlice:
         self._done_us = 0
 
     def is_over(self, next_us: int) -> bool:
-        """Whether the operation has to yield before it does what takes `next_us`."""
+        """Return whether the operation must yield before a step that takes `next_us` microseconds."""
         self._done_us += next_us
         return self._done_us > PART_US
 
@@ -61,7 +61,7 @@ class TimeSlice:
         self._done_us += len(records) * WRITTEN_US
 
     def end(self) -> Records:
-        """Begin a new part; gives what the last one writes."""
+        """End the current time slice, and return its records."""
         records, self._records, self._done_us = self._records, [], 0
         return records
 

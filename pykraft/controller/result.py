@@ -1,4 +1,4 @@
-"""What an operation needs and what it gives: the context it reads, the records and the reply it makes."""
+"""The input and output of an operation: its context, and its records and response."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class ControllerResult(msgspec.Struct, Generic[ResponseT_co], frozen=True):
 
 
 class OperationContext(msgspec.Struct, dict=True):
-    """What operations read. They change nothing: the single writer applies what they return.
+    """The read-only input of an operation. Only the writer changes state, by applying the operation's result.
 
     `next_offset` is the offset that the first returned record will get; `now_ms` is wall-clock time in ms since 1970;
     `monotonic_ms` never goes back and serves sessions; `controller_ids` are the ids of the quorum's voters;
@@ -65,7 +65,7 @@ class OperationContext(msgspec.Struct, dict=True):
 
     @cached_property
     def topic_config_rules(self) -> TopicConfigRules:
-        """What the configs of topics are checked against, worked out once for an operation."""
+        """The rules that validate topic configs, computed once for an operation."""
         return topic_config_rules(self.image, self.config)
 
 

@@ -152,12 +152,12 @@ def sweep_expired_tokens(ctx: OperationContext) -> ControllerResult[None]:
 
 
 def token_hmac(secret_key: str, token_id: str) -> bytes:
-    """What the bearer of a token authenticates with: HMAC-SHA-512 of its id under delegation.token.secret.key."""
+    """Return a token's password: the HMAC-SHA-512 of its id under delegation.token.secret.key."""
     return hmac.digest(secret_key.encode(), token_id.encode(), "sha512")
 
 
 def _check_requester(requester: Requester) -> None:
-    """Tokens are not given to bearers of tokens, nor to those who ask here without having proved who they are."""
+    """Reject a requester that has authenticated with a token, or that connects directly without authentication."""
     if requester.token_authenticated or (not requester.forwarded and requester.principal == ANONYMOUS):
         raise ApiError(
             ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED,
@@ -166,7 +166,7 @@ def _check_requester(requester: Requester) -> None:
 
 
 def _check_owner(owner: str, requester: Requester, authorize: Authorize) -> None:
-    """Everyone may have tokens for themselves; for others, those who may CREATE_TOKENS on that user."""
+    """Require CREATE_TOKENS on the token's owner, unless the requester is the owner."""
     if owner != requester.principal and not authorize(AclOperation.CREATE_TOKENS, AclResourceType.USER, owner):
         raise ApiError(
             ErrorCode.DELEGATION_TOKEN_AUTHORIZATION_FAILED,

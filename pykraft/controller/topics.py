@@ -166,7 +166,7 @@ def _permitted(
 
 
 def _describer(ctx: OperationContext) -> Callable[[CreatableTopic], list[CreatableTopicConfigs]]:
-    """What describes the configs of new topics: one list for all that have none of their own."""
+    """Return a function that describes a new topic's configs. Topics without their own configs share one list."""
     defaults = cache(partial(describe_topic_configs, ctx.image, ctx.config, {}))
 
     def describe(topic: CreatableTopic) -> list[CreatableTopicConfigs]:

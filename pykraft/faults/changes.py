@@ -14,7 +14,7 @@ from pykraft.common import real_time
 from pykraft.faults.errors import FaultError
 
 RECHECK_INTERVAL_S: Final = 0.1
-"""How soon a wait notices what nobody reports, such as the cancellation of the trio task that it works for."""
+"""The interval at which a wait checks for unreported changes, such as the cancellation of its trio task."""
 
 T = TypeVar("T")
 

@@ -12,7 +12,7 @@ from pykraft.protocol.messages.request_header import RequestHeaderData
 
 
 class Corruption(Enum):
-    """What of the first batch is wrong afterwards. The checksum covers neither its offset nor its leader epoch."""
+    """The part of the first batch that a rule damages. The checksum covers neither its offset nor its leader epoch."""
 
     CRC = "crc"
     LENGTH = "length"

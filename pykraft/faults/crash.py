@@ -122,7 +122,7 @@ _is_inner: ContextVar[bool] = ContextVar("_is_inner", default=False)
 
 
 class Crashes:
-    """The interceptor that ends one run of a controller where `rules` say so. It stands the nearest to the network.
+    """Ends a controller's run when a crash rule fires. It is the interceptor nearest to the network.
 
     Once it `is_dead` nothing passes: whatever still runs to clean up can neither write nor send.
     """

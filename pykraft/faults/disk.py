@@ -16,7 +16,7 @@ from pykraft.log.disk import DiskOperation, DiskStep
 
 STEPS: Final = {step.value: step for step in DiskStep}
 ERRORS: Final = {name: getattr(errno, name) for name in ("EIO", "ENOSPC", "EDQUOT", "EFBIG", "EROFS", "EACCES")}
-"""What a write can fail with."""
+"""The errors that a rule can inject into a write."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +75,7 @@ def disk_rule(
 
 
 class DiskFaults:
-    """The interceptor that does to the disk what `rules` say."""
+    """The interceptor that applies fault rules to disk operations."""
 
     def __init__(self, rules: RulesInForce) -> None:
         self._rules = rules

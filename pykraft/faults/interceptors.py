@@ -65,7 +65,7 @@ class FaultGate(Gate):
 
     @property
     def wants_disk(self) -> bool:
-        """Only if there is a rule for it; the journal has none of it."""
+        """Return whether a rule needs to see disk operations. The journal does not record them."""
         return self._crashes.is_dead or any(isinstance(rule, DiskRule | CrashRule) for rule in self._rules)
 
 

@@ -152,7 +152,7 @@ def _with_fields(words: RuleOptions, options: Mapping[str, object]) -> dict[str,
 
 
 def match_from_text(texts: Mapping[str, str]) -> Match:
-    """Which requests someone asks for: `api`, `broker`, …, as in a rule. Raises FaultError."""
+    """Build a filter of requests from a rule's options, such as `api` and `broker`. Raises FaultError."""
     return call(match_requests, REQUESTS, _with_fields(REQUESTS, options_from_text(REQUESTS, texts)))
 
 

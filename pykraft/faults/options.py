@@ -48,7 +48,7 @@ def frequency(options: Mapping[str, Any], *others: str) -> Frequency:
 
 
 def take(options: dict[str, Any], names: Iterable[str]) -> dict[str, Any]:
-    """Those of the `options` that have these names, which are no longer in `options` then."""
+    """Remove the named options from `options`, and return them."""
     return {name: options.pop(name) for name in names if name in options}
 
 

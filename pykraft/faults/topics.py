@@ -23,7 +23,8 @@ _GROUP_BATCHES_SINCE: Final = 8
 def check_selection(api: ApiKey | None, topic: object, partition: object) -> None:
     """Raise FaultError unless requests of `api` can be selected by this topic and partition, of which one is given."""
     if not isinstance(topic, str) or not topic:
-        raise FaultError(f"topic={topic!r}: give the name of a topic" + " with the partition" * (topic is None))
+        hint = " with the partition" if topic is None else ""
+        raise FaultError(f"topic={topic!r}: give the name of a topic{hint}")
     if partition is not None and (isinstance(partition, bool) or not isinstance(partition, int) or partition < 0):
         raise FaultError(f"partition={partition!r}: give the index of a partition, from 0")
     option, apis = ("topic", WITH_TOPICS) if partition is None else ("partition", WITH_PARTITIONS)

@@ -1,4 +1,4 @@
-"""Rules for what the migration asks ZooKeeper."""
+"""Fault rules for the migration's requests to ZooKeeper."""
 
 from __future__ import annotations
 
@@ -113,7 +113,7 @@ class ZooKeeperRule(Rule[ZooKeeperRequest]):
     match: ZooKeeperMatch
     action: ZooKeeperAction
     earlier: dict[Operation, Any]
-    """What reads were answered the last time, if the rule is for stale reads."""
+    """The previous results of reads, which a rule for stale reads returns again."""
 
     def target(self, operations: Sequence[Operation]) -> int | None:
         """The operation to which the rule applies, None if there is none."""
@@ -206,7 +206,7 @@ def operations_of(request: ZooKeeperRequest) -> list[Operation]:
 
 
 class ZooKeeperFaults:
-    """The interceptor that does to requests to ZooKeeper what `rules` say."""
+    """The interceptor that applies fault rules to ZooKeeper requests."""
 
     def __init__(self, rules: RulesInForce) -> None:
         self._rules = rules

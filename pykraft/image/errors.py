@@ -1,4 +1,4 @@
-"""What can be wrong with the records of a metadata log."""
+"""The errors of replaying a metadata log."""
 
 from __future__ import annotations
 

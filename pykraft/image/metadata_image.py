@@ -301,7 +301,7 @@ class MetadataImage(PartitionTallies):
         self._set_partition(topic, record.partition_id, new_partition(topic, record, offset))
 
     def add_partitions(self, records: Sequence[PartitionRecord], offset: int, epoch: int) -> None:
-        """As `apply`, for partitions of one topic that follow each other from `offset` on."""
+        """Apply consecutive PartitionRecords of one topic, the first at `offset`, as `apply` would."""
         topic = self._known_topic(records[0].topic_id, offset)
         states = {record.partition_id: new_partition(topic, record, at) for at, record in enumerate(records, offset)}
         self.set_partitions(topic, states)
@@ -314,7 +314,7 @@ class MetadataImage(PartitionTallies):
         self._set_partition(topic, record.partition_id, change_partition(topic, before, record, offset))
 
     def change_partitions(self, records: Sequence[PartitionChangeRecord], offset: int, epoch: int) -> None:
-        """As `apply`, for changes of one topic's partitions that follow each other from `offset` on."""
+        """Apply consecutive PartitionChangeRecords of one topic, the first at `offset`, as `apply` would."""
         topic = self._known_topic(records[0].topic_id, offset)
         states: dict[int, PartitionRegistration] = {}
         for at, record in enumerate(records, offset):

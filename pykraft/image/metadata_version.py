@@ -183,7 +183,7 @@ _RELEASE = re.compile(r"(\d+\.\d+)(?:\.\d+)?")
 MINIMUM_VERSION = MetadataVersion.IBP_3_0_IV1
 MINIMUM_BOOTSTRAP_VERSION = MetadataVersion.IBP_3_3_IV0
 LATEST_PRODUCTION = MetadataVersion.IBP_3_9_IV0
-"""The highest level that Kafka 3.9 takes for finished: what a new cluster gets unless it asks for another."""
+"""The highest production level of Kafka 3.9, and the default of a new cluster."""
 
 
 class UnknownMetadataVersionError(PykraftError, ValueError):

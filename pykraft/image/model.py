@@ -187,14 +187,14 @@ class TopicPartition(NamedTuple):
 
 
 class ConfigResource(NamedTuple):
-    """What configs belong to: a ResourceType value and a name ("" is the cluster-wide default of brokers)."""
+    """The owner of configs: a ResourceType value and a name ("" is the cluster-wide default of brokers)."""
 
     type: int
     name: str
 
 
 QuotaEntity: TypeAlias = tuple[tuple[str, str | None], ...]
-"""What quotas belong to: (entity type, name) pairs sorted by type; the name None is the default entity."""
+"""The owner of quotas: (entity type, name) pairs sorted by type; the name None is the default entity."""
 
 
 class ScramKey(NamedTuple):

@@ -22,7 +22,7 @@ _lists: Final[dict[tuple[Any, ...], tuple[Any, ...]]] = {}
 
 
 def shared(items: Iterable[T]) -> tuple[T, ...]:
-    """One object for equal lists, which would otherwise take more memory than all the rest of a partition."""
+    """Return one shared object for equal lists. Copies would take more memory than the rest of a partition."""
     if len(_lists) >= SHARED_MAX:
         _lists.clear()
     new = tuple(items)

@@ -72,7 +72,7 @@ class PartitionTallies:
         return self.leaderless, self.not_preferred, self.reassigning, self.with_elr
 
     def _count_removed(self, topic_id: Uuid, partitions: Mapping[int, PartitionRegistration]) -> None:
-        """As `_count`, for a topic with all its partitions: in a fifth of the time."""
+        """Subtract all partitions of a removed topic from the tallies, five times as fast as `_count`."""
         self.partition_count -= len(partitions)
         self.leader_counts.subtract(Counter([each.leader for each in partitions.values() if each.leader != NO_LEADER]))
         self.isr_counts.subtract(Counter(chain.from_iterable([each.isr for each in partitions.values()])))
@@ -87,7 +87,7 @@ class PartitionTallies:
         before: Iterable[PartitionRegistration | None],
         after: Mapping[int, PartitionRegistration],
     ) -> None:
-        """As `_count`, for many partitions of a topic: in a third of the time."""
+        """Update the tallies for many partitions of one topic, three times as fast as `_count`."""
         known = [*filter(None, before)]
         self.partition_count += len(after) - len(known)
         self.leader_counts.update([state.leader for state in after.values() if state.leader != NO_LEADER])

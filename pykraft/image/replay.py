@@ -1,4 +1,4 @@
-"""Replays the records of a batch into an image: what every start does with every record of the log.
+"""Replays the records of a batch into an image. Every start does this for the whole log.
 
 A log of many partitions is mostly PartitionRecords of a few shapes, which have everything in the same places. Those go
 from their bytes to their registration, many at a time and without messages in between; any other record is decoded and
@@ -28,7 +28,7 @@ SHAPES_MAX: Final = 1024
 """How many shapes have a reader."""
 
 TOGETHER_MIN: Final = 8
-"""From so many partitions of a topic on, it pays to count them together."""
+"""The smallest number of a topic's partition records for which a bulk update is faster."""
 
 _TOGETHER: Final[dict[type, Callable[[MetadataImage, list[Any], int, int], None]]] = {
     PartitionRecord: MetadataImage.add_partitions,
@@ -40,7 +40,7 @@ _FRAME: Final = bytes((FRAME_VERSION, PartitionRecord.API_KEY))
 READ: Final = (
     "partition_id", "topic_id", "replicas", "isr", "leader", "leader_epoch", "partition_epoch", "directories",
 )  # fmt: skip
-"""What is read here of a PartitionRecord, in the order of the wire; a record with anything else in it is decoded."""
+"""The PartitionRecord fields that the fast path reads, in wire order. A record with other fields is fully decoded."""
 
 
 class _Reader(NamedTuple):
@@ -57,7 +57,7 @@ _directories: Final[dict[bytes, tuple[Uuid, ...]]] = {}
 
 
 def apply_values(image: MetadataImage, values: Sequence[bytes], offsets: Iterable[int], epoch: int) -> None:
-    """Apply records as they stand in a batch; `offsets` has one for each, or more.
+    """Apply the encoded records of a batch. `offsets` has at least one offset for each record.
 
     Raises ReplayError and ProtocolError as `decode_record` and `MetadataImage.apply` do.
     """
@@ -141,7 +141,7 @@ def _apply_partitions(image: MetadataImage, reader: _Reader, data: bytes, positi
 
 @functools.lru_cache(SHAPES_MAX)
 def _reader_of(version: int, shape: Shape, size: int) -> _Reader | None:
-    """What reads PartitionRecords of this shape and size; None when that would not be all there is in them."""
+    """Return a fast reader for PartitionRecords of this shape and size, or None if they have fields outside READ."""
     shaped = Shaped(PartitionRecord, version, shape, flexible=True)
     read = [part for part in shaped.parts if part.fmt or part.field.attr in READ]
     if tuple(part.field.attr for part in read) != READ[: len(read)] or FRAME_BYTES + shaped.size != size:

@@ -25,13 +25,13 @@ _KAFKAS_WORDS: Final = frozenset({
     "client_software_name", "client_software_version", "cluster_id", "configuration_keys", "entity_type", "feature",
     "group_state", "group_type", "key", "listener", "mechanism", "mechanisms", "principal_type", "protocol_type",
 })  # fmt: skip
-"""Fields without names of somebody's."""
+"""The text fields that hold Kafka's own terms, and so need no pseudonym."""
 _NAMES_NO_ONE: Final = re.compile(r"Feature|Config|Listener|Endpoint")
 """Structs whose field `name` is one of Kafka's."""
 _TOPICS: Final = frozenset({"name", "topic", "topic_name", "topic_names", "resource_name", "resource_name_filter"})
 _PRINCIPALS: Final = frozenset({"principal", "principal_filter"})
 _TOPIC: Final = 2
-"""As the type of a resource."""
+"""The resource type of a topic."""
 
 
 def anonymised(requests: Iterable[Request]) -> Iterator[Request]:

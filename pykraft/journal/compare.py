@@ -51,7 +51,7 @@ def comparable(value: object, version: int, ignored: Collection[str] = ()) -> An
 
 
 def _identity(struct: dict[str, Any]) -> bytes:
-    """What a struct in a list is about, not how it went."""
+    """Return the fields that identify a struct in a list, without those of its outcome."""
     return _encode({name: value for name, value in struct.items() if name not in ("errorCode", "errorMessage")})
 
 

@@ -86,7 +86,7 @@ class Answered(msgspec.Struct, tag="answer", tag_field="type", omit_defaults=Tru
 
 
 class LeftOut(msgspec.Struct, tag="left_out", tag_field="type"):
-    """So many requests are missing here, because the disk was too slow."""
+    """A gap in a journal: the number of requests that were dropped because the disk was too slow."""
 
     requests: int
 

@@ -20,7 +20,7 @@ from pykraft.transport import KafkaRequest
 
 REQUESTS_KEPT_MAX: Final = 10_000
 BYTES_KEPT_MAX: Final = 64 * 1024 * 1024
-"""Of frames; the oldest requests go first."""
+"""The limit of the frames that a journal keeps in memory. The oldest requests are dropped first."""
 
 
 class Sink(Protocol):
@@ -78,7 +78,7 @@ class _Kept:
 
 
 class Journal:
-    """Stands in the gate nearest to the network: it has what was on the wire, whatever others there change.
+    """Records frames as they were on the wire, whatever the interceptors further from the network change.
 
     `on_change` is called after each request that came and each response. Everything goes to `sink`, too, such as a
     JournalFile. Secrets are blanked in what is kept: at most `requests_kept_max`, 0 where nobody reads it. All methods

@@ -55,7 +55,7 @@ class Replayed(NamedTuple):
 
 
 class Substitutes:
-    """What stands for the values that the recorded controller drew."""
+    """Maps the values that the recorded controller generated to those of the controller under test."""
 
     def __init__(self, cluster_id: str | None, recorded_id: str | None = None) -> None:
         """With `recorded_id`, only that cluster id is replaced: others were wrong on purpose."""
@@ -65,7 +65,7 @@ class Substitutes:
         self._broker_epochs: dict[int, int] = {}
 
     def learn(self, recorded: Any, answered: Any) -> None:
-        """Take over what differs between two responses to the same request."""
+        """Learn substitutes from the differences between the recorded and the new response to a request."""
         if isinstance(recorded, list) and isinstance(answered, list):
             for pair in zip(recorded, answered, strict=False):
                 self.learn(*pair)
@@ -103,7 +103,7 @@ class Substitutes:
 
 
 class _Position:
-    """Where a broker stands in the log of the other controller."""
+    """A broker's position in the log of the controller under test."""
 
     def __init__(self) -> None:
         self.offset = self.epoch = self.leader_epoch = 0
@@ -147,7 +147,7 @@ class Replay:
         it."""
 
     async def __aenter__(self) -> Self:
-        """Raises OSError when nobody is there."""
+        """Connect to the controller. Raises OSError if it cannot be reached."""
         self._substitutes = Substitutes(await self._cluster_id())
         return self
 
@@ -158,7 +158,7 @@ class Replay:
             await trio.aclose_forcefully(stream)
 
     async def _cluster_id(self) -> str | None:
-        """None from controllers before 3.7, which do not answer DescribeCluster."""
+        """Return the controller's cluster id, or None before Kafka 3.7, whose controllers lack DescribeCluster."""
         request = DescribeClusterRequestData(endpoint_type=_CONTROLLERS)
         async with connect(*self._address, CLIENT_ID, security=self._security) as connection:
             try:

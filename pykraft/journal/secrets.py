@@ -142,7 +142,7 @@ def may_hold_secrets(cls: type[AnyStruct]) -> bool:
 
 
 def _blank(struct: Any, resource_type: int = ResourceType.TOPIC, is_sensitive: bool | None = None) -> bool:
-    """Blank the secrets of a struct and those within; whether there were any.
+    """Blank the secrets of a struct and its nested structs. Return whether there were any.
 
     `resource_type` is that of configs without one: CreateTopics has only those of topics. `is_sensitive` is what an
     answer says of them.

@@ -68,7 +68,8 @@ class Subjects:
             case ApiKey.ENVELOPE:
                 yield api_name(decode_request_header(message.request_data)[0].request_api_key)
             case ApiKey.BROKER_HEARTBEAT:
-                wish = ", wants to shut down" if message.want_shut_down else ", wants fencing" * message.want_fence
+                fencing = ", wants fencing" if message.want_fence else ""
+                wish = ", wants to shut down" if message.want_shut_down else fencing
                 yield f"offset {message.current_metadata_offset}{wish}"
             case ApiKey.METADATA if message.topics is None:
                 yield "all topics"

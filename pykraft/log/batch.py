@@ -264,7 +264,7 @@ def check_crc(data: bytes, header: BatchHeader, position: int, *, file_position:
 
 
 def whole_batches(data: bytes) -> bytes:
-    """What a leader sent, without a batch that is cut off at the end. Damaged ones stay, for others to find.
+    """Drop an incomplete batch from the end of fetched records. Damaged batches stay, for validation to reject.
 
     Kafka's controllers send as many bytes as they may (LogSegment.java): only the first batch is always whole.
     """

@@ -16,7 +16,7 @@ class DiskStep(Enum):
     APPEND = "append"
     """Batches are written to a segment."""
     FSYNC = "fsync"
-    """They are made durable."""
+    """The written bytes are made durable."""
     REPLACE = "replace"
     """A small file gets new content, durably: `quorum-state`, `leader-epoch-checkpoint`."""
     SNAPSHOT = "snapshot"

@@ -36,7 +36,7 @@ _LENGTH_AT: Final = LENGTH_OVERHEAD - 1
 _PRODUCER_AT: Final = 43
 _NO_ATTRIBUTES_OR_DELTA: Final = bytes(6)
 _NO_OP_LENGTHS: Final = bytes([NO_OP_BATCH_BYTES - LENGTH_OVERHEAD]) * 24
-"""So many NoOp batches are faster to check as a run."""
+"""The lengths of a run of NoOp batches that is faster to check as a whole than batch by batch."""
 
 
 class Joined(BatchHeader):

@@ -93,7 +93,7 @@ class MetadataLog:
         self.disk: Disk = perform
         self.recovery = loaded.recovery
         self.control_offsets = loaded.control_offsets
-        """Where the control batches begin that it had when it was opened."""
+        """The first offsets of the control batches that the log had when it was opened."""
 
     @classmethod
     def open(

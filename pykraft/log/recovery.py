@@ -34,13 +34,13 @@ _NO_PRODUCER_AT = 43
 _MAGIC_AT = 16
 _PAGE_BYTES = 4 * 1024 * 1024
 _SECTOR_BYTES = 512
-"""What a disk writes whole: zeros that an append left begin at a multiple of it."""
+"""The unit that a disk writes atomically. The zeros of an interrupted append begin at a multiple of this size."""
 _LOST_BYTES_MIN = 64
 """Fewer zeros than this at the end of a batch can be its own."""
 
 
 class TornTail(NamedTuple):
-    """What recovery cut: `size` bytes at byte `position` of `path`, where `offset` was expected."""
+    """The incomplete end that recovery cut off: `size` bytes at `position` of `path`, where `offset` was expected."""
 
     path: Path
     offset: int
@@ -50,7 +50,7 @@ class TornTail(NamedTuple):
 
 
 class RecoveryReport(NamedTuple):
-    """What opening a log found.
+    """The findings of the recovery that runs when a log is opened.
 
     `torn_tail` is what it cut off, None after a clean shutdown. `started_over_at` is set when the log ended before
     its latest checkpoint and was replaced by it. `damaged` are checkpoints that were renamed; none was needed.

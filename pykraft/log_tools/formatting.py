@@ -51,7 +51,7 @@ def duration(span_ms: int) -> str:
 
 def counted(number: int, noun: str) -> str:
     """Return `1 partition` or `1,200 partitions`."""
-    return f"{number:,} {noun}{'s'[: number != 1]}"
+    return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 
 def listed(ids: Sequence[int]) -> str:
@@ -67,7 +67,7 @@ def some(names: Sequence[str], most: int) -> str:
 
 def brokers_text(ids: Sequence[int]) -> str:
     """Return `broker 1` or `brokers 1 and 2`."""
-    return f"broker{'s'[: len(ids) != 1]} {listed(ids)}"
+    return f"broker{'' if len(ids) == 1 else 's'} {listed(ids)}"
 
 
 def broker_state(broker: BrokerRegistration | None) -> str:

@@ -52,7 +52,7 @@ class AvoidedProblems:
             self._strays.pop(broker.id, None)
 
     def continue_from(self, earlier: AvoidedProblems) -> None:
-        """Remember what the controller knew before its restart of the brokers that were away."""
+        """Take over the state about absent brokers from the controller's run before its restart."""
         for broker_id in earlier._away:
             self._strays[broker_id].update(earlier._strays[broker_id])
         self._away |= earlier._away
@@ -71,7 +71,9 @@ class AvoidedProblems:
 
     def _note_removed_replicas(self, image: MetadataImage, delta: MetadataDelta) -> None:
         away = self._away = {each.id for each in image.brokers.values() if each.is_migrating_zk_broker and each.fenced}
-        for topic_id, change in delta.topics.items() if away else ():
+        if not away:
+            return
+        for topic_id, change in delta.topics.items():
             topic = image.topics_by_id.get(topic_id)
             for number, before in (change.partitions if change.removed is None else change.partitions_before()).items():
                 remaining = () if topic is None else topic.partitions[number].replicas
@@ -80,7 +82,9 @@ class AvoidedProblems:
                         self._note_stray(broker_id, change.name, number, topic_id)
 
     def _of_strays(self, image: MetadataImage, delta: MetadataDelta) -> Iterator[Problem]:
-        for broker_id, strays in list(self._strays.items()) if delta.topics or delta.brokers else ():
+        if not delta.topics and not delta.brokers:
+            return
+        for broker_id, strays in list(self._strays.items()):
             broker = image.brokers.get(broker_id)
             if broker is None or not broker.is_migrating_zk_broker:
                 del self._strays[broker_id]  # In KRaft mode a broker finds its stray replicas in the log.
@@ -132,7 +136,8 @@ def wrongly_replayed(image: MetadataImage, since_snapshot: MetadataDelta) -> Ite
 def named_topics(names: set[str]) -> str:
     """Return the subject for some topics, such as `topic orders`."""
     more = f" and {len(names) - TOPICS_NAMED_MAX} more" if len(names) > TOPICS_NAMED_MAX else ""
-    return f"topic{'s' * (len(names) > 1)} {', '.join(sorted(names)[:TOPICS_NAMED_MAX])}{more}"
+    noun = "topics" if len(names) > 1 else "topic"
+    return f"{noun} {', '.join(sorted(names)[:TOPICS_NAMED_MAX])}{more}"
 
 
 def _of_brokers(image: MetadataImage, delta: MetadataDelta) -> Iterator[Problem]:

@@ -373,7 +373,7 @@ class MigrationDriver:
             self._start(effects.WriteZk(self._next_job(), state, operations))
 
     def _adopt_offset_of_the_log(self, image: MetadataImage) -> None:
-        """The log has the whole copy, even if nobody came to write its offset to `/migration`."""
+        """Use the log's offset if the copy is committed but its offset has not reached `/migration`."""
         if not self.leadership.initial_migration_complete:
             self.leadership = self.leadership.with_offset(image.offset, image.epoch)
 
@@ -406,7 +406,7 @@ class MigrationDriver:
         self._effects.append(job)
 
     def _stop(self) -> None:
-        """Give up what was claimed: no job, no pending changes, INACTIVE."""
+        """End the term: cancel the job, drop the pending changes, and become INACTIVE."""
         if self._job is not None:
             self._job = None
             self._effects.append(effects.CancelJob())
@@ -417,7 +417,7 @@ class MigrationDriver:
             self._effects.append(effects.StopRpcs())
 
     def _follow(self, trigger: Trigger) -> None:
-        """Every move is made here, and where it leads stands in the table of `states`."""
+        """Make the transition that `states.TRANSITIONS` has for a trigger. No other method changes the state."""
         state = next_state(self.state, trigger)
         self._effects.append(effects.StateChanged(self.state, state))
         self.state, self._polls, self._waiting, self._poll_now = state, 0, None, True

@@ -129,7 +129,7 @@ class StateChanged:
 
 @dataclass(frozen=True, slots=True)
 class ReportWaiting:
-    """The driver cannot continue; `reason` says who, what and what to do. Returned once for each reason."""
+    """The driver cannot continue. `reason` names the problem and its fix, and is reported once."""
 
     reason: str
     defect: Exception | None = field(default=None, compare=False, repr=False)

@@ -93,7 +93,7 @@ class Claimed:
 
 @dataclass(frozen=True, slots=True)
 class ClaimRefused:
-    """The claim cannot be made, or lost a race. `reason` says who, what and what to do."""
+    """The claim cannot be made, or lost a race. `reason` names the problem and its fix."""
 
     job: int
     reason: str

@@ -27,7 +27,7 @@ class MergedWrite(NamedTuple):
 
 
 class MergedChanges:
-    """What ZooKeeper lacks once the running job has succeeded: `delta`, or anything at all if `needs_reconcile`."""
+    """The changes that ZooKeeper lacks after the running job: `delta`, or unknown changes if `needs_reconcile`."""
 
     def __init__(self) -> None:
         self.delta: MetadataDelta | None = None
@@ -49,7 +49,7 @@ class MergedChanges:
         return any(changes) or delta.producer_ids is not None
 
     def on_reconcile_started(self) -> None:
-        """Remember what changes from now on, because the reconciliation may be past it already."""
+        """Start collecting changes, because the reconciliation may already have passed their znodes."""
         self.delta = MetadataDelta()
         self.needs_reconcile = False
         self._follows_reconcile = True

@@ -139,7 +139,7 @@ TransactionResult = Applied | LostClaim | MigrationChanged | Rejected
 
 
 def transaction_result(results: Sequence[OpResult]) -> TransactionResult:
-    """What the results of a fenced transaction mean."""
+    """Classify the results of a fenced transaction."""
     index = failed_index(results)
     if index is None:
         stat = results[1].stat

@@ -16,7 +16,7 @@ from pykraft.zookeeper.port import UNKNOWN_VERSION
 
 
 class MigrationDriverState(Enum):
-    """Where the driver stands; the values are what `migration_state` events show."""
+    """The state of the migration driver. The values appear in `migration_state` events."""
 
     UNINITIALIZED = "UNINITIALIZED"
     INACTIVE = "INACTIVE"
@@ -30,7 +30,7 @@ class MigrationDriverState(Enum):
 
 
 class Trigger(Enum):
-    """What makes the driver move; the values stand at the arrows of the state diagram."""
+    """The cause of a transition. The values label the arrows of the state diagram."""
 
     MIGRATION_STATE_READ = "/migration was read"
     QUORUM_LED = "this node leads the quorum"
@@ -98,7 +98,7 @@ class IllegalTransitionError(Exception):
 
 
 def next_state(current: MigrationDriverState, trigger: Trigger) -> MigrationDriverState:
-    """Where `trigger` leads from `current`. Raises IllegalTransitionError."""
+    """Return the state that follows `current` on `trigger`. Raises IllegalTransitionError."""
     if trigger not in TRANSITIONS[current]:
         raise IllegalTransitionError(current, trigger)
     return TRANSITIONS[current][trigger]

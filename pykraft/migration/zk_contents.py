@@ -35,7 +35,7 @@ class PasswordEncoder(Protocol):
     def encode(self, password: str) -> str: ...
 
     def decode(self, encoded: str) -> str:
-        """Raises ValueError for what was not encoded with the same secret."""
+        """Decrypt a config value. Raises ValueError if it was not encoded with the same secret."""
 
 
 class PlainPasswords:

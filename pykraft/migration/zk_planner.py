@@ -97,7 +97,8 @@ class ZkPlanner:
         return [ZkOperation(Type.DELETE_PENDING_TOPIC_DELETION, ", ".join(sorted(topics)), ops)]
 
     def reconcile_topics(self, image: MetadataImage, names: Iterable[str], topics: Topics) -> list[ZkOperation]:
-        """The topics called `names` and their configs; `topics` has what ZooKeeper holds of them."""
+        """Plan the writes that make the named topics and their configs equal to the image. `topics` has their
+        znodes."""
         operations: list[ZkOperation] = []
         absent = ZkTopic()
         for name in sorted(names):

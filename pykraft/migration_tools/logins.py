@@ -92,15 +92,18 @@ class Connection(NamedTuple):
 
     def settings(self, *groups: Group) -> dict[str, str]:
         """Return the written TLS and SASL settings that apply, of CONNECTING and `groups`, without `prefix`."""
-        wanted = ("security.", *["ssl."] * self.protocol.has_tls, *["sasl."] * self.protocol.has_sasl)
+        tls = ["ssl."] if self.protocol.has_tls else []
+        sasl = ["sasl."] if self.protocol.has_sasl else []
+        wanted = ("security.", *tls, *sasl)
         found = {}
-        for scope in ("", self.prefix) if self.protocol is not SecurityProtocol.PLAINTEXT else ():
-            for key, value in self.config.written.items():
-                name = key.removeprefix(scope)
-                plain = name.removeprefix(f"{self.mechanism.lower()}.") if scope else name
-                is_read = key.startswith(scope) and (plain != JAAS or key == self.jaas_key)
-                if is_read and plain.startswith(wanted) and group_of(plain) in (CONNECTING, *groups):
-                    found[name] = trim(value)
+        if self.protocol is not SecurityProtocol.PLAINTEXT:
+            for scope in ("", self.prefix):
+                for key, value in self.config.written.items():
+                    name = key.removeprefix(scope)
+                    plain = name.removeprefix(f"{self.mechanism.lower()}.") if scope else name
+                    is_read = key.startswith(scope) and (plain != JAAS or key == self.jaas_key)
+                    if is_read and plain.startswith(wanted) and group_of(plain) in (CONNECTING, *groups):
+                        found[name] = trim(value)
         return found
 
     def has_store(self, store: tuple[str, ...]) -> bool:

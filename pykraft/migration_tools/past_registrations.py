@@ -54,7 +54,9 @@ def _history_in(log: StoredLog, end: int) -> DirectoryHistory:
     history = DirectoryHistory()
 
     def add(batch: Batch, snapshot_offset: int | None = None) -> None:
-        for offset, value in enumerate(() if batch.control_types else batch.values, batch.header.base_offset):
+        if batch.control_types:
+            return
+        for offset, value in enumerate(batch.values, batch.header.base_offset):
             if value[KIND] == _REGISTRATION and (snapshot_offset is not None or offset < end):
                 history.add(decode_record(value).message, offset if snapshot_offset is None else snapshot_offset)
 

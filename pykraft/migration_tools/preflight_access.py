@@ -114,8 +114,9 @@ def _listener(controller: KafkaConfig, *, has_jaas_file: bool) -> Iterator[_Prob
     server = Connection.to_controllers(controller)
     if server.protocol.has_tls and not server.has_store(KEY_STORE):
         yield _Problem(blocker, Code.NO_KEY_STORE, f"has no key for {server.listener}", "set ssl.keystore.*")
-    for mechanism in _mechanisms(controller, server.listener) if server.protocol.has_sasl else ():
-        yield from _no_login(server._replace(mechanism=mechanism), has_jaas_file=has_jaas_file)
+    if server.protocol.has_sasl:
+        for mechanism in _mechanisms(controller, server.listener):
+            yield from _no_login(server._replace(mechanism=mechanism), has_jaas_file=has_jaas_file)
     if server.mechanism.startswith("SCRAM"):
         yield _Problem(
             blocker,

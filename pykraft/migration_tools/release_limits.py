@@ -43,7 +43,8 @@ class Limit(NamedTuple):
 def _unclean(facts: SurveyedCluster, brokers: Mapping[str, KafkaConfig]) -> list[str]:
     defaults = [config.written for config in brokers.values()] or facts.broker_configs.values()
     is_default = any(meaning(UNCLEAN_ELECTION, each.get(UNCLEAN_ELECTION)) is not False for each in defaults)
-    return [*["the brokers' default"] * is_default, *(f"topic {name}" for name in sorted(facts.unclean_topics))]
+    topics = [f"topic {name}" for name in sorted(facts.unclean_topics)]
+    return ["the brokers' default", *topics] if is_default else topics
 
 
 def _mutation_quotas(facts: SurveyedCluster, _: object) -> list[str]:
@@ -70,7 +71,7 @@ IGNORED: Final = (
 MISCOPIED: Final = (
     Limit(
         "acls", lambda release: release.migrates_access_settings,
-        lambda facts, _: [paths.ACLS_LITERAL] * facts.has_acls, "do not copy ACLs",
+        lambda facts, _: [paths.ACLS_LITERAL] if facts.has_acls else [], "do not copy ACLs",
     ),
     Limit(
         "secrets", lambda release: release.migrates_access_settings, lambda facts, _: facts.secrets,
@@ -83,7 +84,7 @@ MISCOPIED: Final = (
     ),
     Limit(
         "producer-ids", lambda release: not release.migrates_producer_ids_in_use,
-        lambda facts, _: [paths.PRODUCER_ID_BLOCK] * facts.has_producer_ids,
+        lambda facts, _: [paths.PRODUCER_ID_BLOCK] if facts.has_producer_ids else [],
         "give out producer ids again that are in use, so that brokers drop messages as duplicates; 3.5.2 does not",
     ),
     Limit(

@@ -71,7 +71,9 @@ async def dynamic_configs(port: ZooKeeperPort) -> dict[str, dict[str, str]]:
     (listed,) = await get_children_many(port, [paths.CONFIG_BROKERS])
     names = [] if isinstance(listed, ReadError) else listed.children
     wanted, found = [f"{paths.CONFIG_BROKERS}/{name}" for name in names], {}
-    for name, path, result in zip(names, wanted, await get_data_many(port, wanted) if wanted else [], strict=True):
+    if not wanted:
+        return {}
+    for name, path, result in zip(names, wanted, await get_data_many(port, wanted), strict=True):
         if isinstance(result, DataResult):
             with suppress(znodes.ZnodeError):
                 found[paths.entity_name(name) or ALL_BROKERS] = znodes.decode_config(path, result.data)

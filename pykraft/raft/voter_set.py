@@ -115,7 +115,7 @@ class VoterSet:
 
 
 class RecordedVoters(NamedTuple):
-    """The voters that the log has from `offset` on; -1 for those that a log is to begin with."""
+    """The voter set that applies from `offset` on. The offset is -1 for the initial voters of a new log."""
 
     offset: int
     voters: VoterSet

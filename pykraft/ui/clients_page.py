@@ -83,7 +83,9 @@ def _table(titles: Sequence[str], rows: Iterable[Sequence[Node]]) -> Element:
 def _groups(groups: Sequence[GroupView]) -> Iterator[Element]:
     def row(group: GroupView) -> list[Node]:
         lags = sorted(((lag, name) for name, lag in group.lags.items() if lag), reverse=True)
-        behind = [f"{name}: {lag:,}" for lag, name in lags[:LAGS_MAX]] + ["…"] * (len(lags) > LAGS_MAX)
+        behind = [f"{name}: {lag:,}" for lag, name in lags[:LAGS_MAX]]
+        if len(lags) > LAGS_MAX:
+            behind.append("…")
         lag = f"{sum(group.lags.values()):,}" if group.lags else "no commit"
         return [group.name, group.state, ", ".join(group.members) or "none", lag, ", ".join(behind)]
 
@@ -120,7 +122,11 @@ def _causes(view: ClientsView) -> set[int | None]:
 def _fault_list(view: ClientsView) -> Element:
     def item(fault: Bar) -> Element:
         lasted_s = None if fault.until_s is None else fault.until_s - fault.at_s
-        details = ["still lasts" if lasted_s is None else f"for {lasted_s:.1f} s" * (lasted_s >= 0.1), fault.remark]
+        if lasted_s is None:
+            duration = "still lasts"
+        else:
+            duration = f"for {lasted_s:.1f} s" if lasted_s >= 0.1 else ""
+        details = [duration, fault.remark]
         text = e("bdi", fault.text, class_="bad" if fault.number in causes else None if fault.lanes else "quiet")
         small = e("small", e("bdi", "; ".join(filter(None, details))))
         return e("li", e("a", e("time", f"{fault.at_s:.1f} s"), e("div", text, small)))

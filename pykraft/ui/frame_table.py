@@ -91,9 +91,11 @@ def _record_rows(batches: bytes, depth: int) -> list[Element]:
     except (ApiError, ValueError):
         return []
     texts = [(f"record {each.offset}", f"key {data_text(each.key)}, value {data_text(each.value)}") for each in records]
+    if len(texts) > RECORDS_MAX:
+        texts[RECORDS_MAX:] = [("…", "more records")]
     return [
         e("tr", e("th", name, scope="row", class_=f"depth-{depth}"), e("td", e("bdi", text), colspan=2))
-        for name, text in texts[:RECORDS_MAX] + [("…", "more records")] * (len(texts) > RECORDS_MAX)
+        for name, text in texts
     ]
 
 
@@ -102,7 +104,7 @@ def _value(name: str, field: FieldBytes) -> str:
     if value is None:
         return "null" if field.end > field.start else ""
     if isinstance(value, list):
-        return f"{len(value):,} element{'s'[: len(value) != 1]}"
+        return f"{len(value):,} element{'' if len(value) == 1 else 's'}"
     if isinstance(value, AnyStruct):
         return ""
     if field.kind == "uuid":

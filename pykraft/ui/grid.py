@@ -165,7 +165,7 @@ def _broker(head: _Head, address: Address) -> Iterator[Element]:
     facts = [f"rack {broker.rack}"] if broker is not None and broker.rack else []
     facts += [f"leads {head.leads:,}"] if is_serving or head.leads else []
     facts += [f"{'in sync' if is_serving else 'last in ISR'} {head.in_sync:,}"] if is_serving or head.in_sync else []
-    listeners = [f"{each.host}:{each.port}" for each in (() if broker is None else broker.listeners[:1])]
+    listeners = [] if broker is None else [f"{first.host}:{first.port}" for first in broker.listeners[:1]]
     title, link = f"Broker {key}: {', '.join((state, *facts, *listeners))}", address.of_broker(key)
     parts = [e("b", e("a", f"Broker {key}", href=link)), e("span", state, class_=TONES.get(state))]
     parts += [e("small", e("bdi", fact)) for fact in facts]
@@ -176,7 +176,7 @@ def _broker(head: _Head, address: Address) -> Iterator[Element]:
                 str(key),
                 href=link,
                 aria_label=title,
-                class_=TONES.get(state, "warn" * (state != UNFENCED or not head.is_calm)),
+                class_=TONES.get(state, "" if state == UNFENCED and head.is_calm else "warn"),
             )
         ]
     yield e("th", *parts, scope="col", title=title, class_="changed" if head.is_changed else None)

@@ -32,7 +32,8 @@ def diagnosis(found: Diagnosis, address: ClusterAddress) -> Element:
     elif problems:
         head = e("p", e("b", title), *_summary(problems))
     else:
-        text = f"{title}{' with these topics' * bool(address.topic)} at this moment. Not checked: {found.unchecked}."
+        scope = " with these topics" if address.topic else ""
+        text = f"{title}{scope} at this moment. Not checked: {found.unchecked}."
         head = e("p", text, title=f"Checked: {found.checked}.", class_="healthy")
     if not found.problems:
         return head
@@ -59,9 +60,8 @@ def _summary(problems: Sequence[Problem]) -> Iterator[Element]:
     for kind, count in counts.items():
         # A partition has only its worst problem.
         is_rest = kind == "under-replicated" and not counts.keys().isdisjoint(("offline-partition", "under-min-isr"))
-        subject = {"partition": f"{count:,}{' more' * is_rest}", "cluster": ""}.get(
-            nouns[kind], counted(count, nouns[kind])
-        )
+        partitions = f"{count:,} more" if is_rest else f"{count:,}"
+        subject = {"partition": partitions, "cluster": ""}.get(nouns[kind], counted(count, nouns[kind]))
         yield e("span", f"{subject} {KINDS[kind].short}".strip(), class_=KINDS[kind].tone)
 
 

@@ -18,4 +18,6 @@ def data_text(data: bytes | None) -> str:
     text = text.removesuffix("\N{REPLACEMENT CHARACTER}") if is_cut else text
     if "\N{REPLACEMENT CHARACTER}" in text or not "".join(text.split()).isprintable():
         return shortened("0x" + data[:SHOWN_BYTES_MAX].hex(), SHOWN_BYTES_MAX // 2)
-    return (text + "…" * is_cut) or '""'
+    if is_cut:
+        text += "…"
+    return text or '""'

@@ -128,7 +128,7 @@ def searcher(words: str) -> Callable[[Line], bool]:
     `broker 2` is one word, and a word that ends in a digit does not match a longer number.
     """
     terms = [
-        (not minus, re.compile(re.escape(term) + r"(?!\d)" * term[-1].isdecimal()).search)
+        (not minus, re.compile(re.escape(term) + (r"(?!\d)" if term[-1].isdecimal() else "")).search)
         for minus, term in _TERM.findall(words.lower())
     ]
 

@@ -218,7 +218,7 @@ _TOKEN_REMEDY: Final = "delete it; its owner has to ask for a new token"
 
 
 def decode_delegation_token(token_id: str, data: bytes | None) -> DelegationToken | None:
-    """None for a znode without data."""
+    """Decode a delegation token's znode. Return None if the znode has no data."""
     if not data:
         return None
     path = paths.delegation_token(token_id)

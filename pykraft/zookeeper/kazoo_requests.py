@@ -69,7 +69,7 @@ class Request(Generic[_T]):
             self._deliver(self, None, error)
 
     async def answer(self) -> _T:
-        """The decoded answer. Raises the error that came instead of it."""
+        """Return the decoded response, or raise the request's error."""
         await self.done.wait()
         if self.error is not None:
             raise self.error

@@ -32,7 +32,7 @@ MAX_IN_FLIGHT_REQUESTS: Final = 10
 
 
 class Stat(msgspec.Struct, frozen=True, gc=False):
-    """What ZooKeeper keeps about a znode.
+    """The metadata of a znode, such as its versions.
 
     `version` counts changes of the data, `czxid` and `mzxid` are the transactions that created and last
     changed it, `mtime_ms` is the server's wall clock at the last change, `ephemeral_owner` the session id

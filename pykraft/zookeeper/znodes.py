@@ -335,7 +335,7 @@ _PRODUCER_IDS_REMEDY: Final = (
 
 
 def decode_producer_id_block(data: bytes | None) -> ProducerIdBlock | None:
-    """None when no block was allocated yet: then the znode has no data, which is not the same as empty data.
+    """Decode the latest producer id block. Return None for a znode with null data: no block was allocated yet.
 
     Empty data is an error: starting again from 0 would allocate ids that producers still use.
     """

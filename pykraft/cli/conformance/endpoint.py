@@ -65,7 +65,8 @@ def _test_endpoint(options: argparse.Namespace) -> int:
     )  # fmt: skip
     results = output(options)
     target = discover(options.bootstrap_server, options.timeout or TIMEOUT_S, client_security(options))
-    arguments = ["--bootstrap-server", str(target.address), *["--strict"] * options.strict]
+    strict = ["--strict"] if options.strict else []
+    arguments = ["--bootstrap-server", str(target.address), *strict]
     arguments += given(options, "--command-config", "--release", "--timeout", "--settle-time")
     logging.getLogger("pykraft.broker").setLevel(logging.ERROR)  # The reference would warn of the intended mistakes.
     before = signal.signal(signal.SIGTERM, signal.default_int_handler)

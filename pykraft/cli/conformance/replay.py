@@ -41,7 +41,7 @@ async def _replay(options: argparse.Namespace) -> int:
             print(msgspec.json.encode({"request": request, "differences": differences}).decode(), flush=True)
         else:
             outcome = "different response" if differences else "as before"
-            more = [f"and {len(differences) - DIFFERENCES_MAX} more"] * (len(differences) > DIFFERENCES_MAX)
+            more = [f"and {len(differences) - DIFFERENCES_MAX} more"] if len(differences) > DIFFERENCES_MAX else []
             print("\n  ".join([f"{request}: {outcome}", *differences[:DIFFERENCES_MAX], *more]), flush=True)
 
     await replay_case(load(options.report), options.case, show, options.to, client_security(options))

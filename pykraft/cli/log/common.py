@@ -61,7 +61,8 @@ def is_live(options: argparse.Namespace, given: Sequence[Path] | None = None) ->
     has_path = bool(options.log if given is None else given)
     has_quorum = getattr(options, "bootstrap_controller", None) is not None
     if has_path == has_quorum:
-        raise UsageError(f"name the path of a log or give --bootstrap-controller{', not both' * has_path}")
+        hint = ", not both" if has_path else ""
+        raise UsageError(f"name the path of a log or give --bootstrap-controller{hint}")
     if has_path and getattr(options, "command_config", None) is not None:
         raise UsageError("--command-config is for --bootstrap-controller: leave it out to read a path")
     return has_quorum

@@ -99,7 +99,7 @@ def _of_quorum(options: argparse.Namespace) -> Diagnosis:
 
 
 def _headline(found: Diagnosis) -> str:
-    where = f" at offset {found.offset}" * (found.offset >= 0)
+    where = f" at offset {found.offset}" if found.offset >= 0 else ""
     when = f", {clock(found.timestamp_ms, with_day=True)} UTC" if found.timestamp_ms > 0 else ""
     excerpt = f", in an excerpt that lacks {found.lacks}. Not checked: {found.unchecked}" if found.lacks else ""
     return f"{found.verdict}{where}{when}{excerpt}."
@@ -136,14 +136,11 @@ def _assumption(found: Diagnosis) -> str:
 def _partitions(problem: Problem) -> str:
     topics = problem.topics()
     names = [
-        f"{topic}{'-' * bool(numbers)}{','.join(map(str, numbers))}"
+        f"{topic}{'-' if numbers else ''}{','.join(map(str, numbers))}"
         if len(numbers) <= PARTITIONS_SHOWN_MAX
         else f"{topic} ({len(numbers)})"
         for topic, numbers in topics[:TOPICS_SHOWN_MAX]
     ]
     left = len(topics) - len(names)
-    return " ".join(names) + (
-        f" and {counted(left, 'more topic')} (--json{' --risks' * (problem.kind.level != PROBLEM)} lists all)"
-        if left
-        else ""
-    )
+    options = "--json" if problem.kind.level == PROBLEM else "--json --risks"
+    return " ".join(names) + (f" and {counted(left, 'more topic')} ({options} lists all)" if left else "")

@@ -89,7 +89,7 @@ def parse_host_counts(text: str) -> tuple[tuple[str, int], ...]:
 
 
 def _is_true(text: str) -> bool:
-    """As StandardAuthorizer reads it: anything but true is false."""
+    """Parse a boolean as StandardAuthorizer does: every text other than true is false."""
     return text.lower() == "true"
 
 
@@ -218,16 +218,16 @@ class ControllerConfig(msgspec.Struct, frozen=True):
 
     @property
     def controller_protocol(self) -> SecurityProtocol:
-        """What connections to the controller's listener begin with."""
+        """The security protocol of the controller's listener."""
         return self.protocol_of(self.controller_listener_names[0])
 
     @property
     def inter_broker_protocol(self) -> SecurityProtocol:
-        """What connections to the brokers' inter-broker listener begin with."""
+        """The security protocol of the brokers' inter-broker listener."""
         return self.protocol_of(self.inter_broker_listener_name)
 
     def protocol_of(self, listener: str) -> SecurityProtocol:
-        """What connections to a listener begin with: PLAINTEXT if the configuration does not say.
+        """Return a listener's security protocol, or PLAINTEXT if none is configured.
 
         Source: KafkaConfig.effectiveListenerSecurityProtocolMap.
         """
@@ -283,12 +283,13 @@ class ControllerConfig(msgspec.Struct, frozen=True):
                 " that is to migrate"
             )
         config._check_connections()
-        for name in config.controller_listener_names if PROTOCOL_MAP in given else ():
-            if name not in dict(config.listener_security_protocol_map):
-                raise ConfigError(
-                    f"{given.shown(PROTOCOL_MAP)} has no {name}, a listener of the controller: add {name}:PLAINTEXT, or"
-                    " the protocol that it shall have"
-                )
+        if PROTOCOL_MAP in given:
+            for name in config.controller_listener_names:
+                if name not in dict(config.listener_security_protocol_map):
+                    raise ConfigError(
+                        f"{given.shown(PROTOCOL_MAP)} has no {name}, a listener of the controller:"
+                        f" add {name}:PLAINTEXT, or the protocol that it shall have"
+                    )
         config._check_as_kafka(strict=strict, warn=warn)
         return config
 
@@ -328,8 +329,9 @@ class ControllerConfig(msgspec.Struct, frozen=True):
         if "process.roles" in given:  # Other configurations rely on pykraft's defaults and are not meant for Kafka.
             reasons += tolerated(given, self.release)
         reasons += out_of_range(given, given, self.release)
-        for reason in dict.fromkeys(reasons) if warn else ():
-            log.warning("Kafka %s would reject this configuration: %s", self.release, reason)
+        if warn:
+            for reason in dict.fromkeys(reasons):
+                log.warning("Kafka %s would reject this configuration: %s", self.release, reason)
 
     def _check_connections(self) -> None:
         if self.max_connections_per_ip == 0 and not self.max_connections_per_ip_overrides:

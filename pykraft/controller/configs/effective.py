@@ -45,7 +45,7 @@ class EffectiveConfig(NamedTuple):
 
 
 _Layers: TypeAlias = tuple[tuple[ConfigSource, Mapping[str, str]], ...]
-"""Where a config is looked up that the topic does not have itself, in the order of precedence."""
+"""The sources of a topic config's default, in the order of precedence."""
 
 CLUSTER_DEFAULT: Final = ConfigResource(ResourceType.BROKER, "")
 """The resource whose configs apply to every node."""
@@ -53,7 +53,7 @@ MIN_INSYNC_REPLICAS: Final = "min.insync.replicas"
 
 
 def static_configs(config: ControllerConfig) -> Mapping[str, str]:
-    """What was given at start, by Kafka's key; node.id and broker.id are the same."""
+    """Return the node's start-up configs by Kafka's key. node.id and broker.id have the same value."""
     node_id = str(config.node_id)
     return {"broker.id": node_id, "node.id": node_id, **config.properties.originals}
 
@@ -115,7 +115,7 @@ def min_insync_replicas(image: MetadataImage, config: ControllerConfig, topic: s
 
 
 def static_min_insync_replicas(config: ControllerConfig) -> int:
-    """What applies to a cluster without dynamic configs."""
+    """Return the min.insync.replicas of a cluster without dynamic configs."""
     default = topic_configs(config.release)[MIN_INSYNC_REPLICAS].default
     return int(config.properties.get(MIN_INSYNC_REPLICAS, default or ""))
 
@@ -144,7 +144,7 @@ class BrokerConfigs(NamedTuple):
     static: Mapping[str, str]
 
     def merged(self) -> dict[str, str]:
-        """What applies; a dynamic config also replaces its synonyms, such as log.retention.hours."""
+        """Return the effective configs. A dynamic config also replaces its synonyms, such as log.retention.hours."""
         merged = dict(self.static)
         for layer in (self.cluster, self.node):
             for name, value in layer.items():
@@ -155,7 +155,7 @@ class BrokerConfigs(NamedTuple):
 
 
 def broker_configs(image: MetadataImage, config: ControllerConfig) -> BrokerConfigs:
-    """The layers of this node's configs; of the dynamic ones those that a node applies."""
+    """Return the layers of this node's configs, without the dynamic configs that a node ignores."""
     return BrokerConfigs(
         applicable_dynamic_configs(node_configs(image, config), per_broker=True),
         applicable_dynamic_configs(cluster_configs(image), per_broker=False),
@@ -164,7 +164,7 @@ def broker_configs(image: MetadataImage, config: ControllerConfig) -> BrokerConf
 
 
 def topic_defaults(configs: BrokerConfigs, release: Release) -> dict[str, str]:
-    """What applies to a topic that has no value of its own, by topic config name (extractLogConfigMap)."""
+    """Return the default of each topic config, by name (extractLogConfigMap)."""
     merged = configs.merged()
     defaults: dict[str, str] = {}
     for definition in topic_configs(release).values():
@@ -193,7 +193,7 @@ def _default_text(text: str, synonym: Synonym, definition: ConfigDefinition) -> 
 
 
 def topic_config_rules(image: MetadataImage, config: ControllerConfig) -> TopicConfigRules:
-    """What the configs of topics are checked against. Only a start-up config can switch tiered storage on."""
+    """Return the rules that validate topic configs. Only a start-up config can switch tiered storage on."""
     layers = broker_configs(image, config)
     has_tiered_storage = layers.static.get("remote.log.storage.system.enable", "").strip().lower() == "true"
     return TopicConfigRules(

@@ -24,7 +24,7 @@ from pykraft.protocol.records.config_record import ConfigRecord
 
 
 def elr_safety_records(image: MetadataImage, config: ControllerConfig) -> list[ApiMessageAndVersion]:
-    """What switching ELR on requires: min.insync.replicas is set for the cluster, and for no single broker."""
+    """Return the records that enabling ELR requires: min.insync.replicas is set for the cluster, and for no broker."""
     records = []
     if MIN_INSYNC_REPLICAS not in cluster_configs(image):
         records.append(_min_insync_replicas(CLUSTER_DEFAULT, str(static_min_insync_replicas(config))))
@@ -51,7 +51,7 @@ def check_min_insync_replicas(
 
 
 def clear_elr_records(image: MetadataImage, records: Iterable[ApiMessageAndVersion]) -> list[ApiMessageAndVersion]:
-    """One for each change of min.insync.replicas: the eligible replicas were determined with the old value."""
+    """Make a ClearElrRecord for each change of min.insync.replicas, because the ELRs rest on the old value."""
     if not image.is_elr_enabled:
         return []
     cleared = []

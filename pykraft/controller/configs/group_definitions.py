@@ -227,7 +227,7 @@ def check_group_configs(release: Release, static: Mapping[str, str], group: str,
 def _broken_bound(
     release: Release, definition: GroupConfigDefinition, value: ConfigValue, static: Mapping[str, str]
 ) -> str | None:
-    """What the value would have to be, in the words of the release; None if it is."""
+    """Describe the bound that a value violates, in the release's words. Return None for a valid value."""
     bounds = definition.minimum, definition.maximum
     limits = [None if each is None else parse_integer(static.get(each[0], str(each[1])).strip(), 32) for each in bounds]
     for bound, limit, sign, relation in zip(bounds, limits, (1, -1), ("greater", "less"), strict=True):

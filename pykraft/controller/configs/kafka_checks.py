@@ -125,9 +125,10 @@ def _listeners(config: KafkaConfig, release: Release) -> Iterator[str]:
     for name in listeners:
         if name not in names:
             yield f"listeners has {name}, which is not in {CONTROLLER_LISTENERS}; pykraft does not open that listener"
-    for name in names if listeners else ():
-        if name not in listeners:
-            yield f"{CONTROLLER_LISTENERS} has {name}, which is not in listeners"
+    if listeners:
+        for name in names:
+            if name not in listeners:
+                yield f"{CONTROLLER_LISTENERS} has {name}, which is not in listeners"
     for name in dict.fromkeys([*names, *advertised]):
         if name not in config.protocol_map:
             yield f"{PROTOCOL_MAP} has no {name}; pykraft takes it for PLAINTEXT"

@@ -28,7 +28,7 @@ def listed_topic_configs(release: Release, own: Mapping[str, str]) -> Iterator[C
 
 
 class TopicConfigRules:
-    """What the configs of topics are checked against. The node's defaults are read once, for any number of topics."""
+    """The rules that validate topic configs. The node's defaults are read once, for any number of topics."""
 
     def __init__(
         self, defaults: Mapping[str, str], *, remote_storage_system_enabled: bool, release: Release = DEFAULT_RELEASE

@@ -53,10 +53,11 @@ class Inputs(msgspec.Struct):
                 directories = [directory for directory, _ in searched_directories(path)]
             if not directories or any(map(_has_log, directories)):
                 found._add_log(opened(path), name)
-        for path, name in () if found.logs else named:
-            if is_copy(path):  # In an archive, a log may have been renamed or put beside its data directory.
-                with suppress(NotALogError):
-                    found._add_log(opened(path), name)
+        if not found.logs:
+            for path, name in named:
+                if is_copy(path):  # In an archive, a log may have been renamed or put beside its data directory.
+                    with suppress(NotALogError):
+                        found._add_log(opened(path), name)
         if not found.logs:
             raise NotALogError(f"no input has a {METADATA_DIRECTORY}: also name a node's metadata.log.dir")
         return found

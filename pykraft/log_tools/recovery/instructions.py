@@ -332,4 +332,5 @@ def _migration_steps(found: Recovery) -> Iterator[str]:
 
 def _some(names: Iterable[object]) -> str:
     found = [*map(str, names)]
-    return some(found, NAMES_SHOWN_MAX) + " (--json lists all)" * (len(found) > NAMES_SHOWN_MAX)
+    hint = " (--json lists all)" if len(found) > NAMES_SHOWN_MAX else ""
+    return some(found, NAMES_SHOWN_MAX) + hint

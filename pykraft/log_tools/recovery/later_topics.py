@@ -38,15 +38,18 @@ def known_topic_ids(log: StoredLog, before: int | None, progress: Progress | Non
     """Yield the ids of the topics that a log has had before an offset. Raises LogError, OSError."""
     for end, path in log.checkpoints:
         with suppress(CorruptLogError):
-            for batch in log.snapshot_batches(path) if before is None or end.offset <= before else ():
-                yield from _topic_ids(batch)
+            if before is None or end.offset <= before:
+                for batch in log.snapshot_batches(path):
+                    yield from _topic_ids(batch)
     for logged in log.batches(progress, no_ops="last"):
         if before is None or logged.batch.header.next_offset <= before:
             yield from _topic_ids(logged.batch)
 
 
 def _topic_ids(batch: Batch) -> Iterator[Uuid]:
-    for value in () if batch.control_types else batch.values:
+    if batch.control_types:
+        return
+    for value in batch.values:
         if value[KIND] in _KINDS and isinstance(
             record := decode_record(value).message, TopicRecord | RemoveTopicRecord
         ):
@@ -91,7 +94,7 @@ def _require_one_name_for_each_id(
                     f"{own[0].directory} has the topic id of {names[topic_id]}: move copies out of the log.dirs"
                 )
             if len(by_id) > 1:
-                in_log = ", as the log has it" * (topic_id in image.topics_by_id)
+                in_log = ", as the log has it" if topic_id in image.topics_by_id else ""
                 doubles.append(f"{own[0].directory} has the topic id {uuid_to_text(topic_id)}{in_log}")
     if doubles:
         raise RecoveryError(

@@ -152,7 +152,9 @@ def read_survey(directory: Path) -> Survey | None:
 def surveys_below(top: Path) -> Iterator[Path]:
     """Yield the survey files in or below a directory. A data directory has none."""
     for directory, names in searched_directories(top):
-        for name in () if META_PROPERTIES in names else sorted(names):
+        if META_PROPERTIES in names:
+            continue
+        for name in sorted(names):
             try:
                 if begins_as_survey(directory / name):
                     yield directory / name

@@ -232,9 +232,10 @@ class _Observer:
     async def _brokers(self, topics: Mapping[str, MetadataResponseTopic]) -> None:
         replicas: dict[int, Partitions] = {}
         for name, topic in topics.items():
-            for partition in topic.partitions if topic.topic_id != ZERO_UUID else ():
-                for broker_id in partition.replica_nodes:
-                    replicas.setdefault(broker_id, {}).setdefault(name, []).append(partition.partition_index)
+            if topic.topic_id != ZERO_UUID:
+                for partition in topic.partitions:
+                    for broker_id in partition.replica_nodes:
+                        replicas.setdefault(broker_id, {}).setdefault(name, []).append(partition.partition_index)
         configs = self._found.facts[Aspect.BROKER_CONFIG] = {}
         for broker_id in self._target.brokers:
             async with self._connected(broker_id) as node:

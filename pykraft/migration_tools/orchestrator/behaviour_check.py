@@ -189,12 +189,15 @@ async def advertised_listeners(
 ) -> dict[int, dict[str, Listener]]:
     """Return the listeners that each broker advertises: in ZooKeeper, or in KRaft mode in the metadata log."""
     found: dict[int, dict[str, Listener]] = {}
-    for broker_id, broker in ({} if port is None else await registered_brokers(port)).items():
+    in_zookeeper = {} if port is None else await registered_brokers(port)
+    for broker_id, broker in in_zookeeper.items():
         for name, _, address in (endpoint.partition("://") for endpoint in broker.endpoints):
             with suppress(ValueError):  # No client can use such an endpoint either.
                 protocol = parse_protocol(broker.listener_security_protocol_map.get(name, name))
                 found.setdefault(broker_id, {})[name] = Listener(str(HostPort.parse(address)), protocol)
-    for broker_id, registration in ({} if state.status is None else state.status.image.brokers).items():
+    if state.status is None:
+        return found
+    for broker_id, registration in state.status.image.brokers.items():
         if modes.get(broker_id) is Mode.KRAFT:
             found[broker_id] = {
                 each.name: Listener(str(HostPort(each.host, each.port)), SecurityProtocol(each.security_protocol))

@@ -279,10 +279,9 @@ class ClusterFiles:
         """`format` reads a controller's file before the migration adds to it."""
         for node_id in self._ids(Kind.CONTROLLER):
             name, config = self._name(node_id), self._originals[node_id]
-            codes = [
-                Code.REJECTED_BY_KAFKA,
-                *[Code.ZOOKEEPER_CONNECT] * (config.known.get(MIGRATION_FLAG, "").lower() == "true"),
-            ]
+            codes = [Code.REJECTED_BY_KAFKA]
+            if config.known.get(MIGRATION_FLAG, "").lower() == "true":
+                codes.append(Code.ZOOKEEPER_CONNECT)
             yield from (finding for finding in check_properties({name: config}) if finding.code in codes)
 
     def _pykraft_controller(self, controllers: Mapping[str, KafkaConfig]) -> Iterator[Finding]:

@@ -134,8 +134,8 @@ def _listener_name(brokers: Iterable[KafkaConfig], protocol: SecurityProtocol) -
 
     Kafka's manual calls the control plane listener CONTROLLER, too.
     """
-    keys = (PROTOCOL_MAP, "listeners", CONTROL_PLANE_LISTENER)
-    texts = (broker.written.get(key, "") + ":" * (key == CONTROL_PLANE_LISTENER) for broker in brokers for key in keys)
+    suffixes = {PROTOCOL_MAP: "", "listeners": "", CONTROL_PLANE_LISTENER: ":"}
+    texts = (broker.written.get(key, "") + suffix for broker in brokers for key, suffix in suffixes.items())
     entries = ",".join(texts).upper().replace(" ", "").split(",")
     used = ",".join(entry for entry in entries if entry.partition(":")[2] != protocol.name)
     names = ("CONTROLLER", *(f"KRAFT{number or ''}" for number in range(len(used) + 1)))

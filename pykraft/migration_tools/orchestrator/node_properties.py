@@ -284,9 +284,10 @@ def _become_kraft_broker(file: Properties, broker: KafkaConfig, given: KafkaConf
         file[AUTHORIZER] = STANDARD_AUTHORIZER
     # A control plane listener becomes an ordinary listener, unless the controllers' listener has its name.
     control_plane = broker.get(CONTROL_PLANE_LISTENER, "").upper()
-    for key in _LISTENER_KEYS if control_plane in given.controller_listener_names else ():
-        if key in broker:
-            file[key] = ",".join(entry for entry in broker.names(key) if _listener_name(entry) != control_plane)
+    if control_plane in given.controller_listener_names:
+        for key in _LISTENER_KEYS:
+            if key in broker:
+                file[key] = ",".join(entry for entry in broker.names(key) if _listener_name(entry) != control_plane)
 
 
 def _is_zookeeper_key(key: str) -> bool:
@@ -315,8 +316,9 @@ def _reverted(kind: Kind, now: str, before: str) -> str:
         _revert_broker(file, old)
     else:
         _revert_controller(file, old)
-    for key in filter(_is_zookeeper_key, old) if MIGRATION_FLAG not in Properties(now) else ():
-        file.setdefault(key, old[key])
+    if MIGRATION_FLAG not in Properties(now):
+        for key in filter(_is_zookeeper_key, old):
+            file.setdefault(key, old[key])
     _restore(file, old, [MIGRATION_FLAG])
     return before if file == old and _has_same_other_lines(now, before) else str(file)
 

@@ -96,7 +96,8 @@ class Reader(Function):
         if fmt == "B":
             self.emit(f"{targets} = data[p]")
         else:
-            self.emit(f"{targets}{',' * (len(pending) == 1)} = {self.packer(fmt, 'unpack_from')}(data, p)")
+            comma = "," if len(pending) == 1 else ""
+            self.emit(f"{targets}{comma} = {self.packer(fmt, 'unpack_from')}(data, p)")
         if optional is None:
             self.emit(f"p += {_size(pending)}")
             return
@@ -181,7 +182,8 @@ class Reader(Function):
                 self.emit("else:", "    n, p = long_length(data, p, n)")
         length = "n - 1" if compact else "n"
         if not field.is_array:
-            self.emit(f"q = p + {length}", f"{target} = data[p:q]{'.decode()' * (field.kind == 'string')}", "p = q")
+            decode = ".decode()" if field.kind == "string" else ""
+            self.emit(f"q = p + {length}", f"{target} = data[p:q]{decode}", "p = q")
         elif field.struct is not None:
             self.emit(f"{target}, p = {self.array(field.struct)}(data, p, {length})")
         elif field.kind == "string":
@@ -194,8 +196,9 @@ class Reader(Function):
             self.emit(f"{target} = [data[i:i + 16] for i in range(p, q, 16)]", "p = q")
         else:
             char = FIXED[field.kind]
+            if compact:
+                self.emit("n -= 1")
             self.emit(
-                *["n -= 1"] * compact,
                 "if n:",
                 f"    {target} = [*{self.any_count('', char, 'unpack_from')}[n](data, p)]",
             )

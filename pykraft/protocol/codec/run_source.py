@@ -153,7 +153,9 @@ def _read(part: Part) -> str:
     if part.length < 0:
         return "None"
     variables = ", ".join(_variables(part))
-    return f"[{variables}]" if part.field.is_array else variables + ".decode()" * (part.field.kind == "string")
+    if part.field.is_array:
+        return f"[{variables}]"
+    return f"{variables}.decode()" if part.field.kind == "string" else variables
 
 
 def _written(part: Part) -> tuple[list[str], list[str]]:

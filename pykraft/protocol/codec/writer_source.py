@@ -123,7 +123,8 @@ class Writer(Function):
             null = self.packed(*self.pending, (length, "0" if compact else "-1"))
             self.emit(f"x = {value}", "if x is None:", f"    w({null})")
             with self.block("else:"):
-                self.emit(*["x = x.encode()"] * text)
+                if text:
+                    self.emit("x = x.encode()")
                 self.present(field, compact, length)
         else:
             self.emit(f"x = {value}.encode()" if text else f"x = {value}")

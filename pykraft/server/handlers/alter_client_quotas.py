@@ -1,7 +1,7 @@
 """AlterClientQuotas (49): v0–1. Quotas of users, client ids and addresses.
 
 - An ip entity that is a host name has to resolve, within RESOLVE_MS_MAX; otherwise that entry is rejected.
-- Errors of the whole request: at every entry.
+- A request-level error is repeated in each entry's result.
 - Needs ALTER_CONFIGS on the cluster.
 """
 

@@ -1,6 +1,6 @@
 """AlterConfigs (33): v0–2. Legacy: the given configs replace all configs of a resource.
 
-- Errors of the whole request: at every resource.
+- A request-level error is repeated in each resource's result.
 - Needs ALTER_CONFIGS on the topic or, for other resources, on the cluster.
 """
 

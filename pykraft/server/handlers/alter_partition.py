@@ -2,7 +2,7 @@
 
 - Checks and errors per partition: pykraft.controller.alter_partition. No timeout.
 - Needs CLUSTER_ACTION on the cluster.
-- Errors of the whole request: the code at the top.
+- A request-level error sets the top-level code.
 """
 
 from __future__ import annotations

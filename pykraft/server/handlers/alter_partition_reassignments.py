@@ -1,7 +1,7 @@
 """AlterPartitionReassignments (45): v0–1. Starts, changes and cancels reassignments.
 
 - Waits at most the request's timeoutMs for its turn.
-- Errors of the whole request: code and message at the top and at every partition.
+- A request-level error sets the top-level code and message, and those of every partition.
 - When it names more than PARTITIONS_NAMED_MAX partitions it gets POLICY_VIOLATION (44), at the top alone; Kafka has no
   limit.
 - Needs ALTER on the cluster.

@@ -1,6 +1,6 @@
 """AlterUserScramCredentials (51): v0. Sets and deletes SCRAM credentials, one result per user.
 
-- Errors of the whole request: at every user, by name.
+- A request-level error is repeated in each user's result, by name.
 - Needs ALTER on the cluster.
 """
 

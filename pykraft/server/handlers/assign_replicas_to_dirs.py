@@ -1,7 +1,7 @@
 """AssignReplicasToDirs (73): v0. A broker says which of its directories hold which replicas.
 
 - Needs CLUSTER_ACTION on the cluster.
-- Errors of the whole request: the code at the top.
+- A request-level error sets the top-level code.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """CreateAcls (30): v0–3. Access control entries, one result each.
 
 - A body with codes that Kafka does not know closes the connection, as with Kafka.
-- Errors of the whole request: at every creation.
+- A request-level error is repeated in each creation's result.
 - Needs ALTER on the cluster.
 """
 

@@ -1,7 +1,7 @@
 """CreatePartitions (37): v0–3. More partitions for topics.
 
 - Waits at most the request's timeoutMs for its turn.
-- Errors of the whole request: at every topic.
+- A request-level error is repeated in each topic's result.
 - Needs ALTER on the topic.
 - Limited by the controller mutation quota of the requester's user and client id: from v3 on with
   THROTTLING_QUOTA_EXCEEDED, before that only with throttleTimeMs.

@@ -1,7 +1,7 @@
 """DeleteAcls (31): v0–3. Removes what the filters match, one result per filter.
 
 - A body with codes that Kafka does not know closes the connection, as with Kafka.
-- Errors of the whole request: at every filter.
+- A request-level error is repeated in each filter's result.
 - When the filters match more than MATCHES_MAX ACLs together it gets POLICY_VIOLATION (44); Kafka has no limit.
 - Needs ALTER on the cluster.
 """

@@ -1,7 +1,7 @@
 """DeleteTopics (20): v0–6. Topics by name or, v6, by id.
 
 - Waits at most the request's timeoutMs for its turn.
-- Errors of the whole request: at every topic, without a message.
+- A request-level error is repeated in each topic's result, without a message.
 - Needs DELETE on the cluster or the topic; without DESCRIBE the response does not show whether a topic exists.
 - Limited by the controller mutation quota of the requester's user and client id: from v5 on with
   THROTTLING_QUOTA_EXCEEDED, before that only with throttleTimeMs.

@@ -2,7 +2,7 @@
 
 - Read from the committed image. A resource that is named several times is described once.
 - After CONFIGS_DESCRIBED_MAX configs, the other resources get INVALID_REQUEST (42); Kafka has no limit.
-- Errors of the whole request: at every resource.
+- A request-level error is repeated in each resource's result.
 - Needs DESCRIBE_CONFIGS on the topic or, for other resources, on the cluster.
 """
 
@@ -27,7 +27,7 @@ from pykraft.server.registry import at_each, handles
 from pykraft.server.services import RequestContext
 
 CONFIGS_DESCRIBED_MAX: Final = 200_000
-"""Those of 6 000 topics."""
+"""The most configs in one response, which is enough for 6 000 topics."""
 RESOURCES_PER_READ: Final = 10
 """Others are served between two reads. A broker has 300 configs, a topic 30."""
 REJECTED_AT_ONCE: Final = 2_000

@@ -2,7 +2,7 @@
 
 - Waits at most the request's timeoutMs for its turn.
 - Needs ALTER on the cluster.
-- Errors of the whole request: the code at the top (v1+) and at every named partition.
+- A request-level error sets the top-level code (v1+) and that of every named partition.
 - When it names more than PARTITIONS_NAMED_MAX partitions it gets POLICY_VIOLATION (44), at the top alone; Kafka has no
   limit.
 """

@@ -1,7 +1,7 @@
 """ExpireDelegationToken (40): v0–2. Brings a token's expiry forward, or ends it at once.
 
 - Not allowed over a token-authenticated or a direct PLAINTEXT connection; brokers forward it in an Envelope.
-- Errors of the whole request: the code at the top.
+- A request-level error sets the top-level code.
 """
 
 from __future__ import annotations

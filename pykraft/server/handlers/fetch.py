@@ -4,7 +4,7 @@
 - Which records, a divergence or a snapshot: pykraft.raft.divergence. Waits up to MaxWaitMs for the log or the high
   watermark to move; the leader is named in every response.
 - Up to RECORDS_BYTES_MAX (1 MB) of records, less while many responses are not read; always a whole batch.
-- Errors of the whole request: the code at the top, below v13 also at every partition. What a raft leader says of its
+- A request-level error sets the top-level code, below v13 also each partition's. What a raft leader says of its
   epoch is always an error of the partition (KafkaRaftClient.java).
 - Needs CLUSTER_ACTION on the cluster.
 Left out: sessions (the id is ignored); v18's HighWatermark, because a replica always gets a new high watermark at once.

@@ -4,7 +4,7 @@
   outside the file, 3 for any other partition; 74, 75 and 6 as a Fetch. The leader is named in every response, from v1
   on with its address.
 - A piece has at most the request's MaxBytes and RECORDS_BYTES_MAX (1 MB), less while many responses are not read.
-- Errors of the whole request: the code at the top.
+- A request-level error sets the top-level code.
 - Needs CLUSTER_ACTION on the cluster.
 Source: KafkaRaftClient.java (handleFetchSnapshotRequest).
 """

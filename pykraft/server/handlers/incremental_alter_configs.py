@@ -1,6 +1,6 @@
 """IncrementalAlterConfigs (44): v0–1. Set, delete, append to and subtract from configs.
 
-- Errors of the whole request: at every resource.
+- A request-level error is repeated in each resource's result.
 - Needs ALTER_CONFIGS on the topic or, for other resources, on the cluster.
 """
 

@@ -1,6 +1,6 @@
 """ListPartitionReassignments (46): v0. What is being reassigned, from the committed image.
 
-- Errors of the whole request: code and message at the top, the partitions asked for without replicas.
+- A request-level error sets the top-level code and message, and lists the requested partitions without replicas.
 - Needs DESCRIBE on the cluster.
 """
 

@@ -1,7 +1,7 @@
 """RenewDelegationToken (39): v0–2. Extends a token's expiry, up to its maximum lifetime.
 
 - Not allowed over a token-authenticated or a direct PLAINTEXT connection; brokers forward it in an Envelope.
-- Errors of the whole request: the code at the top.
+- A request-level error sets the top-level code.
 """
 
 from __future__ import annotations

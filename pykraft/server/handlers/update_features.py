@@ -1,7 +1,7 @@
 """UpdateFeatures (57): v0–2. Raises or lowers metadata.version and other features.
 
 - Each feature is updated by itself; with releases from 4.0 on, all of them or none.
-- Errors of the whole request: code and message at the top.
+- A request-level error sets the top-level code and message.
 - Needs ALTER on the cluster.
 - kraft.version 1 moves the voters of the running quorum to the log from 4.1 on; before that it is accepted and nothing
   happens, as in Kafka.

@@ -72,7 +72,7 @@ class BrokerConnection(Protocol):
     """A connection to a broker."""
 
     async def ask(self, request: Message, version: int, response: type[ResponseT]) -> ResponseT:
-        """As `pykraft.transport.Connection.ask`."""
+        """Send a request and return its response, like `pykraft.transport.Connection.ask`."""
 
 
 Connect: TypeAlias = Callable[..., AbstractAsyncContextManager[BrokerConnection]]
@@ -139,10 +139,13 @@ class BrokerChannels:
             for number, before in change.partitions_before().items():
                 if broker_id in before.replicas:
                     yield change.name, number, topic_id
-        for request in self._channels[broker_id].queue if broker_id in self._channels else ():
-            for stopped in request.topic_states if isinstance(request, StopReplicaRequestData) else ():
-                if topic := image.topics_by_name.get(stopped.topic_name):
-                    yield from ((topic.name, each.partition_index, topic.id) for each in stopped.partition_states)
+        if broker_id not in self._channels:
+            return
+        for request in self._channels[broker_id].queue:
+            if isinstance(request, StopReplicaRequestData):
+                for stopped in request.topic_states:
+                    if topic := image.topics_by_name.get(stopped.topic_name):
+                        yield from ((topic.name, each.partition_index, topic.id) for each in stopped.partition_states)
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run the channels until cancelled."""

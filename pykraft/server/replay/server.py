@@ -313,8 +313,9 @@ class ReplayServer:
             was_idle = pace == math.inf and cursor.skip_idle(offset)
             delta, changes = cursor.release()
             self._quorum.log_moved()
-            for publish in () if cursor.image.in_transaction else self.writer.publishers:
-                publish(cursor.image, delta)
+            if not cursor.image.in_transaction:
+                for publish in self.writer.publishers:
+                    publish(cursor.image, delta)
             for change in changes:
                 self._emit("change", **msgspec.to_builtins(change))
                 on_change(change)

@@ -62,7 +62,9 @@ class PartitionInvariants:
     def is_committed(self, who: str, batch: bytes) -> None:
         """Check a batch that is below a high watermark."""
         header = read_header(batch)
-        for offset in () if self.may_lose else range(header.base_offset, header.next_offset):
+        if self.may_lose:
+            return
+        for offset in range(header.base_offset, header.next_offset):
             known = self._committed.setdefault(offset, batch)
             if known != batch and not (self.is_compacted and _place(known) == _place(batch)):
                 what = "an acknowledged record is lost" if offset in self._acknowledged else "the replicas differ"

@@ -180,7 +180,9 @@ class Reader:
         sent = FetchRequestData(max_bytes=10_000, isolation_level=1, topics=[topic])
         fetcher = Fetcher(broker.fetch_version, is_read_committed=True)
         response: FetchResponseData | None = await Wait(partial(broker.serve, sent, fetcher))
-        for result in (each for topic in (response.responses if response else ()) for each in topic.partitions):
+        if response is None:
+            return
+        for result in (partition for topic in response.responses for partition in topic.partitions):
             if result.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and (replica := broker.replica(self.index)):
                 self.position = max(self.position, replica.log.start_offset)
             for record in self._committed_records(result):

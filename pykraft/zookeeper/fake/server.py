@@ -72,7 +72,7 @@ class On(enum.Enum):
 
 @dataclass
 class Fault:
-    """One fault.
+    """A fault that the fake ZooKeeper injects into a request.
 
     It hits requests of kind `on` for paths that start with `path`: `skip` of them pass, then it hits `times`
     requests. `delay_s`, in seconds, is for SLOW.
