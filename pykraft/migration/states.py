@@ -19,14 +19,23 @@ class MigrationDriverState(Enum):
     """The state of the migration driver. The values appear in `migration_state` events."""
 
     UNINITIALIZED = "UNINITIALIZED"
+    """The node has started, and has not read `/migration` yet."""
     INACTIVE = "INACTIVE"
+    """The node writes nothing: it is a standby, has lost its claim, or has a log that rules a migration out."""
     WAIT_FOR_CONTROLLER_QUORUM = "WAIT_FOR_CONTROLLER_QUORUM"
+    """The node leads. It waits until its log fits `/migration`, and before the copy until all voters are ready."""
     WAIT_FOR_BROKERS = "WAIT_FOR_BROKERS"
+    """The leader waits until all brokers that ZooKeeper knows have registered, and the znodes can be copied."""
     BECOME_CONTROLLER = "BECOME_CONTROLLER"
+    """The leader claims `/controller` and raises `/controller_epoch`, which deposes the previous controller."""
     ZK_MIGRATION = "ZK_MIGRATION"
+    """The leader copies the metadata from ZooKeeper into the log. Leaders after a committed copy skip this state."""
     SYNC_KRAFT_TO_ZK = "SYNC_KRAFT_TO_ZK"
+    """The leader makes ZooKeeper equal to the image, since the last changes may not have been written there."""
     KRAFT_CONTROLLER_TO_BROKER_COMM = "KRAFT_CONTROLLER_TO_BROKER_COMM"
+    """The leader sends all metadata to the ZooKeeper-mode brokers, in UpdateMetadata and LeaderAndIsr requests."""
     DUAL_WRITE = "DUAL_WRITE"
+    """Each committed change is written to ZooKeeper and sent to the ZooKeeper-mode brokers."""
 
 
 class Trigger(Enum):

@@ -1,5 +1,10 @@
 """The migration's writes to ZooKeeper: the state in `/migration`, the claim, and updates under the claim's fence.
 
+The fence is the first two operations of every transaction. One checks that `/controller_epoch` has the version that
+the claim left, so a deposed controller writes nothing. The other checks or increments the version of `/migration`, so
+a delayed transaction of this controller cannot undo a later one. The calls of `imitation` are no part of the fence:
+they change the outcome only where this controller imitates Kafka's.
+
 No write is repeated after a lost connection: its outcome is unknown, so the error is raised, and the next attempt first
 gets the version of `/migration` again. Source: core kafka.zk.KafkaZkClient, kafka.zk.ZkMigrationClient (Kafka 3.9).
 """
@@ -12,7 +17,7 @@ from itertools import chain
 from typing import Final
 
 from pykraft.client.zk_reader import state_from
-from pykraft.controller.migration_differences import OWN_WAY, Difference, Differences, ReproducedError
+from pykraft.controller.migration_differences import OWN_WAY, Differences
 from pykraft.migration.claim import AlreadyClaimed, ClaimRefusal, claim_result, plan_claim, refuse_if_rolled_back
 from pykraft.migration.operations import (
     Applied,
@@ -25,10 +30,10 @@ from pykraft.migration.operations import (
     paths_to_check,
     repair,
     split,
-    topic_with_leftover_config,
     transaction_result,
 )
 from pykraft.migration.states import EMPTY, ZkMigrationLeadershipState
+from pykraft.server.migration.kafka_imitation import KafkaImitation
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.errors import RequestFailedError, ZkCode, ZooKeeperError
 from pykraft.zookeeper.ops import ensure_paths, get_children_many, get_data, get_data_many, make_path
@@ -37,7 +42,6 @@ from pykraft.zookeeper.znodes import ZnodeError
 
 ATTEMPTS_MAX: Final = 10
 """Attempts to repair a transaction, or to get a version, before the job fails until the next poll."""
-_CHANGED: Final = "a /migration that another client has changed"
 
 
 class FencedError(ZooKeeperError):
@@ -63,12 +67,7 @@ class MigrationZooKeeper:
         self._port = port
         self._now_ms = now_ms
         self._differences = differences
-        self._claimed_kraft_epoch: int | None = None
-        """The epoch of the last claim that was sent."""
-        self._stored_version: int | None = None
-        """The version that `/migration` has if the last transaction, which has no response yet, was applied."""
-        self._version_lost_by: tuple[Difference, str] | None = None
-        """Why Kafka's controller would not know the version of `/migration` until its next claim."""
+        self.imitation = KafkaImitation(differences)
 
     async def read_migration_state(self, initial: ZkMigrationLeadershipState = EMPTY) -> ZkMigrationLeadershipState:
         """The content of `/migration`; it and the top-level paths are created when missing. Raises ZnodeError."""
@@ -95,21 +94,16 @@ class MigrationZooKeeper:
             for path in (paths.CONTROLLER_EPOCH, paths.CONTROLLER, paths.CONTROLLER_EPOCH, paths.MIGRATION)
         ]
         refusal = refuse_if_rolled_back(epoch_before, controller, migration, state)
-        if refusal and not self._differences.as_kafka(Difference.ROLLED_BACK, "a migration that was rolled back"):
+        if refusal and not self.imitation.ignores_rollback():
             return refusal
         plan = plan_claim(epoch_before, controller, epoch_after, state, self._now_ms(), self._differences)
         if isinstance(plan, ClaimRefusal):
             return plan
         if isinstance(plan, AlreadyClaimed):
-            if self._claimed_kraft_epoch != state.kraft_controller_epoch:
-                self._differences.fail_as_kafka(Difference.LEFTOVER_CLAIM, "the /controller of an earlier attempt")
-            elif self._version_lost_by is None:
-                self._differences.on_avoided(Difference.INTERRUPTED_WRITE, "an interrupted claim")
-            self.require_version()
+            self.imitation.on_claim_found(state.kraft_controller_epoch)
             claimed = plan.state
         else:
-            self._claimed_kraft_epoch = state.kraft_controller_epoch
-            self._version_lost_by = self._stored_version = None
+            self.imitation.on_claim_sent(state.kraft_controller_epoch)
             outcome = claim_result(plan, await port.multi(plan.ops), state)
             if isinstance(outcome, ClaimRefusal):
                 return outcome
@@ -125,27 +119,25 @@ class MigrationZooKeeper:
         for _attempt in range(ATTEMPTS_MAX):
             found = await get_data(self._port, paths.MIGRATION)
             if found is None:
-                self._lose_version(Difference.CHANGED_MIGRATION, _CHANGED)
+                self.imitation.on_migration_changed()
                 ops: list[Op] = [fenced([], state, store=False)[0], Create(paths.MIGRATION, state.encode())]
             else:
                 held = state_from(found)
-                if held.migration_zk_version == self._stored_version:
-                    self._differences.on_avoided(Difference.INTERRUPTED_WRITE, "a write whose response was lost")
-                self._stored_version = None
+                self.imitation.on_version_read(held.migration_zk_version)
                 is_later = held.kraft_controller_epoch > state.kraft_controller_epoch
-                if is_later and not self._differences.as_kafka(Difference.LEFTOVER_MIGRATION):
+                if is_later and not self.imitation.ignores_later_epoch():
                     raise FencedError(
                         f"/migration was written by KRaft controller {held.kraft_controller_id} of the later epoch"
                         f" {held.kraft_controller_epoch}"
                     )
                 ops = fenced([], state.with_migration_version(held.migration_zk_version), store=True)
-            judgement = transaction_result(await self._port.multi(ops))
-            if isinstance(judgement, Applied):
-                return state.with_migration_version(judgement.migration_zk_version or 0)
-            if isinstance(judgement, LostClaim):
+            outcome = transaction_result(await self._port.multi(ops))
+            if isinstance(outcome, Applied):
+                return state.with_migration_version(outcome.migration_zk_version or 0)
+            if isinstance(outcome, LostClaim):
                 raise await self._fenced()
-            if isinstance(judgement, Rejected) and judgement.code is not ZkCode.NODE_EXISTS:
-                raise RequestFailedError(judgement.code, "writing", paths.MIGRATION)
+            if isinstance(outcome, Rejected) and outcome.code is not ZkCode.NODE_EXISTS:
+                raise RequestFailedError(outcome.code, "writing", paths.MIGRATION)
         raise MigrationChangedError("/migration keeps changing: another controller writes it")
 
     async def write(
@@ -158,23 +150,12 @@ class MigrationZooKeeper:
         MigrationChangedError, ReproducedError, UnrepairableError and the port's errors.
         """
         ops = list(chain.from_iterable(operation.ops for operation in operations))
-        if self._version_lost_by is not None and not ops:
-            return state  # Kafka's sync does not write `/migration` by itself.
-        self.require_version()
+        if self.imitation.skips_write(ops):
+            return state
+        self.imitation.require_version()
         if state.migration_zk_version == UNKNOWN_VERSION:
             state = await self.learn_version(state)
         return await self._run(ops, state, store, ATTEMPTS_MAX)
-
-    def require_version(self) -> None:
-        """Raise ReproducedError if Kafka's controller would have lost track of the version of `/migration`."""
-        if self._version_lost_by is not None:
-            raise ReproducedError(*self._version_lost_by)
-
-    def _lose_version(self, difference: Difference, subject: str) -> None:
-        """Where Kafka's way is taken, fail this write and every later one of this claim."""
-        if self._differences.as_kafka(difference, subject):
-            self._version_lost_by = difference, subject
-            self.require_version()
 
     async def _run(
         self, ops: Sequence[Op], state: ZkMigrationLeadershipState, store: bool, attempts: int
@@ -188,18 +169,18 @@ class MigrationZooKeeper:
         self, ops: Sequence[Op], state: ZkMigrationLeadershipState, store: bool, attempts: int
     ) -> ZkMigrationLeadershipState:
         """Run one transaction; if it fails because of znodes that exist or are missing, repair it and run it again."""
-        self._stored_version = state.migration_zk_version + 1 if store else None
-        judgement = transaction_result(await self._port.multi(fenced(ops, state, store=store)))
-        self._stored_version = None
-        if isinstance(judgement, Applied):
-            version = judgement.migration_zk_version
+        self.imitation.on_transaction_sent(state.migration_zk_version, store=store)
+        outcome = transaction_result(await self._port.multi(fenced(ops, state, store=store)))
+        self.imitation.on_response()
+        if isinstance(outcome, Applied):
+            version = outcome.migration_zk_version
             return state if version is None else state.with_migration_version(version)
-        if isinstance(judgement, LostClaim):
+        if isinstance(outcome, LostClaim):
             raise await self._fenced()
-        if isinstance(judgement, MigrationChanged):
-            self._lose_version(Difference.CHANGED_MIGRATION, _CHANGED)
+        if isinstance(outcome, MigrationChanged):
+            self.imitation.on_migration_changed()
             raise MigrationChangedError("/migration was written by another controller: getting its version again")
-        index, code = judgement.index, judgement.code
+        index, code = outcome.index, outcome.code
         if index < 0:
             raise RequestFailedError(code, "checking the claim", paths.CONTROLLER_EPOCH)
         if attempts == 0 or code not in (ZkCode.NODE_EXISTS, ZkCode.NO_NODE, ZkCode.NOT_EMPTY):
@@ -208,21 +189,9 @@ class MigrationZooKeeper:
             repaired = delete_descendants(ops, index, await self._descendants(ops[index].path))
         else:
             existing = await self._existing(paths_to_check(ops))
-            await self._check_leftover_config(ops, existing, state)
+            await self.imitation.before_repair(ops, existing, partial(self._run, state=state, store=False, attempts=0))
             repaired = self._repair(ops, existing)
         return await self._run(repaired, state, store, attempts - 1)
-
-    async def _check_leftover_config(
-        self, ops: Sequence[Op], existing: set[str], state: ZkMigrationLeadershipState
-    ) -> None:
-        """Kafka creates the other znodes of such a topic, and fails before it notes the new version of `/migration`."""
-        name = topic_with_leftover_config(ops, existing)
-        if name is None:
-            return
-        if self._differences.as_kafka(Difference.LEFTOVER_CONFIG):
-            own = [op for op in ops if f"{op.path}/".startswith(f"{paths.topic(name)}/") and op.path not in existing]
-            await self._run(own, state, store=False, attempts=0)
-        self._lose_version(Difference.LEFTOVER_CONFIG, f"the config of topic {name}")
 
     async def _existing(self, wanted: Sequence[str]) -> set[str]:
         results = await get_data_many(self._port, wanted)

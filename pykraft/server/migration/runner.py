@@ -367,7 +367,7 @@ class MigrationRunner:
                 state, counts = await reconcile(self._port, self._zookeeper, self._writer, self._passwords, job, way)
                 return events.Written(job.job, state, counts)
             case effects.WriteZk():
-                self._zookeeper.require_version()
+                self._zookeeper.imitation.require_version()
                 state = await self._zookeeper.write(job.operations, job.state, store=True)
                 return events.Written(job.job, state, count_by_type(job.operations))
 

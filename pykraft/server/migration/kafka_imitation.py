@@ -1,0 +1,97 @@
+"""The situations in which Kafka's controller claims or writes ZooKeeper wrongly.
+
+`fenced_writes` calls this module in each of them. With `like_kafka`, the call fails as Kafka's controller would, by
+raising ReproducedError. Otherwise it only reports the avoided problem, and the fence works as if it had not been made.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+
+from pykraft.controller.migration_differences import Difference, Differences, ReproducedError
+from pykraft.migration.operations import topic_with_leftover_config
+from pykraft.zookeeper import paths
+from pykraft.zookeeper.port import Op
+
+
+class KafkaImitation:
+    """Tracks whether Kafka's controller would still know the version of `/migration`, which every write needs."""
+
+    def __init__(self, differences: Differences) -> None:
+        self._differences = differences
+        self._claimed_kraft_epoch: int | None = None
+        """The epoch of the last claim that was sent."""
+        self._stored_version: int | None = None
+        """The version that `/migration` has if the last transaction, which has no response yet, was applied."""
+        self._version_lost_by: tuple[Difference, str] | None = None
+        """Why Kafka's controller would not know the version of `/migration` until its next claim."""
+
+    def ignores_rollback(self) -> bool:
+        """Return whether to claim ZooKeeper although the migration was rolled back."""
+        return self._differences.as_kafka(Difference.ROLLED_BACK, "a migration that was rolled back")
+
+    def ignores_later_epoch(self) -> bool:
+        """Return whether to overwrite a `/migration` that a controller of a later epoch has written."""
+        return self._differences.as_kafka(Difference.LEFTOVER_MIGRATION)
+
+    def skips_write(self, ops: Sequence[Op]) -> bool:
+        """Return whether to skip a write that would fail. Kafka's sync does not write `/migration` by itself."""
+        return self._version_lost_by is not None and not ops
+
+    def require_version(self) -> None:
+        """Raise ReproducedError if Kafka's controller would have lost track of the version of `/migration`."""
+        if self._version_lost_by is not None:
+            raise ReproducedError(*self._version_lost_by)
+
+    def on_claim_sent(self, kraft_epoch: int) -> None:
+        """Forget the failures under the previous claim."""
+        self._claimed_kraft_epoch = kraft_epoch
+        self._version_lost_by = None
+        self._stored_version = None
+
+    def on_claim_found(self, kraft_epoch: int) -> None:
+        """Handle a `/controller` that already names this controller and epoch. Raises ReproducedError."""
+        if self._claimed_kraft_epoch != kraft_epoch:
+            self._differences.fail_as_kafka(Difference.LEFTOVER_CLAIM, "the /controller of an earlier attempt")
+        elif self._version_lost_by is None:
+            self._differences.on_avoided(Difference.INTERRUPTED_WRITE, "an interrupted claim")
+        self.require_version()
+
+    def on_transaction_sent(self, version: int, *, store: bool) -> None:
+        """Note a transaction that expects this version of `/migration`, and with `store` increments it."""
+        self._stored_version = version + 1 if store else None
+
+    def on_response(self) -> None:
+        """Note that the outcome of the last transaction is known."""
+        self._stored_version = None
+
+    def on_version_read(self, version: int) -> None:
+        """Report a transaction that was applied although its response was lost."""
+        if version == self._stored_version:
+            self._differences.on_avoided(Difference.INTERRUPTED_WRITE, "a write whose response was lost")
+        self._stored_version = None
+
+    def on_migration_changed(self) -> None:
+        """Handle a `/migration` that another client has written or deleted. Raises ReproducedError."""
+        self._lose_version(Difference.CHANGED_MIGRATION, "a /migration that another client has changed")
+
+    async def before_repair(
+        self, ops: Sequence[Op], existing: set[str], run: Callable[[Sequence[Op]], Awaitable[object]]
+    ) -> None:
+        """Handle a new topic whose config znode exists already. Raises ReproducedError.
+
+        Kafka creates the topic's other znodes, here with `run`, and fails before it notes the version of `/migration`.
+        """
+        name = topic_with_leftover_config(ops, existing)
+        if name is None:
+            return
+        if self._differences.as_kafka(Difference.LEFTOVER_CONFIG):
+            prefix = f"{paths.topic(name)}/"
+            await run([op for op in ops if f"{op.path}/".startswith(prefix) and op.path not in existing])
+        self._lose_version(Difference.LEFTOVER_CONFIG, f"the config of topic {name}")
+
+    def _lose_version(self, difference: Difference, subject: str) -> None:
+        """With `like_kafka`, fail this write and every later write under this claim."""
+        if self._differences.as_kafka(difference, subject):
+            self._version_lost_by = difference, subject
+            self.require_version()

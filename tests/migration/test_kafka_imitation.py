@@ -1,0 +1,111 @@
+"""With `like_kafka`, the claim and the fenced writes fail where Kafka's do. Otherwise they report that and go on."""
+
+import pytest
+
+from pykraft.controller.migration_differences import Differences, ReproducedError
+from pykraft.migration.operations import ZkOperation, ZkOperationType
+from pykraft.migration.states import EMPTY
+from pykraft.server.migration.fenced_writes import MigrationChangedError, MigrationZooKeeper
+from pykraft.zookeeper import paths
+from pykraft.zookeeper.errors import ConnectionLossError
+from pykraft.zookeeper.fake.server import FakeZooKeeper
+from pykraft.zookeeper.port import Create
+from tests.migration.migrating_controller import content, make, text
+
+LEADER = EMPTY.with_leader(3000, 7)
+TOPIC_ZNODES = [paths.topic("t"), paths.topic_config("t"), f"{paths.topic('t')}/partitions"]
+NEW_TOPIC = [ZkOperation(ZkOperationType.CREATE_TOPIC, "t", [Create(path, b"new") for path in TOPIC_ZNODES])]
+
+
+class Site:
+    """A ZooKeeper whose epoch is 50, and the problems that its controllers have avoided."""
+
+    def __init__(self):
+        self.server = FakeZooKeeper(now_ms=lambda: 1)
+        make(self.server, {paths.CONTROLLER_EPOCH: "50"})
+        self.port = self.server.connect()
+        self.avoided = []
+
+    async def claim(self, *, like_kafka, leader=LEADER):
+        differences = Differences(like_kafka, lambda difference, _: self.avoided.append(difference.label))
+        zookeeper = MigrationZooKeeper(self.port, lambda: 1, differences)
+        await zookeeper.read_migration_state()
+        return zookeeper, await zookeeper.claim(leader)
+
+
+@pytest.fixture
+def site():
+    return Site()
+
+
+async def test_the_claim_of_an_earlier_process_stops_only_kafka(site):
+    await site.claim(like_kafka=False)
+    with pytest.raises(ReproducedError, match="leftover-claim"):
+        await site.claim(like_kafka=True)
+    _, state = await site.claim(like_kafka=False)
+    assert (state.zk_controller_epoch, site.avoided) == (51, ["leftover-claim"])
+
+
+async def test_a_repeated_claim_counts_as_interrupted(site):
+    zookeeper, _ = await site.claim(like_kafka=False)
+    assert (await zookeeper.claim(LEADER)).zk_controller_epoch == 51
+    assert site.avoided == ["interrupted-write"]
+
+
+@pytest.mark.parametrize(("like_kafka", "epoch"), [(True, 51), (False, 91)])
+async def test_kafka_ignores_a_quorum_epoch_above_zookeepers(site, like_kafka, epoch):
+    await site.claim(like_kafka=like_kafka, leader=EMPTY.with_leader(3000, 90))
+    assert content(site.server, paths.CONTROLLER_EPOCH) == epoch
+
+
+async def test_a_changed_migration_znode_ends_kafkas_writes_until_the_next_claim(site):
+    zookeeper, state = await site.claim(like_kafka=True)
+    site.server.set(paths.MIGRATION, state.encode())
+    for attempt in (state, state.with_migration_version(state.migration_zk_version + 1)):
+        with pytest.raises(ReproducedError, match="changed-migration"):
+            await zookeeper.write(NEW_TOPIC, attempt, store=True)
+    assert await zookeeper.write([], state, store=True) == state
+    with pytest.raises(ReproducedError, match="changed-migration"):
+        await zookeeper.claim(LEADER)
+    assert (paths.topic("t") in site.server.tree.nodes, site.avoided) == (False, [])
+
+    await zookeeper.write(NEW_TOPIC, await zookeeper.claim(EMPTY.with_leader(3000, 8)), store=True)
+    assert text(site.server, paths.topic("t")) == "new"
+
+
+async def test_pykraft_goes_on_after_the_migration_znode_was_changed_or_deleted(site):
+    zookeeper, state = await site.claim(like_kafka=False)
+    site.server.set(paths.MIGRATION, state.encode())
+    with pytest.raises(MigrationChangedError):
+        await zookeeper.write(NEW_TOPIC, state, store=True)
+    await zookeeper.learn_version(state)
+    site.server.delete(paths.MIGRATION)
+    await zookeeper.write(NEW_TOPIC, await zookeeper.learn_version(state), store=True)
+    assert (text(site.server, paths.topic("t")), site.avoided) == ("new", ["changed-migration"] * 2)
+
+
+async def test_kafka_creates_a_topic_beside_its_leftover_config_and_fails(site):
+    zookeeper, state = await site.claim(like_kafka=True)
+    make(site.server, {paths.topic_config("t"): "old"})
+    with pytest.raises(ReproducedError, match="leftover-config"):
+        await zookeeper.write(NEW_TOPIC, state.with_offset(9, 7), store=True)
+    assert [text(site.server, path) for path in TOPIC_ZNODES] == ["new", "old", "new"]
+    assert content(site.server, paths.MIGRATION)["kraft_metadata_offset"] == -1
+
+
+@pytest.mark.parametrize(("is_applied", "avoided"), [(True, ["interrupted-write"]), (False, [])])
+async def test_a_lost_response_is_reported_once_if_the_write_was_applied(site, monkeypatch, is_applied, avoided):
+    zookeeper, state = await site.claim(like_kafka=False)
+    multi = site.port.multi
+
+    async def lose_response(ops):
+        if is_applied:
+            await multi(ops)
+        raise ConnectionLossError("lost")
+
+    monkeypatch.setattr(site.port, "multi", lose_response)
+    with pytest.raises(ConnectionLossError):
+        await zookeeper.write(NEW_TOPIC, state, store=True)
+    monkeypatch.undo()
+    await zookeeper.learn_version(await zookeeper.learn_version(state))
+    assert site.avoided == avoided
