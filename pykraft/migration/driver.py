@@ -299,8 +299,11 @@ class MigrationDriver:
 
     def _resume(self, image: MetadataImage, other_attempt: str | None) -> None:
         """Continue from the copy in the log. `other_attempt` is the reason why `/migration` does not belong to it."""
-        diverged = preconditions.log_diverged_from_zookeeper(self._log_epochs, self.leadership)
-        behind = diverged or preconditions.log_behind_zookeeper(image, self.leadership)
+        behind = (
+            preconditions.log_diverged_from_zookeeper(self._log_epochs, self.leadership)
+            or preconditions.log_lacks_last_claim(self._log_epochs, self._stored, self._leader_epoch)
+            or preconditions.log_behind_zookeeper(image, self.leadership)
+        )
         if other_attempt and self._differences.as_kafka(Difference.DELETED_MIGRATION):
             self._give_up(other_attempt)
         elif reason := other_attempt or self._guard(Difference.OLDER_LOG, "an outdated metadata log", behind):

@@ -15,6 +15,12 @@ from pykraft.image.model import ZkMigrationState
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.security.settings import SecurityProtocol
 
+_OLDER_LOG_ADVICE: Final = (
+    "this data directory is older than ZooKeeper, and continuing would undo the later changes, new topics included."
+    " Start with the newest data directory, or roll back. To continue anyway, set kraft_metadata_epoch to 0 in"
+    " /migration"
+)
+
 NAMED_MAX: Final = 10
 """How many brokers or topics one message names."""
 
@@ -216,10 +222,30 @@ def log_diverged_from_zookeeper(log_epochs: Sequence[tuple[int, int]], state: Zk
     if epoch_in_log == epoch and epoch < state.kraft_controller_epoch:
         return None
     return (
-        f"ZooKeeper was written up to offset {offset} of epoch {epoch}, and the metadata log lacks that record: this"
-        " data directory is older than ZooKeeper, and continuing would undo the later changes, new topics included."
-        " Start with the newest data directory, or roll back. To continue anyway, set kraft_metadata_epoch to 0 in"
-        " /migration"
+        f"ZooKeeper was written up to offset {offset} of epoch {epoch}, and the metadata log lacks that record:"
+        f" {_OLDER_LOG_ADVICE}"
+    )
+
+
+def log_lacks_last_claim(
+    log_epochs: Sequence[tuple[int, int]], stored: ZkMigrationLeadershipState, leader_epoch: int
+) -> str | None:
+    """A new leader's log has the epoch of the last leader that claimed ZooKeeper. A backup may lack it.
+
+    An interrupted sync leaves changes in ZooKeeper that are newer than the offset in `/migration` (`stored`). But a
+    leader stores its epoch there before any change, and only after it has committed a record of that epoch.
+    """
+    is_loss_accepted = stored.kraft_metadata_epoch == 0
+    if not log_epochs or not stored.initial_migration_complete or is_loss_accepted:
+        return None
+    claimed_epoch = stored.kraft_controller_epoch
+    epochs = [epoch for epoch, _ in log_epochs]
+    is_before_log_start = claimed_epoch < min(epochs)
+    if claimed_epoch < leader_epoch and (claimed_epoch in epochs or is_before_log_start):
+        return None
+    return (
+        f"ZooKeeper was last written by controller {stored.kraft_controller_id} in epoch {claimed_epoch}, and the"
+        f" metadata log lacks the records of that leader: {_OLDER_LOG_ADVICE}"
     )
 
 

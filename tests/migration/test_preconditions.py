@@ -79,3 +79,14 @@ def test_an_older_log_waits_for_the_same_reason_while_it_grows(image):
     reason = preconditions.log_behind_zookeeper(image, state)
     image.apply(ZkMigrationStateRecord(zk_migration_state=ZkMigrationState.MIGRATION), image.offset + 1, 1)
     assert preconditions.log_behind_zookeeper(image, state) == reason is not None
+
+
+@pytest.mark.parametrize(
+    ("claimed_epoch", "is_lacking"), [(1, False), (2, False), (3, True), (4, False), (5, True), (6, True)]
+)
+def test_a_new_leader_has_the_epoch_of_the_last_claim(claimed_epoch, is_lacking):
+    epochs = [(2, 10), (4, 20), (5, 30)]
+    stored = EMPTY.with_leader(3000, claimed_epoch)
+    assert bool(preconditions.log_lacks_last_claim(epochs, stored.with_offset(5, 1), 5)) == is_lacking
+    assert preconditions.log_lacks_last_claim(epochs, stored.with_offset(5, 0), 5) is None, "the loss is accepted"
+    assert preconditions.log_lacks_last_claim(epochs, stored, 5) is None, "no sync has begun"

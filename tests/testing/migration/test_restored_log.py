@@ -10,6 +10,20 @@ from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from tests.log_tools.disks import write_replica
 from tests.log_tools.recovery_operator import output_of
 from tests.testing.migration.twins import TIMEOUT_S
+from tests.waiting import until
+
+
+def create_and_store_topic(m, name):
+    """Wait for the topic's offset in /migration, which a sync stores later than the topic's znodes."""
+    m.controller.migration.wait("DUAL_WRITE", TIMEOUT_S)
+    offset_before = m.controller.read(lambda image: image.offset)
+    m.controller.create_topic(name)
+    assert m.zk_diff(timeout_s=TIMEOUT_S) == []
+    until(
+        lambda: json.loads(m.zookeeper.get("/migration"))["kraft_metadata_offset"] > offset_before,
+        "the topic's offset is in /migration",
+        deadline_s=TIMEOUT_S,
+    )
 
 
 @pytest.mark.integration
@@ -22,8 +36,7 @@ def test_an_older_log_is_refused_until_the_operator_accepts_the_loss(kafka_migra
     backup = shutil.copytree(directory, tmp_path / "backup")
     for _ in range(elections):
         m.controllers.restart()
-    c.create_topic("recent")
-    assert m.zk_diff(timeout_s=TIMEOUT_S) == []
+    create_and_store_topic(m, "recent")
     m.controllers.stop()
     for broker in m.brokers:
         broker.kill()
@@ -53,8 +66,7 @@ def test_dual_write_goes_on_after_the_steps_of_a_recovery(kafka_migration, tmp_p
     m.advance("dual-write")
     (directory,) = m.controllers.log_dirs
     older = shutil.copytree(directory, tmp_path / "older")
-    c.create_topic("recent")
-    assert m.zk_diff(timeout_s=TIMEOUT_S) == []
+    create_and_store_topic(m, "recent")
     orders = c.read(lambda image: image.topics_by_name["orders"])
     batch = encode_batch([b"x"], base_offset=0, leader_epoch=0, timestamp_ms=1)
     disks = {node: tmp_path / f"disk-{node}" for node in c.read(lambda image: list(image.brokers))}
@@ -75,3 +87,40 @@ def test_dual_write_goes_on_after_the_steps_of_a_recovery(kafka_migration, tmp_p
         m.zookeeper.set("/migration", json.dumps(written | {"kraft_metadata_epoch": 0}))
     c.migration.wait("DUAL_WRITE", TIMEOUT_S)
     assert ("recent" in m.zookeeper.get_children("/brokers/topics")) != is_older
+
+
+@pytest.mark.integration
+@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
+@pytest.mark.parametrize("is_restored", [True, False], ids=["backup", "newest-log"])
+def test_only_the_newest_log_continues_an_interrupted_sync(kafka_migration, tmp_path, is_restored):
+    m, c = kafka_migration, kafka_migration.controller
+    m.advance("dual-write")
+    m.controllers.stop()
+    (directory,) = m.controllers.log_dirs
+    backup = shutil.copytree(directory, tmp_path / "backup")
+    offset_of_backup = json.loads(m.zookeeper.get("/migration"))["kraft_metadata_offset"]
+
+    c.migration.hold(before="SYNC_KRAFT_TO_ZK")
+    m.controllers.start()
+    c.migration.wait_held()
+    c.create_topic("recent")
+    read_after_topics = c.on_zookeeper("children", "/config/users", hold=True)
+    c.migration.go()
+    read_after_topics.wait()
+    m.controllers.stop()
+    read_after_topics.remove()
+    for broker in m.brokers:
+        broker.kill()
+    written = json.loads(m.zookeeper.get("/migration"))
+    assert written["kraft_metadata_offset"] == offset_of_backup
+
+    if is_restored:
+        shutil.rmtree(directory)
+        shutil.copytree(backup, directory)
+    m.controllers.start()
+    if is_restored:
+        c.wait_event("kafka_problem_avoided", problem="older-log", timeout_s=TIMEOUT_S)
+        assert "recent" in m.zookeeper.get_children("/brokers/topics")
+        m.zookeeper.set("/migration", json.dumps(written | {"kraft_metadata_epoch": 0}))
+    c.migration.wait("DUAL_WRITE", TIMEOUT_S)
+    assert ("recent" in m.zookeeper.get_children("/brokers/topics")) != is_restored
