@@ -14,6 +14,7 @@ from hypothesis import HealthCheck, settings
 
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab
+from tests import situations
 from tests.defects.plugin import CaughtDefects
 from tests.log_level import default_log_level  # noqa: F401 - a fixture of every test
 from tests.profile import FIRST_SEED, NIGHTLY
@@ -66,6 +67,7 @@ def pytest_configure(config: pytest.Config) -> None:
     if (path := config.getoption("--record")) and not hasattr(config, "workerinput"):
         config.pluginmanager.register(Recorder(path))
     config.pluginmanager.register(CaughtDefects(config))
+    config.pluginmanager.register(situations)
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -25,6 +25,7 @@ from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAcl
 from pykraft.protocol.messages.delete_acls_request import DeleteAclsFilter, DeleteAclsRequestData
 from pykraft.protocol.messages.describe_acls_request import DescribeAclsRequestData
 from tests.controller.cluster import Cluster
+from tests.situations import reached
 
 AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 NONE, BAD_REQUEST, SERVER_ERROR = ErrorCode.NONE, ErrorCode.INVALID_REQUEST, ErrorCode.UNKNOWN_SERVER_ERROR
@@ -350,6 +351,7 @@ def random_acls(rng: Random, count: int) -> dict[bytes, Acl]:
     return {number.to_bytes(16): one() for number in range(count)}
 
 
+@pytest.mark.reaches("a filter matches several ACLs, but not all", "a filter matches nothing")
 @pytest.mark.parametrize("seed", range(5))
 def test_many_filters_match_what_each_matches_by_itself(seed: int) -> None:
     rng = Random(seed)
@@ -360,6 +362,9 @@ def test_many_filters_match_what_each_matches_by_itself(seed: int) -> None:
     for keyed in acls.items():
         matches.compare(keyed)
     for each in filters:
+        matching = sum(map(each.matches, acls.values()))
+        reached("a filter matches several ACLs, but not all", 1 < matching < len(acls))
+        reached("a filter matches nothing", matching == 0)
         assert sorted(acl_id for acl_id, _ in matches.of(each)) == [
             acl_id for acl_id, one in acls.items() if each.matches(one)
         ]
@@ -399,3 +404,19 @@ def test_acls_that_are_gone_meanwhile_are_not_removed_again(stocked: Cluster, mo
     stocked.run(first.rest)
     assert len(stocked.messages) == left
     assert not stocked.image.acls
+
+
+def test_one_filter_matches_a_limited_number_of_acls(stocked: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    count = len(stocked.image.acls)
+    monkeypatch.setattr(acl_filters, "MATCHES_MAX", count - 1)
+    with pytest.raises(TooManyRecordsError):
+        delete(stocked, one_filter())
+    assert len(stocked.image.acls) == count
+
+
+def test_a_deletion_in_many_parts_lists_every_acl(stocked: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    count = len(stocked.image.acls)
+    monkeypatch.setattr(parts, "PART_US", 1)
+    (result,) = stocked.run(lambda ctx: delete_acls(ctx, DeleteAclsRequestData([one_filter()]))).filter_results
+    assert (len(result.matching_acls), len(stocked.image.acls)) == (count, 0)
+    assert len(stocked.parts) > count

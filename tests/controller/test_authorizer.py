@@ -18,6 +18,7 @@ from pykraft.controller.authorizer import (
     Authorizer,
     PatternType,
     host_text,
+    is_in_range,
 )
 from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER, ConfigError, ControllerConfig
 from pykraft.controller.describe_cluster import describe_cluster
@@ -42,6 +43,7 @@ from pykraft.protocol.messages.describe_configs_request import DescribeConfigsRe
 from pykraft.protocol.records.remove_access_control_entry_record import RemoveAccessControlEntryRecord
 from pykraft.protocol.uuids import ZERO_UUID
 from tests.controller.cluster import Cluster
+from tests.situations import reached
 
 TOPIC, CLUSTER, USER = AclResourceType.TOPIC, AclResourceType.CLUSTER, AclResourceType.USER
 LITERAL, PREFIXED = PatternType.LITERAL, PatternType.PREFIXED
@@ -222,6 +224,7 @@ ENTRIES = st.builds(
 )
 
 
+@pytest.mark.reaches("an entry is replaced", "an entry is removed", "the entries allow", "the entries deny")
 @pytest.mark.integration
 @given(st.lists(st.lists(st.tuples(st.integers(0, 5), ENTRIES | st.none()), max_size=6), max_size=6), st.booleans())
 def test_the_index_follows_every_change(commits: list[list[tuple[int, Acl | None]]], default: bool) -> None:
@@ -232,14 +235,18 @@ def test_the_index_follows_every_change(commits: list[list[tuple[int, Acl | None
     for commit in commits:
         for number, acl in commit:
             if acl is not None:
+                reached("an entry is replaced", acl_id(number) in image.acls)
                 add(image, number, acl)
             elif acl_id(number) in image.acls:
+                reached("an entry is removed")
                 remove(image, number)
         delta = image.take_delta()
         if delta is not None:
             made.update(image, delta)
         for name in ("", "*", "a", "ab", "abcd", "b", "a*"):
             expected = _decided(image.acls.values(), Op.READ, name, default)
+            reached("the entries allow", expected and not default)
+            reached("the entries deny", default and not expected)
             assert made.authorize(ALICE, HOST, Op.READ, TOPIC, name) is expected, name
 
 
@@ -453,3 +460,8 @@ def test_a_range_of_hosts_counts_from_4_4_on(host: str, wanted: str, allowed: bo
     for release, expected in (("4.3", False), ("4.4", allowed)):
         made = authorizer(acl, inter_broker_protocol_version=release)
         assert made.authorize(ALICE, wanted, Op.WRITE, TOPIC, "orders") is expected
+
+
+@pytest.mark.parametrize(("text", "expected"), [("10.0.0.0/8", True), ("10.0.0.1", False), ("host/8", False)])
+def test_only_an_address_with_a_prefix_length_is_a_range(text: str, expected: bool) -> None:
+    assert is_in_range("10.0.0.1", text) is expected

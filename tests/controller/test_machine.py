@@ -52,6 +52,7 @@ from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
 from tests.controller.cluster import Cluster, directory_of
 from tests.image.contents import contents, recounted
 from tests.image.samples import sundry_records
+from tests.situations import reached
 
 BROKERS = st.integers(1, 4)
 TOPICS = st.sampled_from(["a", "b", "c"])
@@ -79,6 +80,9 @@ class Watched(Cluster):
             for key, after in self._partitions().items():
                 was = before.get(key)
                 if was is not None and was is not after and not taken_back:
+                    reached("a new leader", after.leader not in (was.leader, NO_LEADER))
+                    reached("an offline partition", after.leader == NO_LEADER)
+                    reached("a reassignment", after.replicas != was.replicas)
                     assert after.leader_epoch >= was.leader_epoch, (was, after, record)
                     assert after.partition_epoch == was.partition_epoch + 1, (was, after, record)
         self.written = records
@@ -239,6 +243,11 @@ class Machine(RuleBasedStateMachine):
         )
         self.cluster.attempt(lambda ctx: alter_partition_reassignments(ctx, request))
 
+    @rule(name=st.sampled_from("ab"), replicas=st.permutations([1, 2, 3]))
+    def reassign_among_first_brokers(self, name: str, replicas: list[int]) -> None:
+        """Most requests of `reassign` are invalid."""
+        self.reassign(name, 0, replicas[1:])
+
     @rule(name=TOPICS, broker_id=BROKERS, directory=st.integers(0, 2))
     def assign_directory(self, name: str, broker_id: int, directory: int) -> None:
         topic = self.image.topics_by_name.get(name)
@@ -267,6 +276,7 @@ class Machine(RuleBasedStateMachine):
     @precondition(lambda self: self.image.in_transaction)
     @rule(abort=st.booleans())
     def end_transaction(self, abort: bool) -> None:
+        reached("changes are aborted", abort and contents(self.image) != self.before_transaction)
         record = AbortTransactionRecord(reason="x") if abort else EndTransactionRecord()
         self.cluster.apply([ApiMessageAndVersion(record, 0)])
         if abort:
@@ -337,6 +347,7 @@ class Machine(RuleBasedStateMachine):
         for before, delta in reversed(self.published):
             image.revert(copy.deepcopy(delta))
             assert contents(image) == before, "a delta does not lead back"
+        reached("deltas are merged", len(self.published) > 1)
         merged = MetadataDelta()
         for _, delta in self.published:
             merged.merge(copy.deepcopy(delta))
@@ -352,4 +363,10 @@ class Machine(RuleBasedStateMachine):
 
 
 Machine.TestCase.settings = settings(max_examples=100, stateful_step_count=50)
-TestMachine = pytest.mark.integration(Machine.TestCase)
+TestMachine = Machine.TestCase
+TestMachine.pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.reaches(
+        "a new leader", "an offline partition", "a reassignment", "changes are aborted", "deltas are merged"
+    ),
+]

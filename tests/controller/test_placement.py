@@ -13,6 +13,7 @@ from pykraft.controller.errors import ApiError
 from pykraft.controller.placement import StripedReplicaPlacer, UsableBroker, usable_brokers
 from pykraft.protocol.errors import ErrorCode
 from tests.controller.cluster import Cluster
+from tests.situations import reached
 
 
 def brokers(count: int, racks: int = 0, fenced: tuple[int, ...] = ()) -> list[UsableBroker]:
@@ -27,6 +28,7 @@ def clusters(draw: st.DrawFn) -> list[UsableBroker]:
     return [UsableBroker(i, rack, off) for i, (rack, off) in enumerate(zip(racks, fenced, strict=True))]
 
 
+@pytest.mark.reaches("a fenced replica", "more replicas than racks")
 @pytest.mark.integration
 @given(clusters(), st.data(), st.integers(0, 2**32))
 def test_what_always_holds(usable: list[UsableBroker], data: st.DataObject, seed: int) -> None:
@@ -41,6 +43,8 @@ def test_what_always_holds(usable: list[UsableBroker], data: st.DataObject, seed
         assert not by_id[replicas[0]].fenced, "an unfenced leader"
         racks = Counter(by_id[replica].rack for replica in replicas)
         sizes = Counter(broker.rack for broker in usable)
+        reached("a fenced replica", any(by_id[replica].fenced for replica in replicas))
+        reached("more replicas than racks", factor > len(sizes) > 1)
         for rack, used in racks.items():
             spare = [other for other, size in sizes.items() if racks[other] < min(size, used - 1)]
             assert not spare, f"rack {rack} has {used} replicas while {spare} could take one more"

@@ -21,6 +21,7 @@ from pykraft.protocol.records.partition_change_record import PartitionChangeReco
 from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from tests.image.contents import contents, recounted
+from tests.situations import reached
 
 TOPIC_ID = b"an id of a topic"
 TOPIC = encode_record(TopicRecord(name="t", topic_id=TOPIC_ID), 0)
@@ -57,19 +58,26 @@ def all_at_once(values: list[bytes]) -> MetadataImage:
     return image
 
 
-def assert_same(values: list[bytes], shorter: Callable[[list[bytes]], MetadataImage] = short_cut) -> None:
-    """Both ways give the same image and delta, or fail with the same error after the same records."""
+def assert_same(
+    values: list[bytes], shorter: Callable[[list[bytes]], MetadataImage] = short_cut, *, preset: int = 1
+) -> None:
+    """Both ways give the same image and delta, or fail with the same error after the same records.
+
+    The first `preset` values are the same in every example.
+    """
     outcomes: list[Any] = []
     for way in (long_way, shorter):
         try:
             image = way(values)
         except (ReplayError, ProtocolError) as error:
+            reached("a record is rejected")
             outcomes.append((type(error), str(error)))
         else:
             assert {name: value for name, value in contents(image).items() if name in recounted(image)} == {
                 name: {k: v for k, v in value.items() if v} if isinstance(value, dict) else value
                 for name, value in recounted(image).items()
             }
+            reached("several partition records apply", len(values) - preset > 1)
             outcomes.append((image.offset, image.epoch, contents(image), image.take_delta()))
     assert outcomes[0] == outcomes[1]
 
@@ -94,12 +102,16 @@ def partitions() -> st.SearchStrategy[PartitionRecord]:
     )
 
 
+@pytest.mark.reaches("a record is rejected", "several partition records apply")
 @pytest.mark.integration
 @settings(max_examples=300)
-@given(st.lists(st.tuples(partitions(), st.integers(0, 2)), max_size=6))
-def test_any_partition_record(records: list[tuple[PartitionRecord, int]]) -> None:
+@given(st.lists(st.tuples(partitions(), st.integers(0, 2)), max_size=6), st.booleans())
+def test_any_partition_record(records: list[tuple[PartitionRecord, int]], all_fit: bool) -> None:
     values = [TOPIC]
     for record, version in records:
+        if all_fit:  # By chance, hardly any example has only records that apply.
+            record.topic_id = TOPIC_ID
+            record.directories = (record.directories + [bytes(16)] * 4)[: len(record.replicas)]
         if version == 0:
             record.directories = []
         if version < 2:
@@ -123,6 +135,7 @@ def changes() -> st.SearchStrategy[PartitionChangeRecord]:
     )
 
 
+@pytest.mark.reaches("a record is rejected", "several partition records apply")
 @pytest.mark.integration
 @settings(max_examples=300)
 @given(st.lists(changes(), max_size=8))
@@ -135,7 +148,7 @@ def test_many_changes_of_partitions(records: list[PartitionChangeRecord]) -> Non
         *(msgspec.structs.replace(PLAIN, partition_id=number) for number in range(2)),
     ]
     values = [TOPIC, *(encode_record(record, 1 if record in before[1:] else 0) for record in (*before, *records))]
-    assert_same(values, all_at_once)
+    assert_same(values, all_at_once, preset=1 + len(before))
 
 
 @pytest.mark.parametrize("version", [0, 1])

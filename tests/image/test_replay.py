@@ -28,6 +28,7 @@ from pykraft.protocol.record_frame import ApiMessageAndVersion, decode_record
 from pykraft.protocol.records.abort_transaction_record import AbortTransactionRecord
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
 from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord
+from pykraft.protocol.records.clear_elr_record import ClearElrRecord
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
@@ -41,9 +42,11 @@ from pykraft.protocol.records.remove_user_scram_credential_record import RemoveU
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.records.unfence_broker_record import UnfenceBrokerRecord
 from pykraft.protocol.records.unregister_broker_record import UnregisterBrokerRecord
+from pykraft.protocol.records.unregister_controller_record import UnregisterControllerRecord
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 from tests.image.contents import contents, recounted
 from tests.image.samples import sundry_records
+from tests.situations import reached
 
 REAL_LOG = Path(__file__).parents[1] / "data/log/controller-3.9.1/__cluster_metadata-0/00000000000000000000.log"
 T1, T2 = bytes([1]) * 16, bytes([2]) * 16
@@ -319,6 +322,7 @@ def test_an_aborted_transaction_is_undone() -> None:
     assert delta.topics == {}
 
 
+@pytest.mark.reaches("configs", "client_quotas", "acls", "scram")
 @pytest.mark.integration
 @settings(max_examples=100)
 @given(st.lists(sundry_records(), max_size=20), st.lists(sundry_records(), min_size=1, max_size=20))
@@ -333,6 +337,8 @@ def test_every_type_of_record_can_be_undone(
         assert contents(image) == before
     else:
         assert delta.is_empty is False
+        for name, value in contents(image).items():
+            reached(name, value != before[name])
         image.revert(delta)
         assert contents(image) == before
 
@@ -395,3 +401,21 @@ def test_directories_of_a_partition() -> None:
     assert (placed.all_directories(), bare.all_directories()) == ((D1, D2), (DIRECTORY_MIGRATING,) * 2)
     with pytest.raises(ValueError):
         bare.directory(3)
+
+
+@pytest.mark.parametrize("record", [ClearElrRecord(topic_name="77"), UnregisterControllerRecord(controller_id=77)])
+def test_a_record_for_an_unknown_topic_or_controller_changes_nothing(record) -> None:
+    image = with_topic()
+    before = contents(image)
+    with pytest.raises(ReplayError, match="77"):
+        apply(image, record)
+    assert contents(image) == before
+
+
+def test_clearing_the_elr_of_a_topic_leaves_that_of_another() -> None:
+    image = with_topic(TopicRecord(name="other", topic_id=T2), partition(0, T2))
+    apply(
+        image, *(PartitionChangeRecord(partition_id=0, topic_id=key, eligible_leader_replicas=[2]) for key in (T1, T2))
+    )
+    apply(image, ClearElrRecord(topic_name="other"))
+    assert (image.partition(T1, 0).elr, image.partition(T2, 0).elr) == ((2,), ())

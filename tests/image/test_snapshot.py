@@ -29,6 +29,7 @@ from pykraft.protocol.records.user_scram_credential_record import UserScramCrede
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 from tests.image.contents import contents
 from tests.image.samples import sundry_records
+from tests.situations import reached
 
 KAFKAS_ORDER = [
     "FeatureLevelRecord",
@@ -140,6 +141,19 @@ def anything() -> st.SearchStrategy[Any]:
     )
 
 
+def topic_changes() -> st.SearchStrategy[Any]:
+    """Changes of the topics with which every example begins. `anything` draws too few that fit."""
+    return st.integers(0, 1).flatmap(
+        lambda topic: st.sampled_from(
+            [
+                PartitionChangeRecord(partition_id=0, topic_id=topic_id(topic), isr=[1], leader=1),
+                partition(topic, 2),
+                RemoveTopicRecord(topic_id=topic_id(topic)),
+            ]
+        )
+    )
+
+
 def apply_what_fits(image: MetadataImage, records: list[Any]) -> None:
     for record in records:
         try:
@@ -148,24 +162,34 @@ def apply_what_fits(image: MetadataImage, records: list[Any]) -> None:
             continue
 
 
+@pytest.mark.reaches("an unwritten topic is deleted", "an unwritten topic grows", "an unwritten partition changes")
 @pytest.mark.integration
 @settings(max_examples=150)
 @given(
     before=st.lists(anything(), max_size=40),
-    meanwhile=st.lists(st.tuples(st.integers(1, 4), st.lists(anything(), max_size=4)), max_size=20),
+    meanwhile=st.lists(st.tuples(st.integers(1, 4), st.lists(anything(), max_size=4), topic_changes()), max_size=20),
 )
-def test_a_snapshot_has_the_image_at_its_start(before: list[Any], meanwhile: list[tuple[int, list[Any]]]) -> None:
+def test_a_snapshot_has_the_image_at_its_start(before: list[Any], meanwhile: list[tuple[int, list[Any], Any]]) -> None:
     image = image_of([level(MetadataVersion.IBP_4_0_IV1)])
+    for topic in (0, 1):
+        created = [TopicRecord(name=f"t{topic}", topic_id=topic_id(topic)), partition(topic, 0), partition(topic, 1)]
+        apply_what_fits(image, created)
     apply_what_fits(image, before)
     image.take_delta()
     expected = snapshot_contents(image)
+    unwritten = set(image.topics_by_id)
     cursor = SnapshotCursor(image)
     taken: list[ApiMessageAndVersion] = []
-    for count, records in meanwhile:
+    for count, records, topic_change in meanwhile:
         taken += cursor.take(image, count)
-        apply_what_fits(image, records)
+        unwritten -= {record.message.topic_id for record in taken if isinstance(record.message, TopicRecord)}
+        apply_what_fits(image, [*records, topic_change])
         delta = image.take_delta()
         if delta is not None:
+            for change in (delta.topics[key] for key in unwritten & delta.topics.keys()):
+                reached("an unwritten topic is deleted", change.removed is not None)
+                reached("an unwritten topic grows", None in change.partitions.values())
+                reached("an unwritten partition changes", any(change.partitions.values()))
             cursor.add_delta(delta)
     while more := cursor.take(image, 3):
         taken += more
@@ -173,6 +197,17 @@ def test_a_snapshot_has_the_image_at_its_start(before: list[Any], meanwhile: lis
     names = [type(record.message).__name__ for record in taken]
     names = [name for name in names if name != "PartitionRecord"]
     assert [KAFKAS_ORDER.index(name) for name in names] == sorted(KAFKAS_ORDER.index(name) for name in names)
+
+
+def test_a_snapshot_lacks_the_partition_changes_after_its_offset() -> None:
+    topic = TopicRecord(name="t0", topic_id=topic_id(0))
+    image = image_of([level(MetadataVersion.IBP_3_9_IV0), topic, partition(0, 0), partition(0, 1)])
+    cursor = SnapshotCursor(image)
+    image.apply(PartitionChangeRecord(partition_id=0, topic_id=topic_id(0), isr=[1], leader=1), 10, 1)
+    image.apply(partition(0, 2), 11, 1)
+    cursor.add_delta(image.take_delta())
+    written = through_bytes(cursor.take(image, 100)).topics_by_name["t0"].partitions
+    assert {number: (state.leader, state.isr) for number, state in written.items()} == {0: (2, (2,)), 1: (2, (2,))}
 
 
 def test_a_delta_added_to_a_cursor_is_not_changed_by_later_ones() -> None:

@@ -33,6 +33,7 @@ from pykraft.log.batch import (
 )
 from pykraft.log.errors import BatchTooLargeError, CorruptBatchError
 from tests.log.samples import CONTROLLER_DATA, CONTROLLER_LOG, TIMESTAMP_MS, batch
+from tests.situations import reached
 
 # Written by a real 3.9.1 controller: node 1, epoch 1, metadata.version 21.
 LEADER_CHANGE = bytes.fromhex(
@@ -131,6 +132,7 @@ def described_batch(
     return built
 
 
+@pytest.mark.reaches("several records")
 @pytest.mark.integration
 @given(values_of_records, offsets, epochs, timestamps)
 def test_data_batches_round_trip_and_are_built_as_described(
@@ -139,12 +141,14 @@ def test_data_batches_round_trip_and_are_built_as_described(
     data = encode_batch(values, base_offset=base_offset, leader_epoch=epoch, timestamp_ms=timestamp_ms)
     assert data == described_batch(values, base_offset, epoch, timestamp_ms)
     found = decode_batch(data)
+    reached("several records", len(values) > 1)
     assert found.values == values
     assert (found.header.base_offset, found.header.leader_epoch) == (base_offset, epoch)
     assert found.header.base_timestamp_ms == found.header.max_timestamp_ms == timestamp_ms
     assert found.header.size == len(data)
 
 
+@pytest.mark.reaches("several records")
 @pytest.mark.integration
 @given(values_of_records, offsets, epochs, timestamps, st.sampled_from(ControlRecordType))
 def test_control_batches_round_trip_and_are_built_as_described(
@@ -154,6 +158,7 @@ def test_control_batches_round_trip_and_are_built_as_described(
     data = encode_control_batch(records, base_offset=base_offset, leader_epoch=epoch, timestamp_ms=timestamp_ms)
     assert data == described_batch(values, base_offset, epoch, timestamp_ms, control_type=control_type)
     found = decode_batch(data)
+    reached("several records", len(values) > 1)
     assert list(zip(found.control_types, found.values, strict=True)) == records
 
 
@@ -275,6 +280,7 @@ def test_a_record_count_that_is_not_what_follows_is_refused(more: int) -> None:
         decode_batch(with_crc(data))
 
 
+@pytest.mark.reaches("the batch is rejected", "the batch is decoded")
 @pytest.mark.integration
 @given(st.data())
 def test_bytes_that_are_no_batch_give_a_typed_error_or_a_batch(data: st.DataObject) -> None:
@@ -286,7 +292,9 @@ def test_bytes_that_are_no_batch_give_a_typed_error_or_a_batch(data: st.DataObje
     try:
         found = decode_batch(mangled)
     except CorruptBatchError:
+        reached("the batch is rejected")
         return
+    reached("the batch is decoded")
     assert found.header.record_count == len(found.values)
 
 

@@ -13,6 +13,7 @@ from pykraft.log.batch import BATCH_BYTES_MAX
 from pykraft.log.errors import CorruptLogError
 from pykraft.log.metadata_log import LogConfig, MetadataLog
 from tests.log.samples import batch, write_checkpoint
+from tests.situations import reached
 
 KEPT = batch(0, [b"first", b"second"]) + batch(2, [b"third"])
 LAST = batch(3, [b"fourth", b"fifth" * 20])
@@ -106,6 +107,7 @@ def test_a_bad_crc_before_what_is_no_batch_is_never_cut(tmp_path: Path) -> None:
     assert "7 bytes follow that are not a batch" in reason
 
 
+@pytest.mark.reaches("damage before the last batch", "damage in the last batch")
 @pytest.mark.integration
 @given(at=st.integers(0, len(KEPT + LAST) - 1), bit=st.integers(0, 7))
 @settings(max_examples=400, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
@@ -117,6 +119,8 @@ def test_a_flipped_bit_is_never_overlooked(tmp_path: Path, at: int, bit: int) ->
         log = MetadataLog.open(tmp_path)
     except CorruptLogError:
         assert path.read_bytes() == content
+        reached("damage before the last batch", at < len(KEPT))
+        reached("damage in the last batch", at >= len(KEPT))
         return
     with log:
         # Only the leader epoch has other valid values and is not covered by the CRC.

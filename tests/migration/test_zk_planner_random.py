@@ -18,6 +18,7 @@ from pykraft.protocol.records.remove_delegation_token_record import RemoveDelega
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.protocol.records.remove_user_scram_credential_record import RemoveUserScramCredentialRecord
 from pykraft.protocol.records.topic_record import TopicRecord
+from tests.situations import reached
 
 from .zk_sides import BROKER, TOPIC, WRITER, Entity, Sides, acl, config, quota, scram
 
@@ -83,6 +84,7 @@ def random_change(image: MetadataImage, rng: Random) -> Any:
     )
 
 
+@pytest.mark.reaches("a topic is deleted", "a topic is recreated", "a partition changes", "an ACL is removed")
 @settings(max_examples=60)
 @given(seed=st.integers(0, 2**32), size=st.integers(1, 12))
 async def test_deltas_of_any_length_lead_to_what_a_reconcile_wants(seed: int, size: int) -> None:
@@ -94,19 +96,29 @@ async def test_deltas_of_any_length_lead_to_what_a_reconcile_wants(seed: int, si
                 sides.apply(record)
         delta = sides.image.take_delta()
         if delta is not None:
+            for change in delta.topics.values():
+                is_removed = change.removed is not None
+                reached("a topic is deleted", is_removed)
+                reached("a topic is recreated", is_removed and change.name in sides.image.topics_by_name)
+                reached("a partition changes", not is_removed and any(change.partitions.values()))
+            reached("an ACL is removed", delta.acls.keys() - sides.image.acls.keys())
             await sides.run(WRITER.delta(sides.image, delta))
         assert await sides.reconcile() == {}
 
 
+@pytest.mark.reaches("a topic is only in ZooKeeper", "a topic has another id")
 @settings(max_examples=60)
 @given(seed=st.integers(0, 2**32))
 async def test_a_reconcile_leads_from_any_state_to_any_other(seed: int) -> None:
     rng, sides = Random(seed), Sides()
     for _ in range(3):
+        in_zookeeper = set(sides.image.topics_by_name)
         sides.image = MetadataImage()
         for _ in range(25):
             record = random_change(sides.image, rng)
             if record is not None:
                 sides.apply(record)
+        reached("a topic is only in ZooKeeper", in_zookeeper.difference(sides.image.topics_by_name))
+        reached("a topic has another id", in_zookeeper.intersection(sides.image.topics_by_name))
         await sides.reconcile()
         assert await sides.reconcile() == {}

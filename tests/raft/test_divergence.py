@@ -15,6 +15,7 @@ from pykraft.raft.divergence import (
     validate_offset_and_epoch,
 )
 from tests.raft.quorum_samples import FactLog
+from tests.situations import reached
 
 # Offsets 0-2 are of epoch 1, 3-6 of epoch 3, 7-9 of epoch 5.
 WHOLE = FactLog([1] * 3 + [3] * 4 + [5] * 3)
@@ -95,6 +96,7 @@ def histories() -> st.SearchStrategy[tuple[list[int], list[int]]]:
     return st.tuples(epochs, epochs, epochs).map(build)
 
 
+@pytest.mark.reaches("the follower has the diverging epoch", "the follower lacks the diverging epoch")
 @pytest.mark.integration
 @given(histories())
 def test_a_follower_that_does_as_told_ends_at_the_common_prefix(logs: tuple[list[int], list[int]]) -> None:
@@ -109,6 +111,8 @@ def test_a_follower_that_does_as_told_ends_at_the_common_prefix(logs: tuple[list
                 before = follower.end_offset
                 own_end, own_epoch = follower.end_offset_for_epoch(epoch)
                 follower.truncate(min(own_end, offset) if own_epoch == epoch else own_end)
+                reached("the follower has the diverging epoch", own_epoch == epoch)
+                reached("the follower lacks the diverging epoch", own_epoch != epoch)
                 assert common <= follower.end_offset < before
             case Valid():
                 break

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -25,6 +26,7 @@ from pykraft.raft.events import (
 )
 from pykraft.raft.roles import Role
 from tests.raft.quorum_samples import NODE, FactLog, begin, end, fetch, node, received, vote
+from tests.situations import reached
 
 REPLICAS = st.sampled_from([-1, 1, 2, NODE])
 OTHERS = st.sampled_from([-1, 1, 7, NODE])
@@ -71,6 +73,7 @@ class Histories(RuleBasedStateMachine):
                 assert epoch not in self.led
                 assert self.stored is not None
                 assert (self.stored.leader_epoch, self.stored.leader_id) == (epoch, NODE)
+                reached("the node leads again", self.led)
                 self.led.add(epoch)
             case HighWatermarkAdvanced(high_watermark):
                 assert high_watermark <= self.log.end_offset
@@ -99,6 +102,7 @@ class Histories(RuleBasedStateMachine):
         if epoch > self.told_epoch:
             self.told_epoch, self.told_high_watermark = epoch, -1
         if answer.high_watermark >= 0:
+            reached("an observer gets a high watermark")
             assert self.told_high_watermark <= answer.high_watermark <= self.log.end_offset
             self.told_high_watermark = answer.high_watermark
 
@@ -165,11 +169,13 @@ class Histories(RuleBasedStateMachine):
     def requests_wait_only_with_a_leader_and_never_beyond_their_time(self) -> None:
         due = self.quorum.deadline_ms
         if self.open:
+            reached("a fetch waits")
             assert self.quorum.role is Role.LEADER
             assert due is not None
             assert due <= self.now_ms + 500
         if self.quorum.role is not Role.LEADER:
             assert due is not None
+            reached("the node does not lead")
             assert self.quorum.high_watermark == self.committed
 
     @invariant()
@@ -180,5 +186,7 @@ class Histories(RuleBasedStateMachine):
         assert self.stored.leader_id == (-1 if leader_id is None else leader_id)
 
 
-TestHistories = Histories.TestCase
+TestHistories = pytest.mark.reaches(
+    "the node leads again", "an observer gets a high watermark", "a fetch waits", "the node does not lead"
+)(Histories.TestCase)
 TestHistories.settings = settings(max_examples=60, stateful_step_count=40)

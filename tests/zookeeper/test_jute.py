@@ -26,6 +26,7 @@ from pykraft.zookeeper.port import (
     Stat,
     request_bytes,
 )
+from tests.situations import reached
 
 NO_CHROOT = jute.Chroot("")
 STAT = Stat(czxid=1, mzxid=2, mtime_ms=4, version=5, ephemeral_owner=8, num_children=10)
@@ -62,12 +63,16 @@ def _world(_path: str) -> ZkAcls:
     return WORLD_ALL
 
 
+@pytest.mark.reaches("Create", "SetData", "Delete", "Check", "several operations below a chroot")
 @pytest.mark.integration
 @given(st.lists(ops, max_size=5), st.sampled_from(["", "/base", "/a/b"]))
 def test_a_multi_has_the_bytes_kazoo_gives_it_and_its_size_is_never_underestimated(
     transaction: list[Op], root: str
 ) -> None:
     encoded = jute.encode_multi(transaction, jute.Chroot(root), _world)
+    for op in transaction:
+        reached(type(op).__name__)
+    reached("several operations below a chroot", root and len(transaction) > 1)
     assert encoded == kazoo.Transaction([_kazoo_op(op, root) for op in transaction]).serialize()
     assert len(encoded) <= request_bytes(transaction) + len(root) * len(transaction)
 
@@ -138,3 +143,17 @@ def test_a_multi_read_asks_without_watches() -> None:
         + header.pack(-1, 1, -1)
     )  # fmt: skip
     assert jute.encode_multi_read([GetData("/")], NO_CHROOT)[9:15] == b"\0\0\0\1/\0"
+
+
+@pytest.mark.parametrize(
+    ("decode", "body"),
+    [
+        (jute.decode_children, struct.pack("!ii", 1, 77)),
+        (jute.decode_children, struct.pack("!ii", 1, -77)),
+        (jute.decode_acls, struct.pack("!iii", 1, 31, 77)),
+        (lambda body, offset: jute.decode_multi_read(body, offset, 1), struct.pack("!iBii", 77, 0, 0, 0)),
+    ],
+)
+def test_a_response_with_an_impossible_length_or_type_is_rejected(decode, body: bytes) -> None:
+    with pytest.raises(ValueError, match="77"):
+        decode(body, 0)
