@@ -135,3 +135,26 @@ def test_leaderless_partitions_of_unclean_topics_are_led_again(monkeypatch: pyte
 def turn_on(cluster: Cluster, topic: str) -> None:
     record = ConfigRecord(2, topic, "unclean.leader.election.enable", "true")
     cluster.apply([ApiMessageAndVersion(record, 0)])
+
+
+def test_an_empty_list_of_partitions_is_not_all_partitions() -> None:
+    cluster = Cluster()
+    cluster.start(1, 2)
+    cluster.create("t", [1, 2])
+    cluster.expire(2)
+    cluster.expire(1)
+    cluster.heartbeat(2)
+    response = cluster.run(lambda ctx: elect_leaders(ctx, ElectLeadersRequestData(1, [])))
+    assert (response.replica_election_results, cluster.partition("t").leader) == ([], -1)
+
+
+def test_unclean_elections_go_on_past_a_partition_without_a_live_replica() -> None:
+    cluster = Cluster()
+    cluster.start(1, 2, 3)
+    cluster.create("t", [1, 3], [1, 2], [1, 2])
+    cluster.expire(2, 3)
+    cluster.expire(1)
+    cluster.heartbeat(2)
+    cluster.apply([ApiMessageAndVersion(ConfigRecord(2, "t", "unclean.leader.election.enable", "true"), 0)])
+    assert cluster.run(elect_unclean_leaders) is False
+    assert [cluster.partition("t", number).leader for number in range(3)] == [-1, 2, 2]

@@ -15,6 +15,7 @@ from pykraft.controller.fencing import (
 from pykraft.controller.heartbeats import SessionRemoved, SessionRenewed, SessionStarted
 from pykraft.controller.unregister import unregister_broker
 from pykraft.image.metadata_version import MetadataVersion
+from pykraft.image.model import ZkMigrationState
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.protocol.messages.unregister_broker_request import UnregisterBrokerRequestData
@@ -26,6 +27,7 @@ from pykraft.protocol.records.partition_record import PartitionRecord
 from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.records.unfence_broker_record import UnfenceBrokerRecord
 from pykraft.protocol.records.unregister_broker_record import UnregisterBrokerRecord
+from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 from pykraft.protocol.uuids import random_uuid
 from tests.controller.cluster import SESSION_MS, Cluster, directory_of
 
@@ -405,3 +407,46 @@ def test_a_heartbeat_that_renews_a_session_depends_on_nothing_under_way() -> Non
     cluster.image.take_delta()
     with pytest.raises(ApiError, match="STALE_BROKER_EPOCH"):
         is_renewal()
+
+
+@pytest.fixture
+def fenced_leader(monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    """Broker 1 is fenced and leads more partitions than change at once, as after the copy from ZooKeeper."""
+    monkeypatch.setattr(fencing, "PARTITIONS_AT_ONCE", 4)
+    cluster = Cluster()
+    cluster.start(1, 2)
+    cluster.create("many", *[[1, 2]] * 10)
+    cluster.apply([ApiMessageAndVersion(FenceBrokerRecord(1, cluster.image.brokers[1].epoch), 0)])
+    return cluster
+
+
+def test_a_fenced_leader_keeps_its_many_partitions_through_its_heartbeats(fenced_leader: Cluster) -> None:
+    assert fenced_leader.heartbeat(1, fence=True).is_fenced
+    assert not fenced_leader.heartbeat(1).is_fenced
+    assert shape(fenced_leader, "many") == [(1, (1, 2))] * 10
+
+
+def test_a_silent_leader_loses_its_many_partitions_in_parts(fenced_leader: Cluster) -> None:
+    fenced_leader.monotonic_ms += SESSION_MS + 1
+    assert fenced_leader.run(fencing.replace_silent_leaders)
+    assert [len(part) for part in fenced_leader.parts] == [4, 4, 2]
+    assert shape(fenced_leader, "many") == [(2, (2,))] * 10
+
+
+def test_a_silent_leader_stays_during_the_copy(fenced_leader: Cluster) -> None:
+    fenced_leader.apply([ApiMessageAndVersion(ZkMigrationStateRecord(ZkMigrationState.PRE_MIGRATION.value), 0)])
+    fenced_leader.monotonic_ms += SESSION_MS + 1
+    assert (fenced_leader.run(fencing.replace_silent_leaders), fenced_leader.written) == (False, [])
+
+
+def test_a_broker_that_is_fenced_between_two_parts_gets_no_more_partitions(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fencing, "PARTITIONS_AT_ONCE", 4)
+    cluster = three_brokers()
+    cluster.create("many", *[[1]] * 10)
+    cluster.expire(1)
+    request = BrokerHeartbeatRequestData(1, cluster.image.brokers[1].epoch, cluster.image.offset)
+    first = fencing.process_broker_heartbeat(cluster.ctx(), request)
+    cluster.apply(first.records)
+    cluster.heartbeat(1, fence=True)
+    cluster.run(first.rest)
+    assert shape(cluster, "many") == [(-1, (1,))] * 10

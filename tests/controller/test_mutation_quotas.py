@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from pykraft.controller import mutation_quotas
 from pykraft.controller.errors import ApiError
 from pykraft.controller.mutation_quotas import (
     SWEEP_FROM_BUCKETS,
@@ -309,3 +310,22 @@ def test_deleted_topics_are_drawn() -> None:
         "nope": ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     }
     assert set(cluster.image.topics_by_name) == {"small"}
+
+
+def test_unused_buckets_are_freed_once_there_are_many(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(mutation_quotas, "SWEEP_FROM_BUCKETS", 4)
+    harness = Harness()
+    harness.set(RATE, {"user": None})
+    for user in "abc":
+        harness.draw(1, f"User:{user}")
+    harness.now_ms += UNUSED_MS_MAX
+    harness.draw(1, "User:d")
+    assert len(harness.quotas._buckets) == 4, "a sweep for each new client would take quadratic time"
+    harness.draw(1, "User:e")
+    assert [user for user, _ in harness.quotas._buckets] == ["d", "e"]
+
+
+def test_a_client_that_no_quota_of_several_levels_names_is_not_throttled(harness: Harness) -> None:
+    harness.set(RATE, {"client-id": "limited"})
+    assert harness.draw(10 * BURST, "User:bob", "free", strict=False) is None
+    assert harness.draw(10 * BURST, "User:bob", "limited", strict=False) is not None

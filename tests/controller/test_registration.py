@@ -384,3 +384,18 @@ def test_a_refusal_says_who_what_and_what_to_do() -> None:
     assert str(caught.value).startswith("DUPLICATE_BROKER_REGISTRATION: Another broker is registered with")
     with pytest.raises(ApiError, match=f"Expected cluster ID {CLUSTER_ID}, but got cluster ID other"):
         cluster.register(2, cluster_id="other")
+
+
+@pytest.mark.parametrize("position", range(3))
+@pytest.mark.parametrize(
+    "invalid", [(99).to_bytes(16), directory_of(1), directory_of(2)], ids=["reserved", "repeated", "of-another-broker"]
+)
+def test_one_invalid_directory_among_valid_ones_is_rejected(invalid: bytes, position: int) -> None:
+    cluster = Cluster()
+    cluster.register(2)
+    directories = [directory_of(1), (100).to_bytes(16)]
+    with pytest.raises(ApiError) as refused:
+        cluster.register(1, log_dirs=[*directories[:position], invalid, *directories[position:]])
+    assert refused.value.code is ErrorCode.INVALID_REGISTRATION
+    cluster.register(1, log_dirs=directories)
+    assert set(cluster.image.brokers[1].directories) == set(directories)

@@ -80,3 +80,11 @@ def test_an_abort_takes_back_the_copy_and_not_the_brokers(failover: bool) -> Non
 def test_without_a_transaction_there_is_nothing_to_abort() -> None:
     with pytest.raises(ValueError, match="no transaction is open"):
         abort_transaction(Cluster().ctx(), "why")
+
+
+def test_an_abort_writes_nothing_for_a_broker_that_came_and_went() -> None:
+    cluster = Cluster()
+    cluster.apply([ApiMessageAndVersion(BeginTransactionRecord(), 0)])
+    cluster.apply([ApiMessageAndVersion(UnregisterBrokerRecord(1, cluster.register(1)), 0)])
+    cluster.apply(abort_transaction(cluster.ctx(), "failed"))
+    assert (len(cluster.written), cluster.image.brokers) == (1, {})

@@ -37,3 +37,11 @@ def test_the_parts_of_a_change_are_the_change(partitions_max: int) -> None:
     assert whole == change()
     assert [part.features for part in parts if part.features] == [parts[0].features]
     assert (len(parts) == 1) == (partitions_max >= 16)
+
+
+@pytest.mark.parametrize("existed", [True, False])
+def test_a_merged_delta_has_the_deletion_of_a_topic_that_existed_before_it(existed: bool) -> None:
+    merged = MetadataDelta(topics={GONE: TopicDelta("gone", existed=existed, partitions={4: None})})
+    deletion = change().topics[GONE]
+    merged.merge(MetadataDelta(topics={GONE: deletion}))
+    assert [topic.removed for topic in merged.topics.values()] == ([deletion.removed] if existed else [])

@@ -608,3 +608,17 @@ async def test_only_a_zookeeper_controller_shows_a_rollback(server, zookeeper, k
 def test_an_own_claim_is_recognized_with_a_large_epoch_and_version():
     state, (before, after) = LEADER.with_leader(KRAFT_ID, 500), (found("501", int("300")) for _ in range(2))
     assert isinstance(plan_claim(before, found(controller(KRAFT_ID, 500), 0), after, state, 1), AlreadyClaimed)
+
+
+async def test_a_claim_that_loses_the_race_with_an_election_writes_nothing(server: FakeZooKeeper) -> None:
+    port = server.connect()
+    multi = port.multi
+
+    async def elect_first(ops):
+        server.set(paths.CONTROLLER_EPOCH, "51")
+        return await multi(ops)
+
+    port.multi = elect_first
+    refusal = await MigrationZooKeeper(port, lambda: 1).claim(LEADER)
+    assert "lost a race" in refusal.reason
+    assert server.tree.nodes.keys().isdisjoint([paths.CONTROLLER, paths.MIGRATION])

@@ -561,3 +561,12 @@ async def test_a_config_written_by_hand_without_value_is_read_as_none() -> None:
         await until_copied(h)
         assert not h.image.configs
         assert not any(isinstance(message, ConfigRecord) for message, _ in h.log.decoded())
+
+
+async def test_the_copy_reports_its_batches_and_each_topic_that_stays_behind(autojump_clock, caplog) -> None:
+    caplog.set_level("INFO", "pykraft")
+    server = server_with({**topic_nodes("kept"), **topic_nodes("going"), paths.delete_topic("going"): None})
+    async with migrating_controller(server.connect()) as h:
+        await until_copied(h)
+    assert caplog.messages.count("Not migrating pending deleted topic: going") == 1
+    assert [event["batches"] for event in h.events if event["event"] == "migration_copied"] == [1]

@@ -8,7 +8,7 @@ from pykraft.controller.migration_differences import Difference, Differences, Re
 from pykraft.migration import effects, events, write_queue
 from pykraft.migration.operations import count_by_type, repair
 from pykraft.migration.propagator import Propagator, RequestType
-from pykraft.migration.states import MigrationDriverState
+from pykraft.migration.states import EMPTY, MigrationDriverState
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration.zk_planner import ZkPlanner
 from pykraft.protocol.records.delegation_token_record import DelegationTokenRecord
@@ -308,3 +308,11 @@ def test_a_deleted_partition_is_announced_without_epochs_in_pykrafts_way_too(sid
     assert {
         (each.leader, each.leader_epoch, each.zk_version) for each in metadata.topic_states[0].partition_states
     } == {(-2, 0, 0)}
+
+
+def test_a_rejected_change_leaves_the_queue_when_its_offset_is_rejected_too():
+    queue = write_queue.WriteQueue()
+    queue.add(["an operation"], 9, 1)
+    assert queue.on_rejected() is None
+    assert queue.start(1, EMPTY) == effects.WriteZk(1, EMPTY.with_offset(9, 1), [])
+    assert (queue.on_rejected(), queue.has_changes) == (effects.ReleaseRpcs(is_lost=True), False)

@@ -186,3 +186,25 @@ async def test_the_runner_ends_quietly_only_when_the_writer_has_stopped(autojump
     with nullcontext() if code is ErrorCode.NOT_CONTROLLER else pytest.raises(ApiError):
         await c.runner._until_writer_stops(task, scope := trio.CancelScope())
     assert scope.cancel_called is (code is ErrorCode.NOT_CONTROLLER)
+
+
+@pytest.mark.defect("SendDeltaRpcs of the migration failed")
+async def test_zookeeper_is_written_although_sending_to_brokers_fails(autojump_clock, c):
+    c.channels.on_send = lambda: 1 / 0
+    await c.write(SHRINK)
+    await c.until_written()
+    assert await c.differences() == []
+
+
+@pytest.mark.defect("(?s)please report this bug.*ZeroDivisionError")
+async def test_a_change_that_cannot_be_planned_is_logged_and_reconciled(autojump_clock, c, monkeypatch):
+    monkeypatch.setattr("pykraft.migration.zk_planner.ZkPlanner.delta", lambda *_: 1 / 0)
+    await c.write(SHRINK)
+    await c.until_written()
+    assert await c.differences() == []
+
+
+async def test_a_topic_that_is_recreated_in_one_commit_is_reported(autojump_clock, c):
+    name = c.image.topics_by_id[OLD].name
+    await c.write(RemoveTopicRecord(topic_id=OLD), TopicRecord(name=name, topic_id=b"n" * 16))
+    assert "merged-changes" in emitted(c, "kafka_problem_avoided", "problem")

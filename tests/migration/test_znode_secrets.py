@@ -26,3 +26,9 @@ def test_a_secret_that_cannot_be_decoded_is_an_error_of_its_znode():
     passwords = Mock(decode=Mock(side_effect=ValueError("bad padding")))
     with pytest.raises(ZnodeError, match=r"/config/brokers/1 .*ssl\.key\.password"):
         decode_passwords("/config/brokers/1", {"ssl.key.password": "x"}, passwords)
+
+
+@pytest.mark.parametrize("path", ["/controller", "/config/changes/config_change_0000000001", "/config/topics/t"])
+def test_a_znode_without_secrets_is_shown_as_it_is(path):
+    text = '{"version": 1,  "config": {"retention.ms": "1"}}'
+    assert znode_text(path, text.encode()) == text

@@ -1,12 +1,13 @@
 """Dumps of whole trees: what is read, written to a file, and loaded, with versions and counters."""
 
 import json
+from unittest.mock import patch
 
 import pytest
 
 from pykraft.common.formats import FormatVersionError
-from pykraft.zookeeper import paths
-from pykraft.zookeeper.acls import WORLD_ALL
+from pykraft.zookeeper import dump, paths
+from pykraft.zookeeper.acls import WORLD_ALL, ZkAcl
 from pykraft.zookeeper.dump import (
     Ephemerals,
     ZnodeDump,
@@ -15,7 +16,8 @@ from pykraft.zookeeper.dump import (
     tree_from_json,
     tree_to_json,
 )
-from pykraft.zookeeper.errors import RequestFailedError
+from pykraft.zookeeper.errors import RequestFailedError, ZooKeeperError
+from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.ops import get_data
 from pykraft.zookeeper.znodes import ZnodeError
 from tools.surface.samples import in_memory_zookeeper, run
@@ -133,3 +135,60 @@ def test_a_path_without_znodes_is_reported(capsys):
         assert run(*dump, "/controler").output == ""
         assert "found no znodes at /controler" in capsys.readouterr().err
         assert run(*dump, "controller").code == 2
+
+
+@pytest.mark.parametrize(("count", "expected"), [(0, [[]]), (10, [[3, 3], [3, 1], []]), (8, [[3, 3], [2]])])
+async def test_a_dump_is_loaded_in_full_transactions(count, expected, monkeypatch) -> None:
+    monkeypatch.setattr(dump, "OPS_PER_MULTI_MAX", 3)
+    monkeypatch.setattr(dump, "MULTIS_PER_BATCH_MAX", 2)
+    port = FakeZooKeeper(now_ms=lambda: 1).connect()
+    znodes = {f"/{number}": ZnodeDump(b"x", 0, False) for number in range(count)}
+    with patch.object(port, "multi_pipelined", wraps=port.multi_pipelined) as sent:
+        await load_tree(port, znodes)
+    assert [list(map(len, call.args[0])) for call in sent.call_args_list] == expected
+    assert await dump_tree(port) == znodes
+
+
+async def test_loading_fails_with_the_error_of_a_transaction() -> None:
+    port = FakeZooKeeper(now_ms=lambda: 1).connect()
+    with patch.object(port, "multi_pipelined", return_value=[ZooKeeperError("lost")]), pytest.raises(ZooKeeperError):
+        await load_tree(port, {"/a": ZnodeDump(b"x", 0, False)})
+
+
+async def test_a_denied_znode_fails_a_dump_that_does_not_collect_refusals() -> None:
+    port = FakeZooKeeper(now_ms=lambda: 1).connect()
+    await load_tree(port, {"/private": ZnodeDump(b"x", 0, False, (ZkAcl("sasl", "kafka", 31),))})
+    with pytest.raises(RequestFailedError, match="/private"):
+        await dump_tree(port)
+
+
+def test_data_that_is_not_text_is_kept_in_both_kinds_of_dump() -> None:
+    binary = {"/controller": ZnodeDump(b"\xff", 0, False)}
+    assert json.loads(tree_to_json(binary))["/controller"]["text"] is None
+    assert tree_from_json(tree_to_json(binary), "dump") == binary
+    line = dump.typed_line("/controller", binary["/controller"])
+    assert (line["text"], "error" in line, "value" in line) == (r"\xff", True, False)
+
+
+@pytest.mark.parametrize(
+    ("path", "data", "kind"),
+    [
+        ("/controller_epoch", b"3", "ControllerEpoch"),
+        ("/cluster/id", b'{"version":"1","id":"c"}', "ClusterId"),
+        ("/latest_producer_id_block", None, "ProducerIdBlock"),
+        ("/config/ips/10.0.0.1", b'{"version":1,"config":{}}', "Config"),
+        ("/config/users/u/clients/c", b'{"version":1,"config":{}}', "Config"),
+        ("/kafka-acl/Topic/a/b", b'{"version":1,"acls":[]}', "Acls"),
+        ("/kafka-acl-changes/acl_changes_0000000000", b"Topic:t", "AclChange"),
+        ("/kafka-acl-changes/acl_changes_0000000000", b"Topic", None),
+        ("/kafka-acl-changes/acl_changes_0000000000", b"Table:t", None),
+        ("/brokers/ids/1", b'{"version":0,"host":"h","port":1}', None),
+        ("/delegation_token/tokens/t", None, "DelegationToken"),
+        ("/admin/delete_topics/t", None, "DeleteTopic"),
+        ("/admin/reassign_partitions", b"{}", "ReassignPartitions"),
+        ("/brokers/ids/x", b"text", ""),
+    ],
+)
+def test_a_typed_line_has_the_kind_of_its_znode_or_an_error(path, data, kind) -> None:
+    line = dump.typed_line(path, ZnodeDump(data, 0, False))
+    assert (line.get("kind"), "error" in line) == (kind, kind is None)

@@ -225,3 +225,11 @@ def test_an_acl_rule_that_cannot_be_read_is_refused(rule: dict[str, str]) -> Non
     data = json.dumps({"version": 1, "acls": [entry]}).encode()
     with pytest.raises(ZnodeError, match="kafka-acls"):
         acl_znodes.decode_acl_entries("/kafka-acl/Topic/t", data)
+
+
+@pytest.mark.parametrize("version", range(1, 6))
+def test_each_version_of_a_broker_registration_adds_one_key(version: int) -> None:
+    added = ["endpoints", "rack", "listener_security_protocol_map", "features"]
+    data = json.dumps({"version": version, "host": "h", "port": 1, "rack": "r"}).encode()
+    written = json.loads(znodes.encode_broker_registration(znodes.decode_broker_registration(1, data)))
+    assert [key for key in added if key in written] == added[: version - 1]

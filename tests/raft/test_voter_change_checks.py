@@ -1,0 +1,39 @@
+"""Only a leader whose epoch and last change are committed changes the voter set."""
+
+import pytest
+
+from pykraft.protocol.errors import ErrorCode
+from pykraft.raft import voter_changes
+from pykraft.raft.events import ResignRequested, Started
+from pykraft.raft.voter_set import ReplicaKey, VoterNode
+from tests.raft import quorum_samples as samples
+
+KEY = ReplicaKey(7, b"d" * 16)
+
+
+def error_of(check, *arguments):
+    with pytest.raises(voter_changes.VoterChangeError) as refused:
+        check(*arguments)
+    return refused.value.code
+
+
+def test_a_leader_changes_no_voter_before_its_first_commit():
+    node = samples.node()
+    node.step(Started(), 0)
+    assert error_of(voter_changes.removed, node, KEY) is ErrorCode.REQUEST_TIMED_OUT
+
+
+def test_a_leader_changes_no_voter_after_it_has_resigned():
+    node = samples.led()
+    node.step(ResignRequested(node.epoch), 0)
+    assert error_of(voter_changes.updated, node, VoterNode(KEY)) is ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+
+def test_an_observer_is_not_a_voter():
+    assert error_of(voter_changes.check_is_voter, samples.led(), KEY) is ErrorCode.VOTER_NOT_FOUND
+
+
+@pytest.mark.parametrize("versions", [(0, 0), (2, 3)])
+def test_a_new_voter_must_support_the_kraft_version(versions):
+    node = VoterNode(KEY, {samples.LISTENER: ("host", 1)}, kraft_versions=versions)
+    assert error_of(voter_changes.check_node, node, samples.LISTENER) is ErrorCode.INVALID_REQUEST
