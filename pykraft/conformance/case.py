@@ -144,22 +144,22 @@ def recommended(*, is_harmless: bool = True) -> Iterator[None]:
         _departures.get().append(failure)
 
 
-_omissions: Final = ContextVar[list[str]]("omissions")
+_omissions: Final = ContextVar[list[tuple[str, Exception]]]("omissions")
 
 
 @contextmanager
-def collected_omissions() -> Iterator[list[str]]:
-    """Yield a list that receives the parts of the set-up without which the block has run."""
-    token = _omissions.set([])
+def collected_omissions(found: list[tuple[str, Exception]]) -> Iterator[None]:
+    """Append to `found` the parts of the set-up without which the block has run, each with its error."""
+    token = _omissions.set(found)
     try:
-        yield _omissions.get()
+        yield
     finally:
         _omissions.reset(token)
 
 
-def omit(part: str, error: FailedError | SkippedError) -> None:
+def omit(part: str, error: Exception) -> None:
     """Note for the report that the case runs without a part of its set-up, and why."""
-    _omissions.get([]).append(f"{part} ({error})")
+    _omissions.get([]).append((part, error))
 
 
 @contextmanager

@@ -231,6 +231,7 @@ async def _run(case: Case[T], target: T) -> Result:
     begun_s = trio.current_time()
     verdict, fields = Verdict.PASS, dict[str, Any]()
     traffic: Iterable[Sent] = ()
+    omissions: list[tuple[str, Exception]] = []
     checked_s = None
     try:
         async with target.case() as traffic:
@@ -238,11 +239,13 @@ async def _run(case: Case[T], target: T) -> Result:
                 with (
                     trio.fail_after(CASE_TIMEOUT_S),
                     collected_departures() as departures,
-                    collected_omissions() as omissions,
+                    collected_omissions(omissions),
                 ):
                     await case.check(target)
                 if omissions:
-                    fields["reason"] = f"ran without {'; '.join(dict.fromkeys(omissions))}"
+                    fields["reason"] = "ran without " + "; ".join(
+                        f"{part} ({why})" for part, why in dict(omissions).items()
+                    )
                 if departures:
                     verdict, fields = Verdict.WARN, _judged(departures[0])[1]
                     fields["rows"] = list(dict.fromkeys(row for each in departures for row in each.rows))

@@ -11,10 +11,19 @@ import trio
 
 from pykraft.broker.controller_client.identity import CAUGHT_UP_OFFSET
 from pykraft.client.metadata_log import set_replica
-from pykraft.conformance.case import FailedError, SkippedError, expect, if_possible, omit, only, require
+from pykraft.conformance.case import (
+    FailedError,
+    SkippedError,
+    collected_omissions,
+    expect,
+    if_possible,
+    omit,
+    only,
+    require,
+)
 from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.effects import NOT_FENCED, effect_of
-from pykraft.conformance.controller.observation import Failures, Observation
+from pykraft.conformance.controller.observation import Failures, Observation, Omissions
 from pykraft.conformance.controller.quorum_requests import fetch_at_end
 from pykraft.conformance.controller.target import Controller
 from pykraft.image.model import ResourceType
@@ -170,7 +179,7 @@ SCENARIOS: Final[Mapping[str, Sequence[Scenario]]] = {
 """The scenarios of each case. All but a case's first broker lead a partition. The stuck one delays each shutdown."""
 
 
-async def _watch(controller: Controller) -> Failures:
+async def _watch(controller: Controller, omissions: Omissions) -> Failures:
     session, failures = await session_s(controller), dict[str, FailedError | SkippedError | None].fromkeys(SCENARIOS)
     runs = [
         (name, number, scenario) for name, scenarios in SCENARIOS.items() for number, scenario in enumerate(scenarios)
@@ -182,7 +191,8 @@ async def _watch(controller: Controller) -> Failures:
 
     async def run(name: str, scenario: Scenario, broker: Broker) -> None:
         try:
-            await scenario(controller, broker, session)
+            with collected_omissions(omissions[name]):
+                await scenario(controller, broker, session)
         except (FailedError, SkippedError) as failure:
             failures[name] = failures[name] or failure
 

@@ -258,7 +258,11 @@ async def catches_up(migration: MigrationRun) -> None:
     image = await controller.image()
     committed, next_producer_id = of_log(image, DUAL_WRITTEN), image.producer_ids.next_producer_id
     await _fail_over(migration)
-    await mirror.agrees(unless=lambda key: key[0] in migration.reported)
+    excused = set(migration.reported)
+    if controller.release.rejects_non_voters:
+        # These releases must be restarted for an election, after which Kafka can lose credentials (`replayed-log`).
+        excused.add(Aspect.CREDENTIAL)
+    await mirror.agrees(unless=lambda key: key[0] in excused)
     if next_producer_id > 0:
         await migration.reaches(paths.PRODUCER_ID_BLOCK, "block_end", next_producer_id - 1)
     found = differences(committed, of_log(await controller.image(), DUAL_WRITTEN))

@@ -7,10 +7,10 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 import trio
 
-from pykraft.conformance.case import Case, FailedError, Group, Level, Option, SkippedError
+from pykraft.conformance.case import Case, FailedError, Group, Level, Option, SkippedError, collected_omissions
 from pykraft.conformance.controller.migration.mirror import note_reported
 from pykraft.conformance.controller.migration.run import MigrationRun, Seed, StuckError
-from pykraft.conformance.controller.observation import Failures, Observation
+from pykraft.conformance.controller.observation import Failures, Observation, Omissions
 from pykraft.conformance.controller.target import Controller
 
 GROUP: Final = Group[Controller]("C-MIG", "migration from ZooKeeper")
@@ -30,7 +30,7 @@ class Step(NamedTuple):
 STEPS: Final[list[Step]] = []
 
 
-async def migrate(controller: Controller) -> Failures:
+async def migrate(controller: Controller, omissions: Omissions) -> Failures:
     """Run the steps that apply to the release. Only a StuckError ends the migration early."""
     assert controller.settings.zookeeper is not None, "the case needs --zookeeper"
     if controller.release.advertises_migration_readiness and not controller.is_migrating:
@@ -47,7 +47,8 @@ async def migrate(controller: Controller) -> Failures:
             try:
                 if end is None and failures[case.id] is None:
                     controller.require_apis(case)
-                    await check(migration)
+                    with collected_omissions(omissions[case.id]):
+                        await check(migration)
             except StuckError as stuck:
                 failures[case.id] = stuck
                 end = FailedError(stuck.expected, stuck.got, stuck.field, cause=stuck.cause)
