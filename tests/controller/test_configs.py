@@ -7,7 +7,10 @@ from collections.abc import Mapping, Sequence
 import pytest
 
 from pykraft.controller.alter_configs import OpType, alter_configs, create_topic_configs, incremental_alter_configs
+from pykraft.controller.configs.unsupported import drop_unsupported_configs
 from pykraft.controller.errors import ApiError
+from pykraft.controller.releases import Release
+from pykraft.controller.secrets import is_secret_config
 from pykraft.image.metadata_version import MetadataVersion
 from pykraft.image.model import ConfigResource, ResourceType
 from pykraft.protocol.errors import ErrorCode
@@ -17,6 +20,7 @@ from pykraft.protocol.messages.incremental_alter_configs_request import (
     AlterConfigsResource,
     IncrementalAlterConfigsRequestData,
 )
+from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.protocol.records.config_record import ConfigRecord
 from tests.controller.cluster import Cluster
 
@@ -332,3 +336,17 @@ def test_new_topics_get_checked_configs(cluster: Cluster) -> None:
         with pytest.raises(ApiError) as refused:
             create_topic_configs(cluster.ctx(), name, configs_of_topic)
         assert refused.value.code is code
+
+
+def test_only_the_unknown_configs_of_a_topic_are_dropped_at_a_start() -> None:
+    cluster = Cluster()
+    configs = [(4, "", "custom"), (2, "t", "custom"), (2, "t", "retention.ms")]
+    cluster.apply([ApiMessageAndVersion(ConfigRecord(*config, "1"), 0) for config in configs])
+    drop_unsupported_configs(cluster.image, Release(4, 4))
+    assert list(cluster.image.configs.values()) == [{"custom": "1"}, {"retention.ms": "1"}]
+
+
+def test_an_unknown_config_is_secret_but_a_log_level_is_not() -> None:
+    assert is_secret_config(ResourceType.TOPIC, "custom")
+    assert not is_secret_config(ResourceType.TOPIC, "retention.ms")
+    assert not is_secret_config(ResourceType.BROKER_LOGGER, "custom")

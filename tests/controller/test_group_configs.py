@@ -8,8 +8,10 @@ import pytest
 
 from pykraft.controller.alter_configs import incremental_alter_configs
 from pykraft.controller.authorizer import AclOperation, AclResourceType
+from pykraft.controller.configs.group_definitions import check_group_configs
 from pykraft.controller.describe_configs import describe_configs
 from pykraft.controller.errors import ApiError
+from pykraft.controller.releases import Release
 from pykraft.image.metadata_version import MetadataVersion
 from pykraft.image.model import ConfigResource, ResourceType
 from pykraft.protocol.errors import ErrorCode
@@ -152,3 +154,9 @@ def test_from_4_3_on_the_broker_configs_behind_them_are_shown() -> None:
     assert "share.assignor.offload.enable" not in found
     assert alter(cluster, "g", ("share.assignor.offload.enable", "false")) is ErrorCode.NONE
     assert "share.assignor.offload.enable" in {each.name for each in describe(cluster, "g").configs}
+
+
+def test_an_internal_topic_takes_no_dead_letters() -> None:
+    check_group_configs(Release(4, 4), {}, "g", {"errors.deadletterqueue.topic.name": "_dead"})
+    with pytest.raises(ApiError, match="__dead"):
+        check_group_configs(Release(4, 4), {}, "g", {"errors.deadletterqueue.topic.name": "__dead"})

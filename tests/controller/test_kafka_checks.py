@@ -2,7 +2,9 @@
 
 import pytest
 
+from pykraft.controller.configs.broker_definitions import dynamic_config_problem
 from pykraft.controller.configs.controller_config import ConfigError, ControllerConfig
+from pykraft.controller.known_keys import check_keys
 
 VALID = {
     "process.roles": "controller",
@@ -19,6 +21,12 @@ VALID = {
     [
         ("3.9", "log.retention.ms", "0", True),
         ("3.9", "log.retention.ms", "-1", False),
+        ("3.9", "log.roll.ms", "0", True),
+        ("3.9", "log.roll.ms", "1", False),
+        ("4.0", "controller.quorum.voters", "1@text host:9093", True),
+        ("3.9", "controller.quorum.voters", "1@text host:9093", False),
+        ("3.9", "remote.log.manager.copier.thread.pool.size", "0", True),
+        ("3.9", "remote.log.storage.manager.class.name", "", True),
         ("3.9", "broker.id", "2", True),
         ("3.9", "broker.id", "1", False),
         ("4.2", "log.dirs", "/a,,/b", True),
@@ -46,3 +54,38 @@ def test_the_warning_names_the_setting(caplog, release, key, value, is_rejected)
 def test_a_strict_reading_refuses_an_invalid_value():
     with pytest.raises(ConfigError, match=r"log\.retention\.ms"):
         ControllerConfig.from_properties(VALID | {"log.retention.ms": "0"}, strict=True)
+
+
+SASL = {"security.inter.broker.protocol": "SASL_PLAINTEXT", "sasl.mechanism.inter.broker.protocol": "PLAIN"}
+
+
+@pytest.mark.parametrize(
+    ("changes", "named"),
+    [
+        ({"advertised.listeners": "UNMAPPED://host:1"}, "UNMAPPED"),
+        ({"inter.broker.listener.name": "INTERNAL", "security.inter.broker.protocol": "PLAINTEXT"}, "both"),
+        (SASL, "sasl.enabled.mechanisms"),
+        (SASL | {"sasl.enabled.mechanisms": "GSSAPI,PLAIN"}, None),
+    ],
+)
+def test_settings_that_contradict_each_other_get_a_warning_unless_that_is_off(caplog, changes, named):
+    ControllerConfig.from_properties(VALID | changes, warn=False)
+    ControllerConfig.from_properties(VALID | changes)
+    assert [named in message for message in caplog.messages if "would reject" in message] == ([True] if named else [])
+
+
+def test_a_controller_needs_the_name_of_its_listener():
+    with pytest.raises(ConfigError, match=r"controller\.listener\.names"):
+        ControllerConfig.from_properties({"controller.listener.names": ""})
+
+
+def test_a_group_setting_of_a_later_release_is_known_but_a_misspelt_one_is_not():
+    with pytest.raises(ConfigError, match=r"^group\.consumer\.misspelt"):
+        check_keys(["group.consumer.regex.refresh.interval.ms", "group.consumer.misspelt"])
+
+
+def test_read_only_configs_among_dynamic_ones_are_named_together():
+    dynamic = {"log.cleaner.threads": "2"}
+    assert dynamic_config_problem(dynamic, per_broker=True) is None
+    problem = dynamic_config_problem(dynamic | {"node.id": "1", "log.dirs": "/a"}, per_broker=True)
+    assert problem.endswith("Set(node.id, log.dirs)")

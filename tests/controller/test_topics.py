@@ -368,3 +368,25 @@ def test_too_many_new_partitions_refuse_the_request() -> None:
     cluster = ready()
     with pytest.raises(TooManyRecordsError):
         grow(cluster, CreatePartitionsTopic("old", 2_000_000_000, None))
+
+
+def test_a_release_that_counts_additional_partitions_accepts_its_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pykraft.controller.partitions.RECORDS_PER_USER_OPERATION_MAX", 2)
+    cluster = Cluster()
+    cluster.start(1)
+    cluster.create("t", [1])
+    cluster.stand_for("4.4")
+    cluster.run(lambda ctx: create_partitions(ctx, CreatePartitionsRequestData([CreatePartitionsTopic("t", 3, None)])))
+    assert len(cluster.image.topics_by_name["t"].partitions) == 3
+
+
+def test_each_colliding_name_of_a_request_is_rejected() -> None:
+    cluster = Cluster()
+    cluster.start(1)
+    cluster.create("a.b", [1])
+    request = CreateTopicsRequestData([CreatableTopic(name, 1, 1) for name in ("c_d", "a_b")])
+    results = cluster.run(lambda ctx: create_topics(ctx, request, 7)).topics
+    assert {result.name: result.error_code for result in results} == {
+        "c_d": 0,
+        "a_b": ErrorCode.INVALID_TOPIC_EXCEPTION,
+    }

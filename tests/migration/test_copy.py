@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 import trio
 
+from pykraft.controller.activation import activation_records
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.errors import ApiError
 from pykraft.image.metadata_version import MetadataVersion
@@ -570,3 +571,13 @@ async def test_the_copy_reports_its_batches_and_each_topic_that_stays_behind(aut
         await until_copied(h)
     assert caplog.messages.count("Not migrating pending deleted topic: going") == 1
     assert [event["batches"] for event in h.events if event["event"] == "migration_copied"] == [1]
+
+
+async def test_a_value_that_has_grown_too_long_since_the_check_aborts_the_copy(autojump_clock) -> None:
+    config = json.dumps({"version": 1, "config": {"cleanup.policy": "x" * 40_000}})
+    server = server_with({**topic_nodes("t"), paths.topic_config("t"): config})
+    async with migrating_controller(server.connect(), lead=False) as h:
+        await h.writer.write(activation_records, runs_in_premigration=True)
+        with pytest.raises(ZnodeError, match=paths.topic_config("t")):
+            await copy_metadata(h.port, h.writer, PlainPasswords(), Random(1), 200)
+        assert (h.image.in_transaction, h.image.topics_by_name) == (False, {})

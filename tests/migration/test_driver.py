@@ -202,3 +202,10 @@ def test_the_polls_of_a_long_wait_spread_around_a_minute():
         waits.append(only(effects.SetTimer, harness.done()).at_ms - harness.now_ms)
         harness.wait()
     assert 58_800 <= min(waits[10:]) < 59_000 < 61_000 < max(waits) <= 61_200
+
+
+def test_a_loaded_snapshot_makes_a_waiting_driver_look_for_brokers_at_once() -> None:
+    harness = DriverHarness()
+    harness.reach(S.WAIT_FOR_BROKERS)
+    only(effects.SetTimer, harness.done())
+    only(effects.ReadBrokerIds, harness.load_image())

@@ -109,3 +109,16 @@ async def test_a_lost_response_is_reported_once_if_the_write_was_applied(site, m
     monkeypatch.undo()
     await zookeeper.learn_version(await zookeeper.learn_version(state))
     assert site.avoided == avoided
+
+
+async def test_pykraft_replaces_a_leftover_config(site):
+    zookeeper, state = await site.claim(like_kafka=False)
+    make(site.server, {paths.topic_config("t"): "old"})
+    await zookeeper.write(NEW_TOPIC, state, store=True)
+    assert ({text(site.server, path) for path in TOPIC_ZNODES}, site.avoided) == ({"new"}, ["leftover-config"])
+
+
+@pytest.mark.parametrize(("quorum_epoch", "avoided"), [(52, []), (53, ["controller-epoch"])])
+async def test_a_quorum_that_is_two_epochs_ahead_is_no_problem(site, quorum_epoch, avoided):
+    await site.claim(like_kafka=False, leader=EMPTY.with_leader(3000, quorum_epoch))
+    assert site.avoided == avoided

@@ -5,6 +5,7 @@ import pytest
 from pykraft.migration.unwritable import require_encodable, unwritable, znode_of
 from pykraft.protocol.errors import EncodeError
 from pykraft.protocol.record_frame import ApiMessageAndVersion
+from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.records.delegation_token_record import DelegationTokenRecord
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
 from pykraft.protocol.records.producer_ids_record import ProducerIdsRecord
@@ -37,3 +38,9 @@ def test_the_first_record_that_does_not_fit_names_the_error():
     assert unwritable(good, error := EncodeError("field", "other")) is error
     with pytest.raises(ZnodeError, match="/brokers/topics/t/partitions/0/state"):
         require_encodable([*bad, ApiMessageAndVersion(scram("u" * 40_000), 0)])
+
+
+def test_a_throttle_that_is_too_long_has_its_own_remedy():
+    record = ConfigRecord(2, "t", "leader.replication.throttled.replicas", "0:1," * 10_000)
+    with pytest.raises(ZnodeError, match="kafka-reassign-partitions"):
+        require_encodable([ApiMessageAndVersion(record, 0)])

@@ -192,3 +192,10 @@ def test_data_that_is_not_text_is_kept_in_both_kinds_of_dump() -> None:
 def test_a_typed_line_has_the_kind_of_its_znode_or_an_error(path, data, kind) -> None:
     line = dump.typed_line(path, ZnodeDump(data, 0, False))
     assert (line.get("kind"), "error" in line) == (kind, kind is None)
+
+
+@pytest.mark.parametrize("name", TREES)
+def test_every_znode_that_kafka_wrote_is_decoded(name: str) -> None:
+    lines = [dump.typed_line(*item) for item in tree_from_json(tree_path(name).read_bytes(), name).items()]
+    assert [line for line in lines if "error" in line] == []
+    assert {"Feature", "TopicAssignment", "PartitionState"} <= {line["kind"] for line in lines}

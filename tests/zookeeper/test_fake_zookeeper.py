@@ -118,3 +118,20 @@ def test_paths_that_zookeeper_accepts(path: str) -> None:
 @pytest.mark.parametrize("path", ["", "a", "/a/", "//", "/a//b", "/.", "/a/../b", "/a\x00", "/a\x7f", "/\ue000"])
 def test_paths_that_zookeeper_refuses(path: str) -> None:
     assert not valid_path(path)
+
+
+@pytest.mark.parametrize(
+    ("edit", "error"),
+    [
+        (lambda server: server.set("/missing", "x"), KeyError),
+        (lambda server: server.create("/a/b", "x"), ValueError),
+        (lambda server: server.delete("/a"), ValueError),
+        (lambda server: (server.kill(), server.set("/a/b", "x")), NotConnectedError),
+    ],
+)
+def test_an_impossible_edit_changes_nothing(edit, error) -> None:
+    server = FakeZooKeeper(now_ms=lambda: 1)
+    server.create("/a/b", "kept")
+    with pytest.raises(error):
+        edit(server)
+    assert server.tree.nodes["/a/b"].data == b"kept"

@@ -9,7 +9,14 @@ import trio
 
 from pykraft.lab.cluster import Node, free_port
 from pykraft.zookeeper import kazoo_port
-from pykraft.zookeeper.errors import AuthError, ConnectionLossError, ConnectTimeoutError, NotConnectedError, ZkCode
+from pykraft.zookeeper.errors import (
+    AuthError,
+    ConnectionLossError,
+    ConnectTimeoutError,
+    NotConnectedError,
+    RequestTooLargeError,
+    ZkCode,
+)
 from pykraft.zookeeper.kazoo_port import KazooPort, ZooKeeperConfig, open_zookeeper
 from pykraft.zookeeper.ops import get_children, get_data
 from pykraft.zookeeper.port import (
@@ -25,7 +32,7 @@ from pykraft.zookeeper.port import (
 )
 
 from .harness import RealHarness
-from .stub_server import GET_DATA, MULTI, MULTI_READ, StubServer
+from .stub_server import CLOSE, GET_DATA, MULTI, MULTI_READ, StubServer
 
 DEADLINE_S = 60
 
@@ -202,3 +209,46 @@ async def test_an_abandoned_session_stays_until_its_timeout(zookeeper_node: Node
             port.abandon()
     async with open_zookeeper(config) as port:
         assert (await get_data(port, path) is not None) is abandoned
+
+
+@pytest.fixture
+async def stub(nursery: trio.Nursery) -> StubServer:
+    server = StubServer({"/": b""})
+    await nursery.start(server.serve)
+    return server
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("is_abandoned", "closes"), [(False, 1), (True, 0)])
+async def test_an_abandoned_session_is_not_closed(stub: StubServer, is_abandoned: bool, closes: int) -> None:
+    async with open_zookeeper(ZooKeeperConfig(connect=stub.address)) as port:
+        if is_abandoned:
+            port.abandon()
+    assert stub.asked[CLOSE] == closes
+
+
+@pytest.mark.integration
+async def test_the_session_timeout_is_that_which_the_server_grants(stub: StubServer) -> None:
+    async with open_zookeeper(ZooKeeperConfig(connect=stub.address)) as port:
+        assert await port.granted_session_ms(90_000) == 6_000
+
+
+@pytest.mark.integration
+async def test_a_request_above_the_limit_is_not_sent(stub: StubServer) -> None:
+    async with open_zookeeper(ZooKeeperConfig(connect=stub.address, request_bytes_max=1000)) as port:
+        with pytest.raises(RequestTooLargeError, match="/large"):
+            await port.multi([Create("/small"), Create("/large", bytes(1000))])
+    assert stub.asked[MULTI] == 0
+
+
+@pytest.mark.integration
+async def test_reads_go_on_one_by_one_after_a_move_to_a_server_before_3_6(stub: StubServer) -> None:
+    reads = [GetData("/a"), GetData("/b")]
+    async with open_zookeeper(ZooKeeperConfig(connect=stub.address)) as port:
+        port._multi_read = True  # As after a first connection to a newer server of the ensemble.
+        connections = port.session.status.connections
+        with pytest.raises(ConnectionLossError):
+            await port.read_many(reads)
+        with trio.fail_after(DEADLINE_S):
+            await port.session.wait_connected(after_connection=connections)
+        assert await port.read_many(reads) == [ReadError(ZkCode.NO_NODE)] * 2

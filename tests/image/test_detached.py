@@ -1,0 +1,45 @@
+"""A value that a test has read from the image stays as it is when the image changes."""
+
+from dataclasses import make_dataclass
+from operator import attrgetter, itemgetter
+from types import MappingProxyType, SimpleNamespace
+from typing import NamedTuple
+
+import msgspec
+import pytest
+
+from pykraft.image.detached import detached
+from pykraft.image.model import TopicImage
+
+INNER = attrgetter("inner")
+
+
+@pytest.mark.parametrize(
+    ("wrap", "unwrap"),
+    [
+        (lambda inner: TopicImage("t", bytes(16), inner), attrgetter("partitions")),
+        (dict.keys, list),
+        (dict.values, list),
+        (dict.items, dict),
+        (MappingProxyType, dict),
+        (lambda inner: iter([inner]), next),
+        (lambda inner: (inner,), itemgetter(0)),
+        (NamedTuple("Row", [("inner", dict)]), INNER),
+        (lambda inner: SimpleNamespace(inner=inner), INNER),
+        (make_dataclass("Frozen", ["inner"], frozen=True), INNER),
+        (msgspec.defstruct("Struct", ["inner"]), INNER),
+    ],
+)
+def test_a_later_change_does_not_show(wrap, unwrap):
+    original = {1: 1}
+    copied = detached(wrap(original))
+    original[2] = 2
+    assert list(unwrap(copied)) == [1]
+
+
+def test_a_part_that_occurs_twice_is_copied_once():
+    shared = {1}
+    first, second = detached([shared, shared])
+    shared.add(2)
+    assert first is second
+    assert first == {1}

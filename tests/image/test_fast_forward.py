@@ -1,0 +1,106 @@
+"""Fast-forwarding gives the image of a plain replay, and the difference of two images leads back to the first."""
+
+from random import Random
+
+import pytest
+
+from pykraft.image import fast_forward
+from pykraft.image.difference import difference
+from pykraft.image.errors import ReplayError
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.protocol.record_frame import encode_record
+from pykraft.protocol.records.config_record import ConfigRecord
+from pykraft.protocol.records.no_op_record import NoOpRecord
+from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
+from pykraft.protocol.records.partition_record import PartitionRecord
+from pykraft.protocol.records.producer_ids_record import ProducerIdsRecord
+from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
+from pykraft.protocol.records.topic_record import TopicRecord
+from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
+from tests.image.contents import contents
+from tests.profile import seeds
+from tests.situations import reached
+
+A, B, C = (letter * 16 for letter in (b"a", b"b", b"c"))
+
+
+def topic(topic_id):
+    partitions = [
+        PartitionRecord(partition_id=n, topic_id=topic_id, replicas=[1, 2], isr=[1, 2], leader=1) for n in (0, 1)
+    ]
+    return [TopicRecord(name=topic_id.decode(), topic_id=topic_id), *partitions]
+
+
+def replayed(records):
+    image = MetadataImage()
+    for offset, record in enumerate(records):
+        image.apply(record, offset, 1)
+    return image
+
+
+def random_record(rng):
+    change = PartitionChangeRecord(
+        partition_id=rng.randrange(2),
+        topic_id=A,
+        isr=rng.choice([None, [1], [2, 1]]),
+        leader=rng.choice([-2, -1, 2]),
+        replicas=rng.choice([None, None, [2, 1], list(range(300))]),
+    )
+    return rng.choices([change, NoOpRecord(), ConfigRecord(4, "", "k", "v"), topic(A)[1]], [6, 1, 1, 1])[0]
+
+
+@pytest.mark.reaches("an empty batch", "a partition is replaced after a change")
+@pytest.mark.parametrize("cache_max", [1, 1000])
+@pytest.mark.parametrize("seed", seeds(1, nightly=20))
+def test_the_image_is_that_of_a_plain_replay(seed, cache_max, monkeypatch):
+    monkeypatch.setattr(fast_forward, "_PLACES_MAX", cache_max)
+    monkeypatch.setattr(fast_forward, "SHARED_MAX", cache_max)
+    rng, records = Random(seed), topic(A)
+    image = replayed(records)
+    forward = fast_forward.FastForward(image)
+    for _ in range(200):
+        batch = [random_record(rng) for _ in range(rng.randrange(6))]
+        reached("an empty batch", not batch)
+        reached(
+            "a partition is replaced after a change",
+            topic(A)[1] in batch and isinstance(batch[0], PartitionChangeRecord),
+        )
+        forward.apply([encode_record(record, 0) for record in batch], range(len(records), len(records) + len(batch)), 1)
+        records += batch
+        assert image.offset == len(records) - 1
+    forward.flush()
+    assert contents(image) == contents(replayed(records))
+
+
+@pytest.mark.parametrize(("topic_id", "number"), [(B, 0), (A, 2)])
+def test_a_change_of_an_unknown_partition_fails_at_its_offset(topic_id, number):
+    image = replayed(topic(A))
+    batch = [
+        PartitionChangeRecord(partition_id=0, topic_id=A),
+        PartitionChangeRecord(partition_id=number, topic_id=topic_id),
+    ]
+    with pytest.raises(ReplayError, match="offset 4"):
+        fast_forward.FastForward(image).apply([encode_record(record, 0) for record in batch], [3, 4], 1)
+    assert image.offset == 3
+
+
+@pytest.mark.parametrize(
+    "later",
+    [
+        topic(C),
+        [RemoveTopicRecord(topic_id=B)],
+        [PartitionChangeRecord(partition_id=1, topic_id=A, leader=2)],
+        [ConfigRecord(4, "", "k", "v")],
+        [ProducerIdsRecord(1, 1, 1000)],
+        [ZkMigrationStateRecord(zk_migration_state=2)],
+    ],
+)
+def test_the_difference_of_two_images_is_the_delta_of_the_records_between_them(later):
+    before, after = replayed(topic(A) + topic(B)), replayed(topic(A) + topic(B))
+    after.take_delta()
+    for record in later:
+        after.apply(record, after.offset + 1, 1)
+    delta = difference(before, after)
+    assert delta.topics.keys() == after.take_delta().topics.keys()
+    after.revert(delta)
+    assert contents(after) == contents(before)
