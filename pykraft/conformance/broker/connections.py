@@ -142,6 +142,12 @@ async def unknown_apis(broker: Broker) -> None:
         first, middle, last = (ApiVersion(key, 90, FUTURE_VERSION) for key in (UNKNOWN, 2**15 - 1, 256 + ApiKey.FETCH))
         response.api_keys = [first, *known[:3], middle, *known[3:], last]
         response.unknown_tagged_fields = tags
+        for name in "supported_features", "finalized_features":
+            setattr(
+                response,
+                name,
+                [structs.replace(entry, unknown_tagged_fields=tags) for entry in getattr(response, name)],
+            )
 
     await broker.serving()
     usual = await connects_again(broker)

@@ -453,7 +453,7 @@ async def high_watermark(controller: Controller) -> None:
         if number % 20 == 0:
             await broker.heartbeat()
             await controller.topic([broker])
-        request = fetch_from(controller, epoch, (start, end, start, BEYOND)[number % 4], epoch)
+        request = fetch_from(controller, epoch, (start, end, start, BEYOND)[number % 4], epoch, max_wait_ms=number % 5)
         if number % 3 == 0:
             request.max_bytes = request.topics[0].partitions[0].partition_max_bytes = 1
         found = (await fetch(controller, request)).high_watermark
@@ -475,8 +475,10 @@ async def committed(controller: Controller) -> None:
         request = await fetch_at_end(controller)
         set_replica(request, version, controller.observer_id if controller.is_varied else -1)
         broker = await controller.fenced_broker()
-        found = (await fetch(controller, request, version)).high_watermark
-        require(found > broker.epoch, f"{PARTITION}.highWatermark", f"> {broker.epoch}", found)
+        expiring = await fetch_at_end(controller, SHORT_WAIT_MS)
+        for sent, sent_version in (request, version), (expiring, None):
+            found = (await fetch(controller, sent, sent_version)).high_watermark
+            require(found > broker.epoch, f"{PARTITION}.highWatermark", f"> {broker.epoch}", found)
 
 
 @GROUP.case(

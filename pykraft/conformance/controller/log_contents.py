@@ -432,12 +432,14 @@ async def read_again(controller: Controller) -> None:
     known, pairs = {batch.base_offset: batch for batch in log.batches}, list(pairwise(log.batches))
     # The first response has most of the log. The others begin at a control batch, or near the log's end.
     starts = [pairs[0], *[pair for pair in pairs if pair[1].is_control][-3:], *pairs[-REFETCHED_MAX::3], pairs[-1]]
-    for (before, batch), version in zip(starts, cycle(controller.each_version(ApiKey.FETCH, LOG.lowest))):
-        partition = await fetch(
-            controller, fetch_request(log.leader_epoch, batch.base_offset, before.leader_epoch), version
-        )
+    positions = [(batch, batch.base_offset, before.leader_epoch) for before, batch in starts]
+    inside = [(batch, batch.base_offset + 1, batch.leader_epoch) for batch in log.batches if batch.record_count > 1]
+    versions = cycle(controller.each_version(ApiKey.FETCH, LOG.lowest))
+    for (batch, offset, last_epoch), version in zip([*positions, *inside[-2:]], versions, strict=False):
+        partition = await fetch(controller, fetch_request(log.leader_epoch, offset, last_epoch), version)
         if partition.snapshot_id.epoch < 0:  # A snapshot may have replaced the batch meanwhile.
-            expect_equal("refetched batch's", batch, first_batch(partition))
+            if offset == batch.base_offset:
+                expect_equal("refetched batch's", batch, first_batch(partition))
             data, position = whole_batches(partition.records or b""), 0
             while (
                 position + HEADER_SIZE <= len(data)

@@ -6,6 +6,7 @@ from itertools import pairwise
 from typing import Final
 
 from pykraft.conformance.case import Group, Level, expect, expect_equal, expect_rejections, if_possible, on, require
+from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.rejections import error_codes
 from pykraft.conformance.controller.rounds import in_rounds
 from pykraft.conformance.controller.situations import registered_brokers, unregister, unregistered_senders
@@ -13,6 +14,7 @@ from pykraft.conformance.controller.target import Controller
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.allocate_producer_ids_request import AllocateProducerIdsRequestData
 from pykraft.protocol.messages.allocate_producer_ids_response import AllocateProducerIdsResponseData
+from pykraft.protocol.uuids import random_uuid
 
 GROUP: Final = Group[Controller]("C-PID", "AllocateProducerIds", runs=in_rounds)
 REQUESTS_AT_ONCE: Final = 5
@@ -41,14 +43,24 @@ def _require_disjoint(blocks: list[AllocateProducerIdsResponseData]) -> None:
     mutant=on("AllocateProducerIds", change={"producer_id_start": 0}),
 )  # fmt: skip
 async def blocks(controller: Controller) -> None:
-    first, second, fenced = await controller.brokers(live=2, fenced=1)
+    first, second = await controller.live_brokers(2)
     found: list[AllocateProducerIdsResponseData] = []
-    for broker in first, first, second, first, fenced:
-        if broker is fenced:
-            with if_possible("a broker that was unregistered"):
-                await unregister(controller, first)
-            await fenced.heartbeat()
+
+    async def allocate(broker: Broker) -> None:
         found.append(await controller.send(AllocateProducerIdsRequestData(broker.id, broker.epoch)))
+
+    for broker in first, first, second, first:
+        await allocate(broker)
+    if controller.is_varied:  # The broker with the last block restarts, and then leaves.
+        await first.heartbeat(want_fence=True)
+        with if_possible("a restarted broker"):
+            if (await first.register(incarnation_id=random_uuid(controller.random))).error_code:
+                await unregister(controller, first)  # From 4.0 on, Kafka keeps the session of a fenced broker.
+                await first.reincarnate()
+            await first.unfence()
+            await allocate(first)
+            await unregister(controller, first)
+        await allocate(second)
     _require_disjoint(found)
     starts = [block.producer_id_start for block in found]
     expect_equal("AllocateProducerIdsResponse.producerIdStart", sorted(starts), starts)

@@ -23,7 +23,8 @@ from pykraft.conformance.controller.migration.facts import SENT_PARTITIONS, Aspe
 from pykraft.conformance.controller.migration.mirror import Mirror
 from pykraft.conformance.controller.migration.run import HOSTS, MigrationRun
 from pykraft.conformance.controller.migration.seeds import usual_topic
-from pykraft.conformance.controller.migration.steps import step
+from pykraft.conformance.controller.migration.steps import again, step
+from pykraft.conformance.controller.migration.takeover import names_epochs
 from pykraft.conformance.controller.partitions import Election, Partition, Place
 from pykraft.conformance.controller.situations import States, unregister
 from pykraft.conformance.controller.target import assigned_topic
@@ -325,6 +326,9 @@ async def _expect_higher_epochs(migration: MigrationRun, change: Awaitable[objec
                 leader_epoch=state.leader_epoch,
                 isr=list(state.isr),
             )
+
+
+again("C-MIG-08")(names_epochs)  # A broker forgets its requests when it restarts.
 
 
 @step(

@@ -182,6 +182,7 @@ async def takes_over(migration: MigrationRun) -> None:
 
     znodes = migration.znodes
     await znodes.write({paths.broker_id(broker_id): {} for broker_id in migration.ids[HOSTS:]})
+    await migration.pause(0.5)  # The controller may be in a check that has read /brokers/ids already.
     await migration.start(migration.brokers[HOSTS])
     await migration.pause()
     await migration.controller.repeat(are_unfenced, bool)  # Only these are sure to get the requests after the copy.
