@@ -15,6 +15,8 @@ from tests.simulator.mutants import MUTANTS
 CI_SEEDS = {"quorum": 300, "migration": 10, "replication": 2_000, "transactions": 40}
 SEARCHED_SEEDS = 300
 PARTS = 100 if NIGHTLY else 10
+CAUGHT_DEFECTS = {"a_half_done_copy_is_left_open": pytest.mark.defect("a transaction is open")}
+"""The mistakes that the product itself notices and logs."""
 
 
 @pytest.mark.integration
@@ -26,7 +28,7 @@ def test_every_seed_ends_well(scenario: str, part: int) -> None:
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("name", MUTANTS)
+@pytest.mark.parametrize("name", [pytest.param(name, marks=CAUGHT_DEFECTS.get(name, ())) for name in MUTANTS])
 def test_a_mistake_is_found(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     mutant = MUTANTS[name]
     mutant.change(monkeypatch)
