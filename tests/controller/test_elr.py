@@ -10,12 +10,14 @@ import pytest
 from pykraft.controller.alter_configs import OpType, alter_configs, incremental_alter_configs
 from pykraft.controller.errors import ApiError
 from pykraft.controller.features import UpgradeType, update_features
+from pykraft.controller.unregister import unregister_broker
 from pykraft.image.metadata_version import ELR_VERSION, FEATURE_NAME, MetadataVersion
 from pykraft.image.model import ConfigResource, ResourceType
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import alter_configs_request as legacy
 from pykraft.protocol.messages import incremental_alter_configs_request as incremental
 from pykraft.protocol.messages.broker_registration_request import Feature
+from pykraft.protocol.messages.unregister_broker_request import UnregisterBrokerRequestData
 from pykraft.protocol.messages.update_features_request import FeatureUpdateKey, UpdateFeaturesRequestData
 from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.protocol.records.clear_elr_record import ClearElrRecord
@@ -202,3 +204,14 @@ def test_it_depends_on_the_metadata_version() -> None:
     enable(cluster, metadata_version=23)
     assert cluster.image.is_elr_enabled
     assert cluster.image.metadata_version is V.IBP_4_0_IV1
+
+
+def test_an_unregistration_holds_an_election_only_where_the_broker_was_eligible() -> None:
+    cluster = elr_cluster(1, 2, 3)
+    cluster.create("a", [1, 3], [2, 3])
+    cluster.expire(3)
+    cluster.expire(1, 2)
+    back(cluster, 3)
+    cluster.apply([ApiMessageAndVersion(ConfigRecord(2, "a", "unclean.leader.election.enable", "true"), 0)])
+    cluster.run(lambda ctx: unregister_broker(ctx, UnregisterBrokerRequestData(1)))
+    assert [cluster.partition("a", number).leader for number in (0, 1)] == [3, -1]

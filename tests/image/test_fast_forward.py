@@ -104,3 +104,14 @@ def test_the_difference_of_two_images_is_the_delta_of_the_records_between_them(l
     assert delta.topics.keys() == after.take_delta().topics.keys()
     after.revert(delta)
     assert contents(after) == contents(before)
+
+
+@pytest.mark.parametrize(
+    ("fields", "expected"),
+    [({"leader": 2}, (None, 2)), ({"isr": [1]}, ((1,), -2)), ({"isr": [2], "leader": 2}, ((2,), 2))],
+)
+def test_a_change_of_only_isr_and_leader_takes_the_fast_path(fields, expected):
+    forward = fast_forward.FastForward(replayed(topic(A)))
+    value = encode_record(PartitionChangeRecord(partition_id=0, topic_id=A, **fields), 0)
+    assert forward.decoded(value) == expected
+    assert forward.change(iter([(3, 0, value)])) is None

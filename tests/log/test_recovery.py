@@ -330,3 +330,9 @@ def test_a_checkpoint_of_an_epoch_without_successor_is_damaged(tmp_path, epoch):
     with pytest.raises(CorruptLogError) as caught:
         MetadataLog.open(tmp_path)
     assert (caught.value.offset, caught.value.position) == (4, 0)
+
+
+def test_an_incomplete_batch_with_an_impossible_header_is_not_a_torn_tail(tmp_path: Path) -> None:
+    damaged = bytearray(LAST[:-10])
+    damaged[16] = 1
+    assert "magic 1" in assert_corrupt(tmp_path, KEPT + damaged, len(KEPT), 3)

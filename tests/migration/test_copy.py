@@ -581,3 +581,13 @@ async def test_a_value_that_has_grown_too_long_since_the_check_aborts_the_copy(a
         with pytest.raises(ZnodeError, match=paths.topic_config("t")):
             await copy_metadata(h.port, h.writer, PlainPasswords(), Random(1), 200)
         assert (h.image.in_transaction, h.image.topics_by_name) == (False, {})
+
+
+@pytest.mark.parametrize(("configured", "batches"), [(2, 3), (6, 2)])
+async def test_a_batch_has_the_configured_size_or_that_of_a_write(autojump_clock, monkeypatch, configured, batches):
+    monkeypatch.setattr("pykraft.server.migration.jobs.COPY_RECORDS_PER_WRITE_MIN", 4)
+    server = server_with({path: data for name in "abcdef" for path, data in topic_nodes(name).items()})
+    async with migrating_controller(server.connect(), lead=False) as h:
+        await h.writer.write(activation_records, runs_in_premigration=True)
+        _, manifest = await copy_metadata(h.port, h.writer, PlainPasswords(), Random(1), configured)
+    assert (manifest.records, manifest.batches) == (12, batches)

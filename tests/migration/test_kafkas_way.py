@@ -149,7 +149,7 @@ def test_what_a_change_writes(sides, before, records, own, kafkas):
 def test_kafka_creates_neither_the_parent_of_an_acl_nor_a_missing_topic(op):
     existing = {"/brokers", "/brokers/topics", "/kafka-acl"}
     assert repair([op], existing)[-1] == Create(op.path, b"")
-    with pytest.raises(ReproducedError):
+    with pytest.raises(ReproducedError, match="no-acl-paths" if isinstance(op, Create) else "lost-write"):
         repair([op], existing, KAFKA)
 
 
@@ -316,3 +316,11 @@ def test_a_rejected_change_leaves_the_queue_when_its_offset_is_rejected_too():
     assert queue.on_rejected() is None
     assert queue.start(1, EMPTY) == effects.WriteZk(1, EMPTY.with_offset(9, 1), [])
     assert (queue.on_rejected(), queue.has_changes) == (effects.ReleaseRpcs(is_lost=True), False)
+
+
+def test_kafka_rewrites_a_topic_if_one_of_several_changed_partitions_has_other_directories(sides):
+    sides.apply(*topic(1, "t", 2))
+    sides.image.take_delta()
+    sides.apply(change(directories=DIRECTORIES), replace(change(isr=[0]), partition_id=1))
+    operations = ZkPlanner(EPOCH, differences=KAFKA).delta(sides.image, sides.image.take_delta())
+    assert count_by_type(operations)["UpdateTopic"] == 1

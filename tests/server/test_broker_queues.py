@@ -158,3 +158,34 @@ async def test_each_error_in_a_response_is_logged_and_not_retried(nursery, caplo
     )
     cluster.channels.publish_delta(*cluster.commit(SHRINK))
     assert (await cluster.sent(), [each.levelname for each in caplog.records]) == ("L1 U1", ["WARNING"] * warnings)
+
+
+async def test_all_metadata_replaces_the_held_requests(nursery):
+    cluster = await started(nursery, like_kafka=True)
+    cluster.channels.hold_delta(*cluster.commit(SHRINK))
+    cluster.channels.publish_full(cluster.image, 6)
+    await cluster.sent()
+    cluster.channels.hold_delta(*cluster.commit(RemoveTopicRecord(topic_id=topic_id(2))))
+    cluster.channels.release_held(is_lost=False)
+    assert (await cluster.sent(), is_sending(cluster.channels)) == ("U1 S", False)
+
+
+async def test_a_deletion_is_forgotten_as_soon_as_its_stop_replica_is_acknowledged(nursery):
+    """Sent again, the StopReplica could delete a newer topic of that name."""
+    cluster = await started(nursery)
+    ask, undeleted = cluster.ask, []
+
+    async def note_and_ask(request, *others):
+        undeleted.append([name for name, _, _ in cluster.channels.undeleted_replicas(cluster.image, 1)])
+        return await ask(request, *others)
+
+    cluster.ask = note_and_ask
+    cluster.channels.publish_delta(*cluster.commit(RemoveTopicRecord(topic_id=topic_id(2))))
+    assert (await cluster.sent(), undeleted) == ("S U1", [["u"], []])
+
+
+async def test_a_kraft_broker_is_owed_no_deletion(nursery):
+    cluster = await started(nursery)
+    cluster.commit(RegisterBrokerRecord(broker_id=0))
+    cluster.channels.publish_delta(*cluster.commit(RemoveTopicRecord(topic_id=topic_id(2))))
+    assert [len(list(cluster.channels.undeleted_replicas(cluster.image, broker_id))) for broker_id in (0, 1)] == [0, 1]

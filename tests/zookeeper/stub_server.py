@@ -27,6 +27,7 @@ class StubServer:
         self.multis_seen: list[int] = []
         self.asked: Counter[int] = Counter()
         self.hang_ups = 0
+        self.multi_read_code = UNIMPLEMENTED
         self.port = 0
 
     @property
@@ -62,7 +63,7 @@ class StubServer:
     def _answer(self, kind: int, frame: bytes) -> tuple[int, bytes, bool]:
         """Result code, body, whether the connection stays open."""
         if kind == MULTI_READ:
-            return UNIMPLEMENTED, b"", False
+            return self.multi_read_code, b"", False
         if kind == MULTI:
             self.multis_seen[-1] += 1
             self.multis_answered -= 1

@@ -14,6 +14,7 @@ from pykraft.zookeeper.errors import (
     ConnectionLossError,
     ConnectTimeoutError,
     NotConnectedError,
+    RequestFailedError,
     RequestTooLargeError,
     ZkCode,
 )
@@ -252,3 +253,12 @@ async def test_reads_go_on_one_by_one_after_a_move_to_a_server_before_3_6(stub: 
         with trio.fail_after(DEADLINE_S):
             await port.session.wait_connected(after_connection=connections)
         assert await port.read_many(reads) == [ReadError(ZkCode.NO_NODE)] * 2
+
+
+@pytest.mark.integration
+async def test_a_denied_multi_read_is_not_taken_for_an_old_server(stub: StubServer) -> None:
+    stub.multi_read_code = ZkCode.NO_AUTH
+    with pytest.raises(RequestFailedError) as failed:
+        async with open_zookeeper(ZooKeeperConfig(connect=stub.address)):
+            pass
+    assert failed.value.code is ZkCode.NO_AUTH

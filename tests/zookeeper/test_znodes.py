@@ -233,3 +233,17 @@ def test_each_version_of_a_broker_registration_adds_one_key(version: int) -> Non
     data = json.dumps({"version": version, "host": "h", "port": 1, "rack": "r"}).encode()
     written = json.loads(znodes.encode_broker_registration(znodes.decode_broker_registration(1, data)))
     assert [key for key in added if key in written] == added[: version - 1]
+
+
+def test_a_registration_without_ports_has_kafkas_value_for_no_port() -> None:
+    registration = znodes.decode_broker_registration(1, b'{"version":5}')
+    assert (registration.port, registration.jmx_port) == (-1, -1)
+
+
+def test_the_id_after_a_producer_id_block_must_fit_64_bits() -> None:
+    def block(end: int) -> bytes:
+        return json.dumps({"version": 1, "broker": 0, "block_start": "0", "block_end": str(end)}).encode()
+
+    assert znodes.decode_producer_id_block(block(2**63 - 2)).block_end == 2**63 - 2
+    with pytest.raises(znodes.ZnodeError, match=str(2**63 - 1)):
+        znodes.decode_producer_id_block(block(2**63 - 1))
