@@ -76,6 +76,8 @@ class MigrationDriver:
         self._may_lead = False
         self._polls = 0
         self._poll_now = False
+        self._registered_at_check: set[int] = set()
+        """The brokers that had registered when /brokers/ids was last compared with them."""
         self._read_again = False
         self._job: int | None = None
         self._jobs = 0
@@ -173,6 +175,7 @@ class MigrationDriver:
         if reason is not None:
             self._wait(reason)
         else:
+            self._registered_at_check = set(image.brokers)
             self._start(effects.ReadAssignedBrokers(self._next_job()))
 
     def _on_assigned_brokers(self, event: events.AssignedBrokersRead, image: MetadataImage) -> None:
@@ -187,6 +190,8 @@ class MigrationDriver:
         )
         if reason is not None:
             self._wait(reason)
+        elif (image.brokers.keys() - self._registered_at_check) & event.replicas.keys():
+            self._poll_now = True  # A broker has returned during the read, so /brokers/ids may have further ones.
         else:
             self._follow(Trigger.BROKERS_READY)
 
