@@ -4,6 +4,7 @@ import math
 from contextlib import closing, contextmanager
 
 import pytest
+from confluent_kafka.admin import AdminClient
 
 from pykraft.broker.broker import clients_of
 from pykraft.broker.unsupported import REJECTED_APIS
@@ -90,6 +91,13 @@ def test_list_offsets_version_0(timestamp, count, offsets):
 @pytest.mark.parametrize("key", [K.METADATA, K.DESCRIBE_CLUSTER])
 def test_any_broker_may_be_named_as_the_controller(c, key):
     assert named_controllers(c, key) == {1, 2, 3}
+
+
+def test_librdkafka_gets_a_controller_to_which_it_is_connected(c):
+    admin = AdminClient({"bootstrap.servers": c.bootstrap_servers})
+    for _ in range(20):
+        metadata = admin.list_topics(timeout=60)
+        assert metadata.orig_broker_name.split("/")[0] == c.broker(metadata.controller_id).address
 
 
 @contextmanager

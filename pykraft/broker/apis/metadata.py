@@ -46,10 +46,12 @@ def _place_error(context: object, request: MetadataRequestData, error: RequestEr
 async def handle(context: ClientContext, request: MetadataRequestData) -> m.MetadataResponseData:
     image, broker, version = context.image, context.services.broker, context.api_version
     alive = nodes(image, context.requester.listener)
+    # librdkafka can wait until its timeout for a stopped controller to which it had no connection.
+    draw = None if context.is_from_librdkafka else broker.draw_controller
     response = m.MetadataResponseData(
         brokers=[m.MetadataResponseBroker(node.id, node.host, node.port, node.rack) for node in alive.values()],
         cluster_id=broker.cluster_id,
-        controller_id=controller_id(alive, broker.broker_id, broker.draw_controller),
+        controller_id=controller_id(alive, broker.broker_id, draw),
     )
     if request.include_cluster_authorized_operations:
         response.cluster_authorized_operations = cluster_operations(context.authorize)

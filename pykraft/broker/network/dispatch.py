@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Mapping
 from typing import Any
+from weakref import WeakSet
 
 from pykraft.broker import registry
 from pykraft.broker.apis.fetch import Fetches
@@ -36,6 +37,7 @@ class Dispatcher:
         self.session_completion = services.part(Fetches).completion
         self._last_unsupported: dict[ApiKey, str] = {}
         """By API, the peer whose unsupported request was logged last. Some clients retry without a pause."""
+        self.librdkafka_connections = WeakSet[Connection]()
 
     @property
     def topic_ids(self) -> Mapping[str, bytes]:
@@ -75,7 +77,7 @@ class Dispatcher:
         context = ClientContext(
             self._services, key, header.request_api_version,
             connection.requester(header.client_id), request.frame, connection.wait_closed, None, connection.login,
-            bool(request.faults),
+            bool(request.faults), connection in self.librdkafka_connections,
         )  # fmt: skip
         if (feature := missing_feature(key, context.api_version)) is not None:
             self._log_unsupported(context, connection.peer, feature)

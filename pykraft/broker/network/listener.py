@@ -192,6 +192,8 @@ class BrokerListener:
             refusal = ApiVersionsResponseData(ErrorCode.UNSUPPORTED_VERSION, [ApiVersion(key, 0, versions[-1])])
             return encode_response(key, 0, header.correlation_id, refusal)
         decoded = decode_request(request.frame, head)
+        if self.dispatcher and isinstance(decoded.body, ApiVersionsRequestData) and is_librdkafka(decoded.body):
+            self.dispatcher.librdkafka_connections.add(connection)
         response: Message | bytes
         if self.faults.current is not HEALTHY and not request.error:
             if (empty := self.faults.response(key, decoded.body)) is not None:
