@@ -287,6 +287,18 @@ def test_the_disk_says_who_removed_the_beginning_of_the_newest_replica(epochs, c
     assert saved(found) == [(1, "copied", [[0, 9]]) if leader == 2 else (2, "moved", [[20, 24]])]
 
 
+@pytest.mark.parametrize(("renamed_end", "leader"), [(10, 2), (5, 1)], ids=["by Kafka", "by Kafka and then by hand"])
+def test_renamed_segments_show_a_deletion_that_a_crash_kept_out_of_the_checkpoint(renamed_end, leader):
+    replica(1, {0: [0] * 10, 10: [0] * 10})
+    replica(2, {0: [0] * renamed_end, **TRIMMED}, epochs=[(0, 0)])
+    for path in list((DISKS[2] / "a-0").glob(f"{0:020}.*")):
+        path.rename(f"{path}.deleted")
+    checkpoint(2, "replication", 20)
+    found, electable = recover(*surveyed_with(OWN))
+    assert electable == {leader}
+    assert saved(found) == [(1, "copied", [[0, 9]]) if leader == 2 else (2, "moved", [[20, 24]])]
+
+
 def test_among_the_newest_replicas_the_most_complete_leads_whoever_removed_their_beginnings():
     replica(1, TAIL, epochs=[(0, 20)])
     replica(1, {0: [0] * 20}, FUTURE)

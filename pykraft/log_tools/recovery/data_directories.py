@@ -35,6 +35,7 @@ from pykraft.protocol.uuids import Uuid, uuid_from_text
 
 _OFFSET_LINE: Final = re.compile(r"(\S+)\s+([0-9]{1,10})\s+(-?[0-9]{1,19})")
 _SEGMENT_NAME: Final = re.compile(r"[0-9]{20}\.log(\.swap)?")
+_DELETED_SEGMENT_NAME: Final = re.compile(r"[0-9]{20}\.log\.deleted")
 _RECOVERY_POINTS: Final = "recovery-point-offset-checkpoint"
 
 
@@ -143,7 +144,7 @@ def _read_disk(data: Path, meta: MetaProperties, node_id: int, meter: _Meter) ->
             high_watermark=high_watermarks.get(key),
             is_damaged=is_damaged,
         )
-        replicas.append(replica)
+        replicas.append(replace(replica, renamed_before=_renamed_before(directory, replica)))
     return Disk(
         path=shown,
         host=None,
@@ -184,6 +185,23 @@ def _read_segments(directory: Path, recovery_point: int | None, meter: _Meter) -
         has_ended |= is_torn and has_index and not is_flushed
         is_damaged |= is_torn or segment.has_wrong_index
     return segments, is_damaged
+
+
+def _renamed_before(directory: Path, replica: Replica) -> int:
+    """Return the offset up to which Kafka was deleting segments, if only their names show that, or else 0.
+
+    Kafka trims the leader-epoch-checkpoint in the background, so a crash can prevent that. But it renames the segments
+    at once, and keeps them for file.delete.delay.ms. Source: LocalLog.deleteSegmentFiles.
+    """
+    if replica.trimmed_before == replica.start_offset:
+        return 0
+    first_kept = replica.segments[0].base_offset if replica.segments else 0
+    names = [name for name in os.listdir(directory) if _DELETED_SEGMENT_NAME.fullmatch(name)]
+    last = max((name for name in names if int(name[:20]) < first_kept), default=None)
+    if last is None:
+        return 0
+    segment, _ = read_segment(directory / last, lambda _: None, is_trusted=False)
+    return segment.end_offset
 
 
 def _checkpointed_epochs(directory: Path) -> list[tuple[int, int]]:

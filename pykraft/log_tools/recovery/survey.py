@@ -81,6 +81,8 @@ class Replica(msgspec.Struct, frozen=True, eq=False, dict=True):
     high_watermark: int | None
     is_damaged: bool
     """A segment is torn, or an index shows that a segment was cut or removed."""
+    renamed_before: int = 0
+    """The end of the `.deleted` segments at the log's start, if the leader-epoch-checkpoint does not show it yet."""
 
     @property
     def directory(self) -> str:
@@ -157,7 +159,7 @@ class Replica(msgspec.Struct, frozen=True, eq=False, dict=True):
         Kafka trims the leader-epoch-checkpoint whenever it raises the log start offset, after DeleteRecords also to the
         middle of a segment. Source: UnifiedLog.maybeIncrementLogStartOffset.
         """
-        return min([self.start_offset, *(start for _, start in self.checkpointed_epochs)])
+        return min([self.start_offset, *(max(start, self.renamed_before) for _, start in self.checkpointed_epochs)])
 
     @cached_property
     def has_true_epochs(self) -> bool:
