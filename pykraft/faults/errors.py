@@ -19,10 +19,10 @@ class UnmetRuleError(PykraftError):
     """A rule never fired. The message lists the requests that arrived instead."""
 
 
-def unknown(what: str, word: object, known: Iterable[str]) -> FaultError:
+def unknown(what: str, word: object, known: Iterable[str], *, similarity_min: float = 0.5) -> FaultError:
     """Return the error for an unknown name, with the closest known name."""
     words = list(known)
-    meant = nearest(str(word), words, similarity_min=0.5)
+    meant = nearest(str(word), words, similarity_min=similarity_min)
     hint = f"did you mean {meant!r}?" if meant else f"use one of {', '.join(map(repr, words))}"
     return FaultError(f"{word!r} is not a known {what}: {hint}")
 

@@ -139,6 +139,21 @@ _OF_CLUSTERS: Final = (
     "inject",
     "chaos",
 )
+_OF_ONE_NODE: Final = ("kill", "stop", "start", "restart")
+"""The calls that both a cluster and each of its brokers have."""
+_OF_CONTROLLERS: Final = (
+    "create_topic",
+    "delete_topic",
+    "create_partitions",
+    "alter_configs",
+    "on",
+    "on_zookeeper",
+    "read",
+    "wait",
+    "wait_event",
+    "wait_request",
+    "requests",
+)
 _BLOCKED_LOOP: Final = (
     "This call has blocked the event loop, so no task of the test has run meanwhile. Await the waits of"
     " pykraft.testing.async_cluster or async_controller, or write `await pykraft.testing.in_thread(lambda: …)`."
@@ -162,6 +177,8 @@ def explain(error: Exception, function: Callable[..., Any], args: Sequence[Any],
     except TypeError as mismatch:
         meant = next(filter(None, (synonym(name, names) or nearest(name, names) for name in unknown)), None)
         hint = f"did you mean {meant}? " if meant else ""
+        if function.__name__ in _OF_ONE_NODE and args and hasattr(type(args[0]), "broker"):
+            hint += f"for one broker, call broker(id).{function.__name__}(). "
         raise ArgumentError(f"{function.__name__}(): {mismatch}: {hint}Write {_usage(function)}") from None
     for name, value in (given | dict(kwargs)).items():
         is_default = name in parameters and value is parameters[name].default
@@ -241,6 +258,8 @@ def missing_member(handle: object, name: str) -> AttributeError:
         members = [member for member in dir(handle) if not member.startswith("_") and member != name]
         if name in _OF_CLUSTERS and "wait_request" in members:
             message += ": only kraft_cluster, or pykraft.testing.cluster(), has brokers that serve clients"
+        elif name in _OF_CONTROLLERS and "zk_diff" in members:
+            message += f": write controller.{name}"
         else:
             meant = synonym(name, members) or nearest(name, members)
             message += f": did you mean {meant}?" if meant else "."

@@ -9,6 +9,9 @@ from typing import Any, NoReturn, Self, cast
 
 from pykraft.faults.mistakes import ArgumentError, FunctionT, explain, explained
 
+unentered: dict[str, str] = {}
+"""The advice for each function whose latest block has not begun, for pytest's summary."""
+
 
 class _NotEntered:
     """A context manager that `start` has made. `_statement` is the one that enters it."""
@@ -18,6 +21,7 @@ class _NotEntered:
     def __init__(self, start: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
         self._call, self._name = (start, args, kwargs), start.__name__
         self._manager = explained(start)(*args, **kwargs)
+        unentered[self._name] = self._advice()
 
     def _recreate_cm(self) -> Self:
         """contextlib calls this for each call of a decorated function."""
@@ -35,6 +39,7 @@ class _Block(_NotEntered, ContextDecorator):
 
     def __enter__(self) -> Any:
         __tracebackhide__ = True
+        unentered.pop(self._name, None)
         try:
             return self._manager.__enter__()
         except Exception as error:
@@ -45,6 +50,7 @@ class _Block(_NotEntered, ContextDecorator):
         return self._manager.__exit__(*error)
 
     async def __aenter__(self) -> NoReturn:
+        unentered.pop(self._name, None)
         raise ArgumentError(f"{self._advice()}. For `async with` there are async_cluster() and its like")
 
     async def __aexit__(self, *error: object) -> None:
@@ -55,12 +61,14 @@ class _AsyncBlock(_NotEntered, AsyncContextDecorator):
     _statement = "async with"
 
     async def __aenter__(self) -> Any:
+        unentered.pop(self._name, None)
         return await self._manager.__aenter__()
 
     async def __aexit__(self, *error: object) -> Any:
         return await self._manager.__aexit__(*error)
 
     def __enter__(self) -> NoReturn:
+        unentered.pop(self._name, None)
         raise ArgumentError(self._advice())
 
     def __exit__(self, *error: object) -> None:

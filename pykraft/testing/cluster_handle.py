@@ -405,6 +405,7 @@ class Cluster(Quorum):
             runner.join()
         return runner.faults
 
+    @explained_block
     def chaos(
         self,
         *,

@@ -36,6 +36,16 @@ _HINTS: Final = (
         "",
         "A handle's addresses and states, and the fields of a Record, are attributes: leave out the parentheses.",
     ),
+    (
+        r"'MetadataImage' object (?:has no attribute|is not)",
+        "",
+        'An image has topics_by_name["orders"].partitions[0], topic_configs("orders") and brokers[2].',
+    ),
+    (
+        r"<on\('(?:Produce|Fetch|CreateTopics|DeleteTopics|CreatePartitions|\w*AlterConfigs)'[^>]*applied to 0 of 0",
+        "",
+        "The handle's own calls, such as produce() and create_topic(), trigger no rule: use a Kafka client for that.",
+    ),
 )
 """A pattern of the error, a pattern of the fixtures that it can concern, and the advice."""
 

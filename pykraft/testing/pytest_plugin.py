@@ -474,6 +474,10 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
         from pykraft.testing.unused_marks import notes_on
 
         vars(report)[_UNUSED_MARKS] = list(notes_on(item, item.stash.get(_READ_MARKS, ()), MARKS, _FIXTURES))
+    if blocks := sys.modules.get("pykraft.testing.blocks"):
+        if report.when == "call" and report.passed and blocks.unentered:
+            vars(report).setdefault(_UNUSED_MARKS, []).extend(blocks.unentered.values())
+        blocks.unentered.clear()
     if report.failed and (watching := _loaded()):
         if report.when == "call" and (advice := watching.host_advice()):
             report.sections.append(("why a shared cluster may not have responded", advice))
@@ -495,7 +499,7 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
 
     marked = (report for group in terminalreporter.stats.values() for report in group if hasattr(report, _UNUSED_MARKS))
     if lines := unused_marks.summary((report.nodeid, getattr(report, _UNUSED_MARKS)) for report in marked):
-        terminalreporter.section("marks of pykraft without effect")
+        terminalreporter.section("calls and marks of pykraft without effect")
         for line in lines:
             terminalreporter.write_line(one_line(line))
     reports = (each for group in terminalreporter.stats.values() for each in group if hasattr(each, _AVOIDED))

@@ -63,6 +63,10 @@ def test_a_wrong_option(start, options, named):
         (lambda c: c.broker(1).shutdown, AttributeError, "shut_down"),
         (lambda c: c.leader.bootstrap_servers, AttributeError, "kraft_cluster"),
         (lambda c: c.brokers[0], KeyError, "[1, 2]"),
+        (lambda c: c.kill(2), TypeError, "broker(id).kill()"),
+        (lambda c: c.restart(broker=2), TypeError, "broker(id).restart()"),
+        (lambda c: c.inject("network_partition"), testing.FaultError, "'isolate'"),
+        (lambda c: c.chaos(seed=1).wait(), AttributeError, "with chaos("),
         (lambda c: c[1], KeyError, "3000"),
         (lambda c: testing.cluster().bootstrap_servers, AttributeError, "with cluster("),
     ],
@@ -70,6 +74,11 @@ def test_a_wrong_option(start, options, named):
 def test_a_wrong_call(c, call, error, named):
     with pytest.raises(error, match=re.escape(named)):
         call(c)
+
+
+def test_a_migration_points_to_its_controller(m):
+    with pytest.raises(AttributeError, match=r"write controller\.create_topic"):
+        m.create_topic("payments")
 
 
 def test_the_error_of_a_tests_own_function_stays_as_it_is(c):
@@ -199,6 +208,14 @@ def shared(kraft_cluster): pass
 
 def test_scope(shared): pass
 
+def test_image(kraft_controller): kraft_controller.read(lambda image: image.topics)
+
+def test_rule_for_the_handle(kraft_cluster):
+    kraft_cluster.on("Produce", error="NOT_ENOUGH_REPLICAS")
+    kraft_cluster.produce("orders", "tea")
+
+def test_no_block(kraft_cluster): kraft_cluster.chaos(seed=1)
+
 @pytest.mark.kafka_migration(simulated=True)
 def test_stopped_broker(kafka_migration, monkeypatch):
     monkeypatch.setattr("pykraft.testing.migration.local_cluster.STOPPED_BROKER_TIMEOUT_S", 0)
@@ -213,5 +230,6 @@ def test_pytest_names_marks_without_effect_and_gives_hints(tmp_path):
     command = [sys.executable, "-m", "pytest", "-q", "-W", "error"]
     printed = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False).stdout
     assert re.findall(r"::(\w+): .*no effect", printed) == ["test_factory", "test_other_mark", "test_two_marks"]
-    assert printed.count("a hint from pykraft") == 2
-    assert "1 failed, 7 passed, 1 error" in printed
+    assert printed.count("a hint from pykraft") == 4
+    assert re.findall(r"::(\w+): .*only in a block", printed) == ["test_no_block"]
+    assert "2 failed, 9 passed, 2 errors" in printed
