@@ -141,6 +141,8 @@ class CatchUp:
         filled = ledger.filled_topics(topic_ids).union(filter(None, [self._input_topic]))
         self._failed_producers = list(ledger.producers.stalled(healed_s, topic_ids, may_lack_work=may_lack_work))
         self._never_fetched = list(ledger.consumers.never_fetched(filled))
+        if self._service is not None:
+            self._never_fetched += self._service.left_out_by_groups()
         if tested is None:  # A transaction that only further input ends has held up its readers all the same.
             self._left_open = ledger.left_open(healed_s)
         self._retrying = [
@@ -226,7 +228,6 @@ class CatchUp:
                 yield from stalls
         if (tested := self._tested_service) is not None and not self._awaits_output:
             yield from tested.stalls_in_output()
-            yield from tested.unread_partitions()
 
     @property
     def has_caught_up(self) -> bool:

@@ -179,6 +179,18 @@ class Consumers:
                 what = f"it began to join the group for topic {topic}, and has never fetched"
                 yield Evidence("stalled", what, _KEEP_POLLING, time_s, time_s + 1, client, group, topic, broker=broker)
 
+    def left_out(self, topic: str, partitions: int) -> Iterator[Evidence]:
+        """Yield the partitions that nobody has fetched, although a group subscribes to their topic and reads others."""
+        unread = [partition for partition in range(partitions) if (topic, partition) not in self._positions]
+        if len(unread) == partitions:
+            return
+        advice = "look for a member that hangs after it has joined, as in its callback for new partitions"
+        for group, (client, topics, _, time_s) in self._joined.items():
+            if topic in topics:
+                for partition in unread:
+                    what = f"no member has ever fetched from {topic}-{partition}"
+                    yield Evidence("stalled", what, advice, time_s, time_s + 1, client, group, topic, partition)
+
     def _groups_of(self, client: str, topic: str) -> list[str]:
         """Return the groups of a client id, except those that are known to subscribe to other topics."""
         groups, joined = sorted(self._groups.get(client, ())), self._joined

@@ -25,6 +25,8 @@ class WrittenInput:
     failure: str | None = None
     further: list[Input] = field(default_factory=list)
     """The records that were written after the healing, only to provoke work. They are not among `acknowledged`."""
+    initial_partitions: int = 0
+    """The topic's size when the run began. A correct consumer may take minutes to learn of an added partition."""
 
 
 @dataclass

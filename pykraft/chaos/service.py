@@ -68,11 +68,25 @@ class Service:
                 token=self._input.tokens.text(record.number),
             )
 
-    def unread_partitions(self) -> Iterator[Doubt]:
-        """Yield a doubt for each partition with input that no consumer has tried to fetch."""
-        filled = {(self._input.topic, record.key.partition) for record in self._input.acknowledged}
-        for topic, partition in sorted(filled.difference(self._ledger.consumers.partitions)):
-            yield Doubt(("stalled",), f"no consumer has ever fetched from {topic}-{partition}")
+    def left_out_by_groups(self) -> Iterator[Evidence]:
+        """Yield the input's partitions that a subscribing group has never fetched."""
+        return self._ledger.consumers.left_out(self._input.topic, self._input.initial_partitions)
+
+    def unread_partitions(self, *, may_stall: bool) -> Iterator[Doubt]:
+        """Yield a doubt for each of the input's partitions that no consumer has tried to fetch.
+
+        Without a subscription, a consumer that hangs looks like one that leaves a partition out on purpose.
+        """
+        topic = self._input.topic
+        initial = range(self._input.initial_partitions)
+        filled = {record.key.partition for record in self._input.acknowledged}
+        fetched = {partition for name, partition in self._ledger.consumers.partitions if name == topic}
+        for partition in sorted(filled.union(initial) - fetched):
+            reason = f"no consumer has ever fetched from {topic}-{partition}"
+            if partition in filled and partition in initial and not may_stall:
+                yield Doubt(("stalled",), f"{reason}; if that is intended, use --allow stalled", voids_run=True)
+            else:
+                yield Doubt(("stalled",), reason)
 
     def had_further_work(self, failure: Evidence, since_s: float) -> bool:
         """Return whether a failed producer had something to write after the further input began at `since_s`.

@@ -16,6 +16,7 @@ from pykraft.chaos.findings import findings_of
 from pykraft.chaos.harms import Harm
 from pykraft.chaos.history import History, ReadOutput
 from pykraft.chaos.report import ChaosReport, FaultRow, Figures
+from pykraft.chaos.service import Service
 from pykraft.chaos.traces import Tracer
 
 STEPS_NAMED_MAX: Final = 5
@@ -161,6 +162,9 @@ def _observed(history: History) -> Iterator[Evidence | Doubt]:
         yield from ledger.producers.possible_drops()
     if history.catch_up is not None:
         yield from history.catch_up.evidence(is_output_complete=is_output_complete)
+        if history.input is not None:
+            service = Service(ledger, history.input, history.output)
+            yield from service.unread_partitions(may_stall="stalled" in history.allowed)
     if history.crash is not None:
         exited_s = history.exited_s or history.ended_s
         advice = f"see the error in the application's output, and retry if it is temporary; {remedies.RESTART_LOOP}"

@@ -25,12 +25,12 @@ CATCH_UP_S = 20
 class Run(Wire):
     """A service gets one order a second. Its client fetches each of them, whatever the service does."""
 
-    def __init__(self, monkeypatch):
+    def __init__(self, monkeypatch, *, subscribes=True):
         self.written = WrittenInput("orders", TOKENS)
         super().__init__(monkeypatch, self.written)
         self.output = ReadOutput(self.written, ("t",))
         self.end = 0
-        self.ledger.consumers.on_join("c", "g", ["orders"], 1, self.now_s)
+        self.ledger.consumers.on_join("c", "g", ["orders"] if subscribes else [], 1, self.now_s)
 
     def store(self, *numbers):
         for number in numbers:
@@ -50,7 +50,7 @@ class Run(Wire):
         self.ledger.consumers.on_fetch(("orders", 0), bounds, Fetched("c", 1, self.now_s, number, [sent]))
         handle(number)
 
-    def stalled(self, handle, *, has_output=False):
+    def stalled(self, handle, *, has_output=False, allowed=()):
         """Return the result for `stalled`, and the number of further records."""
 
         def is_decided():
@@ -73,6 +73,7 @@ class Run(Wire):
         history = History(
             ledger=self.ledger, schedule="s", input=self.written, output=output, catch_up=clients, **times
         )
+        history.allowed = set(allowed)
         self.report = verdict(history)
         return next(check.result for check in self.report.checks if check.kind == "stalled"), len(self.written.further)
 
@@ -129,9 +130,31 @@ def test_a_consumer_without_commits_or_an_output_is_not_checked(run):
     assert run.stalled(run.store) == ("not_checked", 0)
 
 
-def test_a_partition_that_nobody_fetches_does_not_pass(run):
+def test_an_added_partition_that_nobody_fetches_is_not_checked(run):
+    run.written.initial_partitions = 1
     run.written.acknowledged.append(Input(999, ORDERS._replace(partition=1), 0, run.now_s))
     assert run.stalled(run.in_batches(1)) == ("not_checked", 0)
+    assert run.report.no_verdict is None
+
+
+@pytest.mark.parametrize("has_output", [False, True])
+def test_a_group_that_never_fetches_one_of_its_partitions_has_stalled(run, has_output):
+    run.written.initial_partitions = 2
+    assert run.stalled(run.in_batches(1), has_output=has_output) == ("failed", 0)
+    assert [(finding.kind, finding.partition) for finding in run.report.findings] == [("stalled", 1)]
+    assert run.waited_s >= CATCH_UP_S
+
+
+@pytest.mark.parametrize(
+    ("has_input", "allowed", "has_verdict"), [(True, [], False), (True, ["stalled"], True), (False, [], True)]
+)
+def test_unread_input_without_a_subscription_leaves_no_verdict(monkeypatch, has_input, allowed, has_verdict):
+    run = Run(monkeypatch, subscribes=False)
+    run.written.initial_partitions = 2
+    if has_input:
+        run.written.acknowledged.append(Input(999, ORDERS._replace(partition=1), 0, run.now_s))
+    assert run.stalled(run.in_batches(1), allowed=allowed) == ("not_checked", 0)
+    assert (run.report.no_verdict is None) == has_verdict
 
 
 def test_input_that_is_in_the_output_needs_no_commit(run):

@@ -37,10 +37,11 @@ POSITIONING_S: Final = 10.0
 
 def new_input(brokers: ClusterBrokers, topic: str, template: InputTemplate) -> WrittenInput:
     """Return the empty input of a run, with tokens of its own. Raises FaultError."""
-    if topic in INTERNAL_TOPICS or brokers.call(brokers.topic, topic) is None:
+    if topic in INTERNAL_TOPICS or (found := brokers.call(brokers.topic, topic)) is None:
         reason = brokers.call(cluster_records.no_such_topic, brokers, topic)
         raise FaultError(f"create the input topic before the run; {reason}")
-    return WrittenInput(topic, Tokens(secrets.choice(PREFIXES), template.placeholder or AS_NUMBER))
+    tokens = Tokens(secrets.choice(PREFIXES), template.placeholder or AS_NUMBER)
+    return WrittenInput(topic, tokens, initial_partitions=len(found.partitions))
 
 
 class InputWriter:
