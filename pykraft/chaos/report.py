@@ -42,7 +42,7 @@ _SCOPES: Final[Mapping[Kind, str]] = {
     "missing": "from the output",
     "repeated": "in the output",
 }
-"""What tells kinds with similar names apart."""
+"""The words that distinguish kinds of findings with similar names."""
 _NOT_IN_XML: Final = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 
 Line: TypeAlias = list[tuple[str, str]]

@@ -61,7 +61,7 @@ class FastForward:
         self._before: dict[Uuid, tuple[TopicImage, dict[int, PartitionRegistration]]] = {}
         """The states that the image has counted."""
         self._places: dict[bytes, _Place] = {}
-        """By the head of a record."""
+        """The partition that a PartitionChangeRecord changes, by the record's CHANGE_HEAD."""
         # Many partitions get the same change. Both are by the bytes after the head, the second with the frame.
         self._isr_and_leader: dict[bytes, _IsrAndLeader] = {}
         self._records: dict[bytes, PartitionChangeRecord] = {}

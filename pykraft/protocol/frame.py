@@ -15,7 +15,7 @@ from pykraft.protocol.messages.response_header import ResponseHeaderData
 _KEY_AND_VERSION: Final = struct.Struct(">hh")
 _LENGTH_BYTES: Final = 4
 _CLIENT_ID: Final = struct.Struct(">8xh")
-"""Its length, in every header that has one."""
+"""The length field of the client id in a request header."""
 
 _LENGTH_LIKELY_MAX: Final = 1 << 16
 """Numbers below it are hardly the first four bytes of a request without its length: their API would be Produce."""
