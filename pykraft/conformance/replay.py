@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
+from typing import Any
 
 import trio
 
 from pykraft.conformance.case import FailedError
-from pykraft.conformance.controller.target import Controller, Settings
+from pykraft.conformance.controller.target import BROKER_IDS, Controller, Settings
 from pykraft.conformance.report import Exchange, Report, ReportError
 from pykraft.conformance.wire import Traffic, WireConnection, connected, framed
 from pykraft.journal.compare import comparable, differences
@@ -16,6 +17,9 @@ from pykraft.journal.replay import Substitutes
 from pykraft.journal.request import Request, decode_response_to
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.frame import encode_request
+from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData
+from pykraft.protocol.messages.create_topics_request import CreateTopicsRequestData
+from pykraft.protocol.messages.unregister_broker_request import UnregisterBrokerRequestData
 from pykraft.security.client import ClientSecurity
 from pykraft.transport import KafkaRequest
 
@@ -35,7 +39,14 @@ async def replay_case(
         raise ReportError(f"the report has no recorded requests of case {case_id}")
     target = await Controller.find(Settings([address or report.target.address], security=security))
     substitutes = Substitutes((await target.facts()).cluster_id, report.target.cluster_id)
-    await CaseReplay(target.address, target.settings, substitutes, show).run(result.wire)
+    replay = CaseReplay(target.address, target.settings, substitutes, show)
+    async with target.case():
+        try:
+            await replay.run(result.wire)
+        finally:  # A report keeps only the beginning of a long case that has passed, without its clean-up.
+            target.delete_at_end(*replay.topics)
+            for broker_id in replay.broker_ids:
+                target.send_at_end(UnregisterBrokerRequestData(broker_id))
 
 
 class CaseReplay:
@@ -56,6 +67,10 @@ class CaseReplay:
         self._connections: dict[int, WireConnection] = {}
         self._pending: dict[int, list[Request]] = {}
         """The requests without a response so far, by connection."""
+        self.broker_ids: set[int] = set()
+        """The brokers that the replay has registered."""
+        self.topics: set[str] = set()
+        """The topics that the replay has created."""
 
     async def run(self, wire: list[Exchange]) -> None:
         """Send all requests. Raises OSError when the controller cannot be reached."""
@@ -114,13 +129,25 @@ class CaseReplay:
         except ProtocolError as error:
             return [] if recorded == received else [f"a response that cannot be decoded: {error}"]
         self._substitutes.learn(old, new)
+        self._note_created(request, received)
         return list(differences(*(comparable(each, request.version) for each in (old, new))))
+
+    def _note_created(self, request: Request, frame: bytes) -> None:
+        with suppress(ProtocolError):
+            response: Any = decode_response_to(request.header, frame)
+            match request.message:
+                case BrokerRegistrationRequestData(broker_id=broker_id) if broker_id in BROKER_IDS:
+                    if not response.error_code:
+                        self.broker_ids.add(broker_id)
+                case CreateTopicsRequestData(validate_only=False):
+                    self.topics.update(topic.name for topic in response.topics if not topic.error_code)
 
     async def _expect_no_response(self, number: int, pending: list[Request]) -> None:
         label = f"{pending[0].api} v{pending[0].version}"
         try:
-            await self._connections[number].frame(self._settings.quiet_s)
+            frame = await self._connections[number].frame(self._settings.quiet_s)
         except FailedError:
             self._show(label, [])
         else:
+            self._note_created(pending[0], frame)
             self._show(label, ["a response instead of none"])

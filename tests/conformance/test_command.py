@@ -84,6 +84,21 @@ def test_replay_sends_the_requests_again(
     assert conformance("replay", path, "--case", "C-REG-99") == 2
 
 
+def test_the_replay_of_a_cut_recording_removes_what_it_has_created(
+    controller: pykraft.testing.Controller, tmp_path: Path
+) -> None:
+    path = tmp_path / "report.json"
+    command_line = "controller", "--bootstrap-controller", controller.address, "--report", str(path)
+    assert conformance(*command_line, "--case", "C-TOP-14") == 0
+    report = json.loads(path.read_text())
+    wire = report["cases"][0]["wire"]
+    del wire[[frame.get("api") for frame in wire].index("DeleteTopics") :]
+    path.write_text(json.dumps(report))
+    before = controller.read(lambda image: {*image.brokers, *image.topics_by_name})
+    conformance("replay", str(path), "--case", "C-TOP-14")
+    assert controller.read(lambda image: {*image.brokers, *image.topics_by_name}) == before
+
+
 def test_reports_become_a_table_or_pages(
     controller: pykraft.testing.Controller, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
