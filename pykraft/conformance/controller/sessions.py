@@ -73,8 +73,10 @@ async def _restarts(controller: Controller, broker: Broker, session: float, **la
         return
     responded_s, field = trio.current_time(), "registration of a new incarnation"
     incarnation = random_uuid(controller.random)
-    while (await broker.register(incarnation_id=incarnation)).error_code:
-        late_s = trio.current_time() - responded_s
+    while True:
+        late_s = trio.current_time() - responded_s  # A rejection can be right although its response is late.
+        if not (await broker.register(incarnation_id=incarnation)).error_code:
+            break
         require(
             late_s < session * (1 + SLACK) + SLACK_S,
             field,
