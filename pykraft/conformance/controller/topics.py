@@ -98,9 +98,10 @@ async def expect_rejected(controller: Controller, code: object, topics: Mapping[
         return
     valid = topic(controller.topic_name()), topic(controller.topic_name())
     own = {label: entry for label, entry in topics.items() if entry.name.startswith(controller.prefix)}
-    async with changing_nothing(controller):
-        for version in controller.each_version(ApiKey.CREATE_TOPICS):
-            expect_all(await send(own, version=version), code)
+    if own:
+        async with changing_nothing(controller):
+            for version in controller.each_version(ApiKey.CREATE_TOPICS):
+                expect_all(await send(own, version=version), code)
     for version in controller.each_version(ApiKey.CREATE_TOPICS)[::-1]:
         if version >= VALIDATE_ONLY_SINCE_VERSION:
             expect_all(await send(topics, *valid, version=version, validate_only=True), code)
