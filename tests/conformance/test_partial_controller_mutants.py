@@ -102,6 +102,15 @@ def test_the_varied_set_up_is_removed(controller, case_id):
     assert controller.read(metadata) == before
 
 
+@pytest.mark.nightly
+def test_a_slow_controller_passes_a_case_that_outlasts_the_sessions_of_its_brokers():
+    with pykraft.testing.controller(release=str(RELEASE), broker_session_timeout_ms=5000) as controller:
+        controller.on("AlterPartition", delay_s=0.15, times=None)
+        result = run_case([controller], RELEASE, BY_ID["C-ISR-03"])
+    assert result.verdict is Verdict.PASS, "\n".join(details(result, ""))
+    assert result.seconds > 5
+
+
 @pytest.mark.kafka_migration(simulated=True)
 def test_a_controller_in_dual_write_passes_the_cases_that_shrink_an_isr(kafka_migration):
     kafka_migration.advance("dual-write")

@@ -206,6 +206,7 @@ class Partition:
 
     async def send(self, request: Message, version: int | None = None) -> Any:
         """Send a request about the partition. Raises FailedError for a top-level error, and if a neighbour changes."""
+        await self.controller.renew_sessions()
         before = await self._neighbour_states()
         response = await self.controller.send(request, version)
         expect(response, error_code=ErrorCode.NONE)

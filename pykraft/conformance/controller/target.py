@@ -32,6 +32,7 @@ from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.discovery import UNKNOWN_QUORUM, AdminBroker, Discovery
 from pykraft.conformance.controller.effects import Effects
 from pykraft.conformance.controller.metadata_log import LOG, MetadataLog
+from pykraft.conformance.controller.renewals import Renewals
 from pykraft.conformance.controller.silence import Silence
 from pykraft.conformance.needs import Need
 from pykraft.conformance.wire import CONNECT_TIMEOUT_S, Traffic, WireConnection, connected, unanswered
@@ -142,6 +143,7 @@ class Controller:
         self._admin_broker = admin_broker
         self._silence = Silence()
         self._effects = Effects()
+        self._renewals = Renewals()
         self._connections: dict[str, list[WireConnection]] = {}
         """The idle connections of `send` to each address."""
         self.is_varied = False
@@ -188,7 +190,7 @@ class Controller:
     @asynccontextmanager
     async def case(self) -> AsyncIterator[Traffic]:
         """Run a case in the block. Yields the traffic, and afterwards removes what the case has created."""
-        self.traffic, self._effects = Traffic(), Effects()
+        self.traffic, self._effects, self._renewals = Traffic(), Effects(), Renewals()
         async with AsyncExitStack() as self._exits:
             try:
                 yield self.traffic
@@ -304,7 +306,14 @@ class Controller:
     async def _send_on(self, connection: WireConnection, request: Message, version: int) -> Any:
         response = await self._silence.send(connection, request, version)
         self._effects.note(request, response)
+        self._renewals.note(request, version, response)
         return response
+
+    async def renew_sessions(self) -> None:
+        """Repeat the heartbeats that are due. The case must have no other heartbeat in flight."""
+        if due := self._renewals.due():
+            with if_possible("further heartbeats"):
+                await concurrently(*(partial(self.send, renewal.request, renewal.version) for renewal in due))
 
     async def _connect_to_route(self, address: str) -> WireConnection:
         """Raises OSError for the controller, which ends the run, and only FailedError for the broker."""
