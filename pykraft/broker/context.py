@@ -123,7 +123,7 @@ class ClientContext:
     """The connection's SASL exchange, if the listener has SASL."""
     has_fault: bool = False
     """Whether a fault rule has fired on the request."""
-    is_from_librdkafka: bool = False
+    gets_random_controller: bool = False
 
     @property
     def image(self) -> MetadataImage:

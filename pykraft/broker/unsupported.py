@@ -48,3 +48,12 @@ def is_librdkafka(request: ApiVersionsRequestData) -> bool:
     """Return whether a client names itself as librdkafka, or as one of its bindings."""
     name, version = request.client_software_name, request.client_software_version
     return name.startswith("confluent-kafka") or "rdkafka" in name or "rdkafka" in version
+
+
+def gets_random_controller(request: ApiVersionsRequestData) -> bool:
+    """Return whether Metadata may name another broker as the controller to this client.
+
+    librdkafka and aiokafka can keep waiting for a controller that has stopped. aiokafka sends no software name, and
+    its user may choose any client id, so every client without a name is treated like it.
+    """
+    return bool(request.client_software_name) and not is_librdkafka(request)

@@ -1,9 +1,11 @@
 """What tools learn from a broker: its APIs, its settings and the controller. tests/kafka compares them with Kafka's."""
 
+import asyncio
 import math
 from contextlib import closing, contextmanager
 
 import pytest
+from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 from confluent_kafka.admin import AdminClient
 
 from pykraft.broker.broker import clients_of
@@ -33,6 +35,7 @@ def listed(c, name="kgo", version="1"):
 
 def named_controllers(c, key=K.METADATA):
     with closing(Connection(c.broker(1).address)) as connection:
+        connection.exchange(message(K.API_VERSIONS, client_software_name="kgo", client_software_version="1"), 3)
         return {connection.exchange(message(key), 1).controller_id for _ in range(60)}
 
 
@@ -98,6 +101,24 @@ def test_librdkafka_gets_a_controller_to_which_it_is_connected(c):
     for _ in range(20):
         metadata = admin.list_topics(timeout=60)
         assert metadata.orig_broker_name.split("/")[0] == c.broker(metadata.controller_id).address
+
+
+def test_aiokafka_creates_topics_after_another_broker_is_killed():
+    async def create_topics(c):
+        admins = [AIOKafkaAdminClient(bootstrap_servers=c.broker(1).address, client_id="shop") for _ in range(12)]
+        try:
+            for admin in admins:
+                await admin.start()
+            c.broker(2).kill()
+            for number, admin in enumerate(admins):
+                await asyncio.wait_for(admin.create_topics([NewTopic(f"orders-{number}", 1, 1)]), 30)
+        finally:
+            for admin in admins:
+                await admin.close()
+
+    with cluster(2, seed=1) as c:
+        asyncio.run(create_topics(c))
+        assert c.read(lambda image: all(f"orders-{number}" in image.topics_by_name for number in range(12)))
 
 
 @contextmanager

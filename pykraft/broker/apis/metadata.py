@@ -46,8 +46,7 @@ def _place_error(context: object, request: MetadataRequestData, error: RequestEr
 async def handle(context: ClientContext, request: MetadataRequestData) -> m.MetadataResponseData:
     image, broker, version = context.image, context.services.broker, context.api_version
     alive = nodes(image, context.requester.listener)
-    # librdkafka can wait until its timeout for a stopped controller to which it had no connection.
-    draw = None if context.is_from_librdkafka else broker.draw_controller
+    draw = broker.draw_controller if context.gets_random_controller else None
     response = m.MetadataResponseData(
         brokers=[m.MetadataResponseBroker(node.id, node.host, node.port, node.rack) for node in alive.values()],
         cluster_id=broker.cluster_id,

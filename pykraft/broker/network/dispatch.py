@@ -37,7 +37,7 @@ class Dispatcher:
         self.session_completion = services.part(Fetches).completion
         self._last_unsupported: dict[ApiKey, str] = {}
         """By API, the peer whose unsupported request was logged last. Some clients retry without a pause."""
-        self.librdkafka_connections = WeakSet[Connection]()
+        self.random_controller_connections = WeakSet[Connection]()
 
     @property
     def topic_ids(self) -> Mapping[str, bytes]:
@@ -77,7 +77,7 @@ class Dispatcher:
         context = ClientContext(
             self._services, key, header.request_api_version,
             connection.requester(header.client_id), request.frame, connection.wait_closed, None, connection.login,
-            bool(request.faults), connection in self.librdkafka_connections,
+            bool(request.faults), connection in self.random_controller_connections,
         )  # fmt: skip
         if (feature := missing_feature(key, context.api_version)) is not None:
             self._log_unsupported(context, connection.peer, feature)

@@ -19,7 +19,7 @@ from pykraft.broker.network.conditions import HEALTHY, ListenerFaults
 from pykraft.broker.network.connection import Exchange, Observer
 from pykraft.broker.socket_stream import LeanSocketStream
 from pykraft.broker.state import BrokerState
-from pykraft.broker.unsupported import is_librdkafka, served_versions
+from pykraft.broker.unsupported import gets_random_controller, is_librdkafka, served_versions
 from pykraft.common import real_time
 from pykraft.gate import Gate
 from pykraft.protocol.api import ApiKey, api_name, release_apis, response_class
@@ -192,8 +192,12 @@ class BrokerListener:
             refusal = ApiVersionsResponseData(ErrorCode.UNSUPPORTED_VERSION, [ApiVersion(key, 0, versions[-1])])
             return encode_response(key, 0, header.correlation_id, refusal)
         decoded = decode_request(request.frame, head)
-        if self.dispatcher and isinstance(decoded.body, ApiVersionsRequestData) and is_librdkafka(decoded.body):
-            self.dispatcher.librdkafka_connections.add(connection)
+        if (
+            self.dispatcher
+            and isinstance(decoded.body, ApiVersionsRequestData)
+            and gets_random_controller(decoded.body)
+        ):
+            self.dispatcher.random_controller_connections.add(connection)
         response: Message | bytes
         if self.faults.current is not HEALTHY and not request.error:
             if (empty := self.faults.response(key, decoded.body)) is not None:
