@@ -66,7 +66,10 @@ def describe_removal(brokers: ClusterBrokers) -> list[str]:
 def _find(brokers: ClusterBrokers, group_id: str) -> tuple[AnyGroup, Commits]:
     groups = {each[0].id: each for each in brokers.groups()}
     if group_id not in groups:
-        raise NotYetError(f"no running coordinator has that group; the groups are {sorted(groups)[:SHOWN_MAX]}")
+        raise NotYetError(
+            f"no running coordinator has that group; the groups are {sorted(groups)[:SHOWN_MAX]}:"
+            " give the group.id of a consumer that has polled or committed"
+        )
     return groups[group_id]
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import traceback
 from collections.abc import Collection
 from typing import Final
 
@@ -23,8 +24,8 @@ _HINTS: Final = (
     ),
     (
         r"'int' object has no attribute",
-        r"kraft_cluster|kraft_quorum",
-        "`brokers` and `controllers` map ids to nodes: loop over their values().",
+        r"kraft_|kafka_migration",
+        "`brokers`, `controllers` and a topic's `partitions` are mappings: loop over their values().",
     ),
     (
         r"can't be (?:used in 'await'|awaited)|InjectedFault' object does not support the",
@@ -42,17 +43,58 @@ _HINTS: Final = (
         'An image has topics_by_name["orders"].partitions[0], topic_configs("orders") and brokers[2].',
     ),
     (
+        r"(?:Request|Response)Data' object is not subscriptable|'Record' object is not subscriptable",
+        "",
+        "The fields of messages and records are attributes, such as response.error_code or record.value.",
+    ),
+    (
         r"<on\('(?:Produce|Fetch|CreateTopics|DeleteTopics|CreatePartitions|\w*AlterConfigs)'[^>]*applied to 0 of 0",
         "",
         "The handle's own calls, such as produce() and create_topic(), trigger no rule: use a Kafka client for that.",
     ),
 )
 """A pattern of the error, a pattern of the fixtures that it can concern, and the advice."""
+_HINTS_BY_LINE: Final = (
+    (
+        r"'(?:Controller|NoneType)' object is not callable",
+        r"\.leader\(",
+        (
+            "`leader` is the active controller, and takes no parentheses. For a partition's leader, write"
+            ' read(lambda image: image.topics_by_name["orders"].partitions[0].leader).'
+        ),
+    ),
+    (
+        r"'list' object has no attribute",
+        r"(?:records|requests|events|brokers)\b",
+        "Calls such as wait_records() and simulated_brokers() return a list, even of one item: take [0], or loop.",
+    ),
+    (
+        r"^KeyError: (?!\()",
+        r"\.leaders\[",
+        'The keys of `leaders` are a topic and a partition: write leaders["orders", 0].',
+    ),
+    (
+        r"""assert (?:\[?b['"].* == \[?['"{]|\[?['"{].* == \[?b['"])""",
+        r"\.(?:key|value)\b",
+        "A record's key and value are bytes: decode them, or compare with bytes.",
+    ),
+    (
+        r"assert (?:\(.*\) == [\[{]|[\[{].* == \()",
+        r"\b(?:isr|replicas)\b",
+        "`replicas` and `isr` are tuples, and an ISR is not sorted: compare list(replicas) or sorted(isr).",
+    ),
+)
+"""For errors that any code can raise: a pattern of the error, a pattern of the line that raised it, and the advice."""
 
 
 def hint_for(error: BaseException, fixtures: Collection[str]) -> str | None:
     """Return advice for the error of a test that uses these of pykraft's fixtures, if there is any."""
     message = error.args[0] if error.args and isinstance(error.args[0], str) else ""
+    line = "".join(frame.line or "" for frame in traceback.extract_tb(error.__traceback__, limit=-1))
+    summary = traceback.format_exception_only(error)[0]
+    for of_error, of_line, advice in _HINTS_BY_LINE:
+        if re.search(of_line, line) and re.search(of_error, summary):
+            return advice
     for of_error, of_fixture, advice in _HINTS:
         if any(re.search(of_fixture, name) for name in fixtures) and re.search(of_error, message):
             return advice
