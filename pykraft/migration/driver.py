@@ -102,6 +102,8 @@ class MigrationDriver:
         elif job == self._job:
             self._job = None
             _HANDLERS[type(event)](self, event, image)
+        if isinstance(event, events.MetadataChanged) and not event.is_latest:
+            return self._effects
         while self._poll_now:
             self._poll_now = False
             self._poll(image)
@@ -269,7 +271,7 @@ class MigrationDriver:
     def _send_and_merge(self, delta: MetadataDelta) -> None:
         if delta.topics or delta.brokers:
             self._effects.append(effects.SendDeltaRpcs(delta, self.leadership.zk_controller_epoch))
-        self._poll_now = not self._merged.needs_reconcile  # After a failure, the backoff decides when to write.
+        self._poll_now |= not self._merged.needs_reconcile  # After a failure, the backoff decides when to write.
         self._merged.add(delta)
 
     # -- what a state does when polled ---------------------------------------------------------------------------

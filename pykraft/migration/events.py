@@ -44,6 +44,8 @@ class MetadataChanged:
     """Committed records changed the image. `delta` None: the image was loaded as a whole."""
 
     delta: MetadataDelta | None
+    is_latest: bool = True
+    """False if the image has further changes, whose events follow at once. No write is planned until the last."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,6 +13,7 @@ from pykraft.migration.states import MigrationDriverState as S
 from pykraft.migration.zk_planner import ZkPlanner
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
+from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from tests.migration.driver_harness import NODE, DriverHarness, only, topic_id
 
 
@@ -209,3 +210,17 @@ def test_a_loaded_snapshot_makes_a_waiting_driver_look_for_brokers_at_once() -> 
     harness.reach(S.WAIT_FOR_BROKERS)
     only(effects.SetTimer, harness.done())
     only(effects.ReadBrokerIds, harness.load_image())
+
+
+def test_changes_that_the_image_has_together_are_written_together():
+    harness = DriverHarness()
+    harness.reach(S.DUAL_WRITE)
+    harness.create_topic("orders")
+    harness.done()
+    topic_id = harness.image.topics_by_name["orders"].id
+    change = harness.commit(PartitionChangeRecord(partition_id=0, topic_id=topic_id, isr=[0]))
+    deletion = harness.commit(RemoveTopicRecord(topic_id))
+    first = harness.step(events.MetadataChanged(change, is_latest=False))
+    assert [type(effect) for effect in first] == [effects.SendDeltaRpcs]
+    write = only(effects.WriteZk, harness.step(events.MetadataChanged(deletion)))
+    assert [operation.type.name for operation in write.operations] == ["DELETE_TOPIC"]

@@ -195,8 +195,8 @@ class MigrationRunner:
 
     def _step_with_changes(self, event: events.Event | None, image: MetadataImage) -> None:
         changes, self._changes = self._changes, []
-        for delta in changes:
-            self._step(events.MetadataChanged(delta), image)
+        for number, delta in enumerate(changes, 1):
+            self._step(events.MetadataChanged(delta, is_latest=number == len(changes)), image)
         if event is not None:
             self._step(event, image)
 
