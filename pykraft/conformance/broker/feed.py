@@ -93,7 +93,9 @@ class Feed:
 
     def batches_of(self, topic: Topic) -> list[BatchHeader]:
         """Return the batches with a topic's id that the controller has responded with, also if they were withheld."""
-        return [batch.header for batch in list(self._batches.values()) if topic.id in b"".join(batch.values)]
+        found = [batch.header for batch in list(self._batches.values()) if topic.id in b"".join(batch.values)]
+        require(found, "Fetch requests", "one at the offset of the topic's records", "none")
+        return found
 
     def start_of(self, epoch: int) -> int:
         """Return the first offset of a leader epoch that has begun during the case, once the broker has fetched it."""

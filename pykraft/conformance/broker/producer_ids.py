@@ -37,9 +37,13 @@ class Producers:
         self.ids: list[int] = []
         self._broker, self._overlaps = broker, list(overlaps)
         self._valid: list[range] = []
-        earlier = [sent.response for sent in broker.requests.sent("AllocateProducerIds") if sent.answer is not None]
-        self._earlier = [range(old.producer_id_start, old.producer_id_start + old.producer_id_len) for old in earlier]
+        self._spoiled: list[range] = []
         broker.on("AllocateProducerIds", change=self._shorten, times=None)
+
+    def _allocated(self) -> list[range]:
+        sent = self._broker.requests.sent("AllocateProducerIds")
+        blocks = [request.response for request in sent if request.answer is not None]
+        return [range(block.producer_id_start, block.producer_id_start + block.producer_id_len) for block in blocks]
 
     def _shorten(self, _: Request, response: Any) -> None:
         if response.error_code:
@@ -47,8 +51,7 @@ class Producers:
         overlap = self._overlaps.pop(0) if self._overlaps else None
         start = response.producer_id_start + BLOCK if overlap is None else self._valid[-1].start + overlap
         response.producer_id_start, response.producer_id_len = start, BLOCK
-        if overlap is None:
-            self._valid.append(range(start, start + BLOCK))
+        (self._valid if overlap is None else self._spoiled).append(range(start, start + BLOCK))
 
     async def use_blocks(self, count: int, *tolerated: ErrorCode) -> None:
         """Request ids until the broker has got `count` more valid blocks, and uses the last. Raises FailedError."""
@@ -81,7 +84,8 @@ class Producers:
         self.ids += ids
         twice = len(self.ids) - len(set(self.ids))
         require(not twice, FIELD, "unique producer ids", f"{twice} duplicates")
-        blocks = [*self._earlier, *self._valid]
+        # A request may have been under way when the case began, so the earlier blocks are looked up each time.
+        blocks = [*self._valid, *(block for block in self._allocated() if block not in self._spoiled)]
         if self._broker.MODE == "zk":
             blocks.append(FROM_ZOOKEEPER)
         foreign = [given for given in ids if not any(given in valid for valid in blocks)]

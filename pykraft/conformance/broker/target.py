@@ -22,7 +22,7 @@ from pykraft.conformance.broker.cluster import BrokerCluster
 from pykraft.conformance.broker.process import BrokerProcess
 from pykraft.conformance.broker.requests import BrokerRequests
 from pykraft.conformance.broker.traffic import BrokerTraffic
-from pykraft.conformance.case import Case, FailedError, MissingApiError, SkippedError, require, setting_up
+from pykraft.conformance.case import Case, FailedError, MissingApiError, SkippedError, omit, require, setting_up
 from pykraft.conformance.needs import unmet
 from pykraft.controller.releases import RELEASES, Release
 from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
@@ -297,7 +297,8 @@ class Broker:
         failed_starts = self._failed_starts
         try:
             yield
-        except FailedError:
+        except FailedError as failure:
+            omit("a part of the set-up", failure)
             await self.kill()
             self._failed_starts = failed_starts
 
