@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
 from typing import Any
@@ -23,6 +24,8 @@ from pykraft.protocol.messages.unregister_broker_request import UnregisterBroker
 from pykraft.security.client import ClientSecurity
 from pykraft.transport import KafkaRequest
 
+log = logging.getLogger(__name__)
+
 
 async def replay_case(
     report: Report,
@@ -37,12 +40,14 @@ async def replay_case(
     result = next((each for each in report.cases if each.id == case_id.upper()), None)
     if result is None or not result.wire:
         raise ReportError(f"the report has no recorded requests of case {case_id}")
+    if result.wire_is_cut:
+        log.warning("The report has only the beginning of %s. To run all of it, use --case %s.", result.id, result.id)
     target = await Controller.find(Settings([address or report.target.address], security=security))
     substitutes = Substitutes((await target.facts()).cluster_id, report.target.cluster_id)
     replay = CaseReplay(target.address, target.settings, substitutes, show)
     async with target.case():
         try:
-            await replay.run(result.wire)
+            await replay.run(result.wire, is_cut=bool(result.wire_is_cut))
         finally:  # A report keeps only the beginning of a long case that has passed, without its clean-up.
             target.delete_at_end(*replay.topics)
             for broker_id in replay.broker_ids:
@@ -72,7 +77,7 @@ class CaseReplay:
         self.topics: set[str] = set()
         """The topics that the replay has created."""
 
-    async def run(self, wire: list[Exchange]) -> None:
+    async def run(self, wire: list[Exchange], *, is_cut: bool = False) -> None:
         """Send all requests. Raises OSError when the controller cannot be reached."""
         begun_s = trio.current_time()
         async with AsyncExitStack() as exits:
@@ -90,7 +95,7 @@ class CaseReplay:
                     await self._compare(number, data)
             for number, pending in self._pending.items():
                 if pending and self._connections[number].is_usable:
-                    await self._expect_no_response(number, pending)
+                    await self._expect_no_response(number, pending, is_cut=is_cut)
 
     def _adapted(self, number: int, data: bytes) -> bytes:
         """Return a recorded frame with the ids and epochs of the new responses. Malformed frames stay as they are."""
@@ -142,12 +147,12 @@ class CaseReplay:
                 case CreateTopicsRequestData(validate_only=False):
                     self.topics.update(topic.name for topic in response.topics if not topic.error_code)
 
-    async def _expect_no_response(self, number: int, pending: list[Request]) -> None:
+    async def _expect_no_response(self, number: int, pending: list[Request], *, is_cut: bool) -> None:
+        """The end of a cut recording does not tell whether there was a response, so nothing is shown for it."""
         label = f"{pending[0].api} v{pending[0].version}"
-        try:
-            frame = await self._connections[number].frame(self._settings.quiet_s)
-        except FailedError:
-            self._show(label, [])
-        else:
-            self._note_created(pending[0], frame)
-            self._show(label, ["a response instead of none"])
+        found = []
+        with suppress(FailedError):
+            self._note_created(pending[0], await self._connections[number].frame(self._settings.quiet_s))
+            found.append("a response instead of none")
+        if not is_cut:
+            self._show(label, found)

@@ -92,6 +92,8 @@ class Result(msgspec.Struct):
     """The APIs, or versions of them, for whose absence the case was skipped or failed."""
     checked_s: float | None = None
     """The time of the last frame before the check failed. Later frames belong to the clean-up."""
+    wire_is_cut: bool | msgspec.UnsetType = msgspec.UNSET
+    """Set if `wire` has only the beginning of a long case that has passed."""
     sequence: list[str] | msgspec.UnsetType = msgspec.UNSET
     """The shortest sequence of requests that shows a difference of an endpoint."""
     seen: str | msgspec.UnsetType = msgspec.UNSET

@@ -259,6 +259,8 @@ async def _run(case: Case[T], target: T) -> Result:
         verdict, fields = _judged(decisive(error))
     seconds = round(trio.current_time() - begun_s, 3)
     wire = exchanges(traffic, PASSED_BYTES_MAX if verdict in (Verdict.PASS, Verdict.SKIP) else math.inf)
+    if verdict in (Verdict.PASS, Verdict.SKIP) and sum(len(sent.data) for sent in traffic) > PASSED_BYTES_MAX:
+        fields["wire_is_cut"] = True
     return result(case, verdict, seconds=seconds, wire=wire, checked_s=checked_s, **fields)
 
 

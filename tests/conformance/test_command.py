@@ -213,3 +213,15 @@ def test_the_list_has_all_flags_that_a_case_needs(capsys):
         ["--zookeeper", "--disruptive"],
     )
     assert cases["C-REG-01"]["options"] == []
+
+
+def test_the_end_of_a_cut_recording_is_no_difference(controller, tmp_path):
+    path = tmp_path / "report.json"
+    command_line = "controller", "--bootstrap-controller", controller.address, "--report", str(path)
+    assert conformance(*command_line, "--case", "C-TOP-08") == 0
+    report = json.loads(path.read_text())
+    (case,) = report["cases"]
+    assert case["wire_is_cut"]
+    del case["wire"][[frame.get("api") for frame in case["wire"]].index("CreateTopics") + 1 :]
+    path.write_text(json.dumps(report))
+    assert conformance("replay", str(path), "--case", "C-TOP-08") == 0
