@@ -320,13 +320,15 @@ def _migration_steps(found: Recovery) -> Iterator[str]:
             "Back up ZooKeeper, and keep the controller's ZooKeeper settings. If kraft_metadata_offset in the znode"
             f" /migration is above {found.last_offset}, the controller will undo later changes of configs, ACLs and"
             " quotas: repeat them from the backup after the last step. pykraft's controller then waits until you set"
-            " kraft_metadata_epoch to 0 in /migration."
+            " kraft_metadata_epoch to 0 in /migration. It also waits if the log lacks the epoch of the last leader"
+            " that wrote to ZooKeeper."
         )
         return
     yield (
         "Back up ZooKeeper, and read kraft_metadata_offset in its znode /migration. If that is above"
         f" {found.last_offset}, ZooKeeper is the newer copy, and this controller would undo its changes: then"
-        f" {rollback}. Otherwise go on, and keep the controller's ZooKeeper settings."
+        f" {rollback}. Otherwise go on, and keep the controller's ZooKeeper settings. If pykraft's controller then"
+        " reports older-log, ZooKeeper may be the newer copy all the same: stop it, and take the steps for that case."
     )
 
 
