@@ -14,7 +14,7 @@ from pykraft.broker.storage.committed import count_committed
 from pykraft.broker.storage.record_batch import records_of, split_batches
 from pykraft.chaos.consumers import Bounds, Fetched
 from pykraft.chaos.evidence import NO_RESPONSE
-from pykraft.chaos.history import WrittenInput
+from pykraft.chaos.input_and_output import WrittenInput
 from pykraft.chaos.ledger import Ledger, Occasion
 from pykraft.chaos.markers import Contents, contents_of, transaction_of
 from pykraft.chaos.producers import Step

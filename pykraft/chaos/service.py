@@ -9,7 +9,7 @@ from itertools import pairwise
 from pykraft.chaos import remedies
 from pykraft.chaos.commits import Lag
 from pykraft.chaos.evidence import Doubt, Evidence
-from pykraft.chaos.history import ReadOutput, WrittenInput
+from pykraft.chaos.input_and_output import ReadOutput, WrittenInput
 from pykraft.chaos.ledger import Ledger
 from pykraft.chaos.tokens import Input
 

@@ -15,7 +15,7 @@ from pykraft.chaos import remedies
 from pykraft.chaos.causes import Cause
 from pykraft.chaos.evidence import Evidence, Kind
 from pykraft.chaos.harms import NEW_ASSIGNMENT, Harm
-from pykraft.chaos.history import ReadOutput
+from pykraft.chaos.input_and_output import ReadOutput
 from pykraft.chaos.ledger import Handover, Ledger, Occasion
 from pykraft.chaos.tokens import Input
 from pykraft.chaos.writes import Attempt, PartitionWrites

@@ -14,7 +14,8 @@ from pykraft.chaos.checks import checks_of
 from pykraft.chaos.evidence import KINDS, Doubt, Evidence, Kind
 from pykraft.chaos.findings import findings_of
 from pykraft.chaos.harms import Harm
-from pykraft.chaos.history import History, ReadOutput
+from pykraft.chaos.history import History
+from pykraft.chaos.input_and_output import ReadOutput
 from pykraft.chaos.report import ChaosReport, FaultRow, Figures
 from pykraft.chaos.service import Service
 from pykraft.chaos.traces import Tracer

@@ -4,7 +4,8 @@ import pytest
 
 from pykraft.chaos.catch_up import CatchUp, Phase
 from pykraft.chaos.consumers import Fetched
-from pykraft.chaos.history import History, ReadOutput, WrittenInput
+from pykraft.chaos.history import History
+from pykraft.chaos.input_and_output import ReadOutput, WrittenInput
 from pykraft.chaos.service import Service
 from pykraft.chaos.tokens import Input, Tokens
 from pykraft.chaos.verdict import verdict

@@ -11,7 +11,8 @@ from pykraft.chaos import faults as f
 from pykraft.chaos import remedies
 from pykraft.chaos.consumers import Bounds, Fetched
 from pykraft.chaos.findings import merged
-from pykraft.chaos.history import History, ReadOutput, WrittenInput
+from pykraft.chaos.history import History
+from pykraft.chaos.input_and_output import ReadOutput, WrittenInput
 from pykraft.chaos.ledger import Handover, Occasion
 from pykraft.chaos.tokens import Input, Tally, Tokens
 from pykraft.chaos.verdict import verdict

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from pykraft.broker.storage.record_batch import encode_with_headers
-from pykraft.chaos.history import WrittenInput
+from pykraft.chaos.input_and_output import WrittenInput
 from pykraft.chaos.recorder import Recorder
 from pykraft.chaos.tokens import AS_NUMBER, PREFIXES, TOKENS_MAX, Input, Tokens
 from pykraft.common import real_time

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
-from pykraft.chaos.history import ReadOutput, WrittenInput
+from pykraft.chaos.input_and_output import ReadOutput, WrittenInput
 from pykraft.common.polling import poll
 from pykraft.errors import PykraftError
 from pykraft.testing import cluster_records
