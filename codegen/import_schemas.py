@@ -41,21 +41,33 @@ TRANSACTION_LOG_RECORDS: Final = ("common/message/TransactionLogKey.json", "comm
 """The records of __transaction_state. Releases differ only in tagged fields, of which the newest has all."""
 # What a schema also says but the layout does not: documentation, hints for Kafka's Java generator, and what
 # goes into releases.json instead.
-DROPPED: Final = frozenset({
-    "about", "deprecatedVersions", "mapKey", "entityType", "zeroCopy", "listeners", "latestVersionUnstable",
-})  # fmt: skip
+DROPPED: Final = frozenset(
+    {
+        "about",
+        "deprecatedVersions",
+        "mapKey",
+        "entityType",
+        "zeroCopy",
+        "listeners",
+        "latestVersionUnstable",
+    }
+)
 # What later releases call otherwise: message -> their name -> the name in BASE, which we keep.
 RENAMED: Final[Mapping[str, dict[str, str]]] = {
     "VoteRequest": {
-        "ReplicaEpoch": "CandidateEpoch", "ReplicaId": "CandidateId", "ReplicaDirectoryId": "CandidateDirectoryId",
+        "ReplicaEpoch": "CandidateEpoch",
+        "ReplicaId": "CandidateId",
+        "ReplicaDirectoryId": "CandidateDirectoryId",
     },
     "TxnOffsetCommitRequest": {"GenerationIdOrMemberEpoch": "GenerationId"},
     "ListConfigResourcesRequest": {"ListConfigResourcesRequest": "ListClientMetricsResourcesRequest"},
     "ListConfigResourcesResponse": {
         "ListConfigResourcesResponse": "ListClientMetricsResourcesResponse",
-        "ConfigResources": "ClientMetricsResources", "ConfigResource": "ClientMetricsResource", "ResourceName": "Name",
+        "ConfigResources": "ClientMetricsResources",
+        "ConfigResource": "ClientMetricsResource",
+        "ResourceName": "Name",
     },
-}  # fmt: skip
+}
 _COMMENT: Final = re.compile(r'("(?:[^"\\]|\\.)*")|//[^\n]*')
 
 

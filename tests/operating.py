@@ -40,8 +40,10 @@ def operated(act: Callable[[str, int], bool]) -> Iterator[str]:
 def nodes(address: str, properties: str, actions: tuple[str, ...], *node_ids: int) -> str:
     """The lines of a plan for nodes of one kind, in the table that stands before them."""
     hosts = ", ".join(f'{node_id} = "{HOST}"' for node_id in node_ids)
-    return "\n".join([
-        f'properties = "{properties}"',
-        *(f'{action} = "curl -sf {address}/{action}/{{id}}"' for action in actions),
-        f"hosts = {{ {hosts} }}",
-    ])  # fmt: skip
+    return "\n".join(
+        [
+            f'properties = "{properties}"',
+            *(f'{action} = "curl -sf {address}/{action}/{{id}}"' for action in actions),
+            f"hosts = {{ {hosts} }}",
+        ]
+    )

@@ -218,9 +218,11 @@ def main() -> int:
     )
     parser.add_argument("--only", metavar="NAME", choices=names, help=f"test only this target: {', '.join(names)}")
     parser.add_argument(
-        "--repeat", type=int, metavar="N", help="publish nothing: test N times, and exit with 1 unless every verdict"
-        " is the published one each time",
-    )  # fmt: skip
+        "--repeat",
+        type=int,
+        metavar="N",
+        help="publish nothing: test N times, and exit with 1 unless every verdict is the published one each time",
+    )
     parser.add_argument("--page-only", action="store_true", help="test nothing: write the page from the stored reports")
     args = parser.parse_args()
     if args.page_only:

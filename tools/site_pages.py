@@ -56,9 +56,17 @@ def _testing(names: str) -> list[str]:
 
 
 _OF_LAB: Final = (
-    "cluster.Lab", "nodes.Node", "nodes.PykraftNode", "nodes.ZooKeeperNode", "process.Process", "quorum.Quorum",
-    "admin.AdminShell", "clients.Workload", "jars.ensure", *_RETURNED_BY_LAB,
-)  # fmt: skip
+    "cluster.Lab",
+    "nodes.Node",
+    "nodes.PykraftNode",
+    "nodes.ZooKeeperNode",
+    "process.Process",
+    "quorum.Quorum",
+    "admin.AdminShell",
+    "clients.Workload",
+    "jars.ensure",
+    *_RETURNED_BY_LAB,
+)
 PYTHON_PAGES: Final = {
     "handle": PythonPage(
         "Common members",

@@ -28,11 +28,20 @@ STORED_BYTES_MAX: Final = 512 * 1024 * 1024
 """The default limit of the record batches on one broker."""
 
 _POSITIVE: Final = (
-    "broker.heartbeat.interval.ms", "fetch.max.bytes", "message.max.bytes", "min.insync.replicas",
-    "replica.fetch.backoff.ms", "replica.fetch.max.bytes", "replica.fetch.response.max.bytes",
-    "replica.fetch.wait.max.ms", "replica.lag.time.max.ms", "quota.window.num", "quota.window.size.seconds",
-    "replication.quota.window.num", "replication.quota.window.size.seconds",
-)  # fmt: skip
+    "broker.heartbeat.interval.ms",
+    "fetch.max.bytes",
+    "message.max.bytes",
+    "min.insync.replicas",
+    "replica.fetch.backoff.ms",
+    "replica.fetch.max.bytes",
+    "replica.fetch.response.max.bytes",
+    "replica.fetch.wait.max.ms",
+    "replica.lag.time.max.ms",
+    "quota.window.num",
+    "quota.window.size.seconds",
+    "replication.quota.window.num",
+    "replication.quota.window.size.seconds",
+)
 """pykraft's brokers cannot work with 0 for these, even where Kafka allows it."""
 _CHOICES: Final = ("log.message.timestamp.type", "compression.type", "log.cleanup.policy")
 _SELECTOR: Final = "replica.selector.class"
@@ -44,38 +53,67 @@ SECURITY_SETTINGS: Final = frozenset(
 )
 """The settings of TLS and SASL on the brokers' listeners."""
 _PER_LISTENER: Final = re.compile(r"listener\.name\.[^.A-Z]+\.(?:(?:plain|scram-sha-256|scram-sha-512|oauthbearer)\.)?")
-OBEYED: Final = frozenset({
-    *_POSITIVE, *_CHOICES, "broker.rack", "log.message.timestamp.after.max.ms", "log.message.timestamp.before.max.ms",
-    "log.message.timestamp.difference.max.ms", "connections.max.idle.ms", "listeners", "advertised.listeners",
-    _SELECTOR, *SECURITY_SETTINGS,
-})  # fmt: skip
+OBEYED: Final = frozenset(
+    {
+        *_POSITIVE,
+        *_CHOICES,
+        "broker.rack",
+        "log.message.timestamp.after.max.ms",
+        "log.message.timestamp.before.max.ms",
+        "log.message.timestamp.difference.max.ms",
+        "connections.max.idle.ms",
+        "listeners",
+        "advertised.listeners",
+        _SELECTOR,
+        *SECURITY_SETTINGS,
+    }
+)
 """The settings of the broker's core. The controller obeys its own, and handlers and parts register theirs."""
 
 CLEANING_INTERVALS: Final = ("log.cleaner.backoff.ms", "log.retention.check.interval.ms")
 """Unless one of these is set, users' topics are cleaned only on request."""
 CLEANING_RULES: Final = (
-    "log.retention.bytes", "log.retention.hours", "log.retention.minutes", "log.retention.ms", "log.roll.hours",
-    "log.roll.ms", "log.cleaner.delete.retention.ms", "log.cleaner.max.compaction.lag.ms",
-    "log.cleaner.min.compaction.lag.ms", "log.cleaner.min.cleanable.ratio",
-)  # fmt: skip
+    "log.retention.bytes",
+    "log.retention.hours",
+    "log.retention.minutes",
+    "log.retention.ms",
+    "log.roll.hours",
+    "log.roll.ms",
+    "log.cleaner.delete.retention.ms",
+    "log.cleaner.max.compaction.lag.ms",
+    "log.cleaner.min.compaction.lag.ms",
+    "log.cleaner.min.cleanable.ratio",
+)
 
 WITHOUT_EFFECT: Final[Mapping[str, tuple[str, ...]]] = {
     "there is no tiered storage": ("log.local.retention.*",),
     "records are kept in memory, not in segment files": (
-        "log.segment.delete.delay.ms", "log.roll.jitter.*", "log.index.*", "log.flush.*", "log.preallocate",
+        "log.segment.delete.delay.ms",
+        "log.roll.jitter.*",
+        "log.index.*",
+        "log.flush.*",
+        "log.preallocate",
         "replica.high.watermark.checkpoint.interval.ms",
     ),
     "the brokers compress at their codecs' default levels, and never their own records": (
-        "compression.*.level", "offsets.topic.compression.codec",
+        "compression.*.level",
+        "offsets.topic.compression.codec",
     ),
     "no client from before Kafka 0.11 is served": ("log.message.downconversion.enable",),
     "the brokers have no thread pools and no buffers to tune": (
-        "num.*.threads*", "num.replica.fetchers", "background.threads", "queued.max.*", "*socket.*.buffer.bytes",
-        "*.purgatory.purge.interval.requests", "*.load.buffer.size", "log.cleaner.threads", "log.cleaner.io.*",
+        "num.*.threads*",
+        "num.replica.fetchers",
+        "background.threads",
+        "queued.max.*",
+        "*socket.*.buffer.bytes",
+        "*.purgatory.purge.interval.requests",
+        "*.load.buffer.size",
+        "log.cleaner.threads",
+        "log.cleaner.io.*",
         "log.cleaner.dedupe.buffer.size",
     ),
     "only the controller limits its connections": ("max.connections*",),
-}  # fmt: skip
+}
 """Patterns of the settings that are accepted with a warning, by its reason."""
 
 log = logging.getLogger(__name__)
@@ -119,8 +157,9 @@ def check_settings(properties: Mapping[str, str], release: Release = DEFAULT_REL
             if warn and not any(each in config for each in CLEANING_INTERVALS):
                 log.warning(
                     "%s has no effect on the brokers: they clean users' topics only on request, unless %s is set",
-                    key, " or ".join(CLEANING_INTERVALS),
-                )  # fmt: skip
+                    key,
+                    " or ".join(CLEANING_INTERVALS),
+                )
         elif is_obeyed(key) or key == "config.providers" or key.startswith("config.providers."):
             continue
         elif key in BROKER_CONFIGS:

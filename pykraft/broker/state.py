@@ -116,11 +116,13 @@ class BrokerState:
         """Return the listeners as the broker registers them."""
         return [
             Endpoint(
-                each.listener_name, each.advertised_host or each.host, each.advertised_port or each.port,
+                each.listener_name,
+                each.advertised_host or each.host,
+                each.advertised_port or each.port,
                 self.listener_setup.protocol_of(each.listener_name),
             )
             for each in self.listener_addresses()
-        ]  # fmt: skip
+        ]
 
     def read(self, fn: Callable[[MetadataImage], T]) -> T:
         """Call `fn` with the metadata image that this broker has replayed from the log, and return its result.

@@ -32,12 +32,17 @@ log = logging.getLogger(__name__)
 
 @part(
     settings=(
-        "default.replication.factor", "num.partitions", "offsets.topic.num.partitions",
-        "offsets.topic.replication.factor", "request.timeout.ms", "transaction.state.log.min.isr",
-        "transaction.state.log.num.partitions", "transaction.state.log.replication.factor",
+        "default.replication.factor",
+        "num.partitions",
+        "offsets.topic.num.partitions",
+        "offsets.topic.replication.factor",
+        "request.timeout.ms",
+        "transaction.state.log.min.isr",
+        "transaction.state.log.num.partitions",
+        "transaction.state.log.replication.factor",
         "transaction.state.log.segment.bytes",
     )
-)  # fmt: skip
+)
 class TopicCreator:
     """Sends CreateTopics for missing topics, with at most one request in flight for each."""
 

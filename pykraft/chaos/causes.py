@@ -14,10 +14,20 @@ from pykraft.faults.requests import api_key
 from pykraft.protocol.api import api_name
 
 _MEMBERSHIP_APIS: Final = frozenset({"JoinGroup", "SyncGroup", "Heartbeat", "ConsumerGroupHeartbeat"})
-_CONSUMER_APIS: Final = frozenset({
-    "Fetch", "ListOffsets", "OffsetForLeaderEpoch", "OffsetCommit", "OffsetFetch", "JoinGroup", "SyncGroup",
-    "Heartbeat", "LeaveGroup", "ConsumerGroupHeartbeat",
-})  # fmt: skip
+_CONSUMER_APIS: Final = frozenset(
+    {
+        "Fetch",
+        "ListOffsets",
+        "OffsetForLeaderEpoch",
+        "OffsetCommit",
+        "OffsetFetch",
+        "JoinGroup",
+        "SyncGroup",
+        "Heartbeat",
+        "LeaveGroup",
+        "ConsumerGroupHeartbeat",
+    }
+)
 _ELSEWHERE_S: Final = 5.0
 """A fault of another broker or API counts as this much further away in time."""
 _AFTERMATH_S: Final = 10.0

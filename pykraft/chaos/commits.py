@@ -138,6 +138,14 @@ class GroupCommits:
                 event, advice = f"a commit moved its offset back from {before} to {each.offset}", _OWN_PARTITIONS
             what = f"{event}, with {{records}} still to do after the healing"
             yield Evidence(
-                "stalled", what, advice, *times, self.client, self.name, each.topic, each.key.partition,
-                records=each.records, api="OffsetCommit",
-            )  # fmt: skip
+                "stalled",
+                what,
+                advice,
+                *times,
+                self.client,
+                self.name,
+                each.topic,
+                each.key.partition,
+                records=each.records,
+                api="OffsetCommit",
+            )

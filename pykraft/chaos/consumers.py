@@ -402,8 +402,16 @@ def stalled(behind: Behind, start_offset: int) -> Evidence:
     """Return the evidence for a consumer that has stayed behind."""
     first = max(behind.offset, start_offset)
     return Evidence(
-        "stalled", "{records} {were} never fetched, although the cluster had healed",
-        _KEEP_POLLING, behind.moved_s,
-        behind.moved_s + 1, behind.client, behind.group, *behind.name, first, behind.wanted - first, "Fetch",
+        "stalled",
+        "{records} {were} never fetched, although the cluster had healed",
+        _KEEP_POLLING,
+        behind.moved_s,
+        behind.moved_s + 1,
+        behind.client,
+        behind.group,
+        *behind.name,
+        first,
+        behind.wanted - first,
+        "Fetch",
         behind.broker,
-    )  # fmt: skip
+    )

@@ -11,10 +11,17 @@ Kind: TypeAlias = Literal[
 ]
 KINDS: Final[tuple[Kind, ...]] = get_args(Kind)
 NO_RESPONSE: Final = "no response"
-PRODUCER_APIS: Final = frozenset({
-    "Produce", "InitProducerId", "FindCoordinator", "AddPartitionsToTxn", "AddOffsetsToTxn", "TxnOffsetCommit",
-    "EndTxn",
-})  # fmt: skip
+PRODUCER_APIS: Final = frozenset(
+    {
+        "Produce",
+        "InitProducerId",
+        "FindCoordinator",
+        "AddPartitionsToTxn",
+        "AddOffsetsToTxn",
+        "TxnOffsetCommit",
+        "EndTxn",
+    }
+)
 
 
 class Doubt(NamedTuple):

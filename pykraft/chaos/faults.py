@@ -554,15 +554,25 @@ class RestartApplication(OfApplication, frozen=True, kw_only=True):
 
 
 _RULE_ACTIONS: Final = {
-    "delay_s": "wait for {} s", "hold": "are held", "error": "get {}", "drop": "are ignored",
-    "close": "lose their connection", "lose_response": "lose their response", "truncate": "get a cut response",
-    "corrupt": "get a batch with a damaged {}", "respond": "get a given response", "change": "get a changed response",
+    "delay_s": "wait for {} s",
+    "hold": "are held",
+    "error": "get {}",
+    "drop": "are ignored",
+    "close": "lose their connection",
+    "lose_response": "lose their response",
+    "truncate": "get a cut response",
+    "corrupt": "get a batch with a damaged {}",
+    "respond": "get a given response",
+    "change": "get a changed response",
     "change_request": "are changed",
-}  # fmt: skip
+}
 _RULE_SELECTORS: Final = {
-    "version": " of version {}", "client_id": " of client {!r}", "topic": " for {}", "partition": "-{}",
+    "version": " of version {}",
+    "client_id": " of client {!r}",
+    "topic": " for {}",
+    "partition": "-{}",
     "broker": " at broker {}",
-}  # fmt: skip
+}
 _RULE_LIMITS: Final = {"probability": "{:.0%} of them", "every": "one in {}", "nth": "from number {} on"}
 
 

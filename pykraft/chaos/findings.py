@@ -134,8 +134,19 @@ def _finding(group: Sequence[Evidence], cause: Cause | None, begun_s: float) -> 
     other_events = [(at_s, event) for at_s, event in context if cause is None or event != cause.description]
     parts += (f"context: {line}" for line in context_lines(other_events))
     return Finding(
-        kind=first.kind, message="; ".join([*parts, *filter(None, [first.advice])]), what=what, client=first.client,
-        group=first.group, topic=first.topic, partition=first.partition, records=count, offsets=runs[:RANGES_KEPT_MAX],
-        fault=None if cause is None else cause.description, fault_number=None if cause is None else cause.number,
-        advice=first.advice, at_s=round(first.from_s - begun_s, 1), tokens=tokens, context=context,
-    )  # fmt: skip
+        kind=first.kind,
+        message="; ".join([*parts, *filter(None, [first.advice])]),
+        what=what,
+        client=first.client,
+        group=first.group,
+        topic=first.topic,
+        partition=first.partition,
+        records=count,
+        offsets=runs[:RANGES_KEPT_MAX],
+        fault=None if cause is None else cause.description,
+        fault_number=None if cause is None else cause.number,
+        advice=first.advice,
+        at_s=round(first.from_s - begun_s, 1),
+        tokens=tokens,
+        context=context,
+    )

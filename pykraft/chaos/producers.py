@@ -17,10 +17,18 @@ FAILURES_MIN: Final = 3
 _UNUSUAL_PAUSES: Final = 5
 _UNEXPLAINED_S: Final = 1.5
 """A pause may hide dropped records if it lasts as long as several usual ones, and this much longer than any wait."""
-_OWN_ERRORS: Final = frozenset({
-    "MESSAGE_TOO_LARGE", "RECORD_LIST_TOO_LARGE", "INVALID_RECORD", "INVALID_TIMESTAMP", "INVALID_TOPIC_EXCEPTION",
-    "TOPIC_AUTHORIZATION_FAILED", "POLICY_VIOLATION", "UNSUPPORTED_COMPRESSION_TYPE",
-})  # fmt: skip
+_OWN_ERRORS: Final = frozenset(
+    {
+        "MESSAGE_TOO_LARGE",
+        "RECORD_LIST_TOO_LARGE",
+        "INVALID_RECORD",
+        "INVALID_TIMESTAMP",
+        "INVALID_TOPIC_EXCEPTION",
+        "TOPIC_AUTHORIZATION_FAILED",
+        "POLICY_VIOLATION",
+        "UNSUPPORTED_COMPRESSION_TYPE",
+    }
+)
 """A broker rejects the records for what they are, so no retry is due."""
 
 
@@ -190,9 +198,16 @@ class Producers:
             what = f"its {last.api} request got {last.error}, and it has written nothing since"
             advice = "retry the request, and replace a producer that can neither commit nor abort"
             yield Evidence(
-                "stalled", what, advice, first.arrived_s, first.ended_s, last.client, api=first.api,
-                broker=first.broker, error=first.error,
-            )  # fmt: skip
+                "stalled",
+                what,
+                advice,
+                first.arrived_s,
+                first.ended_s,
+                last.client,
+                api=first.api,
+                broker=first.broker,
+                error=first.error,
+            )
 
     def _failing_writes(self, producer: _Producer, healed_s: float, topics: Container[str]) -> Iterator[Evidence]:
         for (topic, partition), progress in producer.partitions.items():
@@ -210,6 +225,17 @@ class Producers:
             else:
                 continue
             yield Evidence(
-                "stalled", what, advice, first.arrived_s, first.ended_s, last.client, None, topic, partition,
-                api="Produce", broker=first.broker, harm=Harm.FAILS_WRITES, error=first.error,
-            )  # fmt: skip
+                "stalled",
+                what,
+                advice,
+                first.arrived_s,
+                first.ended_s,
+                last.client,
+                None,
+                topic,
+                partition,
+                api="Produce",
+                broker=first.broker,
+                harm=Harm.FAILS_WRITES,
+                error=first.error,
+            )

@@ -194,13 +194,21 @@ class Recorder:
                     continue
                 header = read_header(data.records)
                 attempt = Attempt(
-                    client, exchange.peer, exchange.broker.broker_id, self._epoch_s + exchange.arrived_s, now_s,
-                    request.acks, header.producer_id >= 0, records, None,
+                    client,
+                    exchange.peer,
+                    exchange.broker.broker_id,
+                    self._epoch_s + exchange.arrived_s,
+                    now_s,
+                    request.acks,
+                    header.producer_id >= 0,
+                    records,
+                    None,
                     was_abandoned=exchange.was_abandoned and request.acks != 0,
-                    producer_id=transaction_of(header), transactional_id=request.transactional_id,
+                    producer_id=transaction_of(header),
+                    transactional_id=request.transactional_id,
                     sequence=BatchSequence(header.producer_id, header.producer_epoch, header.base_sequence),
                     incarnation=self._incarnation(exchange),
-                )  # fmt: skip
+                )
                 attempt.tokens = self._tokens_in([bytes(data.records)])
                 attempt.may_be_reprocessed = self._redeliveries.may_explain(named[0], attempt.tokens, now_s)
                 if (result := results.get((topic.name, topic.topic_id, data.index))) is None:
@@ -260,9 +268,13 @@ class Recorder:
                 continue
             self.first_records_s.setdefault(exchange.peer, self._epoch_s + exchange.arrived_s)
             fetched = Fetched(
-                client, exchange.broker.broker_id, now_s, offsets.get(place), arrived_s=exchange.arrived_s,
+                client,
+                exchange.broker.broker_id,
+                now_s,
+                offsets.get(place),
+                arrived_s=exchange.arrived_s,
                 is_read_committed=request.isolation_level == _READ_COMMITTED,
-            )  # fmt: skip
+            )
             if (result := results.get(place)) is not None:
                 sent = [read_header(each) for each in split_batches(result.records or b"")]
                 fetched = fetched._replace(sent=sent, error=result.error_code)

@@ -148,9 +148,13 @@ def _outages(random: Random, brokers: Sequence[int], log_dirs: int) -> list[_Dra
 
 def _transaction_outages() -> list[_Draw | None]:
     return [
-        None, lambda s: f.KillInCommit(for_s=s), None, lambda s: f.Kill(broker="coordinator", for_s=s),
-        None, lambda s: f.Kill(broker="transaction_coordinator", for_s=s),
-    ]  # fmt: skip
+        None,
+        lambda s: f.KillInCommit(for_s=s),
+        None,
+        lambda s: f.Kill(broker="coordinator", for_s=s),
+        None,
+        lambda s: f.Kill(broker="transaction_coordinator", for_s=s),
+    ]
 
 
 def _annoyances(random: Random, brokers: Sequence[int], controllers: int) -> list[_Draw]:

@@ -49,22 +49,35 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     option("--runs", type=int, default=1, metavar="N", help="try N seeds in a row, each on a new cluster (default: 1)")
     option("--recreate-topics", action="store_true", help="let a seed also delete a topic and create it again")
     option(
-        "--allow", action="append", default=[], choices=KINDS, metavar="KIND",
+        "--allow",
+        action="append",
+        default=[],
+        choices=KINDS,
+        metavar="KIND",
         help=f"accept findings of a kind: {', '.join(KINDS)}; can be repeated",
-    )  # fmt: skip
+    )
     option(
-        "--catch-up", type=float, default=60.0, metavar="SECONDS",
+        "--catch-up",
+        type=float,
+        default=60.0,
+        metavar="SECONDS",
         help="a client that does not advance for this long after the healing has stalled (default: 60)",
-    )  # fmt: skip
+    )
     option(
-        "--start-timeout", type=float, default=60.0, metavar="SECONDS",
+        "--start-timeout",
+        type=float,
+        default=60.0,
+        metavar="SECONDS",
         help="wait this long for the application's first Produce or Fetch (default: 60)",
-    )  # fmt: skip
+    )
     option("--strict", action="store_true", help="report records that were sent and never stored as `abandoned`")
     option(
-        "--restarts", type=int, default=0, metavar="N",
+        "--restarts",
+        type=int,
+        default=0,
+        metavar="N",
         help="end the application N times while it works, by SIGKILL and SIGTERM in turn, and start it again",
-    )  # fmt: skip
+    )
     option(
         "--instances",
         type=int,
@@ -108,9 +121,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="look for the tokens in this topic's committed records; can be repeated, as for a dead-letter topic",
     )
     option(
-        "--output-command", metavar="COMMAND",
+        "--output-command",
+        metavar="COMMAND",
         help="look for the tokens in the lines that this shell command prints; it runs several times",
-    )  # fmt: skip
+    )
     option("--exactly-once", action="store_true", help="report a token in several records or lines as `repeated`")
     json_option(parser, "print the verdict as one JSON object; the application's stdout goes to stderr")
     cluster_options(parser, port=0)

@@ -55,87 +55,126 @@ def cluster_options(parser: argparse.ArgumentParser, port: int) -> None:
         "--controllers", type=int, default=1, metavar="N", help="number of controllers, with ids from 3000 (default: 1)"
     )
     option(
-        "--release", metavar="RELEASE",
+        "--release",
+        metavar="RELEASE",
         help="the Kafka release to behave like, and the metadata.version, such as 4.1 or 3.6-IV1 (default: 3.9-IV0,"
         " or those of --from-log)",
-    )  # fmt: skip
+    )
     option("--cluster-id", metavar="ID", help="the cluster id (default: random)")
     option(
-        "--port", "--ports", type=_numbers, metavar="PORT,…",
+        "--port",
+        "--ports",
+        type=_numbers,
+        metavar="PORT,…",
         help="the first of the brokers' consecutive ports, or one for each broker; 0 takes free ports"
         f" (default: {port}, or as in the setting listeners)",
-    )  # fmt: skip
+    )
     parser.set_defaults(default_port=port)
     option(
-        "--host", default="127.0.0.1", metavar="HOST",
+        "--host",
+        default="127.0.0.1",
+        metavar="HOST",
         help="the address that the brokers listen on; without --security they authenticate nobody (default: 127.0.0.1)",
-    )  # fmt: skip
+    )
     option(
-        "--advertised-host", metavar="HOST",
+        "--advertised-host",
+        metavar="HOST",
         help="the host that the brokers give to clients, such as a container's name (default: --host)",
-    )  # fmt: skip
+    )
     option(
-        "--advertised-port", "--advertised-ports", type=_numbers, metavar="PORT,…",
+        "--advertised-port",
+        "--advertised-ports",
+        type=_numbers,
+        metavar="PORT,…",
         help="the ports that the brokers give to clients, such as those of a proxy or a container's mapped ports: the"
         " first of consecutive ports, or one for each broker (default: --port)",
-    )  # fmt: skip
+    )
     option(
-        "--bootstrap-port", type=int, metavar="PORT",
+        "--bootstrap-port",
+        type=int,
+        metavar="PORT",
         help="give clients one bootstrap address that leads to any running broker, and stays when brokers move to other"
         " ports; 0 takes a free port",
-    )  # fmt: skip
+    )
     option("--log-dirs", type=int, metavar="N", help="each broker's log directories (default: 1)")
     option(
-        "--racks", type=lambda text: text.split(","), default=[], metavar="RACK,…",
+        "--racks",
+        type=lambda text: text.split(","),
+        default=[],
+        metavar="RACK,…",
         help="the brokers' racks, assigned round-robin",
-    )  # fmt: skip
+    )
     option(
-        "--topic", action="append", default=[], type=_topic, metavar="NAME[:PARTITIONS[:REPLICAS]]",
+        "--topic",
+        action="append",
+        default=[],
+        type=_topic,
+        metavar="NAME[:PARTITIONS[:REPLICAS]]",
         help="create a topic; can be repeated (defaults: num.partitions and default.replication.factor)",
-    )  # fmt: skip
+    )
     option(
-        "--security", type=str.lower, choices=("sasl_ssl", "ssl", "sasl_plaintext"),
+        "--security",
+        type=str.lower,
+        choices=("sasl_ssl", "ssl", "sasl_plaintext"),
         help="require TLS, SASL or both: make certificates and the user `test`, and print the settings for clients."
         " Kafka's own listeners, ssl.* and sasl.* work with --override",
-    )  # fmt: skip
+    )
     option(
-        "--authorizer", action="store_true",
+        "--authorizer",
+        action="store_true",
         help="enforce ACLs on the resources that have any. Without TLS or SASL, clients and brokers are User:ANONYMOUS",
-    )  # fmt: skip
+    )
     option(
-        "--override", action="append", default=[], metavar="KEY=VALUE", type=key_value,
+        "--override",
+        action="append",
+        default=[],
+        metavar="KEY=VALUE",
+        type=key_value,
         help="set one of Kafka's settings on all nodes; can be repeated. A setting that pykraft would not obey is"
         " refused, or named in a warning if it is harmless",
-    )  # fmt: skip
+    )
     option(
-        "--kafka-defaults", action="store_true",
+        "--kafka-defaults",
+        action="store_true",
         help="use Kafka's own timeouts, delays and log cleaning, instead of the defaults that make tests quick",
-    )  # fmt: skip
+    )
     option(
-        "--max-stored-bytes", type=int, metavar="BYTES",
+        "--max-stored-bytes",
+        type=int,
+        metavar="BYTES",
         help="the limit of each broker's records, past which producers get POLICY_VIOLATION (default: 512 MiB)",
-    )  # fmt: skip
+    )
     option(
-        "--faults", type=Path, metavar="FILE",
+        "--faults",
+        type=Path,
+        metavar="FILE",
         help="inject faults: a TOML file of rules that reject, delay, change or drop requests of clients and brokers."
         " `pykraft faults add --help` lists the options of a rule",
-    )  # fmt: skip
+    )
     option(
-        "--control", type=host_port, metavar="HOST:PORT",
+        "--control",
+        type=host_port,
+        metavar="HOST:PORT",
         help="serve the HTTP control interface, which kills and starts brokers, injects faults and lists requests",
-    )  # fmt: skip
+    )
     option(
-        "--control-token", type=Path, metavar="FILE",
+        "--control-token",
+        type=Path,
+        metavar="FILE",
         help="read the bearer token for --control from this file (default: none on loopback, else a generated token)",
-    )  # fmt: skip
+    )
     option(
-        "--journal", type=Path, metavar="FILE",
+        "--journal",
+        type=Path,
+        metavar="FILE",
         help="append every request and response to this file, with the records; read it with `pykraft journal`",
-    )  # fmt: skip
+    )
     option(
-        "--ui", type=host_port, metavar="HOST:PORT",
+        "--ui",
+        type=host_port,
+        metavar="HOST:PORT",
         help="serve a web page with the cluster's clients, metadata, requests and responses",
-    )  # fmt: skip
+    )
     alias(parser, "--faults", "--f")  # Abbreviations from before --from-log and --until.
     alias(parser, "--ui", "--u")
     alias(parser, "--advertised-host", *("--advertised-"[:end] for end in range(len("--ad"), len("--advertised-") + 1)))

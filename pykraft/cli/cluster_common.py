@@ -40,9 +40,11 @@ def zookeeper_option(parser: argparse.ArgumentParser, *, required: bool) -> None
     )
     alias(parser, "--zookeeper", "--z")
     parser.add_argument(
-        "--zk-tls-config-file", type=Path, metavar="FILE",
+        "--zk-tls-config-file",
+        type=Path,
+        metavar="FILE",
         help="properties file with the TLS and SASL settings for ZooKeeper, such as zookeeper.ssl.client.enable=true",
-    )  # fmt: skip
+    )
 
 
 def zookeeper_security(options: argparse.Namespace) -> ZooKeeperSecurity:

@@ -17,14 +17,18 @@ def from_log_options(parser: argparse.ArgumentParser) -> None:
     parser._negative_number_matcher = re.compile(r"-[0-9]")  # `-10m` is a value.  # noqa: SLF001 - argparse has no public way
     option = parser.add_argument
     option(
-        "--from-log", nargs="?", const="", metavar="LOG",
+        "--from-log",
+        nargs="?",
+        const="",
+        metavar="LOG",
         help="start with the release, brokers, topics, leaders, ISRs, configs, ACLs and quotas of a recorded cluster,"
         " and empty partitions. LOG is as for `pykraft log`, a controller's HOST:PORT, or a raw ZooKeeper dump",
-    )  # fmt: skip
+    )
     option(
-        "--until", metavar="OFFSET|TIME",
+        "--until",
+        metavar="OFFSET|TIME",
         help="the point in that log, such as 1200, 2024-05-01T12:00:00Z, 12:00:00, or -10m (default: its end)",
-    )  # fmt: skip
+    )
     option("--bootstrap-controller", metavar="HOST:PORT,…", help="read that log from these running controllers")
     command_config_option(parser)
     option("--skip-unknown", action="store_true", help="leave out record types that Apache Kafka does not define")
@@ -54,7 +58,10 @@ def shape_of(options: argparse.Namespace) -> Shape | None:
         raise UsageError("--command-config is for a running quorum: leave it out to read a path")
     with Bar("read") as bar:
         image, assumed = recorded_state(
-            named if is_live else log_path(named), options.until, skip_unknown=options.skip_unknown,
-            security=client_security(options), progress=bar,
-        )  # fmt: skip
+            named if is_live else log_path(named),
+            options.until,
+            skip_unknown=options.skip_unknown,
+            security=client_security(options),
+            progress=bar,
+        )
     return Shape(image, options.release, authorizer=options.authorizer, assumed=assumed)

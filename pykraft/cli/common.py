@@ -244,9 +244,11 @@ def json_option(parser: argparse.ArgumentParser, help_: str = "print one JSON ob
 def command_config_option(parser: argparse.ArgumentParser) -> None:
     """Add --command-config."""
     parser.add_argument(
-        "--command-config", type=Path, metavar="FILE",
+        "--command-config",
+        type=Path,
+        metavar="FILE",
         help="Kafka client properties for a TLS or SASL listener: security.protocol, ssl.*, sasl.*",
-    )  # fmt: skip
+    )
 
 
 def client_security(options: argparse.Namespace) -> ClientSecurity | None:

@@ -50,111 +50,147 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     option = parser.add_argument
     option(
-        "properties", nargs="?", type=Path, metavar="server.properties",
+        "properties",
+        nargs="?",
+        type=Path,
+        metavar="server.properties",
         help="Kafka's configuration file; keys that do not concern a controller are ignored",
-    )  # fmt: skip
+    )
     option(
-        "--override", action="append", default=[], metavar="KEY=VALUE", type=key_value,
+        "--override",
+        action="append",
+        default=[],
+        metavar="KEY=VALUE",
+        type=key_value,
         help="set a configuration key; takes precedence over the file, and can be repeated",
-    )  # fmt: skip
+    )
     option(
-        "--env", action="store_true",
+        "--env",
+        action="store_true",
         help="read KAFKA_* or KAFKA_CFG_* variables and CLUSTER_ID, as the images apache/kafka, cp-kafka and"
         " bitnami/kafka do; they take precedence over the file, and options over them",
-    )  # fmt: skip
+    )
     option(
-        "--data", type=Path, metavar="DIR",
+        "--data",
+        type=Path,
+        metavar="DIR",
         help="data directory (default: metadata.log.dir, log.dirs or log.dir in the file, else ./pykraft-data)",
-    )  # fmt: skip
+    )
     option(
-        "--listen", type=host_port, metavar="HOST:PORT",
+        "--listen",
+        type=host_port,
+        metavar="HOST:PORT",
         help="address of the controller listener; port 0 takes a free port (default: listeners in the file, else this"
         " node's address in --voters, else 127.0.0.1:9093)",
-    )  # fmt: skip
+    )
     option("--node-id", type=int, metavar="ID", help="node.id (default: node.id in the file, else 1)")
     option(
-        "--voters", metavar="ID@HOST:PORT,…",
+        "--voters",
+        metavar="ID@HOST:PORT,…",
         help="controller.quorum.voters of a static quorum, including this node. Give all voters the same --cluster-id"
         " (default: this node is the only voter)",
-    )  # fmt: skip
+    )
     one_of = parser.add_mutually_exclusive_group().add_argument
     one_of(
-        "--join", metavar="HOST:PORT,…",
+        "--join",
+        metavar="HOST:PORT,…",
         help="join the dynamic quorum (kraft.version 1) of these controllers as a new voter; needs the quorum's"
         " --cluster-id",
-    )  # fmt: skip
+    )
     one_of(
-        "--standalone", action="store_true",
+        "--standalone",
+        action="store_true",
         help="if the data directory is new, begin a cluster as its only voter, although the bootstrap servers name"
         " other controllers. Give this to one controller only",
-    )  # fmt: skip
+    )
     one_of(
-        "--initial-controllers", metavar="ID@HOST:PORT:DIRECTORY_ID,…",
+        "--initial-controllers",
+        metavar="ID@HOST:PORT:DIRECTORY_ID,…",
         help="if the data directory is new, begin a dynamic quorum with these voters, including this node. Give all of"
         " them the same list and the same --cluster-id",
-    )  # fmt: skip
+    )
     one_of(
-        "--force-standalone", action="store_true",
+        "--force-standalone",
+        action="store_true",
         help="continue a dynamic quorum as its only voter after the other voters are lost for good; loses the changes"
         " that this node has not replicated. Give this once. Only `pykraft log recover` protects messages",
-    )  # fmt: skip
+    )
     one_of(
-        "--controllers", type=int, metavar="N",
+        "--controllers",
+        type=int,
+        metavar="N",
         help="run a quorum of N controllers in this process, for tests of failover. Their ids count from --node-id and"
         " their ports from --listen, and each has a directory in --data. --metrics and --ui show the first",
-    )  # fmt: skip
+    )
     option(
-        "--cluster-id", metavar="ID",
+        "--cluster-id",
+        metavar="ID",
         help="cluster id of a new data directory (default: random); an existing directory must have this id",
-    )  # fmt: skip
+    )
     option(
-        "--release", metavar="RELEASE",
+        "--release",
+        metavar="RELEASE",
         help="the Kafka release to behave like, and the metadata.version of a new cluster, such as 3.6 or 3.6-IV1"
         " (default: 3.9-IV0)",
-    )  # fmt: skip
+    )
     option(
-        "--zookeeper", metavar="CONNECT",
+        "--zookeeper",
+        metavar="CONNECT",
         help="migrate the cluster in this ZooKeeper (zookeeper.connect: HOST:PORT,…/chroot), and take its cluster id",
-    )  # fmt: skip
+    )
     option(
-        "--like-kafka", action="store_true",
+        "--like-kafka",
+        action="store_true",
         help="for test clusters only: in a migration, send and write what the controller of Kafka 3.9 does, including"
         " its known problems. A mistake in the procedure can then delete every topic from ZooKeeper (default: avoid"
         " these problems, and log a warning each time)",
-    )  # fmt: skip
+    )
     option(
-        "--truncate-damaged", action="store_true",
+        "--truncate-damaged",
+        action="store_true",
         help="if the metadata log is corrupt, truncate it at the corrupt record and start; the removed records are kept"
         " in *.damaged files (default: refuse to start)",
-    )  # fmt: skip
+    )
     option(
-        "--journal", type=Path, metavar="FILE",
+        "--journal",
+        type=Path,
+        metavar="FILE",
         help="append every request and response to this file, without secrets; read it with `pykraft journal`",
-    )  # fmt: skip
+    )
     option(
-        "--faults", type=Path, metavar="FILE",
+        "--faults",
+        type=Path,
+        metavar="FILE",
         help="inject faults: a TOML file of rules that reject, delay, change or drop requests. `pykraft faults add"
         " --help` lists the options of a rule",
-    )  # fmt: skip
+    )
     option(
-        "--control", type=host_port, metavar="HOST:PORT",
+        "--control",
+        type=host_port,
+        metavar="HOST:PORT",
         help="serve the HTTP control interface, with which tests and `pykraft faults` inject faults and wait for"
         " requests; /openapi.json describes it. The `ready` event has the address and the token, if one is generated."
         " With --env, the default is $PYKRAFT_CONTROL",
-    )  # fmt: skip
+    )
     option(
-        "--control-token", type=Path, metavar="FILE",
+        "--control-token",
+        type=Path,
+        metavar="FILE",
         help="read the bearer token for --control from this file (default: $PYKRAFT_CONTROL_TOKEN with --env, else none"
         " on loopback, else a generated token)",
-    )  # fmt: skip
+    )
     option(
-        "--metrics", type=host_port, metavar="HOST:PORT",
+        "--metrics",
+        type=host_port,
+        metavar="HOST:PORT",
         help="serve Prometheus metrics at /metrics, and the probes /healthz and /readyz",
-    )  # fmt: skip
+    )
     option(
-        "--ui", type=host_port, metavar="HOST:PORT",
+        "--ui",
+        type=host_port,
+        metavar="HOST:PORT",
         help="serve a web page with the cluster's metadata, requests and responses. The `ready` event has the link",
-    )  # fmt: skip
+    )
     alias(parser, "--release", "--release-version")
     alias(parser, "--cluster-id", "--c")
     alias(parser, "--faults", "--f")

@@ -24,7 +24,7 @@ from pykraft.cli.common import (
     json_option,
     say,
     table,
-)  # fmt: skip
+)
 from pykraft.common.address import HostPort
 from pykraft.faults.plan import check_plan
 from pykraft.lab import jars, releases, state, up
@@ -69,15 +69,26 @@ def add_migrate(parser: argparse.ArgumentParser) -> None:
     )
     option = parser.add_argument
     option(
-        "--release", default=jars.DEFAULT_VERSION, type=_versions, metavar="RELEASE,…",
+        "--release",
+        default=jars.DEFAULT_VERSION,
+        type=_versions,
+        metavar="RELEASE,…",
         help="Kafka release of the brokers, 3.4 to 3.9; several are assigned round-robin (default: %(default)s)",
-    )  # fmt: skip
+    )
     _cluster_arguments(parser)
-    option("--partitions", type=_positive, default=50, metavar="N",
-           help="approximate number of partitions (default: %(default)s)")  # fmt: skip
+    option(
+        "--partitions",
+        type=_positive,
+        default=50,
+        metavar="N",
+        help="approximate number of partitions (default: %(default)s)",
+    )
     option("--rate", type=_positive, default=200, metavar="N", help="messages per second (default: %(default)s)")
-    option("--finalize", action="store_true",
-           help="also restart the brokers in KRaft mode and finalize (default: stop in dual-write mode)")  # fmt: skip
+    option(
+        "--finalize",
+        action="store_true",
+        help="also restart the brokers in KRaft mode and finalize (default: stop in dual-write mode)",
+    )
     option("--keep", action="store_true", help="leave the cluster running and print how to connect")
     option("--svg", type=Path, metavar="FILE", help="save the final dashboard as an SVG picture")
     json_option(parser, "print the report as JSON, and progress to stderr")
@@ -90,13 +101,23 @@ def add_up(parser: argparse.ArgumentParser) -> None:
         "examples:\n  pykraft lab up --release 4.4.0 --brokers 1\n  pykraft lab up --controllers pykraft,3.9.1,4.4.0"
     )
     option = parser.add_argument
-    option("--release", default=jars.DEFAULT_VERSION, type=_version, metavar="RELEASE",
-           help="Kafka release of the brokers, 3.4 to 4.4 (default: %(default)s)")  # fmt: skip
+    option(
+        "--release",
+        default=jars.DEFAULT_VERSION,
+        type=_version,
+        metavar="RELEASE",
+        help="Kafka release of the brokers, 3.4 to 4.4 (default: %(default)s)",
+    )
     _cluster_arguments(parser)
     option("--mode", choices=BROKER_MODES, default="kraft", help="broker mode (default: %(default)s)")
     option("--faults", type=Path, metavar="FILE", help="TOML file of fault injection rules for the pykraft controller")
-    option("--control", type=_control, action=_Control, metavar="HOST:PORT",
-           help="serve the pykraft controller's control interface here, for `pykraft faults`")  # fmt: skip
+    option(
+        "--control",
+        type=_control,
+        action=_Control,
+        metavar="HOST:PORT",
+        help="serve the pykraft controller's control interface here, for `pykraft faults`",
+    )
     # Abbreviations that were unique before --control and --faults were added.
     alias(parser, "--controllers", "--c", "--co", "--con", "--cont", "--contr", "--contro")
     alias(parser, "--data", "--f")
@@ -130,12 +151,18 @@ def _cluster_arguments(parser: argparse.ArgumentParser) -> None:
     option = parser.add_argument
     option("--brokers", type=_positive, default=3, metavar="N", help="number of brokers (default: %(default)s)")
     option(
-        "--controllers", type=_controllers, default=(PYKRAFT,), metavar="N|NAME,…",
+        "--controllers",
+        type=_controllers,
+        default=(PYKRAFT,),
+        metavar="N|NAME,…",
         help="number of pykraft controllers, or the implementation of each controller: pykraft, kafka (the brokers'"
         " release), or a Kafka release such as 3.9.1 (default: 1)",
-    )  # fmt: skip
-    option("--security", choices=PROTOCOLS,
-           help="security protocol between brokers, controllers and ZooKeeper (default: plaintext)")  # fmt: skip
+    )
+    option(
+        "--security",
+        choices=PROTOCOLS,
+        help="security protocol between brokers, controllers and ZooKeeper (default: plaintext)",
+    )
     option("--data", type=Path, metavar="DIR", help="new or empty directory for data and logs (default: temporary)")
     alias(parser, "--release", "--kafka")
     alias(parser, "--controllers", "--controller")

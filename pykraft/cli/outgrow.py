@@ -37,16 +37,22 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "Exit code: 0 the handover is done, 1 steps remain, 2 error."
     )
     parser.add_argument(
-        "--bootstrap-controller", type=addresses, required=True, metavar="HOST:PORT,…",
+        "--bootstrap-controller",
+        type=addresses,
+        required=True,
+        metavar="HOST:PORT,…",
         help="old or new controllers of the cluster; give several, since the leader changes",
-    )  # fmt: skip
+    )
     parser.add_argument(
         "--leaving", type=node_ids, required=True, metavar="ID,…", help="node ids of the controllers to remove"
     )
     parser.add_argument(
-        "--controllers", type=int, default=CONTROLLERS, metavar="N",
+        "--controllers",
+        type=int,
+        default=CONTROLLERS,
+        metavar="N",
         help="number of voters after the handover (default: %(default)s)",
-    )  # fmt: skip
+    )
     parser.add_argument("--execute", action="store_true", help="add and remove voters, and wait for each change")
     alias(parser, "--execute", "--apply")
     command_config_option(parser)

@@ -53,19 +53,29 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     option = parser.add_argument
     option(
-        "--listen", action="append", required=True, type=host_port, metavar="HOST:PORT",
+        "--listen",
+        action="append",
+        required=True,
+        type=host_port,
+        metavar="HOST:PORT",
         help="address that brokers connect to; port 0 picks a free port; give one for each --to, in the same order",
-    )  # fmt: skip
+    )
     option(
-        "--to", action="append", required=True, type=host_port, metavar="HOST:PORT",
+        "--to",
+        action="append",
+        required=True,
+        type=host_port,
+        metavar="HOST:PORT",
         help="controller to forward to, as written in its listeners; give one for each controller of the quorum",
-    )  # fmt: skip
+    )
     command_config_option(parser)
     option("--journal", type=Path, metavar="FILE", help="append to this file, which `pykraft journal` reads")
     option(
-        "--faults", type=Path, metavar="FILE",
+        "--faults",
+        type=Path,
+        metavar="FILE",
         help="TOML file of fault injection rules that reject, delay, change or drop requests",
-    )  # fmt: skip
+    )
     json_option(parser, "print JSON lines: a ready event, then each request unless --journal is given")
     parser.set_defaults(func=in_trio(run))
 

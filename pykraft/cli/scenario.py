@@ -46,10 +46,11 @@ def add_run(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("name", metavar="NAME", help="a name from `pykraft scenario list`")
     parser.add_argument(
-        "--release", metavar="RELEASE",
+        "--release",
+        metavar="RELEASE",
         help="use real brokers and ZooKeeper of this Kafka release, 3.4 to 3.9; needs Java and takes about a minute"
         " (default: simulate them)",
-    )  # fmt: skip
+    )
     alias(parser, "--release", "--kafka")
     json_option(parser, "print a JSON object for each step")
     parser.set_defaults(func=run)

@@ -21,15 +21,20 @@ from pykraft.ui.serve import Place, Read, open_in_browser, serve_page
 def view_options(parser: argparse.ArgumentParser) -> None:
     """Add --listen, --no-browser, --export and --anonymise."""
     parser.add_argument(
-        "--listen", type=host_port, default=("127.0.0.1", 0), metavar="HOST:PORT",
+        "--listen",
+        type=host_port,
+        default=("127.0.0.1", 0),
+        metavar="HOST:PORT",
         help="address to serve the page on; port 0 picks a free port (default: 127.0.0.1:0). If other machines can"
         " reach the address, the link contains an access token",
-    )  # fmt: skip
+    )
     parser.add_argument("--no-browser", action="store_true", help="print the link without opening a browser")
     parser.add_argument(
-        "--export", type=Path, metavar="FILE.html",
+        "--export",
+        type=Path,
+        metavar="FILE.html",
         help="write a self-contained HTML file instead of serving the page",
-    )  # fmt: skip
+    )
     parser.add_argument("--anonymise", action="store_true", help="replace topic, user and host names with pseudonyms")
 
 

@@ -50,10 +50,11 @@ def _add_dump(parser: argparse.ArgumentParser) -> None:
     zookeeper_option(parser, required=True)
     parser.add_argument("--path", default="/", metavar="PATH", help="read only this znode and its descendants")
     parser.add_argument(
-        "--raw", action="store_true",
+        "--raw",
+        action="store_true",
         help="print one JSON object that maps each path to its data in base64, version and ACL; the input of"
         " `pykraft migration rehearse --dump`",
-    )  # fmt: skip
+    )
     json_option(parser, argparse.SUPPRESS)
     parser.set_defaults(func=in_trio(run_dump))
 
@@ -96,13 +97,18 @@ def _add_diff(parser: argparse.ArgumentParser) -> None:
     zookeeper_option(parser, required=True)
     image_options(parser)
     parser.add_argument(
-        "--properties", type=Path, metavar="FILE",
+        "--properties",
+        type=Path,
+        metavar="FILE",
         help="a controller's server.properties; required if the cluster uses password.encoder.secret",
-    )  # fmt: skip
+    )
     parser.add_argument(
-        "--timeout", type=float, default=TIMEOUT_S, metavar="SECONDS",
+        "--timeout",
+        type=float,
+        default=TIMEOUT_S,
+        metavar="SECONDS",
         help="wait at most this long for ZooKeeper to catch up with the log (default: %(default)g)",
-    )  # fmt: skip
+    )
     alias(parser, "--timeout", "--settle")
     json_option(parser, "print one JSON object for each difference")
     parser.set_defaults(func=in_trio(run_diff))

@@ -68,9 +68,11 @@ def fetch_request(
 ) -> FetchRequestData:
     """Build an anonymous Fetch of the metadata log from `offset`, where the previous record has `last_epoch`."""
     usual: dict[str, Any] = {
-        "current_leader_epoch": leader_epoch, "fetch_offset": offset, "last_fetched_epoch": last_epoch,
+        "current_leader_epoch": leader_epoch,
+        "fetch_offset": offset,
+        "last_fetched_epoch": last_epoch,
         "partition_max_bytes": FETCH_BYTES,
-    }  # fmt: skip
+    }
     partition = FetchPartition(**(usual | partition_fields))
     topic = FetchTopic(topic=METADATA_TOPIC, topic_id=METADATA_TOPIC_ID, partitions=[partition])
     return FetchRequestData(max_wait_ms=max_wait_ms, max_bytes=FETCH_BYTES, topics=[topic])

@@ -68,9 +68,12 @@ class _GuardedText(io.TextIOWrapper):
         stream.reconfigure(encoding="utf-8", errors="backslashreplace")
         buffer: Any = GuardedBytes(stream.buffer)
         super().__init__(
-            buffer, "utf-8", "backslashreplace", line_buffering=stream.line_buffering,
+            buffer,
+            "utf-8",
+            "backslashreplace",
+            line_buffering=stream.line_buffering,
             write_through=stream.write_through,
-        )  # fmt: skip
+        )
         self.unguarded = stream
 
     def __del__(self) -> None:

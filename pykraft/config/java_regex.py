@@ -22,14 +22,27 @@ _BEFORE_LAST_LINE_END: Final = rf"(?=(?:\r\n|(?<!\r)\n|[{_LINE_END[2:]}])?\Z)"
 _ANCHORS: Final = {"^": r"\A", r"\A": r"\A", r"\z": r"\Z", "$": _BEFORE_LAST_LINE_END, r"\Z": _BEFORE_LAST_LINE_END}
 _CONTROLS: Final = {"t": "\t", "n": "\n", "r": "\r", "f": "\f", "a": "\a", "e": "\x1b"}
 _CLASSES: Final = {
-    "d": "0-9", "s": r" \t-\r", "w": "a-zA-Z0-9_", "v": rf"\x0b\f{_LINE_END}",
+    "d": "0-9",
+    "s": r" \t-\r",
+    "w": "a-zA-Z0-9_",
+    "v": rf"\x0b\f{_LINE_END}",
     "h": r" \t\xa0\u1680\u180e\u2000-\u200a\u202f\u205f\u3000",
-}  # fmt: skip
+}
 _POSIX: Final = {
-    "Lower": "a-z", "Upper": "A-Z", "ASCII": r"\x00-\x7f", "Alpha": "a-zA-Z", "Digit": "0-9", "Alnum": "a-zA-Z0-9",
-    "Punct": r"!-/:-@\[-`{-~", "Graph": "!-~", "Print": " -~", "Blank": r" \t", "Cntrl": r"\x00-\x1f\x7f",
-    "XDigit": "0-9a-fA-F", "Space": r" \t-\r",
-}  # fmt: skip
+    "Lower": "a-z",
+    "Upper": "A-Z",
+    "ASCII": r"\x00-\x7f",
+    "Alpha": "a-zA-Z",
+    "Digit": "0-9",
+    "Alnum": "a-zA-Z0-9",
+    "Punct": r"!-/:-@\[-`{-~",
+    "Graph": "!-~",
+    "Print": " -~",
+    "Blank": r" \t",
+    "Cntrl": r"\x00-\x1f\x7f",
+    "XDigit": "0-9a-fA-F",
+    "Space": r" \t-\r",
+}
 _CATEGORY: Final = r"(?:Is|gc=|general_category=)?(L[ultmo]?|M[nce]?|N[dlo]?|P[cdseifo]?|S[mcko]?|Z[slp]?|C[cf])"
 _CODE_POINT: Final = r"\\(?:0([0-3][0-7]{2}|[0-7]{1,2})|x([0-9a-fA-F]{2})|x\{([0-9a-fA-F]{1,6})\}|u([0-9a-fA-F]{4}))"
 _NAME: Final = "[a-zA-Z][a-zA-Z0-9]*"

@@ -66,9 +66,15 @@ class FailedError(PykraftError):
     """
 
     def __init__(
-        self, expected: object, got: object, field: str = "", *,
-        rows: Sequence[Comparison] = (), cause: str | None = None, missing: Sequence[str] = (),
-    ) -> None:  # fmt: skip
+        self,
+        expected: object,
+        got: object,
+        field: str = "",
+        *,
+        rows: Sequence[Comparison] = (),
+        cause: str | None = None,
+        missing: Sequence[str] = (),
+    ) -> None:
         self.rows = list(rows) or rows_of(field, expected, got)
         super().__init__("; ".join(str(row) for row in self.rows if row.differs))
         self.expected = expected
@@ -244,9 +250,21 @@ class Group(Generic[T]):
 
         def add(check: Check[T]) -> Check[T]:
             case = Case(
-                id, level, title, check, source, mutant, first, last, needs, rule, parse_needs(apis),
-                self.tests_listener, symptom, deposes,
-            )  # fmt: skip
+                id,
+                level,
+                title,
+                check,
+                source,
+                mutant,
+                first,
+                last,
+                needs,
+                rule,
+                parse_needs(apis),
+                self.tests_listener,
+                symptom,
+                deposes,
+            )
             self.cases.append(replace(case, check=partial(self.runs, case)) if self.runs else case)
             return check
 

@@ -221,9 +221,16 @@ def releases(result: Result) -> str:
 def result(case: Case[Any], verdict: Verdict, **fields: Any) -> Result:
     """Build the result of a case."""
     return Result(
-        id=case.id, group=case.id.rpartition("-")[0], level=case.level, title=case.title, source=case.source,
-        since=str(case.since), until=None if case.until is None else str(case.until), verdict=verdict, **fields,
-    )  # fmt: skip
+        id=case.id,
+        group=case.id.rpartition("-")[0],
+        level=case.level,
+        title=case.title,
+        source=case.source,
+        since=str(case.since),
+        until=None if case.until is None else str(case.until),
+        verdict=verdict,
+        **fields,
+    )
 
 
 def summary(results: Iterable[Result]) -> dict[str, int]:

@@ -91,13 +91,20 @@ async def run_suite(
         await run(groups, target, selection, known, progress)
     finally:  # An interrupted run prints the groups that it has finished.
         report = Report(
-            suite=SUITE, time=utc(began_ms), command=command(selection), target=facts,
+            suite=SUITE,
+            time=utc(began_ms),
+            command=command(selection),
+            target=facts,
             options={option.name.lower(): option in selection.allowed for option in Option}
             | {"strict": selection.strict, "like_kafka": selection.like_kafka and str(selection.like_kafka)},
-            seconds=round(trio.current_time() - begun_s, 3), summary=summary(results),
-            groups={group.id: group.title for group in groups}, cases=results,
-            abilities=abilities(results), causes=causes(results), notes=progress.notes,
-        )  # fmt: skip
+            seconds=round(trio.current_time() - begun_s, 3),
+            summary=summary(results),
+            groups={group.id: group.title for group in groups},
+            cases=results,
+            abilities=abilities(results),
+            causes=causes(results),
+            notes=progress.notes,
+        )
         with redirect_stdout(sys.stderr if output.json else sys.stdout):
             output.show(report_lines(report, again, verbose=output.verbose))
     output.write(report)

@@ -90,9 +90,13 @@ def report_lines(report: Report, again: Callable[[str], str], *, verbose: bool =
     """Yield the whole report. `again` returns the command that runs one case alone."""
     yield [(_described(report.target), "title")]
     for section in (
-        _next(report), ability_lines(report), _groups(report, verbose=verbose),
-        _failures(report, again, verbose=verbose), _notes(report), _summary(report),
-    ):  # fmt: skip
+        _next(report),
+        ability_lines(report),
+        _groups(report, verbose=verbose),
+        _failures(report, again, verbose=verbose),
+        _notes(report),
+        _summary(report),
+    ):
         if lines := list(section):
             yield []
             yield from lines

@@ -135,9 +135,14 @@ class WireConnection:
         return await self.response(ApiKey(request.API_KEY), version, self._correlation_id, timeout_s)
 
     async def response(
-        self, key: ApiKey, version: int, correlation_id: int | None = None, timeout_s: float | None = None,
-        *, sent_version: int | None = None,
-    ) -> Any:  # fmt: skip
+        self,
+        key: ApiKey,
+        version: int,
+        correlation_id: int | None = None,
+        timeout_s: float | None = None,
+        *,
+        sent_version: int | None = None,
+    ) -> Any:
         """Read the next response, of this API and version, to a request in that version or in `sent_version`.
 
         Raises FailedError.

@@ -270,8 +270,11 @@ def _check_error(description: str, match: Match, error: ErrorCode) -> None:
     if (known := kafkas_errors(match.api)) is not None and error not in known:
         log.warning(
             "%s: Kafka never returns %s for %s, so a client need not handle it. Kafka's errors are %s",
-            description, error.name, api_name(match.api), ", ".join(sorted(each.name for each in known)),
-        )  # fmt: skip
+            description,
+            error.name,
+            api_name(match.api),
+            ", ".join(sorted(each.name for each in known)),
+        )
 
 
 def standing_rule(rules: Rules, api: ApiKey, **options: Any) -> RequestRule:

@@ -109,8 +109,13 @@ class FastForward:
                     if leader == NO_LEADER_CHANGE:
                         after = replace(before, isr=isr, partition_epoch=before.partition_epoch + 1)
                     else:
-                        after = replace(before, isr=isr, leader=leader, leader_epoch=before.leader_epoch + 1,
-                                        partition_epoch=before.partition_epoch + 1)  # fmt: skip
+                        after = replace(
+                            before,
+                            isr=isr,
+                            leader=leader,
+                            leader_epoch=before.leader_epoch + 1,
+                            partition_epoch=before.partition_epoch + 1,
+                        )
                 else:
                     after = change_partition(topic, before, change, offset)
             except (ReplayError, ProtocolError):

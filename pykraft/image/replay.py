@@ -38,8 +38,15 @@ _TOPIC_ID: Final = operator.attrgetter("topic_id")
 _FRAME: Final = bytes((FRAME_VERSION, PartitionRecord.API_KEY))
 
 READ: Final = (
-    "partition_id", "topic_id", "replicas", "isr", "leader", "leader_epoch", "partition_epoch", "directories",
-)  # fmt: skip
+    "partition_id",
+    "topic_id",
+    "replicas",
+    "isr",
+    "leader",
+    "leader_epoch",
+    "partition_epoch",
+    "directories",
+)
 """The PartitionRecord fields that the fast path reads, in wire order. A record with other fields is fully decoded."""
 
 

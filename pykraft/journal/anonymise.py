@@ -21,10 +21,24 @@ from pykraft.protocol.layout import layout
 from pykraft.protocol.message import AnyStruct
 from pykraft.transport import broker_of
 
-_KAFKAS_WORDS: Final = frozenset({
-    "client_software_name", "client_software_version", "cluster_id", "configuration_keys", "entity_type", "feature",
-    "group_state", "group_type", "key", "listener", "mechanism", "mechanisms", "principal_type", "protocol_type",
-})  # fmt: skip
+_KAFKAS_WORDS: Final = frozenset(
+    {
+        "client_software_name",
+        "client_software_version",
+        "cluster_id",
+        "configuration_keys",
+        "entity_type",
+        "feature",
+        "group_state",
+        "group_type",
+        "key",
+        "listener",
+        "mechanism",
+        "mechanisms",
+        "principal_type",
+        "protocol_type",
+    }
+)
 """The text fields that hold Kafka's own terms, and so need no pseudonym."""
 _NAMES_NO_ONE: Final = re.compile(r"Feature|Config|Listener|Endpoint")
 """Structs whose field `name` is one of Kafka's."""

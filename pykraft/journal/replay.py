@@ -37,11 +37,14 @@ ANSWER_TIMEOUT_S: Final = 30.0
 CLIENT_ID: Final = "pykraft-replay"
 NOT_SENT: Final = frozenset(
     {
-        ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE,  # Their secrets are blanked.
-        ApiKey.VOTE, ApiKey.BEGIN_QUORUM_EPOCH, ApiKey.END_QUORUM_EPOCH,  # They are about the recorded quorum.
+        ApiKey.SASL_HANDSHAKE,
+        ApiKey.SASL_AUTHENTICATE,  # Their secrets are blanked.
+        ApiKey.VOTE,
+        ApiKey.BEGIN_QUORUM_EPOCH,
+        ApiKey.END_QUORUM_EPOCH,  # They are about the recorded quorum.
         ApiKey.FETCH_SNAPSHOT,  # The other controller has other snapshots.
     }
-)  # fmt: skip
+)
 _OFFSET_MAX: Final = 2**63 - 1
 _CONTROLLERS: Final = 2
 """The endpoint type in DescribeCluster (KIP-919)."""

@@ -127,10 +127,16 @@ class Request(msgspec.Struct, Generic[RequestT, ResponseT], eq=False, dict=True)
 current_request: Final[ContextVar[Request | None]] = ContextVar("current_request", default=None)
 """The journal entry of the request that is being handled, so that handlers can add to it. None outside a request."""
 
-_NAMES_ITS_BROKER = frozenset({
-    ApiKey.BROKER_REGISTRATION, ApiKey.BROKER_HEARTBEAT, ApiKey.FETCH, ApiKey.ALTER_PARTITION,
-    ApiKey.ALLOCATE_PRODUCER_IDS, ApiKey.ASSIGN_REPLICAS_TO_DIRS,
-})  # fmt: skip
+_NAMES_ITS_BROKER = frozenset(
+    {
+        ApiKey.BROKER_REGISTRATION,
+        ApiKey.BROKER_HEARTBEAT,
+        ApiKey.FETCH,
+        ApiKey.ALTER_PARTITION,
+        ApiKey.ALLOCATE_PRODUCER_IDS,
+        ApiKey.ASSIGN_REPLICAS_TO_DIRS,
+    }
+)
 
 
 def is_at_broker(request: Request) -> bool:

@@ -71,9 +71,14 @@ class Process:
     def _popen(self, stdin: int, stdout: int | IO[bytes], stderr: IO[bytes]) -> subprocess.Popen[bytes]:
         # A session of its own: Ctrl-C on the terminal reaches only the lab, which stops its processes in order.
         return subprocess.Popen(
-            self.command, cwd=self._directory, env=self._env, stdin=stdin, stdout=stdout, stderr=stderr,
+            self.command,
+            cwd=self._directory,
+            env=self._env,
+            stdin=stdin,
+            stdout=stdout,
+            stderr=stderr,
             start_new_session=True,
-        )  # fmt: skip
+        )
 
     @property
     def running(self) -> bool:

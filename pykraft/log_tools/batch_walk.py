@@ -146,8 +146,9 @@ def _record(batch: bytes, position: int, header: BatchHeader) -> tuple[RawRecord
         data, at = nullable_bytes(batch, at)
         values.append(data)
     if at != stop:
-        raise UnreadableError(f"Invalid record size: expected to read {size} bytes in record payload, but instead read"
-                              f" {at - position}")  # fmt: skip
+        raise UnreadableError(
+            f"Invalid record size: expected to read {size} bytes in record payload, but instead read {at - position}"
+        )
     has_append_time = header.attributes & LOG_APPEND_TIME_ATTRIBUTE
     timestamp = header.max_timestamp_ms if has_append_time else header.base_timestamp_ms + timestamp_delta
     return RawRecord(header.base_offset + offset_delta, timestamp, key, value, tuple(keys), tuple(values)), stop

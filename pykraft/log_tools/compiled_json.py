@@ -51,8 +51,13 @@ def json_of(cls: type[Message], version: int) -> Callable[[Any], str]:
     made = _Functions(version)
     name = made.function(cls)
     space: dict[str, Any] = {
-        "TEXT": TEXTS, "UUID": UUIDS, "BOOL": BOOLEANS, "BASE64": base64_text, "FLOAT": java_double, **made.defaults,
-    }  # fmt: skip
+        "TEXT": TEXTS,
+        "UUID": UUIDS,
+        "BOOL": BOOLEANS,
+        "BASE64": base64_text,
+        "FLOAT": java_double,
+        **made.defaults,
+    }
     exec(compile("\n".join(made.lines), f"<JSON of {cls.__name__}>", "exec"), space)
     function: Callable[[Any], str] = space[name]
     return function
@@ -107,6 +112,10 @@ class _Functions:
 
 _LIKE_PYTHON: Final = frozenset({"int8", "int16", "uint16", "int32", "uint32", "int64"})
 _SCALARS: Final = {
-    "bool": "BOOL[{}]", "string": "TEXT[{}]", "uuid": '\'"\' + UUID[{}] + \'"\'', "float64": "FLOAT({})",
-    "bytes": '\'"\' + BASE64({}) + \'"\'', "records": "'\"\"'",
-}  # fmt: skip
+    "bool": "BOOL[{}]",
+    "string": "TEXT[{}]",
+    "uuid": "'\"' + UUID[{}] + '\"'",
+    "float64": "FLOAT({})",
+    "bytes": "'\"' + BASE64({}) + '\"'",
+    "records": "'\"\"'",
+}

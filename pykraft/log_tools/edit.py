@@ -372,11 +372,12 @@ class _Copy:
         first = next(iter_checkpoint(checkpoint.path))
         kept = (ControlRecordType.KRAFT_VERSION, ControlRecordType.KRAFT_VOTERS)
         writer = CheckpointWriter(
-            self._directory, end,
+            self._directory,
+            end,
             last_contained_timestamp_ms=last_contained_timestamp_ms(checkpoint.path),
             timestamp_ms=first.header.base_timestamp_ms,
             quorum_records=[record for record in self._editor.control_records(first) if record[0] in kept],
-        )  # fmt: skip
+        )
         try:
             for start in range(0, len(records), CHECKPOINT_RECORDS_PER_WRITE):
                 writer.append(records[start : start + CHECKPOINT_RECORDS_PER_WRITE])

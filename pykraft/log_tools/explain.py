@@ -23,10 +23,16 @@ from pykraft.protocol.message import AnyStruct, Message
 from pykraft.protocol.uuids import uuid_to_text
 
 _INTEGERS: Final = {
-    "bool": construct.Flag, "int8": construct.Int8sb, "int16": construct.Int16sb, "uint16": construct.Int16ub,
-    "int32": construct.Int32sb, "uint32": construct.Int32ub, "int64": construct.Int64sb, "float64": construct.Float64b,
+    "bool": construct.Flag,
+    "int8": construct.Int8sb,
+    "int16": construct.Int16sb,
+    "uint16": construct.Int16ub,
+    "int32": construct.Int32sb,
+    "uint32": construct.Int32ub,
+    "int64": construct.Int64sb,
+    "float64": construct.Float64b,
     "uuid": construct.Bytes(16),
-}  # fmt: skip
+}
 
 
 CONTROL_KEY_BYTES: Final = 4

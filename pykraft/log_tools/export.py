@@ -24,10 +24,19 @@ from pykraft.protocol.uuids import uuid_to_text
 FORMAT: Final = 1
 ROWS_PER_GROUP: Final = 65_536
 _TYPES: Final = {
-    "bool": "bool_", "int8": "int8", "int16": "int16", "uint16": "uint16", "int32": "int32", "uint32": "uint32",
-    "int64": "int64", "float64": "float64", "string": "string", "uuid": "string", "bytes": "binary",
+    "bool": "bool_",
+    "int8": "int8",
+    "int16": "int16",
+    "uint16": "uint16",
+    "int32": "int32",
+    "uint32": "uint32",
+    "int64": "int64",
+    "float64": "float64",
+    "string": "string",
+    "uuid": "string",
+    "bytes": "binary",
     "records": "binary",
-}  # fmt: skip
+}
 
 
 def export_parquet(log: StoredLog, directory: Path, progress: Progress | None = None) -> dict[str, int]:
@@ -58,11 +67,17 @@ class _Table:
         self.rows = 0
         self._arrow = arrow
         self._fields = layout(cls)
-        head = [("offset", arrow.int64()), ("epoch", arrow.int32()), ("timestamp", arrow.timestamp("ms", tz="UTC")),
-                ("version", arrow.int16())]  # fmt: skip
+        head = [
+            ("offset", arrow.int64()),
+            ("epoch", arrow.int32()),
+            ("timestamp", arrow.timestamp("ms", tz="UTC")),
+            ("version", arrow.int16()),
+        ]
         # A record may have a field of its own that is named as one of ours.
-        own = [(f"{field.name}_" if field.name in dict(head) else field.name, _arrow_type(arrow, field))
-               for field in self._fields]  # fmt: skip
+        own = [
+            (f"{field.name}_" if field.name in dict(head) else field.name, _arrow_type(arrow, field))
+            for field in self._fields
+        ]
         self._schema = arrow.schema(head + own, metadata={"format": str(FORMAT)})
         path.unlink(missing_ok=True)  # An earlier export may be readable by everyone.
         os.close(open_private(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL))

@@ -21,9 +21,12 @@ from pykraft.log_tools.text.excerpt import EarlyChange
 from pykraft.log_tools.text.source import early_changes
 
 _EARLY_WORDS: Final = {
-    "leader": "leader", "isr": "in sync", "replicas": "replicas", "adding_replicas": "adding",
+    "leader": "leader",
+    "isr": "in sync",
+    "replicas": "replicas",
+    "adding_replicas": "adding",
     "removing_replicas": "removing",
-}  # fmt: skip
+}
 
 log = logging.getLogger(__name__)
 

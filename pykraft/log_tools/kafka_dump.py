@@ -178,8 +178,10 @@ def control_text(record: RawRecord, minor: tuple[int, int]) -> str:
     """What a release says of a control record; UnreadableError where it ends with an exception."""
     key, value = record.key or b"", record.value or b""
     if len(key) < _CONTROL_KEY_BYTES:
-        raise UnreadableError(f"Invalid value size found for end control record key. Must have at least "
-                              f"{_CONTROL_KEY_BYTES} bytes, but found only {len(key)}")  # fmt: skip
+        raise UnreadableError(
+            f"Invalid value size found for end control record key. Must have at least "
+            f"{_CONTROL_KEY_BYTES} bytes, but found only {len(key)}"
+        )
     number = int.from_bytes(key[2:4], "big", signed=True)
     if number in (ControlRecordType.ABORT, ControlRecordType.COMMIT):
         if len(value) < _MARKER_BYTES:

@@ -81,9 +81,16 @@ def _compiled(body: Shaped, body_at: int, offsets: bool) -> Lines:
         variables += "".join(f"{name}, " for name in names)
         fields.append(f'"{part.field.name}":{_json(part, names)}')
     space: dict[str, Any] = {
-        "BOOL": BOOLEANS, "TEXT": TEXTS, "UUID": UUIDS, "BASE64": base64_text, "FLOAT": java_double, "NUMBER": _NUMBERS,
-        "known_number": _NUMBERS.get, "known_uuid": UUIDS.get, "rows": struct.Struct(f">{fmt}2x").iter_unpack,
-    }  # fmt: skip
+        "BOOL": BOOLEANS,
+        "TEXT": TEXTS,
+        "UUID": UUIDS,
+        "BASE64": base64_text,
+        "FLOAT": java_double,
+        "NUMBER": _NUMBERS,
+        "known_number": _NUMBERS.get,
+        "known_uuid": UUIDS.get,
+        "rows": struct.Struct(f">{fmt}2x").iter_unpack,
+    }
     line = "{head}{offset}{middle}" if offsets else "{middle}"
     source = f"""
 def lines(records, offset, head, middle, tail):
@@ -108,10 +115,14 @@ def _json(part: Part, names: list[str]) -> str:
 _NUMBERS: Final = Cached[int](str)
 """Ids of brokers and partitions, and epochs: a log has few, and looking one up takes half the time of writing it."""
 _SCALARS: Final = {
-    "bool": "{{BOOL[{}]}}", "float64": "{{FLOAT({})}}", "string": "{{TEXT[{}.decode()]}}", "bytes": '"{{BASE64({})}}"',
+    "bool": "{{BOOL[{}]}}",
+    "float64": "{{FLOAT({})}}",
+    "string": "{{TEXT[{}.decode()]}}",
+    "bytes": '"{{BASE64({})}}"',
     # `get` is faster than the brackets of a class that has `__missing__`.
-    "int32": "{{known_number({0}) or NUMBER[{0}]}}", "uuid": '"{{known_uuid({0}) or UUID[{0}]}}"',
-}  # fmt: skip
+    "int32": "{{known_number({0}) or NUMBER[{0}]}}",
+    "uuid": '"{{known_uuid({0}) or UUID[{0}]}}"',
+}
 
 
 @functools.cache

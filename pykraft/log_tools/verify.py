@@ -211,8 +211,12 @@ class Verifier:
                     path, header.base_offset, last, f"base offset {header.base_offset}, {expected} comes next"
                 )
             if header.leader_epoch != end.epoch:
-                yield Finding(path, header.base_offset, last,
-                              f"leader epoch {header.leader_epoch}, the file is named for {end.epoch}")  # fmt: skip
+                yield Finding(
+                    path,
+                    header.base_offset,
+                    last,
+                    f"leader epoch {header.leader_epoch}, the file is named for {end.epoch}",
+                )
             expected = header.next_offset
             applied = replay.apply_batch(batch)
             self.records += applied

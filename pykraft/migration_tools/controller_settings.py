@@ -123,9 +123,10 @@ class BrokerSettings:
         for settings in self._of_broker.values():
             self.first |= {key: value for key, value in settings.items() if key not in self.first}
         self.differing = [
-            key for key in self.first
+            key
+            for key in self.first
             if len({meaning(key, settings.get(key)) for settings in self._of_broker.values()}) > 1
-        ]  # fmt: skip
+        ]
         """The keys on which the brokers do not agree."""
 
     def missing_in(self, controller: KafkaConfig) -> dict[str, str]:
@@ -143,9 +144,10 @@ class BrokerSettings:
         unusable = {key for key, value in self.first.items() if key in self.differing or value == HIDDEN}
         stores = set(map(_store_of, unusable)) - {None}
         return {
-            key: value for key, value in self.first.items()
+            key: value
+            for key, value in self.first.items()
             if key not in unusable and _store_of(key) not in stores and is_missing(key, value)
-        }  # fmt: skip
+        }
 
     def check(self, controllers: Mapping[str, KafkaConfig]) -> Iterator[Finding]:
         """Yield a finding for each setting with which these controllers would not behave as the brokers did."""

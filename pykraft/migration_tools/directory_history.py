@@ -55,9 +55,10 @@ class DirectoryHistory:
     def unknown(self, image: MetadataImage) -> list[int]:
         """Return the registered brokers of which the log does not tell."""
         return [
-            broker_id for broker_id in self._may_have_run_in_kraft_mode.intersection(image.brokers)
+            broker_id
+            for broker_id in self._may_have_run_in_kraft_mode.intersection(image.brokers)
             if broker_id in self._without_ids or any(self._with(image, broker_id, None))
-        ]  # fmt: skip
+        ]
 
     def _with(self, image: MetadataImage, broker_id: int, is_formatted: bool | None) -> Iterator[str]:
         for directory in image.brokers[broker_id].directories:

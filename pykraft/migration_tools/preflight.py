@@ -47,9 +47,17 @@ from pykraft.zookeeper.znodes import (
 )
 
 WRITTEN_PATHS: Final = (
-    paths.CONTROLLER, paths.CONTROLLER_EPOCH, paths.MIGRATION, paths.BROKER_TOPICS, paths.CONFIG_TOPICS,
-    paths.CONFIG_BROKERS, paths.CONFIG_USERS, paths.CONFIG_CHANGES, paths.DELETE_TOPICS, paths.PRODUCER_ID_BLOCK,
-)  # fmt: skip
+    paths.CONTROLLER,
+    paths.CONTROLLER_EPOCH,
+    paths.MIGRATION,
+    paths.BROKER_TOPICS,
+    paths.CONFIG_TOPICS,
+    paths.CONFIG_BROKERS,
+    paths.CONFIG_USERS,
+    paths.CONFIG_CHANGES,
+    paths.DELETE_TOPICS,
+    paths.PRODUCER_ID_BLOCK,
+)
 """Znodes that a controller writes; their ACLs show whether a controller is allowed to."""
 
 MIN_ISR: Final = "min.insync.replicas"
@@ -255,9 +263,10 @@ def _access(survey: Survey) -> Iterator[Finding]:
         )
     needed = PERM_WRITE | PERM_CREATE | PERM_DELETE
     closed = [
-        path for path, acls in survey.acls.items()
+        path
+        for path, acls in survey.acls.items()
         if not any(survey.security.is_named(acl.scheme, acl.id) and acl.perms & needed == needed for acl in acls)
-    ]  # fmt: skip
+    ]
     if closed:
         yield blocker(
             Code.ZOOKEEPER_ACL,

@@ -512,9 +512,10 @@ def _inter_broker_listener_of_controller(file: _File) -> Iterator[Finding]:
     name, config, facts, _ = file
     listener = config.inter_broker_listener_name
     without = sorted(
-        id_ for id_, broker in facts.brokers.items()
+        id_
+        for id_, broker in facts.brokers.items()
         if listener not in [endpoint.partition("://")[0] for endpoint in broker.endpoints]
-    )  # fmt: skip
+    )
     if without:
         yield blocker(
             Code.INTER_BROKER_LISTENER,
@@ -536,8 +537,10 @@ def _inter_broker_listener_of_controller(file: _File) -> Iterator[Finding]:
 
 _QUORUM: Final = (_quorum, _listener_names)
 _BROKER_LISTENERS: Final = (
-    _controller_listeners_of_broker, _controller_protocols_of_broker, _inter_broker_listener_of_broker
-)  # fmt: skip
+    _controller_listeners_of_broker,
+    _controller_protocols_of_broker,
+    _inter_broker_listener_of_broker,
+)
 _CHECKS: Final[Mapping[str | None, tuple[Callable[[_File], Iterable[Finding]], ...]]] = {
     "": (_chroot, _zk_broker_flag, _zk_broker, _broker_id, *_QUORUM, *_BROKER_LISTENERS, _version, _zk_authorizer),
     "broker": (_kraft_broker, _node_id, *_QUORUM, *_BROKER_LISTENERS),

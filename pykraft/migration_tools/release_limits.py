@@ -61,51 +61,65 @@ def _escaped_names(facts: SurveyedCluster, _: object) -> list[str]:
 
 IGNORED: Final = (
     Limit(
-        UNCLEAN_ELECTION, lambda release: release.elects_unclean_leaders, _unclean,
+        UNCLEAN_ELECTION,
+        lambda release: release.elects_unclean_leaders,
+        _unclean,
         "ignore it: a partition stays offline until a replica of its ISR returns",
     ),
     Limit(MUTATION_RATE, lambda release: release.has_mutation_quotas, _mutation_quotas, "do not enforce it"),
-)  # fmt: skip
+)
 """The settings that older controllers describe and do not obey. pykraft's controller does the same for its release."""
 
 MISCOPIED: Final = (
     Limit(
-        "acls", lambda release: release.migrates_access_settings,
-        lambda facts, _: [paths.ACLS_LITERAL] if facts.has_acls else [], "do not copy ACLs",
+        "acls",
+        lambda release: release.migrates_access_settings,
+        lambda facts, _: [paths.ACLS_LITERAL] if facts.has_acls else [],
+        "do not copy ACLs",
     ),
     Limit(
-        "secrets", lambda release: release.migrates_access_settings, lambda facts, _: facts.secrets,
+        "secrets",
+        lambda release: release.migrates_access_settings,
+        lambda facts, _: facts.secrets,
         "copy secrets encrypted, so that KRaft brokers cannot use them",
     ),
     Limit("quotas", lambda release: release.migrates_access_settings, _quotas, "copy quotas under a wrong entity type"),
     Limit(
-        "entity-names", lambda release: release.migrates_entity_names, _escaped_names,
+        "entity-names",
+        lambda release: release.migrates_entity_names,
+        _escaped_names,
         "copy default entities and names with special characters under wrong names",
     ),
     Limit(
-        "producer-ids", lambda release: not release.migrates_producer_ids_in_use,
+        "producer-ids",
+        lambda release: not release.migrates_producer_ids_in_use,
         lambda facts, _: [paths.PRODUCER_ID_BLOCK] if facts.has_producer_ids else [],
         "give out producer ids again that are in use, so that brokers drop messages as duplicates; 3.5.2 does not",
     ),
     Limit(
-        "pending-deletions", lambda release: release.skips_pending_deletions, lambda facts, _: facts.deleted_topics,
+        "pending-deletions",
+        lambda release: release.skips_pending_deletions,
+        lambda facts, _: facts.deleted_topics,
         "copy topics that are marked for deletion, which then stay",
     ),
-)  # fmt: skip
+)
 """The metadata that older controllers of Apache Kafka copy wrongly. pykraft's controller copies it in every release."""
 
 OF_BROKERS: Final = (
     Limit(
-        "second-attempt", lambda release: release.deletes_metadata_log_for_migration, lambda _, brokers: list(brokers),
+        "second-attempt",
+        lambda release: release.deletes_metadata_log_for_migration,
+        lambda _, brokers: list(brokers),
         "keep the metadata log of a migration that was rolled back: before another attempt, delete"
         " __cluster_metadata-0 in each broker's log directory, while that broker is stopped",
     ),
     Limit(
-        "log.dirs", lambda release: release.supports_several_log_dirs,
+        "log.dirs",
+        lambda release: release.supports_several_log_dirs,
         lambda _, brokers: [name for name, each in brokers.items() if "," in each.known.get("log.dirs", "")],
         "support several log directories in KRaft mode only as early access",
     ),
-)  # fmt: skip
+)
 """The limits of older brokers."""
 
 

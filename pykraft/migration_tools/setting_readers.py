@@ -78,33 +78,53 @@ class Group(NamedTuple):
 NOBODY, BROKERS, CONTROLLERS, BOTH = Readers
 
 DECISIONS: Final = Group(
-    "deletion, policies and leader balancing", BROKERS, CONTROLLERS, CONTROLLERS, Carry.EQUAL,
+    "deletion, policies and leader balancing",
+    BROKERS,
+    CONTROLLERS,
+    CONTROLLERS,
+    Carry.EQUAL,
     "delete.topic.enable create.topic.policy.class.name alter.config.policy.class.name auto.leader.rebalance.enable"
     " leader.imbalance.check.interval.seconds",
-)  # fmt: skip
+)
 TOPICS: Final = Group(
-    "new topics and elections", BROKERS, BOTH, BOTH, Carry.EQUAL,
+    "new topics and elections",
+    BROKERS,
+    BOTH,
+    BOTH,
+    Carry.EQUAL,
     "num.partitions default.replication.factor min.insync.replicas unclean.leader.election.enable"
     " remote.log.storage.system.enable",
-)  # fmt: skip
+)
 ACCESS: Final = Group(
-    "authorization, tokens and quotas", BROKERS, BOTH, BOTH, Carry.EQUAL,
+    "authorization, tokens and quotas",
+    BROKERS,
+    BOTH,
+    BOTH,
+    Carry.EQUAL,
     f"{AUTHORIZER} {SUPER_USERS} {ALLOW_EVERYONE} {PRINCIPAL_BUILDER} delegation.token.* controller.quota.window.*"
     " client.quota.callback.class",
-)  # fmt: skip
+)
 TOPIC_DEFAULTS: Final = Group(
-    "defaults of topic configs", BROKERS, BOTH, BOTH, Carry.ADVISED,
+    "defaults of topic configs",
+    BROKERS,
+    BOTH,
+    BOTH,
+    Carry.ADVISED,
     "compression.* message.max.bytes log.cleanup.policy log.cleaner.delete.retention.ms log.cleaner.*.compaction.lag.ms"
     " log.cleaner.min.cleanable.ratio log.flush.interval.* log.flush.scheduler.interval.ms log.index.*"
     " log.local.retention.* log.message.* log.preallocate log.retention.bytes log.retention.hours"
     " log.retention.minutes log.retention.ms log.roll.* log.segment.*",
-)  # fmt: skip
+)
 QUORUM: Final = Group(
-    "the quorum", NOBODY, BOTH, BOTH, Carry.NOTHING,
+    "the quorum",
+    NOBODY,
+    BOTH,
+    BOTH,
+    Carry.NOTHING,
     "process.roles controller.listener.names controller.quorum.* sasl.mechanism.controller.protocol metadata.*"
     " broker.heartbeat.interval.ms broker.session.timeout.ms initial.broker.registration.timeout.ms"
     " server.max.startup.time.ms",
-)  # fmt: skip
+)
 ZOOKEEPER_DATA: Final = Group(
     "the data in ZooKeeper", BROKERS, BOTH, NOBODY, Carry.EQUAL, "zookeeper.set.acl password.encoder.*"
 )
@@ -112,65 +132,126 @@ ZOOKEEPER_SECURITY: Final = Group(
     "TLS to ZooKeeper", BROKERS, BOTH, NOBODY, Carry.ANY, "zookeeper.ssl.* zookeeper.clientCnxnSocket"
 )
 ZOOKEEPER_SESSION: Final = Group(
-    "the ZooKeeper session", BROKERS, BOTH, NOBODY, Carry.NOTHING,
+    "the ZooKeeper session",
+    BROKERS,
+    BOTH,
+    NOBODY,
+    Carry.NOTHING,
     f"{ZOOKEEPER_CONNECT} zookeeper.*.timeout.ms zookeeper.max.in.flight.requests",
-)  # fmt: skip
+)
 INTER_BROKER: Final = Group(
-    "the inter-broker listener", BROKERS, BOTH, BROKERS, Carry.ANY,
+    "the inter-broker listener",
+    BROKERS,
+    BOTH,
+    BROKERS,
+    Carry.ANY,
     f"{INTER_BROKER_LISTENER} security.inter.broker.protocol sasl.mechanism.inter.broker.protocol",
-)  # fmt: skip
+)
 ACCEPTING: Final = Group(
-    "accepting connections", BROKERS, BOTH, BOTH, Carry.NOTHING,
+    "accepting connections",
+    BROKERS,
+    BOTH,
+    BOTH,
+    Carry.NOTHING,
     "sasl.enabled.mechanisms sasl.server.* sasl.kerberos.principal.to.local.rules sasl.oauthbearer.clock.*"
     " sasl.oauthbearer.expected.* sasl.oauthbearer.jwks.* ssl.client.auth ssl.principal.mapping.rules ssl.allow.*",
-)  # fmt: skip
+)
 CONNECTING: Final = Group("TLS and logins", BROKERS, BOTH, BOTH, Carry.ANY, "ssl.* sasl.* security.providers")
 IDENTITY: Final = Group(
-    "a node's id, addresses and directories", BROKERS, BOTH, BOTH, Carry.NOTHING,
+    "a node's id, addresses and directories",
+    BROKERS,
+    BOTH,
+    BOTH,
+    Carry.NOTHING,
     "node.id broker.id listeners advertised.listeners listener.security.protocol.map log.dir log.dirs",
-)  # fmt: skip
+)
 ZOOKEEPER_ONLY: Final = Group(
-    "ZooKeeper mode only", BROKERS, BROKERS, NOBODY, Carry.NOTHING,
+    "ZooKeeper mode only",
+    BROKERS,
+    BROKERS,
+    NOBODY,
+    Carry.NOTHING,
     f"{IBP} {CONTROL_PLANE_LISTENER} broker.id.generation.enable reserved.broker.max.id controlled.shutdown.max.retries"
     " controlled.shutdown.retry.backoff.ms leader.imbalance.per.broker.percentage",
-)  # fmt: skip
+)
 MIGRATION: Final = Group("the migration", NOBODY, BOTH, NOBODY, Carry.NOTHING, "zookeeper.metadata.migration.*")
 
 GROUPS: Final = (
-    DECISIONS, TOPICS, ACCESS, TOPIC_DEFAULTS, ZOOKEEPER_DATA, ZOOKEEPER_SECURITY, INTER_BROKER, QUORUM, ACCEPTING,
-    CONNECTING, ZOOKEEPER_SESSION, MIGRATION, IDENTITY, ZOOKEEPER_ONLY,
+    DECISIONS,
+    TOPICS,
+    ACCESS,
+    TOPIC_DEFAULTS,
+    ZOOKEEPER_DATA,
+    ZOOKEEPER_SECURITY,
+    INTER_BROKER,
+    QUORUM,
+    ACCEPTING,
+    CONNECTING,
+    ZOOKEEPER_SESSION,
+    MIGRATION,
+    IDENTITY,
+    ZOOKEEPER_ONLY,
     Group(
-        "KRaft elections", NOBODY, CONTROLLERS, CONTROLLERS, Carry.NOTHING,
+        "KRaft elections",
+        NOBODY,
+        CONTROLLERS,
+        CONTROLLERS,
+        Carry.NOTHING,
         "eligible.leader.replicas.enable unclean.leader.election.interval.ms",
     ),
     Group(
-        "a node's threads, sockets and metrics", BROKERS, BOTH, BOTH, Carry.NOTHING,
+        "a node's threads, sockets and metrics",
+        BROKERS,
+        BOTH,
+        BOTH,
+        Carry.NOTHING,
         "num.io.threads num.network.threads queued.max.* socket.* connection.* connections.* max.connection*"
         " request.timeout.ms controller.socket.timeout.ms early.start.listeners quota.window.* metric.reporters"
         " metrics.* kafka.metrics.* auto.include.jmx.reporter unstable.*",
     ),
     Group(
-        "logs, replication, groups and transactions", BROKERS, BROKERS, BROKERS, Carry.NOTHING,
+        "logs, replication, groups and transactions",
+        BROKERS,
+        BROKERS,
+        BROKERS,
+        Carry.NOTHING,
         "auto.create.topics.enable background.threads broker.rack controlled.shutdown.enable log.cleaner.*"
         " log.dir.failure.timeout.ms log.flush.*.checkpoint.interval.ms log.initial.task.delay.ms"
         " log.retention.check.interval.ms num.recovery.* num.replica.* replica.* replication.quota.* alter.log.dirs.*"
         " fetch.* max.incremental.* max.request.partition.size.limit delete.records.* producer.* group.* offset.*"
         " offsets.* transaction.* transactional.* remote.* telemetry.max.bytes",
     ),
-)  # fmt: skip
+)
 """A key belongs to the first group that has a pattern for it."""
 
 PLUGIN_CLASSES: Final = (
-    AUTHORIZER, PRINCIPAL_BUILDER, "create.topic.policy.class.name", "alter.config.policy.class.name",
-    "client.quota.callback.class", "security.providers", "ssl.engine.factory.class", "sasl.login.class",
-    "sasl.login.callback.handler.class", "sasl.client.callback.handler.class", "sasl.server.callback.handler.class",
-)  # fmt: skip
+    AUTHORIZER,
+    PRINCIPAL_BUILDER,
+    "create.topic.policy.class.name",
+    "alter.config.policy.class.name",
+    "client.quota.callback.class",
+    "security.providers",
+    "ssl.engine.factory.class",
+    "sasl.login.class",
+    "sasl.login.callback.handler.class",
+    "sasl.client.callback.handler.class",
+    "sasl.server.callback.handler.class",
+)
 """The settings that make a controller load a class. Such a class gets the whole file, so it may read any key."""
 
 _NOT_FOR_PLUGINS: Final = (
-    "listener.name.*", "config.providers*", "zookeeper.*", "authorizer.zookeeper.*", "rsm.config.*", "rlmm.config.*",
-    "remote.log.*", "port", "host.name", "advertised.port", "advertised.host.name",
-)  # fmt: skip
+    "listener.name.*",
+    "config.providers*",
+    "zookeeper.*",
+    "authorizer.zookeeper.*",
+    "rsm.config.*",
+    "rlmm.config.*",
+    "remote.log.*",
+    "port",
+    "host.name",
+    "advertised.port",
+    "advertised.host.name",
+)
 """Keys outside KafkaConfig that belong to a listener, to a broker's own plugins, or to releases before 3.0."""
 _PUBLISHED: Final = (QUORUM, ACCEPTING, ZOOKEEPER_SESSION, MIGRATION, IDENTITY, ZOOKEEPER_ONLY)
 
@@ -192,11 +273,12 @@ def without_listener(key: str) -> str:
 def plugin_keys(config: KafkaConfig) -> list[str]:
     """Return the keys of PLUGIN_CLASSES, with or without a listener's prefix, whose class is not one of Kafka's."""
     return [
-        key for key in config
+        key
+        for key in config
         if without_listener(key) in PLUGIN_CLASSES
         and config.is_set(key)
         and not config.known.get(key, "").startswith(("org.apache.kafka.", "kafka."))
-    ]  # fmt: skip
+    ]
 
 
 def is_plugin_setting(key: str) -> bool:

@@ -48,10 +48,18 @@ _NEEDS_ELECTION: Final = (
 )
 
 _WRITTEN_TO_ZOOKEEPER: Final = (
-    TopicRecord, RemoveTopicRecord, PartitionRecord, ClientQuotaRecord, ProducerIdsRecord, UserScramCredentialRecord,
-    RemoveUserScramCredentialRecord, AccessControlEntryRecord, RemoveAccessControlEntryRecord, DelegationTokenRecord,
+    TopicRecord,
+    RemoveTopicRecord,
+    PartitionRecord,
+    ClientQuotaRecord,
+    ProducerIdsRecord,
+    UserScramCredentialRecord,
+    RemoveUserScramCredentialRecord,
+    AccessControlEntryRecord,
+    RemoveAccessControlEntryRecord,
+    DelegationTokenRecord,
     RemoveDelegationTokenRecord,
-)  # fmt: skip
+)
 
 
 class StageName(StrEnum):
@@ -288,9 +296,10 @@ def reassigning(facts: StatusFacts) -> list[str]:
     """Return the partitions that are known to be in a reassignment."""
     image = facts.image
     found = [
-        f"{image.topics_by_id[topic_id].name}-{number}" for topic_id, number in image.reassigning
+        f"{image.topics_by_id[topic_id].name}-{number}"
+        for topic_id, number in image.reassigning
         if topic_id in image.topics_by_id
-    ]  # fmt: skip
+    ]
     if image.zk_migration_state is ZkMigrationState.PRE_MIGRATION and facts.zookeeper is not None:
         found += facts.zookeeper.reassigning
     return found
@@ -407,9 +416,11 @@ def broker_ids(image: MetadataImage, *, zk: bool) -> list[int]:
 def replicas_of(image: MetadataImage, broker_id: int) -> list[str]:
     """Return the names of the partitions of which a broker has a replica."""
     return [
-        f"{topic.name}-{number}" for topic in image.topics_by_name.values()
-        for number, partition in topic.partitions.items() if broker_id in partition.replicas
-    ]  # fmt: skip
+        f"{topic.name}-{number}"
+        for topic in image.topics_by_name.values()
+        for number, partition in topic.partitions.items()
+        if broker_id in partition.replicas
+    ]
 
 
 def _listed(ids: Mapping[int, object] | Sequence[int]) -> str:

@@ -45,9 +45,13 @@ def zookeeper(
     # Without any handler, Python prints every failed attempt to stderr.
     logging.getLogger(kazoo_port.__name__).addHandler(logging.NullHandler())
     config = kazoo_port.ZooKeeperConfig(
-        connect=connect, session_timeout_ms=ZOOKEEPER_TIMEOUT_MS, connection_timeout_ms=ZOOKEEPER_TIMEOUT_MS,
-        create_chroot=False, security=security, set_acl=security.sets_acl,
-    )  # fmt: skip
+        connect=connect,
+        session_timeout_ms=ZOOKEEPER_TIMEOUT_MS,
+        connection_timeout_ms=ZOOKEEPER_TIMEOUT_MS,
+        create_chroot=False,
+        security=security,
+        set_acl=security.sets_acl,
+    )
     return kazoo_port.open_zookeeper(config, on_slow)
 
 
@@ -182,8 +186,9 @@ async def registered_brokers(port: ZooKeeperPort) -> dict[int, BrokerRegistratio
     results = await get_data_many(port, [paths.broker_id(int(name)) for name in names]) if names else []
     return {
         int(name): znodes.decode_broker_registration(int(name), result.data)
-        for name, result in zip(names, results, strict=True) if isinstance(result, DataResult)
-    }  # fmt: skip
+        for name, result in zip(names, results, strict=True)
+        if isinstance(result, DataResult)
+    }
 
 
 async def _query_brokers(

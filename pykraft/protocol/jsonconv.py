@@ -22,9 +22,13 @@ Json: TypeAlias = dict[str, Any]
 M = TypeVar("M", bound=Message)
 
 _RANGES: Final = {
-    "int8": (-(2**7), 2**7 - 1), "int16": (-(2**15), 2**15 - 1), "uint16": (0, 2**16 - 1),
-    "int32": (-(2**31), 2**31 - 1), "uint32": (0, 2**32 - 1), "int64": (-(2**63), 2**63 - 1),
-}  # fmt: skip
+    "int8": (-(2**7), 2**7 - 1),
+    "int16": (-(2**15), 2**15 - 1),
+    "uint16": (0, 2**16 - 1),
+    "int32": (-(2**31), 2**31 - 1),
+    "uint32": (0, 2**32 - 1),
+    "int64": (-(2**63), 2**63 - 1),
+}
 _NOT_FINITE: Final = {"NaN": math.nan, "Infinity": math.inf, "-Infinity": -math.inf}
 _SHOWN_MAX: Final = 60
 
@@ -181,9 +185,14 @@ def _bytes(obj: object, _: str, path: str) -> bytes:
 
 
 _SCALARS: Final[dict[str, Callable[[object, str, str], Any]]] = {
-    **dict.fromkeys(_RANGES, _integer), "bool": _bool, "float64": _float, "string": _string, "uuid": _uuid,
-    "bytes": _bytes, "records": _bytes,
-}  # fmt: skip
+    **dict.fromkeys(_RANGES, _integer),
+    "bool": _bool,
+    "float64": _float,
+    "string": _string,
+    "uuid": _uuid,
+    "bytes": _bytes,
+    "records": _bytes,
+}
 
 
 def _described(obj: object) -> str:

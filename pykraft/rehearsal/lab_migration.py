@@ -447,8 +447,10 @@ class LabMigration:
         """Wait until ZooKeeper and the metadata log agree. Return the differences that remain at the deadline."""
         return poll(
             lambda: differences(facts_of_tree(self._tree()), self._image().facts, "ZooKeeper", "image"),
-            AGREE_TIMEOUT_S, until=not_, interval_s=POLL_INTERVAL_S,
-        )  # fmt: skip
+            AGREE_TIMEOUT_S,
+            until=not_,
+            interval_s=POLL_INTERVAL_S,
+        )
 
     def _tree(self) -> dict[str, Any]:
         return read_tree(self._zookeeper.address, login=self._zookeeper_login)

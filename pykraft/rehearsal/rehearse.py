@@ -69,18 +69,26 @@ def simulated_lab(source: Source, faults: Path | None = None, *, like_kafka: boo
         run_blocking(load_tree, port, copy.znodes(source.tree))
     with tempfile.TemporaryDirectory(prefix="pykraft-rehearsal-") as name:
         nodes = SimulatedNodes(
-            zookeeper, Path(name), copy.brokers, copy.controllers, copy, source.chroot,
+            zookeeper,
+            Path(name),
+            copy.brokers,
+            copy.controllers,
+            copy,
+            source.chroot,
             broker_options=dict.fromkeys(copy.brokers, quiet),
             controller_options={**LONG_TIMEOUTS, "like_kafka": like_kafka},
-        )  # fmt: skip
+        )
         with nodes, _without_advice_to_restart():
             if faults is not None:
                 for controller in nodes.controllers.handle.controllers.values():
                     load_plan(faults, controller.rules)
             yield Stages(
-                nodes, accept=source.plan.accept, poll_interval_s=SIMULATED_POLL_INTERVAL_S, is_compared=True,
+                nodes,
+                accept=source.plan.accept,
+                poll_interval_s=SIMULATED_POLL_INTERVAL_S,
+                is_compared=True,
                 observe=partial(simulated_behaviour.observe, zookeeper, nodes),
-            )  # fmt: skip
+            )
 
 
 @contextmanager

@@ -154,9 +154,12 @@ class KerberosClient:
         server = explained("the server's principal is not valid", _server_name, find_server())
         log.log(self._log_level, "Authenticating as %s to %s", self.principal, server)
         context = gssapi.SecurityContext(
-            name=server, creds=credentials, usage="initiate", mech=gssapi.MechType.kerberos,
+            name=server,
+            creds=credentials,
+            usage="initiate",
+            mech=gssapi.MechType.kerberos,
             flags=[gssapi.RequirementFlag.mutual_authentication, gssapi.RequirementFlag.integrity],
-        )  # fmt: skip
+        )
         context.__DEFER_STEP_ERRORS__ = False
         return context, str(server), explained(f"{self.principal} gets no Kerberos ticket for {server}", context.step)
 
@@ -256,8 +259,9 @@ class KerberosClient:
             output = getattr(error, "stderr", None)
             log.warning(
                 "The Kerberos ticket of %s cannot be renewed (%s): run kinit before it expires, or use a keytab",
-                self.principal, output.decode(errors="replace").strip() if output else error,
-            )  # fmt: skip
+                self.principal,
+                output.decode(errors="replace").strip() if output else error,
+            )
             self._is_renewing = False
         else:
             self._renew_later(life_s)

@@ -24,9 +24,16 @@ _PART: Final = r"(?:\\.|[^\\/])*"
 _RULE: Final = re.compile(rf"\s*(?:(DEFAULT)|RULE:({_PART})/({_PART})/([LU]?))?\s*(?:,|\Z)", re.ASCII)
 _PIECE: Final = re.compile(r"\$([0-9]{1,9})|\$\{([a-zA-Z0-9]+)\}|\\(.)|([^$\\]+)|.", re.DOTALL)
 _NAMED: Final = {
-    "2.5.4.3": "CN", "2.5.4.6": "C", "2.5.4.7": "L", "2.5.4.8": "ST", "2.5.4.9": "STREET", "2.5.4.10": "O",
-    "2.5.4.11": "OU", "0.9.2342.19200300.100.1.1": "UID", "0.9.2342.19200300.100.1.25": "DC",
-}  # fmt: skip
+    "2.5.4.3": "CN",
+    "2.5.4.6": "C",
+    "2.5.4.7": "L",
+    "2.5.4.8": "ST",
+    "2.5.4.9": "STREET",
+    "2.5.4.10": "O",
+    "2.5.4.11": "OU",
+    "0.9.2342.19200300.100.1.1": "UID",
+    "0.9.2342.19200300.100.1.25": "DC",
+}
 """The types that RFC 2253 has words for, by their object identifiers."""
 
 Rule: TypeAlias = Callable[[str], "str | None"]

@@ -20,18 +20,28 @@ LOGIN_FILE: Final = "java.security.auth.login.config"
 KRB5_FILE: Final = "java.security.krb5.conf"
 KRB5_OVERRIDES: Final = ("java.security.krb5.realm", "java.security.krb5.kdc")
 JVM_PROPERTIES: Final = (
-    LOGIN_FILE, KRB5_FILE, *KRB5_OVERRIDES, "jute.maxbuffer", "zookeeper.sasl.client", "zookeeper.sasl.clientconfig",
-    "zookeeper.sasl.client.username", "zookeeper.sasl.client.canonicalize.hostname", "zookeeper.server.principal",
+    LOGIN_FILE,
+    KRB5_FILE,
+    *KRB5_OVERRIDES,
+    "jute.maxbuffer",
+    "zookeeper.sasl.client",
+    "zookeeper.sasl.clientconfig",
+    "zookeeper.sasl.client.username",
+    "zookeeper.sasl.client.canonicalize.hostname",
+    "zookeeper.server.principal",
     "zookeeper.server.realm",
-)  # fmt: skip
+)
 """Kafka takes these as properties of its JVM, in KAFKA_OPTS; here they are settings. The first names a JAAS file."""
 
 FILE_BYTES_MAX: Final = 4 * MIB
 """The limit for a key store, a JAAS file, a keytab, krb5.conf or a JSON Web Key Set."""
 
 _PER_MECHANISM_ONLY: Final = (
-    "sasl.jaas.config", "sasl.server.callback.handler.class", "sasl.login.callback.handler.class", "sasl.login.class",
-)  # fmt: skip
+    "sasl.jaas.config",
+    "sasl.server.callback.handler.class",
+    "sasl.login.callback.handler.class",
+    "sasl.login.class",
+)
 """For a listener, Kafka reads these only with the prefixes of both listener and mechanism."""
 
 

@@ -49,31 +49,36 @@ _STORES: Final = [
     f"ssl.{store}.{part}" for store in ("keystore", "truststore") for part in ("location", "password", "type")
 ]
 _TLS_OPTIONS: Final = [
-    "ssl.cipher.suites", "ssl.enabled.protocols", "ssl.endpoint.identification.algorithm", "ssl.protocol",
-]  # fmt: skip
+    "ssl.cipher.suites",
+    "ssl.enabled.protocols",
+    "ssl.endpoint.identification.algorithm",
+    "ssl.protocol",
+]
 
 
 def _group(prefix: str, names: str) -> list[str]:
     return [prefix + name for name in names.split()]
 
 
-OBEYED: Final = frozenset({
-    *_STORES,
-    *_TLS_OPTIONS,
-    *_group("ssl.", "allow.dn.changes allow.san.changes client.auth key.password principal.mapping.rules"),
-    *_group("ssl.", "keystore.certificate.chain keystore.key truststore.certificates"),
-    *_group("sasl.", "enabled.mechanisms jaas.config server.max.receive.size"),
-    *_group("sasl.mechanism.", "controller.protocol inter.broker.protocol"),
-    *_group("sasl.oauthbearer.", "allow.unverified.audience allow.unverified.issuer clock.skew.seconds"),
-    *_group("sasl.oauthbearer.", "expected.audience expected.issuer scope.claim.name sub.claim.name"),
-    *_group("sasl.oauthbearer.jwks.endpoint.", "refresh.ms retry.backoff.max.ms retry.backoff.ms url"),
-    *(f"zookeeper.{name}" for name in (*_STORES, *_TLS_OPTIONS, "ssl.client.enable")),
-    *_group("sasl.kerberos.", "kinit.cmd min.time.before.relogin principal.to.local.rules service.name"),
-    *_group("sasl.kerberos.ticket.renew.", "jitter window.factor"),
-    *(name for name in JVM_PROPERTIES if name not in KRB5_OVERRIDES),
-    "authorizer.class.name",
-    "security.inter.broker.protocol",
-})  # fmt: skip
+OBEYED: Final = frozenset(
+    {
+        *_STORES,
+        *_TLS_OPTIONS,
+        *_group("ssl.", "allow.dn.changes allow.san.changes client.auth key.password principal.mapping.rules"),
+        *_group("ssl.", "keystore.certificate.chain keystore.key truststore.certificates"),
+        *_group("sasl.", "enabled.mechanisms jaas.config server.max.receive.size"),
+        *_group("sasl.mechanism.", "controller.protocol inter.broker.protocol"),
+        *_group("sasl.oauthbearer.", "allow.unverified.audience allow.unverified.issuer clock.skew.seconds"),
+        *_group("sasl.oauthbearer.", "expected.audience expected.issuer scope.claim.name sub.claim.name"),
+        *_group("sasl.oauthbearer.jwks.endpoint.", "refresh.ms retry.backoff.max.ms retry.backoff.ms url"),
+        *(f"zookeeper.{name}" for name in (*_STORES, *_TLS_OPTIONS, "ssl.client.enable")),
+        *_group("sasl.kerberos.", "kinit.cmd min.time.before.relogin principal.to.local.rules service.name"),
+        *_group("sasl.kerberos.ticket.renew.", "jitter window.factor"),
+        *(name for name in JVM_PROPERTIES if name not in KRB5_OVERRIDES),
+        "authorizer.class.name",
+        "security.inter.broker.protocol",
+    }
+)
 """The settings that mean what they mean in Kafka. A value that pykraft cannot obey is refused where it is read."""
 
 JAVA_CODE: Final[Mapping[str, Builtin]] = {
@@ -119,14 +124,16 @@ REFUSED: Final[Mapping[str, str]] = {
 }
 """The other settings that are refused, and when."""
 
-WITHOUT_EFFECT: Final = frozenset({
-    *_group("sasl.login.", "connect.timeout.ms read.timeout.ms retry.backoff.max.ms retry.backoff.ms"),
-    *_group("sasl.login.refresh.", "buffer.seconds min.period.seconds window.factor window.jitter"),
-    *_group("sasl.oauthbearer.", "header.urlencode jwt.retriever.class scope token.endpoint.url"),
-    *_group("sasl.oauthbearer.client.credentials.", "client.id client.secret"),
-    *_group("sasl.oauthbearer.assertion.", "algorithm file private.key.file private.key.passphrase template.file"),
-    *_group("sasl.oauthbearer.assertion.claim.", "aud exp.seconds iss jti.include nbf.seconds sub"),
-})  # fmt: skip
+WITHOUT_EFFECT: Final = frozenset(
+    {
+        *_group("sasl.login.", "connect.timeout.ms read.timeout.ms retry.backoff.max.ms retry.backoff.ms"),
+        *_group("sasl.login.refresh.", "buffer.seconds min.period.seconds window.factor window.jitter"),
+        *_group("sasl.oauthbearer.", "header.urlencode jwt.retriever.class scope token.endpoint.url"),
+        *_group("sasl.oauthbearer.client.credentials.", "client.id client.secret"),
+        *_group("sasl.oauthbearer.assertion.", "algorithm file private.key.file private.key.passphrase template.file"),
+        *_group("sasl.oauthbearer.assertion.claim.", "aud exp.seconds iss jti.include nbf.seconds sub"),
+    }
+)
 """The settings of clients with OAUTHBEARER. Such clients are refused, and with any other mechanism
 these settings have no effect on connections in Kafka either."""
 

@@ -94,10 +94,22 @@ EVENTS: Final[Mapping[str, Event]] = {
 """All that a controller reports, by name."""
 
 EventName: TypeAlias = Literal[
-    "ready", "leader", "no_leader", "broker_registered", "broker_refused", "broker_unfenced", "broker_fenced",
-    "broker_unregistered", "migration_state", "migration_waiting", "migration_copied", "zk_writes",
-    "kafka_problem_avoided", "served", "change",
-]  # fmt: skip
+    "ready",
+    "leader",
+    "no_leader",
+    "broker_registered",
+    "broker_refused",
+    "broker_unfenced",
+    "broker_fenced",
+    "broker_unregistered",
+    "migration_state",
+    "migration_waiting",
+    "migration_copied",
+    "zk_writes",
+    "kafka_problem_avoided",
+    "served",
+    "change",
+]
 """The keys of `EVENTS`, for completion in editors."""
 
 

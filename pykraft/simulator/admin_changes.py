@@ -48,15 +48,17 @@ def _topic_change(rng: Random, topic: TopicImage, brokers: list[int]) -> Message
     number = rng.randrange(count)
     added = rng.sample(brokers, min(len(brokers), len(topic.partitions[number].replicas)))
     whole = [configs.AlterableConfig("retention.ms", str(value)) for value in [rng.choice(_VALUES)] if value]
-    return rng.choice([
-        admin.delete_topic(name),
-        admin.create_partitions(name, min(count + 1, PARTITIONS_MAX), [added]),
-        admin.alter_configs({rng.choice(["retention.ms", "segment.ms"]): rng.choice(_VALUES)}, name, None),
-        configs.AlterConfigsRequestData([configs.AlterConfigsResource(ResourceType.TOPIC, name, whole)]),
-        *[admin.reassign(name, number, rng.sample(brokers, rng.randint(1, len(brokers))))] * 2,
-        admin.reassign(name, number, None),
-        admin.elect_leader(name, number, unclean=topic.partitions[number].leader < 0),
-    ])  # fmt: skip
+    return rng.choice(
+        [
+            admin.delete_topic(name),
+            admin.create_partitions(name, min(count + 1, PARTITIONS_MAX), [added]),
+            admin.alter_configs({rng.choice(["retention.ms", "segment.ms"]): rng.choice(_VALUES)}, name, None),
+            configs.AlterConfigsRequestData([configs.AlterConfigsResource(ResourceType.TOPIC, name, whole)]),
+            *[admin.reassign(name, number, rng.sample(brokers, rng.randint(1, len(brokers))))] * 2,
+            admin.reassign(name, number, None),
+            admin.elect_leader(name, number, unclean=topic.partitions[number].leader < 0),
+        ]
+    )
 
 
 def _broker_config(rng: Random) -> Message:
@@ -68,9 +70,11 @@ def _broker_config(rng: Random) -> Message:
 def _quota(rng: Random) -> Message:
     user, client = rng.choice([*USERS, None]), rng.choice(["c/1", None])
     entities: list[Mapping[str, str | None]] = [
-        {"user": user}, {"client-id": client}, {"user": user, "client-id": client},
+        {"user": user},
+        {"client-id": client},
+        {"user": user, "client-id": client},
         {"ip": rng.choice(["::1", "127.0.0.2", None])},
-    ]  # fmt: skip
+    ]
     entity, value = rng.choice(entities), rng.choice((None, *_VALUES))
     key = "connection_creation_rate" if "ip" in entity else rng.choice(["producer_byte_rate", "request_percentage"])
     change = quotas.OpData(key, float(value or 0), value is None)
@@ -100,5 +104,11 @@ def _delete_acls(rng: Random) -> Message:
 
 
 _OTHER_CHANGES: Final[tuple[Callable[[Random], Message], ...]] = (
-    _broker_config, _quota, _quota, _credential, _create_acl, _create_acl, _delete_acls,
-)  # fmt: skip
+    _broker_config,
+    _quota,
+    _quota,
+    _credential,
+    _create_acl,
+    _create_acl,
+    _delete_acls,
+)

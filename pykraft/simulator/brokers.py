@@ -69,9 +69,14 @@ class MigratingBroker:
         self.is_silent = False
         self._random = rng
         self._identity = BrokerIdentity(
-            broker_id, CLUSTER_ID, [Feature(FEATURE_NAME, LEVEL, LEVEL)], random_uuid(rng), random_uuid(rng),
-            ("broker", broker_id), is_migrating_zk_broker=True,
-        )  # fmt: skip
+            broker_id,
+            CLUSTER_ID,
+            [Feature(FEATURE_NAME, LEVEL, LEVEL)],
+            random_uuid(rng),
+            random_uuid(rng),
+            ("broker", broker_id),
+            is_migrating_zk_broker=True,
+        )
 
     async def run(self, controllers: Controllers) -> None:
         """Register and send heartbeats until cancelled."""

@@ -17,9 +17,18 @@ Fact: TypeAlias = tuple[object, ...]
 
 _ENTITIES: Final = {"users": "user", "clients": "client-id", "ips": "ip"}
 _CODES: Final = {
-    "Topic": 2, "Group": 3, "TransactionalId": 5, "kafka-acl": 3, "prefixed": 4, "Read": 3, "Write": 4, "Deny": 2,
-    "Allow": 3, "SCRAM-SHA-256": 1, "SCRAM-SHA-512": 2,
-}  # fmt: skip
+    "Topic": 2,
+    "Group": 3,
+    "TransactionalId": 5,
+    "kafka-acl": 3,
+    "prefixed": 4,
+    "Read": 3,
+    "Write": 4,
+    "Deny": 2,
+    "Allow": 3,
+    "SCRAM-SHA-256": 1,
+    "SCRAM-SHA-512": 2,
+}
 """Kafka's codes of the names that a simulation has in ZooKeeper."""
 
 

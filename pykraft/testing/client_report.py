@@ -24,10 +24,19 @@ LINES_SHOWN_MAX: Final = 30
 LINE_LENGTH_MAX: Final = 500
 
 _OF_BROKERS: Final = re.compile(r"broker-\d+-(fetcher-\d+|txn-marker-sender|txn-verifier)")
-_RETRIED: Final = frozenset({
-    "COORDINATOR_LOAD_IN_PROGRESS", "COORDINATOR_NOT_AVAILABLE", "CONCURRENT_TRANSACTIONS", "LEADER_NOT_AVAILABLE",
-    "MEMBER_ID_REQUIRED", "NOT_COORDINATOR", "REBALANCE_IN_PROGRESS", "UNSTABLE_OFFSET_COMMIT", "UNSUPPORTED_VERSION",
-})  # fmt: skip
+_RETRIED: Final = frozenset(
+    {
+        "COORDINATOR_LOAD_IN_PROGRESS",
+        "COORDINATOR_NOT_AVAILABLE",
+        "CONCURRENT_TRANSACTIONS",
+        "LEADER_NOT_AVAILABLE",
+        "MEMBER_ID_REQUIRED",
+        "NOT_COORDINATOR",
+        "REBALANCE_IN_PROGRESS",
+        "UNSTABLE_OFFSET_COMMIT",
+        "UNSUPPORTED_VERSION",
+    }
+)
 """Clients get these from a healthy cluster too. They share one line if the client's last such request has succeeded."""
 _NAMING_FIELDS: Final = ("name", "topic", "topic_name", "group_id", "key", "transactional_id", "resource_name")
 

@@ -173,11 +173,19 @@ class Cluster(Quorum):
 
         def build(place: layout.BrokerPlace, release: str) -> SimulatedBroker:
             broker = SimulatedBroker(
-                place.broker_id, nodes[0][0].cluster_id or "", addresses[0], controllers=addresses, release=release,
-                rack=place.rack, port=place.port, host=host, advertised_host=advertised_host, seed=seed or 0,
+                place.broker_id,
+                nodes[0][0].cluster_id or "",
+                addresses[0],
+                controllers=addresses,
+                release=release,
+                rack=place.rack,
+                port=place.port,
+                host=host,
+                advertised_host=advertised_host,
+                seed=seed or 0,
                 peer_host=listeners.peer_host if listeners else layout.local_host(host),
                 advertised_port=place.advertised_port,
-            )  # fmt: skip
+            )
             apis = [key for key, api in release_apis(broker.release).items() if "broker" in api.listeners]
             own = properties if broker.rack is None else {**properties, "broker.rack": broker.rack}
             own = own if listeners is None else own | listeners.settings_of(place)
@@ -466,11 +474,21 @@ class Cluster(Quorum):
         from pykraft.testing.chaos.run import around_block  # See cluster_faults.
 
         options = ChaosOptions(
-            seed=seed, schedule=schedule, duration_s=duration_s, allow=allow, recreate_topics=recreate_topics,
-            catch_up_s=catch_up_s, start_timeout_s=start_timeout_s, strict=strict, input=input,
+            seed=seed,
+            schedule=schedule,
+            duration_s=duration_s,
+            allow=allow,
+            recreate_topics=recreate_topics,
+            catch_up_s=catch_up_s,
+            start_timeout_s=start_timeout_s,
+            strict=strict,
+            input=input,
             template=input_template(input_key, input_value, input_file, input_headers, input_rate),
-            output_topic=output_topic, output_command=output_command, output=output, exactly_once=exactly_once,
-        )  # fmt: skip
+            output_topic=output_topic,
+            output_command=output_command,
+            output=output,
+            exactly_once=exactly_once,
+        )
         return around_block(self._faults.chaos_driver(options))
 
     def _page_of_clients(self) -> Callable[[], ClientsView | None]:
@@ -725,12 +743,27 @@ def cluster(
         raise ConfigError("`until` is a point in a log: give `from_log`, too")
     with directory_or_temporary(None) as directory:
         handle = Cluster(
-            Path(directory), settings, brokers=brokers, controllers=controllers, release=release, cluster_id=cluster_id,
-            host=host, advertised_host=advertised_host, port=port, racks=racks, authorizer=authorizer,
-            stored_bytes_max=stored_bytes_max, seed=seed, shape=shape, log_dirs=log_dirs,
-            bootstrap_port=bootstrap_port, advertised_port=advertised_port, security=security,
-            kafka_defaults=kafka_defaults, topics=start_topics,
-        )  # fmt: skip
+            Path(directory),
+            settings,
+            brokers=brokers,
+            controllers=controllers,
+            release=release,
+            cluster_id=cluster_id,
+            host=host,
+            advertised_host=advertised_host,
+            port=port,
+            racks=racks,
+            authorizer=authorizer,
+            stored_bytes_max=stored_bytes_max,
+            seed=seed,
+            shape=shape,
+            log_dirs=log_dirs,
+            bootstrap_port=bootstrap_port,
+            advertised_port=advertised_port,
+            security=security,
+            kafka_defaults=kafka_defaults,
+            topics=start_topics,
+        )
         with running(handle, *handle.controllers.values()):
             try:
                 yield handle

@@ -42,25 +42,34 @@ DEFAULTS: Final = {
 }
 """Unlike Kafka's defaults, these let a test see a fault's effect soon, and an idle cluster rest."""
 _TIMING: Final = (
-    "broker.session.timeout.ms", "broker.heartbeat.interval.ms", "controller.quorum.election.timeout.ms",
-    "controller.quorum.fetch.timeout.ms", "replica.fetch.wait.max.ms", *CLEANING_INTERVALS,
+    "broker.session.timeout.ms",
+    "broker.heartbeat.interval.ms",
+    "controller.quorum.election.timeout.ms",
+    "controller.quorum.fetch.timeout.ms",
+    "replica.fetch.wait.max.ms",
+    *CLEANING_INTERVALS,
     *(key for key in DEFAULTS if key.endswith(".ms")),
-)  # fmt: skip
+)
 """The timeouts, delays and intervals that a cluster does not take from Kafka unless they are set."""
 AUTHORIZER: Final = {"authorizer.class.name": STANDARD_AUTHORIZER, "allow.everyone.if.no.acl.found": "true"}
 
 _OWN_SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
     "choose the broker ids instead": ("node.id", "broker.id"),
     "choose the number of controllers instead": (
-        "process.roles", "controller.quorum.voters", "controller.quorum.bootstrap.servers", "*.auto.join.enable",
+        "process.roles",
+        "controller.quorum.voters",
+        "controller.quorum.bootstrap.servers",
+        "*.auto.join.enable",
     ),
     "the controllers have one PLAINTEXT listener, on the loopback address": (
-        "controller.listener.names", "control.plane.listener.name", "sasl.mechanism.controller.protocol",
+        "controller.listener.names",
+        "control.plane.listener.name",
+        "sasl.mechanism.controller.protocol",
         "listener.name.controller.*",
     ),
     "the cluster has no ZooKeeper": ("zookeeper.*", "password.encoder.*"),
     "the cluster keeps no data after it ends": ("log.dir", "log.dirs", "metadata.log.dir"),
-}  # fmt: skip
+}
 """Patterns of the settings that a cluster refuses, by the reason."""
 _OF_LISTENERS: Final = ("listener.", "listeners", "advertised.listeners", "inter.broker.listener.name")
 _MECHANISM_WITH_DOTS: Final = re.compile(r"\.scram\.sha\.(256|512)\.")

@@ -175,12 +175,28 @@ class Handle(SetUpCalls):
         >>> c.on("BrokerHeartbeat", broker=2, error="NOT_CONTROLLER")
         """
         options: dict[str, Any] = {
-            "broker": broker, "version": version, "client_id": client_id, "when": when,
-            "topic": topic, "partition": partition, "lose_response": lose_response,
-            "times": times, "nth": nth, "every": every, "probability": probability,
-            "error": error, "delay_s": delay_s, "hold": hold, "drop": drop, "close": close, "truncate": truncate,
-            "corrupt": corrupt, "respond": respond, "change": change, "change_request": change_request,
-        }  # fmt: skip
+            "broker": broker,
+            "version": version,
+            "client_id": client_id,
+            "when": when,
+            "topic": topic,
+            "partition": partition,
+            "lose_response": lose_response,
+            "times": times,
+            "nth": nth,
+            "every": every,
+            "probability": probability,
+            "error": error,
+            "delay_s": delay_s,
+            "hold": hold,
+            "drop": drop,
+            "close": close,
+            "truncate": truncate,
+            "corrupt": corrupt,
+            "respond": respond,
+            "change": change,
+            "change_request": change_request,
+        }
         return _with_explained_wait(request_rule(self.rules, api, optional=optional, **options, **fields))
 
     def on_zookeeper(
@@ -307,9 +323,15 @@ class Handle(SetUpCalls):
         >>> c.crash(at="fsync", before=True)
         """
         options: dict[str, Any] = {
-            "api": api, "broker": broker, "version": version, "client_id": client_id, "when": when, "path": path,
-            "nth": nth, "probability": probability,
-        }  # fmt: skip
+            "api": api,
+            "broker": broker,
+            "version": version,
+            "client_id": client_id,
+            "when": when,
+            "path": path,
+            "nth": nth,
+            "probability": probability,
+        }
         chosen: dict[str, Any] = {name: value for name, value in options.items() if value is not None}
         chosen.update(fields)
         return _with_explained_wait(crash_rule(self.rules, at, before=before, optional=optional, **chosen))

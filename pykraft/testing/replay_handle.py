@@ -255,8 +255,12 @@ def replay(
         first = None if start is None else offset_of(recorded, start, "start")
         last = None if until is None else offset_of(recorded, until, "until")
         handle = Replay(
-            recorded, Path(directory, "served"), ReplaySettings(first, last, None, hosts or {}, isolate),
-            node_id=node_id, cluster_id=cluster_id, address=HostPort(host, port),
-        )  # fmt: skip
+            recorded,
+            Path(directory, "served"),
+            ReplaySettings(first, last, None, hosts or {}, isolate),
+            node_id=node_id,
+            cluster_id=cluster_id,
+            address=HostPort(host, port),
+        )
         with closing(handle._server.addresses), running(handle):  # noqa: SLF001 - hidden from users, not from this module
             yield handle

@@ -165,10 +165,16 @@ def _timeline(view: ClientsView) -> Iterator[Element]:
         top, tone = max(columns.values(), default=0), "warn" if label.startswith("failed") else "calm"
         heights = {at: 100 * count / top for at, count in columns.items() if count}
         shapes = (
-            e("rect", x=percent(place(at)), width=percent(place(at + step) - place(at)), y=percent(100 - height),
-              height=percent(height), class_=tone)
+            e(
+                "rect",
+                x=percent(place(at)),
+                width=percent(place(at + step) - place(at)),
+                y=percent(100 - height),
+                height=percent(height),
+                class_=tone,
+            )
             for at, height in heights.items()
-        )  # fmt: skip
+        )
         yield _lane(label, shapes, "chart", f"≤ {top:,}/s")
     for kind in dict.fromkeys(each.kind for each in view.findings):
         yield _lane(kind, (bar(each.what, each.at_s, each.at_s, "bad") for each in view.findings if each.kind == kind))

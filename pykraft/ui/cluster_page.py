@@ -232,9 +232,11 @@ class ClusterPage:
     def _previewed(self, step: Step, health: HealthTracker, size: int, address: ClusterAddress) -> list[Node]:
         """Show the newest state above the part of the time line that was read."""
         moment = Moment(step.image, self._tracks.elections_until(size))
-        content = table(TABLES[address.tab], moment) if address.tab in TABLES else _partitions(
-            Cluster(step.image, step.delta, {}, health), address, {}
-        )  # fmt: skip
+        content = (
+            table(TABLES[address.tab], moment)
+            if address.tab in TABLES
+            else _partitions(Cluster(step.image, step.delta, {}, health), address, {})
+        )
         text = (
             f"{size:,} changes are read, the oldest first: move the slider to look at them. Unclean elections and"
             " flapping brokers join the diagnosis once all are read."
@@ -301,11 +303,15 @@ def _partitions(cluster: Cluster, address: ClusterAddress, kept: Kept) -> Iterat
         "leaderless": sum(bool(each.offline) for each in chosen),
     }
     links = [
-        e("a", text, e("span", f" {counts[only]:,}", class_=_FILTER_TONES[only] if counts[only] else None)
-          if only else None, href=address.link(only=only, skip=0),
-          aria_current="true" if address.only == only else None)
+        e(
+            "a",
+            text,
+            e("span", f" {counts[only]:,}", class_=_FILTER_TONES[only] if counts[only] else None) if only else None,
+            href=address.link(only=only, skip=0),
+            aria_current="true" if address.only == only else None,
+        )
         for only, text in _FILTERS.items()
-    ]  # fmt: skip
+    ]
     name = e("input", type="search", name="topic", value=address.topic, placeholder="Topic", aria_label="Topic")
     yield e("form", name, *hidden(address, "topic", "skip"), *links, class_="filters", role="search")
     yield from grid(cluster, address, kept)
@@ -324,9 +330,13 @@ def _tabs(moment: Moment, address: ClusterAddress) -> Element:
         counts["migration"] = "migration", None
     unfiltered = replace(address, topic="", only="", opened="", skip=0)
     links = [
-        e("a", f"{title[0].upper()}{title[1:]} ", None if number is None else e("small", f"{number:,}"),
-          href=unfiltered.link(tab=tab),
-          aria_current="page" if tab == address.tab else None)
+        e(
+            "a",
+            f"{title[0].upper()}{title[1:]} ",
+            None if number is None else e("small", f"{number:,}"),
+            href=unfiltered.link(tab=tab),
+            aria_current="page" if tab == address.tab else None,
+        )
         for tab, (title, number) in counts.items()
-    ]  # fmt: skip
+    ]
     return e("nav", *links, aria_label="Metadata")

@@ -294,17 +294,29 @@ def _by_numbers(name: str) -> tuple[bool, str]:
 
 def _filters(summary: _Summary, address: ConversationAddress) -> Element:
     links = [
-        e("a", text, _number(summary.choices[only], only) if only else None, href=address.link(only=only),
-          aria_current="true" if address.only == only else None)
+        e(
+            "a",
+            text,
+            _number(summary.choices[only], only) if only else None,
+            href=address.link(only=only),
+            aria_current="true" if address.only == only else None,
+        )
         for only, text in _CHOICES.items()
         if only in ("", "errors", address.only) or summary.choices[only]
-    ]  # fmt: skip
+    ]
     fields = (
-        e("input", type="search", name="find", value=address.find, placeholder="Search", aria_label="Search",
-          title="Words in any column; -word leaves requests out"),
+        e(
+            "input",
+            type="search",
+            name="find",
+            value=address.find,
+            placeholder="Search",
+            aria_label="Search",
+            title="Words in any column; -word leaves requests out",
+        ),
         _select("who", "All nodes", summary.senders, address.who),
         _select("api", "All APIs", summary.apis, address.api),
-    )  # fmt: skip
+    )
     rest = hidden(address, "who", "api", "find")
     return e("form", *fields, *rest, e("button", "Show"), *links, class_="filters", role="search")
 

@@ -60,13 +60,15 @@ def _table(found: FrameFields, frame: bytes, has_records: bool) -> Iterator[Elem
         depth = min(field.path.count("."), DEPTH_MAX)
         value = _value(name, field)
         is_error = name == "errorCode" and bool(field.value)
-        rows.append(e(
-            "tr",
-            e("th", *_words(name), scope="row", class_=f"depth-{depth}" if depth else None, title=field.path),
-            e("td", e("bdi", value), class_="bad" if is_error else None),
-            e("td", e("code", _hex(frame[field.start : min(inside, field.end)]))),
-            class_="header" if number < len(found.header) else None,
-        ))  # fmt: skip
+        rows.append(
+            e(
+                "tr",
+                e("th", *_words(name), scope="row", class_=f"depth-{depth}" if depth else None, title=field.path),
+                e("td", e("bdi", value), class_="bad" if is_error else None),
+                e("td", e("code", _hex(frame[field.start : min(inside, field.end)]))),
+                class_="header" if number < len(found.header) else None,
+            )
+        )
         if has_records and name == "records" and isinstance(field.value, bytes):
             rows += _record_rows(field.value, min(depth + 1, DEPTH_MAX))
     head = e("thead", e("tr", *(e("th", title, scope="col") for title in ("Field", "Value", "Bytes"))))

@@ -102,9 +102,11 @@ def grid(cluster: Cluster, address: Address, kept: Kept) -> Iterator[Node]:
         head = _Head(key, image.brokers.get(key), state[key], *counts, key in delta.brokers, is_narrow, key in calm)
         heads += made(key, head, _broker(head, address))
     table = e(
-        "table", e("thead", e("tr", e("th", "Topic", scope="col"), *heads)), e("tbody", *rows),
+        "table",
+        e("thead", e("tr", e("th", "Topic", scope="col"), *heads)),
+        e("tbody", *rows),
         class_="grid" if not is_narrow else "grid narrow turned" if max(brokers) > UPRIGHT_ID_MAX else "grid narrow",
-    )  # fmt: skip
+    )
     yield legend()
     yield e("div", table, class_="wide")
     if not chosen:
@@ -265,8 +267,11 @@ def _svg(label: str, drawn: Iterable[Element], width: int, height: int) -> Eleme
 
 
 _WORDS: Final = {
-    "leader": "led here", "follower": "in sync", "behind": "not in sync", "leaderless": "without leader",
-}  # fmt: skip
+    "leader": "led here",
+    "follower": "in sync",
+    "behind": "not in sync",
+    "leaderless": "without leader",
+}
 
 
 def _kind(state: PartitionRegistration, broker: int) -> str:
@@ -301,15 +306,18 @@ def _listed(topic: TopicImage, changed: Collection[int], address: Address) -> El
         leader = "none" if state.leader == NO_LEADER else str(state.leader)
         missing = [replica for replica in state.replicas if replica not in state.isr]
         moving = e("span", f" reassigning to {_ids(target_replicas(state))}", class_="warn")
-        rows.append(e(
-            "tr",
-            e("th", e("a", str(number), href=address.of_topic(topic.name, number)), scope="row"),
-            e("td", leader, class_="bad" if state.leader == NO_LEADER else None),
-            e("td", _ids(state.replicas), moving if state.is_reassigning else None),
-            e("td", _ids(state.isr)), e("td", _ids(missing), class_="warn"),
-            e("td", str(state.leader_epoch)),
-            class_="changed" if number in changed else None,
-        ))  # fmt: skip
+        rows.append(
+            e(
+                "tr",
+                e("th", e("a", str(number), href=address.of_topic(topic.name, number)), scope="row"),
+                e("td", leader, class_="bad" if state.leader == NO_LEADER else None),
+                e("td", _ids(state.replicas), moving if state.is_reassigning else None),
+                e("td", _ids(state.isr)),
+                e("td", _ids(missing), class_="warn"),
+                e("td", str(state.leader_epoch)),
+                class_="changed" if number in changed else None,
+            )
+        )
     titles = ("Partition", "Leader", "Replicas", "In sync", "Under-replicated", "Leader epoch")
     head = e("thead", e("tr", *(e("th", title, scope="col") for title in titles)))
     left = len(order) - len(rows)

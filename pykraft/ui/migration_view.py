@@ -76,9 +76,13 @@ def _curve(lags: Sequence[Lag]) -> Element:
         for lag in lags
     )
     drawn = e(
-        "svg", e("path", d=f"M{points}"), viewBox=f"0 -2 {CHART_WIDTH} {CHART_HEIGHT + 4}", preserveAspectRatio="none",
-        role="img", aria_label=f"now {lags[-1].records:,}, at most {highest:,}",
-    )  # fmt: skip
+        "svg",
+        e("path", d=f"M{points}"),
+        viewBox=f"0 -2 {CHART_WIDTH} {CHART_HEIGHT + 4}",
+        preserveAspectRatio="none",
+        role="img",
+        aria_label=f"now {lags[-1].records:,}, at most {highest:,}",
+    )
     now = e("b", f"now {lags[-1].records:,}")
     times = e("small", f"{clock(begun_ms)} to {clock(lags[-1].time_ms)} UTC")
     return e(

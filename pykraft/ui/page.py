@@ -163,9 +163,15 @@ def time_line(lanes: Element, address: Address, place: int, size: int, second: i
     """The lanes with the slider over them. It has one place more than there are steps: there the page follows what is
     new. What lies between the slider and a `second` place is shaded."""
     slider = e(
-        "input", type="range", name="step", min=0, max=size, value=place, aria_label="Moment",
+        "input",
+        type="range",
+        name="step",
+        min=0,
+        max=size,
+        value=place,
+        aria_label="Moment",
         aria_valuetext="newest" if place == size else f"{place + 1} of {size}",
-    )  # fmt: skip
+    )
     shade = None
     if second is not None:
         first, last = (100 * each / max(1, size) for each in sorted((place, second)))

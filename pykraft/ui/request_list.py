@@ -165,21 +165,26 @@ def row(line: Line, link: str, *, is_nested: bool, is_chosen: bool = False) -> E
     mark = "└" if is_nested else "→" if request.sent.is_incoming else "←"
     at = e("small", f" at {request.node_id}", title=receiver(request)) if is_at_broker(request) else None
     fault = e("span", "fault", class_="fault", title="; ".join(request.faults)) if request.faults else None
-    return e("li", e(
-        "a",
-        e("time", clock(request.time_ms, with_ms=True)),
-        e("span", e("bdi", who), class_="who", title=who),
-        e("span", e("span", mark, class_="quiet"), f" {line.api}", at, fault, class_="api", title=line.api),
+    return e(
+        "li",
         e(
-            "span",
-            e("bdi", subject, title=subject or None),
-            e("span", line.text, class_=f"result {TEXT_CLASSES[line.result]}", title=line.text),
-            class_="about",
+            "a",
+            e("time", clock(request.time_ms, with_ms=True)),
+            e("span", e("bdi", who), class_="who", title=who),
+            e("span", e("span", mark, class_="quiet"), f" {line.api}", at, fault, class_="api", title=line.api),
+            e(
+                "span",
+                e("bdi", subject, title=subject or None),
+                e("span", line.text, class_=f"result {TEXT_CLASSES[line.result]}", title=line.text),
+                class_="about",
+            ),
+            e("span", took(request), _bar(request.duration_s), class_="took"),
+            e("span", record_offsets(request), class_="records"),
+            href=link,
+            aria_current="true" if is_chosen else None,
+            class_="nested" if is_nested else None,
         ),
-        e("span", took(request), _bar(request.duration_s), class_="took"),
-        e("span", record_offsets(request), class_="records"),
-        href=link, aria_current="true" if is_chosen else None, class_="nested" if is_nested else None,
-    ))  # fmt: skip
+    )
 
 
 def receiver(request: Request) -> str:

@@ -120,20 +120,28 @@ TABLES: Final = {
     "configs": Table("configs", ("Of", "Name", "Value"), lambda moment: len(moment.image.configs), _configs),
     "quotas": Table("quotas", ("Of", "Name", "Value"), lambda moment: len(moment.image.client_quotas), _quotas),
     "acls": Table(
-        "ACLs", ("Principal", "Permission", "Operation", "Resource", "Pattern", "Host"),
-        lambda moment: len(moment.image.acls), _acls,
+        "ACLs",
+        ("Principal", "Permission", "Operation", "Resource", "Pattern", "Host"),
+        lambda moment: len(moment.image.acls),
+        _acls,
     ),
     "users": Table(
-        "credentials", ("User", "Kind", "Details"),
-        lambda moment: len(moment.image.scram) + len(moment.image.delegation_tokens), _users,
+        "credentials",
+        ("User", "Kind", "Details"),
+        lambda moment: len(moment.image.scram) + len(moment.image.delegation_tokens),
+        _users,
     ),
     "nodes": Table(
-        "nodes and features", ("Name", "Value", "Details"),
-        lambda moment: len(moment.image.brokers) + len(moment.image.controllers) + len(moment.image.features), _nodes,
+        "nodes and features",
+        ("Name", "Value", "Details"),
+        lambda moment: len(moment.image.brokers) + len(moment.image.controllers) + len(moment.image.features),
+        _nodes,
     ),
     "quorum": Table(
-        "elections", ("Epoch", "Since", "Leader", "Elected by", "Voters"),
-        lambda moment: len(moment.elections), _quorum,
+        "elections",
+        ("Epoch", "Since", "Leader", "Elected by", "Voters"),
+        lambda moment: len(moment.elections),
+        _quorum,
     ),
-}  # fmt: skip
+}
 """By the name of the tab."""

@@ -104,6 +104,13 @@ def _bars(counts: list[int], highest: int, tone: str) -> Iterator[Element]:
         if count:
             x, width = 100 * start / len(counts), 100 * (column + 1 - start) / len(counts)
             height = max(2.0, CHART_HEIGHT * count / highest)
-            yield e("rect", e("title", f"{count:,}"), x=percent(x), width=percent(width),
-                    y=f"{CHART_HEIGHT - height:.1f}", height=f"{height:.1f}", class_=tone)  # fmt: skip
+            yield e(
+                "rect",
+                e("title", f"{count:,}"),
+                x=percent(x),
+                width=percent(width),
+                y=f"{CHART_HEIGHT - height:.1f}",
+                height=f"{height:.1f}",
+                class_=tone,
+            )
         start = column + 1

@@ -34,9 +34,12 @@ class Driver:
         settings = group_settings(release, {f"group.consumer.{k.replace('_', '.')}": v for k, v in configs.items()}, {})
         self.now_s, self.log, self.owned, self.epochs, self.image = 1.0, {}, {}, {}, MetadataImage()
         self.environment = SimpleNamespace(
-            release=release, image=self.image, settings=lambda _: settings, classic=GroupSettings(100, 0),
+            release=release,
+            image=self.image,
+            settings=lambda _: settings,
+            classic=GroupSettings(100, 0),
             wall_time_ms=lambda: int(self.now_s * 1000),
-        )  # fmt: skip
+        )
         self.group = ConsumerGroup("g", self.environment)
         self.resize("a", 4)
 
@@ -63,9 +66,12 @@ class Driver:
         known = self.group.members.get(member_id)
         fields = {"subscribed_topic_names": sorted(known.topics) if known else ["a"], "member_epoch": epoch} | fields
         request = message(
-            ApiKey.CONSUMER_GROUP_HEARTBEAT, member_id=member_id, rebalance_timeout_ms=REBALANCE_S * 1000,
-            topic_partitions=owned, **fields,
-        )  # fmt: skip
+            ApiKey.CONSUMER_GROUP_HEARTBEAT,
+            member_id=member_id,
+            rebalance_timeout_ms=REBALANCE_S * 1000,
+            topic_partitions=owned,
+            **fields,
+        )
         try:
             response = self.group.consumer_heartbeat(Heartbeat(request, "c", "/h", ""), self.now_s)
         except ApiError as error:
@@ -87,9 +93,13 @@ class Driver:
     def join_classic(self, member_id):
         protocols = [{"name": "range", "metadata": b"\0\0" + ConsumerProtocolSubscription(["a"]).encode(0)}]
         request = message(
-            ApiKey.JOIN_GROUP, member_id=member_id, session_timeout_ms=100_000, rebalance_timeout_ms=10_000,
-            protocol_type="consumer", protocols=protocols,
-        )  # fmt: skip
+            ApiKey.JOIN_GROUP,
+            member_id=member_id,
+            session_timeout_ms=100_000,
+            rebalance_timeout_ms=10_000,
+            protocol_type="consumer",
+            protocols=protocols,
+        )
         self.group.join(Join(request, 5, "c", "/h", "", None), self.now_s)
         return self.store()[0].generation_id
 

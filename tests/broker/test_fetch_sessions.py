@@ -32,9 +32,11 @@ class Client:
         fields = {"partition_max_bytes": 10_000} | fields
         wanted = [FetchPartition(index, fetch_offset=offset, **fields) for index, offset in offsets.items()]
         request = FetchRequestData(
-            session_id=self.id, session_epoch=self.epoch, topics=[FetchTopic("t", partitions=wanted)] * bool(wanted),
+            session_id=self.id,
+            session_epoch=self.epoch,
+            topics=[FetchTopic("t", partitions=wanted)] * bool(wanted),
             forgotten_topics_data=[ForgottenTopic("t", partitions=list(forget))] * bool(forget),
-        )  # fmt: skip
+        )
         self.session = self.cache.open(request, self.fetcher)
         self.session.begin(self.fetcher, min_bytes, lambda topic, index: None)
         self.id, self.epoch = self.session.id, self.epoch + 1

@@ -236,11 +236,16 @@ def test_brokers_replicate_through_a_secured_listener_also_after_a_restart(secur
 
 def test_a_follower_authenticates_again_on_its_connection():
     with cluster(
-        2, listeners="SASL_PLAINTEXT://:0", sasl_enabled_mechanisms="PLAIN", connections_max_reauth_ms=200,
-        inter_broker_listener_name="SASL_PLAINTEXT", sasl_mechanism_inter_broker_protocol="PLAIN",
-        listener_name_sasl_plaintext_plain_sasl_jaas_config=f'{PLAIN_MODULE} required username=b password=p user_b=p;',
-        replica_fetch_wait_max_ms=50, **PATIENT,
-    ) as c:  # fmt: skip
+        2,
+        listeners="SASL_PLAINTEXT://:0",
+        sasl_enabled_mechanisms="PLAIN",
+        connections_max_reauth_ms=200,
+        inter_broker_listener_name="SASL_PLAINTEXT",
+        sasl_mechanism_inter_broker_protocol="PLAIN",
+        listener_name_sasl_plaintext_plain_sasl_jaas_config=f"{PLAIN_MODULE} required username=b password=p user_b=p;",
+        replica_fetch_wait_max_ms=50,
+        **PATIENT,
+    ) as c:
         has_authenticated_twice = watch_authentications(c)
         c.create_topic("t", assignments=[[1, 2]])
         until(has_authenticated_twice, "a second authentication", deadline_s=WAIT_S)

@@ -43,7 +43,8 @@ INVALID = {
     "plain records as zstd": (batch(TWO, 2, 4), {}, E.UNKNOWN_SERVER_ERROR),
     "linked lz4 blocks": (batch(bytes(cramjam.lz4.compress(TWO)), 2, 3), {}, E.UNKNOWN_SERVER_ERROR),
     "a future record behind a low largest timestamp": (
-        batch(record(0, b"a") + record(1, b"b", delta_ms=10**8), 2), {"timestamp_after_max_ms": 60_000},
+        batch(record(0, b"a") + record(1, b"b", delta_ms=10**8), 2),
+        {"timestamp_after_max_ms": 60_000},
         E.INVALID_TIMESTAMP,
     ),
     "above segment.bytes": (batch(TWO, 2), {"segment_bytes": 70}, E.RECORD_LIST_TOO_LARGE),
@@ -64,7 +65,7 @@ INVALID = {
     "a transaction without a producer": (batch(TWO, 2, 0x10), TO_GZIP, E.UNKNOWN_SERVER_ERROR),
     "a negative producer without an epoch": (batch(TWO, 2, producer=(-2, -1, 0)), TO_GZIP, E.UNKNOWN_SERVER_ERROR),
     "a producer without an epoch": (batch(TWO, 2, producer=(0, -1, 0)), TO_GZIP, E.UNKNOWN_SERVER_ERROR),
-}  # fmt: skip
+}
 
 
 @pytest.mark.parametrize("case", INVALID)
@@ -174,9 +175,14 @@ def test_the_configs_of_a_topic_combine_as_in_kafka():
     own = {"cleanup.policy": "compact", "max.compaction.lag.ms": "5", "retention.bytes": "9"}
     own |= {"message.timestamp.difference.max.ms": "6", "message.timestamp.after.max.ms": "7"}
     assert LogConfig.of(defaults | own) == LogConfig(
-        is_compacted=True, allows_deletion=False, retention_ms=-1, segment_ms=5, max_compaction_lag_ms=5,
-        timestamp_before_max_ms=6, timestamp_after_max_ms=7,
-    )  # fmt: skip
+        is_compacted=True,
+        allows_deletion=False,
+        retention_ms=-1,
+        segment_ms=5,
+        max_compaction_lag_ms=5,
+        timestamp_before_max_ms=6,
+        timestamp_after_max_ms=7,
+    )
 
 
 @pytest.mark.parametrize("codec", list(Compression)[1:])

@@ -161,10 +161,21 @@ def marker(producer_id, *, commits=False):
 
 def test_only_the_records_of_committed_transactions_and_of_none_are_counted():
     log = appended(
-        log_of(), transactional(4), transactional(5, 2), marker(4), transactional(4, 2), batch(),
+        log_of(),
+        transactional(4),
+        transactional(5, 2),
+        marker(4),
+        transactional(4, 2),
+        batch(),
         marker(4, commits=True),
-        transactional(4), marker(4), marker(5, commits=True), transactional(4), marker(4), transactional(6), batch(),
-    )  # fmt: skip
+        transactional(4),
+        marker(4),
+        marker(5, commits=True),
+        transactional(4),
+        marker(4),
+        transactional(6),
+        batch(),
+    )
     visible = [1, 2, 4, 5, 6]
     assert [count_committed(log, each) for each in range(16)] == [
         sum(at >= each for at in visible) for each in range(16)

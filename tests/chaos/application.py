@@ -20,9 +20,11 @@ PRODUCER, CONSUMER = (json.loads(os.environ.get(each, "{}")) for each in ("PRODU
 if path := os.environ.get("KAFKA_LIBRDKAFKA_PROPERTIES"):
     SECURITY = dict(line.split("=", 1) for line in Path(path).read_text().splitlines())
     AIOKAFKA_SECURITY = {
-        "security_protocol": "SASL_PLAINTEXT", "sasl_mechanism": "PLAIN",
-        "sasl_plain_username": SECURITY["sasl.username"], "sasl_plain_password": SECURITY["sasl.password"],
-    }  # fmt: skip
+        "security_protocol": "SASL_PLAINTEXT",
+        "sasl_mechanism": "PLAIN",
+        "sasl_plain_username": SECURITY["sasl.username"],
+        "sasl_plain_password": SECURITY["sasl.password"],
+    }
 else:
     SECURITY = AIOKAFKA_SECURITY = {}
 stopping = threading.Event()
@@ -64,10 +66,14 @@ def confluent_consume(flaw):
     from confluent_kafka import OFFSET_END, KafkaException, TopicPartition
 
     errors = []
-    consumer = confluent_consumer({
-        "auto.offset.reset": "latest" if flaw == "reset-to-latest" else "earliest", "auto.commit.interval.ms": 500,
-        "enable.auto.commit": flaw != "commit-ahead", "error_cb": errors.append,
-    })  # fmt: skip
+    consumer = confluent_consumer(
+        {
+            "auto.offset.reset": "latest" if flaw == "reset-to-latest" else "earliest",
+            "auto.commit.interval.ms": 500,
+            "enable.auto.commit": flaw != "commit-ahead",
+            "error_cb": errors.append,
+        }
+    )
     while not stopping.is_set():
         message = consumer.poll(0.2)
         if flaw == "gives-up" and (errors or (message and message.error())):
@@ -191,9 +197,15 @@ def kafka_python_consume(flaw):
     from kafka import KafkaConsumer
 
     consumer = KafkaConsumer(
-        TOPIC, bootstrap_servers=SERVERS, client_id="billing", group_id="billing", auto_offset_reset="earliest",
-        auto_commit_interval_ms=500, session_timeout_ms=10_000, **CONSUMER,
-    )  # fmt: skip
+        TOPIC,
+        bootstrap_servers=SERVERS,
+        client_id="billing",
+        group_id="billing",
+        auto_offset_reset="earliest",
+        auto_commit_interval_ms=500,
+        session_timeout_ms=10_000,
+        **CONSUMER,
+    )
     while not stopping.is_set():
         consumer.poll(200)
     consumer.close()

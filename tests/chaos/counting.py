@@ -37,10 +37,17 @@ class Committed:
 
     def __init__(self, servers, topic, partitions):
         self.values, self.errors = defaultdict(list), []
-        self._consumer = Consumer({
-            "bootstrap.servers": servers, "group.id": "none", "client.id": "auditor", "enable.auto.commit": False,
-            "isolation.level": "read_committed", "auto.offset.reset": "error", "log_level": 0,
-        })  # fmt: skip
+        self._consumer = Consumer(
+            {
+                "bootstrap.servers": servers,
+                "group.id": "none",
+                "client.id": "auditor",
+                "enable.auto.commit": False,
+                "isolation.level": "read_committed",
+                "auto.offset.reset": "error",
+                "log_level": 0,
+            }
+        )
         self._consumer.assign([TopicPartition(topic, each, 0) for each in range(partitions)])
 
     def read(self):

@@ -37,9 +37,14 @@ def program(name):
 @releases("3.0.5", "3.0.6", "stalled")
 def test_kafka_python_3106_an_idle_consumer_stops_after_a_change_of_the_leader(tmp_path, release, expected):
     found = findings(
-        tmp_path, python_application("confluent+kafka-python"), "--schedule", "leader-changes", *PATIENCE,
-        PYTHONPATH=installed(tmp_path, f"kafka-python=={release}"), INTERVAL_S=1,
-    )  # fmt: skip
+        tmp_path,
+        python_application("confluent+kafka-python"),
+        "--schedule",
+        "leader-changes",
+        *PATIENCE,
+        PYTHONPATH=installed(tmp_path, f"kafka-python=={release}"),
+        INTERVAL_S=1,
+    )
     assert kinds(found) == expected
 
 
@@ -58,27 +63,44 @@ def test_kafka_13488_a_producer_stops_when_a_topic_returns_with_a_lower_epoch(tm
 @releases("2.2.0", "2.3.0", "crashed")
 def test_librdkafka_3584_a_rejected_retry_is_fatal(tmp_path, release, expected):
     found = findings(
-        tmp_path, python_application("confluent"), "--schedule", "lost-responses", "--duration", 4, topic="orders:1",
-        PYTHONPATH=installed(tmp_path, f"confluent-kafka=={release}"), PRODUCER={"batch.num.messages": 1},
-    )  # fmt: skip
+        tmp_path,
+        python_application("confluent"),
+        "--schedule",
+        "lost-responses",
+        "--duration",
+        4,
+        topic="orders:1",
+        PYTHONPATH=installed(tmp_path, f"confluent-kafka=={release}"),
+        PRODUCER={"batch.num.messages": 1},
+    )
     assert kinds(found) == expected
 
 
 @pytest.mark.parametrize(("consumer", "expected"), [("aiokafka", {"stalled"}), ("confluent", set())])
 def test_aiokafka_456_a_client_never_returns_to_the_bootstrap_address(tmp_path, consumer, expected):
     found = findings(
-        tmp_path, python_application(f"confluent+{consumer}"), "--schedule", "new-addresses", *PATIENCE,
+        tmp_path,
+        python_application(f"confluent+{consumer}"),
+        "--schedule",
+        "new-addresses",
+        *PATIENCE,
         PYTHONPATH=installed(tmp_path, "aiokafka==0.15.0"),
-    )  # fmt: skip
+    )
     assert kinds(found) == expected
 
 
 @releases("2.4.0", "2.8.0", "stalled")
 def test_librdkafka_4796_a_producer_keeps_its_leader_when_brokers_state_no_epoch(tmp_path, release, expected):
     found = findings(
-        tmp_path, python_application("confluent"), "--schedule", "rolling-upgrade", "--duration", 12, *PATIENCE,
+        tmp_path,
+        python_application("confluent"),
+        "--schedule",
+        "rolling-upgrade",
+        "--duration",
+        12,
+        *PATIENCE,
         PYTHONPATH=installed(tmp_path, f"confluent-kafka=={release}"),
-    )  # fmt: skip
+    )
     assert kinds(found) == expected
 
 
@@ -99,18 +121,27 @@ def test_librdkafka_4616_a_consumer_at_a_follower_asks_it_for_the_end_offset(tmp
     selector = "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector"
     options = ("--schedule", "backlog", "--racks", "a,b,c", "--override", selector, "--allow", "skipped")
     found = findings(
-        tmp_path, python_application("confluent", "jumps"), *options, *PATIENCE,
-        PYTHONPATH=installed(tmp_path, f"confluent-kafka=={release}"), CONSUMER={"client.rack": "b"},
-    )  # fmt: skip
+        tmp_path,
+        python_application("confluent", "jumps"),
+        *options,
+        *PATIENCE,
+        PYTHONPATH=installed(tmp_path, f"confluent-kafka=={release}"),
+        CONSUMER={"client.rack": "b"},
+    )
     assert kinds(found) == expected
 
 
 @pytest.mark.parametrize(("release", "expected"), [("0.12.0", True), ("0.13.0", False)])
 def test_aiokafka_1134_a_producer_keeps_asking_a_dead_transaction_coordinator(tmp_path, release, expected):
     [run] = verdict_of(
-        tmp_path, python_application("aiokafka+confluent"), "--schedule", "transaction-failover", *PATIENCE,
-        PYTHONPATH=installed(tmp_path, f"aiokafka=={release}", "async-timeout"), PRODUCER={"transactional_id": "shop"},
-    )["runs"]  # fmt: skip
+        tmp_path,
+        python_application("aiokafka+confluent"),
+        "--schedule",
+        "transaction-failover",
+        *PATIENCE,
+        PYTHONPATH=installed(tmp_path, f"aiokafka=={release}", "async-timeout"),
+        PRODUCER={"transactional_id": "shop"},
+    )["runs"]
     # The coordinator stays away for 15 s, and is replaced after 3 s. The affected release goes on once it is back.
     assert (run["figures"]["longest_pause_s"] > 14) == expected
 

@@ -46,11 +46,17 @@ def connect_worker(directory, servers, port):
     version, converter = jars.DEFAULT_VERSION, "org.apache.kafka.connect.storage.StringConverter"
     files = jars.ensure_more(version, "connect-file", [("org.apache.kafka", "connect-file", version)])
     settings = {
-        "bootstrap.servers": servers, "group.id": "connect", "exactly.once.source.support": "enabled",
-        "listeners": f"http://127.0.0.1:{port}", "key.converter": converter, "value.converter": converter,
-        "plugin.discovery": "service_load", "offset.storage.partitions": 2, "status.storage.partitions": 1,
+        "bootstrap.servers": servers,
+        "group.id": "connect",
+        "exactly.once.source.support": "enabled",
+        "listeners": f"http://127.0.0.1:{port}",
+        "key.converter": converter,
+        "value.converter": converter,
+        "plugin.discovery": "service_load",
+        "offset.storage.partitions": 2,
+        "status.storage.partitions": 1,
         **{f"{each}.storage.topic": f"connect-{each}" for each in ("config", "offset", "status")},
-    }  # fmt: skip
+    }
     (path := directory / "worker.properties").write_text("".join(f"{key}={each}\n" for key, each in settings.items()))
     main, class_path = "org.apache.kafka.connect.cli.ConnectDistributed", f"{jars.ensure(version)}:{files}"
     return Process("connect", jvm_command(version, directory, main, [str(path)], class_path=class_path), directory)
@@ -60,13 +66,17 @@ def test_connect_runs_an_exactly_once_source(tmp_path):
     lines, port = [b"line %d" % each for each in range(100)], free_port()
     (source := tmp_path / "lines.txt").write_bytes(b"".join(each + b"\n" for each in lines))
     connector = {
-        "connector.class": "FileStreamSource", "file": str(source), "topic": "lines",
+        "connector.class": "FileStreamSource",
+        "file": str(source),
+        "topic": "lines",
         "exactly.once.support": "required",
-    }  # fmt: skip
+    }
     request = Request(
-        f"http://127.0.0.1:{port}/connectors/lines/config", json.dumps(connector).encode(),
-        {"Content-Type": "application/json"}, method="PUT",
-    )  # fmt: skip
+        f"http://127.0.0.1:{port}/connectors/lines/config",
+        json.dumps(connector).encode(),
+        {"Content-Type": "application/json"},
+        method="PUT",
+    )
     with cluster() as c, closing(Committed(c.bootstrap_servers, "lines", 1)) as output:
         c.create_topic("lines", 1, 3)
         worker = connect_worker(tmp_path, c.bootstrap_servers, port).start()

@@ -37,10 +37,17 @@ def test_the_steps_are_what_was_done_to_the_recorded_cluster():
     found = [(each.fault.name, each.fault.options.get("broker") or each.fault.options.get("topic")) for each in steps]
     assert found == [
         *[("create_topic", each) for each in ("orders", "payments", "audit.log", "legacy-exports")],
-        *[("freeze", 14)] * 3, ("alter_configs", "orders"), ("delete_topic", "legacy-exports"), ("kill", 14),
-        ("reassign", "orders"), ("kill", 16), ("kill", 15), ("elect_leaders", None), ("reassign", "audit.log"),
+        *[("freeze", 14)] * 3,
         ("alter_configs", "orders"),
-    ]  # fmt: skip
+        ("delete_topic", "legacy-exports"),
+        ("kill", 14),
+        ("reassign", "orders"),
+        ("kill", 16),
+        ("kill", 15),
+        ("elect_leaders", None),
+        ("reassign", "audit.log"),
+        ("alter_configs", "orders"),
+    ]
     kills = {each.fault.broker: each for each in steps if each.fault.name == "kill"}
     assert (kills[14].fault.for_s, kills[15].fault.for_s) == (None, None)
     assert kills[15].at_s + 3 < kills[16].end_s < steps[-3].at_s

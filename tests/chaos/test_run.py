@@ -166,9 +166,12 @@ def test_a_run_that_tested_nothing_has_no_verdict(c, monkeypatch):
         raise WaitTimeoutError("timed out")
 
     idle = (
-        f.Isolate(broker="leader", topic="misspelt"), f.On(rule={"api": "EndTxn", "lose_response": True}),
-        f.KillInCommit(), f.MoveLeader(to=1), f.HoldFetches(broker=1),
-    )  # fmt: skip
+        f.Isolate(broker="leader", topic="misspelt"),
+        f.On(rule={"api": "EndTxn", "lose_response": True}),
+        f.KillInCommit(),
+        f.MoveLeader(to=1),
+        f.HoldFetches(broker=1),
+    )
     slow = f.Slow(broker=1, delay_s=0)
     void = {
         "moved no record": report_of(c, lambda: fetch(c.broker(1))),

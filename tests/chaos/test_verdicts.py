@@ -159,10 +159,13 @@ def test_processing_again_after_a_restart_does_not_hide_a_retry(w, others, store
 @pytest.mark.parametrize(
     "sent",
     [
-        EndTxnRequestData("x"), AddOffsetsToTxnRequestData("x"), InitProducerIdRequestData("x"),
-        TxnOffsetCommitRequestData("x"), AddPartitionsToTxnRequestData(v3_and_below_transactional_id="x"),
+        EndTxnRequestData("x"),
+        AddOffsetsToTxnRequestData("x"),
+        InitProducerIdRequestData("x"),
+        TxnOffsetCommitRequestData("x"),
+        AddPartitionsToTxnRequestData(v3_and_below_transactional_id="x"),
     ],
-)  # fmt: skip
+)
 def test_a_producer_can_be_stuck_on_any_request(w, sent):
     w.exchange(sent, None)
     assert kinds(w.stalls()) == ["stalled"]

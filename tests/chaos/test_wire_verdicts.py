@@ -58,10 +58,15 @@ def one_look(c, broker):
 @pytest.mark.parametrize(
     ("application", "found"),
     [
-        (idempotent_retry, []), (plain_retry, ["duplicated"]), (dead_consumer, ["stalled"]), (two_groups, ["stalled"]),
-        (stuck_commit, ["stalled"]), (replaced_producer, []), (one_look, []),
+        (idempotent_retry, []),
+        (plain_retry, ["duplicated"]),
+        (dead_consumer, ["stalled"]),
+        (two_groups, ["stalled"]),
+        (stuck_commit, ["stalled"]),
+        (replaced_producer, []),
+        (one_look, []),
     ],
-)  # fmt: skip
+)
 def test_the_findings_of_an_application(application, found, monkeypatch, tmp_path):
     done = Event()
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))

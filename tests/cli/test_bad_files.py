@@ -210,8 +210,12 @@ def test_every_reader_survives_every_bad_file(tmp_path):
     ]
     done = subprocess.run(
         [sys.executable, "-m", "tests.cli.bad_files", tmp_path],
-        input=json.dumps(runs), capture_output=True, text=True, cwd=ROOT, check=False,
-    )  # fmt: skip
+        input=json.dumps(runs),
+        capture_output=True,
+        text=True,
+        cwd=ROOT,
+        check=False,
+    )
     assert done.returncode == 0, done.stderr
     problems = [
         f"{run['line']} with {run['place']} {run['bad']}: {found} ({outcome['code']}): {outcome['stderr'][-300:]}"

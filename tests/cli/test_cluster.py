@@ -84,9 +84,14 @@ def test_the_options_reach_the_clients():
             producer = clients.confluent_producer({"broker.address.family": "v4"})
             assert [deliver(producer, "orders") for _ in range(2)] == [0, "POLICY_VIOLATION"]
             acl = AclBinding(
-                ResourceType.TOPIC, "plain", ResourcePatternType.LITERAL,
-                "User:ann", "*", AclOperation.ALL, AclPermissionType.ALLOW,
-            )  # fmt: skip
+                ResourceType.TOPIC,
+                "plain",
+                ResourcePatternType.LITERAL,
+                "User:ann",
+                "*",
+                AclOperation.ALL,
+                AclPermissionType.ALLOW,
+            )
             admin.create_acls([acl])[acl].result(WAIT_S)
             until(lambda: "plain" not in admin.list_topics(timeout=WAIT_S).topics, "the ACL holds", deadline_s=WAIT_S)
 
@@ -146,8 +151,10 @@ def test_brokers_are_hurt_over_http():
             assert call(ready, "GET", f"/events?event=broker_fenced&broker=3&since={mark}&wait_s={WAIT_S}")[0] == 200
             described = call(ready, "GET", "/cluster")[1]
             assert [(each["running"], each["cut_off"]) for each in described["brokers"]] == [
-                (True, False), (False, False), (True, True),
-            ]  # fmt: skip
+                (True, False),
+                (False, False),
+                (True, True),
+            ]
             assert not post(3, "reconnect")["cut_off"]
             assert call(ready, "GET", f"/events?event=broker_unfenced&broker=3&since={mark}&wait_s={WAIT_S}")[0] == 200
             assert deliver(producer, "orders") == 1

@@ -59,9 +59,13 @@ def test_without_stdout(closed: str) -> None:
 @pytest.mark.parametrize("command", [["controller"], ["log", "serve", str(CONTROLLER_DATA)]])
 def test_a_log_level_that_does_not_exist(command: list[str]) -> None:
     done = subprocess.run(
-        [*PYKRAFT, *command], env={**os.environ, "PYKRAFT_LOG": "loud"}, capture_output=True, text=True,
-        timeout=TIMEOUT_S, check=False,
-    )  # fmt: skip
+        [*PYKRAFT, *command],
+        env={**os.environ, "PYKRAFT_LOG": "loud"},
+        capture_output=True,
+        text=True,
+        timeout=TIMEOUT_S,
+        check=False,
+    )
     expected = f"pykraft {command[0]}: PYKRAFT_LOG=loud: use one of DEBUG, INFO, WARNING, ERROR\n"
     assert (done.returncode, done.stderr) == (2, expected)
 

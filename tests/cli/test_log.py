@@ -79,8 +79,9 @@ def test_dump_of_a_data_directory(tmp_path: Path, capfd: pytest.CaptureFixture[s
     assert main(["log", "dump", str(CONTROLLER_DATA)]) == 0
     printed = capfd.readouterr().out
     assert [line for line in printed.splitlines() if line.startswith("Dumping")] == [
-        f"Dumping {CONTROLLER_DATA / 'bootstrap.checkpoint'}", f"Dumping {CONTROLLER_LOG}",
-    ]  # fmt: skip
+        f"Dumping {CONTROLLER_DATA / 'bootstrap.checkpoint'}",
+        f"Dumping {CONTROLLER_LOG}",
+    ]
     assert main(["log", "dump", str(tmp_path)]) == 2
     assert "holds neither segments nor checkpoints" in capfd.readouterr().err
 
@@ -138,8 +139,11 @@ def test_verify(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert capsys.readouterr().out == f"{path}: offset 154, byte 11270: {text}\n"
     assert main(["log", "verify", "--json", str(path)]) == 1
     assert json.loads(capsys.readouterr().out) == {
-        "file": str(path), "offset": 154, "position": 11270, "finding": text,
-    }  # fmt: skip
+        "file": str(path),
+        "offset": 154,
+        "position": 11270,
+        "finding": text,
+    }
     assert main(["log", "verify", str(tmp_path / "absent")]) == 2
 
 

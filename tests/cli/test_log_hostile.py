@@ -120,11 +120,18 @@ def test_nothing_ends_with_a_traceback(files: dict[str, bytes], beside: dict[str
         target = str(directory.parent / "copy")
         edits = [["--anonymise", "--map-id", "1=7"], ["--drop", "NO_OP_RECORD", "--drop", "3-5", "--renumber"]]
         commands = [
-            ["dump", log], ["dump", "--kafka", "4.1", log], ["dump", "--json", log], ["verify", log],
-            ["verify", "--json", log], ["explain", "7", log], ["image", log], ["image", "--until", "7", log],
-            ["diff", f"{log}@5", log], *(["edit", log, target, *each] for each in edits),
+            ["dump", log],
+            ["dump", "--kafka", "4.1", log],
+            ["dump", "--json", log],
+            ["verify", log],
+            ["verify", "--json", log],
+            ["explain", "7", log],
+            ["image", log],
+            ["image", "--until", "7", log],
+            ["diff", f"{log}@5", log],
+            *(["edit", log, target, *each] for each in edits),
             ["export", log, "--parquet", target],
-        ]  # fmt: skip
+        ]
         codes = {}
         for command in commands:
             code, out, err = run(*command)
@@ -149,9 +156,14 @@ def test_nothing_ends_with_a_traceback(files: dict[str, bytes], beside: dict[str
 # -- each by itself --------------------------------------------------------------------------------------------------
 
 READERS: Final = (
-    ["verify"], ["image"], ["image", "--until", "3"], ["explain", "3"], ["export", "--parquet", "{}"],
-    ["serve", "--cluster-id", "x"], ["bisect"],
-)  # fmt: skip
+    ["verify"],
+    ["image"],
+    ["image", "--until", "3"],
+    ["explain", "3"],
+    ["export", "--parquet", "{}"],
+    ["serve", "--cluster-id", "x"],
+    ["bisect"],
+)
 """The commands that read a whole log, which comes after these words."""
 
 
@@ -222,8 +234,17 @@ def test_no_point_in_a_log(until: str) -> None:
     assert "is neither an offset nor a time" in refused("image", f"--until={until}", str(CONTROLLER_DATA))
 
 
-@pytest.mark.parametrize("option", ["--map-id=1=99999999999", "--map-id=1=٣", f"--map-id=1={'9' * 5_000}",
-                                    "--map-host=a=b:70000", "--map-host=a", f"--drop={'9' * 5_000}"])  # fmt: skip
+@pytest.mark.parametrize(
+    "option",
+    [
+        "--map-id=1=99999999999",
+        "--map-id=1=٣",
+        f"--map-id=1={'9' * 5_000}",
+        "--map-host=a=b:70000",
+        "--map-host=a",
+        f"--drop={'9' * 5_000}",
+    ],
+)
 def test_edits_that_cannot_be(tmp_path: Path, option: str) -> None:
     refused("edit", str(CONTROLLER_DATA), str(tmp_path / "copy"), option)
     assert not list(tmp_path.iterdir())

@@ -55,18 +55,25 @@ COPIED = (
     (FeatureLevelRecord(name="metadata.version", feature_level=21), 0),
     (ZkMigrationStateRecord(zk_migration_state=ZkMigrationState.MIGRATION), 0),
     (TopicRecord(name="orders", topic_id=TOPIC_ID), 0),
-    (PartitionRecord(
-        partition_id=0, topic_id=TOPIC_ID, replicas=[1], isr=[1], leader=1, leader_epoch=0, partition_epoch=0
-    ), 0),
-)  # fmt: skip
+    (
+        PartitionRecord(
+            partition_id=0, topic_id=TOPIC_ID, replicas=[1], isr=[1], leader=1, leader_epoch=0, partition_epoch=0
+        ),
+        0,
+    ),
+)
 
 
 def zk_broker(broker: int) -> tuple[Any, int]:
     end = BrokerEndpoint(name="PLAINTEXT", host="h", port=9092, security_protocol=0)
     return RegisterBrokerRecord(
-        broker_id=broker, is_migrating_zk_broker=True, broker_epoch=4, fenced=False, end_points=[end],
+        broker_id=broker,
+        is_migrating_zk_broker=True,
+        broker_epoch=4,
+        fenced=False,
+        end_points=[end],
         incarnation_id=bytes(15) + bytes([broker]),
-    ), 3  # fmt: skip
+    ), 3
 
 
 def format_directory(data: Path) -> None:
@@ -124,10 +131,15 @@ def run(capfd: pytest.CaptureFixture[str]) -> Run:
 
 
 def migration_znode(offset: int, epoch: int = 1) -> str:
-    return json.dumps({
-        "version": 0, "kraft_controller_id": NODE_ID, "kraft_controller_epoch": epoch, "kraft_metadata_offset": offset,
-        "kraft_metadata_epoch": epoch,
-    })  # fmt: skip
+    return json.dumps(
+        {
+            "version": 0,
+            "kraft_controller_id": NODE_ID,
+            "kraft_controller_epoch": epoch,
+            "kraft_metadata_offset": offset,
+            "kraft_metadata_epoch": epoch,
+        }
+    )
 
 
 def controller_znode(broker: int, kraft_epoch: int) -> str:
@@ -138,10 +150,17 @@ def stages(printed: str) -> dict[str, str]:
     return {stage["stage"]: stage["state"] for stage in json.loads(printed)["stages"]}
 
 
-@pytest.mark.parametrize(("command", "action"), [
-    ("migration", "preflight"), ("migration", "status"), ("migration", "wait"), ("migration", "finalize"),
-    ("zk", "dump"), ("zk", "diff"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("command", "action"),
+    [
+        ("migration", "preflight"),
+        ("migration", "status"),
+        ("migration", "wait"),
+        ("migration", "finalize"),
+        ("zk", "dump"),
+        ("zk", "diff"),
+    ],
+)
 def test_help(command: str, action: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as ended:
         main([command, action, "--help"])
@@ -236,9 +255,15 @@ def test_status_of_every_stage(run: Run, zookeeper: FakeZooKeeper, tmp_path: Pat
         assert found["brokers"] == {"zk": [1], "kraft": []}
         assert found["metrics"]["ZkWriteBehindLag"] == 1
         assert stages(printed) == {
-            "quorum": "done", "controllers": "done", "brokers": "done", "reassignments": "done", "copy": "done",
-            "dual-write": "done", "kraft-brokers": "waiting", "finalized": "waiting",
-        }  # fmt: skip
+            "quorum": "done",
+            "controllers": "done",
+            "brokers": "done",
+            "reassignments": "done",
+            "copy": "done",
+            "dual-write": "done",
+            "kraft-brokers": "waiting",
+            "finalized": "waiting",
+        }
         code, printed = run(*status, "--zookeeper", "zk", "--max-lag", "0")
         assert code == 1
         assert "ZooKeeper is 1 records behind" in printed
@@ -300,9 +325,15 @@ def test_l19_status_before_the_copy(run: Run, zookeeper: FakeZooKeeper, tmp_path
         code, printed = run(*status, "--zookeeper", "zk", "--json")
         assert code == 1
         assert stages(printed) == {
-            "quorum": "done", "controllers": "done", "brokers": "blocked", "reassignments": "done", "copy": "waiting",
-            "dual-write": "waiting", "kraft-brokers": "waiting", "finalized": "waiting",
-        }  # fmt: skip
+            "quorum": "done",
+            "controllers": "done",
+            "brokers": "blocked",
+            "reassignments": "done",
+            "copy": "waiting",
+            "dual-write": "waiting",
+            "kraft-brokers": "waiting",
+            "finalized": "waiting",
+        }
         make(zookeeper, {"/brokers/topics/nameless": '{"version":1,"partitions":{"0":[1]}}'})
         copy = next(
             each
@@ -399,10 +430,14 @@ def test_diff_tells_what_is_missing(run: Run, zookeeper: FakeZooKeeper, tmp_path
     assert "CreateTopic orders" in printed
     for line in run(*diff, "--json")[1].splitlines():
         operation = json.loads(line)
-        make(zookeeper, {
-            write["path"]: write.get("data") for write in operation["writes"]
-            if write["op"] == "Create" and write["path"] not in zookeeper.tree.nodes
-        })  # fmt: skip
+        make(
+            zookeeper,
+            {
+                write["path"]: write.get("data")
+                for write in operation["writes"]
+                if write["op"] == "Create" and write["path"] not in zookeeper.tree.nodes
+            },
+        )
     assert run(*diff) == (0, "")
 
 

@@ -102,11 +102,16 @@ def test_the_controllers_files_follow_from_the_brokers(zookeeper, tmp_path, caps
     )
     controller = KafkaConfig.read(written[3])
     expected = {
-        "controller.quorum.voters": "3000@c1:9093,3001@c2:9000", "listeners": "CONTROLLER://c2:9000",
-        "authorizer.class.name": STANDARD_AUTHORIZER, "super.users": "User:kafka", "default.replication.factor": "2",
-        "listener.name.controller.plain.sasl.jaas.config": PLAIN, "listener.name.peers.plain.sasl.jaas.config": PLAIN,
-        "zookeeper.set.acl": "true", "broker.session.timeout.ms": "18000",
-    }  # fmt: skip
+        "controller.quorum.voters": "3000@c1:9093,3001@c2:9000",
+        "listeners": "CONTROLLER://c2:9000",
+        "authorizer.class.name": STANDARD_AUTHORIZER,
+        "super.users": "User:kafka",
+        "default.replication.factor": "2",
+        "listener.name.controller.plain.sasl.jaas.config": PLAIN,
+        "listener.name.peers.plain.sasl.jaas.config": PLAIN,
+        "zookeeper.set.acl": "true",
+        "broker.session.timeout.ms": "18000",
+    }
     assert {key: controller.get(key) for key in expected} == expected
     assert "user_shop" not in written[4].read_text()
 
@@ -170,17 +175,20 @@ def test_no_file_is_overwritten(zookeeper, tmp_path, capsys):
     assert own.read_text() == "mine"
 
 
-@pytest.mark.parametrize(("prepare", "arguments", "message"), [
-    (lambda zk: put(zk, paths.CLUSTER_ID, b'''{"version":"1","id":"a'; echo b; '"}'''), FILES, "is no cluster id"),
-    (lambda zk: register(zk, 1, "b", "-h"), (), "-h"),
-    (lambda zk: register(zk, 1, "b", "h\U0001f600$(x)"), (), "$(x)"),
-    (None, FILES[:2], "the file of broker 0 is missing"),
-    (None, (*FILES, "--log-dir", "/var"), "cannot use the directory '/var'"),
-    (None, (*FILES, "--log-dir", "/var/.."), "cannot use the directory"),
-    (None, (*FILES, "--quorum", "dynamic"), "a dynamic quorum needs version 3.9"),
-    (None, (*FILES, "--release", "3.9"), "register only at that version"),
-    (None, ("--release", "3.9;x"), "is no version of Kafka"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("prepare", "arguments", "message"),
+    [
+        (lambda zk: put(zk, paths.CLUSTER_ID, b"""{"version":"1","id":"a'; echo b; '"}"""), FILES, "is no cluster id"),
+        (lambda zk: register(zk, 1, "b", "-h"), (), "-h"),
+        (lambda zk: register(zk, 1, "b", "h\U0001f600$(x)"), (), "$(x)"),
+        (None, FILES[:2], "the file of broker 0 is missing"),
+        (None, (*FILES, "--log-dir", "/var"), "cannot use the directory '/var'"),
+        (None, (*FILES, "--log-dir", "/var/.."), "cannot use the directory"),
+        (None, (*FILES, "--quorum", "dynamic"), "a dynamic quorum needs version 3.9"),
+        (None, (*FILES, "--release", "3.9"), "register only at that version"),
+        (None, ("--release", "3.9;x"), "is no version of Kafka"),
+    ],
+)
 def test_bad_input_is_refused_and_nothing_is_written(zookeeper, tmp_path, capsys, prepare, arguments, message):
     if prepare is not None:
         prepare(zookeeper)
@@ -223,14 +231,21 @@ DELETING = "ssh {host} 'sudo find DIRECTORY -mindepth 1 -delete'"
 SHARED = "shared-directory:controller-3000:0"
 
 
-@pytest.mark.parametrize(("edits", "blockers", "warnings"), [
-    ({"format_command": DELETING.replace("DIRECTORY", "/var/lib/kafka-controller")}, set(), {"format-deletes:format"}),
-    ({"format_command": DELETING.replace("DIRECTORY", "/data/kafka")}, {SHARED}, {"format-deletes:format"}),
-    ({"format_command": "rm -rf /data/*"}, {SHARED}, {"format-deletes:format"}),
-    ({"controller_line": "metadata.log.dir=/data//kafka/./quorum\n"}, {SHARED}, set()),
-    ({"controller_line": "log.dirs=/data/kafka-controller\n"}, {"format-directory:format:3000"}, set()),
-    ({"controller_line": "metadata.log.dir=/data\n", "top": f'accept = ["{SHARED}"]\n'}, set(), {SHARED}),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("edits", "blockers", "warnings"),
+    [
+        (
+            {"format_command": DELETING.replace("DIRECTORY", "/var/lib/kafka-controller")},
+            set(),
+            {"format-deletes:format"},
+        ),
+        ({"format_command": DELETING.replace("DIRECTORY", "/data/kafka")}, {SHARED}, {"format-deletes:format"}),
+        ({"format_command": "rm -rf /data/*"}, {SHARED}, {"format-deletes:format"}),
+        ({"controller_line": "metadata.log.dir=/data//kafka/./quorum\n"}, {SHARED}, set()),
+        ({"controller_line": "log.dirs=/data/kafka-controller\n"}, {"format-directory:format:3000"}, set()),
+        ({"controller_line": "metadata.log.dir=/data\n", "top": f'accept = ["{SHARED}"]\n'}, set(), {SHARED}),
+    ],
+)
 def test_a_dry_run_refuses_what_a_controller_would_share(zookeeper, tmp_path, capfd, edits, blockers, warnings):
     code, result = dry_run_after(tmp_path, capfd, **edits)
     assert (code, ids(result["waiting_for"]), ids(result["warnings"])) == (bool(blockers), blockers, warnings)

@@ -211,9 +211,14 @@ def test_a_run_that_was_killed_before_it_changed_a_file_loses_nothing(
     assert operator.now() == operator.files
 
 
-@pytest.mark.parametrize(("approve", "answer", "code", "done"), [
-    ("each", "no\n", 1, []), ("each", "", 1, []), ("stage", "yes\n", 1, ["restart 3000"]),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("approve", "answer", "code", "done"),
+    [
+        ("each", "no\n", 1, []),
+        ("each", "", 1, []),
+        ("stage", "yes\n", 1, ["restart 3000"]),
+    ],
+)
 def test_nothing_is_done_that_was_not_approved(
     operator: Operator, monkeypatch: pytest.MonkeyPatch, approve: str, answer: str, code: int, done: Sequence[str]
 ) -> None:
@@ -262,10 +267,13 @@ def test_a_file_keeps_its_bytes(operator: Operator, comment: bytes) -> None:
     assert path.read_bytes() == comment + CONTROLLER.encode()
 
 
-@pytest.mark.parametrize(("name", "text", "message"), [
-    ("broker-1.properties", b"broker.id=1\na=\\u12", "broker-1.properties cannot be read"),
-    ("PLAN.toml", b"\xff", "PLAN.toml, line 1, is not UTF-8"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("name", "text", "message"),
+    [
+        ("broker-1.properties", b"broker.id=1\na=\\u12", "broker-1.properties cannot be read"),
+        ("PLAN.toml", b"\xff", "PLAN.toml, line 1, is not UTF-8"),
+    ],
+)
 def test_a_file_that_cannot_be_read_is_named(operator: Operator, name: str, text: bytes, message: str) -> None:
     (operator.directory / name).write_bytes(text)
     code, printed = operator("run", "--approve", "never")
@@ -345,13 +353,16 @@ def test_the_first_plan_reaches_zookeeper_as_its_command_did(
     assert "has 3000 twice" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize(("change", "message"), [
-    (("settle_s", "settle_ms"), "unknown field `settle_ms`"),
-    (("broker-{id}", "broker"), "brokers share the file broker.properties: put {id} or {host} in the path"),
-    (('3000 = "c"', '0 = "c"'), "0 is the id of a controller and of a broker"),
-    (('0 = "b0", 1 = "b1"', ""), "the plan has no broker"),
-    (("zookeeper =", "zookeeper"), "the plan cannot be read"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [
+        (("settle_s", "settle_ms"), "unknown field `settle_ms`"),
+        (("broker-{id}", "broker"), "brokers share the file broker.properties: put {id} or {host} in the path"),
+        (('3000 = "c"', '0 = "c"'), "0 is the id of a controller and of a broker"),
+        (('0 = "b0", 1 = "b1"', ""), "the plan has no broker"),
+        (("zookeeper =", "zookeeper"), "the plan cannot be read"),
+    ],
+)
 def test_a_plan_that_cannot_be_followed_is_refused(change: tuple[str, str], message: str) -> None:
     with pytest.raises(PlanError) as error:
         parse_plan(PLAN.replace(*change))
@@ -370,15 +381,18 @@ def test_a_plan_of_a_newer_format_is_refused_for_its_format(operator: Operator, 
     assert "the plan has format version 2, and this pykraft reads up to version 1: upgrade pykraft" in printed
 
 
-@pytest.mark.parametrize(("path", "has_agents", "arguments"), [
-    (ROOT, False, ["run", "--approve", "never"]),
-    (ROOT, False, ["rollback", "--dry-run"]),
-    (ROOT, True, ["run", "--approve", "never"]),
-    (ROOT, True, ["agent", "--node-id", "0"]),
-    (LOCK, False, ["rollback", "--approve", "never"]),
-    (f"{REPORTS}/0", True, ["run"]),
-    (f"{REPORTS}/0", True, ["agent", "--node-id", "0"]),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("path", "has_agents", "arguments"),
+    [
+        (ROOT, False, ["run", "--approve", "never"]),
+        (ROOT, False, ["rollback", "--dry-run"]),
+        (ROOT, True, ["run", "--approve", "never"]),
+        (ROOT, True, ["agent", "--node-id", "0"]),
+        (LOCK, False, ["rollback", "--approve", "never"]),
+        (f"{REPORTS}/0", True, ["run"]),
+        (f"{REPORTS}/0", True, ["agent", "--node-id", "0"]),
+    ],
+)
 def test_a_znode_of_a_newer_format_is_refused_before_any_change(
     operator: Operator,
     zookeeper: FakeZooKeeper,
@@ -422,15 +436,22 @@ def test_a_rehearsal_migrates_a_copy_and_only_reads_the_cluster(
     code, printed = operator("rehearse", "--until", "dual-write", "--timeout", "60")
     assert code == 0, printed
     assert [line.split()[:2] for line in printed.splitlines()[1:4]] == [
-        ["quorum", "1"], ["dual-write", "2"], ["dual-write", "is"],
-    ]  # fmt: skip
+        ["quorum", "1"],
+        ["dual-write", "2"],
+        ["dual-write", "is"],
+    ]
     assert {name: node.data for name, node in zookeeper.tree.nodes.items()} == before
     assert (operator.now(), operator.log) == (operator.files, [])
 
 
-@pytest.mark.parametrize(("answer", "is_irreversible", "approved"), [
-    ("finalize\n", True, True), ("yes\n", True, False), ("finalize\n", False, False),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("answer", "is_irreversible", "approved"),
+    [
+        ("finalize\n", True, True),
+        ("yes\n", True, False),
+        ("finalize\n", False, False),
+    ],
+)
 async def test_finalizing_is_confirmed_with_its_own_word(
     monkeypatch: pytest.MonkeyPatch, answer: str, is_irreversible: bool, approved: bool
 ) -> None:
@@ -446,10 +467,20 @@ async def test_zookeepers_next_controller_counts_on_from_the_highest_epoch(
     holder = json.dumps({"version": 2, "brokerid": 3000, "timestamp": "1", "kraftControllerEpoch": kraft})
     for path, text in {paths.CONTROLLER: holder, paths.CONTROLLER_EPOCH: str(counted)}.items():
         server.tree.multi([SetData(path, text.encode(), ANY_VERSION)], 0, ())
-    make(server, {paths.MIGRATION: json.dumps({
-        "version": 0, "kraft_controller_id": 3000, "kraft_controller_epoch": kraft, "kraft_metadata_offset": 9,
-        "kraft_metadata_epoch": kraft,
-    })})  # fmt: skip
+    make(
+        server,
+        {
+            paths.MIGRATION: json.dumps(
+                {
+                    "version": 0,
+                    "kraft_controller_id": 3000,
+                    "kraft_controller_epoch": kraft,
+                    "kraft_metadata_offset": 9,
+                    "kraft_metadata_epoch": kraft,
+                }
+            )
+        },
+    )
     port = server.connect()
     await release(port)
     found = await get_data(port, paths.CONTROLLER_EPOCH)
@@ -481,11 +512,18 @@ def test_to_dual_writes_and_back_with_simulated_brokers(operator: Operator, zook
             return True
 
         address = stack.enter_context(operating.operated(act))
-        (operator.directory / "PLAN.toml").write_text("\n".join([
-            'zookeeper = "zk:2181"', "settle_s = 0",
-            "[brokers]", operating.nodes(address, "broker-{id}.properties", operating.BROKER, 0, 1),
-            "[controllers]", operating.nodes(address, "controller-{id}.properties", operating.CONTROLLER, 3000),
-        ]))  # fmt: skip
+        (operator.directory / "PLAN.toml").write_text(
+            "\n".join(
+                [
+                    'zookeeper = "zk:2181"',
+                    "settle_s = 0",
+                    "[brokers]",
+                    operating.nodes(address, "broker-{id}.properties", operating.BROKER, 0, 1),
+                    "[controllers]",
+                    operating.nodes(address, "controller-{id}.properties", operating.CONTROLLER, 3000),
+                ]
+            )
+        )
         migrating = "zookeeper.metadata.migration.enable=true\nzookeeper.connect=zk:2181\n"
         (operator.directory / "controller-3000.properties").write_text(
             CONTROLLER.replace("127.0.0.1:1", c.address) + migrating
@@ -540,10 +578,15 @@ def edit_plan(operator: Operator, old: str, new: str) -> None:
     path.write_text(path.read_text().replace(old, new, 1))
 
 
-@pytest.mark.parametrize(("signals", "log"), [
-    (["INT"], ["restart 3000", "started"]), (["TERM", "TERM"], ["restart 3000", "started"]),
-    (["HUP"], ["restart 3000", "started"]), (["INT", "INT"], ["restart 3000"]),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("signals", "log"),
+    [
+        (["INT"], ["restart 3000", "started"]),
+        (["TERM", "TERM"], ["restart 3000", "started"]),
+        (["HUP"], ["restart 3000", "started"]),
+        (["INT", "INT"], ["restart 3000"]),
+    ],
+)
 def test_only_a_second_ctrl_c_ends_a_restart_and_the_last_line_names_the_node(
     operator: Operator, monkeypatch: pytest.MonkeyPatch, signals: list[str], log: list[str]
 ) -> None:

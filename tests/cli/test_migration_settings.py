@@ -87,10 +87,14 @@ def test_running_controllers_that_ignore_unclean_elections_block(zookeeper, tmp_
 
 @pytest.mark.parametrize("begun", ["", "zookeeper.metadata.migration.enable=true\n"])
 def test_an_added_listener_blocks_before_and_during_the_migration(zookeeper, tmp_path, capfd, begun):
-    set_dynamic(zookeeper, 1, {
-        "listeners": "PLAINTEXT://b1:9092,APPS://b1:9094",
-        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,APPS:PLAINTEXT",
-    })  # fmt: skip
+    set_dynamic(
+        zookeeper,
+        1,
+        {
+            "listeners": "PLAINTEXT://b1:9092,APPS://b1:9094",
+            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,APPS:PLAINTEXT",
+        },
+    )
     if begun:
         (tmp_path / "broker-0.properties.before-migration").write_text(BROKER.format(0))
         (tmp_path / "broker-0.properties").write_text(BROKER.format(0) + begun)
@@ -116,11 +120,14 @@ def test_a_new_plan_has_the_value_that_every_broker_runs_with(zookeeper, tmp_pat
     assert f"{UNCLEAN}=true" in (tmp_path / "nodes/controller-3000.properties").read_text()
 
 
-@pytest.mark.parametrize(("key", "text"), [
-    ("command_config", "security.protocol=SSL\nssl.truststore.location=absent.p12\n"),
-    ("broker_command_config", "security.protocol=SSL\nssl.truststore.location=absent.p12\n"),
-    ("zk_tls_config_file", "zookeeper.ssl.client.enable=true\nzookeeper.ssl.truststore.location=absent.p12\n"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("key", "text"),
+    [
+        ("command_config", "security.protocol=SSL\nssl.truststore.location=absent.p12\n"),
+        ("broker_command_config", "security.protocol=SSL\nssl.truststore.location=absent.p12\n"),
+        ("zk_tls_config_file", "zookeeper.ssl.client.enable=true\nzookeeper.ssl.truststore.location=absent.p12\n"),
+    ],
+)
 def test_an_error_in_a_clients_file_names_the_file_and_the_plans_key(zookeeper, tmp_path, capfd, key, text):
     (tmp_path / "mine.properties").write_text(text)
     (tmp_path / "PLAN.toml").write_text(f'{key} = "mine.properties"\n{PLAN}')

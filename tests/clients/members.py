@@ -42,9 +42,13 @@ class Consumer:
             self._client.subscribe([topic])
         else:
             self._client = getattr(clients, f"{kind}_consumer")(
-                topic, group_id=group, group_instance_id=instance_id, enable_auto_commit=False,
-                heartbeat_interval_ms=HEARTBEAT_MS, session_timeout_ms=SESSION_MS,
-            )  # fmt: skip
+                topic,
+                group_id=group,
+                group_instance_id=instance_id,
+                enable_auto_commit=False,
+                heartbeat_interval_ms=HEARTBEAT_MS,
+                session_timeout_ms=SESSION_MS,
+            )
         self._pool = ThreadPoolExecutor(1)
         self._polling = self._pool.submit(self._poll_until_closed)
 

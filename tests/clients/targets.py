@@ -43,8 +43,10 @@ SETTINGS = {
 }
 """The settings of both clusters. With Kafka's timeouts, a pause of the machine changes no leader and no ISR."""
 AT_KAFKAS_DEFAULTS = (
-    "allow.everyone.if.no.acl.found", "transaction.state.log.min.isr", "transaction.state.log.replication.factor",
-)  # fmt: skip
+    "allow.everyone.if.no.acl.found",
+    "transaction.state.log.min.isr",
+    "transaction.state.log.replication.factor",
+)
 """The lab would change these."""
 
 _topic_numbers = count(1)

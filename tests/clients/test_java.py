@@ -173,10 +173,22 @@ def test_a_producer_and_a_consumer_survive_the_leaders_death(target, name, versi
 def test_transactions_are_listed_described_and_aborted(target, clients, shell, tool, name):
     topic = target.create_topic()
     done = shell.run_tool(
-        f"{TOOLS}.ProducerPerformance", "--topic", topic, "--num-records", "3", "--record-size", "1",
-        "--throughput", "-1", "--transactional-id", f"{name}-java", "--transaction-duration-ms", "60000",
-        "--producer-props", f"bootstrap.servers={target.bootstrap_servers}",
-    )  # fmt: skip
+        f"{TOOLS}.ProducerPerformance",
+        "--topic",
+        topic,
+        "--num-records",
+        "3",
+        "--record-size",
+        "1",
+        "--throughput",
+        "-1",
+        "--transactional-id",
+        f"{name}-java",
+        "--transaction-duration-ms",
+        "60000",
+        "--producer-props",
+        f"bootstrap.servers={target.bootstrap_servers}",
+    )
     assert "3 records sent" in done.stdout, done.stderr
     eventually(lambda: tool(TRANSACTIONS, "describe", "--transactional-id", f"{name}-java"), " CompleteCommit ")
     producer = clients.confluent_producer({"transactional.id": name, "transaction.timeout.ms": 600_000})
@@ -202,9 +214,18 @@ def test_a_consumer_with_the_new_group_protocol_fails_with_the_reason(target, sh
     settings = tmp_path / "consumer.properties"
     settings.write_text("group.protocol=consumer")
     done = shell.run_tool(
-        f"{TOOLS}.ConsumerPerformance", "--bootstrap-server", target.bootstrap_servers, "--messages", "1",
-        "--topic", target.create_topic(), "--consumer.config", str(settings), "--timeout", "60000",
-    )  # fmt: skip
+        f"{TOOLS}.ConsumerPerformance",
+        "--bootstrap-server",
+        target.bootstrap_servers,
+        "--messages",
+        "1",
+        "--topic",
+        target.create_topic(),
+        "--consumer.config",
+        str(settings),
+        "--timeout",
+        "60000",
+    )
     assert "UnsupportedVersionException" in done.stderr
 
 
@@ -213,10 +234,22 @@ def test_a_consumer_with_the_new_group_protocol_fails_with_the_reason(target, sh
 def test_only_a_client_of_version_2_gets_an_epoch_for_each_transaction(target, shell, tool, name, version):
     topic = target.create_topic(partitions=3)
     done = shell.run_tool(
-        f"{TOOLS}.ProducerPerformance", "--topic", topic, "--num-records", "20", "--record-size", "1",
-        "--throughput", "100", "--transactional-id", name, "--transaction-duration-ms", "1",
-        "--producer-props", f"bootstrap.servers={target.bootstrap_servers}",
-    )  # fmt: skip
+        f"{TOOLS}.ProducerPerformance",
+        "--topic",
+        topic,
+        "--num-records",
+        "20",
+        "--record-size",
+        "1",
+        "--throughput",
+        "100",
+        "--transactional-id",
+        name,
+        "--transaction-duration-ms",
+        "1",
+        "--producer-props",
+        f"bootstrap.servers={target.bootstrap_servers}",
+    )
     assert "20 records sent" in done.stdout, done.stderr
     eventually(lambda: tool(TRANSACTIONS, "describe", "--transactional-id", name), " CompleteCommit ")
     epoch = int(tool(TRANSACTIONS, "describe", "--transactional-id", name).splitlines()[1].split()[3])

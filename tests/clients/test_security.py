@@ -152,11 +152,17 @@ def test_a_client_without_its_certificate_is_rejected(clusters):
 def test_oauthbearer_takes_unsigned_tokens_also_between_brokers(clients):
     line = f'{OAUTH_MODULE} required unsecuredLoginStringClaim_sub="b";'
     with cluster(
-        2, listeners="SASL_PLAINTEXT://:0", sasl_enabled_mechanisms="OAUTHBEARER", authorizer=True,
-        security_inter_broker_protocol="SASL_PLAINTEXT", sasl_mechanism_inter_broker_protocol="OAUTHBEARER",
+        2,
+        listeners="SASL_PLAINTEXT://:0",
+        sasl_enabled_mechanisms="OAUTHBEARER",
+        authorizer=True,
+        security_inter_broker_protocol="SASL_PLAINTEXT",
+        sasl_mechanism_inter_broker_protocol="OAUTHBEARER",
         listener_name_sasl_plaintext_oauthbearer_sasl_jaas_config=line,
-        allow_everyone_if_no_acl_found=False, super_users="User:ann;User:b", **PATIENT,
-    ) as c:  # fmt: skip
+        allow_everyone_if_no_acl_found=False,
+        super_users="User:ann;User:b",
+        **PATIENT,
+    ) as c:
         c.create_topic("t", replication_factor=2)
         settings = {"bootstrap.servers": c.bootstrap_servers, "security.protocol": "SASL_PLAINTEXT"}
         settings |= {"sasl.mechanism": "OAUTHBEARER", "enable.sasl.oauthbearer.unsecure.jwt": True}
@@ -219,8 +225,16 @@ def test_javas_tools_read_the_file_of_the_command(clients, security, version):
     with command(security) as ready:
         assert delivered(clients.confluent_producer(ready["client_settings"]["librdkafka"]), "t") is None
         consumed = output_of(
-            *java, "org.apache.kafka.tools.consumer.ConsoleConsumer", "--bootstrap-server", ready["bootstrap_servers"],
-            "--consumer.config", ready["client_files"]["java"], "--topic", "t", "--from-beginning",
-            "--max-messages", "1",
-        )  # fmt: skip
+            *java,
+            "org.apache.kafka.tools.consumer.ConsoleConsumer",
+            "--bootstrap-server",
+            ready["bootstrap_servers"],
+            "--consumer.config",
+            ready["client_files"]["java"],
+            "--topic",
+            "t",
+            "--from-beginning",
+            "--max-messages",
+            "1",
+        )
         assert consumed.splitlines()[-1] == "v"

@@ -77,11 +77,19 @@ def test_show_refuses(name: str, version: int) -> None:
         show(name, version)
 
 
-@pytest.mark.parametrize(("name", "expected"), [
-    ("BrokerRegistrationRequest", "broker_registration_request"), ("isKRaftController", "is_kraft_controller"),
-    ("KRaftVersionRecord", "kraft_version_record"), ("V3AndBelowTopics", "v3_and_below_topics"), ("V0Host", "v0_host"),
-    ("isNew", "is_new"), ("TopicId", "topic_id"), ("MaxNumOffsets", "max_num_offsets"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("name", "expected"),
+    [
+        ("BrokerRegistrationRequest", "broker_registration_request"),
+        ("isKRaftController", "is_kraft_controller"),
+        ("KRaftVersionRecord", "kraft_version_record"),
+        ("V3AndBelowTopics", "v3_and_below_topics"),
+        ("V0Host", "v0_host"),
+        ("isNew", "is_new"),
+        ("TopicId", "topic_id"),
+        ("MaxNumOffsets", "max_num_offsets"),
+    ],
+)
 def test_names(name: str, expected: str) -> None:
     assert snake(name) == expected
 

@@ -33,8 +33,11 @@ def test_later_versions_are_added() -> None:
     merged = merge(first, second)
     assert str(merged.versions) == "0-3"
     assert [(item.name, str(item.versions)) for item in merged.fields] == [
-        ("A", "0+"), ("B", "0-1"), ("New", "3+"), ("C", "1-2"),
-    ]  # fmt: skip
+        ("A", "0+"),
+        ("B", "0-1"),
+        ("New", "3+"),
+        ("C", "1-2"),
+    ]
     for version in range(3):
         assert shape(merged, version) == shape(first, version)
     assert shape(merged, 3) == shape(second, 3)
@@ -59,8 +62,9 @@ def test_nested_and_tagged() -> None:
         message("0-2", field("A", "0+", "[]Part", fields=more)),
     )
     assert [(item.name, item.tag, str(item.tagged)) for item in merged.fields[0].fields] == [
-        ("X", None, "none"), ("Y", 0, "2+"),
-    ]  # fmt: skip
+        ("X", None, "none"),
+        ("Y", 0, "2+"),
+    ]
 
 
 @pytest.mark.parametrize(

@@ -72,12 +72,19 @@ def test_a_class_is_listed_with_its_instance_attributes(tmp_path):
 
     write(tmp_path / "names.txt", describe("Thing", Thing))
     assert read(tmp_path / "names.txt") == {
-        "Thing": "(size=1)", "Thing.size": "", "Thing.grown": "", "Thing.grow": "async (*, by=2.0)",
-    }  # fmt: skip
+        "Thing": "(size=1)",
+        "Thing.size": "",
+        "Thing.grown": "",
+        "Thing.grow": "async (*, by=2.0)",
+    }
 
 
 def test_nested_json_keys_are_listed():
     document = {"stages": [{"state": "done"}], "brokers": {"7": {"rack": None}}}
     assert set(keys("c", [document])) == {
-        "c .stages", "c .stages[].state", "c .brokers", "c .brokers.*", "c .brokers.*.rack",
-    }  # fmt: skip
+        "c .stages",
+        "c .stages[].state",
+        "c .brokers",
+        "c .brokers.*",
+        "c .brokers.*.rack",
+    }

@@ -121,10 +121,15 @@ def test_the_most_specific_prefix_applies():
 
 
 def test_listeners():
-    config = KafkaConfig.of({
-        "process.roles": "broker", "controller.listener.names": "CTL", "listeners": "a://:1 , b://[::1]:2,",
-        "controller.quorum.voters": "1@CTL://[::1]:3", "controller.quorum.bootstrap.servers": "1@host:4",
-    })  # fmt: skip
+    config = KafkaConfig.of(
+        {
+            "process.roles": "broker",
+            "controller.listener.names": "CTL",
+            "listeners": "a://:1 , b://[::1]:2,",
+            "controller.quorum.voters": "1@CTL://[::1]:3",
+            "controller.quorum.bootstrap.servers": "1@host:4",
+        }
+    )
     assert config.listeners == {"A": ("", 1), "B": ("::1", 2)}
     assert (config.voters, config.bootstrap_servers) == (((1, "::1", 3),), (("host", 4),))
     assert config.protocol_map["CTL"] is SecurityProtocol.PLAINTEXT

@@ -26,9 +26,13 @@ QUORUM = {"controller.quorum.voters": "7@127.0.0.1:19093", "controller.listener.
 CONTROLLER = {"process.roles": "controller", "node.id": "7", "listeners": "CONTROLLER://127.0.0.1:19093", **QUORUM}
 MIGRATING = {"zookeeper.connect": "zk:2181", "zookeeper.metadata.migration.enable": "true"}
 BROKER = {
-    "broker.id": "4", "inter.broker.protocol.version": "3.9", "listeners": "plaintext://:9092",
-    "listener.security.protocol.map": "plaintext:plaintext,controller:plaintext", **QUORUM, **MIGRATING,
-}  # fmt: skip
+    "broker.id": "4",
+    "inter.broker.protocol.version": "3.9",
+    "listeners": "plaintext://:9092",
+    "listener.security.protocol.map": "plaintext:plaintext,controller:plaintext",
+    **QUORUM,
+    **MIGRATING,
+}
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
 
 
@@ -80,9 +84,12 @@ def test_the_default_directory_of_another_node_is_not_in_the_way():
 
 def test_letter_case_synonyms_and_overrides(caplog):
     settings = {
-        **CONTROLLER, "listeners": "controller://:1", "listener.security.protocol.map": "controller:ssl",
-        "zookeeper.session.timeout.ms": "5000", "delegation.token.master.key": "key ",
-    }  # fmt: skip
+        **CONTROLLER,
+        "listeners": "controller://:1",
+        "listener.security.protocol.map": "controller:ssl",
+        "zookeeper.session.timeout.ms": "5000",
+        "delegation.token.master.key": "key ",
+    }
     settings["broker.id"] = settings.pop("node.id")
     overrides = [f"--override={key}={value}" for key, value in (PROVIDERS | {"log.dir": "${env:DATA}"}).items()]
     config, node = configure(settings, *overrides)

@@ -128,10 +128,13 @@ def run_case(
             for node in nodes if listed is not None else ():
                 exits.enter_context(listing(node, listed, release))
             settings = Settings(
-                addresses, cluster_id=nodes[0].cluster_id, like_kafka=release, session_s=SESSION_MS / 1000,
+                addresses,
+                cluster_id=nodes[0].cluster_id,
+                like_kafka=release,
+                session_s=SESSION_MS / 1000,
                 seed=1 if listed is None else next(_seeds),  # Without some APIs, names and ids stay in use.
                 restart=partial(trio.to_thread.run_sync, nodes[0].restart),
-            )  # fmt: skip
+            )
             target = await Controller.find(settings)
             target.settings = replace(settings, timeout_s=timeout_s)
             if mutant is not None and mutant is not KEEPS_OPEN:

@@ -18,17 +18,33 @@ def _sized(data):
 
 
 def batch(
-    values, *, offset=0, epoch=1, flags=0, attributes=0, timestamp_delta=0, offset_delta=None, key=None, headers=b"\0",
+    values,
+    *,
+    offset=0,
+    epoch=1,
+    flags=0,
+    attributes=0,
+    timestamp_delta=0,
+    offset_delta=None,
+    key=None,
+    headers=b"\0",
     rest=b"",
-):  # fmt: skip
+):
     """Return a batch. `flags` are its attributes, `rest` follows its records, and the others are of each record."""
-    records = b"".join(
-        _sized(
-            bytes([attributes]) + _signed(timestamp_delta) + _signed(index if offset_delta is None else offset_delta)
-            + _sized(key) + _sized(value) + headers
+    records = (
+        b"".join(
+            _sized(
+                bytes([attributes])
+                + _signed(timestamp_delta)
+                + _signed(index if offset_delta is None else offset_delta)
+                + _sized(key)
+                + _sized(value)
+                + headers
+            )
+            for index, value in enumerate(values)
         )
-        for index, value in enumerate(values)
-    ) + rest  # fmt: skip
+        + rest
+    )
     covered = struct.pack(">hiqqqhii", flags, len(values) - 1, 0, 0, -1, -1, -1, len(values))
     covered += gzip.compress(records) if flags & 7 == 1 else records
     return struct.pack(">qiibI", offset, len(covered) + 9, epoch, 2, crc32c(covered)) + covered

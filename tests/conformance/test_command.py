@@ -124,9 +124,15 @@ def test_a_broker_is_started_as_a_process(capsys: pytest.CaptureFixture[str]) ->
     assert conformance("broker", *cases, "--release", "3.9", "--json", *command) == 0
     report = json.loads(capsys.readouterr().out)
     assert report["target"] | {"address": "", "cluster_id": ""} == {
-        "kind": "broker", "node_id": 101, "address": "", "cluster_id": "", "name": "kafka", "version": "3.9",
-        "metadata_version": 21, "api_versions": {},
-    }  # fmt: skip
+        "kind": "broker",
+        "node_id": 101,
+        "address": "",
+        "cluster_id": "",
+        "name": "kafka",
+        "version": "3.9",
+        "metadata_version": 21,
+        "api_versions": {},
+    }
     assert [each["id"] for each in report["cases"]] == ["B-REG-01", "B-FET-01", "B-SHD-03"]
     assert "BrokerRegistration" in {each.get("api") for each in report["cases"][0]["wire"]}
 

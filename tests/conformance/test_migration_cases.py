@@ -88,9 +88,16 @@ def run_cases(
     async def run_them() -> list[Result]:
         selection = Selection(run=chosen, like_kafka=release, strict=True, allowed=allowed)
         settings = Settings(
-            [c.address], cluster_id=c.cluster_id, like_kafka=release, seed=1, timeout_s=timeout_s, quiet_s=0.1,
-            zookeeper=connected, restart=partial(trio.to_thread.run_sync, c.restart), is_selected=selection.allows,
-        )  # fmt: skip
+            [c.address],
+            cluster_id=c.cluster_id,
+            like_kafka=release,
+            seed=1,
+            timeout_s=timeout_s,
+            quiet_s=0.1,
+            zookeeper=connected,
+            restart=partial(trio.to_thread.run_sync, c.restart),
+            is_selected=selection.allows,
+        )
         return await run([GROUP], await Controller.find(settings), selection)
 
     return trio.run(run_them)

@@ -225,8 +225,11 @@ def test_topics_are_created_through_the_bootstrap_server(capsys):
     with controller() as c:
         assert verdicts()["C-ELE-02"] == "needs CreateTopics and ElectLeaders"
         assert verdicts("--bootstrap-server", c.address) == {
-            "C-COD-09": "needs CreateTopics", "C-ISR-11": "pass", "C-TOP-16": "pass", "C-ELE-02": "pass",
-        }  # fmt: skip
+            "C-COD-09": "needs CreateTopics",
+            "C-ISR-11": "pass",
+            "C-TOP-16": "pass",
+            "C-ELE-02": "pass",
+        }
         assert not c.read(lambda image: image.topics_by_name)
 
 

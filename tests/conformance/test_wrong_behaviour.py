@@ -43,9 +43,11 @@ def without_records(is_lost, *, with_their_batch=False):
                     is_all_lost = with_their_batch and any(lost)
                     kept = [NO_OP if is_all_lost or each else value for each, value in zip(lost, values, strict=True)]
                     parts[-1] = encode_batch(
-                        kept, base_offset=header.base_offset, leader_epoch=header.leader_epoch,
+                        kept,
+                        base_offset=header.base_offset,
+                        leader_epoch=header.leader_epoch,
                         timestamp_ms=header.base_timestamp_ms,
-                    )  # fmt: skip
+                    )
             partition.records = b"".join(parts)
 
     return change

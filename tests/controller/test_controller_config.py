@@ -56,8 +56,9 @@ def test_a_setting_without_effect_gets_a_warning_that_has_no_secret(caplog) -> N
     assert caplog.messages == []
     ControllerConfig.from_properties({"metric.reporters": "org.example.Reporter", "password.encoder.old.secret": "a"})
     assert [message.partition(" has no effect: ")[0] for message in caplog.messages] == [
-        "metric.reporters=org.example.Reporter", "password.encoder.old.secret"
-    ]  # fmt: skip
+        "metric.reporters=org.example.Reporter",
+        "password.encoder.old.secret",
+    ]
 
 
 def test_numbers_of_connections_by_host() -> None:

@@ -43,11 +43,17 @@ def describe(cluster: Cluster, name: str, **options: Any) -> Any:
 
 
 GOOD = [
-    ("consumer.session.timeout.ms", "50000"), ("consumer.heartbeat.interval.ms", "15000"),
-    ("share.record.lock.duration.ms", "60000"), (RESET, "earliest"), (RESET, "by_duration:PT1H"),
-    (RESET, "by_duration:PT1H2M3.5S"), (RESET, "by_duration:P1D"), (RESET, "by_duration:pt1h"),
-    (RESET, "by_duration:PT0S"), (RESET, " latest"),
-]  # fmt: skip
+    ("consumer.session.timeout.ms", "50000"),
+    ("consumer.heartbeat.interval.ms", "15000"),
+    ("share.record.lock.duration.ms", "60000"),
+    (RESET, "earliest"),
+    (RESET, "by_duration:PT1H"),
+    (RESET, "by_duration:PT1H2M3.5S"),
+    (RESET, "by_duration:P1D"),
+    (RESET, "by_duration:pt1h"),
+    (RESET, "by_duration:PT0S"),
+    (RESET, " latest"),
+]
 BAD = [
     ("consumer.session.timeout.ms", "x"), ("consumer.session.timeout.ms", "44999"),
     ("consumer.session.timeout.ms", "60001"), ("consumer.heartbeat.interval.ms", "4999"),
@@ -60,14 +66,18 @@ BAD = [
     (RESET, "by_duration:P"), ("no.such", "1"),
 ]  # fmt: skip
 GOOD_4_1 = [
-    ("share.isolation.level", "read_committed"), ("streams.num.standby.replicas", "2"),
-    ("streams.session.timeout.ms", "60000"), ("streams.heartbeat.interval.ms", "5000"),
-]  # fmt: skip
+    ("share.isolation.level", "read_committed"),
+    ("streams.num.standby.replicas", "2"),
+    ("streams.session.timeout.ms", "60000"),
+    ("streams.heartbeat.interval.ms", "5000"),
+]
 BAD_4_1 = [
-    ("share.isolation.level", "READ_COMMITTED"), ("streams.num.standby.replicas", "3"),
-    ("streams.num.standby.replicas", "-1"), ("streams.session.timeout.ms", "60001"),
+    ("share.isolation.level", "READ_COMMITTED"),
+    ("streams.num.standby.replicas", "3"),
+    ("streams.num.standby.replicas", "-1"),
+    ("streams.session.timeout.ms", "60001"),
     ("streams.heartbeat.interval.ms", "4999"),
-]  # fmt: skip
+]
 
 
 @pytest.mark.parametrize(

@@ -170,17 +170,27 @@ def test_whose_bucket_it_is(
 @pytest.mark.parametrize(
     "entity",
     [
-        {"user": "alice", "client-id": "c"}, {"user": "alice", "client-id": None}, {"user": "alice"},
-        {"user": None, "client-id": "c"}, {"user": None, "client-id": None}, {"user": None}, {"client-id": "c"},
+        {"user": "alice", "client-id": "c"},
+        {"user": "alice", "client-id": None},
+        {"user": "alice"},
+        {"user": None, "client-id": "c"},
+        {"user": None, "client-id": None},
+        {"user": None},
+        {"client-id": "c"},
         {"client-id": None},
     ],
-)  # fmt: skip
+)
 def test_the_most_special_quota_sets_the_rate(entity: Entity) -> None:
     order: list[Entity] = [
-        {"user": "alice", "client-id": "c"}, {"user": "alice", "client-id": None}, {"user": "alice"},
-        {"user": None, "client-id": "c"}, {"user": None, "client-id": None}, {"user": None}, {"client-id": "c"},
+        {"user": "alice", "client-id": "c"},
+        {"user": "alice", "client-id": None},
+        {"user": "alice"},
+        {"user": None, "client-id": "c"},
+        {"user": None, "client-id": None},
+        {"user": None},
+        {"client-id": "c"},
         {"client-id": None},
-    ]  # fmt: skip
+    ]
     harness = Harness()
     for number, each in enumerate(order[order.index(entity) :]):
         harness.set(RATE * 2**number, each)
@@ -266,9 +276,12 @@ def ready() -> Cluster:
 def test_topics_are_drawn_when_all_else_is_right() -> None:
     cluster, quota = ready(), Counted(6)
     topics = [
-        CreatableTopic("three", 3, 1), CreatableTopic("old", 1, 1), CreatableTopic("many", 4, 1),
-        CreatableTopic("wide", 1, 9), CreatableTopic("two", 2, 2),
-    ]  # fmt: skip
+        CreatableTopic("three", 3, 1),
+        CreatableTopic("old", 1, 1),
+        CreatableTopic("many", 4, 1),
+        CreatableTopic("wide", 1, 9),
+        CreatableTopic("two", 2, 2),
+    ]
     codes = created(cluster, quota, *topics)
     assert codes == {
         "three": 0,
@@ -286,8 +299,9 @@ def test_topics_are_drawn_when_all_else_is_right() -> None:
 def test_partitions_are_drawn_before_their_replicas_are_looked_at() -> None:
     cluster, quota = ready(), Counted(2)
     wanted = [
-        CreatePartitionsTopic("old", 5, None), CreatePartitionsTopic("nope", 5, None),
-    ]  # fmt: skip
+        CreatePartitionsTopic("old", 5, None),
+        CreatePartitionsTopic("nope", 5, None),
+    ]
     request = CreatePartitionsRequestData(topics=wanted, validate_only=True)
     response = cluster.run(lambda ctx: create_partitions(ctx, request, quota=quota))
     assert {each.name: each.error_code for each in response.results} == {

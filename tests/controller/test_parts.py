@@ -63,8 +63,12 @@ def test_what_is_written_is_written_at_once(cluster: Cluster) -> None:
     response = cluster.run(lambda ctx: incremental_alter_configs(ctx, altered()))
     missing = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     assert [(each.resource_name, each.error_code) for each in response.responses] == [
-        ("a", 0), ("x", missing), ("y", missing), ("b", 0), ("z", missing)
-    ]  # fmt: skip
+        ("a", 0),
+        ("x", missing),
+        ("y", missing),
+        ("b", 0),
+        ("z", missing),
+    ]
     assert [len(part) for part in cluster.parts] == [0, 0, 0, 2]
 
 

@@ -396,5 +396,10 @@ def test_texts_name_the_newest_release() -> None:
 def test_a_feature_may_be_known_before_a_level_of_it_is_supported() -> None:
     assert [str(release) for release in RELEASES if not release.knows_feature(STREAMS_VERSION)] == ["4.0"]
     assert [str(release) for release in RELEASES if release.knows_feature("nonsense")] == [
-        "3.4", "3.5", "3.6", "3.7", "3.8", "3.9",
-    ]  # fmt: skip
+        "3.4",
+        "3.5",
+        "3.6",
+        "3.7",
+        "3.8",
+        "3.9",
+    ]

@@ -43,5 +43,7 @@ def test_the_preflight_finds_no_obstacle() -> None:
     found = check_properties(files)
     assert [each for each in found if each.severity is Severity.BLOCKER] == []
     assert {name: file["broker.id"] for name, file in files.items() if name in BROKERS} == {
-        "broker-0": "0", "broker-1": "1", "broker-2": "2",
-    }  # fmt: skip
+        "broker-0": "0",
+        "broker-1": "1",
+        "broker-2": "2",
+    }

@@ -172,7 +172,10 @@ def test_the_number_of_rules_has_a_limit(monkeypatch: pytest.MonkeyPatch) -> Non
 
 VALUES = st.recursive(
     st.one_of(
-        st.none(), st.booleans(), st.integers(), st.floats(),
+        st.none(),
+        st.booleans(),
+        st.integers(),
+        st.floats(),
         st.sampled_from(["", "Fetch", "AlterPartition", "NOT_CONTROLLER", "crc"]),
     ),
     lambda inner: st.one_of(
@@ -180,7 +183,7 @@ VALUES = st.recursive(
         st.dictionaries(st.sampled_from(["topics", "responses", "partitions", "error_code", "x"]), inner, max_size=2),
     ),
     max_leaves=4,
-)  # fmt: skip
+)
 
 
 @pytest.mark.integration

@@ -35,9 +35,10 @@ async def lived(node: Node) -> Journal:
         *_, inner = journal
         topic_id = inner.response.topics[0].topic_id
         changed = AlterPartitionRequestData(
-            broker_id=1, broker_epoch=epoch,
+            broker_id=1,
+            broker_epoch=epoch,
             topics=[TopicData(topic_id=topic_id, partitions=[PartitionData(new_isr=[1])])],
-        )  # fmt: skip
+        )
         answer = await client.ask(changed, 2)
         assert answer.topics[0].partitions[0].error_code == 0
         for offset in (0, node.log.end_offset):
@@ -93,9 +94,13 @@ async def test_differences_are_found(nursery: trio.Nursery, node: Node) -> None:
 @pytest.mark.integration
 async def test_pykraft_answers_as_kafkas_controller_did(nursery: trio.Nursery) -> None:
     other = await pykraft.testing.serve_controller(
-        nursery, seed=1, node_id=3000, controller_quorum_voters="3000@127.0.0.1:9093",
-        authorizer_class_name="org.apache.kafka.metadata.authorizer.StandardAuthorizer", super_users="User:ANONYMOUS",
-    )  # fmt: skip
+        nursery,
+        seed=1,
+        node_id=3000,
+        controller_quorum_voters="3000@127.0.0.1:9093",
+        authorizer_class_name="org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        super_users="User:ANONYMOUS",
+    )
     with RECORDED.open("rb") as stream:
         sent, found = await replayed(read_journal(stream, RECORDED.name), other)
     assert not found

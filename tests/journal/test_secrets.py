@@ -53,10 +53,21 @@ SUSPICIOUS: Final = (
 )
 NOT_SECRET: Final = {
     # Names and kinds of things, not the things.
-    "api_key", "api_keys", "request_api_key", "coordinator_keys", "key", "key_type", "configuration_keys",
-    "token_id", "tokens", "token_requester_principal_type", "token_requester_principal_name", "token_authenticated",
-    "credential_infos", "is_future_key",
-}  # fmt: skip
+    "api_key",
+    "api_keys",
+    "request_api_key",
+    "coordinator_keys",
+    "key",
+    "key_type",
+    "configuration_keys",
+    "token_id",
+    "tokens",
+    "token_requester_principal_type",
+    "token_requester_principal_name",
+    "token_authenticated",
+    "credential_infos",
+    "is_future_key",
+}
 
 
 def structs(cls: type[AnyStruct]) -> list[type[AnyStruct]]:

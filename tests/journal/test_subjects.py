@@ -98,7 +98,10 @@ def test_a_summary_and_a_line_do_not_confuse_the_sender_with_the_receiver():
     of_a_client = exchange("Metadata", 12, {}, broker_id=2)
     of_a_client.node_id = 2
     assert [each.summary for each in (of_a_follower, to_a_broker, of_a_broker, of_a_client)] == [
-        "Fetch", "UpdateMetadata to broker 2", "BrokerHeartbeat of broker 2", "Metadata at broker 2",
-    ]  # fmt: skip
+        "Fetch",
+        "UpdateMetadata to broker 2",
+        "BrokerHeartbeat of broker 2",
+        "Metadata at broker 2",
+    ]
     assert " 10.0.0.1:5 ← Fetch " in one_line(of_a_follower)
     assert " broker 2   ← UpdateMetadata " in one_line(to_a_broker)

@@ -92,10 +92,17 @@ class BuiltCluster:
     def plan_options(self):
         controller = self.nodes[CONTROLLER]
         return [
-            "--zookeeper", self.places.zookeeper, "--voters", f"{CONTROLLER}@{controller.address}",
-            "--quorum", "dynamic" if self.blueprint.is_dynamic_quorum else "static",
-            "--log-dir", str(controller.folder / "data"), "--properties", *(str(self.file(id_)) for id_ in BROKERS),
-        ]  # fmt: skip
+            "--zookeeper",
+            self.places.zookeeper,
+            "--voters",
+            f"{CONTROLLER}@{controller.address}",
+            "--quorum",
+            "dynamic" if self.blueprint.is_dynamic_quorum else "static",
+            "--log-dir",
+            str(controller.folder / "data"),
+            "--properties",
+            *(str(self.file(id_)) for id_ in BROKERS),
+        ]
 
     def adopt(self, path: Path, operator):
         """Replace the commands of a new plan by calls of the address `operator`, and shorten the plan's waits."""

@@ -108,9 +108,14 @@ class OperatorsCluster:
     def _start_broker(self, number: int) -> Node:
         node = self._node(f"host-{number}")
         text = BROKER_FILE.format(
-            zookeeper=self.connect, folder=node.folder, number=number, host=HOST, external=node.port,
-            internal=free_port(), plain=PLAIN,
-        )  # fmt: skip
+            zookeeper=self.connect,
+            folder=node.folder,
+            number=number,
+            host=HOST,
+            external=node.port,
+            internal=free_port(),
+            plain=PLAIN,
+        )
         (node.folder / "server.properties").write_text(text)
         node.process.start()
         return node
@@ -119,9 +124,15 @@ class OperatorsCluster:
     def plan_options(self) -> list[str]:
         """The options of `migration plan` for this cluster."""
         return [
-            "--zookeeper", self.connect, "--voters", f"{CONTROLLER_ID}@{self.controller.address}",
-            "--log-dir", str(self.controller.folder / "data"), "--properties", *map(str, self.files),
-        ]  # fmt: skip
+            "--zookeeper",
+            self.connect,
+            "--voters",
+            f"{CONTROLLER_ID}@{self.controller.address}",
+            "--log-dir",
+            str(self.controller.folder / "data"),
+            "--properties",
+            *map(str, self.files),
+        ]
 
     def adopt(self, path: Path, operator: str) -> None:
         """Replace the commands of a new plan by calls of the address `operator`, and shorten the plan's waits."""

@@ -127,7 +127,7 @@ class Questions:
             "the brokers' addresses and racks": self._brokers,
             "a group's offsets": self._group_offsets,
             "topics that pykraft has left": lambda: [name for name in self._topics(admin) if "pykraft" in name],
-        }  # fmt: skip
+        }
         return {name: outcome(question) for name, question in questions.items()}
 
     def expected(self) -> dict[str, object]:
@@ -227,8 +227,10 @@ class Questions:
         entries = self._send(DescribeClientQuotasRequestData([]), DescribeClientQuotasResponseData).entries
         return [
             (part.entity_type, part.entity_name, value.key, value.value)
-            for entry in entries for part in entry.entity for value in entry.values
-        ]  # fmt: skip
+            for entry in entries
+            for part in entry.entity
+            for value in entry.values
+        ]
 
     def _send(self, request: object, response: type) -> object:
         """Send a request that librdkafka lacks."""

@@ -77,14 +77,18 @@ class Cluster:
     def write_plan(self, path: Path, operator: str) -> None:
         """`operator` is the address that `operating.operated` gives."""
         brokers, controllers = self.nodes.plan.brokers, self.nodes.plan.controllers
-        path.write_text("\n".join([
-            f'zookeeper = "{self.zookeeper.address}"',
-            "settle_s = 1",
-            "[brokers]",
-            operating.nodes(operator, brokers.properties, operating.BROKER, *brokers.hosts),
-            "[controllers]",
-            operating.nodes(operator, controllers.properties, operating.CONTROLLER, *controllers.hosts),
-        ]))  # fmt: skip
+        path.write_text(
+            "\n".join(
+                [
+                    f'zookeeper = "{self.zookeeper.address}"',
+                    "settle_s = 1",
+                    "[brokers]",
+                    operating.nodes(operator, brokers.properties, operating.BROKER, *brokers.hosts),
+                    "[controllers]",
+                    operating.nodes(operator, controllers.properties, operating.CONTROLLER, *controllers.hosts),
+                ]
+            )
+        )
 
     # -- what must never be so -------------------------------------------------------------------------------------
 

@@ -258,9 +258,16 @@ def test_tools_run_by_a_user(cluster: Cluster) -> None:
     typed = "".join(f"line {number}\n" for number in range(100))
     tools.run(tools.CONSOLE_PRODUCER, *bootstrap, "--topic", "typed", stdin=typed)
     seen = tools.run(
-        tools.CONSOLE_CONSUMER, *bootstrap, "--topic", "typed", "--from-beginning", "--max-messages", "100",
-        "--group", "typists",
-    )  # fmt: skip
+        tools.CONSOLE_CONSUMER,
+        *bootstrap,
+        "--topic",
+        "typed",
+        "--from-beginning",
+        "--max-messages",
+        "100",
+        "--group",
+        "typists",
+    )
     assert sorted(seen.splitlines()) == sorted(typed.splitlines())
     status = tools.run(
         tools.METADATA_QUORUM, "--bootstrap-controller", cluster.controller.address, "describe", "--status"

@@ -15,8 +15,15 @@ from pykraft.lab.jvm import jvm_command
 
 VERSION: Final = "3.9.1"
 CASES: Final = (
-    "B-REG-05", "B-HB-03", "B-FET-04", "B-APP", "B-ISR-02", "B-FWD-01", "B-PID", "B-SHD-03",
-)  # fmt: skip
+    "B-REG-05",
+    "B-HB-03",
+    "B-FET-04",
+    "B-APP",
+    "B-ISR-02",
+    "B-FWD-01",
+    "B-PID",
+    "B-SHD-03",
+)
 ZK_CASES: Final = ("Z-REG", "Z-UMR", "Z-LSR", "Z-STP")
 
 

@@ -35,10 +35,21 @@ def create(sides: ToolSides, topic: str, assignment: str) -> None:
 
 def fill(sides: ToolSides, topic: str, records: int, size: int = 100) -> None:
     sides.same(
-        "producer-perf-test", "--topic", topic, "--num-records", str(records), "--record-size", str(size),
-        "--throughput", "-1", "--producer-props", "bootstrap.servers={broker}", "acks=all",
-        normal=total_sent, contains=[f"{records} records sent"],
-    )  # fmt: skip
+        "producer-perf-test",
+        "--topic",
+        topic,
+        "--num-records",
+        str(records),
+        "--record-size",
+        str(size),
+        "--throughput",
+        "-1",
+        "--producer-props",
+        "bootstrap.servers={broker}",
+        "acks=all",
+        normal=total_sent,
+        contains=[f"{records} records sent"],
+    )
 
 
 def total_sent(text: str) -> str:
@@ -209,10 +220,11 @@ def test_quotas_and_scram_credentials(sides: ToolSides) -> None:
     sides.same(*change, *alice, "--delete-config", "SCRAM-SHA-512", code=1, contains=["ResourceNotFoundException"])
     sides.same(*change, *alice, "--delete-config", "producer_byte_rate,consumer_byte_rate,request_percentage")
     for defaults, key in (
-        (("--user-defaults",), "request_percentage"), (("--client-defaults",), "consumer_byte_rate"),
+        (("--user-defaults",), "request_percentage"),
+        (("--client-defaults",), "consumer_byte_rate"),
         (("--user-defaults", "--client-defaults"), "consumer_byte_rate"),
         (("--ip-defaults",), "connection_creation_rate"),
-    ):  # fmt: skip
+    ):
         sides.same(*change, *defaults, "--delete-config", key)
     sides.same(*describe, *alice, contains=["SCRAM-SHA-256"], without=["SHA-512", "_rate"], settles=True)
     sides.same(*describe, "--entity-type", "ips", without=["default"], settles=True)
@@ -280,16 +292,28 @@ def test_acls(sides: ToolSides) -> None:
     sides.same(*describe, "--topic", "orders", ordered=False, contains=["operation=READ"])
     for kind in ("match", "any", "literal", "prefixed"):
         sides.same(*describe, "--topic", "orders", "--resource-pattern-type", kind, ordered=False)
-    sides.same(*describe, "--principal", "User:eve", "--topic", "orders", "--resource-pattern-type", "match",
-               contains=["host=10.0.0.9, operation=ALL, permissionType=DENY"])  # fmt: skip
+    sides.same(
+        *describe,
+        "--principal",
+        "User:eve",
+        "--topic",
+        "orders",
+        "--resource-pattern-type",
+        "match",
+        contains=["host=10.0.0.9, operation=ALL, permissionType=DENY"],
+    )
     sides.same(*describe, "--cluster", ordered=False, contains=["operation=ALTER"])
     sides.same(*remove, *bob, "--operation", "Read", "--topic", "orders", normal=changed_acls)
     sides.same(*remove, "--topic", "nope", normal=changed_acls)
     sides.same(*describe, "--topic", "orders", ordered=False, without=["READ"], settles=True)
     for resource in (
-        ("--topic", "orders", "--resource-pattern-type", "match"), ("--group", "g1"), ("--cluster",),
-        ("--transactional-id", "tx"), ("--delegation-token", "tok"), ("--user-principal", "User:carol"),
-    ):  # fmt: skip
+        ("--topic", "orders", "--resource-pattern-type", "match"),
+        ("--group", "g1"),
+        ("--cluster",),
+        ("--transactional-id", "tx"),
+        ("--delegation-token", "tok"),
+        ("--user-principal", "User:carol"),
+    ):
         sides.same(*remove, *resource, normal=changed_acls)
     sides.same(*describe, without=["principal"], settles=True)
 
@@ -343,12 +367,21 @@ def test_elections(sides: ToolSides) -> None:
         return re.sub(r"Isr: 1,2|Isr: 2,1", "Isr: both", text)
 
     one = ("--topic", "mover", "--partition", "0")
-    sides.same("topics", *B, "--describe", "--topic", "mover", normal=isr, contains=["Replicas: 2,1	Isr: both"],
-               settles=True)  # fmt: skip
+    sides.same(
+        "topics",
+        *B,
+        "--describe",
+        "--topic",
+        "mover",
+        normal=isr,
+        contains=["Replicas: 2,1	Isr: both"],
+        settles=True,
+    )
     sides.same(*elect, "preferred", *one, contains=["Successfully completed"])
     sides.same(*elect, "preferred", *one, contains=["Valid replica already elected"])
-    sides.same("topics", *B, "--describe", "--topic", "mover", normal=isr, contains=["Partition: 0	Leader: 2"],
-               settles=True)  # fmt: skip
+    sides.same(
+        "topics", *B, "--describe", "--topic", "mover", normal=isr, contains=["Partition: 0	Leader: 2"], settles=True
+    )
     sides.same(*elect, "preferred", "--topic", "mover", "--partition", "9", code=1, refused=["mover", "9"])
     sides.same(*elect, "preferred", "--topic", "nope", "--partition", "0", code=1, refused=["nope"])
     sides.same(*elect, "unclean", *one, contains=["Valid replica already elected"])
@@ -409,9 +442,13 @@ def test_tools_that_read_logs_and_groups(sides: ToolSides) -> None:
     same("get-offsets", *B, *two, contains=["seen:0:300"], settles=True)
     same("get-offsets", *B, "--topic-partitions", "seen:0-1", "--time", "earliest", contains=["seen:0:0"])
     same("get-offsets", *B, "--topic", "nope", code=1)
-    same("delete-records", *B, "--offset-json-file", sides.file(
-        "records.json", '{"version":1,"partitions":[{"topic":"seen","partition":0,"offset":100}]}'
-    ), contains=["low_watermark: 100"])  # fmt: skip
+    same(
+        "delete-records",
+        *B,
+        "--offset-json-file",
+        sides.file("records.json", '{"version":1,"partitions":[{"topic":"seen","partition":0,"offset":100}]}'),
+        contains=["low_watermark: 100"],
+    )
     same("get-offsets", *B, *two, "--time", "-2", contains=["seen:0:100"])
 
     def sizes(text: str) -> str:
@@ -437,8 +474,15 @@ def test_delegation_tokens(sides: ToolSides) -> None:
     sides.same("topics", *alice, "--list", contains=["seen"])
     sides.same(*tokens, *new, "3600000", "--renewer-principal", "User:bob", contains=["User:alice", "User:bob"])
     for owner in ("User:alice", "User:bob", "User:carol"):
-        sides.same(*tokens, "--describe", "--owner-principal", owner, normal=no_times, settles=True,
-                   contains=["User:alice"] if owner != "User:carol" else ["number of tokens : 0"])  # fmt: skip
+        sides.same(
+            *tokens,
+            "--describe",
+            "--owner-principal",
+            owner,
+            normal=no_times,
+            settles=True,
+            contains=["User:alice"] if owner != "User:carol" else ["number of tokens : 0"],
+        )
     sides.same(*tokens, "--describe")
     for word in ("--renew", "--expire"):
         period = ("--renew-time-period" if word == "--renew" else "--expiry-time-period", "-1")
@@ -449,10 +493,26 @@ def test_delegation_tokens(sides: ToolSides) -> None:
     sides.same("topics", *with_token, "--list", contains=["seen"])
     sides.same("topics", *with_token, "--create", "--topic", "by-token", "--replica-assignment", "1:2")
     sides.same("delegation-tokens", *with_token, *new, "-1", code=1, contains=["UnsupportedByAuthentication"])
-    sides.same(*tokens, "--renew", "--renew-time-period", "120000", "--hmac", "{hmac}", contains=["Completed renew"],
-               normal=no_times)  # fmt: skip
-    sides.same(*tokens, "--expire", "--expiry-time-period", "-1", "--hmac", "{hmac}", contains=["Completed expire"],
-               normal=no_times)  # fmt: skip
+    sides.same(
+        *tokens,
+        "--renew",
+        "--renew-time-period",
+        "120000",
+        "--hmac",
+        "{hmac}",
+        contains=["Completed renew"],
+        normal=no_times,
+    )
+    sides.same(
+        *tokens,
+        "--expire",
+        "--expiry-time-period",
+        "-1",
+        "--hmac",
+        "{hmac}",
+        contains=["Completed expire"],
+        normal=no_times,
+    )
     sides.same(*tokens, "--describe", "--owner-principal", "User:alice", without=["User:bob"], settles=True)
     sides.same("topics", *with_token, "--list", code=1, contains=["Authentication failed"], settles=True)
 

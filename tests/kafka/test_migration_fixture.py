@@ -38,10 +38,14 @@ def test_the_first_write_waits_for_leader_and_isr(kafka_migration_factory, relea
     assert time.monotonic() - began > 4
 
 
-@pytest.mark.parametrize("options", chosen(
-    {},
-    nightly=[{"release": ["3.6.2", "3.9.1"], "controllers": 3}, {"controller": "kafka"}],
-), ids=str)  # fmt: skip
+@pytest.mark.parametrize(
+    "options",
+    chosen(
+        {},
+        nightly=[{"release": ["3.6.2", "3.9.1"], "controllers": 3}, {"controller": "kafka"}],
+    ),
+    ids=str,
+)
 def test_no_message_is_lost_on_the_way_to_kraft_mode_and_back(kafka_migration_factory, options, request):
     m = kafka_migration_factory(topics={"orders": 4}, **options)
     request.addfinalizer(m.stop)

@@ -155,9 +155,13 @@ def test_a_user_beyond_its_quota(sides: Sides) -> None:
 
 def test_what_is_refused_for_other_reasons_first(sides: Sides) -> None:
     for request in (
-        creation("kept"), creation("bad/name"), creation("new", factor=9), creation("new", config="no.such"),
-        creation("new", partitions=0), creation("new", "new"),
-    ):  # fmt: skip
+        creation("kept"),
+        creation("bad/name"),
+        creation("new", factor=9),
+        creation("new", config="no.such"),
+        creation("new", partitions=0),
+        creation("new", "new"),
+    ):
         codes, _ = sides.ask("alice", request, 7)
         assert THROTTLED not in codes
     for count in (7, 3):

@@ -130,7 +130,7 @@ def observations(target):
             and all(metadata(target.address(b), name).topics[0].partitions[0].leader_id == each.leader for b in (1, 2))
             and (each.leader < 0 or not isinstance(fetch(target.address(each.leader), topic=name), str))
             for name, each in states().items()
-        )  # fmt: skip
+        )
 
     def note(fault, seen):
         nonlocal mark

@@ -73,11 +73,14 @@ def test_rollback_from_a_broker_in_kraft_mode(tmp_path: Path, monkeypatch: pytes
 
 @pytest.mark.nightly
 @pytest.mark.timeout(7200)
-@pytest.mark.parametrize(("version", "pykraft"), [
-    pytest.param("3.9.1", False, id="3.9.1-kafka"),
-    pytest.param("3.6.2", False, id="3.6.2-kafka"),
-    pytest.param("3.9.1", True, id="3.9.1-pykraft"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("version", "pykraft"),
+    [
+        pytest.param("3.9.1", False, id="3.9.1-kafka"),
+        pytest.param("3.6.2", False, id="3.6.2-kafka"),
+        pytest.param("3.9.1", True, id="3.9.1-pykraft"),
+    ],
+)
 def test_five_brokers_go_back_from_every_stage_and_through_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: str, pykraft: bool
 ) -> None:

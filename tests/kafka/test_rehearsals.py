@@ -15,10 +15,13 @@ from tools.benchmarks import tree
 
 
 @pytest.mark.nightly  # minutes for each
-@pytest.mark.parametrize(("partitions", "options"), [
-    pytest.param(100_000, (), id="simulated"),
-    pytest.param(2_000, ("--kafka", "3.9.1"), id="real"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("partitions", "options"),
+    [
+        pytest.param(100_000, (), id="simulated"),
+        pytest.param(2_000, ("--kafka", "3.9.1"), id="real"),
+    ],
+)
 def test_a_large_cluster_gets_to_the_end(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], partitions: int, options: tuple[str, ...]
 ) -> None:

@@ -180,8 +180,10 @@ class Cluster:
     def waits_because(self, text: str, since: int) -> None:
         self.controller.process.wait_event(
             lambda event: event["event"] == "migration_waiting" and text in event["reason"],
-            f"waits because: {text}", DEADLINE_S, since=since,
-        )  # fmt: skip
+            f"waits because: {text}",
+            DEADLINE_S,
+            since=since,
+        )
 
 
 @dataclass
@@ -201,8 +203,11 @@ class Command:
     @property
     def nodes(self) -> list[str]:
         return [
-            "--bootstrap-controller", self.cluster.controller.address, "--zookeeper", self.cluster.zookeeper.address
-        ]  # fmt: skip
+            "--bootstrap-controller",
+            self.cluster.controller.address,
+            "--zookeeper",
+            self.cluster.zookeeper.address,
+        ]
 
     def stage(self, name: str) -> tuple[int, str, str]:
         """Exit code of `status`, and the state and detail of a stage."""
@@ -415,7 +420,9 @@ def test_status_works_with_apache_kafkas_own_controller(lab: Lab, capsys: pytest
     assert main.main(["migration", "status", "--json", *nodes]) == 0
     status = json.loads(capsys.readouterr().out)
     assert (status["verdict"], status["zk_migration_state"], status["brokers"]) == (
-        "on track", "MIGRATION", {"zk": [0], "kraft": []}
-    )  # fmt: skip
+        "on track",
+        "MIGRATION",
+        {"zk": [0], "kraft": []},
+    )
     assert "1 topics and 3 partitions" in str(status["stages"])
     assert main.main(["migration", "finalize", *nodes]) == 1

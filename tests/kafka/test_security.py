@@ -146,9 +146,14 @@ def test_a_broker_registers_and_a_tool_asks(
         client = tmp_path / "client.properties"
         client.write_text(command_config(protocol, brokers))
         shown = tools.run(
-            tools.METADATA_QUORUM, "--bootstrap-controller", c.address, "--command-config", str(client),
-            "describe", "--status",
-        )  # fmt: skip
+            tools.METADATA_QUORUM,
+            "--bootstrap-controller",
+            c.address,
+            "--command-config",
+            str(client),
+            "describe",
+            "--status",
+        )
         assert re.search(rf"LeaderId: +{CONTROLLER_ID}\b", shown)
 
 

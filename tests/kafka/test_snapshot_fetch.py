@@ -40,11 +40,18 @@ def test_a_broker_that_was_away_too_long(
 ) -> None:
     monkeypatch.setattr(snapshots, "CLEAN_INTERVAL_MS", 200)
     folder, data = tmp_path / "lab", tmp_path / "controller"
-    with Lab(folder) as lab, pykraft.testing.controller(
-        release=LEVELS[version].text, node_id=CONTROLLER_ID, data_directory=data, broker_session_timeout_ms=3_000,
-        metadata_log_max_record_bytes_between_snapshots=2_000, metadata_max_idle_interval_ms=50,
-        metadata_max_retention_bytes=1,
-    ) as c:  # fmt: skip
+    with (
+        Lab(folder) as lab,
+        pykraft.testing.controller(
+            release=LEVELS[version].text,
+            node_id=CONTROLLER_ID,
+            data_directory=data,
+            broker_session_timeout_ms=3_000,
+            metadata_log_max_record_bytes_between_snapshots=2_000,
+            metadata_max_idle_interval_ms=50,
+            metadata_max_retention_bytes=1,
+        ) as c,
+    ):
         broker = start_broker(lab, c, version, {})
         with AdminShell(folder, broker.address, config={"metadata.max.age.ms": "1000"}) as shell:
             shell.call("create_topics", topics=[{"name": TOPIC, "partitions": PARTITIONS, "replication_factor": 1}])

@@ -20,9 +20,10 @@ STEPS = 10
 QUIET_S = 0.5
 CONTROL_APIS = ("LeaderAndIsr", "UpdateMetadata", "StopReplica")
 WITHOUT_TIMERS = {
-    "replica_lag_time_max_ms": 3_600_000, "auto_leader_rebalance_enable": False,
+    "replica_lag_time_max_ms": 3_600_000,
+    "auto_leader_rebalance_enable": False,
     "controller_settings": {"broker_session_timeout_ms": 3_600_000},
-}  # fmt: skip
+}
 
 
 @pytest.fixture(scope="module", params=[True, False], ids=["like-kafka", "default"])
@@ -52,15 +53,17 @@ def draw(rng, m, names):
         return "create", name, [rng.sample(BROKERS, width) for _ in range(2)]
     if rng.random() < (0.1 if stopped else 0.3):
         return draw_start(rng, stopped[0]) if stopped else ("stop", rng.choice(running))
-    return rng.choice([
-        *[("delete_topic", name)] * 2,
-        *[("reassign", name, rng.randrange(2), rng.sample(BROKERS, rng.randint(1, 3)))] * 3,
-        ("reassign", name, rng.randrange(2), None),
-        ("elect_leader", name, rng.randrange(2)),
-        ("fence", rng.choice(running)),
-        ("stale", name, rng.choice(["controller_epoch", "broker_epoch"]), rng.choice(running)),
-        ("failover",),
-    ])  # fmt: skip
+    return rng.choice(
+        [
+            *[("delete_topic", name)] * 2,
+            *[("reassign", name, rng.randrange(2), rng.sample(BROKERS, rng.randint(1, 3)))] * 3,
+            ("reassign", name, rng.randrange(2), None),
+            ("elect_leader", name, rng.randrange(2)),
+            ("fence", rng.choice(running)),
+            ("stale", name, rng.choice(["controller_epoch", "broker_epoch"]), rng.choice(running)),
+            ("failover",),
+        ]
+    )
 
 
 def draw_start(rng, broker_id):

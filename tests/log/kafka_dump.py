@@ -15,10 +15,20 @@ TIMEOUT_S = 120
 def dump(path: Path) -> list[str]:
     """The lines of kafka-dump-log for a segment."""
     done = subprocess.run(
-        [jars.java(), "-cp", jars.class_path("3.9.1"), "kafka.tools.DumpLogSegments",
-         "--cluster-metadata-decoder", "--files", str(path)],
-        capture_output=True, text=True, timeout=TIMEOUT_S, check=True,
-    )  # fmt: skip
+        [
+            jars.java(),
+            "-cp",
+            jars.class_path("3.9.1"),
+            "kafka.tools.DumpLogSegments",
+            "--cluster-metadata-decoder",
+            "--files",
+            str(path),
+        ],
+        capture_output=True,
+        text=True,
+        timeout=TIMEOUT_S,
+        check=True,
+    )
     return done.stdout.splitlines()
 
 

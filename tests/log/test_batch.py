@@ -114,18 +114,28 @@ def described_batch(
     for delta, value in enumerate(values):
         key = None if control_type is None else struct.pack(">hh", 0, control_type)
         body = {
-            "attributes": 0, "timestamp_delta": 0, "offset_delta": delta,
-            "key_length": -1 if key is None else len(key), "key": key,
-            "value_length": len(value), "value": value, "header_count": 0,
-        }  # fmt: skip
+            "attributes": 0,
+            "timestamp_delta": 0,
+            "offset_delta": delta,
+            "key_length": -1 if key is None else len(key),
+            "key": key,
+            "value_length": len(value),
+            "value": value,
+            "header_count": 0,
+        }
         records.append({"length": len(layout.record_body.build(body)), "body": body})
     flags = dict.fromkeys(("delete_horizon", "transactional", "log_append_time"), False)
     covered = {
         "attributes": {"unused": 0, "compression": 0, "control": control_type is not None, **flags},
-        "last_offset_delta": len(values) - 1, "base_timestamp": timestamp_ms, "max_timestamp": timestamp_ms,
-        "producer_id": -1, "producer_epoch": -1, "base_sequence": -1,
-        "record_count": len(values), "records": records,
-    }  # fmt: skip
+        "last_offset_delta": len(values) - 1,
+        "base_timestamp": timestamp_ms,
+        "max_timestamp": timestamp_ms,
+        "producer_id": -1,
+        "producer_epoch": -1,
+        "base_sequence": -1,
+        "record_count": len(values),
+        "records": records,
+    }
     raw = layout.covered.build(covered)
     content = {"leader_epoch": epoch, "magic": 2, "crc": crc32c(raw), "covered": {"data": raw}}
     built: bytes = layout.batch.build({"base_offset": base_offset, "batch_length": len(raw) + 9, "content": content})
@@ -205,9 +215,15 @@ def test_records_with_the_same_lengths_are_checked_as_each_by_itself(
 def described_record(**changes: object) -> bytes:
     """A batch of one record whose body has the changes; its CRC is right."""
     body: dict[str, object] = {
-        "attributes": 0, "timestamp_delta": 0, "offset_delta": 0, "key_length": -1, "key": None,
-        "value_length": 3, "value": b"abc", "header_count": 0,
-    }  # fmt: skip
+        "attributes": 0,
+        "timestamp_delta": 0,
+        "offset_delta": 0,
+        "key_length": -1,
+        "key": None,
+        "value_length": 3,
+        "value": b"abc",
+        "header_count": 0,
+    }
     body.update(changes)
     raw = layout.record_body.build(body)
     record = layout.record.build({"length": len(raw), "body": body})

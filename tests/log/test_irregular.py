@@ -42,9 +42,14 @@ def test_an_irregularity_has_its_value_and_the_offset_of_its_record():
     body = record(0, b"a", delta_ms=-(2**63)) + record(1, b"b", delta_ms=300) + record(0, b"z") + padded
     assert decoded(body, 4) == (
         [b"a", b"b", b"z", b"c"],
-        [("TIMESTAMP_DELTA", str(-(2**63)), "5"), ("TIMESTAMP_DELTA", "300", "6"), ("OFFSET_DELTA", "0", "7"),
-         ("RECORD_ATTRIBUTES", "3", "8"), ("PADDING", "2", "8")],
-    )  # fmt: skip
+        [
+            ("TIMESTAMP_DELTA", str(-(2**63)), "5"),
+            ("TIMESTAMP_DELTA", "300", "6"),
+            ("OFFSET_DELTA", "0", "7"),
+            ("RECORD_ATTRIBUTES", "3", "8"),
+            ("PADDING", "2", "8"),
+        ],
+    )
 
 
 @pytest.mark.parametrize(

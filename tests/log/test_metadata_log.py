@@ -182,8 +182,14 @@ def test_where_epochs_end(log: MetadataLog) -> None:
     fill(log, 3, epoch=2)
     fill(log, 4, epoch=5)
     assert [tuple(log.end_offset_for_epoch(epoch)) for epoch in range(7)] == [
-        (0, 0), (0, 1), (3, 2), (3, 2), (3, 2), (7, 5), (7, 5),
-    ]  # fmt: skip
+        (0, 0),
+        (0, 1),
+        (3, 2),
+        (3, 2),
+        (3, 2),
+        (7, 5),
+        (7, 5),
+    ]
 
 
 def test_the_directory_of_another_topic_is_refused(tmp_path: Path) -> None:

@@ -38,12 +38,20 @@ def test_a_series_is_presented_as_one_batch_with_the_place_of_each_part():
 @pytest.mark.parametrize(
     "other",
     [
-        batch(9, [change()]), batch(11, [change()]), batch(10, [change()], epoch=0), batch(10, [change()], epoch=2),
-        batch(10, [change()], at_ms=11), batch(10, [b"\x01\x04vvv"]), batch(10, [b"\x01\x06vvv"]),
-        batch(10, [b"\x01\x15\0\0"]), batch(10, [change()] * 2), batch(10, [change()])[:-1], b"",
+        batch(9, [change()]),
+        batch(11, [change()]),
+        batch(10, [change()], epoch=0),
+        batch(10, [change()], epoch=2),
+        batch(10, [change()], at_ms=11),
+        batch(10, [b"\x01\x04vvv"]),
+        batch(10, [b"\x01\x06vvv"]),
+        batch(10, [b"\x01\x15\0\0"]),
+        batch(10, [change()] * 2),
+        batch(10, [change()])[:-1],
+        b"",
     ],
     ids=lambda _: "",
-)  # fmt: skip
+)
 def test_a_series_ends_before_any_other_batch_and_has_at_least_three(other):
     batches = series([change()] * 3)
     assert joined.join(b"".join(batches) + other, 0).record_count == 3

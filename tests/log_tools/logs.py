@@ -31,10 +31,17 @@ def topic_id(name):
 
 def topic(name, *assignment):
     partitions = [
-        PartitionRecord(partition_id=number, topic_id=topic_id(name), replicas=ids, isr=ids, leader=ids[0],
-                        leader_epoch=0, partition_epoch=0)
+        PartitionRecord(
+            partition_id=number,
+            topic_id=topic_id(name),
+            replicas=ids,
+            isr=ids,
+            leader=ids[0],
+            leader_epoch=0,
+            partition_epoch=0,
+        )
         for number, ids in enumerate(assignment)
-    ]  # fmt: skip
+    ]
     return [TopicRecord(name=name, topic_id=topic_id(name)), *partitions]
 
 

@@ -89,13 +89,27 @@ def record(folder: Path, release: str) -> Path:
 
 def kafkas_text(release: str, folder: Path, names: list[str], *options: str) -> str:
     """What the release's tool prints of files in a folder, as far as it goes."""
-    command = [jars.java(), "-Dfile.encoding=UTF-8", "-Dstdout.encoding=UTF-8", "-XX:TieredStopAtLevel=1", "-cp",
-               jars.ensure(release), tools.main_class(tools.DUMP_LOG, release), "--cluster-metadata-decoder", *options,
-               "--files", ",".join(names)]  # fmt: skip
+    command = [
+        jars.java(),
+        "-Dfile.encoding=UTF-8",
+        "-Dstdout.encoding=UTF-8",
+        "-XX:TieredStopAtLevel=1",
+        "-cp",
+        jars.ensure(release),
+        tools.main_class(tools.DUMP_LOG, release),
+        "--cluster-metadata-decoder",
+        *options,
+        "--files",
+        ",".join(names),
+    ]
     done = subprocess.run(
-        command, cwd=folder, capture_output=True, timeout=TOOL_TIMEOUT_S, check=False,
+        command,
+        cwd=folder,
+        capture_output=True,
+        timeout=TOOL_TIMEOUT_S,
+        check=False,
         env={**os.environ, "LC_ALL": "C.UTF-8"},
-    )  # fmt: skip
+    )
     return done.stdout.decode()
 
 
@@ -121,26 +135,41 @@ def _requests(connection: Connection, release: str, cluster_id: str) -> list[Mes
     epochs = {broker: _register(connection, release, cluster_id, broker) for broker in BROKERS}
     topics = [
         CreatableTopic(
-            name=f"topic-{number}", num_partitions=number * 4, replication_factor=number,
+            name=f"topic-{number}",
+            num_partitions=number * 4,
+            replication_factor=number,
             configs=[CreatableTopicConfig(name="retention.ms", value=str(number * 1000))],
         )
         for number in (1, 2, 3)
-    ]  # fmt: skip
+    ]
     acls = [
         AclCreation(
-            resource_type=2, resource_name=name, resource_pattern_type=3, principal="User:alice", host="*",
-            operation=3, permission_type=3,
+            resource_type=2,
+            resource_name=name,
+            resource_pattern_type=3,
+            principal="User:alice",
+            host="*",
+            operation=3,
+            permission_type=3,
         )
         for name in ("topic-1", ODD_TEXT)
-    ]  # fmt: skip
+    ]
     client = [EntityData(entity_type="client-id", entity_name=None), EntityData(entity_type="user", entity_name="bob")]
     quotas = [
-        EntryData(entity=client, ops=[OpData(key=key, value=value) for key, value in (
-            ("consumer_byte_rate", 1.0e7), ("producer_byte_rate", 1048576.0), ("request_percentage", 0.1 + 0.2),
-            ("controller_mutation_rate", 1.5e-5),
-        )]),
+        EntryData(
+            entity=client,
+            ops=[
+                OpData(key=key, value=value)
+                for key, value in (
+                    ("consumer_byte_rate", 1.0e7),
+                    ("producer_byte_rate", 1048576.0),
+                    ("request_percentage", 0.1 + 0.2),
+                    ("controller_mutation_rate", 1.5e-5),
+                )
+            ],
+        ),
         EntryData(entity=[EntityData(entity_type="user", entity_name="x")], ops=[OpData("consumer_byte_rate", 0.001)]),
-    ]  # fmt: skip
+    ]
     gone = [EntryData(entity=client, ops=[OpData(key="consumer_byte_rate", remove=True)])]
     scram = ScramCredentialUpsertion(
         name="alice", mechanism=1, iterations=4096, salt=b"salt", salted_password=bytes(32)
@@ -157,10 +186,19 @@ def _requests(connection: Connection, release: str, cluster_id: str) -> list[Mes
         AlterClientQuotasRequestData(entries=quotas),
         AlterClientQuotasRequestData(entries=gone),
         CreateAclsRequestData(creations=acls),
-        DeleteAclsRequestData(filters=[DeleteAclsFilter(
-            resource_type_filter=2, resource_name_filter="topic-1", pattern_type_filter=3, principal_filter=None,
-            host_filter=None, operation=1, permission_type=1,
-        )]),
+        DeleteAclsRequestData(
+            filters=[
+                DeleteAclsFilter(
+                    resource_type_filter=2,
+                    resource_name_filter="topic-1",
+                    pattern_type_filter=3,
+                    principal_filter=None,
+                    host_filter=None,
+                    operation=1,
+                    permission_type=1,
+                )
+            ]
+        ),
         AlterUserScramCredentialsRequestData(upsertions=[scram]),
         AlterUserScramCredentialsRequestData(deletions=[ScramCredentialDeletion(name="alice", mechanism=1)]),
         AllocateProducerIdsRequestData(broker_id=1, broker_epoch=epochs[1]),
@@ -172,18 +210,19 @@ def _requests(connection: Connection, release: str, cluster_id: str) -> list[Mes
         # From 4.4 on.
         ControllerRegistrationRequestData(controller_id=GONE_ID),
         UnregisterControllerRequestData(controller_id=GONE_ID),
-    ]  # fmt: skip
+    ]
 
 
 def _set_config(name: str, values: Mapping[str, str]) -> configs.IncrementalAlterConfigsRequestData:
     """Set one config of some topics."""
     resources = [
         configs.AlterConfigsResource(
-            resource_type=2, resource_name=topic,
+            resource_type=2,
+            resource_name=topic,
             configs=[configs.AlterableConfig(name=name, config_operation=0, value=value)],
         )
         for topic, value in values.items()
-    ]  # fmt: skip
+    ]
     return configs.IncrementalAlterConfigsRequestData(resources=resources)
 
 
@@ -191,18 +230,26 @@ def _register(connection: Connection, release: str, cluster_id: str, broker: int
     features = [
         Feature(name=name, min_supported_version=lowest, max_supported_version=highest)
         for name, lowest, highest in (
-            ("metadata.version", 1, 100), ("kraft.version", 0, 100), ("group.version", 0, 100),
-            ("transaction.version", 0, 100), ("eligible.leader.replicas.version", 0, 100), ("share.version", 0, 100),
+            ("metadata.version", 1, 100),
+            ("kraft.version", 0, 100),
+            ("group.version", 0, 100),
+            ("transaction.version", 0, 100),
+            ("eligible.leader.replicas.version", 0, 100),
+            ("share.version", 0, 100),
             ("streams.version", 0, 100),
         )
-    ]  # fmt: skip
+    ]
     listener = Listener(name="PLAINTEXT", host="127.0.0.1", port=9092 + broker, security_protocol=0)
     has_directories = spec(ApiKey.BROKER_REGISTRATION, release).max_version > 1
     request = BrokerRegistrationRequestData(
-        broker_id=broker, cluster_id=cluster_id, incarnation_id=bytes(15) + bytes([broker + 1]), features=features,
-        listeners=[listener], rack=None if broker else "rack-ü",
+        broker_id=broker,
+        cluster_id=cluster_id,
+        incarnation_id=bytes(15) + bytes([broker + 1]),
+        features=features,
+        listeners=[listener],
+        rack=None if broker else "rack-ü",
         log_dirs=[bytes(8) + b"logdir" + bytes([1, broker])] if has_directories else [],
-    )  # fmt: skip
+    )
     deadline = time.monotonic() + ACTIVE_TIMEOUT_S
     while True:
         answer = _ask(connection, release, request)

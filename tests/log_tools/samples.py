@@ -78,11 +78,20 @@ def partitions_log(topics: int, partitions: int, *, seed: int = 1) -> tuple[byte
         for partition in range(partitions):
             replicas = rng.sample(range(5), factor)
             isr = replicas if rng.random() < 0.97 else replicas[:1]
-            records.append((
-                PartitionRecord(
-                    partition_id=partition, topic_id=topic_id, replicas=replicas, isr=isr, leader=isr[0],
-                    leader_epoch=rng.randrange(9), partition_epoch=rng.randrange(300),
-                    leader_recovery_state=int(rng.random() < 0.01), directories=[directories[one] for one in replicas],
-                ), 1,
-            ))  # fmt: skip
+            records.append(
+                (
+                    PartitionRecord(
+                        partition_id=partition,
+                        topic_id=topic_id,
+                        replicas=replicas,
+                        isr=isr,
+                        leader=isr[0],
+                        leader_epoch=rng.randrange(9),
+                        partition_epoch=rng.randrange(300),
+                        leader_recovery_state=int(rng.random() < 0.01),
+                        directories=[directories[one] for one in replicas],
+                    ),
+                    1,
+                )
+            )
     return leader_change() + batches(records, 1), len(records) + 1

@@ -17,14 +17,17 @@ def found(path, **options):
     return [(each.kind, each.broker, each.offset) for each in open_log(path).diagnose(risks=True, **options)]
 
 
-@pytest.mark.parametrize(("name", "options", "expected"), [
-    ("kafka-killed", {}, [("flapping-broker", 1, 54), ("past-quorum-outage", None, 23)]),
-    ("kafka-killed", {"start": 30, "until": 60}, [("past-fencing", 1, 54)]),
-    ("quorum-outage", {}, [("past-quorum-outage", None, 40)]),
-    ("quorum-outage", {"until": 40}, []),
-    ("controller-drops-heartbeats", {}, [("mass-fencing", None, 19)]),
-    ("endless-roll", {}, [("repeated-stops", 11, 24), ("repeated-stops", 12, 35), ("repeated-stops", 13, 46)]),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("name", "options", "expected"),
+    [
+        ("kafka-killed", {}, [("flapping-broker", 1, 54), ("past-quorum-outage", None, 23)]),
+        ("kafka-killed", {"start": 30, "until": 60}, [("past-fencing", 1, 54)]),
+        ("quorum-outage", {}, [("past-quorum-outage", None, 40)]),
+        ("quorum-outage", {"until": 40}, []),
+        ("controller-drops-heartbeats", {}, [("mass-fencing", None, 19)]),
+        ("endless-roll", {}, [("repeated-stops", 11, 24), ("repeated-stops", 12, 35), ("repeated-stops", 13, 46)]),
+    ],
+)
 def test_recorded_faults(name, options, expected):
     assert found(DATA / "diagnosis" / name, **options) == expected
 
@@ -43,11 +46,14 @@ def test_starts_are_counted_by_incarnation(incarnations, kinds, tmp_path):
     assert [kind for kind, *_ in found(tmp_path)] == kinds
 
 
-@pytest.mark.parametrize(("addresses", "named"), [
-    ([("c0", 9093), ("localhost", 9093), ("localhost", 9093)], [1, 2]),
-    ([("localhost", 9093)] * 3, [0, 1, 2]),
-    ([("localhost", 1), ("localhost", 2), ("127.0.0.1", 3)], []),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("addresses", "named"),
+    [
+        ([("c0", 9093), ("localhost", 9093), ("localhost", 9093)], [1, 2]),
+        ([("localhost", 9093)] * 3, [0, 1, 2]),
+        ([("localhost", 1), ("localhost", 2), ("127.0.0.1", 3)], []),
+    ],
+)
 def test_voters_at_loopback_addresses(addresses, named, tmp_path):
     log = Log(tmp_path)
     voters = VoterSet([VoterNode(ReplicaKey(key, b"d" * 16), {"C": each}) for key, each in enumerate(addresses)])

@@ -70,11 +70,14 @@ def test_rows_of_arrays_that_all_differ(tmp_path: Path, replicas: int) -> None:
     rng = random.Random(replicas)
     partitions = [
         PartitionRecord(
-            partition_id=number, topic_id=rng.randbytes(16), replicas=rng.sample(range(-50, 50), replicas), leader=-1,
+            partition_id=number,
+            topic_id=rng.randbytes(16),
+            replicas=rng.sample(range(-50, 50), replicas),
+            leader=-1,
             directories=[rng.randbytes(16) for _ in range(replicas)],
         )
         for number in range(60)
-    ]  # fmt: skip
+    ]
     values = [encode_record(partition, 1) for partition in partitions]
     path = tmp_path / SEGMENT
     path.write_bytes(encode_batch(values, base_offset=0, leader_epoch=1, timestamp_ms=1))
@@ -111,16 +114,19 @@ def test_compiled_json_is_that_of_the_converters() -> None:
     assert len(seen) > 15
 
 
-@pytest.mark.parametrize(("value", "text"), [
-    (b"", "Error while reading frame version"),
-    (b"\x00", FRAME_VERSION_0),
-    (b"\x02", FRAME_VERSION_2),
-    (b"\x01", "Error while reading type"),
-    (b"\x01\x80\x80\x02\x00", "Value for type was too large."),
-    (b"\x01\x63\x00", "org.apache.kafka.common.errors.UnsupportedVersionException: Unknown metadata id 99"),
-    (b"\x01\x14\x00\x00\x05", "Found 1 byte(s) of garbage after 20"),
-    (b"\x01\x02\x00\x05", "Failed to deserialize record with type 2"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("value", "text"),
+    [
+        (b"", "Error while reading frame version"),
+        (b"\x00", FRAME_VERSION_0),
+        (b"\x02", FRAME_VERSION_2),
+        (b"\x01", "Error while reading type"),
+        (b"\x01\x80\x80\x02\x00", "Value for type was too large."),
+        (b"\x01\x63\x00", "org.apache.kafka.common.errors.UnsupportedVersionException: Unknown metadata id 99"),
+        (b"\x01\x14\x00\x00\x05", "Found 1 byte(s) of garbage after 20"),
+        (b"\x01\x02\x00\x05", "Failed to deserialize record with type 2"),
+    ],
+)
 def test_unreadable_records(value: bytes, text: str) -> None:
     assert payload(12, value, "3.9.1") == f"Error at 12, skipping. {text}"
 

@@ -81,9 +81,11 @@ def test_ids_and_hosts(tmp_path: Path) -> None:
     assert (image.brokers[1].listeners[0].host, image.brokers[1].listeners[0].port) == ("kafka-1", 9092)
     assert image.brokers[2].listeners[0].host == "elsewhere"
     replicas = {
-        replica for topic in image.topics_by_name.values() for partition in topic.partitions.values()
+        replica
+        for topic in image.topics_by_name.values()
+        for partition in topic.partitions.values()
         for replica in (*partition.replicas, *partition.isr, partition.leader)
-    }  # fmt: skip
+    }
     assert replicas == {1, 2, 10}
     assert "node.id=1\n" in (tmp_path / "copy/meta.properties").read_text()
     assert '"leaderId":1,' in (tmp_path / "copy/__cluster_metadata-0/quorum-state").read_text()
@@ -185,8 +187,10 @@ def test_voters_are_mapped_and_anonymised(tmp_path: Path) -> None:
             [(ControlRecordType.KRAFT_VOTERS, voters.encode(0))], base_offset=0, leader_epoch=1, timestamp_ms=1
         )
     )
-    for name, edits, host in (("ids", Edits(node_ids={3000: 1}, hosts={"secret-host": "b:1"}), "b"),
-                              ("names", Edits(node_ids={3000: 1}, anonymise=True), "host-1")):  # fmt: skip
+    for name, edits, host in (
+        ("ids", Edits(node_ids={3000: 1}, hosts={"secret-host": "b:1"}), "b"),
+        ("names", Edits(node_ids={3000: 1}, anonymise=True), "host-1"),
+    ):
         edit(StoredLog.at(source), tmp_path / f"{name}.log", edits)
         ((_, batch),) = iter_file(tmp_path / f"{name}.log")
         (voter,) = VotersRecord.decode(batch.values[0], 0).voters

@@ -81,17 +81,19 @@ def shortened(lines, whole, draw):
     pattern = re.compile("|".join(draw.sample([*WORDS, *whole.names], draw.randrange(1, 4))))
     first, last = sorted(draw.choices(range(len(lines) + 1), k=2))
     chance, width = draw.choice((0.005, 0.05, 0.5)), draw.randrange(150, 400)
-    return draw.choice([
-        lambda: lines[first:],
-        lambda: lines[:last],
-        lambda: [*lines[:first], "...", *lines[last:]],
-        lambda: [each for each in lines if pattern.search(each)],
-        lambda: [each for each in lines if not pattern.search(each)],
-        lambda: [each for each in lines if "NO_OP" not in each],
-        lambda: [each for each in lines if draw.random() > chance],
-        lambda: [each[:width] for each in lines],
-        lambda: [each[: draw.randint(0, len(each))] if draw.random() < chance else each for each in lines],
-    ])()  # fmt: skip
+    return draw.choice(
+        [
+            lambda: lines[first:],
+            lambda: lines[:last],
+            lambda: [*lines[:first], "...", *lines[last:]],
+            lambda: [each for each in lines if pattern.search(each)],
+            lambda: [each for each in lines if not pattern.search(each)],
+            lambda: [each for each in lines if "NO_OP" not in each],
+            lambda: [each for each in lines if draw.random() > chance],
+            lambda: [each[:width] for each in lines],
+            lambda: [each[: draw.randint(0, len(each))] if draw.random() < chance else each for each in lines],
+        ]
+    )()
 
 
 def check_statements(whole, found):
@@ -191,12 +193,15 @@ def test_one_topic_shows_its_outage_and_nothing_about_brokers(run):
     assert not re.search("running|unclean", " ".join(printed))
 
 
-@pytest.mark.parametrize("excerpt", [
-    lambda: [each[:200] for each in lines_of(INCIDENT)],
-    lambda: grep("TOPIC_RECORD|PARTITION_RECORD|REGISTER_BROKER", DATA / "diagnosis/routine"),
-    lambda: grep("FEATURE_LEVEL"),
-    lambda: grep("TRANSACTION|FEATURE_LEVEL|ZK_MIGRATION|REGISTER_", DATA / "diagnosis/kafka-killed"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "excerpt",
+    [
+        lambda: [each[:200] for each in lines_of(INCIDENT)],
+        lambda: grep("TOPIC_RECORD|PARTITION_RECORD|REGISTER_BROKER", DATA / "diagnosis/routine"),
+        lambda: grep("FEATURE_LEVEL"),
+        lambda: grep("TRANSACTION|FEATURE_LEVEL|ZK_MIGRATION|REGISTER_", DATA / "diagnosis/kafka-killed"),
+    ],
+)
 def test_too_little_is_no_verdict(excerpt, run):
     code, [headline], _ = run(excerpt())
     assert (code, headline.startswith("Cannot tell"), "excerpt" in headline) == (2, True, True)
@@ -219,10 +224,18 @@ def test_unreadable_lines_without_an_offset_are_counted(run):
     assert "3 record(s) without an offset" in run([lines[0], *(f"{each[:-2]}, ...}}}}" for each in lines[1:])])[2]
 
 
-@pytest.mark.parametrize(("old", "new"), [
-    ('"data":{"', '"data":{"ofAFork":1,"'), ('"addingReplicas":[]', '"addingReplicas":null'), (',"fenced":true', ""),
-    ("_RECORD", "\x1b[01;31m\x1b[K_RECORD\x1b[m\x1b[K"), ("payload: {", r"payload: \{"), ("payload: ", ""), ("\n", " "),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ('"data":{"', '"data":{"ofAFork":1,"'),
+        ('"addingReplicas":[]', '"addingReplicas":null'),
+        (',"fenced":true', ""),
+        ("_RECORD", "\x1b[01;31m\x1b[K_RECORD\x1b[m\x1b[K"),
+        ("payload: {", r"payload: \{"),
+        ("payload: ", ""),
+        ("\n", " "),
+    ],
+)
 def test_other_fields_colours_and_markup_cost_no_record(old, new, run):
     lines = lines_of(DATA / "diagnosis/empty-disk")
     assert old in (text := "\n".join(lines))

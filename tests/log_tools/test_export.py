@@ -28,8 +28,11 @@ def test_tables(tmp_path: Path) -> None:
     broker = parquet.read_table(tmp_path / "register_broker_record.parquet").to_pylist()[0]
     assert (broker["offset"], broker["version"], broker["brokerId"], broker["rack"]) == (11, 3, 0, "rack-0")
     assert broker["endPoints"][1] == {
-        "name": "SASL_PLAINTEXT", "host": "127.0.0.1", "port": 54899, "securityProtocol": 2,
-    }  # fmt: skip
+        "name": "SASL_PLAINTEXT",
+        "host": "127.0.0.1",
+        "port": 54899,
+        "securityProtocol": 2,
+    }
     assert parquet.read_metadata(tmp_path / "topic_record.parquet").metadata[b"format"] == b"1"
     assert broker["logDirs"] == ["PwjIZ1YjdQKKlwg0IbUzqw"]
 

@@ -205,8 +205,11 @@ def test_a_part_of_the_week(tmp_path, monkeypatch):
 
 
 def tallies(image):
-    return {name: +value if name.endswith("counts") else value for name in vars(PartitionTallies())
-            for value in [getattr(image, name)]}  # fmt: skip
+    return {
+        name: +value if name.endswith("counts") else value
+        for name in vars(PartitionTallies())
+        for value in [getattr(image, name)]
+    }
 
 
 @pytest.mark.parametrize("seed", range(10))

@@ -52,10 +52,15 @@ def test_each_selected_change_has_the_offset_of_its_record(words, offsets, log, 
 def test_a_change_has_old_and_new_values_but_no_secret(log, capsys):
     *_, moved, _, _, secret = found = objects(capsys, "history", log.path)
     assert moved == {
-        "kind": "partition-changed", "text": "a-1: leader 2 → 3, in sync 2 3 → 3", "topic": "a", "partition": 1,
-        "old": {"leader": 2, "isr": [2, 3]}, "new": {"leader": 3, "isr": [3]},
-        "offset": 7, "timestamp_ms": NOON_MS + 2000,
-    }  # fmt: skip
+        "kind": "partition-changed",
+        "text": "a-1: leader 2 → 3, in sync 2 3 → 3",
+        "topic": "a",
+        "partition": 1,
+        "old": {"leader": 2, "isr": [2, 3]},
+        "new": {"leader": 3, "isr": [3]},
+        "offset": 7,
+        "timestamp_ms": NOON_MS + 2000,
+    }
     assert secret["new"] == "[hidden]"
     assert "hunter2" not in str(found)
 

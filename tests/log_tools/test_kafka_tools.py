@@ -32,9 +32,10 @@ pytestmark = [pytest.mark.oracle, pytest.mark.timeout(600)]
 def test_a_log_that_the_releases_controller_writes(release: str, tmp_path: Path) -> None:
     data = record(tmp_path, release)
     names = sorted(
-        str(path.relative_to(data)) for path in (data / METADATA_DIRECTORY).iterdir()
+        str(path.relative_to(data))
+        for path in (data / METADATA_DIRECTORY).iterdir()
         if path.suffix in (".log", ".checkpoint")
-    )  # fmt: skip
+    )
     names += [path.name for path in data.glob("bootstrap.checkpoint")]
     # A release also reads what another one wrote, as far as it understands it.
     (data / SEGMENT).write_bytes(CONTROLLER_LOG.read_bytes())
@@ -51,9 +52,11 @@ KRAFT_1 = f"{7:020d}-{3:010d}.checkpoint"
 def kraft_version_1() -> bytes:
     """The control records of a quorum with kraft.version 1, and one of a type that nobody knows."""
     voter = Voter(
-        voter_id=1, voter_directory_id=bytes(range(16)), endpoints=[Endpoint(name="CONTROLLER", host="h", port=9093)],
+        voter_id=1,
+        voter_directory_id=bytes(range(16)),
+        endpoints=[Endpoint(name="CONTROLLER", host="h", port=9093)],
         kraft_version_feature=KRaftVersionFeature(min_supported_version=0, max_supported_version=1),
-    )  # fmt: skip
+    )
     records = [
         (3, SnapshotHeaderRecord(last_contained_log_timestamp=TIMESTAMP_MS).encode(0)),
         (5, KRaftVersionRecord(kraft_version=1).encode(0)),
@@ -81,11 +84,24 @@ def cut(size: int) -> Callable[[bytearray], None]:
 SOUND = CONTROLLER_LOG.read_bytes()
 PLACES = [position for position, _ in iter_headers(SOUND)]
 GOING_ON = [
-    flip(PLACES[1] + 61 + 12), flip(PLACES[1] + 20), flip(PLACES[2] + 5), flip(PLACES[2] + 13), flip(PLACES[2] + 30),
-    flip(PLACES[2] + 22, 0x10), flip(PLACES[2] + 22, 0x48), flip(PLACES[2] + 45), flip(PLACES[2] + 56),
-    flip(PLACES[2] + 61 + 8, 0x60), flip(PLACES[2] + 61 + 9, 7),
-    cut(len(SOUND) - 1), cut(len(SOUND) - 60), cut(PLACES[4] + 3), cut(PLACES[4] + 17), cut(PLACES[4] + 18), cut(0),
-]  # fmt: skip
+    flip(PLACES[1] + 61 + 12),
+    flip(PLACES[1] + 20),
+    flip(PLACES[2] + 5),
+    flip(PLACES[2] + 13),
+    flip(PLACES[2] + 30),
+    flip(PLACES[2] + 22, 0x10),
+    flip(PLACES[2] + 22, 0x48),
+    flip(PLACES[2] + 45),
+    flip(PLACES[2] + 56),
+    flip(PLACES[2] + 61 + 8, 0x60),
+    flip(PLACES[2] + 61 + 9, 7),
+    cut(len(SOUND) - 1),
+    cut(len(SOUND) - 60),
+    cut(PLACES[4] + 3),
+    cut(PLACES[4] + 17),
+    cut(PLACES[4] + 18),
+    cut(0),
+]
 """Damage that Kafka's tool reads on behind."""
 GIVING_UP = [flip(PLACES[1] + 61), flip(PLACES[2] + 61 + 7, 0x20), flip(PLACES[1] + 60, 2), flip(PLACES[3] + 9, 0xFF)]
 """Damage that ends it with an exception."""

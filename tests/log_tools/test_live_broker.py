@@ -32,8 +32,18 @@ TOPICS = {"during-dual-write": 3, "orders": 8, "payments.v1": 3, "under_score": 
 def test_a_broker_answers_from_a_recorded_log(lab: Lab) -> None:
     folder = lab.folder / "serve"
     folder.mkdir(parents=True)
-    command = [sys.executable, "-m", "pykraft", "log", "serve", str(CONTROLLER_DATA), "--map-id", "2=7",
-               "--map-host", "127.0.0.1:34817=127.0.0.1:19092"]  # fmt: skip
+    command = [
+        sys.executable,
+        "-m",
+        "pykraft",
+        "log",
+        "serve",
+        str(CONTROLLER_DATA),
+        "--map-id",
+        "2=7",
+        "--map-host",
+        "127.0.0.1:34817=127.0.0.1:19092",
+    ]
     server = EventProcess("serve", command, folder)
     lab.own(server)
     server.start()

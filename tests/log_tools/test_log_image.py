@@ -90,9 +90,10 @@ def test_a_log_that_begins_with_a_checkpoint(tmp_path: Path) -> None:
     end = StoredLog.at(checkpoint).checkpoints[0].end
     shutil.copyfile(checkpoint, tmp_path / checkpoint.name)
     rest = [
-        logged.batch.header for logged in StoredLog.at(segment).batches()
+        logged.batch.header
+        for logged in StoredLog.at(segment).batches()
         if logged.batch.header.base_offset >= end.offset
-    ]  # fmt: skip
+    ]
     start = segment.stat().st_size - sum(header.size for header in rest)
     (tmp_path / f"{end.offset:020d}.log").write_bytes(segment.read_bytes()[start:])
     found, whole = (image_to_json(StoredLog.at(path).image()) for path in (tmp_path, segment))
@@ -190,9 +191,12 @@ def test_differences() -> None:
     left = {"a": {"10": 1, "9": 2, "gone": None}, "same": [1, {"x": 2}], "list": [1]}
     right = {"a": {"10": True, "9": 3}, "same": [1, {"x": 2}], "list": [1, 2], "new": {}}
     assert list(differences(left, right)) == [
-        (("a", "gone"), None, ABSENT), (("a", "9"), 2, 3), (("a", "10"), 1, True), (("list",), [1], [1, 2]),
+        (("a", "gone"), None, ABSENT),
+        (("a", "9"), 2, 3),
+        (("a", "10"), 1, True),
+        (("list",), [1], [1, 2]),
         (("new",), ABSENT, {}),
-    ]  # fmt: skip
+    ]
 
 
 def test_bisect_finds_every_point(tmp_path: Path) -> None:
@@ -225,9 +229,11 @@ def test_bisect_finds_every_point(tmp_path: Path) -> None:
 def test_no_point_within_a_transaction(tmp_path: Path) -> None:
     path = tmp_path / SEGMENT
     path.write_bytes(
-        leader_change() + batches([(BeginTransactionRecord(), 0)], 1)
-        + batches([(TopicRecord(name="t", topic_id=bytes([1] * 16)), 0)], 2) + batches([(EndTransactionRecord(), 0)], 3)
-    )  # fmt: skip
+        leader_change()
+        + batches([(BeginTransactionRecord(), 0)], 1)
+        + batches([(TopicRecord(name="t", topic_id=bytes([1] * 16)), 0)], 2)
+        + batches([(EndTransactionRecord(), 0)], 3)
+    )
     assert list(candidates(StoredLog.at(path)).points) == [0, 3]
     with pytest.raises(NotALogError, match="no batch that ends between offsets 1 and 2"):
         candidates(StoredLog.at(path), 1, 2)

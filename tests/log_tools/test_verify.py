@@ -135,8 +135,9 @@ def test_the_files_beside(tmp_path: Path) -> None:
     state.leader_epoch = 0
     write_quorum_state(directory, state)
     assert [(finding.path.name, finding.text.partition(",")[0]) for finding in findings(tmp_path / "data")] == [
-        ("leader-epoch-checkpoint", "the file disagrees with the batches"), ("quorum-state", "leader epoch 0"),
-    ]  # fmt: skip
+        ("leader-epoch-checkpoint", "the file disagrees with the batches"),
+        ("quorum-state", "leader epoch 0"),
+    ]
 
 
 def test_a_log_that_nothing_stands_before(tmp_path: Path) -> None:

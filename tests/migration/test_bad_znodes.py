@@ -33,7 +33,11 @@ DATA: Final[dict[str, dict[str, Any]]] = {
         "removing_replicas": {},
     },
     paths.topic_partition_state("t", 0): {
-        "version": 1, "leader": 0, "leader_epoch": 1, "controller_epoch": 3, "isr": [0, 1],
+        "version": 1,
+        "leader": 0,
+        "leader_epoch": 1,
+        "controller_epoch": 3,
+        "isr": [0, 1],
     },
     STATE: {"version": 1, "leader": 1, "leader_epoch": 1, "controller_epoch": 3, "isr": [1, 0]},
     CONFIG: {"version": 1, "config": {"retention.ms": "1"}},
@@ -45,10 +49,16 @@ DATA: Final[dict[str, dict[str, Any]]] = {
         "acls": [{"principal": "User:a", "permissionType": "Allow", "operation": "Read", "host": "*"}],
     },
     TOKEN: {
-        "version": 3, "owner": "User%3Aa", "tokenRequester": "User%3Aa", "renewers": ["User%3Ab"],
-        "issueTimestamp": 1, "maxTimestamp": 2, "expiryTimestamp": 3, "tokenId": "x",
+        "version": 3,
+        "owner": "User%3Aa",
+        "tokenRequester": "User%3Aa",
+        "renewers": ["User%3Ab"],
+        "issueTimestamp": 1,
+        "maxTimestamp": 2,
+        "expiryTimestamp": 3,
+        "tokenId": "x",
     },
-}  # fmt: skip
+}
 ELSEWHERE: Final[dict[str, bytes | str | None]] = {
     "/brokers/ids/0": '{"version":5,"endpoints":["PLAINTEXT://h:1"]}',
     "/brokers/ids/1": "{}",
@@ -60,8 +70,14 @@ ELSEWHERE: Final[dict[str, bytes | str | None]] = {
 
 INT32, INT64, LONG = 2**40, 2**70, "x" * 40_000
 ODD_PARTITIONS: Final[list[object]] = [
-    {"0": ["a"]}, {"0": None}, {"-1": [0]}, {"0": []}, {str(INT32): [0]}, {"a": [0]}, [],
-]  # fmt: skip
+    {"0": ["a"]},
+    {"0": None},
+    {"-1": [0]},
+    {"0": []},
+    {str(INT32): [0]},
+    {"a": [0]},
+    [],
+]
 NOT_JSON: Final = {"not JSON": "{", "an array": "[]", "a number": "7", "null": "null", "a text": '"x"', "zero": "\0"}
 EMPTY_IS_NONE: Final = (CONFIG, USER, BROKER, ACL, TOKEN)
 """Kafka takes them for an entity without configs, rules or token, too."""
@@ -111,16 +127,31 @@ BAD: Final = [
     *((USER, config(producer_byte_rate=each)) for each in ("nan", "inf", "1e400", "1_0", "٣", "", "ten")),
     (USER, config(**scram(INT32))),
     (USER, config(**{"SCRAM-SHA-256": "salt"})),
-    *((BLOCK, other(BLOCK, **{name: value})) for name, value in (
-        ("block_end", str(INT64)), ("block_end", str(2**63 - 1)), ("block_end", "-5"), ("block_start", "-5"),
-        ("block_start", "2000"), ("broker", INT32), ("broker", "x"),
-    )),
+    *(
+        (BLOCK, other(BLOCK, **{name: value}))
+        for name, value in (
+            ("block_end", str(INT64)),
+            ("block_end", str(2**63 - 1)),
+            ("block_end", "-5"),
+            ("block_start", "-5"),
+            ("block_start", "2000"),
+            ("broker", INT32),
+            ("broker", "x"),
+        )
+    ),
     *((ACL, acl(**each)) for each in ({"operation": "Fly"}, {"principal": "a"}, {"host": LONG})),
-    *((TOKEN, other(TOKEN, **each)) for each in (
-        {"issueTimestamp": INT64}, {"owner": "alice"}, {"renewers": ["bob"]}, {"tokenRequester": "x"}, {"version": 0},
-    )),
+    *(
+        (TOKEN, other(TOKEN, **each))
+        for each in (
+            {"issueTimestamp": INT64},
+            {"owner": "alice"},
+            {"renewers": ["bob"]},
+            {"tokenRequester": "x"},
+            {"version": 0},
+        )
+    ),
     *((paths.CONTROLLER_EPOCH, text) for text in ("x", "-1", "1_0", "٣", str(2**31 - 1), str(INT32), "9" * 5_000)),
-]  # fmt: skip
+]
 
 
 async def registered(h: MigratingController) -> None:

@@ -224,10 +224,15 @@ def test_the_epoch_in_zookeeper_is_above_every_kraft_epoch_in_partition_states()
 
 async def elect_in_zookeeper(server: FakeZooKeeper, broker: int, epoch: str) -> None:
     """What the brokers do when an operator has deleted /controller."""
-    server.tree.multi([
-        Delete(paths.CONTROLLER, ANY_VERSION), SetData(paths.CONTROLLER_EPOCH, epoch.encode(), ANY_VERSION),
-        Create(paths.CONTROLLER, controller(broker).encode()),
-    ], 0, ())  # fmt: skip
+    server.tree.multi(
+        [
+            Delete(paths.CONTROLLER, ANY_VERSION),
+            SetData(paths.CONTROLLER_EPOCH, epoch.encode(), ANY_VERSION),
+            Create(paths.CONTROLLER, controller(broker).encode()),
+        ],
+        0,
+        (),
+    )
 
 
 @pytest.mark.parametrize("still_there", [True, False])

@@ -49,8 +49,10 @@ def test_kafka_escapes_only_the_address_of_an_ip_quota():
 def test_the_config_of_the_default_broker_alone_has_no_name():
     given = {f"/config/brokers/{name}": {"k": "v"} for name in ("1", "<default>", "x")}
     assert [each.message.resource_name for [each] in other_records(ZkContents(broker_configs=given), Random(0))] == [
-        "1", "", "x",
-    ]  # fmt: skip
+        "1",
+        "",
+        "x",
+    ]
 
 
 @pytest.mark.parametrize("entity", [(), (("ip", "1.1.1.1"), ("user", "u")), (("other", "o"),)])

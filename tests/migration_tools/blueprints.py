@@ -112,12 +112,19 @@ class Blueprint:
     def file(self, id_, places):
         """Return the settings in a broker's file."""
         settings = {
-            "broker.id": id_, "zookeeper.connect": places.zookeeper, "inter.broker.protocol.version": self.release,
+            "broker.id": id_,
+            "zookeeper.connect": places.zookeeper,
+            "inter.broker.protocol.version": self.release,
             "log.dirs": ",".join(map(str, self.log_directories(id_, places))),
-            "inter.broker.listener.name": "INTERNAL", "log.cleaner.dedupe.buffer.size": 4 << 20,
-            "num.network.threads": 1, "controller.socket.timeout.ms": 5_000, "replica.fetch.backoff.ms": 200,
-            **self._listeners(id_, places, with_added=self.is_repaired), **self._security(places), **dict(self.static),
-        }  # fmt: skip
+            "inter.broker.listener.name": "INTERNAL",
+            "log.cleaner.dedupe.buffer.size": 4 << 20,
+            "num.network.threads": 1,
+            "controller.socket.timeout.ms": 5_000,
+            "replica.fetch.backoff.ms": 200,
+            **self._listeners(id_, places, with_added=self.is_repaired),
+            **self._security(places),
+            **dict(self.static),
+        }
         optional = {
             "broker.rack": self.has_racks and f"rack-{id_}",
             "zookeeper.session.timeout.ms": self.requested_session_ms,
@@ -146,20 +153,25 @@ class Blueprint:
         settings = {}
         if "SSL" in self.protocol:
             settings |= {
-                "ssl.keystore.type": "PKCS12", "ssl.keystore.location": places.directory / "nodes.p12",
-                "ssl.keystore.password": PASSWORD, "ssl.truststore.type": "PEM",
-                "ssl.truststore.location": places.directory / "nodes.pem", "ssl.client.auth": "required",
-            }  # fmt: skip
+                "ssl.keystore.type": "PKCS12",
+                "ssl.keystore.location": places.directory / "nodes.p12",
+                "ssl.keystore.password": PASSWORD,
+                "ssl.truststore.type": "PEM",
+                "ssl.truststore.location": places.directory / "nodes.pem",
+                "ssl.client.auth": "required",
+            }
         if "SASL" in self.protocol:
             settings |= {
-                "sasl.enabled.mechanisms": "PLAIN", "sasl.mechanism.inter.broker.protocol": "PLAIN",
+                "sasl.enabled.mechanisms": "PLAIN",
+                "sasl.mechanism.inter.broker.protocol": "PLAIN",
                 "listener.name.internal.plain.sasl.jaas.config": LOGIN,
-            }  # fmt: skip
+            }
         if self.has_authorizer:
             settings |= {
                 "authorizer.class.name": "kafka.security.authorizer.AclAuthorizer",
-                "super.users": "User:kafka;User:CN=node", "allow.everyone.if.no.acl.found": "true",
-            }  # fmt: skip
+                "super.users": "User:kafka;User:CN=node",
+                "allow.everyone.if.no.acl.found": "true",
+            }
         return settings
 
     def dynamic(self, id_, places):
@@ -185,9 +197,13 @@ class Blueprint:
 
 
 _STATIC = {
-    "num.partitions": "3", "default.replication.factor": "2", "delete.topic.enable": "false",
-    "auto.leader.rebalance.enable": "false", "log.retention.hours": "72", "compression.type": "lz4",
-}  # fmt: skip
+    "num.partitions": "3",
+    "default.replication.factor": "2",
+    "delete.topic.enable": "false",
+    "auto.leader.rebalance.enable": "false",
+    "log.retention.hours": "72",
+    "compression.type": "lz4",
+}
 
 
 def generate(seed):

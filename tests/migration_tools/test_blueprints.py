@@ -57,12 +57,14 @@ class Planned:
     def _survey(self, controller):
         blueprint, state = self.blueprint, {"leader": 1, "leader_epoch": 0, "controller_epoch": 1, "isr": BROKERS}
         values = {
-            "/cluster/id": {"id": "R0VORVJBVEVELUNMVVNURQ"}, "/controller": {"brokerid": 1}, "/controller_epoch": 1,
+            "/cluster/id": {"id": "R0VORVJBVEVELUNMVVNURQ"},
+            "/controller": {"brokerid": 1},
+            "/controller_epoch": 1,
             f"/brokers/topics/{TOPIC}": {"topic_id": "T1JERVJTLVRPUElDLUlEMQ", "partitions": {"0": BROKERS}},
             f"/brokers/topics/{TOPIC}/partitions/0/state": state,
             f"/config/topics/{TOPIC}": {"config": blueprint.topic_config},
             "/config/brokers/<default>": {"config": blueprint.dynamic(None, self.places)},
-        }  # fmt: skip
+        }
         if "named-broker" in blueprint.changes and not blueprint.is_repaired:
             values[NAMED_BROKER] = {"config": {}}
         for id_ in BROKERS:
@@ -134,10 +136,17 @@ def test_controllers_cannot_be_older_than_the_brokers_protocol_version(tmp_path)
     assert Planned(Blueprint("3.9.1", unclean="file"), tmp_path).findings() == []
 
 
-@pytest.mark.parametrize(("requested_ms", "tick_ms", "expected"), [
-    (90_000, 2_000, "40000"), (None, 500, "10000"), (None, 2_000, "18000"), (7_000, 2_000, "7000"),
-    (4_000, 2_000, "6000"), (8_000, 5_000, "10000"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("requested_ms", "tick_ms", "expected"),
+    [
+        (90_000, 2_000, "40000"),
+        (None, 500, "10000"),
+        (None, 2_000, "18000"),
+        (7_000, 2_000, "7000"),
+        (4_000, 2_000, "6000"),
+        (8_000, 5_000, "10000"),
+    ],
+)
 def test_the_controllers_get_the_session_that_zookeeper_grants(requested_ms, tick_ms, expected, tmp_path):
     planned = Planned(Blueprint(requested_session_ms=requested_ms, tick_ms=tick_ms), tmp_path)
     assert (parse(planned.controller_text)["broker.session.timeout.ms"], planned.findings()) == (expected, [])

@@ -51,20 +51,23 @@ def kerberos(host):
     return {"security.inter.broker.protocol": "SASL_PLAINTEXT", LOGIN: with_keytab(f"kafka/{host}@EXAMPLE", "keytab")}
 
 
-@pytest.mark.parametrize(("settings", "acls", "severity"), [
-    ({}, {}, "blocker"),
-    ({RULES: "DEFAULT", "super.users": "User:kafka"}, {}, None),
-    ({"authorizer.class.name": ""}, {}, None),
-    ({"authorizer.class.name": "com.example.Authorizer"}, {}, "warning"),
-    ({"allow.everyone.if.no.acl.found": "true"}, {}, None),
-    ({"allow.everyone.if.no.acl.found": "true"}, {CLUSTER: [acl("User:other")]}, "blocker"),
-    ({}, {CLUSTER: [acl()]}, None),
-    ({}, {"/kafka-acl-extended/prefixed/Cluster/kafka": [acl("User:*", operation=Operation.ALL)]}, None),
-    ({}, {"/kafka-acl/Topic/*": [acl(operation=Operation.ALL)]}, "blocker"),
-    ({}, {CLUSTER: [acl(operation=Operation.ALTER)]}, "blocker"),
-    ({}, {CLUSTER: [acl("User:*"), acl(permission=PermissionType.DENY)]}, "blocker"),
-    ({}, {CLUSTER: [acl(host="192.0.2.1")]}, "warning"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("settings", "acls", "severity"),
+    [
+        ({}, {}, "blocker"),
+        ({RULES: "DEFAULT", "super.users": "User:kafka"}, {}, None),
+        ({"authorizer.class.name": ""}, {}, None),
+        ({"authorizer.class.name": "com.example.Authorizer"}, {}, "warning"),
+        ({"allow.everyone.if.no.acl.found": "true"}, {}, None),
+        ({"allow.everyone.if.no.acl.found": "true"}, {CLUSTER: [acl("User:other")]}, "blocker"),
+        ({}, {CLUSTER: [acl()]}, None),
+        ({}, {"/kafka-acl-extended/prefixed/Cluster/kafka": [acl("User:*", operation=Operation.ALL)]}, None),
+        ({}, {"/kafka-acl/Topic/*": [acl(operation=Operation.ALL)]}, "blocker"),
+        ({}, {CLUSTER: [acl(operation=Operation.ALTER)]}, "blocker"),
+        ({}, {CLUSTER: [acl("User:*"), acl(permission=PermissionType.DENY)]}, "blocker"),
+        ({}, {CLUSTER: [acl(host="192.0.2.1")]}, "warning"),
+    ],
+)
 def test_a_kerberos_principal_is_checked_against_super_users_and_acls(settings, acls, severity):
     files = {f"c{number}": controller(number) | kerberos(f"c{number}") for number in (0, 1)}
     files["b1"] = BROKER | kerberos("b1") | {RULES: "RULE:[2:$2]"} | settings

@@ -56,25 +56,40 @@ def test_layers_replace_synonyms_and_lose_what_kafka_ignores():
     assert running == {"log.retention.ms": "2", "num.io.threads": "10", "zookeeper.session.timeout.ms": "10000"}
 
 
-@pytest.mark.parametrize(("lines", "dynamic", "expected"), [
-    ("", {"listeners": LISTENERS.replace(",", ", ").lower(), "advertised.listeners": LISTENERS}, {}),
-    ("", {"advertised.listeners": LISTENERS.replace("b1", "lb")}, {"dynamic-differs:advertised.listeners": "blocker"}),
-    ("", {MAP: "PLAINTEXT:PLAINTEXT,SSL:SSL"}, {f"dynamic-hides:{MAP}": "blocker"}),
-    ("", {MAP: "PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:SSL"}, {f"dynamic-hides:{MAP}": "blocker"}),
-    ("", {MAP: "PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:PLAINTEXT"}, {}),
-    ("", {f"{STORE}location": "/old"}, {}),
-    ("", {f"{STORE}location": "/new"}, {f"dynamic-differs:{STORE}location": "blocker"}),
-    ("", {"listener.name.plaintext.ssl.keystore.location": "/new", "ssl.keystore.location": "/ignored"}, {}),
-    (f"{SECRET}=s\n", {f"{STORE}password": encrypted("old")}, {}),
-    (f"{SECRET}=s\n", {f"{STORE}password": encrypted("new")}, {f"dynamic-differs:{STORE}password": "blocker"}),
-    (f"{SECRET}=t\n", {f"{STORE}password": encrypted("new")}, {f"dynamic-at-start:{STORE}password": "warning"}),
-    ("", {"ssl.client.auth": "required"}, {"dynamic-differs:ssl.client.auth": "blocker"}),
-    ("", {"ssl.client.auth": "none", "sasl.enabled.mechanisms": "PLAIN"}, {}),
-    ("ssl.client.auth=required\n", {"listener.name.ssl.ssl.client.auth": "required"},
-     {"dynamic-differs:listener.name.ssl.ssl.client.auth": "blocker"}),
-    ("", {"listener.name.ssl.max.connections": "5", "log.cleaner.threads": "2", "x.y": "z"}, {}),
-    ("", {"num.recovery.threads.per.data.dir": "2"}, {"dynamic-differs:num.recovery.threads.per.data.dir": "warning"}),
-], ids=lambda value: str(value)[:40])  # fmt: skip
+@pytest.mark.parametrize(
+    ("lines", "dynamic", "expected"),
+    [
+        ("", {"listeners": LISTENERS.replace(",", ", ").lower(), "advertised.listeners": LISTENERS}, {}),
+        (
+            "",
+            {"advertised.listeners": LISTENERS.replace("b1", "lb")},
+            {"dynamic-differs:advertised.listeners": "blocker"},
+        ),
+        ("", {MAP: "PLAINTEXT:PLAINTEXT,SSL:SSL"}, {f"dynamic-hides:{MAP}": "blocker"}),
+        ("", {MAP: "PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:SSL"}, {f"dynamic-hides:{MAP}": "blocker"}),
+        ("", {MAP: "PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:PLAINTEXT"}, {}),
+        ("", {f"{STORE}location": "/old"}, {}),
+        ("", {f"{STORE}location": "/new"}, {f"dynamic-differs:{STORE}location": "blocker"}),
+        ("", {"listener.name.plaintext.ssl.keystore.location": "/new", "ssl.keystore.location": "/ignored"}, {}),
+        (f"{SECRET}=s\n", {f"{STORE}password": encrypted("old")}, {}),
+        (f"{SECRET}=s\n", {f"{STORE}password": encrypted("new")}, {f"dynamic-differs:{STORE}password": "blocker"}),
+        (f"{SECRET}=t\n", {f"{STORE}password": encrypted("new")}, {f"dynamic-at-start:{STORE}password": "warning"}),
+        ("", {"ssl.client.auth": "required"}, {"dynamic-differs:ssl.client.auth": "blocker"}),
+        ("", {"ssl.client.auth": "none", "sasl.enabled.mechanisms": "PLAIN"}, {}),
+        (
+            "ssl.client.auth=required\n",
+            {"listener.name.ssl.ssl.client.auth": "required"},
+            {"dynamic-differs:listener.name.ssl.ssl.client.auth": "blocker"},
+        ),
+        ("", {"listener.name.ssl.max.connections": "5", "log.cleaner.threads": "2", "x.y": "z"}, {}),
+        (
+            "",
+            {"num.recovery.threads.per.data.dir": "2"},
+            {"dynamic-differs:num.recovery.threads.per.data.dir": "warning"},
+        ),
+    ],
+    ids=lambda value: str(value)[:40],
+)
 def test_a_dynamic_config_is_a_finding_only_if_a_restart_would_change_its_effect(lines, dynamic, expected):
     assert found(planned({1: broker(1, lines)}), {"1": dynamic}) == expected
 
@@ -145,17 +160,25 @@ def test_acls_that_no_broker_reads_need_no_authorizer():
     ]
 
 
-@pytest.mark.parametrize(("facts", "name", "last", "severity"), [
-    ({"unclean_topics": ["t"]}, UNCLEAN, 8, "blocker"),
-    ({"client_entities": {"/config/users/a": ["controller_mutation_rate"]}}, "controller_mutation_rate", 4, "blocker"),
-    ({"client_entities": {"/config/users/a": ["producer_byte_rate"]}}, "quotas", 4, "warning"),
-    ({"client_entities": {"/config/users/CN%3Da": ["SCRAM-SHA-256"]}}, "entity-names", 5, "warning"),
-    ({"client_entities": {"/config/clients/<default>": ["producer_byte_rate"]}}, "entity-names", 5, "warning"),
-    ({"has_acls": True}, "acls", 4, "warning"),
-    ({"secrets": [f"/config/brokers/1: {STORE}password"]}, "secrets", 4, "warning"),
-    ({"has_producer_ids": True}, "producer-ids", 5, "warning"),
-    ({"deleted_topics": ["t"]}, "pending-deletions", 5, "warning"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("facts", "name", "last", "severity"),
+    [
+        ({"unclean_topics": ["t"]}, UNCLEAN, 8, "blocker"),
+        (
+            {"client_entities": {"/config/users/a": ["controller_mutation_rate"]}},
+            "controller_mutation_rate",
+            4,
+            "blocker",
+        ),
+        ({"client_entities": {"/config/users/a": ["producer_byte_rate"]}}, "quotas", 4, "warning"),
+        ({"client_entities": {"/config/users/CN%3Da": ["SCRAM-SHA-256"]}}, "entity-names", 5, "warning"),
+        ({"client_entities": {"/config/clients/<default>": ["producer_byte_rate"]}}, "entity-names", 5, "warning"),
+        ({"has_acls": True}, "acls", 4, "warning"),
+        ({"secrets": [f"/config/brokers/1: {STORE}password"]}, "secrets", 4, "warning"),
+        ({"has_producer_ids": True}, "producer-ids", 5, "warning"),
+        ({"deleted_topics": ["t"]}, "pending-deletions", 5, "warning"),
+    ],
+)
 def test_what_older_controllers_lose_is_named_up_to_the_last_such_release(facts, name, last, severity):
     cluster, id_ = planned({1: broker(1, version="3.4")}), f"controller-release:{name}"
     assert id_ not in found(cluster)

@@ -70,23 +70,46 @@ TREE_CASES: dict[str, tuple[str, Callable[[TreeDump], None]]] = {
     "kraft controller": ("kraft-controller", lambda tree: change(tree, "/controller", kraftControllerEpoch=3)),
     "null migration": ("null-migration", lambda tree: put(tree, "/migration", None)),
     "migration of another version": ("null-migration", lambda tree: put(tree, "/migration", {"version": 1})),
-    "stale migration": ("stale-migration", lambda tree: put(tree, "/migration", {
-        "version": 0, "kraft_controller_id": 3000, "kraft_controller_epoch": 2, "kraft_metadata_offset": 9,
-        "kraft_metadata_epoch": 2})),
+    "stale migration": (
+        "stale-migration",
+        lambda tree: put(
+            tree,
+            "/migration",
+            {
+                "version": 0,
+                "kraft_controller_id": 3000,
+                "kraft_controller_epoch": 2,
+                "kraft_metadata_offset": 9,
+                "kraft_metadata_epoch": 2,
+            },
+        ),
+    ),
     "topic without id": ("topic-without-id", lambda tree: change(tree, TOPIC, topic_id=None)),
     "topic id broken": ("topic-id-broken", lambda tree: change(tree, TOPIC, topic_id="no")),
-    "topic id twice": ("topic-id-twice", lambda tree: change(
-        tree, TOPIC, topic_id=json.loads(tree["/brokers/topics/under_score"].data or b"")["topic_id"])),
+    "topic id twice": (
+        "topic-id-twice",
+        lambda tree: change(
+            tree, TOPIC, topic_id=json.loads(tree["/brokers/topics/under_score"].data or b"")["topic_id"]
+        ),
+    ),
     "topic not JSON": ("broken-znode", lambda tree: put(tree, TOPIC, b"{")),
     "config not JSON": ("broken-znode", lambda tree: put(tree, "/config/topics/orders", b"[")),
-    "acl of an unknown kind": ("broken-znode", lambda tree: put(tree, "/kafka-acl/Topic/orders", {
-        "version": 1,
-        "acls": [{"principal": "User:a", "permissionType": "Perhaps", "operation": "Read", "host": "*"}]})),
+    "acl of an unknown kind": (
+        "broken-znode",
+        lambda tree: put(
+            tree,
+            "/kafka-acl/Topic/orders",
+            {
+                "version": 1,
+                "acls": [{"principal": "User:a", "permissionType": "Perhaps", "operation": "Read", "host": "*"}],
+            },
+        ),
+    ),
     "broker gone": ("broker-with-replicas-missing", lambda tree: drop(tree, "/brokers/ids/1")),
     "reassignment": ("reassignment", lambda tree: change(tree, TOPIC, adding_replicas={"0": [2]})),
     "reassignment asked for": ("reassignment", lambda tree: put(tree, "/admin/reassign_partitions", {"version": 1})),
     "state missing": ("partition-without-state", lambda tree: drop(tree, f"{TOPIC}/partitions/0/state")),
-}  # fmt: skip
+}
 
 
 @pytest.mark.parametrize("case", TREE_CASES)
@@ -99,10 +122,18 @@ def test_each_precondition_in_zookeeper(case: str) -> None:
     assert all(finding.problem and finding.remedy and finding.subject for finding in findings)
 
 
-@pytest.mark.parametrize(("own", "dynamic", "static", "is_warned"), [
-    (None, None, None, False), (3, None, None, True), (2, None, None, False), (None, 3, "2", True),
-    (None, 2, "3", False), (None, None, "3", True), (1, 3, "3", False),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("own", "dynamic", "static", "is_warned"),
+    [
+        (None, None, None, False),
+        (3, None, None, True),
+        (2, None, None, False),
+        (None, 3, "2", True),
+        (None, 2, "3", False),
+        (None, None, "3", True),
+        (1, 3, "3", False),
+    ],
+)
 def test_topics_that_cannot_spare_a_replica_are_warned_of(
     own: int | None, dynamic: int | None, static: str | None, is_warned: bool
 ) -> None:
@@ -127,13 +158,17 @@ def test_a_deletion_that_is_pending_is_a_warning_and_its_topic_is_left_alone() -
 
 
 def test_what_may_not_be_read_or_written_is_named() -> None:
-    findings, _ = check_zookeeper(Survey(
-        tree=recorded(), refused={"/config/users/alice": ZkCode.NO_AUTH},
-        acls={"/controller": WORLD_ALL, "/controller_epoch": CREATOR_ALL_WORLD_READ},
-    ))  # fmt: skip
+    findings, _ = check_zookeeper(
+        Survey(
+            tree=recorded(),
+            refused={"/config/users/alice": ZkCode.NO_AUTH},
+            acls={"/controller": WORLD_ALL, "/controller_epoch": CREATOR_ALL_WORLD_READ},
+        )
+    )
     assert [(finding.code, finding.subject) for finding in findings] == [
-        ("zookeeper-no-auth", "/config/users/alice"), ("zookeeper-acl", "/controller_epoch"),
-    ]  # fmt: skip
+        ("zookeeper-no-auth", "/config/users/alice"),
+        ("zookeeper-acl", "/controller_epoch"),
+    ]
 
 
 def test_with_a_login_its_own_znodes_are_open() -> None:
@@ -154,27 +189,39 @@ def test_a_migration_under_way_and_its_facts() -> None:
 
 PLAIN = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="n" password="p" user_n="p";'
 LOGIN = {
-    "super.users": "User:n", "sasl.enabled.mechanisms": "PLAIN", "sasl.mechanism.controller.protocol": "PLAIN",
+    "super.users": "User:n",
+    "sasl.enabled.mechanisms": "PLAIN",
+    "sasl.mechanism.controller.protocol": "PLAIN",
     "listener.name.controller.plain.sasl.jaas.config": PLAIN,
     "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
-}  # fmt: skip
+}
 BROKER = {
-    **LOGIN, "broker.id": "0", "zookeeper.connect": CONNECT, "inter.broker.protocol.version": "3.9",
-    "zookeeper.metadata.migration.enable": "true", "controller.quorum.voters": "3000@c:9093",
-    "controller.listener.names": "CONTROLLER", "listeners": "PLAINTEXT://:9092,SASL_PLAINTEXT://:9094",
-    "log.dirs": "/data/1", "authorizer.class.name": "kafka.security.authorizer.AclAuthorizer",
+    **LOGIN,
+    "broker.id": "0",
+    "zookeeper.connect": CONNECT,
+    "inter.broker.protocol.version": "3.9",
+    "zookeeper.metadata.migration.enable": "true",
+    "controller.quorum.voters": "3000@c:9093",
+    "controller.listener.names": "CONTROLLER",
+    "listeners": "PLAINTEXT://:9092,SASL_PLAINTEXT://:9094",
+    "log.dirs": "/data/1",
+    "authorizer.class.name": "kafka.security.authorizer.AclAuthorizer",
     "delegation.token.secret.key": "key",
-}  # fmt: skip
+}
 CONTROLLER = {
-    **LOGIN, "process.roles": "controller", "node.id": "3000", "zookeeper.connect": CONNECT,
-    "zookeeper.metadata.migration.enable": "true", "controller.quorum.voters": "3000@c:9093",
-    "controller.listener.names": "CONTROLLER", "listeners": "CONTROLLER://:9093",
+    **LOGIN,
+    "process.roles": "controller",
+    "node.id": "3000",
+    "zookeeper.connect": CONNECT,
+    "zookeeper.metadata.migration.enable": "true",
+    "controller.quorum.voters": "3000@c:9093",
+    "controller.listener.names": "CONTROLLER",
+    "listeners": "CONTROLLER://:9093",
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-    "delegation.token.secret.key": "key", "inter.broker.protocol.version": "3.9-IV0",
-}  # fmt: skip
-FILES = {
-    "b0": BROKER, "b1": {**BROKER, "broker.id": "1"}, "b2": {**BROKER, "broker.id": "2"}, "controller": CONTROLLER
-}  # fmt: skip
+    "delegation.token.secret.key": "key",
+    "inter.broker.protocol.version": "3.9-IV0",
+}
+FILES = {"b0": BROKER, "b1": {**BROKER, "broker.id": "1"}, "b2": {**BROKER, "broker.id": "2"}, "controller": CONTROLLER}
 
 
 def facts(**changes: Any) -> SurveyedCluster:
@@ -221,7 +268,7 @@ def test_c27_healthy_files_have_no_findings() -> None:
         ("combined-node", "controller", {"process.roles": "broker,controller"}),
         ("node-id", "controller", {"node.id": None}),
     ],
-)  # fmt: skip
+)
 def test_each_precondition_in_properties(code: str, file: str, changes: dict[str, str | None]) -> None:
     changed = {key: value for key, value in {**FILES[file], **changes}.items() if value is not None}
     secrets = "password.encoder.secret" in changes
@@ -256,7 +303,7 @@ def test_secrets_in_zookeeper_need_their_key_on_their_broker_and_the_controllers
     findings = check_properties(FILES, msgspec.structs.replace(found, replicas={}), CONNECT)
     assert [(finding.code, finding.subject) for finding in findings] == [
         ("password-encoder", name) for name in ("b0", "controller")
-    ]  # fmt: skip
+    ]
 
 
 def test_a_broker_that_nobody_named_is_a_warning() -> None:
@@ -287,16 +334,20 @@ def kraft_mode(**changes: str) -> dict[str, str]:
     """Broker 0 after its restart in KRaft mode."""
     old = ("zookeeper.connect", "zookeeper.metadata.migration.enable", "broker.id")
     return {key: value for key, value in BROKER.items() if key not in old} | {
-        "process.roles": "broker", "node.id": "0", "authorizer.class.name": STANDARD_AUTHORIZER, **changes
-    }  # fmt: skip
+        "process.roles": "broker",
+        "node.id": "0",
+        "authorizer.class.name": STANDARD_AUTHORIZER,
+        **changes,
+    }
 
 
 def test_c66_a_control_plane_listener_stays_while_migrating_and_goes_with_kraft_mode() -> None:
     """KAFKA-17788, 17790."""
     control = {
-        "control.plane.listener.name": "CONTROL", "listeners": f"{BROKER['listeners']},CONTROL://:9095",
+        "control.plane.listener.name": "CONTROL",
+        "listeners": f"{BROKER['listeners']},CONTROL://:9095",
         "listener.security.protocol.map": f"{BROKER['listener.security.protocol.map']},CONTROL:PLAINTEXT",
-    }  # fmt: skip
+    }
     found = check_properties({**FILES, "b0": {**BROKER, **control}}, facts(), CONNECT)
     assert (codes(found), codes(found, Severity.WARNING)) == ([], ["control-plane-listener"])
     left = kraft_mode(**{"control.plane.listener.name": "CONTROL"})
@@ -347,9 +398,10 @@ def test_c16_what_a_level_has_no_record_for_is_named(version: str, missing: str 
 
 INTERNAL = {"inter.broker.listener.name": "INTERNAL"}
 SECURE = {
-    "inter.broker.listener.name": "SASL_PLAINTEXT", "sasl.mechanism.inter.broker.protocol": "PLAIN",
+    "inter.broker.listener.name": "SASL_PLAINTEXT",
+    "sasl.mechanism.inter.broker.protocol": "PLAIN",
     "listener.name.sasl_plaintext.plain.sasl.jaas.config": PLAIN,
-}  # fmt: skip
+}
 MAP = "listener.security.protocol.map"
 
 

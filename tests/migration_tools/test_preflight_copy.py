@@ -42,19 +42,23 @@ async def found(znodes, controller=None):
     return check_zookeeper(await survey(cluster(znodes).connect()), controller)[0]
 
 
-@pytest.mark.parametrize(("path", "text", "words"), [
-    ("/config/topics/clicks", config(follower__replication__throttled__replicas=LONG), "remove the throttle"),
-    ("/config/brokers/<default>", config(log__cleaner__threads=LONG), "log.cleaner.threads"),
-    ("/config/brokers/broker07", config(leader__replication__throttled__rate="1"), "no broker id"),
-    ("/config/clients/100%", config(), "escape"),
-    ("/latest_producer_id_block", '{"broker":1,"block_start":0,"block_end":999}', "strings"),
-    ("/config/users/ann", config(consumer_byte_rate="9", ticket="OPS-1"), "ticket"),
-    ("/config/users/ann/clients/app", config(consumer_byte_rate="many"), "not a number"),
-    ("/config/ips/10.0.0.1", config(connection_creation_rate=""), "not a number"),
-    ("/config/users/ann", config(**{"SCRAM-SHA-512": "salt"}), "SCRAM"),
-    ("/kafka-acl-extended/prefixed/Topic/c", acl(host=LONG), "does not fit"),
-    ("/brokers/topics/bare", '{"topic_id":"AAAAAAAAAAAAAAAAAAAABw","partitions":{"0":[]}}', "no replicas"),
-], ids=lambda value: value[:30])  # fmt: skip
+@pytest.mark.parametrize(
+    ("path", "text", "words"),
+    [
+        ("/config/topics/clicks", config(follower__replication__throttled__replicas=LONG), "remove the throttle"),
+        ("/config/brokers/<default>", config(log__cleaner__threads=LONG), "log.cleaner.threads"),
+        ("/config/brokers/broker07", config(leader__replication__throttled__rate="1"), "no broker id"),
+        ("/config/clients/100%", config(), "escape"),
+        ("/latest_producer_id_block", '{"broker":1,"block_start":0,"block_end":999}', "strings"),
+        ("/config/users/ann", config(consumer_byte_rate="9", ticket="OPS-1"), "ticket"),
+        ("/config/users/ann/clients/app", config(consumer_byte_rate="many"), "not a number"),
+        ("/config/ips/10.0.0.1", config(connection_creation_rate=""), "not a number"),
+        ("/config/users/ann", config(**{"SCRAM-SHA-512": "salt"}), "SCRAM"),
+        ("/kafka-acl-extended/prefixed/Topic/c", acl(host=LONG), "does not fit"),
+        ("/brokers/topics/bare", '{"topic_id":"AAAAAAAAAAAAAAAAAAAABw","partitions":{"0":[]}}', "no replicas"),
+    ],
+    ids=lambda value: value[:30],
+)
 async def test_znode_that_the_copy_fails_on_is_a_blocker(path, text, words):
     (finding,) = [each for each in blockers(await found({path: text})) if each.code == "copy-fails"]
     assert finding.subject == path
@@ -82,16 +86,24 @@ async def test_znodes_of_other_services_and_notifications_are_not_read():
     assert server.unused_faults == reads
 
 
-@pytest.mark.parametrize(("path", "text", "id_", "severity"), [
-    ("/kafka-acl/Topic/a/b", acl("Deny"), "acl-left-behind:/kafka-acl/Topic/a/b", "blocker"),
-    ("/kafka-acl-extended/prefixed/User/x/y", acl(),
-     "acl-left-behind:/kafka-acl-extended/prefixed/User/x/y", "blocker"),
-    ("/kafka-acl/Schema/s", acl(), "acl-left-behind:/kafka-acl/Schema/s", "blocker"),
-    ("/config/topics/gone", config(retention__ms="1"), "config-left-behind:/config/topics/gone", "warning"),
-    ("/config/topics/gone", "{", "config-left-behind:/config/topics/gone", "warning"),
-    ("/brokers/topics/clicks/owner", b"\xff", "znode-left-behind:/brokers/topics/clicks/owner", "warning"),
-    ("/consumers/etl/offsets/clicks/0", "17", "consumers-left-behind:/consumers/etl", "warning"),
-], ids=lambda value: value[:30])  # fmt: skip
+@pytest.mark.parametrize(
+    ("path", "text", "id_", "severity"),
+    [
+        ("/kafka-acl/Topic/a/b", acl("Deny"), "acl-left-behind:/kafka-acl/Topic/a/b", "blocker"),
+        (
+            "/kafka-acl-extended/prefixed/User/x/y",
+            acl(),
+            "acl-left-behind:/kafka-acl-extended/prefixed/User/x/y",
+            "blocker",
+        ),
+        ("/kafka-acl/Schema/s", acl(), "acl-left-behind:/kafka-acl/Schema/s", "blocker"),
+        ("/config/topics/gone", config(retention__ms="1"), "config-left-behind:/config/topics/gone", "warning"),
+        ("/config/topics/gone", "{", "config-left-behind:/config/topics/gone", "warning"),
+        ("/brokers/topics/clicks/owner", b"\xff", "znode-left-behind:/brokers/topics/clicks/owner", "warning"),
+        ("/consumers/etl/offsets/clicks/0", "17", "consumers-left-behind:/consumers/etl", "warning"),
+    ],
+    ids=lambda value: value[:30],
+)
 async def test_what_the_copy_leaves_behind_is_named(path, text, id_, severity):
     assert [(each.id, each.severity) for each in await found({path: text})] == [(id_, severity)]
 
@@ -113,10 +125,12 @@ async def test_topic_with_the_name_of_the_metadata_log_is_a_blocker():
 
 async def test_survey_has_the_features_that_older_controllers_lose():
     znodes = {
-        "/config/topics/clicks": config(unclean__leader__election__enable="True"), "/admin/delete_topics/old": "",
-        "/config/users/ann/clients/app": config(controller_mutation_rate="5"), "/config/clients/idle": config(),
+        "/config/topics/clicks": config(unclean__leader__election__enable="True"),
+        "/admin/delete_topics/old": "",
+        "/config/users/ann/clients/app": config(controller_mutation_rate="5"),
+        "/config/clients/idle": config(),
         "/latest_producer_id_block": '{"broker":1,"block_start":"0","block_end":"999"}',
-    }  # fmt: skip
+    }
     _, facts = check_zookeeper(await survey(cluster(znodes).connect()))
     assert (facts.unclean_topics, facts.deleted_topics, facts.has_producer_ids) == (["clicks"], ["old"], True)
     assert facts.client_entities == {"/config/users/ann/clients/app": ["controller_mutation_rate"]}

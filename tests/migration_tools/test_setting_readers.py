@@ -19,13 +19,16 @@ def test_every_key_has_a_group_and_every_pattern_a_key():
         assert [each for each in group.patterns.split() if not any(fnmatchcase(key, each) for key in keys)] == []
 
 
-@pytest.mark.parametrize(("key", "value", "expected"), [
-    ("super.users", "User:CN=a,O=b", False),
-    ("ssl.key.password", "${env:PASSWORD}", False),
-    ("ldap.java.naming.security.credentials", "x", True),
-    ("ssl.keystore.location", "/a.jksssl.keystore.password=x", True),
-    ("sasl.oauthbearer.token.endpoint.url", "https://user:x@idp.example/token", True),
-    ("listeners", "A://a:1,B://[::1]:2", False),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("key", "value", "expected"),
+    [
+        ("super.users", "User:CN=a,O=b", False),
+        ("ssl.key.password", "${env:PASSWORD}", False),
+        ("ldap.java.naming.security.credentials", "x", True),
+        ("ssl.keystore.location", "/a.jksssl.keystore.password=x", True),
+        ("sasl.oauthbearer.token.endpoint.url", "https://user:x@idp.example/token", True),
+        ("listeners", "A://a:1,B://[::1]:2", False),
+    ],
+)
 def test_which_values_are_secret(key, value, expected):
     assert is_secret(key, value) is expected

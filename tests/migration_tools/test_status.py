@@ -47,9 +47,11 @@ def test_what_to_do_for_migration_mode() -> None:
     assert found.state is StageState.BLOCKED
     assert found.steps[0].startswith("add to the server.properties of brokers 11, 12 and 10, and do a rolling restart")
     assert {
-        "  zookeeper.metadata.migration.enable=true", "  controller.quorum.voters=1@c:9091,2@c:9092",
-        "  controller.listener.names=C", "  inter.broker.protocol.version=3.9-IV0",
-    } <= set(found.steps)  # fmt: skip
+        "  zookeeper.metadata.migration.enable=true",
+        "  controller.quorum.voters=1@c:9091,2@c:9092",
+        "  controller.listener.names=C",
+        "  inter.broker.protocol.version=3.9-IV0",
+    } <= set(found.steps)
 
 
 def test_what_to_do_for_kraft_mode() -> None:
@@ -57,8 +59,10 @@ def test_what_to_do_for_kraft_mode() -> None:
     found = stage_of(StageName.KRAFT_BROKERS, image)
     assert found.state is StageState.WAITING
     assert found.steps[:3] == (
-        "change the server.properties of broker 10, and restart it:", "  process.roles=broker", "  node.id=10",
-    )  # fmt: skip
+        "change the server.properties of broker 10, and restart it:",
+        "  process.roles=broker",
+        "  node.id=10",
+    )
     assert stage_of(StageName.FINALIZED, image).steps == ()
 
 

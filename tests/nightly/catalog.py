@@ -48,8 +48,11 @@ def _collected():
     with tempfile.NamedTemporaryFile() as listing:
         done = subprocess.run(
             [sys.executable, "-m", "pytest", "-qq", "--collect-only", f"--listing={listing.name}"],
-            cwd=HOME, env=os.environ | nightly_environment(0), capture_output=True, text=True,
-        )  # fmt: skip
+            cwd=HOME,
+            env=os.environ | nightly_environment(0),
+            capture_output=True,
+            text=True,
+        )
         if done.returncode:
             sys.exit(f"{done.stdout}{done.stderr}pytest could not collect the tests")
         return [Entry(*each) for each in json.loads(Path(listing.name).read_text())]

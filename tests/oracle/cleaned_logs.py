@@ -58,10 +58,16 @@ class History:
         self.lines += [f"time {self.now_ms}", " ".join(["open", *(f"{key} {each}" for key, each in configs.items())])]
         self.log = self._new_log()
         steps = {
-            self._write: 12, self._end_transaction: 4, self._commit: 5, self._wait: 5, self._clean: 4,
-            self._expire: 0.5, self._truncate: rng.choice((0, 1)), self._copy: rng.choice((0, 0.4)),
+            self._write: 12,
+            self._end_transaction: 4,
+            self._commit: 5,
+            self._wait: 5,
+            self._clean: 4,
+            self._expire: 0.5,
+            self._truncate: rng.choice((0, 1)),
+            self._copy: rng.choice((0, 0.4)),
             self._delete: self.deletes_records,
-        }  # fmt: skip
+        }
         for step in rng.choices(list(steps), list(steps.values()), k=STEPS):
             step()
 
@@ -257,8 +263,11 @@ def kafkas_results(version, histories, directory):
     done = subprocess.run(
         [jars.java(), "-XX:TieredStopAtLevel=1", "-cp", jars.ensure(version), str(SOURCE), str(directory)],
         input="".join(f"{line}\n" for each in histories for line in each.lines),
-        capture_output=True, text=True, timeout=TIMEOUT_S, check=False,
-    )  # fmt: skip
+        capture_output=True,
+        text=True,
+        timeout=TIMEOUT_S,
+        check=False,
+    )
     assert done.returncode == 0, done.stderr[-3000:]
     results = (
         json.loads(line.removeprefix("result ")) for line in done.stdout.split("\n") if line.startswith("result ")

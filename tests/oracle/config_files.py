@@ -198,10 +198,18 @@ class Generator:
             outside = self.folder.parent / "outside"
             outside.write_text("number=4")
             settings["num.partitions"] = self.pick(
-                f"${{{env}:NUMBER}}", f"${{{env}:UNSET}}", f"${{{env}:path:NUMBER}}", f"${{{file}:number}}",
-                f"${{{file}:{self.folder}/secrets:absent}}", f"${{{file}:{self.folder}/absent:number}}",
-                f"${{{file}:{self.folder}/../outside:number}}", f"${{{directory}:{self.folder}:number}}",
-                f"${{{directory}:{self.folder}:./number}}", f"${{{directory}:{self.folder}/absent:number}}",
-                "${other:NUMBER}", f"${{{env}:NUMBER", f"${{{env}:NUMBER}}${{{env}:NUMBER}}",
-            )  # fmt: skip
+                f"${{{env}:NUMBER}}",
+                f"${{{env}:UNSET}}",
+                f"${{{env}:path:NUMBER}}",
+                f"${{{file}:number}}",
+                f"${{{file}:{self.folder}/secrets:absent}}",
+                f"${{{file}:{self.folder}/absent:number}}",
+                f"${{{file}:{self.folder}/../outside:number}}",
+                f"${{{directory}:{self.folder}:number}}",
+                f"${{{directory}:{self.folder}:./number}}",
+                f"${{{directory}:{self.folder}/absent:number}}",
+                "${other:NUMBER}",
+                f"${{{env}:NUMBER",
+                f"${{{env}:NUMBER}}${{{env}:NUMBER}}",
+            )
         return settings

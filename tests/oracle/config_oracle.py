@@ -17,8 +17,12 @@ def read_by_kafka(version, paths, environment=None, keys=()):
     """Return the oracle's results for these files. `keys` are its arguments."""
     done = subprocess.run(
         [jars.java(), "-XX:TieredStopAtLevel=1", "-cp", jars.ensure(version), str(SOURCE), *keys],
-        input="".join(f"{path}\n" for path in paths), env=os.environ | (environment or {}),
-        capture_output=True, text=True, timeout=TIMEOUT_S, check=False,
-    )  # fmt: skip
+        input="".join(f"{path}\n" for path in paths),
+        env=os.environ | (environment or {}),
+        capture_output=True,
+        text=True,
+        timeout=TIMEOUT_S,
+        check=False,
+    )
     assert done.returncode == 0, done.stderr
     return [json.loads(line.removeprefix("result ")) for line in done.stdout.split("\n") if line.startswith("result ")]

@@ -52,10 +52,16 @@ ONLY_BEFORE_4: Final = frozenset({"GroupMetadataKey", "GroupMetadataValue", "Off
 # fields, or number the versions of keys in another way.
 ONLY_IN_NEWEST: Final = frozenset({"TransactionLogValue"}) | {
     f"ConsumerGroup{name}{part}"
-    for name in ("Metadata", "MemberMetadata", "TargetAssignmentMetadata", "TargetAssignmentMember",
-                 "CurrentMemberAssignment", "RegularExpression")
+    for name in (
+        "Metadata",
+        "MemberMetadata",
+        "TargetAssignmentMetadata",
+        "TargetAssignmentMember",
+        "CurrentMemberAssignment",
+        "RegularExpression",
+    )
     for part in ("Key", "Value")
-}  # fmt: skip
+}
 # Classes with another layout in a release, and the difference: they are not compared with it.
 OTHER_LAYOUT: Final[dict[str, dict[str, str]]] = {
     "3.4.1": {

@@ -85,22 +85,40 @@ def records():
         "i", "r", "c", "/h", frozenset("t"), "p", 9, "range", ClassicProtocols(8, (("n", b"\1"),))
     )
     state = State(
-        5, -6, 4, 77, {"m": subscription}, {"m": Ownership(3, 2, MemberState.UNREVOKED, {}, {partition: 1})},
-        {"m": frozenset([partition])}, {"p": Matches(frozenset("u"), 11, 12)},
-    )  # fmt: skip
+        5,
+        -6,
+        4,
+        77,
+        {"m": subscription},
+        {"m": Ownership(3, 2, MemberState.UNREVOKED, {}, {partition: 1})},
+        {"m": frozenset([partition])},
+        {"p": Matches(frozenset("u"), 11, 12)},
+    )
     topic = "topicId=AAAAAAAAAAAAAAAAAAAABw, partitions=[2]"
     expected = [
         ("Metadata", "", "epoch=5, metadataHash=-6"),
         ("RegularExpression", ", regularExpression='p'", "topics=[u], version=11, timestamp=12"),
-        ("MemberMetadata", ", memberId='m'", ("instanceId='i', rackId='r', clientId='c', clientHost='/h', "
-         "subscribedTopicNames=[t], subscribedTopicRegex='p', rebalanceTimeoutMs=9, serverAssignor='range', "
-         "classicMemberMetadata=ClassicMemberMetadata(sessionTimeoutMs=8, "
-         "supportedProtocols=[ClassicProtocol(name='n', metadata=[1])])")),
+        (
+            "MemberMetadata",
+            ", memberId='m'",
+            (
+                "instanceId='i', rackId='r', clientId='c', clientHost='/h', "
+                "subscribedTopicNames=[t], subscribedTopicRegex='p', rebalanceTimeoutMs=9, serverAssignor='range', "
+                "classicMemberMetadata=ClassicMemberMetadata(sessionTimeoutMs=8, "
+                "supportedProtocols=[ClassicProtocol(name='n', metadata=[1])])"
+            ),
+        ),
         ("TargetAssignmentMetadata", "", "assignmentEpoch=4, assignmentTimestamp=77"),
         ("TargetAssignmentMember", ", memberId='m'", f"topicPartitions=[TopicPartition({topic})]"),
-        ("CurrentMemberAssignment", ", memberId='m'", ("memberEpoch=3, previousMemberEpoch=2, state=1, "
-         f"assignedPartitions=[], partitionsPendingRevocation=[TopicPartitions({topic}, assignmentEpochs=[1])]")),
-    ]  # fmt: skip
+        (
+            "CurrentMemberAssignment",
+            ", memberId='m'",
+            (
+                "memberEpoch=3, previousMemberEpoch=2, state=1, "
+                f"assignedPartitions=[], partitionsPendingRevocation=[TopicPartitions({topic}, assignmentEpochs=[1])]"
+            ),
+        ),
+    ]
     for (key, value), (name, more, fields) in zip(changes("g", None, state), expected, strict=True):
         shown = f"ConsumerGroup{name}Key(groupId='g'{more}) ConsumerGroup{name}Value({fields})"
         yield f"record\t{key.hex()}\t{value.hex()}", shown
@@ -118,13 +136,17 @@ def differences():
     """The cases in which Kafka's result is not ours, by their first field."""
     generators = assignments(Random(FIRST_SEED + 848)), matches(Random(FIRST_SEED + 2))
     cases = [
-        *(next(each) for each in generators for _ in range(CASES)), *records(),
-    ]  # fmt: skip
+        *(next(each) for each in generators for _ in range(CASES)),
+        *records(),
+    ]
     done = subprocess.run(
         [jars.java(), "-XX:TieredStopAtLevel=1", *UTF_8, "-cp", jars.ensure("4.4.0"), str(SOURCE)],
-        input="".join(f"{line}\n" for line, _ in cases), capture_output=True, encoding="utf-8", timeout=600,
+        input="".join(f"{line}\n" for line, _ in cases),
+        capture_output=True,
+        encoding="utf-8",
+        timeout=600,
         check=False,
-    )  # fmt: skip
+    )
     assert done.returncode == 0, done.stderr
     results = [line.removeprefix("result ") for line in done.stdout.split("\n") if line.startswith("result ")]
     found = {kind: [] for kind in ("uniform", "range", "match", "record")}

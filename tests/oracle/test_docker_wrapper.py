@@ -14,15 +14,38 @@ TIMEOUT_S = 120
 ENVIRONMENTS = 300
 WORDS = ("NUM", "PARTITIONS", "LISTENER", "NAME", "SCRAM", "256", "lower", "A.B", "X-Y")
 OTHERS = (
-    "CLUSTER_ID", "PATH", "MY_KAFKA_NODE_ID", "KAFKA_NUM_PARTITIONS", "KAFKA_VERSION", "KAFKA_HEAP_OPTS", "KAFKA_OPTS",
-    "KAFKA_LOG4J_OPTS", "KAFKA_JMX_OPTS", "KAFKA_JVM_PERFORMANCE_OPTS", "KAFKA_GC_LOG_OPTS", "KAFKA_JMX_HOSTNAME",
-    "KAFKA_LOG4J_ROOT_LOGLEVEL", "KAFKA_LOG4J_LOGGERS", "KAFKA_TOOLS_LOG4J_LOGLEVEL",
-)  # fmt: skip
+    "CLUSTER_ID",
+    "PATH",
+    "MY_KAFKA_NODE_ID",
+    "KAFKA_NUM_PARTITIONS",
+    "KAFKA_VERSION",
+    "KAFKA_HEAP_OPTS",
+    "KAFKA_OPTS",
+    "KAFKA_LOG4J_OPTS",
+    "KAFKA_JMX_OPTS",
+    "KAFKA_JVM_PERFORMANCE_OPTS",
+    "KAFKA_GC_LOG_OPTS",
+    "KAFKA_JMX_HOSTNAME",
+    "KAFKA_LOG4J_ROOT_LOGLEVEL",
+    "KAFKA_LOG4J_LOGGERS",
+    "KAFKA_TOOLS_LOG4J_LOGLEVEL",
+)
 VALUES = (
-    "", "1", " a ", "a=b:c", "'quoted'", "Jürgen 日本", r"RULE:^CN=(\w+)$/$1/", r"C:\\data\tx", r"\u00e9",
-    'required \\\n    username="a" \\\n    password="b";\n', "first\nsecond=line", "${env:NAME}", "a\r\n",
+    "",
+    "1",
+    " a ",
+    "a=b:c",
+    "'quoted'",
+    "Jürgen 日本",
+    r"RULE:^CN=(\w+)$/$1/",
+    r"C:\\data\tx",
+    r"\u00e9",
+    'required \\\n    username="a" \\\n    password="b";\n',
+    "first\nsecond=line",
+    "${env:NAME}",
+    "a\r\n",
     "# no comment",
-)  # fmt: skip
+)
 
 
 def environment(rng, words):
@@ -47,8 +70,12 @@ def test_variables_on_top_of_a_mounted_file(tmp_path, version):
     )
     done = subprocess.run(
         [jars.java(), "-cp", jars.ensure(version), SOURCE, tmp_path],
-        input="\n".join(lines), capture_output=True, text=True, timeout=TIMEOUT_S, check=False,
-    )  # fmt: skip
+        input="\n".join(lines),
+        capture_output=True,
+        text=True,
+        timeout=TIMEOUT_S,
+        check=False,
+    )
     assert done.returncode == 0, done.stderr
     for case, line in zip(cases, done.stdout.splitlines(), strict=True):
         theirs = dict([bytes.fromhex(half).decode() for half in word.split("=")] for word in line.split())

@@ -37,14 +37,15 @@ def doubles(rng: Random) -> list[float]:
 def test_doubles_are_shown_as_java_shows_them() -> None:
     values = doubles(Random(19))
     done = subprocess.run(
-        [jars.java(), str(SOURCE)], input="".join(f"{struct.pack('>d', value).hex()}\n" for value in values),
-        capture_output=True, text=True, timeout=TIMEOUT_S, check=True,
-    )  # fmt: skip
+        [jars.java(), str(SOURCE)],
+        input="".join(f"{struct.pack('>d', value).hex()}\n" for value in values),
+        capture_output=True,
+        text=True,
+        timeout=TIMEOUT_S,
+        check=True,
+    )
     feature, *texts = done.stdout.splitlines()
-    different = [
-        (value, text) for value, text in zip(values, texts, strict=True)
-        if text != java_double(value)
-    ]  # fmt: skip
+    different = [(value, text) for value, text in zip(values, texts, strict=True) if text != java_double(value)]
     if int(feature) < SHORTEST_SINCE:
         different = [(value, text) for value, text in different if not _may_differ(abs(value)) or float(text) != value]
     assert different == []

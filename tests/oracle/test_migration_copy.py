@@ -32,10 +32,18 @@ HEALTHY = {
 }
 COPIED = {
     "/brokers/topics/t": {
-        "version": 3, "topic_id": "T1JERVJTLVRPUElDLUlEMQ", "partitions": {"0": [1]}, "adding_replicas": {},
+        "version": 3,
+        "topic_id": "T1JERVJTLVRPUElDLUlEMQ",
+        "partitions": {"0": [1]},
+        "adding_replicas": {},
     },
     "/brokers/topics/t/partitions/0/state": {
-        "version": 1, "controller_epoch": 7, "leader": 1, "leader_epoch": 3, "isr": [1], "leader_recovery_state": 0,
+        "version": 1,
+        "controller_epoch": 7,
+        "leader": 1,
+        "leader_epoch": 3,
+        "isr": [1],
+        "leader_recovery_state": 0,
     },
     "/config/topics/t": {"version": 1, "config": {"retention.ms": "1"}},
     "/config/brokers/1": {"version": 1, "config": {"num.io.threads": "9"}},
@@ -44,10 +52,16 @@ COPIED = {
     "/latest_producer_id_block": {"version": 1, "broker": 1, "block_start": "0", "block_end": "999"},
     "/kafka-acl/Topic/t": {"version": 1, "acls": [ACL]},
     "/delegation_token/tokens/id": {
-        "version": 3, "owner": "User%3Aa", "tokenRequester": "User%3Aa", "renewers": ["User%3Ab"], "tokenId": "id",
-        "issueTimestamp": 1, "maxTimestamp": 2, "expiryTimestamp": 2,
+        "version": 3,
+        "owner": "User%3Aa",
+        "tokenRequester": "User%3Aa",
+        "renewers": ["User%3Ab"],
+        "tokenId": "id",
+        "issueTimestamp": 1,
+        "maxTimestamp": 2,
+        "expiryTimestamp": 2,
     },
-}  # fmt: skip
+}
 ABSENT = object()
 VALUES = (ABSENT, None, 2, -2, 2**31, 2**63, 1.5, "7", "4294967296", "\xa07", "User%3", [], f"{SCRAM}4_096")
 NAMES = ("7", "+7", "-1", "2147483648", "broker07", "<default>", "100%", "a%2Fb", "a%zz", "a b")
@@ -89,10 +103,16 @@ class Kafka:
 @pytest.fixture(scope="module")
 def kafka(tmp_path_factory):
     command = [
-        jars.java(), "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dzookeeper.forceSync=no",
-        "-cp", jars.ensure("3.9.1"), str(Path(__file__).with_name("CopyOracle.java")),
-        str(tmp_path_factory.mktemp("zookeeper")), str(TICK_MS),
-    ]  # fmt: skip
+        jars.java(),
+        "-XX:TieredStopAtLevel=1",
+        "-XX:+UseSerialGC",
+        "-Dzookeeper.forceSync=no",
+        "-cp",
+        jars.ensure("3.9.1"),
+        str(Path(__file__).with_name("CopyOracle.java")),
+        str(tmp_path_factory.mktemp("zookeeper")),
+        str(TICK_MS),
+    ]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         try:
             yield Kafka(process)

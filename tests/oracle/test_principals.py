@@ -17,14 +17,35 @@ from pykraft.security.settings import SecurityError
 SOURCE: Final = Path(__file__).parent / "PrincipalOracle.java"
 TIMEOUT_S: Final = 120
 VALUES: Final = (
-    "broker-1", "a b", " first", "last ", "  both  ", 'a,b+c"d\\e<f>g;h', "#x", "x#=y", "Jürgen Łoś", "日本",
-    "a/b", "a$1",
-)  # fmt: skip
+    "broker-1",
+    "a b",
+    " first",
+    "last ",
+    "  both  ",
+    'a,b+c"d\\e<f>g;h',
+    "#x",
+    "x#=y",
+    "Jürgen Łoś",
+    "日本",
+    "a/b",
+    "a$1",
+)
 RULES: Final = (
-    "DEFAULT", "RULE:^CN=(.*?),.*$/$1/", "RULE:^CN=(.*?),OU=(.*?),O=(.*?)$/$1@$2/L,DEFAULT", "RULE:CN=([^,]+).*/$1/U",
-    "RULE:^.*CN=([a-z]+).*$/$12-$0-$3/,DEFAULT", "RULE:.*/x/", "RULE:^CN=(.*?)(,.*)?$/\\$1\\/$1/L , DEFAULT", "",
-    "RULE:^no$/x/", "RULE:^CN=(.*)$/", "nonsense", "DEFAULT,nonsense", "RULE:CN/x/,", "RULE:.*/$1/",
-)  # fmt: skip
+    "DEFAULT",
+    "RULE:^CN=(.*?),.*$/$1/",
+    "RULE:^CN=(.*?),OU=(.*?),O=(.*?)$/$1@$2/L,DEFAULT",
+    "RULE:CN=([^,]+).*/$1/U",
+    "RULE:^.*CN=([a-z]+).*$/$12-$0-$3/,DEFAULT",
+    "RULE:.*/x/",
+    "RULE:^CN=(.*?)(,.*)?$/\\$1\\/$1/L , DEFAULT",
+    "",
+    "RULE:^no$/x/",
+    "RULE:^CN=(.*)$/",
+    "nonsense",
+    "DEFAULT,nonsense",
+    "RULE:CN/x/,",
+    "RULE:.*/$1/",
+)
 
 
 def names() -> list[Name]:
@@ -35,9 +56,16 @@ def names() -> list[Name]:
 
     found = [Name([at(NameOID.ORGANIZATION_NAME, "Org"), at(NameOID.COMMON_NAME, value)]) for value in VALUES]
     kinds = (
-        NameOID.ORGANIZATIONAL_UNIT_NAME, NameOID.LOCALITY_NAME, NameOID.STATE_OR_PROVINCE_NAME, NameOID.STREET_ADDRESS,
-        NameOID.DOMAIN_COMPONENT, NameOID.USER_ID, NameOID.EMAIL_ADDRESS, NameOID.SERIAL_NUMBER, NameOID.TITLE,
-    )  # fmt: skip
+        NameOID.ORGANIZATIONAL_UNIT_NAME,
+        NameOID.LOCALITY_NAME,
+        NameOID.STATE_OR_PROVINCE_NAME,
+        NameOID.STREET_ADDRESS,
+        NameOID.DOMAIN_COMPONENT,
+        NameOID.USER_ID,
+        NameOID.EMAIL_ADDRESS,
+        NameOID.SERIAL_NUMBER,
+        NameOID.TITLE,
+    )
     found += [Name([at(kind, "value"), at(NameOID.COMMON_NAME, "x")]) for kind in kinds]
     found.append(Name([at(NameOID.EMAIL_ADDRESS, "a" * 200 + "@example.org")]))
     two = RelativeDistinguishedName([at(NameOID.COMMON_NAME, "x"), at(NameOID.USER_ID, "7")])
@@ -58,8 +86,12 @@ def test_names_and_rules() -> None:
     done = subprocess.run(
         [jars.java(), "-Dfile.encoding=UTF-8", "-cp", jars.ensure(), str(SOURCE)],
         input="".join(f"{name.public_bytes().hex()} {rules}\n" for name, rules in cases),
-        capture_output=True, text=True, encoding="utf-8", timeout=TIMEOUT_S, check=True,
-    )  # fmt: skip
+        capture_output=True,
+        text=True,
+        encoding="utf-8",
+        timeout=TIMEOUT_S,
+        check=True,
+    )
     theirs = done.stdout.split("\n")[:-1]
     different = [
         (distinguished_name(name), rules, mapped(name, rules), their)

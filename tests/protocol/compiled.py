@@ -12,8 +12,11 @@ from pykraft.protocol.codec import cache, compiler
 
 # Where the codec keeps what it has compiled, and what these tests have compiled there, with runs and without.
 _KEPT: Final[tuple[dict[Any, Any], ...]] = (
-    cache.decoders, cache.encoders, cache.prefix_decoders, record_frame._known,
-)  # fmt: skip
+    cache.decoders,
+    cache.encoders,
+    cache.prefix_decoders,
+    record_frame._known,
+)
 _compiled: Final[dict[bool, list[dict[Any, Any]]]] = {}
 
 

@@ -27,10 +27,22 @@ def test_spec_is_that_of_the_base_release() -> None:
     assert api.spec(ApiKey.SHARE_FETCH).latest_version_unstable
 
 
-@pytest.mark.parametrize(("release", "count"), [
-    ("3.4.1", 29), ("3.5.2", 31), ("3.6.2", 35), ("3.7.2", 39), ("3.8.1", 39), ("3.9.1", 42), ("4.0.2", 41),
-    ("4.1.2", 41), ("4.2.2", 41), ("4.3.2", 41), ("4.4.0", 42),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("release", "count"),
+    [
+        ("3.4.1", 29),
+        ("3.5.2", 31),
+        ("3.6.2", 35),
+        ("3.7.2", 39),
+        ("3.8.1", 39),
+        ("3.9.1", 42),
+        ("4.0.2", 41),
+        ("4.1.2", 41),
+        ("4.2.2", 41),
+        ("4.3.2", 41),
+        ("4.4.0", 42),
+    ],
+)
 def test_apis_of_the_controller_listener(release: str, count: int) -> None:
     found = [spec for spec in api.release_apis(release).values() if "controller" in spec.listeners]
     assert len(found) == count
@@ -61,12 +73,22 @@ def test_classes() -> None:
         api.message_class("NoSuchData")
 
 
-@pytest.mark.parametrize(("key", "version", "request_header", "response_header"), [
-    (ApiKey.CONTROLLED_SHUTDOWN, 0, 0, 0), (ApiKey.CONTROLLED_SHUTDOWN, 1, 1, 0), (ApiKey.CONTROLLED_SHUTDOWN, 3, 2, 1),
-    (ApiKey.API_VERSIONS, 2, 1, 0), (ApiKey.API_VERSIONS, 3, 2, 0), (ApiKey.API_VERSIONS, 99, 2, 0),
-    (ApiKey.SASL_HANDSHAKE, 1, 1, 0), (ApiKey.FETCH, 11, 1, 0), (ApiKey.FETCH, 12, 2, 1),
-    (ApiKey.BEGIN_QUORUM_EPOCH, 0, 1, 0), (ApiKey.VOTE, 0, 2, 1),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("key", "version", "request_header", "response_header"),
+    [
+        (ApiKey.CONTROLLED_SHUTDOWN, 0, 0, 0),
+        (ApiKey.CONTROLLED_SHUTDOWN, 1, 1, 0),
+        (ApiKey.CONTROLLED_SHUTDOWN, 3, 2, 1),
+        (ApiKey.API_VERSIONS, 2, 1, 0),
+        (ApiKey.API_VERSIONS, 3, 2, 0),
+        (ApiKey.API_VERSIONS, 99, 2, 0),
+        (ApiKey.SASL_HANDSHAKE, 1, 1, 0),
+        (ApiKey.FETCH, 11, 1, 0),
+        (ApiKey.FETCH, 12, 2, 1),
+        (ApiKey.BEGIN_QUORUM_EPOCH, 0, 1, 0),
+        (ApiKey.VOTE, 0, 2, 1),
+    ],
+)
 def test_header_versions(key: int, version: int, request_header: int, response_header: int) -> None:
     assert api.request_header_version(key, version) == request_header
     assert api.response_header_version(key, version) == response_header

@@ -15,8 +15,11 @@ def case(name: str) -> codec.Case:
 
 @pytest.mark.integration
 def test_pykraft_is_measured_in_every_way() -> None:
-    every = [case("BrokerHeartbeat v1"), case("BrokerHeartbeat v1, looked up once"),
-             case("FetchResponse v17, 1000 partitions")]  # fmt: skip
+    every = [
+        case("BrokerHeartbeat v1"),
+        case("BrokerHeartbeat v1, looked up once"),
+        case("FetchResponse v17, 1000 partitions"),
+    ]
     codec.measure("pykraft", every, "")
     for one in every:
         assert not one.notes

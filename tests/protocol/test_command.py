@@ -23,8 +23,13 @@ from tests.profile import NIGHTLY
 WIRE = Path(__file__).parent.parent / "data" / "wire" / "zk-broker-3.9.1.jsonl"
 
 
-def ask(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], action: str, *lines: object,
-        options: tuple[str, ...] = ()) -> list[dict[str, Any]]:  # fmt: skip
+def ask(
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    action: str,
+    *lines: object,
+    options: tuple[str, ...] = (),
+) -> list[dict[str, Any]]:
     raw = b"".join((line if isinstance(line, bytes) else json.dumps(line).encode()) + b"\n" for line in lines)
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(raw)))
     parser = argparse.ArgumentParser()
@@ -67,32 +72,42 @@ def test_records_on_demand(monkeypatch: pytest.MonkeyPatch, capsys: pytest.Captu
     assert ask(monkeypatch, capsys, "decode", question) == [{"json": told, "rest": 0}]
 
 
-@pytest.mark.parametrize(("action", "line", "error"), [
-    ("decode", b"\xff", "not UTF-8: invalid start byte"),
-    ("decode", b"{", "not JSON: "),
-    ("decode", b"[" * 100000, "nested more than 64 levels deep"),
-    ("decode", b'{"version": ' + b"9" * 5000 + b"}", "not JSON: "),
-    ("decode", b"[]", "not a JSON object"),
-    ("decode", b'{"name": NaN}', "NaN is not JSON"),
-    ("decode", {}, "needs 'name', a text"),
-    ("decode", {"name": "TopicRecord"}, "needs 'version', an integer"),
-    ("decode", {"name": "TopicRecord", "version": True, "hex": ""}, "needs 'version', an integer"),
-    ("decode", {"name": "TopicRecord", "version": 0, "hex": "0"}, "'hex' is not pairs of hexadecimal digits"),
-    ("decode", {"name": "TopicRecord", "version": 0, "hex": "é0"}, "'hex' is not pairs of hexadecimal digits"),
-    ("decode", {"name": "TopicRecord", "version": 0, "hex": "0461"}, "name at byte 0: needs 3 bytes, 1 are left"),
-    ("decode", {"name": "TopicRecord", "version": 1, "hex": ""}, "TopicRecord has versions 0 to 0, not 1"),
-    ("decode", {"name": "Topic", "version": 1, "hex": ""}, "there is no message or record 'Topic'"),
-    ("encode", {"name": "TopicRecord", "version": 0}, "needs 'json', an object"),
-    ("encode", {"name": "TopicRecord", "version": 0, "json": {"name": "\ud800", "topicId": "A" * 22}},
-     "name: not writable as UTF-8"),
-    ("encode", {"name": "TopicRecord", "version": 0, "json": {"name": "t"}}, "topicId: missing"),
-    ("encode", {"name": "TopicRecord", "version": 0, "json": {"\ud800": 1}}, "there is no such field"),
-    ("frame", {"direction": "up", "hex": ""}, "'direction' is neither request nor response"),
-    ("frame", {"direction": "request", "hex": ""}, "requestApiKey at byte 0: needs 4 bytes, 0 are left"),
-    ("frame", {"direction": "response", "hex": ""}, "needs 'api_key', an integer"),
-    ("frame", {"direction": "response", "api_key": 2**70, "api_version": 1, "hex": ""}, "there is no API key"),
-    ("frame", {"direction": "response", "api_key": 1, "api_version": 2**70, "hex": ""}, "needs 4 bytes, 0 are left"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("action", "line", "error"),
+    [
+        ("decode", b"\xff", "not UTF-8: invalid start byte"),
+        ("decode", b"{", "not JSON: "),
+        ("decode", b"[" * 100000, "nested more than 64 levels deep"),
+        ("decode", b'{"version": ' + b"9" * 5000 + b"}", "not JSON: "),
+        ("decode", b"[]", "not a JSON object"),
+        ("decode", b'{"name": NaN}', "NaN is not JSON"),
+        ("decode", {}, "needs 'name', a text"),
+        ("decode", {"name": "TopicRecord"}, "needs 'version', an integer"),
+        ("decode", {"name": "TopicRecord", "version": True, "hex": ""}, "needs 'version', an integer"),
+        ("decode", {"name": "TopicRecord", "version": 0, "hex": "0"}, "'hex' is not pairs of hexadecimal digits"),
+        ("decode", {"name": "TopicRecord", "version": 0, "hex": "é0"}, "'hex' is not pairs of hexadecimal digits"),
+        ("decode", {"name": "TopicRecord", "version": 0, "hex": "0461"}, "name at byte 0: needs 3 bytes, 1 are left"),
+        ("decode", {"name": "TopicRecord", "version": 1, "hex": ""}, "TopicRecord has versions 0 to 0, not 1"),
+        ("decode", {"name": "Topic", "version": 1, "hex": ""}, "there is no message or record 'Topic'"),
+        ("encode", {"name": "TopicRecord", "version": 0}, "needs 'json', an object"),
+        (
+            "encode",
+            {"name": "TopicRecord", "version": 0, "json": {"name": "\ud800", "topicId": "A" * 22}},
+            "name: not writable as UTF-8",
+        ),
+        ("encode", {"name": "TopicRecord", "version": 0, "json": {"name": "t"}}, "topicId: missing"),
+        ("encode", {"name": "TopicRecord", "version": 0, "json": {"\ud800": 1}}, "there is no such field"),
+        ("frame", {"direction": "up", "hex": ""}, "'direction' is neither request nor response"),
+        ("frame", {"direction": "request", "hex": ""}, "requestApiKey at byte 0: needs 4 bytes, 0 are left"),
+        ("frame", {"direction": "response", "hex": ""}, "needs 'api_key', an integer"),
+        ("frame", {"direction": "response", "api_key": 2**70, "api_version": 1, "hex": ""}, "there is no API key"),
+        (
+            "frame",
+            {"direction": "response", "api_key": 1, "api_version": 2**70, "hex": ""},
+            "needs 4 bytes, 0 are left",
+        ),
+    ],
+)
 def test_a_bad_line_gets_an_error_and_the_next_is_read(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], action: str, line: object, error: str
 ) -> None:
@@ -177,8 +192,8 @@ def test_any_line_whatever_gets_an_answer(action: str, line: bytes) -> None:
 @pytest.mark.integration
 def test_a_closed_output_ends_it_quietly() -> None:
     process = subprocess.Popen(
-        [*PYKRAFT, "protocol", "decode"],
-        stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE)  # fmt: skip
+        [*PYKRAFT, "protocol", "decode"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE
+    )
     assert process.stdin is not None
     assert process.stdout is not None
     assert process.stderr is not None

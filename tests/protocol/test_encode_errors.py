@@ -22,32 +22,78 @@ pytestmark = pytest.mark.usefixtures("codec")
 REGISTRATION = BrokerRegistrationRequestData
 
 
-@pytest.mark.parametrize(("message", "version", "path", "reason"), [
-    (REGISTRATION(broker_id=2**31), 4, "brokerId", "expected int32, got int 2147483648"),
-    (REGISTRATION(cluster_id=None), 4, "clusterId", "null, which version 4 cannot say"),  # type: ignore[arg-type]  # wrong
-    (REGISTRATION(cluster_id=b"x"), 4, "clusterId", "expected a text, got bytes b'x'"),  # type: ignore[arg-type]  # wrong
-    (REGISTRATION(cluster_id="\ud800"), 4, "clusterId", "not writable as UTF-8: surrogates not allowed at character 0"),
-    (REGISTRATION(cluster_id="x" * 32768), 4, "clusterId", "length 32768 is above 32767"),
-    (RequestHeaderData(client_id="x" * 32768), 1, "clientId", "length 32768 is above 32767"),
-    (REGISTRATION(incarnation_id=b"short"), 4, "incarnationId", "expected the 16 bytes of a uuid, got bytes b'short'"),
-    (REGISTRATION(log_dirs=[bytes(16), b"x" * 15]), 4, "logDirs[1]",
-     "expected the 16 bytes of a uuid, got bytes b'xxxxxxxxxxxxxxx'"),
-    (REGISTRATION(listeners=[Listener(), Listener(port=65536)]), 4, "listeners[1].port",
-     "expected uint16, got int 65536"),
-    (REGISTRATION(listeners=None), 4, "listeners", "null, which version 4 cannot say"),  # type: ignore[arg-type]  # wrong
-    (REGISTRATION(listeners=[None]), 4, "listeners[0]",  # type: ignore[list-item]  # wrong
-     "expected Listener, got NoneType None"),
-    (REGISTRATION(features=[Feature(unknown_tagged_fields=((1, b""), (1, b"")))]), 4, "features[0].taggedFields",
-     "tag 1 is there twice"),
-    (REGISTRATION(is_migrating_zk_broker=True), 0, "isMigratingZkBroker",
-     "version 0 has no such field, its value is not the default"),
-    (FetchRequestData(replica_state=ReplicaState(1, 2)), 14, "replicaState",
-     "version 14 has no such field, its value is not the default"),
-    (LeaderAndIsrRequestData(unknown_tagged_fields=((0, b""),)), 3, "taggedFields", "version 3 has no tagged fields"),
-    (PartitionChangeRecord(unknown_tagged_fields=((1, b""),), leader=3), 0, "taggedFields", "tag 1 is there twice"),
-    (PartitionChangeRecord(unknown_tagged_fields=((-1, b""),)), 0, "taggedFields",
-     "tag -1 is not within 0 and 2147483647"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("message", "version", "path", "reason"),
+    [
+        (REGISTRATION(broker_id=2**31), 4, "brokerId", "expected int32, got int 2147483648"),
+        (REGISTRATION(cluster_id=None), 4, "clusterId", "null, which version 4 cannot say"),  # type: ignore[arg-type]  # wrong
+        (REGISTRATION(cluster_id=b"x"), 4, "clusterId", "expected a text, got bytes b'x'"),  # type: ignore[arg-type]  # wrong
+        (
+            REGISTRATION(cluster_id="\ud800"),
+            4,
+            "clusterId",
+            "not writable as UTF-8: surrogates not allowed at character 0",
+        ),
+        (REGISTRATION(cluster_id="x" * 32768), 4, "clusterId", "length 32768 is above 32767"),
+        (RequestHeaderData(client_id="x" * 32768), 1, "clientId", "length 32768 is above 32767"),
+        (
+            REGISTRATION(incarnation_id=b"short"),
+            4,
+            "incarnationId",
+            "expected the 16 bytes of a uuid, got bytes b'short'",
+        ),
+        (
+            REGISTRATION(log_dirs=[bytes(16), b"x" * 15]),
+            4,
+            "logDirs[1]",
+            "expected the 16 bytes of a uuid, got bytes b'xxxxxxxxxxxxxxx'",
+        ),
+        (
+            REGISTRATION(listeners=[Listener(), Listener(port=65536)]),
+            4,
+            "listeners[1].port",
+            "expected uint16, got int 65536",
+        ),
+        (REGISTRATION(listeners=None), 4, "listeners", "null, which version 4 cannot say"),  # type: ignore[arg-type]  # wrong
+        (
+            REGISTRATION(listeners=[None]),
+            4,
+            "listeners[0]",  # type: ignore[list-item]  # wrong
+            "expected Listener, got NoneType None",
+        ),
+        (
+            REGISTRATION(features=[Feature(unknown_tagged_fields=((1, b""), (1, b"")))]),
+            4,
+            "features[0].taggedFields",
+            "tag 1 is there twice",
+        ),
+        (
+            REGISTRATION(is_migrating_zk_broker=True),
+            0,
+            "isMigratingZkBroker",
+            "version 0 has no such field, its value is not the default",
+        ),
+        (
+            FetchRequestData(replica_state=ReplicaState(1, 2)),
+            14,
+            "replicaState",
+            "version 14 has no such field, its value is not the default",
+        ),
+        (
+            LeaderAndIsrRequestData(unknown_tagged_fields=((0, b""),)),
+            3,
+            "taggedFields",
+            "version 3 has no tagged fields",
+        ),
+        (PartitionChangeRecord(unknown_tagged_fields=((1, b""),), leader=3), 0, "taggedFields", "tag 1 is there twice"),
+        (
+            PartitionChangeRecord(unknown_tagged_fields=((-1, b""),)),
+            0,
+            "taggedFields",
+            "tag -1 is not within 0 and 2147483647",
+        ),
+    ],
+)
 def test_error_names_the_field(message: Message, version: int, path: str, reason: str) -> None:
     with pytest.raises(EncodeError) as caught:
         message.encode(version)

@@ -21,20 +21,39 @@ FORMER_CALLS = {
         throttle_time_ms=1, error_code=2, error_message="e", responses=["r"], node_endpoints=["n"]
     ),
     "share_fetch_request.ShareFetchRequestData": dict(
-        group_id="g", member_id="m", share_session_epoch=1, max_wait_ms=2, min_bytes=3, max_bytes=4, max_records=5,
-        batch_size=6, topics=["t"], forgotten_topics_data=["f"],
+        group_id="g",
+        member_id="m",
+        share_session_epoch=1,
+        max_wait_ms=2,
+        min_bytes=3,
+        max_bytes=4,
+        max_records=5,
+        batch_size=6,
+        topics=["t"],
+        forgotten_topics_data=["f"],
     ),
     "streams_group_heartbeat_response.StreamsGroupHeartbeatResponseData": dict(
-        throttle_time_ms=1, error_code=2, error_message=None, member_id="m", member_epoch=3, heartbeat_interval_ms=4,
-        acceptable_recovery_lag_legacy=5, task_offset_interval_ms=6, status=None, active_tasks=["a"],
-        standby_tasks=None, warmup_tasks=["w"], endpoint_information_epoch=7, partitions_by_user_endpoint=["p"],
+        throttle_time_ms=1,
+        error_code=2,
+        error_message=None,
+        member_id="m",
+        member_epoch=3,
+        heartbeat_interval_ms=4,
+        acceptable_recovery_lag_legacy=5,
+        task_offset_interval_ms=6,
+        status=None,
+        active_tasks=["a"],
+        standby_tasks=None,
+        warmup_tasks=["w"],
+        endpoint_information_epoch=7,
+        partitions_by_user_endpoint=["p"],
     ),
     "txn_offset_commit_request.TxnOffsetCommitRequestTopic": dict(name="t", partitions=["p"]),
     "txn_offset_commit_response.TxnOffsetCommitResponseTopic": dict(name="t", partitions=[]),
     "write_share_group_state_request.PartitionData": dict(
         partition=1, state_epoch=2, leader_epoch=3, start_offset=4, state_batches=["b"]
     ),
-}  # fmt: skip
+}
 
 
 def class_named(name):

@@ -30,9 +30,17 @@ MUTATIONS: Final = 1500 if NIGHTLY else 6
 TRUNCATED_MAX: Final = 1000 if NIGHTLY else 24
 # What lies about a length or a count, in each form that lengths take.
 LIES: Final = (
-    b"\xff\xff\xff\xff\x07", b"\xff\xff\xff\xff\x0f", b"\x80\x80\x80\x80\x80\x80", b"\x7f\xff\xff\xff", b"\x7f\xff",
-    b"\xff\xff\xff\xfe", b"\x80\x00\x00\x00", b"\xff", b"\x80", b"\x00",
-)  # fmt: skip
+    b"\xff\xff\xff\xff\x07",
+    b"\xff\xff\xff\xff\x0f",
+    b"\x80\x80\x80\x80\x80\x80",
+    b"\x7f\xff\xff\xff",
+    b"\x7f\xff",
+    b"\xff\xff\xff\xfe",
+    b"\x80\x00\x00\x00",
+    b"\xff",
+    b"\x80",
+    b"\x00",
+)
 
 pytestmark = pytest.mark.usefixtures("codec")
 # A struct with all its defaults, made of one byte of input, takes some hundred bytes.
@@ -99,27 +107,67 @@ def test_memory_stays_within_what_the_input_allows(cls: type[Message]) -> None:
         assert peak < MEMORY_AT_ONCE + len(raw) * BYTES_OF_MEMORY_PER_BYTE
 
 
-@pytest.mark.parametrize(("cls", "version", "raw", "path", "offset", "reason"), [
-    (RequestHeaderData, 2, "0001000d00000001fffe", "clientId", 8, "length -2 is negative"),
-    (RequestHeaderData, 2, "0001000d000000010005616263", "clientId", 8, "needs 5 bytes, 3 are left"),
-    (RequestHeaderData, 2, "0001000d00000001ffff80", "taggedFields", 10, "needs 1 bytes, 0 are left"),
-    (RequestHeaderData, 2, "0001000d00000001ffff8080808080", "taggedFields", 10,
-     "the number of tagged fields is a varint that does not end within 5 bytes"),
-    (RequestHeaderData, 2, "0001000d00000001ffff0205000100", "taggedFields", 13, "tag 1 comes after tag 5"),
-    (RequestHeaderData, 2, "0001000d00000001ffff010505", "taggedFields", 11, "tag 5 says 5 bytes, 0 are left"),
-    (RequestHeaderData, 1, "0001000d000000010002ff61", "clientId", 8, "not UTF-8: invalid start byte at its byte 0"),
-    (ApiVersionsResponseData, 0, "00007fffffff", "apiKeys", 2,
-     "2147483647 elements need at least 12884901882 bytes, 0 are left"),
-    (ApiVersionsResponseData, 0, "0000ffffffff", "apiKeys", 2, "null where a value is needed"),
-    (VoteRequestData, 0, "0002026100", "topics[0].partitions", 4, "null where a value is needed"),
-    (FetchRequestData, 17, "00" * 21 + "0101" + "01" + "01" + "00" + "02" + "61", "clusterId", 25,
-     "tag 0 says 2 bytes, 1 are left"),
-    (FetchRequestData, 17, "00" * 21 + "0101" + "01" + "01" + "00" + "03" + "026161", "clusterId", 25,
-     "tag 0 says 3 bytes, its field takes 2"),
-    (MetadataResponseData, 0, "00000001" + "00000001" + "00016100001f90" + "00", "topics", 15,
-     "needs 4 bytes, 1 are left"),
-    (LeaderAndIsrRequestData, 0, "00", "controllerId", 0, "needs 4 bytes, 1 are left"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("cls", "version", "raw", "path", "offset", "reason"),
+    [
+        (RequestHeaderData, 2, "0001000d00000001fffe", "clientId", 8, "length -2 is negative"),
+        (RequestHeaderData, 2, "0001000d000000010005616263", "clientId", 8, "needs 5 bytes, 3 are left"),
+        (RequestHeaderData, 2, "0001000d00000001ffff80", "taggedFields", 10, "needs 1 bytes, 0 are left"),
+        (
+            RequestHeaderData,
+            2,
+            "0001000d00000001ffff8080808080",
+            "taggedFields",
+            10,
+            "the number of tagged fields is a varint that does not end within 5 bytes",
+        ),
+        (RequestHeaderData, 2, "0001000d00000001ffff0205000100", "taggedFields", 13, "tag 1 comes after tag 5"),
+        (RequestHeaderData, 2, "0001000d00000001ffff010505", "taggedFields", 11, "tag 5 says 5 bytes, 0 are left"),
+        (
+            RequestHeaderData,
+            1,
+            "0001000d000000010002ff61",
+            "clientId",
+            8,
+            "not UTF-8: invalid start byte at its byte 0",
+        ),
+        (
+            ApiVersionsResponseData,
+            0,
+            "00007fffffff",
+            "apiKeys",
+            2,
+            "2147483647 elements need at least 12884901882 bytes, 0 are left",
+        ),
+        (ApiVersionsResponseData, 0, "0000ffffffff", "apiKeys", 2, "null where a value is needed"),
+        (VoteRequestData, 0, "0002026100", "topics[0].partitions", 4, "null where a value is needed"),
+        (
+            FetchRequestData,
+            17,
+            "00" * 21 + "0101" + "01" + "01" + "00" + "02" + "61",
+            "clusterId",
+            25,
+            "tag 0 says 2 bytes, 1 are left",
+        ),
+        (
+            FetchRequestData,
+            17,
+            "00" * 21 + "0101" + "01" + "01" + "00" + "03" + "026161",
+            "clusterId",
+            25,
+            "tag 0 says 3 bytes, its field takes 2",
+        ),
+        (
+            MetadataResponseData,
+            0,
+            "00000001" + "00000001" + "00016100001f90" + "00",
+            "topics",
+            15,
+            "needs 4 bytes, 1 are left",
+        ),
+        (LeaderAndIsrRequestData, 0, "00", "controllerId", 0, "needs 4 bytes, 1 are left"),
+    ],
+)
 def test_error_names_path_and_offset(
     cls: type[Message], version: int, raw: str, path: str, offset: int, reason: str
 ) -> None:

@@ -26,23 +26,35 @@ from .values import every_class, message_value
 pytestmark = pytest.mark.usefixtures("codec")
 
 QUOTA: dict[str, Any] = {
-    "entity": [{"entityType": "user", "entityName": None}], "key": "k", "value": 0.5, "remove": False,
-}  # fmt: skip
+    "entity": [{"entityType": "user", "entityName": None}],
+    "key": "k",
+    "value": 0.5,
+    "remove": False,
+}
 
 
-@pytest.mark.parametrize(("message", "version", "expected"), [
-    (TopicRecord("größe", bytes(15) + b"\x01"), 0, {"name": "größe", "topicId": "AAAAAAAAAAAAAAAAAAAAAQ"}),
-    (RequestHeaderData(1, 2, 3, None), 0, {"requestApiKey": 1, "requestApiVersion": 2, "correlationId": 3}),
-    (RequestHeaderData(1, 2, 3, None), 1,
-     {"requestApiKey": 1, "requestApiVersion": 2, "correlationId": 3, "clientId": None}),
-    (SaslAuthenticateRequestData(b"\x00\xff\xfe"), 2, {"authBytes": "AP/+"}),
-    (PartitionChangeRecord(1, bytes(16), isr=[]), 0, {"partitionId": 1, "topicId": "A" * 22, "isr": []}),
-    (ClientQuotaRecord([EntityData("user", None)], "k", 0.5), 0, QUOTA),
-    (ClientQuotaRecord([], "k", math.nan), 0, {"entity": [], "key": "k", "value": "NaN", "remove": False}),
-    (ClientQuotaRecord([], "k", -math.inf), 0, {"entity": [], "key": "k", "value": "-Infinity", "remove": False}),
-    (LeaderChangeMessage(0, 3000, [Voter(3000)], []), 0,
-     {"version": 0, "leaderId": 3000, "voters": [{"voterId": 3000}], "grantingVoters": []}),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("message", "version", "expected"),
+    [
+        (TopicRecord("größe", bytes(15) + b"\x01"), 0, {"name": "größe", "topicId": "AAAAAAAAAAAAAAAAAAAAAQ"}),
+        (RequestHeaderData(1, 2, 3, None), 0, {"requestApiKey": 1, "requestApiVersion": 2, "correlationId": 3}),
+        (
+            RequestHeaderData(1, 2, 3, None),
+            1,
+            {"requestApiKey": 1, "requestApiVersion": 2, "correlationId": 3, "clientId": None},
+        ),
+        (SaslAuthenticateRequestData(b"\x00\xff\xfe"), 2, {"authBytes": "AP/+"}),
+        (PartitionChangeRecord(1, bytes(16), isr=[]), 0, {"partitionId": 1, "topicId": "A" * 22, "isr": []}),
+        (ClientQuotaRecord([EntityData("user", None)], "k", 0.5), 0, QUOTA),
+        (ClientQuotaRecord([], "k", math.nan), 0, {"entity": [], "key": "k", "value": "NaN", "remove": False}),
+        (ClientQuotaRecord([], "k", -math.inf), 0, {"entity": [], "key": "k", "value": "-Infinity", "remove": False}),
+        (
+            LeaderChangeMessage(0, 3000, [Voter(3000)], []),
+            0,
+            {"version": 0, "leaderId": 3000, "voters": [{"voterId": 3000}], "grantingVoters": []},
+        ),
+    ],
+)
 def test_prints_and_reads_back(message: Message, version: int, expected: dict[str, Any]) -> None:
     assert jsonconv.to_json(message, version) == expected
     assert jsonconv.from_json(type(message), expected, version).encode(version) == message.encode(version)
@@ -73,34 +85,40 @@ def test_fields_the_version_lacks() -> None:
         jsonconv.to_json(registration, 4)
 
 
-@pytest.mark.parametrize(("change", "path", "reason"), [
-    ({"key": None}, "key", "expected a text, got NoneType None"),
-    ({"key": 3}, "key", "expected a text, got int 3"),
-    ({"value": "0.5"}, "value", "expected a number, got str '0.5'"),
-    ({"value": True}, "value", "expected a number, got bool True"),
-    ({"value": 10**400}, "value", "expected a float64, got int 1" + "0" * 59 + "..."),
-    ({"remove": 0}, "remove", "expected true or false, got int 0"),
-    ({"entity": {}}, "entity", "expected an array, got dict {}"),
-    ({"entity": [[]]}, "entity[0]", "expected an object, got list []"),
-    ({"entity": [{"entityType": "user"}]}, "entity[0].entityName", "missing, and version 0 needs it"),
-    ({"entity": [{"entityType": "u", "entityName": "n", "extra": 1}]}, "entity[0].extra", "there is no such field"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("change", "path", "reason"),
+    [
+        ({"key": None}, "key", "expected a text, got NoneType None"),
+        ({"key": 3}, "key", "expected a text, got int 3"),
+        ({"value": "0.5"}, "value", "expected a number, got str '0.5'"),
+        ({"value": True}, "value", "expected a number, got bool True"),
+        ({"value": 10**400}, "value", "expected a float64, got int 1" + "0" * 59 + "..."),
+        ({"remove": 0}, "remove", "expected true or false, got int 0"),
+        ({"entity": {}}, "entity", "expected an array, got dict {}"),
+        ({"entity": [[]]}, "entity[0]", "expected an object, got list []"),
+        ({"entity": [{"entityType": "user"}]}, "entity[0].entityName", "missing, and version 0 needs it"),
+        ({"entity": [{"entityType": "u", "entityName": "n", "extra": 1}]}, "entity[0].extra", "there is no such field"),
+    ],
+)
 def test_refuses(change: dict[str, Any], path: str, reason: str) -> None:
     with pytest.raises(JsonError) as caught:
         jsonconv.from_json(ClientQuotaRecord, {**QUOTA, **change}, 0)
     assert (caught.value.path, caught.value.reason) == (path, reason)
 
 
-@pytest.mark.parametrize(("obj", "path"), [
-    ({"name": "t"}, "topicId"),
-    ({"name": "t", "topicId": "AAAA"}, "topicId"),
-    ({"name": "t", "topicId": "A" * 21 + "="}, "topicId"),
-    ({"name": "t", "topicId": "A" * 21 + "+"}, "topicId"),
-    ({"name": "t", "topicId": "ü" * 22}, "topicId"),
-    ({"name": "t", "topicId": 1}, "topicId"),
-    ([], "TopicRecord"),
-    (None, "TopicRecord"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("obj", "path"),
+    [
+        ({"name": "t"}, "topicId"),
+        ({"name": "t", "topicId": "AAAA"}, "topicId"),
+        ({"name": "t", "topicId": "A" * 21 + "="}, "topicId"),
+        ({"name": "t", "topicId": "A" * 21 + "+"}, "topicId"),
+        ({"name": "t", "topicId": "ü" * 22}, "topicId"),
+        ({"name": "t", "topicId": 1}, "topicId"),
+        ([], "TopicRecord"),
+        (None, "TopicRecord"),
+    ],
+)
 def test_refuses_what_is_no_topic_record(obj: object, path: str) -> None:
     with pytest.raises(JsonError) as caught:
         jsonconv.from_json(TopicRecord, obj, 0)

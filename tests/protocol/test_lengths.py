@@ -88,7 +88,14 @@ def test_tagged_numbers(char: str, size: int) -> None:
 
 def test_varints() -> None:
     assert [varint(value).hex() for value in (0, 127, 128, 300, 16383, 16384, 2**31 - 1)] == [
-        "00", "7f", "8001", "ac02", "ff7f", "808001", "ffffffff07"]  # fmt: skip
+        "00",
+        "7f",
+        "8001",
+        "ac02",
+        "ff7f",
+        "808001",
+        "ffffffff07",
+    ]
 
 
 def test_unknown_tags_stand_between_known_ones() -> None:

@@ -23,9 +23,14 @@ TOPIC_ID = random_uuid(RNG)
 
 def partition() -> PartitionRecord:
     return PartitionRecord(
-        topic_id=TOPIC_ID, replicas=[1, 2, 3], isr=[1, 2], leader=1, leader_epoch=0, partition_epoch=0,
+        topic_id=TOPIC_ID,
+        replicas=[1, 2, 3],
+        isr=[1, 2],
+        leader=1,
+        leader_epoch=0,
+        partition_epoch=0,
         directories=list(DIRECTORIES),
-    )  # fmt: skip
+    )
 
 
 def change() -> PartitionChangeRecord:

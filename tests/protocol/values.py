@@ -13,9 +13,13 @@ from pykraft.protocol.layout import Field, has_tagged_fields, is_flexible, layou
 from pykraft.protocol.message import AnyStruct, Message
 
 RANGES: Final = {
-    "int8": (-(2**7), 2**7 - 1), "int16": (-(2**15), 2**15 - 1), "uint16": (0, 2**16 - 1),
-    "int32": (-(2**31), 2**31 - 1), "uint32": (0, 2**32 - 1), "int64": (-(2**63), 2**63 - 1),
-}  # fmt: skip
+    "int8": (-(2**7), 2**7 - 1),
+    "int16": (-(2**15), 2**15 - 1),
+    "uint16": (0, 2**16 - 1),
+    "int32": (-(2**31), 2**31 - 1),
+    "uint32": (0, 2**32 - 1),
+    "int64": (-(2**63), 2**63 - 1),
+}
 TEXTS: Final = ("", "a", "topic-1", "größe", "日本", "\U0001f600", "\x00", "x" * 126, "y" * 127, "z" * 300)
 FLOATS: Final = (0.0, -0.0, 1.0, 1e300, -2.5, math.inf, -math.inf)
 # Tags far above any that a schema uses, so that every version takes them for unknown. Kafka keeps 2**31 - 1 for

@@ -86,9 +86,13 @@ def answer_of_ours(
     endpoints = {"CONTROLLER": (named[0].host, named[0].port)} if named else {}
     log = FactLog()
     quorum = node(
-        log, QuorumStateData(leader_epoch=epoch - 1),
-        node_id=leader_id, voters=(leader_id,), cluster_id=request.cluster_id, endpoints=endpoints,
-    )  # fmt: skip
+        log,
+        QuorumStateData(leader_epoch=epoch - 1),
+        node_id=leader_id,
+        voters=(leader_id,),
+        cluster_id=request.cluster_id,
+        endpoints=endpoints,
+    )
     quorum.step(Started(), 0)
     assert quorum.epoch == epoch
     log.epochs = (known + [epoch] * end_offset)[:end_offset]

@@ -87,13 +87,15 @@ def write_cluster(directory, port, znodes=()):
         "/config/clients/export": config({"producer_byte_rate": "1024"}),
         "/config/users/app": config({"SCRAM-SHA-256": "salt=AA==,stored_key=AA==,server_key=AA==,iterations=4096"}),
         "/config/brokers/<default>": config({"log.retention.ms": "86400000"}),
-        "/config/brokers/1001": config({
-            "advertised.listeners": f"CLIENTS://{address},REPLICATION://127.0.0.1:{port - 1}",
-            "listener.name.clients.ssl.key.password": password,
-        }),
+        "/config/brokers/1001": config(
+            {
+                "advertised.listeners": f"CLIENTS://{address},REPLICATION://127.0.0.1:{port - 1}",
+                "listener.name.clients.ssl.key.password": password,
+            }
+        ),
         "/config/changes/config_change_2000000000": {"version": 2, "entity_path": "topics/clicks"},
         **dict(znodes),
-    }  # fmt: skip
+    }
     data = cluster_znodes("c2VjdXJlZC1jbHVzdGVyLQ", BROKERS, {"clicks": 2}) | {"/other-service": b"\xff"}
     data |= {parent: None for path in more for parent in paths.ancestors(path) if parent not in data}
     data |= {path: json.dumps(value).encode() for path, value in more.items()}

@@ -270,9 +270,13 @@ def test_agents_reach_a_goal_although_they_are_killed(cluster: Cluster, monkeypa
                 await trio.sleep(0.01)
             async with AgentsCluster(plan, cluster.directory, cluster.connect).opened() as asked:
                 result = await migrate(
-                    asked, ROLLBACK_GOAL, reporter=print, approver=approve_all, scope=ApprovalScope.NEVER,
+                    asked,
+                    ROLLBACK_GOAL,
+                    reporter=print,
+                    approver=approve_all,
+                    scope=ApprovalScope.NEVER,
                     timeout_s=TIMEOUT_S,
-                )  # fmt: skip
+                )
                 assert result.outcome is Outcome.REFUSED
             nursery.cancel_scope.cancel()
 
@@ -370,13 +374,16 @@ def test_a_restart_outlasts_the_loss_of_zookeeper(cluster: Cluster) -> None:
     assert (outcome, log) == (Outcome.REACHED, ["started"])
 
 
-@pytest.mark.parametrize(("done", "phases", "command", "text"), [
-    (1, FORWARD[:2], "restart 1", "broker 1 still runs in ZooKeeper mode: its `restart` command has not given it"),
-    (2, FORWARD[:3], "restart 0", "broker 0 still runs in migration mode"),
-    (3, FORWARD, "restart 3000", "controller 3000 still runs in migration mode"),
-    (2, ROLLBACK, "stop 3000", "controller 3000 still runs: its `stop` command has not stopped it"),
-    (2, ROLLBACK, "restart 1", "broker 1 still runs in migration mode"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("done", "phases", "command", "text"),
+    [
+        (1, FORWARD[:2], "restart 1", "broker 1 still runs in ZooKeeper mode: its `restart` command has not given it"),
+        (2, FORWARD[:3], "restart 0", "broker 0 still runs in migration mode"),
+        (3, FORWARD, "restart 3000", "controller 3000 still runs in migration mode"),
+        (2, ROLLBACK, "stop 3000", "controller 3000 still runs: its `stop` command has not stopped it"),
+        (2, ROLLBACK, "restart 1", "broker 1 still runs in migration mode"),
+    ],
+)
 def test_a_command_without_effect_is_reported_and_repeated(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, done, phases, command, text
 ) -> None:

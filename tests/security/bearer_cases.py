@@ -71,10 +71,14 @@ def cases():
     for prefix in ("", LISTENER, OWN):
         settings = {prefix + AUDIENCE: "kafka, other", prefix + ISSUER: "me"}
         for claims, principal in (
-            ({"aud": "kafka", "iss": "me"}, "ann"), ({"aud": ["wiki", "other"], "iss": "me"}, "ann"),
-            ({"aud": "wiki", "iss": "me"}, None), ({"iss": "me"}, None), ({"aud": "kafka", "iss": "m"}, None),
-            ({"aud": "kafka"}, None), ({"aud": ["kafka", 1], "iss": "me"}, None),
-        ):  # fmt: skip
+            ({"aud": "kafka", "iss": "me"}, "ann"),
+            ({"aud": ["wiki", "other"], "iss": "me"}, "ann"),
+            ({"aud": "wiki", "iss": "me"}, None),
+            ({"iss": "me"}, None),
+            ({"aud": "kafka", "iss": "m"}, None),
+            ({"aud": "kafka"}, None),
+            ({"aud": ["kafka", 1], "iss": "me"}, None),
+        ):
             yield f"{prefix} {claims}", settings, one, message(token(**claims)), principal
     for settings, claims, principal in (
         ({AUDIENCE: "a", LISTENER + AUDIENCE: "b", OWN + AUDIENCE: "c"}, {"aud": "b"}, None),
@@ -87,10 +91,25 @@ def cases():
         yield f"{settings} {claims}", settings, one, message(token(**claims)), principal
     accepted = ({}, {"iss": "any"}, {"sub": " ann "}, {"iat": 500}, {"exp": 600.5}, {"nbf": 10}, {"scope": "a b"})
     rejected = (
-        {"aud": "wiki"}, {"aud": []}, {"sub": None}, {"sub": " "}, {"sub": 7}, {"exp": None}, {"exp": "9999999999"},
-        {"exp": -100}, {"exp": True}, {"exp": 1e30}, {"iat": None}, {"iat": 700}, {"nbf": 300}, {"iss": 1}, {"jti": 1},
-        {"scope": ""}, {"scope": ["a", " a"]}, {"scope": [1]},
-    )  # fmt: skip
+        {"aud": "wiki"},
+        {"aud": []},
+        {"sub": None},
+        {"sub": " "},
+        {"sub": 7},
+        {"exp": None},
+        {"exp": "9999999999"},
+        {"exp": -100},
+        {"exp": True},
+        {"exp": 1e30},
+        {"iat": None},
+        {"iat": 700},
+        {"nbf": 300},
+        {"iss": 1},
+        {"jti": 1},
+        {"scope": ""},
+        {"scope": ["a", " a"]},
+        {"scope": [1]},
+    )
     for claims in (*accepted, *rejected):
         yield str(claims), {}, one, message(token(**claims)), "ann" if claims in accepted else None
     many = [public_key(name) for name in ("ec384", "rsa", "ec", "ec2", "ed", "secret", "short")]

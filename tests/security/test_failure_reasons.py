@@ -41,11 +41,14 @@ async def tls_server(nursery, issuer):
     return f"{HOST}:{listener.socket.getsockname()[1]}"
 
 
-@pytest.mark.parametrize(("is_trusted", "suites", "reason"), [
-    (False, "", r"add its CA to zookeeper\.ssl\.truststore"),
-    (True, "", "rejected pykraft's certificate"),
-    (True, "TLS_AES_128_GCM_SHA256", r"not in zookeeper\.ssl\.cipher\.suites"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("is_trusted", "suites", "reason"),
+    [
+        (False, "", r"add its CA to zookeeper\.ssl\.truststore"),
+        (True, "", "rejected pykraft's certificate"),
+        (True, "TLS_AES_128_GCM_SHA256", r"not in zookeeper\.ssl\.cipher\.suites"),
+    ],
+)
 async def test_a_tls_failure_at_zookeeper_beside_a_server_that_is_down(nursery, tmp_path, is_trusted, suites, reason):
     address = await tls_server(nursery, authority() if is_trusted else trustme.CA())
     settings = {"client.enable": "true", "truststore.location": str(trust_file(tmp_path)), "cipher.suites": suites}

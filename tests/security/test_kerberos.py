@@ -122,9 +122,12 @@ def test_a_ticket_cache_is_renewed_without_connections(kdc, tmp_path):
     cache = tmp_path / "cache"
     kdc.run("kinit", "-k", "-t", kdc.add("hal"), "-c", cache, "-l", "1h", "-r", "1d", "hal")
     security = client(
-        with_cache(cache), sasl_kerberos_kinit_cmd=PROGRAMS["kinit"], sasl_kerberos_min_time_before_relogin=200,
-        sasl_kerberos_ticket_renew_window_factor=0, sasl_kerberos_ticket_renew_jitter=0,
-    )  # fmt: skip
+        with_cache(cache),
+        sasl_kerberos_kinit_cmd=PROGRAMS["kinit"],
+        sasl_kerberos_min_time_before_relogin=200,
+        sasl_kerberos_ticket_renew_window_factor=0,
+        sasl_kerberos_ticket_renew_jitter=0,
+    )
     next(security.log_in("localhost", "127.0.0.1"))
     log = kdc.directory / "requests.log"
     until(lambda: log.read_text().count(f"hal@{REALM} for krbtgt") >= 4, "two renewals", log.read_text, deadline_s=60)

@@ -56,15 +56,19 @@ async def test_all_else_of_tls(tmp_path: Path) -> None:
         "TLSv1,TLSv1.1 is too old": {"ssl.enabled.protocols": "TLSv1,TLSv1.1"},
         "use one of none, requested, required": {"ssl.client.auth": "want"},
         "has no readable certificates": {
-            "ssl.client.auth": "required", "ssl.truststore.type": "PEM", "ssl.truststore.certificates": "nothing",
+            "ssl.client.auth": "required",
+            "ssl.truststore.type": "PEM",
+            "ssl.truststore.certificates": "nothing",
         },
         "remove one": {
-            "ssl.client.auth": "required", "ssl.truststore.type": "PEM", "ssl.truststore.certificates": "both",
+            "ssl.client.auth": "required",
+            "ssl.truststore.type": "PEM",
+            "ssl.truststore.certificates": "both",
             "ssl.truststore.location": trust_file(tmp_path),
         },
         "is not a rule": {"ssl.principal.mapping.rules": "RULE:x"},
         "is not a regular expression": {"ssl.principal.mapping.rules": "RULE:(/x/"},
-    }  # fmt: skip
+    }
     for reason, settings in cases.items():
         assert reason in refusal("SSL", {**keys, **settings}), reason
 

@@ -121,9 +121,12 @@ def test_a_principal_builder_stops_a_plaintext_listener_too():
 
 def test_settings_that_kafka_would_not_find_get_a_warning(caplog):
     lost = [
-        "ssl.client.authentication", "listener.name.CONTROLLER.ssl.client.auth", "plain.sasl.jaas.config",
-        f"{LISTENER}PLAIN.sasl.jaas.config", "security.protocol",
-    ]  # fmt: skip
+        "ssl.client.authentication",
+        "listener.name.CONTROLLER.ssl.client.auth",
+        "plain.sasl.jaas.config",
+        f"{LISTENER}PLAIN.sasl.jaas.config",
+        "security.protocol",
+    ]
     found = ["ssl.client.auth", f"{LISTENER}plain.sasl.jaas.config", "listener.name.other.ssl.x", "num.partitions"]
     support.check_listener(dict.fromkeys(lost + found, "x"), "CONTROLLER")
     assert [line.split()[0] for line in caplog.messages] == lost

@@ -68,12 +68,13 @@ def test_what_is_refused(login_file: dict[str, str], tmp_path: Path) -> None:
         "needs authentication to ZooKeeper": {"zookeeper.set.acl": "true"},
         "cannot be read: No such file": {LOGIN_FILE: "/absent"},
         "useKeyTab=true, which needs both keyTab and principal": {
-            **login_file, "zookeeper.sasl.clientconfig": "Other",
+            **login_file,
+            "zookeeper.sasl.clientconfig": "Other",
         },
         "needs both username and password": {**login_file, "zookeeper.sasl.clientconfig": "Nameless"},
         "expected an option or ';' in line 12": {LOGIN_FILE: str(broken)},
         "remove the setting": {"zookeeper.ssl.client.enable": "true", "zookeeper.ssl.crl.enable": "true"},
-    }  # fmt: skip
+    }
     for reason, settings in cases.items():
         with pytest.raises(SecurityError) as refused:
             ZooKeeperSecurity.of(settings)

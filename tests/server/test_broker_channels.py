@@ -283,8 +283,11 @@ async def test_c41_c42_a_deletion_that_a_broker_missed_goes_first_when_it_is_bac
         broker.silent = False
         await broker.wait_for(lambda: len(broker.received) == 6)
         assert [key for key, _ in broker.received[2:]] == [
-            ApiKey.STOP_REPLICA, ApiKey.UPDATE_METADATA, ApiKey.UPDATE_METADATA, ApiKey.LEADER_AND_ISR
-        ]  # fmt: skip
+            ApiKey.STOP_REPLICA,
+            ApiKey.UPDATE_METADATA,
+            ApiKey.UPDATE_METADATA,
+            ApiKey.LEADER_AND_ISR,
+        ]
         stop, unlearn, *everything = (body for _, body in broker.received[2:])
         (stopped,) = stop.topic_states[0].partition_states
         assert (stopped.leader_epoch, stopped.delete_partition, stop.broker_epoch) == (-2, True, 11)
@@ -311,8 +314,10 @@ async def test_a_deletion_that_was_answered_is_never_sent_again_to_a_newer_topic
         cluster.publish(TopicRecord(name="t", topic_id=again), created)
         await broker.wait_for(lambda: broker.refused > 0)
         assert [key for key, _ in broker.received[2:]] == [
-            ApiKey.STOP_REPLICA, ApiKey.UPDATE_METADATA, ApiKey.LEADER_AND_ISR
-        ]  # fmt: skip
+            ApiKey.STOP_REPLICA,
+            ApiKey.UPDATE_METADATA,
+            ApiKey.LEADER_AND_ISR,
+        ]
         broker.silent_after = None
         cluster.register(epoch=11)
         cluster.publish()

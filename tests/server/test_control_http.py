@@ -72,8 +72,9 @@ async def test_several_requests_on_one_connection(connect: Connect) -> None:
         for _ in range(2):
             status, answer = await ask(stream, text)
             assert (status, answer) == (
-                200, {"method": "POST", "path": ["on", "3"], "query": {"x": " y", "z": ""}, "body": {"a": 1}}
-            )  # fmt: skip
+                200,
+                {"method": "POST", "path": ["on", "3"], "query": {"x": " y", "z": ""}, "body": {"a": 1}},
+            )
         assert (await ask(stream, f"GET / HTTP/1.1\r\n{LOCAL}Connection: close\r\n\r\n"))[0] == 200
         assert await is_closed(stream)
 
@@ -131,9 +132,14 @@ async def test_without_a_token_only_local_programs_may_ask(connect: Connect, hea
 @pytest.mark.parametrize("connect", ["secret"], indirect=True)
 @pytest.mark.parametrize(
     ("header", "status"),
-    [("", 401), ("Authorization: Bearer secre\r\n", 401), ("Authorization: Basic secret\r\n", 401),
-     ("Authorization: Bearer s\u00e9cret\r\n", 401), ("Authorization: Bearer secret\r\n", 200)],
-)  # fmt: skip
+    [
+        ("", 401),
+        ("Authorization: Bearer secre\r\n", 401),
+        ("Authorization: Basic secret\r\n", 401),
+        ("Authorization: Bearer s\u00e9cret\r\n", 401),
+        ("Authorization: Bearer secret\r\n", 200),
+    ],
+)
 async def test_with_a_token_everyone_who_has_it(connect: Connect, header: str, status: int) -> None:
     async with connect() as stream:
         assert (await ask(stream, f"GET / HTTP/1.1\r\nHost: controller\r\n{header}\r\n"))[0] == status
@@ -158,8 +164,9 @@ async def test_an_odd_target_is_a_path(connect: Connect) -> None:
     async with connect() as stream:
         status, answer = await ask(stream, f"GET //[%ff?%zz&a HTTP/1.1\r\n{LOCAL}\r\n")
         assert (status, answer) == (
-            200, {"method": "GET", "path": ["[\ufffd"], "query": {"%zz": "", "a": ""}, "body": None}
-        )  # fmt: skip
+            200,
+            {"method": "GET", "path": ["[\ufffd"], "query": {"%zz": "", "a": ""}, "body": None},
+        )
 
 
 async def test_who_is_silent_makes_room(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -137,8 +137,11 @@ async def test_every_request_to_zookeeper_passes_the_gate() -> None:
     assert found.data == b"2"
     await gated.read_acls(["/a"])
     assert [type(message) for message in seen] == [
-        ZooKeeperTransaction, ZooKeeperTransaction, ZooKeeperReads, ZooKeeperAclReads,
-    ]  # fmt: skip
+        ZooKeeperTransaction,
+        ZooKeeperTransaction,
+        ZooKeeperReads,
+        ZooKeeperAclReads,
+    ]
     assert gated.session is port.session
 
 

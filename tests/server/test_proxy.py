@@ -141,9 +141,11 @@ def test_snapshots_are_read_in_pieces() -> None:
         body: Any = decode_request(addresses.asked(request)).body
         own = body.topics[0].partitions[0].position
         piece = answers.PartitionSnapshot(
-            snapshot_id=answers.SnapshotId(4, 1), size=len(snapshot), position=own,
+            snapshot_id=answers.SnapshotId(4, 1),
+            size=len(snapshot),
+            position=own,
             unaligned_records=snapshot[own : own + size],
-        )  # fmt: skip
+        )
         answer = answers.FetchSnapshotResponseData(topics=[answers.TopicSnapshot("__cluster_metadata", [piece])])
         found: Any = decode_response(addresses.replaced(request, encode_response(59, 0, 1, answer)), 59, 0).body
         partition: answers.PartitionSnapshot = found.topics[0].partitions[0]

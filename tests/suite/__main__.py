@@ -61,9 +61,10 @@ def main() -> int:
 
 def _options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
-        prog="tools/test suite", description=__doc__,
+        prog="tools/test suite",
+        description=__doc__,
         epilog="example: tools/test suite --version 4.1.2 kafka.server.CreateTopicsRequestTest",
-    )  # fmt: skip
+    )
     option = parser.add_argument
     option("classes", nargs="*", metavar="CLASS", help="or CLASS#METHOD(PARAMETER TYPES) (default: those for CI)")
     option("--all", action="store_true", help="every class that judges the controller: takes hours")

@@ -13,17 +13,30 @@ from pykraft.lab import jars
 HERE: Final = Path(__file__).parent
 
 TESTED: Final = (
-    "kafka_2.13", "kafka-clients", "kafka-group-coordinator", "kafka-metadata", "kafka-raft", "kafka-server",
-    "kafka-server-common", "kafka-storage", "kafka-storage-api", "kafka-tools",
-)  # fmt: skip
+    "kafka_2.13",
+    "kafka-clients",
+    "kafka-group-coordinator",
+    "kafka-metadata",
+    "kafka-raft",
+    "kafka-server",
+    "kafka-server-common",
+    "kafka-storage",
+    "kafka-storage-api",
+    "kafka-tools",
+)
 """Kafka's modules whose test classes the integration tests use."""
 
 HARNESS: Final = ("kafka-test-common-runtime", "kafka-test-common-internal-api")
 """Modules of their own since 4.1."""
 
 FIXTURES: Final = (
-    "kafka-clients", "kafka-metadata", "kafka-server", "kafka-server-common", "kafka-storage", "kafka-storage-api",
-)  # fmt: skip
+    "kafka-clients",
+    "kafka-metadata",
+    "kafka-server",
+    "kafka-server-common",
+    "kafka-storage",
+    "kafka-storage-api",
+)
 """Modules that 4.4 has helpers of its tests in, under another classifier."""
 
 JUNIT: Final = {"3.9.1": "1.10.2", "4.1.2": "1.13.1", "4.4.0": "1.14.4"}

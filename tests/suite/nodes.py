@@ -137,10 +137,13 @@ def replica(node, topic, index):
     with suppress(ApiError):
         found = brokers[node][1].replicas.find(topic, index)
         return {
-            "start": found.log.start_offset, "end": found.log.end_offset, "highWatermark": found.log.high_watermark,
-            "leader": found.state.leader, "leaderEpoch": found.state.leader_epoch,
+            "start": found.log.start_offset,
+            "end": found.log.end_offset,
+            "highWatermark": found.log.high_watermark,
+            "leader": found.state.leader,
+            "leaderEpoch": found.state.leader_epoch,
             "producers": [(key, each.epoch) for key, each in dict(found.log.producers.by_id).items()],
-        }  # fmt: skip
+        }
     return None
 
 

@@ -23,8 +23,10 @@ from tests.suite.class_paths import HERE
 JVM_TIMEOUT_S: Final = 3600
 TEST_TIMEOUT_S: Final = 240
 FOR_SHORT_RUNS: Final = (
-    "-XX:+UseSerialGC", "-XX:+UnlockDiagnosticVMOptions", f"-XX:CompilerDirectivesFile={HERE / 'compilers.json'}",
-)  # fmt: skip
+    "-XX:+UseSerialGC",
+    "-XX:+UnlockDiagnosticVMOptions",
+    f"-XX:CompilerDirectivesFile={HERE / 'compilers.json'}",
+)
 """The JVM's optimising compiler is only for arithmetic: without it, making RSA keys is most of a test with TLS."""
 FOR_KERBEROS: Final = ("--add-opens=java.security.jgss/sun.security.krb5=ALL-UNNAMED",)
 """What the Kerberos server of some tests needs, as in Kafka's build."""
@@ -82,8 +84,12 @@ async def _run_once(setup: Setup, names: Sequence[str], folder: Path) -> dict[st
     with (folder / "console.txt").open("wb") as console, trio.move_on_after(JVM_TIMEOUT_S):
         process = await trio.lowlevel.open_process(
             _command(setup, names, folder),
-            cwd=folder, stdin=subprocess.DEVNULL, stdout=console, stderr=subprocess.STDOUT, start_new_session=True,
-        )  # fmt: skip
+            cwd=folder,
+            stdin=subprocess.DEVNULL,
+            stdout=console,
+            stderr=subprocess.STDOUT,
+            start_new_session=True,
+        )
         try:
             await process.wait()
         finally:
@@ -114,13 +120,23 @@ def _command(setup: Setup, names: Sequence[str], folder: Path) -> list[str]:
         "junit.jupiter.execution.timeout.testable.method.default": f"{TEST_TIMEOUT_S} s",
     }
     return [
-        jars.java(), *FOR_SHORT_RUNS, *FOR_KERBEROS, "-Xmx1500m", "-cp", setup.class_path,
+        jars.java(),
+        *FOR_SHORT_RUNS,
+        *FOR_KERBEROS,
+        "-Xmx1500m",
+        "-cp",
+        setup.class_path,
         *(f"-D{key}={value}" for key, value in settings.items()),
-        JUNIT, "execute", "--disable-banner", "--disable-ansi-colors", "--details=testfeed",
-        "--reports-dir", str(folder),
+        JUNIT,
+        "execute",
+        "--disable-banner",
+        "--disable-ansi-colors",
+        "--details=testfeed",
+        "--reports-dir",
+        str(folder),
         *(f"--config={key}={value}" for key, value in junit.items()),
         *(f"--select-{'method' if '#' in name else 'class'}={name}" for name in names),
-    ]  # fmt: skip
+    ]
 
 
 async def _kill_group(process: trio.Process) -> None:

@@ -71,8 +71,10 @@ def test_a_wrong_listener_is_refused(options, named):
 def test_names_of_listeners_and_mechanisms_keep_their_spelling():
     given = {"listeners": "MY_OWN://:0", "listener_name_my_own_scram_sha_256_sasl_jaas_config": "x", "a_b": True}
     assert dotted_settings(given) == {
-        "listeners": "MY_OWN://:0", "listener.name.my_own.scram-sha-256.sasl.jaas.config": "x", "a.b": "true",
-    }  # fmt: skip
+        "listeners": "MY_OWN://:0",
+        "listener.name.my_own.scram-sha-256.sasl.jaas.config": "x",
+        "a.b": "true",
+    }
 
 
 def test_a_setting_of_sasl_sessions_gets_a_warning_without_sasl(tmp_path, caplog):

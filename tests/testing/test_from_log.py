@@ -85,7 +85,7 @@ def quotas_at(broker):
     return {
         tuple(sorted((e.entity_type, e.entity_name) for e in each.entity)): {v.key: v.value for v in each.values}
         for each in response.entries
-    }  # fmt: skip
+    }
 
 
 def write_everywhere(clients, image):
@@ -169,8 +169,10 @@ def test_a_zookeeper_dump_gives_the_cluster_that_kafka_migrated(tmp_path):
     (tmp_path / "dump.json").write_bytes(gzip.compress(json.dumps(tree, indent=2).encode("utf-16")))
     with cluster(from_log=tmp_path / "dump.json", **PATIENT) as c:
         assert {key: (each.rack, each.running) for key, each in c.brokers.items()} == {
-            0: ("rack-0", True), 1: ("rack-1", True), 2: (None, False),
-        }  # fmt: skip
+            0: ("rack-0", True),
+            1: ("rack-1", True),
+            2: (None, False),
+        }
 
         def facts(image):
             states = {key: (p.replicas, p.leader, set(p.isr)) for key, p in partitions_of(image).items()}

@@ -260,10 +260,14 @@ def test_the_asynchronous_handle_of_a_secured_cluster():
 
 def test_kafkas_defaults_yield_to_the_tests_own_settings():
     expected = {
-        "broker.session.timeout.ms": "9000", "broker.heartbeat.interval.ms": "2000", "replica.lag.time.max.ms": "7",
-        "group.initial.rebalance.delay.ms": "3000", "log.cleaner.backoff.ms": "15000",
-        "log.retention.check.interval.ms": "300000", "controller.quorum.election.timeout.ms": "1000",
-    }  # fmt: skip
+        "broker.session.timeout.ms": "9000",
+        "broker.heartbeat.interval.ms": "2000",
+        "replica.lag.time.max.ms": "7",
+        "group.initial.rebalance.delay.ms": "3000",
+        "log.cleaner.backoff.ms": "15000",
+        "log.retention.check.interval.ms": "300000",
+        "controller.quorum.election.timeout.ms": "1000",
+    }
     with (
         cluster(1, kafka_defaults=True, replica_lag_time_max_ms=7) as c,
         closing(Clients(c.bootstrap_servers, "g")) as clients,

@@ -34,8 +34,9 @@ def checked(command: list[str], folder: Path) -> str:
 
 
 def test_mypy_strict(tmp_path: Path) -> None:
-    said = checked([sys.executable, "-m", "mypy", "--strict", "--python-executable", sys.executable, "examples.py"],
-                   tmp_path)  # fmt: skip
+    said = checked(
+        [sys.executable, "-m", "mypy", "--strict", "--python-executable", sys.executable, "examples.py"], tmp_path
+    )
     assert "Success: no issues found in 1 source file" in said
 
 

@@ -27,12 +27,35 @@ WRONG_CODECS = {
     **{f"plain as codec {each}": (each, bytes) for each in range(1, 8)},
 }
 FLAWS = (
-    "wrong codec", "stream cut off", "bytes behind the stream", "count too high", "count too low", "record cut off",
-    "bytes behind the records", "header without a key", "record size", "offsets", "last offset", "no records",
-    "largest timestamp low", "largest timestamp high", "no timestamps", "claims append time",
-    "control", "transactional", "crc", "magic", "base offset", "length", "leader epoch", "batch cut off", "two batches",
-    "bytes behind the batch", "empty", *batches.FLAWS,
-)  # fmt: skip
+    "wrong codec",
+    "stream cut off",
+    "bytes behind the stream",
+    "count too high",
+    "count too low",
+    "record cut off",
+    "bytes behind the records",
+    "header without a key",
+    "record size",
+    "offsets",
+    "last offset",
+    "no records",
+    "largest timestamp low",
+    "largest timestamp high",
+    "no timestamps",
+    "claims append time",
+    "control",
+    "transactional",
+    "crc",
+    "magic",
+    "base offset",
+    "length",
+    "leader epoch",
+    "batch cut off",
+    "two batches",
+    "bytes behind the batch",
+    "empty",
+    *batches.FLAWS,
+)
 
 
 def generate(rng, now_ms, producer):

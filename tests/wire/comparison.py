@@ -19,21 +19,44 @@ K = ApiKey
 CHOSEN = ("topic_id", "member_id", "leader", "session_id")
 """The fields whose values a cluster chooses at random, and that later requests repeat."""
 OF_THE_RUN = {
-    "port", "error_message", "batch_index_error_message", "log_dir", "finalized_features_epoch",
-    "last_fetch_timestamp", "last_caught_up_timestamp", "replica_directory_id", "log_end_offset",
-}  # fmt: skip
+    "port",
+    "error_message",
+    "batch_index_error_message",
+    "log_dir",
+    "finalized_features_epoch",
+    "last_fetch_timestamp",
+    "last_caught_up_timestamp",
+    "replica_directory_id",
+    "log_end_offset",
+}
 """The fields that are not compared: addresses, paths, the position in the metadata log, and the words of errors."""
 SETTINGS_OF_THE_LAB = {
-    "advertised.listeners", "listeners", "listener.security.protocol.map", "inter.broker.listener.name", "log.dirs",
-    "controller.listener.names", "controller.quorum.voters", "controller.quorum.append.linger.ms", "broker.rack",
-    "log.cleaner.dedupe.buffer.size", "transaction.state.log.min.isr", "transaction.state.log.replication.factor",
-    "transaction.state.log.num.partitions", "transaction.abort.timed.out.transaction.cleanup.interval.ms",
-}  # fmt: skip
+    "advertised.listeners",
+    "listeners",
+    "listener.security.protocol.map",
+    "inter.broker.listener.name",
+    "log.dirs",
+    "controller.listener.names",
+    "controller.quorum.voters",
+    "controller.quorum.append.linger.ms",
+    "broker.rack",
+    "log.cleaner.dedupe.buffer.size",
+    "transaction.state.log.min.isr",
+    "transaction.state.log.replication.factor",
+    "transaction.state.log.num.partitions",
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms",
+}
 """The lab gives these to Kafka's broker; pykraft's has other addresses, and no need of the rest."""
 CHANGE_STATE = CHANGE_METADATA | {
-    K.PRODUCE, K.DELETE_RECORDS, K.JOIN_GROUP, K.SYNC_GROUP, K.LEAVE_GROUP, K.OFFSET_COMMIT, K.OFFSET_DELETE,
+    K.PRODUCE,
+    K.DELETE_RECORDS,
+    K.JOIN_GROUP,
+    K.SYNC_GROUP,
+    K.LEAVE_GROUP,
+    K.OFFSET_COMMIT,
+    K.OFFSET_DELETE,
     K.DELETE_GROUPS,
-}  # fmt: skip
+}
 _MEMBER_ID = re.compile(r"\w+-[0-9a-f-]{36}")
 
 
@@ -229,6 +252,9 @@ class Normal:
 
 
 _ONLY_SIGNS = {
-    (K.INIT_PRODUCER_ID, "producer_id"), (K.METADATA, "controller_id"), (K.DESCRIBE_CLUSTER, "controller_id"),
-    (K.DESCRIBE_QUORUM, "high_watermark"), (K.DESCRIBE_QUORUM, "leader_epoch"),
-}  # fmt: skip
+    (K.INIT_PRODUCER_ID, "producer_id"),
+    (K.METADATA, "controller_id"),
+    (K.DESCRIBE_CLUSTER, "controller_id"),
+    (K.DESCRIBE_QUORUM, "high_watermark"),
+    (K.DESCRIBE_QUORUM, "leader_epoch"),
+}

@@ -33,9 +33,16 @@ GENERATED = LOGINS | {
 }  # fmt: skip
 """The APIs of the general episodes. It is fixed, so that a seed keeps its requests when pykraft serves another API."""
 CHANGE_METADATA = {
-    K.CREATE_TOPICS, K.DELETE_TOPICS, K.CREATE_PARTITIONS, K.CREATE_ACLS, K.DELETE_ACLS, K.ALTER_CONFIGS,
-    K.INCREMENTAL_ALTER_CONFIGS, K.ALTER_CLIENT_QUOTAS, K.ALTER_USER_SCRAM_CREDENTIALS,
-}  # fmt: skip
+    K.CREATE_TOPICS,
+    K.DELETE_TOPICS,
+    K.CREATE_PARTITIONS,
+    K.CREATE_ACLS,
+    K.DELETE_ACLS,
+    K.ALTER_CONFIGS,
+    K.INCREMENTAL_ALTER_CONFIGS,
+    K.ALTER_CLIENT_QUOTAS,
+    K.ALTER_USER_SCRAM_CREDENTIALS,
+}
 WEIGHTS = {
     K.PRODUCE: 50, K.FETCH: 30, K.LIST_OFFSETS: 14, K.JOIN_GROUP: 16, K.SYNC_GROUP: 9, K.OFFSET_COMMIT: 10,
     K.OFFSET_FETCH: 7, K.HEARTBEAT: 5, K.LEAVE_GROUP: 4, K.DESCRIBE_GROUPS: 4, K.METADATA: 5, K.DESCRIBE_CONFIGS: 3,
@@ -134,11 +141,13 @@ def end(side, clean_up):
     """Remove what an episode has left, so that a difference in it does not show in the next."""
     side.abandon_episode()
     quotas = [
-        {"entity": [{"entity_type": each.entity_type, "entity_name": each.entity_name} for each in entry.entity],
-         "ops": [{"key": each.key, "remove": True} for each in entry.values]}
+        {
+            "entity": [{"entity_type": each.entity_type, "entity_name": each.entity_name} for each in entry.entity],
+            "ops": [{"key": each.key, "remove": True} for each in entry.values],
+        }
         for entry in side.exchange(message(K.DESCRIBE_CLIENT_QUOTAS), 1).entries
         if entry.entity[0].entity_name != MARKER
-    ]  # fmt: skip
+    ]
     side.exchange(message(K.ALTER_CLIENT_QUOTAS, entries=quotas), 1)
     for mechanism in 1, 2:
         users = [{"name": each, "mechanism": mechanism} for each in ("alice", "bob")]

@@ -8,10 +8,16 @@ from tools.broker_differences import differences
 def listed(difference, release):
     """Return the entry of the list that covers a difference from a release of Kafka's, or None."""
     found = {
-        "api": difference.api, "field": difference.field, "where": difference.where, "release": release,
-        "kafka": str(difference.kafka), "pykraft": str(difference.pykraft), "note": difference.step.note,
-        "version": str(difference.version), "request": str(difference.step.request),
-    }  # fmt: skip
+        "api": difference.api,
+        "field": difference.field,
+        "where": difference.where,
+        "release": release,
+        "kafka": str(difference.kafka),
+        "pykraft": str(difference.pykraft),
+        "note": difference.step.note,
+        "version": str(difference.version),
+        "request": str(difference.step.request),
+    }
     for entry in differences():
         for case in entry["cases"]:
             if all(

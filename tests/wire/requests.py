@@ -17,15 +17,22 @@ TIMEOUT_MS = 600_000
 LEADERS = (1, 1, 2)
 _TOPIC_CONFIGS = [*CONFIGS, *WRONG_CONFIGS, ("min.insync.replicas", "2"), ("flush.ms", None)]
 _BROKER_CONFIGS = [
-    ("log.cleaner.backoff.ms", "20000"), ("log.cleaner.backoff.ms", "soon"), ("broker.rack", "a"),
-    ("compression.type", "rar"), ("log.cleaner.backoff.ms", None),
-]  # fmt: skip
+    ("log.cleaner.backoff.ms", "20000"),
+    ("log.cleaner.backoff.ms", "soon"),
+    ("broker.rack", "a"),
+    ("compression.type", "rar"),
+    ("log.cleaner.backoff.ms", None),
+]
 _CONFIG_RESOURCES = (2, 4, 8, 16)
 """The types that every release knows."""
 _LOGGERS = [
-    ("kafka.server.KafkaApis", "WARN"), ("kafka.server.KafkaApis", "LOUD"), ("kafka.server.KafkaApis", "warn"),
-    ("kafka.server.KafkaApis", None), ("unknown", "INFO"), ("root", "INFO"),
-]  # fmt: skip
+    ("kafka.server.KafkaApis", "WARN"),
+    ("kafka.server.KafkaApis", "LOUD"),
+    ("kafka.server.KafkaApis", "warn"),
+    ("kafka.server.KafkaApis", None),
+    ("unknown", "INFO"),
+    ("root", "INFO"),
+]
 
 
 class AnyRequests(Requests):

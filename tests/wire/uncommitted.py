@@ -81,9 +81,19 @@ class Phases:
 
 class General(Phases, episodes.General):
     apis = OF_MEMBERS | {
-        K.PRODUCE, K.FETCH, K.LIST_OFFSETS, K.DELETE_RECORDS, K.OFFSET_FOR_LEADER_EPOCH, K.DESCRIBE_PRODUCERS,
-        K.OFFSET_FETCH, K.DESCRIBE_GROUPS, K.LIST_GROUPS, K.DELETE_GROUPS, K.OFFSET_DELETE, K.FIND_COORDINATOR,
-    }  # fmt: skip
+        K.PRODUCE,
+        K.FETCH,
+        K.LIST_OFFSETS,
+        K.DELETE_RECORDS,
+        K.OFFSET_FOR_LEADER_EPOCH,
+        K.DESCRIBE_PRODUCERS,
+        K.OFFSET_FETCH,
+        K.DESCRIBE_GROUPS,
+        K.LIST_GROUPS,
+        K.DELETE_GROUPS,
+        K.OFFSET_DELETE,
+        K.FIND_COORDINATOR,
+    }
     weights = episodes.WEIGHTS | {K.PRODUCE: 12, K.FETCH: 5, K.LIST_OFFSETS: 4, K.JOIN_GROUP: 10, K.DELETE_GROUPS: 4}
 
     def set_up(self):

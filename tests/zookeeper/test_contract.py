@@ -92,9 +92,15 @@ async def test_reads_answer_in_order_and_errors_are_values(harness: Harness) -> 
     async with harness.open() as port:
         await apply(port, Create("/p"), Create("/p/b", b"B"), Create("/p/a", b"A"))
         results = await port.read_many(
-            [GetData("/p/a"), GetChildren("/p"), GetData("/none"), GetChildren("/none"), GetData("/p/b"),
-             GetChildren("/p/a")]
-        )  # fmt: skip
+            [
+                GetData("/p/a"),
+                GetChildren("/p"),
+                GetData("/none"),
+                GetChildren("/none"),
+                GetData("/p/b"),
+                GetChildren("/p/a"),
+            ]
+        )
         a, children, no_data, no_children, b, childless = results
         assert isinstance(a, DataResult)
         assert isinstance(b, DataResult)
@@ -155,9 +161,17 @@ async def test_a_failing_operation_undoes_the_transaction(harness: Harness, fail
         await apply(port, Create("/a", b"a"), Create("/a/child"), Create("/e", ephemeral=True))
         before = await data_of(port, "/a")
         results = await port.multi(
-            [Check("/a", 0), SetData("/a", b"changed", 0), Create("/a/new"), Delete("/a/new", 0), Create("/made"),
-             failing, Create("/later"), Check("/a", 0)]
-        )  # fmt: skip
+            [
+                Check("/a", 0),
+                SetData("/a", b"changed", 0),
+                Create("/a/new"),
+                Delete("/a/new", 0),
+                Create("/made"),
+                failing,
+                Create("/later"),
+                Check("/a", 0),
+            ]
+        )
         expected = ZkCode.BAD_VERSION if failing == Check("/a", 0) else code
         assert [r.code for r in results] == [ZkCode.OK] * 5 + [expected] + [ZkCode.RUNTIME_INCONSISTENCY] * 2
         assert failed_index(results) == 5
@@ -169,9 +183,15 @@ async def test_a_failing_operation_undoes_the_transaction(harness: Harness, fail
 async def test_operations_of_a_transaction_see_those_before_them(harness: Harness) -> None:
     async with harness.open() as port:
         results = await port.multi(
-            [Create("/a"), Create("/a/b", b"1"), SetData("/a/b", b"2", 0), Check("/a/b", 1), Delete("/a/b", 1),
-             Create("/a/b", b"3")]
-        )  # fmt: skip
+            [
+                Create("/a"),
+                Create("/a/b", b"1"),
+                SetData("/a/b", b"2", 0),
+                Check("/a/b", 1),
+                Delete("/a/b", 1),
+                Create("/a/b", b"3"),
+            ]
+        )
         assert failed_index(results) is None
         assert results[2].stat is not None
         assert results[2].stat.version == 1

@@ -97,35 +97,54 @@ def test_results_of_an_applied_and_of_a_failed_multi() -> None:
     header = struct.Struct("!iBi")
     end = header.pack(-1, 1, -1)
     applied = (
-        header.pack(jute.CREATE, 0, 0) + struct.pack("!i7s", 7, b"/base/a")
-        + header.pack(jute.SET_DATA, 0, 0) + STAT_BYTES
-        + header.pack(jute.CHECK, 0, 0) + header.pack(jute.DELETE, 0, 0) + end
-    )  # fmt: skip
+        header.pack(jute.CREATE, 0, 0)
+        + struct.pack("!i7s", 7, b"/base/a")
+        + header.pack(jute.SET_DATA, 0, 0)
+        + STAT_BYTES
+        + header.pack(jute.CHECK, 0, 0)
+        + header.pack(jute.DELETE, 0, 0)
+        + end
+    )
     assert jute.decode_multi(b"xx" + applied, 2, jute.Chroot("/base")) == [
-        OpResult(ZkCode.OK, path="/a"), OpResult(ZkCode.OK, stat=STAT), OpResult(ZkCode.OK), OpResult(ZkCode.OK),
-    ]  # fmt: skip
+        OpResult(ZkCode.OK, path="/a"),
+        OpResult(ZkCode.OK, stat=STAT),
+        OpResult(ZkCode.OK),
+        OpResult(ZkCode.OK),
+    ]
     codes = [0, -103, -2, -9999]
     failed = b"".join(header.pack(-1, 0, code) + struct.pack("!i", code) for code in codes) + end
     assert [result.code for result in jute.decode_multi(failed, 0, NO_CHROOT)] == [
-        ZkCode.OK, ZkCode.BAD_VERSION, ZkCode.RUNTIME_INCONSISTENCY, ZkCode.SYSTEM_ERROR,
-    ]  # fmt: skip
+        ZkCode.OK,
+        ZkCode.BAD_VERSION,
+        ZkCode.RUNTIME_INCONSISTENCY,
+        ZkCode.SYSTEM_ERROR,
+    ]
 
 
 def _multi_read_answer() -> bytes:
     header = struct.Struct("!iBi")
     return (
-        header.pack(jute.GET_DATA, 0, 0) + struct.pack("!i3s", 3, b"abc") + STAT_BYTES
-        + header.pack(jute.GET_DATA, 0, 0) + struct.pack("!i", -1) + STAT_BYTES
-        + header.pack(jute.ERROR, 0, -101) + struct.pack("!i", -101)
-        + header.pack(jute.GET_CHILDREN, 0, 0) + struct.pack("!ii1si2s", 2, 1, b"x", 2, "ö".encode())
+        header.pack(jute.GET_DATA, 0, 0)
+        + struct.pack("!i3s", 3, b"abc")
+        + STAT_BYTES
+        + header.pack(jute.GET_DATA, 0, 0)
+        + struct.pack("!i", -1)
+        + STAT_BYTES
+        + header.pack(jute.ERROR, 0, -101)
+        + struct.pack("!i", -101)
+        + header.pack(jute.GET_CHILDREN, 0, 0)
+        + struct.pack("!ii1si2s", 2, 1, b"x", 2, "ö".encode())
         + header.pack(-1, 1, -1)
-    )  # fmt: skip
+    )
 
 
 def test_results_of_a_multi_read() -> None:
     assert jute.decode_multi_read(_multi_read_answer(), 0, 4) == [
-        DataResult(b"abc", STAT), DataResult(None, STAT), ReadError(ZkCode.NO_NODE), ChildrenResult(["x", "ö"]),
-    ]  # fmt: skip
+        DataResult(b"abc", STAT),
+        DataResult(None, STAT),
+        ReadError(ZkCode.NO_NODE),
+        ChildrenResult(["x", "ö"]),
+    ]
 
 
 @pytest.mark.parametrize("count", [3, 5])
@@ -138,10 +157,12 @@ def test_a_multi_read_asks_without_watches() -> None:
     body = jute.encode_multi_read([GetData("/"), GetChildren("/a")], jute.Chroot("/r"))
     header = struct.Struct("!iBi")
     assert body == (
-        header.pack(4, 0, -1) + struct.pack("!i2sB", 2, b"/r", 0)
-        + header.pack(8, 0, -1) + struct.pack("!i4sB", 4, b"/r/a", 0)
+        header.pack(4, 0, -1)
+        + struct.pack("!i2sB", 2, b"/r", 0)
+        + header.pack(8, 0, -1)
+        + struct.pack("!i4sB", 4, b"/r/a", 0)
         + header.pack(-1, 1, -1)
-    )  # fmt: skip
+    )
     assert jute.encode_multi_read([GetData("/")], NO_CHROOT)[9:15] == b"\0\0\0\1/\0"
 
 

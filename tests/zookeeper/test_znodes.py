@@ -93,18 +93,26 @@ def test_controller_of_each_release() -> None:
     assert json.loads(znodes.encode_controller(old))["version"] == 1
     kraft = znodes.Controller(broker_id=3000, timestamp_ms=1700000000000, kraft_controller_epoch=7)
     assert json.loads(znodes.encode_controller(kraft)) == {
-        "version": 2, "brokerid": 3000, "timestamp": "1700000000000", "kraftControllerEpoch": 7,
-    }  # fmt: skip
+        "version": 2,
+        "brokerid": 3000,
+        "timestamp": "1700000000000",
+        "kraftControllerEpoch": 7,
+    }
 
 
 def test_broker_registrations_of_all_versions() -> None:
     v1 = b'{"version":1,"host":"h","port":9092,"jmx_port":-1,"timestamp":"1"}'
     assert znodes.decode_broker_registration(1, v1).endpoints == []
     v5 = {
-        "version": 5, "host": None, "port": -1, "jmx_port": 9999, "timestamp": "2",
-        "endpoints": ["SSL://h:9093"], "listener_security_protocol_map": {"SSL": "SSL"},
+        "version": 5,
+        "host": None,
+        "port": -1,
+        "jmx_port": 9999,
+        "timestamp": "2",
+        "endpoints": ["SSL://h:9093"],
+        "listener_security_protocol_map": {"SSL": "SSL"},
         "features": {"f": {"min_version": 1, "max_version": 3}},
-    }  # fmt: skip
+    }
     value = znodes.decode_broker_registration(1, json.dumps(v5).encode())
     assert value.host is None
     assert value.features["f"].max_version == 3
@@ -122,18 +130,25 @@ def test_topic_assignments_of_all_versions() -> None:
         removing_replicas={0: [1]},
     )
     assert json.loads(znodes.encode_topic_assignment(value)) == {
-        "version": 3, "topic_id": "kQ1bMZ1wT9uMmXyqYdT0Cw", "partitions": {"0": [1, 2, 3], "1": [2, 3]},
-        "adding_replicas": {"0": [3]}, "removing_replicas": {"0": [1]},
-    }  # fmt: skip
+        "version": 3,
+        "topic_id": "kQ1bMZ1wT9uMmXyqYdT0Cw",
+        "partitions": {"0": [1, 2, 3], "1": [2, 3]},
+        "adding_replicas": {"0": [3]},
+        "removing_replicas": {"0": [1]},
+    }
 
 
 def test_the_recovery_state_of_a_partition_is_written_only_when_recovering() -> None:
     recovering = znodes.PartitionState(leader=-1, leader_epoch=5, controller_epoch=7, isr=[], leader_recovery_state=1)
     data = znodes.encode_partition_state(recovering)
     assert json.loads(data) == {
-        "version": 1, "leader": -1, "leader_epoch": 5, "controller_epoch": 7, "isr": [],
+        "version": 1,
+        "leader": -1,
+        "leader_epoch": 5,
+        "controller_epoch": 7,
+        "isr": [],
         "leader_recovery_state": 1,
-    }  # fmt: skip
+    }
     assert znodes.decode_partition_state("t", 0, data) == recovering
 
 

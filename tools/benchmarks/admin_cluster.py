@@ -54,9 +54,14 @@ SETTINGS: Final = {"broker.session.timeout.ms": 60_000}
 """No session is to end because this machine is slow."""
 HEAP_MB: Final = 1024
 JVM_OPTIONS: Final = (
-    "-Xms1024m", "-XX:TieredStopAtLevel=4", "-XX:-UseSerialGC", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",
-    "-XX:InitiatingHeapOccupancyPercent=35", "-XX:+ExplicitGCInvokesConcurrent",
-)  # fmt: skip
+    "-Xms1024m",
+    "-XX:TieredStopAtLevel=4",
+    "-XX:-UseSerialGC",
+    "-XX:+UseG1GC",
+    "-XX:MaxGCPauseMillis=20",
+    "-XX:InitiatingHeapOccupancyPercent=35",
+    "-XX:+ExplicitGCInvokesConcurrent",
+)
 """What Kafka's own start script gives a controller."""
 
 QUIET_S: Final = 0.15

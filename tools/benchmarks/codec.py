@@ -45,8 +45,12 @@ IMPLEMENTATIONS: Final = ("pykraft", "kio", "kafka-python", "java")
 # What is measured, and how the table calls it.
 DIRECTIONS: Final = {"encode": "encode", "decode": "decode", "read": "decode and read each field"}
 # pykraft / peer
-GOALS: Final = {("kio", "encode"): 0.1, ("kio", "decode"): 1.0,
-                ("kafka-python", "encode"): 0.2, ("kafka-python", "decode"): 0.2}  # fmt: skip
+GOALS: Final = {
+    ("kio", "encode"): 0.1,
+    ("kio", "decode"): 1.0,
+    ("kafka-python", "encode"): 0.2,
+    ("kafka-python", "decode"): 0.2,
+}
 # A turn is this much longer than what is planned only when an implementation hangs.
 TURN_TIMEOUT_S: Final = 300
 # What one function takes, in seconds, as measure.py and Measure.java have it, with the start around it.
@@ -108,45 +112,91 @@ def metadata_value(topics: int, partitions: int, lagging: int = 0) -> Message:
 
     return metadata.MetadataResponseData(
         brokers=[metadata.MetadataResponseBroker(number, f"broker{number}.example", 9092) for number in REPLICAS],
-        cluster_id="AAAAAAAAAAAAAAAAAAAAAA", controller_id=1,
-        topics=[metadata.MetadataResponseTopic(
-            name=f"topic-{topic}", topic_id=TOPIC_ID, partitions=[partition(number) for number in range(partitions)],
-        ) for topic in range(topics)],
-    )  # fmt: skip
+        cluster_id="AAAAAAAAAAAAAAAAAAAAAA",
+        controller_id=1,
+        topics=[
+            metadata.MetadataResponseTopic(
+                name=f"topic-{topic}",
+                topic_id=TOPIC_ID,
+                partitions=[partition(number) for number in range(partitions)],
+            )
+            for topic in range(topics)
+        ],
+    )
 
 
 def fetch_value(*, records: bool = False) -> Message:
     """A FetchResponse of 1000 partitions; with `records`, 100 to 299 bytes of them in each."""
     sizes = random.Random(1)
-    return fetch_response.FetchResponseData(session_id=7, responses=[
-        fetch_response.FetchableTopicResponse(topic_id=TOPIC_ID, partitions=[
-            fetch_response.PartitionData(number, 0, 1000 + number, 1000 + number, 0, aborted_transactions=None,
-                                         records=bytes(sizes.randrange(100, 300)) if records else None)
-            for number in range(1000)]),
-    ])  # fmt: skip
+    return fetch_response.FetchResponseData(
+        session_id=7,
+        responses=[
+            fetch_response.FetchableTopicResponse(
+                topic_id=TOPIC_ID,
+                partitions=[
+                    fetch_response.PartitionData(
+                        number,
+                        0,
+                        1000 + number,
+                        1000 + number,
+                        0,
+                        aborted_transactions=None,
+                        records=bytes(sizes.randrange(100, 300)) if records else None,
+                    )
+                    for number in range(1000)
+                ],
+            ),
+        ],
+    )
 
 
 def raft_fetch_value() -> Message:
     """What a broker gets that fetches the metadata log: one partition, its leader, a batch of a thousand bytes."""
     partition = fetch_response.PartitionData(
-        0, 0, 5000, -1, 0, current_leader=fetch_response.LeaderIdAndEpoch(3000, 1), aborted_transactions=None,
-        records=bytes(1000))  # fmt: skip
+        0,
+        0,
+        5000,
+        -1,
+        0,
+        current_leader=fetch_response.LeaderIdAndEpoch(3000, 1),
+        aborted_transactions=None,
+        records=bytes(1000),
+    )
     topic = fetch_response.FetchableTopicResponse(topic_id=TOPIC_ID, partitions=[partition])
     return fetch_response.FetchResponseData(session_id=7, responses=[topic])
 
 
 def update_metadata_value() -> Message:
-    states = [update_metadata.UpdateMetadataPartitionState(
-        partition_index=number, controller_epoch=1, leader=1, leader_epoch=5, isr=REPLICAS, zk_version=1,
-        replicas=REPLICAS) for number in range(1000)]  # fmt: skip
+    states = [
+        update_metadata.UpdateMetadataPartitionState(
+            partition_index=number,
+            controller_epoch=1,
+            leader=1,
+            leader_epoch=5,
+            isr=REPLICAS,
+            zk_version=1,
+            replicas=REPLICAS,
+        )
+        for number in range(1000)
+    ]
     topic = update_metadata.UpdateMetadataTopicState("topic", TOPIC_ID, states)
     return update_metadata.UpdateMetadataRequestData(controller_id=1, controller_epoch=1, topic_states=[topic])
 
 
 def leader_and_isr_value() -> Message:
-    states = [leader_and_isr_request.LeaderAndIsrPartitionState(
-        partition_index=number, controller_epoch=1, leader=1, leader_epoch=5, isr=REPLICAS, partition_epoch=1,
-        replicas=REPLICAS, is_new=True) for number in range(1000)]  # fmt: skip
+    states = [
+        leader_and_isr_request.LeaderAndIsrPartitionState(
+            partition_index=number,
+            controller_epoch=1,
+            leader=1,
+            leader_epoch=5,
+            isr=REPLICAS,
+            partition_epoch=1,
+            replicas=REPLICAS,
+            is_new=True,
+        )
+        for number in range(1000)
+    ]
     topic = leader_and_isr_request.LeaderAndIsrTopicState("topic", TOPIC_ID, states)
     return leader_and_isr_request.LeaderAndIsrRequestData(controller_id=1, controller_epoch=1, topic_states=[topic])
 
@@ -161,8 +211,12 @@ def cases() -> list[Case]:
         Case("MetadataResponse v12, 1 x 1000 partitions", metadata_value(1, 1000), 12),
         Case("MetadataResponse v12, 40 x 25 partitions", metadata_value(40, 25), 12),
         Case("MetadataResponse v12, 100 x 10 partitions", metadata_value(100, 10), 12),
-        Case("FetchResponse v17, 1000 partitions", fetch_value(), 17,
-             lazy={"kafka-python": "absent tagged structs, three in each partition"}),
+        Case(
+            "FetchResponse v17, 1000 partitions",
+            fetch_value(),
+            17,
+            lazy={"kafka-python": "absent tagged structs, three in each partition"},
+        ),
         Case("UpdateMetadata v8, 1000 partitions", update_metadata_value(), 8),
         Case("LeaderAndIsr v7, 1000 partitions", leader_and_isr_value(), 7),
         Case("PartitionRecord v2", record, 2),
@@ -175,7 +229,7 @@ def cases() -> list[Case]:
         Case("mixed: FetchResponse v17, 1000 x 100-299 bytes", fetch_value(records=True), 17, mixed=True),
         Case("mixed: FetchResponse v17 of raft", raft_fetch_value(), 17, mixed=True),
         Case("mixed: PartitionChangeRecord v2", change, 2, mixed=True),
-    ]  # fmt: skip
+    ]
 
 
 def names_of(cls: type[AnyStruct], version: int) -> dict[str, Any]:
@@ -218,10 +272,16 @@ def question(impl: str, case: Case) -> str:
     raw = case.value.encode(case.version).hex()
     if impl == "java":
         return "\t".join((case.name, case.class_name, str(case.version), raw))
-    return json.dumps({
-        "name": case.name, "schema": case.class_name.removesuffix("Data"), "version": case.version, "hex": raw,
-        "bound": case.bound, "read": names_of(type(case.value), case.version) if case.lazy else None,
-    })  # fmt: skip
+    return json.dumps(
+        {
+            "name": case.name,
+            "schema": case.class_name.removesuffix("Data"),
+            "version": case.version,
+            "hex": raw,
+            "bound": case.bound,
+            "read": names_of(type(case.value), case.version) if case.lazy else None,
+        }
+    )
 
 
 def asked(impl: str, every: list[Case]) -> list[Case]:
@@ -235,8 +295,16 @@ def measure(impl: str, every: list[Case], kafka: str) -> None:
     lines = "".join(question(impl, case) + "\n" for case in every)
     environment = {**os.environ, "PYTHONPATH": str(ROOT)} if impl == "pykraft" else None
     try:
-        done = subprocess.run(command(impl, kafka), input=lines, env=environment, capture_output=True, text=True,
-                              encoding="utf-8", timeout=TURN_TIMEOUT_S, check=False)  # fmt: skip
+        done = subprocess.run(
+            command(impl, kafka),
+            input=lines,
+            env=environment,
+            capture_output=True,
+            text=True,
+            encoding="utf-8",
+            timeout=TURN_TIMEOUT_S,
+            check=False,
+        )
     except subprocess.TimeoutExpired:
         progress(f"{impl} has not ended within {TURN_TIMEOUT_S} s")
         raise SystemExit(2) from None
@@ -308,23 +376,37 @@ def _time(value: float | None) -> str:
 def as_json(every: list[Case], impls: list[str], good: bool) -> dict[str, Any]:
     return {
         "machine": machine(),
-        "cases": [{
-            "name": case.name,
-            "bytes": len(case.value.encode(case.version)),
-            **{f"{direction}_us": {impl: case.times_us[impl, direction] for impl in impls
-                                   if (impl, direction) in case.times_us} for direction in case.directions},
-            **{f"{direction}_ratio": {impl: case.ratio(impl, direction) for impl in impls
-                                      if impl != "pykraft" and not math.isnan(case.ratio(impl, direction))}
-               for direction in case.directions},
-            "lazy": case.lazy,
-            "mixed": case.mixed,
-            "notes": case.notes,
-        } for case in every],
-        "goals": [{"peer": impl, "direction": direction, "ratio_max": goal,
-                   "good": goal_met(every, impl, direction)}
-                  for (impl, direction), goal in GOALS.items() if impl in impls],
+        "cases": [
+            {
+                "name": case.name,
+                "bytes": len(case.value.encode(case.version)),
+                **{
+                    f"{direction}_us": {
+                        impl: case.times_us[impl, direction] for impl in impls if (impl, direction) in case.times_us
+                    }
+                    for direction in case.directions
+                },
+                **{
+                    f"{direction}_ratio": {
+                        impl: case.ratio(impl, direction)
+                        for impl in impls
+                        if impl != "pykraft" and not math.isnan(case.ratio(impl, direction))
+                    }
+                    for direction in case.directions
+                },
+                "lazy": case.lazy,
+                "mixed": case.mixed,
+                "notes": case.notes,
+            }
+            for case in every
+        ],
+        "goals": [
+            {"peer": impl, "direction": direction, "ratio_max": goal, "good": goal_met(every, impl, direction)}
+            for (impl, direction), goal in GOALS.items()
+            if impl in impls
+        ],
         "good": good,
-    }  # fmt: skip
+    }
 
 
 def machine() -> str:
@@ -333,8 +415,11 @@ def machine() -> str:
 
 def main() -> int:
     parser = argparse.ArgumentParser(
-        prog="tools/bench codec", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter,
-        epilog="example: tools/bench codec --peers kio --rounds 5 --json")  # fmt: skip
+        prog="tools/bench codec",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+        epilog="example: tools/bench codec --peers kio --rounds 5 --json",
+    )
     parser.add_argument(
         "--peers",
         default=",".join(IMPLEMENTATIONS[1:]),

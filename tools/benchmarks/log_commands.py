@@ -54,8 +54,12 @@ def week_options(options: argparse.ArgumentParser) -> None:
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "pykraft", "bench")
     option = options.add_argument
     option("--weeks", type=float, default=1.0, help="length of the generated log, such as 0.1 (1)")
-    option("--snapshots", action=argparse.BooleanOptionalAction, default=True,
-           help="also measure image with hourly snapshots, which take 370 MB a week (yes)")  # fmt: skip
+    option(
+        "--snapshots",
+        action=argparse.BooleanOptionalAction,
+        default=True,
+        help="also measure image with hourly snapshots, which take 370 MB a week (yes)",
+    )
     option("--cache", type=Path, default=cache, metavar="DIR", help="where generated weeks are kept (%(default)s)")
     option("--cpu", action="store_true", help="compare processor time on the week, for a busy machine")
 

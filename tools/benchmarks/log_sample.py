@@ -60,21 +60,29 @@ def values(cluster: Cluster, *, seed: int = 1) -> Iterator[bytes]:
 
 def _broker(number: int, directory: bytes, rng: random.Random) -> Message:
     return RegisterBrokerRecord(
-        broker_id=number, incarnation_id=random_uuid(rng), broker_epoch=3 + number, fenced=False,
+        broker_id=number,
+        incarnation_id=random_uuid(rng),
+        broker_epoch=3 + number,
+        fenced=False,
         end_points=[BrokerEndpoint(name="PLAINTEXT", host="127.0.0.1", port=9092 + number)],
         features=[BrokerFeature(name="metadata.version", min_supported_version=1, max_supported_version=21)],
         log_dirs=[directory],
-    )  # fmt: skip
+    )
 
 
 def _partition(number: int, topic_id: bytes, directories: list[bytes], rng: random.Random, version: int) -> Message:
     """A partition with a history: no two need have the same state."""
     replicas = rng.sample(range(len(directories)), REPLICAS)
     return PartitionRecord(
-        partition_id=number, topic_id=topic_id, replicas=replicas, isr=replicas, leader=replicas[0],
-        leader_epoch=rng.randrange(EPOCHS), partition_epoch=rng.randrange(EPOCHS),
+        partition_id=number,
+        topic_id=topic_id,
+        replicas=replicas,
+        isr=replicas,
+        leader=replicas[0],
+        leader_epoch=rng.randrange(EPOCHS),
+        partition_epoch=rng.randrange(EPOCHS),
         directories=[directories[replica] for replica in replicas] if version else [],
-    )  # fmt: skip
+    )
 
 
 def write_log(data: Path, cluster: Cluster, cluster_id: str) -> Path:
@@ -102,8 +110,12 @@ def write_log(data: Path, cluster: Cluster, cluster_id: str) -> Path:
     (directory / "partition.metadata").write_text("version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAQ")
     (directory / "leader-epoch-checkpoint").write_text(f"0\n1\n{EPOCH} 0\n")
     state = QuorumStateData(
-        cluster_id="", leader_id=NODE_ID, leader_epoch=EPOCH, voted_id=-1, applied_offset=0,
+        cluster_id="",
+        leader_id=NODE_ID,
+        leader_epoch=EPOCH,
+        voted_id=-1,
+        applied_offset=0,
         current_voters=[Voter(voter_id=NODE_ID)],
-    )  # fmt: skip
+    )
     write_quorum_state(directory, state)
     return path

@@ -37,10 +37,16 @@ def listing() -> Listing:
     if "pykraft chaos" not in commands.listing():
         return {}
     with tempfile.TemporaryDirectory() as directory, chdir(directory):
-        return _chaos() | _input_placeholders() | _secured_cluster() | _replay() | printed(
-            ("log schedule", INCIDENT / "follower", "--from", 100),
-            ("log diagnose (risks)", "--risks", RECORDED_LOG),
-        )  # fmt: skip
+        return (
+            _chaos()
+            | _input_placeholders()
+            | _secured_cluster()
+            | _replay()
+            | printed(
+                ("log schedule", INCIDENT / "follower", "--from", 100),
+                ("log diagnose (risks)", "--risks", RECORDED_LOG),
+            )
+        )
 
 
 def _chaos() -> Listing:

@@ -55,11 +55,22 @@ DOCUMENTED: Final = {
     "Frame": ("header", "body", "trailing_bytes"),
     "Journal": ("__iter__", "on_change"),
     "Rules": (
-        "__iter__", "__len__", "add", "check", "clear", "discard", "may_hold", "notify", "on_change", "rng", "see",
-        "seen", "wait_for",
+        "__iter__",
+        "__len__",
+        "add",
+        "check",
+        "clear",
+        "discard",
+        "may_hold",
+        "notify",
+        "on_change",
+        "rng",
+        "see",
+        "seen",
+        "wait_for",
     ),
     "Mark": (),
-}  # fmt: skip
+}
 """Classes of which only the members in docs/library.md and docs/reference/stability.md are public."""
 
 FOR_COMMANDS: Final = (".broker_gate", "Quorum.of")

@@ -31,10 +31,14 @@ RULES: Final[dict[str, tuple[Options, list[Options]]]] = {
         [
             *({"close": True} | each for each in (*_FREQUENCY, *_MATCH)),
             *_WAIT,
-            {"lose_response": True}, {"error": "NOT_LEADER_OR_FOLLOWER", "topic": "orders", "partition": 0},
+            {"lose_response": True},
+            {"error": "NOT_LEADER_OR_FOLLOWER", "topic": "orders", "partition": 0},
             *({"corrupt": part} for part in ("crc", "length", "offset", "epoch")),
             *({name: {"throttle_time_ms": 1}} for name in ("respond", "change")),
-            {"error": "NOT_CONTROLLER"}, {"drop": True}, {"truncate": 3}, {"change_request": {"max_wait_ms": 1}},
+            {"error": "NOT_CONTROLLER"},
+            {"drop": True},
+            {"truncate": 3},
+            {"change_request": {"max_wait_ms": 1}},
         ],
     ),
     "on_zookeeper": (
@@ -43,7 +47,8 @@ RULES: Final[dict[str, tuple[Options, list[Options]]]] = {
             *_FREQUENCY,
             *_WAIT,
             *({"op": op} for op in ("get", "children", "acl", "create", "set", "delete", "check", "exists", "multi")),
-            {"op": "multi", "applied": True}, {"op": "get", "stale": True, "error": None},
+            {"op": "multi", "applied": True},
+            {"op": "get", "stale": True, "error": None},
         ],
     ),
     "on_disk": (
@@ -60,18 +65,27 @@ RULES: Final[dict[str, tuple[Options, list[Options]]]] = {
         [
             *({"api": "Vote"} | each for each in _MATCH),
             *({"at": point} for point in ("append", "fsync", "commit", "zookeeper-write")),
-            {"before": True}, {"probability": 0.5, "nth": None, "api": "Vote"}, {"optional": True},
+            {"before": True},
+            {"probability": 0.5, "nth": None, "api": "Vote"},
+            {"optional": True},
             {"at": "zookeeper-write", "path": "/none"},
         ],
     ),
-}  # fmt: skip
+}
 """For each kind of rule: options that every sample has, and the samples. None takes an option away. No rule fires."""
 
 LINKS: Final = (
-    "at=1", "step=0", "since=1", "topic=orders", "opened=orders", "skip=1", "only=behind", "only=leaderless",
+    "at=1",
+    "step=0",
+    "since=1",
+    "topic=orders",
+    "opened=orders",
+    "skip=1",
+    "only=behind",
+    "only=leaderless",
     *(f"tab={tab}" for tab in ("partitions", "configs", "quotas", "acls", "users", "nodes", "quorum", "migration")),
     *(f"page=requests&{each}" for each in ("at=0", "who=x", "api=Fetch", "only=errors", "only=rare", "only=records")),
-)  # fmt: skip
+)
 
 
 def listing() -> Listing:

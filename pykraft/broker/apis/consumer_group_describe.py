@@ -68,12 +68,19 @@ def _describe(context: ClientContext, group: ConsumerGroup) -> r.DescribedGroup:
         member = state.ownerships[member_id]
         described.members.append(
             r.Member(
-                member_id, each.instance_id, each.rack_id, member.epoch, each.client_id, each.client_host,
-                sorted(each.topics), each.pattern,
+                member_id,
+                each.instance_id,
+                each.rack_id,
+                member.epoch,
+                each.client_id,
+                each.client_host,
+                sorted(each.topics),
+                each.pattern,
                 _assignment(context, [*member.assigned, *(member.revoking if shows_revoking else ())]),
-                _assignment(context, state.targets.get(member_id, ())), member_type=int(each.classic is None),
+                _assignment(context, state.targets.get(member_id, ())),
+                member_type=int(each.classic is None),
             )
-        )  # fmt: skip
+        )
     return described
 
 

@@ -72,14 +72,18 @@ async def handle_describe(context: ClientContext, request: Any) -> Message:
     owners = None if request.owners is None else {f"{e.principal_type}:{e.principal_name}" for e in request.owners}
     tokens = [
         DescribedDelegationToken(
-            *_parts(each.owner), *(_parts(each.requester) if context.api_version >= _REQUESTER_SINCE else ("", "")),
-            each.issue_timestamp_ms, each.expiration_timestamp_ms, each.max_timestamp_ms, each.token_id,
+            *_parts(each.owner),
+            *(_parts(each.requester) if context.api_version >= _REQUESTER_SINCE else ("", "")),
+            each.issue_timestamp_ms,
+            each.expiration_timestamp_ms,
+            each.max_timestamp_ms,
+            each.token_id,
             token_hmac(secret_key, each.token_id),
             [DescribedDelegationTokenRenewer(*_parts(renewer)) for renewer in each.renewers],
         )
         for each in context.image.delegation_tokens.values()
         if _is_described(context, each, owners)
-    ]  # fmt: skip
+    ]
     return DescribeDelegationTokenResponseData(tokens=tokens)
 
 

@@ -22,8 +22,10 @@ from pykraft.protocol.messages.describe_configs_response import DescribeConfigsR
 from pykraft.server.handlers.describe_configs import describe_in_parts, place_error
 
 _SECTIONS: Final[Mapping[int, str]] = {
-    ResourceType.TOPIC: "topicconfigs", ResourceType.BROKER: "brokerconfigs", ResourceType.GROUP: "groupconfigs",
-}  # fmt: skip
+    ResourceType.TOPIC: "topicconfigs",
+    ResourceType.BROKER: "brokerconfigs",
+    ResourceType.GROUP: "groupconfigs",
+}
 
 
 @handles(ApiKey.DESCRIBE_CONFIGS, place_error=place_error)

@@ -38,11 +38,15 @@ async def handle(context: ClientContext, request: DescribeProducersRequestData) 
             return m.PartitionResponse(index, error.code)
         producers = [
             m.ProducerState(
-                producer_id, each.epoch, each.last_sequence, each.last.max_timestamp_ms, each.coordinator_epoch,
+                producer_id,
+                each.epoch,
+                each.last_sequence,
+                each.last.max_timestamp_ms,
+                each.coordinator_epoch,
                 known.transactions.open.get(producer_id, -1),
             )
             for producer_id, each in known.by_id.items()
-        ]  # fmt: skip
+        ]
         return m.PartitionResponse(index, active_producers=producers)
 
     return m.DescribeProducersResponseData(

@@ -43,8 +43,10 @@ _DIVERGING_EPOCH_SINCE: Final = 12
 _LEADER_HINTS_SINCE: Final = 16
 _READ_COMMITTED: Final = 1
 _OF_THE_SESSION: Final = (
-    ErrorCode.FETCH_SESSION_ID_NOT_FOUND, ErrorCode.INVALID_FETCH_SESSION_EPOCH, ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR,
-)  # fmt: skip
+    ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
+    ErrorCode.INVALID_FETCH_SESSION_EPOCH,
+    ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR,
+)
 _SLOTS: Final = "max.incremental.fetch.session.cache.slots"
 _SELECTOR: Final = "replica.selector.class"
 _API_KEY: Final = ApiKey.FETCH.to_bytes(2)

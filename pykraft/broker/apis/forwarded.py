@@ -22,9 +22,15 @@ _TOPIC_RESULTS: Final = {
 
 
 @handles(
-    ApiKey.ALTER_CLIENT_QUOTAS, ApiKey.ALTER_PARTITION_REASSIGNMENTS, ApiKey.ALTER_USER_SCRAM_CREDENTIALS,
-    ApiKey.CREATE_ACLS, ApiKey.DELETE_ACLS, ApiKey.ELECT_LEADERS, ApiKey.UNREGISTER_BROKER, ApiKey.UPDATE_FEATURES,
-)  # fmt: skip
+    ApiKey.ALTER_CLIENT_QUOTAS,
+    ApiKey.ALTER_PARTITION_REASSIGNMENTS,
+    ApiKey.ALTER_USER_SCRAM_CREDENTIALS,
+    ApiKey.CREATE_ACLS,
+    ApiKey.DELETE_ACLS,
+    ApiKey.ELECT_LEADERS,
+    ApiKey.UNREGISTER_BROKER,
+    ApiKey.UPDATE_FEATURES,
+)
 async def handle(context: ClientContext, request: Message) -> Any:
     return await _forward(context)
 

@@ -24,8 +24,13 @@ from pykraft.server.services import RequestError
 _LATEST, _EARLIEST, _MAX_TIMESTAMP, _EARLIEST_LOCAL = -1, -2, -3, -4
 _LATEST_TIERED, _EARLIEST_PENDING_UPLOAD = -5, -6
 _SINCE: Final = {
-    _LATEST: 0, _EARLIEST: 0, _MAX_TIMESTAMP: 7, _EARLIEST_LOCAL: 8, _LATEST_TIERED: 9, _EARLIEST_PENDING_UPLOAD: 11,
-}  # fmt: skip
+    _LATEST: 0,
+    _EARLIEST: 0,
+    _MAX_TIMESTAMP: 7,
+    _EARLIEST_LOCAL: 8,
+    _LATEST_TIERED: 9,
+    _EARLIEST_PENDING_UPLOAD: 11,
+}
 """The first version with each special timestamp."""
 _READ_COMMITTED: Final = 1
 _CONSUMER_ID: Final = -1

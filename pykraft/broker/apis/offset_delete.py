@@ -25,8 +25,10 @@ from pykraft.protocol.messages.offset_delete_response import (
 )
 
 _OF_PARTITIONS: Final = (
-    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC,
-)  # fmt: skip
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+    ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+    ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC,
+)
 """The errors that Kafka has at each partition; the others concern the whole group."""
 
 

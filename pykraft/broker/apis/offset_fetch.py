@@ -33,9 +33,11 @@ BATCHES_SINCE: Final = 8
 TOPIC_IDS_SINCE: Final = 10
 _NO_OFFSET: Final = OffsetCommitValue(offset=-1)
 _OF_PARTITIONS: Final = (
-    ErrorCode.UNSTABLE_OFFSET_COMMIT, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID,
+    ErrorCode.UNSTABLE_OFFSET_COMMIT,
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+    ErrorCode.UNKNOWN_TOPIC_ID,
     ErrorCode.TOPIC_AUTHORIZATION_FAILED,
-)  # fmt: skip
+)
 """The errors that Kafka has at each partition; the others concern the whole group."""
 
 

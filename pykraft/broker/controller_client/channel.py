@@ -30,9 +30,15 @@ class NoCommonVersionError(SimulatedBrokerError):
 
 
 CONNECTION_ERRORS: Final = (
-    OSError, trio.BrokenResourceError, trio.TooSlowError, FrameError, ProtocolError, CorruptBatchError, FetchError,
+    OSError,
+    trio.BrokenResourceError,
+    trio.TooSlowError,
+    FrameError,
+    ProtocolError,
+    CorruptBatchError,
+    FetchError,
     NoCommonVersionError,
-)  # fmt: skip
+)
 """The errors after which a broker closes a connection and opens a new one."""
 
 

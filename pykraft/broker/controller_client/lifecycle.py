@@ -83,10 +83,15 @@ class BrokerLifecycle:
                 level = broker.inter_broker_protocol_level or each.max_supported_version
                 each.min_supported_version = each.max_supported_version = level
         self._identity = BrokerIdentity(
-            broker.broker_id, broker.cluster_id, features, random_uuid(self._random), self.directory,
-            (broker.advertised_host or broker.host, broker.advertised_port or broker.port), broker.rack,
+            broker.broker_id,
+            broker.cluster_id,
+            features,
+            random_uuid(self._random),
+            self.directory,
+            (broker.advertised_host or broker.host, broker.advertised_port or broker.port),
+            broker.rack,
             broker.is_zk_broker,
-        )  # fmt: skip
+        )
         await self._channel.keep_connected(self._register_and_heartbeat)
 
     async def wait_unfenced(self) -> None:

@@ -53,9 +53,14 @@ class MetadataFetcher:
         wait_ms += self.extra_wait_ms
         while True:
             request = metadata_log.fetch_request(
-                leader_epoch, log.end_offset, log.last_epoch, max_wait_ms=wait_ms, partition_max_bytes=0,
-                replica_directory_id=self._lifecycle.directory, high_watermark=log.high_watermark or -1,
-            )  # fmt: skip
+                leader_epoch,
+                log.end_offset,
+                log.last_epoch,
+                max_wait_ms=wait_ms,
+                partition_max_bytes=0,
+                replica_directory_id=self._lifecycle.directory,
+                high_watermark=log.high_watermark or -1,
+            )
             request.cluster_id = broker.cluster_id
             metadata_log.set_replica(request, version, broker.broker_id)
             response = await self._channel.send(connection, request, version, wait_s=self.extra_wait_ms / 1000)

@@ -378,10 +378,17 @@ class Group:
         self._has_grown = self.state is PREPARING and not self.generation
         self.protocol_type, self.leader_id = request.protocol_type, self.leader_id or member_id
         self.members[member_id] = Member(
-            member_id, request.group_instance_id, join.client_id, join.client_host, join.rebalance_timeout_ms,
-            request.session_timeout_ms, join.protocols, is_new=True, session_end_s=now_s + NEW_MEMBER_JOIN_TIMEOUT_S,
+            member_id,
+            request.group_instance_id,
+            join.client_id,
+            join.client_host,
+            join.rebalance_timeout_ms,
+            request.session_timeout_ms,
+            join.protocols,
+            is_new=True,
+            session_end_s=now_s + NEW_MEMBER_JOIN_TIMEOUT_S,
             join_waiter=join.waiter,
-        )  # fmt: skip
+        )
         self._rebalance(now_s)
 
     def _rejoin(self, member: Member, join: Join, now_s: float) -> None:

@@ -49,16 +49,28 @@ class Member:
     def to_record(self, protocol: str, assignment: bytes) -> MemberMetadata:
         """Return the member as `__consumer_offsets` has it, with the metadata of the group's protocol only."""
         return MemberMetadata(
-            self.id, self.instance_id, self.client_id, self.client_host, self.rebalance_timeout_ms,
-            self.session_timeout_ms, self.protocols[protocol], assignment,
-        )  # fmt: skip
+            self.id,
+            self.instance_id,
+            self.client_id,
+            self.client_host,
+            self.rebalance_timeout_ms,
+            self.session_timeout_ms,
+            self.protocols[protocol],
+            assignment,
+        )
 
     @classmethod
     def from_record(cls, record: MemberMetadata, protocol: str) -> Member:
         return cls(
-            record.member_id, record.group_instance_id, record.client_id, record.client_host, record.rebalance_timeout,
-            record.session_timeout, {protocol: record.subscription}, record.assignment,
-        )  # fmt: skip
+            record.member_id,
+            record.group_instance_id,
+            record.client_id,
+            record.client_host,
+            record.rebalance_timeout,
+            record.session_timeout,
+            {protocol: record.subscription},
+            record.assignment,
+        )
 
 
 def common_protocols(members: Iterable[Member], names: Iterable[str]) -> set[str]:

@@ -24,12 +24,21 @@ _FOLLOWER: Final = re.compile(r"broker-([0-9]{1,10})-(?:fetcher-[0-9]+|txn-[a-z-
 _WHILE_LOADING: Final = {
     ApiKey.SYNC_GROUP: ErrorCode.REBALANCE_IN_PROGRESS,
     **dict.fromkeys(
-        (ApiKey.JOIN_GROUP, ApiKey.LEAVE_GROUP, ApiKey.OFFSET_COMMIT, ApiKey.OFFSET_FETCH, ApiKey.OFFSET_DELETE,
-         ApiKey.DESCRIBE_GROUPS, ApiKey.DELETE_GROUPS, ApiKey.TXN_OFFSET_COMMIT, ApiKey.CONSUMER_GROUP_HEARTBEAT,
-         ApiKey.CONSUMER_GROUP_DESCRIBE),
+        (
+            ApiKey.JOIN_GROUP,
+            ApiKey.LEAVE_GROUP,
+            ApiKey.OFFSET_COMMIT,
+            ApiKey.OFFSET_FETCH,
+            ApiKey.OFFSET_DELETE,
+            ApiKey.DESCRIBE_GROUPS,
+            ApiKey.DELETE_GROUPS,
+            ApiKey.TXN_OFFSET_COMMIT,
+            ApiKey.CONSUMER_GROUP_HEARTBEAT,
+            ApiKey.CONSUMER_GROUP_DESCRIBE,
+        ),
         ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
     ),
-}  # fmt: skip
+}
 """The errors of a coordinator that loads a group's partition. A classic Heartbeat succeeds, as in Kafka."""
 
 

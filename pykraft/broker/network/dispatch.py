@@ -75,10 +75,17 @@ class Dispatcher:
         """Return the response, or the controller's frame. Raises NoResponseError, OneWayRequestError."""
         header, _, body = decoded
         context = ClientContext(
-            self._services, key, header.request_api_version,
-            connection.requester(header.client_id), request.frame, connection.wait_closed, None, connection.login,
-            bool(request.faults), connection in self.random_controller_connections,
-        )  # fmt: skip
+            self._services,
+            key,
+            header.request_api_version,
+            connection.requester(header.client_id),
+            request.frame,
+            connection.wait_closed,
+            None,
+            connection.login,
+            bool(request.faults),
+            connection in self.random_controller_connections,
+        )
         if (feature := missing_feature(key, context.api_version)) is not None:
             self._log_unsupported(context, connection.peer, feature)
             if key not in REJECTED_APIS:

@@ -11,10 +11,21 @@ from typing import Final, TypeAlias
 CharacterSet: TypeAlias = Callable[[str], bool]
 
 POSIX: Final = {
-    "alnum": "09AZaz", "alpha": "AZaz", "ascii": "\0\x7f", "blank": "\t\t  ", "cntrl": "\0\x1f\x7f\x7f", "digit": "09",
-    "graph": "!~", "lower": "az", "print": " ~", "punct": "!/:@[`{~", "space": "\t\r  ", "upper": "AZ",
-    "word": "09AZ__az", "xdigit": "09AFaf",
-}  # fmt: skip
+    "alnum": "09AZaz",
+    "alpha": "AZaz",
+    "ascii": "\0\x7f",
+    "blank": "\t\t  ",
+    "cntrl": "\0\x1f\x7f\x7f",
+    "digit": "09",
+    "graph": "!~",
+    "lower": "az",
+    "print": " ~",
+    "punct": "!/:@[`{~",
+    "space": "\t\r  ",
+    "upper": "AZ",
+    "word": "09AZ__az",
+    "xdigit": "09AFaf",
+}
 PERL: Final = {"d": POSIX["digit"], "s": "\t\n\f\r  ", "w": POSIX["word"]}
 _CATEGORIES: Final = {"C": "cfos", "L": "lmotu", "M": "cen", "N": "dlo", "P": "cdefios", "S": "ckmo", "Z": "lps"}
 _THIRD_CASES: Final = {"k": "\u212a", "s": "\u017f", "\xe5": "\u212b", "\u03c3": "\u03c2", "\u03bc": "\xb5"}

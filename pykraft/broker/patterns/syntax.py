@@ -48,9 +48,13 @@ Program: TypeAlias = list[CharacterSet | Anchor | tuple[int, ...]]
 """An instruction takes a character, requires a place, or jumps by each of some distances. The end is the match."""
 
 _ANCHORS: Final = {
-    "^": Anchor.TEXT_START, "$": Anchor.TEXT_END, r"\A": Anchor.TEXT_START, r"\z": Anchor.TEXT_END,
-    r"\b": Anchor.WORD_BOUNDARY, r"\B": Anchor.NO_WORD_BOUNDARY,
-}  # fmt: skip
+    "^": Anchor.TEXT_START,
+    "$": Anchor.TEXT_END,
+    r"\A": Anchor.TEXT_START,
+    r"\z": Anchor.TEXT_END,
+    r"\b": Anchor.WORD_BOUNDARY,
+    r"\B": Anchor.NO_WORD_BOUNDARY,
+}
 _MULTILINE_ANCHORS: Final = _ANCHORS | {"^": Anchor.LINE_START, "$": Anchor.LINE_END}
 _CONTROLS: Final = dict(zip("afnrtv", "\a\f\n\r\t\v", strict=True))
 _REPETITION: Final = r"(?:([*+?])|\{(0|[1-9][0-9]*)(,(0|[1-9][0-9]*)?)?\})\??"

@@ -147,9 +147,13 @@ class FollowerSession:
                 self._busy.discard(key)
         self._changed.clear()
         return FetchRequestData(
-            min_bytes=1, max_bytes=self.settings.response_bytes, session_id=self._id, session_epoch=self._epoch,
-            topics=list(topics.values()), forgotten_topics_data=list(forgotten.values()),
-        )  # fmt: skip
+            min_bytes=1,
+            max_bytes=self.settings.response_bytes,
+            session_id=self._id,
+            session_epoch=self._epoch,
+            topics=list(topics.values()),
+            forgotten_topics_data=list(forgotten.values()),
+        )
 
     def on_response(self, response: FetchResponseData) -> list[TopicPartition]:
         """Apply a response without an error of the whole request. Raises CorruptBatchError.

@@ -24,8 +24,10 @@ TOPIC_IDS_SINCE: Final = 13
 _STORAGE_ERROR_SINCE: Final = 6
 _ZSTD_SINCE: Final = 10
 _BEFORE_READING: Final = (
-    ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.TOPIC_AUTHORIZATION_FAILED,
-)  # fmt: skip
+    ErrorCode.UNKNOWN_TOPIC_ID,
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+    ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+)
 """The errors that Kafka finds before it reads: they end no consumer's wait, and come last in the response."""
 _NO_ERROR: Final = ErrorCode.NONE
 
@@ -62,9 +64,19 @@ class PartitionRead:
     """
 
     __slots__ = (
-        "_on_change", "_preferred", "_presence", "_sent", "error", "is_refused", "name", "position", "replica", "topic",
-        "topic_id", "wanted",
-    )  # fmt: skip
+        "_on_change",
+        "_preferred",
+        "_presence",
+        "_sent",
+        "error",
+        "is_refused",
+        "name",
+        "position",
+        "replica",
+        "topic",
+        "topic_id",
+        "wanted",
+    )
 
     def __init__(
         self,
@@ -192,9 +204,15 @@ class PartitionRead:
             return self._rejected(error.code, fetcher)
         log = replica.log
         result = m.PartitionData(
-            wanted.partition, 0, log.high_watermark, log.last_stable_offset, log.start_offset,
-            aborted_transactions=None, preferred_read_replica=self._preferred, records=b"",
-        )  # fmt: skip
+            wanted.partition,
+            0,
+            log.high_watermark,
+            log.last_stable_offset,
+            log.start_offset,
+            aborted_transactions=None,
+            preferred_read_replica=self._preferred,
+            records=b"",
+        )
         if divergence is not None:
             result.diverging_epoch = divergence
         elif self._preferred < 0:

@@ -18,10 +18,12 @@ from pykraft.protocol.errors import ErrorCode
 
 TRANSACTIONS_TOPIC: Final = "__transaction_state"
 SETTINGS: Final = (
-    "transaction.abort.timed.out.transaction.cleanup.interval.ms", "transaction.max.timeout.ms",
-    "transaction.partition.verification.enable", "transaction.remove.expired.transaction.cleanup.interval.ms",
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms",
+    "transaction.max.timeout.ms",
+    "transaction.partition.verification.enable",
+    "transaction.remove.expired.transaction.cleanup.interval.ms",
     "transactional.id.expiration.ms",
-)  # fmt: skip
+)
 
 
 @part(settings=SETTINGS)

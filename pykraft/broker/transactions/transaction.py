@@ -67,14 +67,15 @@ _AT_REST: Final = {_E.INIT: _S.Empty, _E.ADD: _S.Ongoing, _E.ABORT_UNKNOWN: _S.P
 TRANSITIONS: Final[Mapping[State, Mapping[Event, State]]] = {
     _S.Empty: _AT_REST,
     _S.Ongoing: {
-        _E.ADD: _S.Ongoing, _E.COMMIT: _S.PrepareCommit,
+        _E.ADD: _S.Ongoing,
+        _E.COMMIT: _S.PrepareCommit,
         **dict.fromkeys((_E.ABORT, _E.ABORT_UNKNOWN, _E.INIT, _E.TIME_OUT), _S.PrepareAbort),
     },
     _S.PrepareCommit: {_E.MARKERS_WRITTEN: _S.CompleteCommit},
     _S.PrepareAbort: {_E.MARKERS_WRITTEN: _S.CompleteAbort},
     _S.CompleteCommit: {**_AT_REST, _E.RETRY_COMMIT: _S.CompleteCommit},
     _S.CompleteAbort: {**_AT_REST, _E.RETRY_ABORT: _S.CompleteAbort},
-}  # fmt: skip
+}
 """The next state. Any other request gets CONCURRENT_TRANSACTIONS in a prepared state, and else INVALID_TXN_STATE."""
 
 
@@ -234,9 +235,14 @@ class Transaction(msgspec.Struct, frozen=True):
         (producer_id, epoch), has_new_id = self.next_producer, self.next_producer_id >= 0
         previous_id = self.producer_id if has_new_id else self.previous_producer_id
         return self._after(
-            Event.MARKERS_WRITTEN, now_ms, partitions=frozenset(), producer_id=producer_id, epoch=epoch,
-            previous_producer_id=previous_id, next_producer_id=-1,
-        )  # fmt: skip
+            Event.MARKERS_WRITTEN,
+            now_ms,
+            partitions=frozenset(),
+            producer_id=producer_id,
+            epoch=epoch,
+            previous_producer_id=previous_id,
+            next_producer_id=-1,
+        )
 
     def expire(self) -> Transaction:
         """Give up a transactional id that is at rest."""

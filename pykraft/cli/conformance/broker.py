@@ -37,13 +37,20 @@ def add_broker(parser: argparse.ArgumentParser) -> None:
     parser.epilog = f"example: {example}\n{EXIT_CODES}"
     option = parser.add_argument
     option("command", nargs="*", metavar="COMMAND", help="the command that runs the broker in the foreground")
-    option("--mode", choices=BROKER_MODES, default="kraft",
-           help="zk or zookeeper: migrate and test a ZooKeeper-mode broker of 3.4 to 3.9 (default: kraft)")  # fmt: skip
+    option(
+        "--mode",
+        choices=BROKER_MODES,
+        default="kraft",
+        help="zk or zookeeper: migrate and test a ZooKeeper-mode broker of 3.4 to 3.9 (default: kraft)",
+    )
     option("--zookeeper", metavar="HOST:PORT", help="the ZooKeeper for --mode zk; each run leaves a chroot /pykraft-…")
     option("--attach", action="store_true", help="no COMMAND: you start and stop the broker when prompted")
     option("--slow", action="store_true", help="also run the cases that wait a minute for a timeout of the broker")
-    option("--stop-command", metavar="COMMAND",
-           help="shuts the broker down where SIGTERM does not reach it, such as 'docker stop my-broker'")  # fmt: skip
+    option(
+        "--stop-command",
+        metavar="COMMAND",
+        help="shuts the broker down where SIGTERM does not reach it, such as 'docker stop my-broker'",
+    )
     option("--data", type=Path, metavar="DIR", help="directory for the broker's output and data (default: temporary)")
     alias(parser, "--data", "--folder")
     add_run_options(parser, "B-REG", RESPONSE_TIMEOUT_S, QUIET_PERIOD_S)
@@ -65,9 +72,13 @@ async def _run(options: argparse.Namespace, kind: type[B], groups: Sequence[Grou
         directory = Path(name)
         await trio.Path(directory).mkdir(parents=True, exist_ok=True)
         settings = Settings(
-            _process(options, directory), directory, selected.like_kafka, options.timeout, options.quiet_period,
+            _process(options, directory),
+            directory,
+            selected.like_kafka,
+            options.timeout,
+            options.quiet_period,
             zookeeper=options.zookeeper,
-        )  # fmt: skip
+        )
         async with kind.started(settings) as target:
             arguments = [*mode, *given(options, "--stop-command"), *start]
             return await run_suite(groups, target, selected, results, arguments)

@@ -27,9 +27,13 @@ def _print_cases(options: argparse.Namespace) -> int:
     for case in (case for group in all_groups() for case in group):
         facts = {"id": case.id, "level": case.level, "title": case.title, "source": case.source}
         more = {
-            "rule": case.rule, "since": str(case.since), "until": case.until and str(case.until),
-            "apis": [str(each) for each in case.apis], "option": case.needs, "options": case.options,
-        }  # fmt: skip
+            "rule": case.rule,
+            "since": str(case.since),
+            "until": case.until and str(case.until),
+            "apis": [str(each) for each in case.apis],
+            "option": case.needs,
+            "options": case.options,
+        }
         print(
             msgspec.json.encode(facts | more).decode() if options.json else f"{case.id:<9} {case.level:<6} {case.title}"
         )

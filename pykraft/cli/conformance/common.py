@@ -23,16 +23,34 @@ EXIT_CODES: Final = "Exit code: 0 without a failure, 1 with one, 2 when the test
 def add_run_options(parser: argparse.ArgumentParser, group: str, timeout_s: float, quiet_s: float) -> None:
     """Add the shared arguments. `group` is the id of a group for the examples, and the times are the defaults."""
     option = parser.add_argument
-    option("--case", action="append", default=[], metavar="CASE",
-           help=f"run only this case, such as {group}-07, or group, such as {group}; can be repeated")  # fmt: skip
+    option(
+        "--case",
+        action="append",
+        default=[],
+        metavar="CASE",
+        help=f"run only this case, such as {group}-07, or group, such as {group}; can be repeated",
+    )
     option("--skip", action="append", default=[], metavar="CASE", help="skip this case or group; can be repeated")
-    option("--release", metavar="RELEASE",
-           help="the Kafka release to match exactly, such as 3.9; adds the cases of level KAFKA")  # fmt: skip
+    option(
+        "--release",
+        metavar="RELEASE",
+        help="the Kafka release to match exactly, such as 3.9; adds the cases of level KAFKA",
+    )
     option("--strict", action="store_true", help="count a failed case of level SHOULD as a failure, not a warning")
-    option("--timeout", type=seconds, default=timeout_s, metavar="SECONDS",
-           help="response timeout: the longest wait for an expected message (default: %(default)g)")  # fmt: skip
-    option("--quiet-period", type=seconds, default=quiet_s, metavar="SECONDS",
-           help="how long a case waits to confirm that nothing is sent (default: %(default)g)")  # fmt: skip
+    option(
+        "--timeout",
+        type=seconds,
+        default=timeout_s,
+        metavar="SECONDS",
+        help="response timeout: the longest wait for an expected message (default: %(default)g)",
+    )
+    option(
+        "--quiet-period",
+        type=seconds,
+        default=quiet_s,
+        metavar="SECONDS",
+        help="how long a case waits to confirm that nothing is sent (default: %(default)g)",
+    )
     add_report_options(
         parser,
         "file with the ids of expected failures, one per line; a listed case that passes fails the run."
@@ -83,9 +101,14 @@ def output(options: argparse.Namespace) -> Output:
     if options.known_failures is not None:
         KnownFailures.of_file(options.known_failures, rewrite=options.rewrite_known)
     return Output(
-        verbose=options.verbose, json=options.json, junit_xml=options.junit_xml, report=options.report,
-        known_failures=options.known_failures, rewrite_known=options.rewrite_known, show=_paint,
-    )  # fmt: skip
+        verbose=options.verbose,
+        json=options.json,
+        junit_xml=options.junit_xml,
+        report=options.report,
+        known_failures=options.known_failures,
+        rewrite_known=options.rewrite_known,
+        show=_paint,
+    )
 
 
 def _paint(lines: Iterable[Line]) -> None:

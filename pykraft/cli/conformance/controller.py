@@ -26,11 +26,18 @@ def add_controller(parser: argparse.ArgumentParser) -> None:
     example = "pykraft conformance controller --bootstrap-controller 127.0.0.1:9093 --case C-REG"
     parser.epilog = f"example: {example}\n{EXIT_CODES}"
     option = parser.add_argument
-    option("--bootstrap-controller", required=True, metavar="HOST:PORT,…",
-           help="controllers of the quorum; list several to test the followers too")  # fmt: skip
-    option("--bootstrap-server", metavar="HOST:PORT,…",
-           help="a broker of the cluster: topics are created through it, and it gets the admin requests that the"
-           " controller's listener does not offer")  # fmt: skip
+    option(
+        "--bootstrap-controller",
+        required=True,
+        metavar="HOST:PORT,…",
+        help="controllers of the quorum; list several to test the followers too",
+    )
+    option(
+        "--bootstrap-server",
+        metavar="HOST:PORT,…",
+        help="a broker of the cluster: topics are created through it, and it gets the admin requests that the"
+        " controller's listener does not offer",
+    )
     # Abbreviations from before --bootstrap-server.
     alias(parser, "--bootstrap-controller", *("--bootstrap-"[:end] for end in range(3, 13)))
     command_config_option(parser)
@@ -39,13 +46,24 @@ def add_controller(parser: argparse.ArgumentParser) -> None:
     option(
         "--hostile", action="store_true", help="also run the cases that may crash the controller; test clusters only"
     )
-    option("--session-timeout", type=seconds, default=SESSION_S, metavar="SECONDS",
-           help="broker.session.timeout.ms of a controller before 3.7 (default: %(default)g)")  # fmt: skip
-    option("--restart-command", metavar="COMMAND",
-           help="shell command that kills and restarts the leader; adds the durability case")  # fmt: skip
-    option("--zookeeper", metavar="HOST:PORT",
-           help="the empty ZooKeeper that the controller (3.4 to 3.9) is configured to migrate from; adds the"
-           " migration cases, which write to it (use with --case C-MIG and --disruptive)")  # fmt: skip
+    option(
+        "--session-timeout",
+        type=seconds,
+        default=SESSION_S,
+        metavar="SECONDS",
+        help="broker.session.timeout.ms of a controller before 3.7 (default: %(default)g)",
+    )
+    option(
+        "--restart-command",
+        metavar="COMMAND",
+        help="shell command that kills and restarts the leader; adds the durability case",
+    )
+    option(
+        "--zookeeper",
+        metavar="HOST:PORT",
+        help="the empty ZooKeeper that the controller (3.4 to 3.9) is configured to migrate from; adds the"
+        " migration cases, which write to it (use with --case C-MIG and --disruptive)",
+    )
     add_run_options(parser, "C-REG", RESPONSE_TIMEOUT_S, QUIET_PERIOD_S)
     parser.set_defaults(func=in_trio(_test_controller))
 

@@ -31,27 +31,60 @@ def add_endpoint(parser: argparse.ArgumentParser) -> None:
         "Exit code: 0 without a failure, 1 with one, 2 when the run was interrupted or could not compare a group."
     )
     option = parser.add_argument
-    option("--bootstrap-server", required=True, metavar="HOST:PORT,…", help="a broker of the target",
-           type=lambda text: [host_port(each) for each in text.split(",")])  # fmt: skip
+    option(
+        "--bootstrap-server",
+        required=True,
+        metavar="HOST:PORT,…",
+        help="a broker of the target",
+        type=lambda text: [host_port(each) for each in text.split(",")],
+    )
     command_config_option(parser)
-    option("--release", metavar="RELEASE",
-           help="the Kafka release to compare with, such as 3.9 (default: the nearest by API versions)")  # fmt: skip
+    option(
+        "--release",
+        metavar="RELEASE",
+        help="the Kafka release to compare with, such as 3.9 (default: the nearest by API versions)",
+    )
     option("--seed", type=int, default=0, metavar="N", help="each seed generates other requests (default: 0)")
-    option("--duration", type=seconds, metavar="SECONDS",
-           help="go on with the following seeds, and begin no round of episodes after this time")  # fmt: skip
-    option("--case", action="append", default=[], type=str.upper, metavar="ID",
-           help=f"look only for this cause, or in this group ({', '.join(GROUPS)}); can be repeated")  # fmt: skip
-    option("--skip", action="append", default=[], type=str.upper, metavar="ID",
-           help="leave out this cause or group; can be repeated")  # fmt: skip
+    option(
+        "--duration",
+        type=seconds,
+        metavar="SECONDS",
+        help="go on with the following seeds, and begin no round of episodes after this time",
+    )
+    option(
+        "--case",
+        action="append",
+        default=[],
+        type=str.upper,
+        metavar="ID",
+        help=f"look only for this cause, or in this group ({', '.join(GROUPS)}); can be repeated",
+    )
+    option(
+        "--skip",
+        action="append",
+        default=[],
+        type=str.upper,
+        metavar="ID",
+        help="leave out this cause or group; can be repeated",
+    )
     option("--strict", action="store_true", help="count a cause of level SHOULD as a failure, not a warning")
-    option("--timeout", type=seconds, metavar="SECONDS",
-           help=f"the longest wait for a response, a leader or a coordinator (default: {TIMEOUT_S:g})")  # fmt: skip
-    option("--settle-time", type=seconds, metavar="SECONDS",
-           help=f"how long a change may take to show in later responses (default: {PATIENCE_S:g})")  # fmt: skip
+    option(
+        "--timeout",
+        type=seconds,
+        metavar="SECONDS",
+        help=f"the longest wait for a response, a leader or a coordinator (default: {TIMEOUT_S:g})",
+    )
+    option(
+        "--settle-time",
+        type=seconds,
+        metavar="SECONDS",
+        help=f"how long a change may take to show in later responses (default: {PATIENCE_S:g})",
+    )
     add_report_options(
-        parser, "file with the ids of expected failures, one per line",
+        parser,
+        "file with the ids of expected failures, one per line",
         "also print allowed differences, and all requests and responses of each cause",
-    )  # fmt: skip
+    )
     parser.set_defaults(func=_test_endpoint)
 
 
@@ -59,10 +92,14 @@ def _test_endpoint(options: argparse.Namespace) -> int:
     if options.timeout == 0:
         raise UsageError("--timeout must be more than 0")
     plan = Plan(
-        options.seed, PATIENCE_S if options.settle_time is None else options.settle_time, options.duration,
-        None if options.release is None else Release.from_text(options.release), options.case, options.skip,
+        options.seed,
+        PATIENCE_S if options.settle_time is None else options.settle_time,
+        options.duration,
+        None if options.release is None else Release.from_text(options.release),
+        options.case,
+        options.skip,
         options.strict,
-    )  # fmt: skip
+    )
     results = output(options)
     target = discover(options.bootstrap_server, options.timeout or TIMEOUT_S, client_security(options))
     strict = ["--strict"] if options.strict else []

@@ -24,9 +24,15 @@ def add_matrix(parser: argparse.ArgumentParser) -> None:
     parser.epilog = "example: pykraft conformance matrix mine.json --against kafka-3.9.1 --html pages"
     option = parser.add_argument
     option("reports", nargs="+", type=Path, metavar="REPORT", help="a file from --report or --json; may be .gz")
-    option("--against", action="append", default=[], choices=[*reference.names(), reference.ALL], metavar="NAME",
-           help="add a column with the results of an Apache Kafka release, which come with pykraft: %(choices)s;"
-           " can be repeated")  # fmt: skip
+    option(
+        "--against",
+        action="append",
+        default=[],
+        choices=[*reference.names(), reference.ALL],
+        metavar="NAME",
+        help="add a column with the results of an Apache Kafka release, which come with pykraft: %(choices)s;"
+        " can be repeated",
+    )
     option("--html", type=Path, metavar="DIR", help="write HTML pages instead, with all requests and responses")
     json_option(parser, "print one JSON object for each case, with its verdict in each report")
     parser.set_defaults(func=_print_matrix)

@@ -37,14 +37,28 @@ def journal_argument(parser: argparse.ArgumentParser, name: str = "file") -> Non
 def filter_options(parser: argparse.ArgumentParser) -> None:
     """Add --api, --broker, --error, --from and --until."""
     option = parser.add_argument
-    option("--api", action="append", type=partial(_one_of, "API", _APIS), metavar="API",
-           help="only this API, such as BrokerHeartbeat; can be repeated")  # fmt: skip
+    option(
+        "--api",
+        action="append",
+        type=partial(_one_of, "API", _APIS),
+        metavar="API",
+        help="only this API, such as BrokerHeartbeat; can be repeated",
+    )
     option("--broker", action="append", type=int, metavar="ID", help="only this broker; can be repeated")
-    option("--error", type=partial(_one_of, "error", _ERRORS), metavar="ERROR",
-           help=f"only responses with this error, such as NOT_CONTROLLER; `{ANY_ERROR}` matches every error and"
-           " requests without a response")  # fmt: skip
-    option("--from", type=_time, metavar="TIME", dest="since",
-           help="only requests at or after this time, such as 2024-05-01T12:00:00Z")  # fmt: skip
+    option(
+        "--error",
+        type=partial(_one_of, "error", _ERRORS),
+        metavar="ERROR",
+        help=f"only responses with this error, such as NOT_CONTROLLER; `{ANY_ERROR}` matches every error and"
+        " requests without a response",
+    )
+    option(
+        "--from",
+        type=_time,
+        metavar="TIME",
+        dest="since",
+        help="only requests at or after this time, such as 2024-05-01T12:00:00Z",
+    )
     option("--until", type=_time, metavar="TIME", help="only requests before this time")
 
 
@@ -83,9 +97,12 @@ def _one_of(kind: str, known: Collection[str], text: str) -> str:
 def ignore_option(parser: argparse.ArgumentParser) -> None:
     """Add --ignore."""
     parser.add_argument(
-        "--ignore", action="append", default=[], metavar="FIELD",
+        "--ignore",
+        action="append",
+        default=[],
+        metavar="FIELD",
         help="ignore this field in all messages, such as isFenced; can be repeated",
-    )  # fmt: skip
+    )
 
 
 def print_fields(differences: Sequence[str]) -> None:

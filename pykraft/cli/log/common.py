@@ -44,9 +44,12 @@ def log_argument(parser: argparse.ArgumentParser, *, live: bool = False, help_: 
 def quorum_options(parser: argparse.ArgumentParser, *, required: bool = False) -> None:
     """Add --bootstrap-controller and --command-config."""
     parser.add_argument(
-        "--bootstrap-controller", type=_addresses, required=required, metavar="HOST:PORT,…",
+        "--bootstrap-controller",
+        type=_addresses,
+        required=required,
+        metavar="HOST:PORT,…",
         help="read the committed log from these running controllers; needs the permission ClusterAction",
-    )  # fmt: skip
+    )
     command_config_option(parser)
 
 
@@ -83,9 +86,10 @@ def paths(options: argparse.Namespace, given: Sequence[Path] | None, *, has_hist
 def skip_unknown_option(parser: argparse.ArgumentParser) -> None:
     """Add --skip-unknown."""
     parser.add_argument(
-        "--skip-unknown", action="store_true",
+        "--skip-unknown",
+        action="store_true",
         help="leave out and count record types that Apache Kafka does not define, such as a vendor's",
-    )  # fmt: skip
+    )
 
 
 def opened(options: argparse.Namespace, path: Path | None = None, *, has_history: bool = True) -> StoredLog:
@@ -99,7 +103,8 @@ def until_option(parser: argparse.ArgumentParser) -> None:
     """Add --until."""
     points_in(parser)
     parser.add_argument(
-        "--until", metavar="OFFSET|TIME",
+        "--until",
+        metavar="OFFSET|TIME",
         help="stop after this offset or time, such as 1200, 2024-05-01T12:00:00Z, 12:00:00, or -10m for ten minutes"
         " before the end of the log (default: the end)",
-    )  # fmt: skip
+    )

@@ -61,10 +61,16 @@ def run_compare(options: argparse.Namespace) -> int:
 def print_copies(copies: Sequence[Copy]) -> None:
     """Print a table with the content, the last record and the state of each copy."""
     cells = [
-        (each.log, *("?" if value is None else value for value in (each.cluster_id, each.topics, each.partitions)),
-         each.last_epoch, each.last_offset, clock(each.timestamp_ms, with_day=True), each.text)
+        (
+            each.log,
+            *("?" if value is None else value for value in (each.cluster_id, each.topics, each.partitions)),
+            each.last_epoch,
+            each.last_offset,
+            clock(each.timestamp_ms, with_day=True),
+            each.text,
+        )
         for each in copies
-    ]  # fmt: skip
+    ]
     head = "log", "cluster id", "topics", "partitions", "last epoch", "last offset", "time (UTC)", "state"
     lines = table([head, *cells], right={2, 3, 4, 5}).split("\n")
     paint = Painter()

@@ -36,9 +36,12 @@ def add_diagnose(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--topic", metavar="NAME", help="only problems of this topic and of the brokers that hold it")
     window_options(parser, "ignore events, such as unclean elections and flapping, before")
     parser.add_argument(
-        "--min-insync-replicas", type=int, default=1, metavar="N",
+        "--min-insync-replicas",
+        type=int,
+        default=1,
+        metavar="N",
         help="min.insync.replicas in the brokers' server.properties, which is not in the log (default: 1)",
-    )  # fmt: skip
+    )
     skip_unknown_option(parser)
     json_option(parser, 'print {"kind", "offset", "text", "repair", …} for each partition or broker')
     parser.add_argument(

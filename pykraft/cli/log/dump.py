@@ -40,8 +40,12 @@ def add_dump(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--skip-record-metadata", action="store_true", help="omit the offset, timestamp and sizes of each record"
     )
-    parser.add_argument("--release", default=DEFAULT_RELEASE, metavar="RELEASE",
-                        help="match kafka-dump-log of this Kafka release (default: %(default)s)")  # fmt: skip
+    parser.add_argument(
+        "--release",
+        default=DEFAULT_RELEASE,
+        metavar="RELEASE",
+        help="match kafka-dump-log of this Kafka release (default: %(default)s)",
+    )
     alias(parser, "--release", "--kafka")
     parser.set_defaults(func=run_dump)
 

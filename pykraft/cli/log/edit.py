@@ -32,10 +32,19 @@ def add_edit(parser: argparse.ArgumentParser) -> None:
     )
     log_argument(parser)
     option = parser.add_argument
-    option("target", type=Path, metavar="TARGET",
-           help="path of the copy, which must not exist: a file if LOG is a file, otherwise a directory")  # fmt: skip
-    option("--drop", action="append", default=[], metavar="TYPE|OFFSET|FIRST-LAST",
-           help="replace these records with NoOpRecords; can be repeated")  # fmt: skip
+    option(
+        "target",
+        type=Path,
+        metavar="TARGET",
+        help="path of the copy, which must not exist: a file if LOG is a file, otherwise a directory",
+    )
+    option(
+        "--drop",
+        action="append",
+        default=[],
+        metavar="TYPE|OFFSET|FIRST-LAST",
+        help="replace these records with NoOpRecords; can be repeated",
+    )
     mapping_options(parser)
     option("--anonymise", action="store_true", help="replace names and hosts with pseudonyms, and remove secrets")
     option(

@@ -37,9 +37,11 @@ def add_follow(parser: argparse.ArgumentParser) -> None:
     selection_options(parser)
     points_in(parser)
     parser.add_argument(
-        "--from", dest="start", metavar="OFFSET|TIME",
+        "--from",
+        dest="start",
+        metavar="OFFSET|TIME",
         help="begin at this offset or UTC time, such as 0, 12:00:00 or -10m (default: the end of the log)",
-    )  # fmt: skip
+    )
     skip_unknown_option(parser)
     json_option(parser, 'print {"kind", "text", "offset", "timestamp_ms", "old", "new", …} for each change')
     parser.set_defaults(func=run_follow)

@@ -35,9 +35,10 @@ def add_image(parser: argparse.ArgumentParser) -> None:
     log_argument(parser, live=True)
     until_option(parser)
     parser.add_argument(
-        "--salvage", action="store_true",
+        "--salvage",
+        action="store_true",
         help="if the log is corrupt or its beginning is missing, print the state that can be read instead of failing",
-    )  # fmt: skip
+    )
     alias(parser, "--salvage", "--s")  # An abbreviation from before --skip-unknown.
     skip_unknown_option(parser)
     parser.add_argument("--compact", action="store_true", help="print the JSON on one line")

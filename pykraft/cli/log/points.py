@@ -18,10 +18,12 @@ def window_options(parser: argparse.ArgumentParser, start: str = "begin at") -> 
     """Add --from and --until. `start` is the beginning of the help of --from."""
     points_in(parser)
     parser.add_argument(
-        "--from", dest="start", metavar="OFFSET|TIME",
+        "--from",
+        dest="start",
+        metavar="OFFSET|TIME",
         help=f"{start} this offset or UTC time: 1200, 2024-05-01T12:00:00Z, 12:00:00, or -10m for ten minutes before"
         " the end of the log (units: s, m, h, d)",
-    )  # fmt: skip
+    )
     parser.add_argument(
         "--until", metavar="OFFSET|TIME", help="stop after this offset or time (default: the end of the log)"
     )

@@ -34,12 +34,26 @@ def add_recover(parser: argparse.ArgumentParser) -> None:
     option = parser.add_argument
     option("logs", type=log_path, nargs="+", metavar="LOG", help="the nodes' surveys, data directories or archives")
     option("--to", type=Path, required=True, metavar="DIR", help="the data directory to write: new, or empty")
-    option("--lost-broker", type=int, action="append", default=[], metavar="ID",
-           help="a broker whose data is gone for good, except what LOG names; can be repeated")  # fmt: skip
-    option("--node-id", type=int, metavar="ID",
-           help="id of the new controller (default: that of the most advanced controller among LOG)")  # fmt: skip
-    option("--endpoint", type=host_port, metavar="HOST:PORT",
-           help="its address, for a dynamic quorum (default: the address that this id had)")  # fmt: skip
+    option(
+        "--lost-broker",
+        type=int,
+        action="append",
+        default=[],
+        metavar="ID",
+        help="a broker whose data is gone for good, except what LOG names; can be repeated",
+    )
+    option(
+        "--node-id",
+        type=int,
+        metavar="ID",
+        help="id of the new controller (default: that of the most advanced controller among LOG)",
+    )
+    option(
+        "--endpoint",
+        type=host_port,
+        metavar="HOST:PORT",
+        help="its address, for a dynamic quorum (default: the address that this id had)",
+    )
     option("--cluster-id", metavar="ID", help="cluster id (default: from meta.properties)")
     skip_unknown_option(parser)
     json_option(parser, 'print {"directory", "source", "node_id", "epoch", "copies", "losses", "steps", …}')

@@ -29,9 +29,12 @@ def add_schedule(parser: argparse.ArgumentParser) -> None:
     log_argument(parser, live=True)
     window_options(parser, "required: the cluster starts with the state at")
     parser.add_argument(
-        "--max-gap", type=float, default=GAP_S, metavar="SECONDS",
+        "--max-gap",
+        type=float,
+        default=GAP_S,
+        metavar="SECONDS",
         help="cut the quiet time between two steps to this (default: %(default)g)",
-    )  # fmt: skip
+    )
     skip_unknown_option(parser)
     json_option(parser, "print the schedule as one JSON object instead of TOML")
     parser.set_defaults(func=run_schedule)

@@ -23,28 +23,54 @@ def add_serve(parser: argparse.ArgumentParser) -> None:
     )
     log_argument(parser)
     option = parser.add_argument
-    option("--listen", default="127.0.0.1:0", metavar="HOST:PORT",
-           help="address to listen on; port 0 picks a free port (default: %(default)s)")  # fmt: skip
-    option("--isolate", action="store_true",
-           help="map the voters to this process, and other nodes to local ports at which nothing listens. Otherwise"
-           " brokers connect to the recorded addresses, which may be production's")  # fmt: skip
-    option("--from", dest="start", metavar="OFFSET|TIME",
-           help="release the log through this point at once, and the rest from the first Fetch on")  # fmt: skip
+    option(
+        "--listen",
+        default="127.0.0.1:0",
+        metavar="HOST:PORT",
+        help="address to listen on; port 0 picks a free port (default: %(default)s)",
+    )
+    option(
+        "--isolate",
+        action="store_true",
+        help="map the voters to this process, and other nodes to local ports at which nothing listens. Otherwise"
+        " brokers connect to the recorded addresses, which may be production's",
+    )
+    option(
+        "--from",
+        dest="start",
+        metavar="OFFSET|TIME",
+        help="release the log through this point at once, and the rest from the first Fetch on",
+    )
     until_option(parser)
     one_of = parser.add_mutually_exclusive_group().add_argument
-    one_of("--pace", type=float, metavar="N",
-           help="from the first Fetch on, release the records at N times their recorded speed, and print each change"
-           " (default: all at once)")  # fmt: skip
-    one_of("--paused", action="store_true",
-           help="stay at the log's first state, or at --from, until POST /replay/step or /replay/advance")  # fmt: skip
+    one_of(
+        "--pace",
+        type=float,
+        metavar="N",
+        help="from the first Fetch on, release the records at N times their recorded speed, and print each change"
+        " (default: all at once)",
+    )
+    one_of(
+        "--paused",
+        action="store_true",
+        help="stay at the log's first state, or at --from, until POST /replay/step or /replay/advance",
+    )
     option("--cluster-id", metavar="ID", help="cluster id (default: from meta.properties)")
     option("--node-id", type=int, metavar="ID", help="node id of the controller (default: the last leader in the log)")
     mapping_options(parser)
     skip_unknown_option(parser)
-    option("--control", type=host_port, metavar="HOST:PORT",
-           help="serve the HTTP control interface, to release records, inject faults and list requests")  # fmt: skip
-    option("--control-token", type=Path, metavar="FILE",
-           help="a file with the bearer token for --control (default: none on loopback, else generated)")  # fmt: skip
+    option(
+        "--control",
+        type=host_port,
+        metavar="HOST:PORT",
+        help="serve the HTTP control interface, to release records, inject faults and list requests",
+    )
+    option(
+        "--control-token",
+        type=Path,
+        metavar="FILE",
+        help="a file with the bearer token for --control (default: none on loopback, else generated)",
+    )
     option("--faults", type=Path, metavar="FILE", help="inject the faults of this TOML file into the brokers' requests")
     option("--journal", type=Path, metavar="FILE", help="append every request and response to this file")
     option("--ui", type=host_port, metavar="HOST:PORT", help="serve a web page with the released log and the requests")

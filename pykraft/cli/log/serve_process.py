@@ -64,9 +64,16 @@ async def serve(options: argparse.Namespace) -> None:
         async def run(emit: Emit, on_start: Callable[[Node], None] | None = None) -> None:
             def make(emit: Emit) -> Replay:
                 return Replay(
-                    recorded, directory / "served", settings, node_id=options.node_id, cluster_id=cluster_id,
-                    address=address, journal=journal, emit=emit, on_start=on_start,
-                )  # fmt: skip
+                    recorded,
+                    directory / "served",
+                    settings,
+                    node_id=options.node_id,
+                    cluster_id=cluster_id,
+                    address=address,
+                    journal=journal,
+                    emit=emit,
+                    on_start=on_start,
+                )
 
             await serve_handle(make, control, emit, fault_plan=options.faults, tables=[REPLAY])
 

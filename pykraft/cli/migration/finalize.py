@@ -42,10 +42,18 @@ async def _finalize(options: argparse.Namespace) -> int:
         async with zookeeper(options) as port:
             deleted = await delete_controller_znode(port)
     if options.json:
-        print(json.dumps({
-            "finalized": result.is_finalized, "zk_migration_state": result.state.name, "gates": result.gates,
-            "forced": bool(result.gates) and options.force, "controller": deleted,
-        }, indent=1))  # fmt: skip
+        print(
+            json.dumps(
+                {
+                    "finalized": result.is_finalized,
+                    "zk_migration_state": result.state.name,
+                    "gates": result.gates,
+                    "forced": bool(result.gates) and options.force,
+                    "controller": deleted,
+                },
+                indent=1,
+            )
+        )
     else:
         for gate in result.gates:
             print(f"{'overridden by --force' if options.force else 'refused'}: {gate}")

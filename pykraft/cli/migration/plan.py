@@ -44,26 +44,39 @@ def add_plan(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("plan", type=Path, metavar="PLAN.toml", help="the file to create")
     zookeeper_option(parser, required=True)
     parser.add_argument(
-        "--voters", type=_voters, required=True, metavar="ID@HOST[:PORT],…",
+        "--voters",
+        type=_voters,
+        required=True,
+        metavar="ID@HOST[:PORT],…",
         help=f"the new KRaft controllers (default port: {CONTROLLER_PORT})",
-    )  # fmt: skip
+    )
     alias(parser, "--voters", "--controllers")
     parser.add_argument(
-        "--properties", type=Path, nargs="+", default=[], action="extend", metavar="FILE",
+        "--properties",
+        type=Path,
+        nargs="+",
+        default=[],
+        action="extend",
+        metavar="FILE",
         help="the server.properties of every broker (default: the files nodes/broker-ID.properties, if they exist)",
-    )  # fmt: skip
+    )
     parser.add_argument(
-        "--quorum", choices=("static", "dynamic"), default="static",
+        "--quorum",
+        choices=("static", "dynamic"),
+        default="static",
         help="a dynamic quorum can change its voters later, and needs Kafka 3.9 (default: %(default)s)",
-    )  # fmt: skip
+    )
     parser.add_argument(
-        "--log-dir", default=LOG_DIRECTORY, metavar="DIR",
+        "--log-dir",
+        default=LOG_DIRECTORY,
+        metavar="DIR",
         help="the controllers' data directory, which no other node may use; {id} is replaced (default: %(default)s)",
-    )  # fmt: skip
+    )
     parser.add_argument(
-        "--release", metavar="RELEASE",
+        "--release",
+        metavar="RELEASE",
         help=f"the brokers' release, if their files have no inter.broker.protocol.version (default: {LAST_RELEASE})",
-    )  # fmt: skip
+    )
     json_option(parser)
     parser.set_defaults(func=in_trio(_plan))
 

@@ -34,13 +34,22 @@ def add_preflight(parser: argparse.ArgumentParser) -> None:
     )
     zookeeper_option(parser, required=False)
     parser.add_argument(
-        "--properties", type=Path, nargs="+", default=[], action="extend", metavar="FILE",
+        "--properties",
+        type=Path,
+        nargs="+",
+        default=[],
+        action="extend",
+        metavar="FILE",
         help="server.properties of the brokers and the controllers",
-    )  # fmt: skip
+    )
     parser.add_argument(
-        "--accept", nargs="+", default=[], action="extend", metavar="ID",
+        "--accept",
+        nargs="+",
+        default=[],
+        action="extend",
+        metavar="ID",
         help="ids of findings that you have judged harmless, as in the `accept` list of a plan",
-    )  # fmt: skip
+    )
     json_option(parser)
     parser.set_defaults(func=in_trio(_preflight))
 

@@ -43,21 +43,25 @@ def add_rehearse(parser: argparse.ArgumentParser) -> None:
         "--dump", type=Path, metavar="FILE", help="read the output of `pykraft zk dump --raw` instead of ZooKeeper"
     )
     parser.add_argument(
-        "--release", metavar="RELEASE",
+        "--release",
+        metavar="RELEASE",
         help="run Apache Kafka brokers and controllers of this release, 0.5 GB of memory each (default: simulated"
         " brokers and pykraft controllers)",
-    )  # fmt: skip
+    )
     alias(parser, "--release", "--kafka")
     parser.add_argument("--pykraft", action="store_true", help="with --release: use pykraft controllers")
     parser.add_argument(
-        "--like-kafka", action="store_true",
+        "--like-kafka",
+        action="store_true",
         help="pykraft's controllers send and write what those of Kafka 3.9 do, including their known problems. This is"
         " for test clusters only, such as the rehearsal's copy",
-    )  # fmt: skip
+    )
     parser.add_argument(
-        "--faults", type=Path, metavar="FILE",
+        "--faults",
+        type=Path,
+        metavar="FILE",
         help="without --release: a TOML file of fault injection rules for the controllers",
-    )  # fmt: skip
+    )
     add_run_options(parser, TIMEOUT_S, FINALIZED)
     parser.set_defaults(func=_rehearse)
 

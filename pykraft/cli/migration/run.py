@@ -39,13 +39,19 @@ def add_run_options(parser: argparse.ArgumentParser, timeout_s: float, until: st
     parser.add_argument("plan", type=Path, metavar="PLAN.toml", help="a plan from `pykraft migration plan`")
     if until is not None:
         parser.add_argument(
-            "--until", choices=STAGES, default=until, metavar="STAGE",
+            "--until",
+            choices=STAGES,
+            default=until,
+            metavar="STAGE",
             help=f"stop after this stage: {' | '.join(STAGES)} (default: %(default)s)",
-        )  # fmt: skip
+        )
     parser.add_argument(
-        "--timeout", type=float, default=timeout_s, metavar="SECONDS",
+        "--timeout",
+        type=float,
+        default=timeout_s,
+        metavar="SECONDS",
         help="give up if the cluster is not ready for the next step within this time (default: %(default)g)",
-    )  # fmt: skip
+    )
     json_option(parser)
 
 
@@ -55,9 +61,11 @@ def _add_shared(parser: argparse.ArgumentParser, until: str | None) -> None:
         "--dry-run", action="store_true", help="only print the changes, their commands, and any reason to wait"
     )
     parser.add_argument(
-        "--approve", choices=list(map(str, ApprovalScope)), default=str(ApprovalScope.EACH),
+        "--approve",
+        choices=list(map(str, ApprovalScope)),
+        default=str(ApprovalScope.EACH),
         help="ask for approval before each node, before each stage, or never (default: %(default)s)",
-    )  # fmt: skip
+    )
     parser.set_defaults(func=in_trio(_run))
 
 
@@ -105,9 +113,13 @@ async def _run(options: argparse.Namespace) -> int:
     try:
         async with interruptible(cluster.nodes.values()), cluster.opened():
             result = await migrate(
-                cluster, options.until, reporter=say_with_time, approver=prompt, scope=ApprovalScope(options.approve),
+                cluster,
+                options.until,
+                reporter=say_with_time,
+                approver=prompt,
+                scope=ApprovalScope(options.approve),
                 timeout_s=options.timeout,
-            )  # fmt: skip
+            )
             _print_result(options, cluster.plan, result)
             code = DONE if result.reached else CHECK_FAILED
             if result.outcome in (Outcome.REACHED, Outcome.REFUSED):

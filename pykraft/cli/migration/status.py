@@ -37,9 +37,12 @@ def _add_shared(parser: argparse.ArgumentParser) -> None:
     )
     alias(parser, "--broker-list", "--brokers")
     parser.add_argument(
-        "--max-lag", type=int, default=DUAL_WRITE_LAG_MAX, metavar="RECORDS",
+        "--max-lag",
+        type=int,
+        default=DUAL_WRITE_LAG_MAX,
+        metavar="RECORDS",
         help="report dual-write as blocked if ZooKeeper lags the metadata log by more records (default: %(default)s)",
-    )  # fmt: skip
+    )
     json_option(parser)
 
 
@@ -66,9 +69,12 @@ def add_wait(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--until", required=True, choices=STAGES, metavar="STAGE", help=" | ".join(STAGES))
     alias(parser, "--until", "--stage")
     parser.add_argument(
-        "--timeout", type=float, default=WAIT_TIMEOUT_S, metavar="SECONDS",
+        "--timeout",
+        type=float,
+        default=WAIT_TIMEOUT_S,
+        metavar="SECONDS",
         help="wait at most this long (default: %(default)g)",
-    )  # fmt: skip
+    )
     _add_shared(parser)
     parser.set_defaults(func=in_trio(_wait))
 
@@ -106,16 +112,19 @@ async def _read(options: argparse.Namespace) -> StatusFacts:
 def _json(facts: StatusFacts) -> str:
     found = stages(facts, IF_UNKNOWN)
     image, stored = facts.image, None if facts.zookeeper is None else facts.zookeeper.migration
-    return json.dumps({
-        "verdict": verdict(found),
-        "zk_migration_state": image.zk_migration_state.name,
-        "metadata_version": image.metadata_version.text,
-        "leader_id": facts.leader_id,
-        "log_offset": image.offset,
-        "voter_lags": {str(voter): lag for voter, lag in facts.voters.items()},
-        "brokers": {"zk": broker_ids(image, zk=True), "kraft": broker_ids(image, zk=False)},
-        "zookeeper_offset": None if stored is None else stored.kraft_metadata_offset,
-        "dual_write_lag": None if stored is None else facts.unwritten,
-        "metrics": metrics(facts),
-        "stages": msgspec.to_builtins(found),
-    }, indent=1)  # fmt: skip
+    return json.dumps(
+        {
+            "verdict": verdict(found),
+            "zk_migration_state": image.zk_migration_state.name,
+            "metadata_version": image.metadata_version.text,
+            "leader_id": facts.leader_id,
+            "log_offset": image.offset,
+            "voter_lags": {str(voter): lag for voter, lag in facts.voters.items()},
+            "brokers": {"zk": broker_ids(image, zk=True), "kraft": broker_ids(image, zk=False)},
+            "zookeeper_offset": None if stored is None else stored.kraft_metadata_offset,
+            "dual_write_lag": None if stored is None else facts.unwritten,
+            "metrics": metrics(facts),
+            "stages": msgspec.to_builtins(found),
+        },
+        indent=1,
+    )

@@ -66,9 +66,12 @@ class BrokerCluster:
         """Return the client side of another, simulated broker, once it is unfenced, unless a case fences it."""
         if peer_id not in self._peers:
             peer = SimulatedBroker(
-                peer_id, self._controller.cluster_id, self._address,
-                release=str(self._release), heartbeat_interval_s=PEER_HEARTBEAT_INTERVAL_S,
-            )  # fmt: skip
+                peer_id,
+                self._controller.cluster_id,
+                self._address,
+                release=str(self._release),
+                heartbeat_interval_s=PEER_HEARTBEAT_INTERVAL_S,
+            )
             self._peers[peer_id] = peer.serve_clients(PEER_SETTINGS)
             self._peers[peer_id].listener.gate = Gate(self.peer_journals[peer_id])
             await self.nursery.start(peer.serve)

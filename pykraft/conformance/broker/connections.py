@@ -52,12 +52,15 @@ def offer(key: ApiKey, more: int) -> Any:
 
 
 @GROUP.case(
-    "B-CON-01", Level.MUST, "the broker retries a controller that is unavailable at startup",
+    "B-CON-01",
+    Level.MUST,
+    "the broker retries a controller that is unavailable at startup",
     rule="When the controller closes a starting broker's connections, the broker must keep reconnecting until it can "
     "register.",
     source="NetworkClient.initiateConnect; NetworkClient.handleDisconnections",
-    mutant=gives_up("ApiVersions", ""), symptom="expected BrokerRegistration",
-)  # fmt: skip
+    mutant=gives_up("ApiVersions", ""),
+    symptom="expected BrokerRegistration",
+)
 async def late_controller(broker: Broker) -> None:
     rule = broker.on("ApiVersions", close=True, times=CLOSED_CONNECTIONS)
     with own_check():
@@ -83,11 +86,14 @@ def _assumed_versions(_: Request) -> ApiVersionsResponseData:
 
 
 @GROUP.case(
-    "B-CON-02", Level.SHOULD, "the first request on a connection is ApiVersions",
+    "B-CON-02",
+    Level.SHOULD,
+    "the first request on a connection is ApiVersions",
     rule="A broker should send ApiVersions as the first request on each connection to the controller.",
     source="NetworkClient.handleInitiateApiVersionRequests",
-    mutant=on("ApiVersions", respond=_assumed_versions), symptom="got BrokerHeartbeat",
-)  # fmt: skip
+    mutant=on("ApiVersions", respond=_assumed_versions),
+    symptom="got BrokerHeartbeat",
+)
 async def begins(broker: Broker) -> None:
     await broker.serving()
     first = on_connection(broker, await broker.retried("BrokerHeartbeat", close=True))[0].api
@@ -95,12 +101,15 @@ async def begins(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-CON-03", Level.MUST, "the broker retries ApiVersions with a lower version after UNSUPPORTED_VERSION",
+    "B-CON-03",
+    Level.MUST,
+    "the broker retries ApiVersions with a lower version after UNSUPPORTED_VERSION",
     rule="When ApiVersions gets UNSUPPORTED_VERSION in a version 0 response, a broker must send it again on the same "
     "connection, in a version that the response lists.",
     source="NetworkClient.handleApiVersionsResponse; KIP-511",
-    mutant=on("ApiVersions", version=KNOWN, drop=True), symptom="expected BrokerHeartbeat",
-)  # fmt: skip
+    mutant=on("ApiVersions", version=KNOWN, drop=True),
+    symptom="expected BrokerHeartbeat",
+)
 async def unknown_api_versions(broker: Broker) -> None:
     def reject(_: Request) -> ApiVersionsResponseData:
         own = ApiVersion(ApiKey.API_VERSIONS, listed[0], listed[-1])
@@ -128,12 +137,15 @@ def _rejects_unknown_apis(_: Request, response: Any) -> None:
 
 
 @GROUP.case(
-    "B-CON-06", Level.MUST, "the broker ignores unknown API keys and tagged fields in the ApiVersions response",
+    "B-CON-06",
+    Level.MUST,
+    "the broker ignores unknown API keys and tagged fields in the ApiVersions response",
     rule="A broker must ignore API keys and tagged fields that it does not know in the controller's ApiVersions "
     "response.",
     source="NetworkClient.handleApiVersionsResponse; KIP-482",
-    mutant=on("ApiVersions", change=_rejects_unknown_apis), symptom="expected BrokerHeartbeat",
-)  # fmt: skip
+    mutant=on("ApiVersions", change=_rejects_unknown_apis),
+    symptom="expected BrokerHeartbeat",
+)
 async def unknown_apis(broker: Broker) -> None:
     def change(_: Request, response: Any) -> None:
         tags = ((UNKNOWN_TAG, b""), (UNKNOWN, b"?" * 200))
@@ -161,13 +173,16 @@ async def unknown_apis(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-CON-04", Level.MUST, "the broker uses no API version above the controller's MaxVersion",
+    "B-CON-04",
+    Level.MUST,
+    "the broker uses no API version above the controller's MaxVersion",
     rule="A broker must send no request in a version above the MaxVersion that the controller lists on that "
     "connection.",
     apis="Produce v3-12",
     source="NodeApiVersions.latestUsableVersion",
-    mutant=on("ApiVersions", change=offer(OLDER, 1)), symptom="version of AlterPartition",
-)  # fmt: skip
+    mutant=on("ApiVersions", change=offer(OLDER, 1)),
+    symptom="version of AlterPartition",
+)
 async def older_controller(broker: Broker) -> None:
     await out_of_sync(broker)
     highest = broker.release.apis[OLDER][1] - 1
@@ -219,13 +234,15 @@ def _versions(key: ApiKey, lowest: int, highest: int) -> Any:
 
 
 @GROUP.case(
-    "B-CON-05", Level.SHOULD, "without a common BrokerRegistration version the broker neither registers nor exits",
+    "B-CON-05",
+    Level.SHOULD,
+    "without a common BrokerRegistration version the broker neither registers nor exits",
     rule="When the controller lists no version of BrokerRegistration that the broker supports, the broker should send "
     "no registration and keep running.",
     source="BrokerLifecycleManager.BrokerRegistrationResponseEvent",
     mutant=on("ApiVersions", change=_versions(ApiKey.BROKER_REGISTRATION, 0, FUTURE_VERSION)),
     symptom="no BrokerRegistration",
-)  # fmt: skip
+)
 async def later_controller(broker: Broker) -> None:
     broker.on("ApiVersions", change=_versions(ApiKey.BROKER_REGISTRATION, FUTURE_VERSION, FUTURE_VERSION), times=None)
     await broker.start()
@@ -243,12 +260,15 @@ async def later_controller(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-CON-07", Level.MUST, "the broker finds the leader while another voter is down",
+    "B-CON-07",
+    Level.MUST,
+    "the broker finds the leader while another voter is down",
     rule="A broker must find the quorum leader and start when another voter in controller.quorum.voters refuses "
     "connections.",
     source="KafkaRaftClient.pollUnattachedAsObserver",
-    mutant=defect("needs_all_voters"), symptom="an exit after a voter refused",
-)  # fmt: skip
+    mutant=defect("needs_all_voters"),
+    symptom="an exit after a voter refused",
+)
 async def voter_down(broker: Broker) -> None:
     *before, behind = (f"{node_id}@127.0.0.1:{free_port()}" for node_id in OFFLINE_VOTERS)
     voters = ",".join([*before, f"{broker.controller.node_id}@{broker.controller.address}", behind])

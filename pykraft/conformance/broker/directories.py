@@ -71,13 +71,16 @@ async def are_assigned(broker: Broker, partitions: Sequence[Topic], ids: list[Uu
 
 
 @GROUP.case(
-    "B-DIR-01", Level.MUST, "the broker sends AssignReplicasToDirs for a new replica",
+    "B-DIR-01",
+    Level.MUST,
+    "the broker sends AssignReplicasToDirs for a new replica",
     rule="A broker with several log directories must tell the controller the directory of each new replica, with an "
     "AssignReplicasToDirs that has its BrokerEpoch.",
-    source="AssignmentsManager.onAssignment; KIP-858", since="3.7",
+    source="AssignmentsManager.onAssignment; KIP-858",
+    since="3.7",
     mutant=on("AssignReplicasToDirs", change_request={"directories": {"id": "AAAAAAAAAAAAAAAAAAAAAg"}}),
     symptom="directory of the replica",
-)  # fmt: skip
+)
 async def assigns_replica(broker: Broker) -> None:
     ids = await serve_with_two_dirs(broker)
     partitions = await Topic.create_several(broker, [[broker.id]] * 3, [[PEER_ID, broker.id], [broker.id, PEER_ID]])
@@ -90,11 +93,15 @@ async def assigns_replica(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-DIR-02", Level.MUST, "the broker retries AssignReplicasToDirs after NOT_CONTROLLER",
+    "B-DIR-02",
+    Level.MUST,
+    "the broker retries AssignReplicasToDirs after NOT_CONTROLLER",
     rule="A broker must send an AssignReplicasToDirs again after NOT_CONTROLLER.",
-    source="AssignmentsManager.handleResponse; KIP-858", since="3.7",
-    mutant=gives_up("AssignReplicasToDirs", "NOT_CONTROLLER"), symptom="directory of the replica",
-)  # fmt: skip
+    source="AssignmentsManager.handleResponse; KIP-858",
+    since="3.7",
+    mutant=gives_up("AssignReplicasToDirs", "NOT_CONTROLLER"),
+    symptom="directory of the replica",
+)
 async def not_controller(broker: Broker) -> None:
     ids = await serve_with_two_dirs(broker)
     for times in (1, RETRIES):
@@ -105,13 +112,17 @@ async def not_controller(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-DIR-03", Level.SHOULD, "the broker reports a failed directory in OfflineLogDirs and keeps using the other one",
+    "B-DIR-03",
+    Level.SHOULD,
+    "the broker reports a failed directory in OfflineLogDirs and keeps using the other one",
     rule="When one of its log directories fails, a broker should list that directory in the OfflineLogDirs of its "
     "heartbeats, and keep serving from the others.",
     apis="Produce v3-12",
-    source="BrokerLifecycleManagerTest.testAlwaysSendsAccumulatedOfflineDirs; KIP-858", since="3.7",
-    mutant=on("BrokerHeartbeat", change_request={"offline_log_dirs": []}), symptom="OfflineLogDirs",
-)  # fmt: skip
+    source="BrokerLifecycleManagerTest.testAlwaysSendsAccumulatedOfflineDirs; KIP-858",
+    since="3.7",
+    mutant=on("BrokerHeartbeat", change_request={"offline_log_dirs": []}),
+    symptom="OfflineLogDirs",
+)
 async def offline_directory(broker: Broker) -> None:
     ids = await serve_with_two_dirs(broker)
     failing = broker.log_dirs[-1]

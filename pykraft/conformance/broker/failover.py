@@ -30,13 +30,16 @@ OUTAGE_QUIET_PERIODS: Final = 10
 
 
 @GROUP.case(
-    "B-LDR-01", Level.MUST, "the broker follows the controller into a higher epoch without registering again",
+    "B-LDR-01",
+    Level.MUST,
+    "the broker follows the controller into a higher epoch without registering again",
     rule="When the controller continues in a higher epoch, a broker must fetch in that epoch, and keep its BrokerEpoch "
     "without registering again.",
     apis="Metadata v10+",
     source="RaftControllerNodeProvider.getControllerInfo; KafkaRaftClient.maybeHandleCommonResponse",
-    mutant=gives_up("Fetch", ""), symptom="a Fetch of epoch",
-)  # fmt: skip
+    mutant=gives_up("Fetch", ""),
+    symptom="a Fetch of epoch",
+)
 async def next_epoch(broker: Broker) -> None:
     await broker.serving()
     epoch, latest = broker.epoch, broker.requests.latest
@@ -61,13 +64,16 @@ def _trusts_stale_leader(_: Request, response: Any) -> None:
 
 
 @GROUP.case(
-    "B-LDR-02", Level.MUST, "the broker ignores a CurrentLeader with a stale epoch",
+    "B-LDR-02",
+    Level.MUST,
+    "the broker ignores a CurrentLeader with a stale epoch",
     rule="A broker must ignore a CurrentLeader whose epoch is lower than the one it knows, and keep fetching in the "
     "known epoch.",
     apis="Metadata v10+",
     source="KafkaRaftClient.maybeHandleCommonResponse",
-    mutant=on("Fetch", change=_trusts_stale_leader), symptom="currentLeaderEpoch",
-)  # fmt: skip
+    mutant=on("Fetch", change=_trusts_stale_leader),
+    symptom="currentLeaderEpoch",
+)
 async def earlier_leader(broker: Broker) -> None:
     feed, other = await Feed.of_serving(broker), await broker.cluster.other_voter()
     epoch = await feed.fail_over()
@@ -89,14 +95,17 @@ def _ignores_divergence(_: Request, response: Any) -> None:
 
 
 @GROUP.case(
-    "B-LDR-04", Level.MUST, "the broker truncates its log at the DivergingEpoch, and never applies those records",
+    "B-LDR-04",
+    Level.MUST,
+    "the broker truncates its log at the DivergingEpoch, and never applies those records",
     rule="When a Fetch response has a DivergingEpoch, a broker must truncate its metadata log to that end offset, or "
     "to the end of that epoch in its own log if this is lower. It must fetch from there, and not apply the truncated "
     "records.",
     apis="Metadata v10+",
     source="KafkaRaftClientTest.testFollowerLogReconciliation",
-    mutant=on("Fetch", change=_ignores_divergence), symptom="fetchOffset",
-)  # fmt: skip
+    mutant=on("Fetch", change=_ignores_divergence),
+    symptom="fetchOffset",
+)
 async def lost_records(broker: Broker) -> None:
     async def diverge(end_offset: int, expected_offset: int) -> None:
         def change(requested: FetchPartition, response: FetchedPartition) -> None:
@@ -132,13 +141,16 @@ async def lost_records(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-LDR-03", Level.MUST, "the broker serves Produce and Fetch while the controller is down, and reconnects",
+    "B-LDR-03",
+    Level.MUST,
+    "the broker serves Produce and Fetch while the controller is down, and reconnects",
     rule="While no controller can be reached, a broker must keep serving Produce and Fetch, and must resume its "
     "heartbeats and metadata fetches afterwards.",
     apis="Fetch v9-12, Metadata v10+, Produce v3-12",
     source="BrokerLifecycleManager.scheduleNextCommunicationAfterFailure; KIP-500",
-    mutant=gives_up("BrokerHeartbeat", ""), symptom="expected BrokerHeartbeat",
-)  # fmt: skip
+    mutant=gives_up("BrokerHeartbeat", ""),
+    symptom="expected BrokerHeartbeat",
+)
 async def no_controller(broker: Broker) -> None:
     async def keeps_serving(quiet_periods: int) -> None:
         for _ in range(quiet_periods):
@@ -167,11 +179,15 @@ async def no_controller(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-LDR-05", Level.MUST, "the broker follows NodeEndpoints to a leader outside controller.quorum.voters",
+    "B-LDR-05",
+    Level.MUST,
+    "the broker follows NodeEndpoints to a leader outside controller.quorum.voters",
     rule="When a Fetch response names a leader that is not in controller.quorum.voters, a broker must fetch from the "
     "address in NodeEndpoints.",
-    source="KafkaRaftClient.handleFetchResponse; KIP-853", since="3.9",
-    mutant=on("Fetch", change=ignores_new_leader), symptom="where node 3 leads",
-)  # fmt: skip
+    source="KafkaRaftClient.handleFetchResponse; KIP-853",
+    since="3.9",
+    mutant=on("Fetch", change=ignores_new_leader),
+    symptom="where node 3 leads",
+)
 async def address_of_leader(broker: Broker) -> None:
     await expect_redirects(broker, are_configured=False)

@@ -131,13 +131,16 @@ async def leader_of_quorum(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-FWD-01", Level.MUST, "the broker forwards CreateTopics in an Envelope with the client's principal and address",
+    "B-FWD-01",
+    Level.MUST,
+    "the broker forwards CreateTopics in an Envelope with the client's principal and address",
     rule="A broker must forward a client's CreateTopics to the controller in an Envelope with the client's principal "
     "and IP address, and pass the response back to the client.",
     apis="CreateTopics",
     source="ForwardingManager.forwardRequest; KIP-590",
-    mutant=on("Envelope", change_request={"request_principal": None}), symptom="got -1 UNKNOWN_SERVER_ERROR",
-)  # fmt: skip
+    mutant=on("Envelope", change_request={"request_principal": None}),
+    symptom="got -1 UNKNOWN_SERVER_ERROR",
+)
 async def forwards(broker: Broker) -> None:
     connections = await _authenticated(broker)
     await broker.serving()
@@ -150,13 +153,16 @@ async def forwards(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-FWD-03", Level.MUST, "the broker retries an Envelope after NOT_CONTROLLER, transparently to the client",
+    "B-FWD-03",
+    Level.MUST,
+    "the broker retries an Envelope after NOT_CONTROLLER, transparently to the client",
     rule="When an Envelope gets NOT_CONTROLLER, a broker must send it again, and the client must see only the final "
     "response.",
     apis="CreateTopics",
     source="NodeToControllerRequestThread.handleResponse",
-    mutant=gives_up("Envelope", "NOT_CONTROLLER"), symptom="CreateTopics v",
-)  # fmt: skip
+    mutant=gives_up("Envelope", "NOT_CONTROLLER"),
+    symptom="CreateTopics v",
+)
 async def not_controller(broker: Broker) -> None:
     await broker.serving()
     for times in (1, RETRIES):
@@ -170,13 +176,16 @@ async def not_controller(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-FWD-05", Level.KAFKA, "the client gets UNKNOWN_SERVER_ERROR when the controller rejects the Envelope",
+    "B-FWD-05",
+    Level.KAFKA,
+    "the client gets UNKNOWN_SERVER_ERROR when the controller rejects the Envelope",
     rule="When an Envelope gets PRINCIPAL_DESERIALIZATION_FAILURE or CLUSTER_AUTHORIZATION_FAILED, Kafka's broker "
     "responds to the client with UNKNOWN_SERVER_ERROR.",
     apis="CreateTopics",
     source="ForwardingManager.forwardRequest",
-    mutant=on("Envelope", change={"error_code": "UNSUPPORTED_VERSION"}), symptom="got a closed connection",
-)  # fmt: skip
+    mutant=on("Envelope", change={"error_code": "UNSUPPORTED_VERSION"}),
+    symptom="got a closed connection",
+)
 async def rejected(broker: Broker) -> None:
     await broker.serving()
     for error in ("PRINCIPAL_DESERIALIZATION_FAILURE", "CLUSTER_AUTHORIZATION_FAILED"):
@@ -187,14 +196,16 @@ async def rejected(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-FWD-04", Level.KAFKA, "the broker closes the client's connection when the Envelope gets UNSUPPORTED_VERSION",
+    "B-FWD-04",
+    Level.KAFKA,
+    "the broker closes the client's connection when the Envelope gets UNSUPPORTED_VERSION",
     rule="When an Envelope gets UNSUPPORTED_VERSION, Kafka's broker closes the client's connection, so that the client "
     "negotiates its API versions again.",
     apis="CreateTopics, Metadata",
     source="ForwardingManagerTest.testUnsupportedVersions",
     mutant=on("Envelope", change={"error_code": "CLUSTER_AUTHORIZATION_FAILED"}),
     symptom="expected a closed connection",
-)  # fmt: skip
+)
 async def unsupported(broker: Broker) -> None:
     await broker.serving()
     await broker.client.send(MetadataRequestData())  # The first request negotiates the API versions.
@@ -206,13 +217,16 @@ async def unsupported(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-FWD-07", Level.SHOULD, "ApiVersions limits forwarded APIs to the versions that the controller supports",
+    "B-FWD-07",
+    Level.SHOULD,
+    "ApiVersions limits forwarded APIs to the versions that the controller supports",
     rule="For an API that it forwards, a broker should list only the versions that the active controller supports, "
     "too.",
     apis="CreateTopics, DescribeQuorum",
     source="ApiVersionsResponse.intersectForwardableApis",
-    mutant=on("ApiVersions", change=offer(ApiKey.CREATE_TOPICS, 1)), symptom="apiKeys",
-)  # fmt: skip
+    mutant=on("ApiVersions", change=offer(ApiKey.CREATE_TOPICS, 1)),
+    symptom="apiKeys",
+)
 async def older_controller(broker: Broker) -> None:
     async def connects_again() -> None:
         broker.on("Envelope", close=True)
@@ -231,25 +245,32 @@ async def older_controller(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-FWD-08", Level.SHOULD, "the broker forwards DescribeQuorum",
+    "B-FWD-08",
+    Level.SHOULD,
+    "the broker forwards DescribeQuorum",
     rule="A broker should forward a client's DescribeQuorum to the active controller and return the response.",
     apis="DescribeQuorum",
     source="KafkaApis.handle",
-    mutant=on("Envelope", drop=True), symptom="DescribeQuorum v",
-)  # fmt: skip
+    mutant=on("Envelope", drop=True),
+    symptom="DescribeQuorum v",
+)
 async def describe_quorum(broker: Broker) -> None:
     await broker.serving()
     await leader_of_quorum(broker)
 
 
 @GROUP.case(
-    "B-FWD-06", Level.KAFKA, "an Envelope without a response gives REQUEST_TIMED_OUT and does not block other clients",
+    "B-FWD-06",
+    Level.KAFKA,
+    "an Envelope without a response gives REQUEST_TIMED_OUT and does not block other clients",
     rule="When an Envelope gets no response for a minute, Kafka's broker responds to the client with "
     "REQUEST_TIMED_OUT, and it serves other clients meanwhile.",
     apis="CreateTopics, Produce v3-12",
-    source="ForwardingManagerTest.testForwardingTimeoutAfterRetry", needs=Option.SLOW,
-    mutant=on("Envelope", error="CLUSTER_AUTHORIZATION_FAILED"), symptom="expected 7 REQUEST_TIMED_OUT",
-)  # fmt: skip
+    source="ForwardingManagerTest.testForwardingTimeoutAfterRetry",
+    needs=Option.SLOW,
+    mutant=on("Envelope", error="CLUSTER_AUTHORIZATION_FAILED"),
+    symptom="expected 7 REQUEST_TIMED_OUT",
+)
 async def no_response(broker: Broker) -> None:
     await broker.serving()
     topic = await Topic.create(broker)

@@ -29,12 +29,15 @@ INTERVAL_S_MAX: Final = 3.0
 
 
 @GROUP.case(
-    "B-HB-01", Level.MUST, "the first heartbeat has the assigned BrokerEpoch and WantFence",
+    "B-HB-01",
+    Level.MUST,
+    "the first heartbeat has the assigned BrokerEpoch and WantFence",
     rule="A broker's first heartbeat must have the BrokerEpoch of its registration and WantFence, and must not have "
     "WantShutDown.",
     source="BrokerLifecycleManager.sendBrokerHeartbeat",
-    mutant=on("BrokerHeartbeat", change_request={"want_fence": False}), symptom="wantFence",
-)  # fmt: skip
+    mutant=on("BrokerHeartbeat", change_request={"want_fence": False}),
+    symptom="wantFence",
+)
 async def first(broker: Broker) -> None:
     async def check() -> None:
         await broker.starting()
@@ -50,11 +53,14 @@ async def first(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-HB-02", Level.MUST, "heartbeats have WantFence until the broker has caught up",
+    "B-HB-02",
+    Level.MUST,
+    "heartbeats have WantFence until the broker has caught up",
     rule="A starting broker must keep sending WantFence as long as the controller responds without IsCaughtUp.",
     source="BrokerLifecycleManager.BrokerHeartbeatResponseEvent",
-    mutant=on("BrokerHeartbeat", nth=3, change_request={"want_fence": False}), symptom="wantFence",
-)  # fmt: skip
+    mutant=on("BrokerHeartbeat", nth=3, change_request={"want_fence": False}),
+    symptom="wantFence",
+)
 async def behind(broker: Broker) -> None:
     await broker.starting()
     await trio.sleep(broker.settings.quiet_s)
@@ -78,11 +84,15 @@ async def _responds(broker: Broker) -> bool:
 
 
 @GROUP.case(
-    "B-HB-04", Level.KAFKA, "the broker responds to no client before it is unfenced",
+    "B-HB-04",
+    Level.KAFKA,
+    "the broker responds to no client before it is unfenced",
     rule="Kafka's broker responds to no client until a heartbeat response has told it that it is unfenced.",
-    source="BrokerServer.startup; SocketServer.enableRequestProcessing", since="3.5",
-    mutant=on("BrokerHeartbeat", change={"is_fenced": False}), symptom="fenced broker",
-)  # fmt: skip
+    source="BrokerServer.startup; SocketServer.enableRequestProcessing",
+    since="3.5",
+    mutant=on("BrokerHeartbeat", change={"is_fenced": False}),
+    symptom="fenced broker",
+)
 async def not_unfenced(broker: Broker) -> None:
     def change(_: Request, response: Any) -> None:
         response.is_caught_up = response.is_fenced = True
@@ -98,12 +108,15 @@ async def not_unfenced(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-HB-03", Level.MUST, "the broker clears WantFence once it has caught up, and then serves clients",
+    "B-HB-03",
+    Level.MUST,
+    "the broker clears WantFence once it has caught up, and then serves clients",
     rule="Once the controller has responded with IsCaughtUp and the broker is ready to serve its partitions, the "
     "broker must stop sending WantFence, and must accept clients when it is unfenced.",
     source="BrokerServer.startup",
-    mutant=on("BrokerHeartbeat", change_request={"want_fence": True}), symptom="unfences the broker",
-)  # fmt: skip
+    mutant=on("BrokerHeartbeat", change_request={"want_fence": True}),
+    symptom="unfences the broker",
+)
 async def caught_up(broker: Broker) -> None:
     await broker.starting()
     with own_check():
@@ -119,12 +132,15 @@ async def caught_up(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-HB-05", Level.MUST, "the broker sends heartbeats often enough to keep its session",
+    "B-HB-05",
+    Level.MUST,
+    "the broker sends heartbeats often enough to keep its session",
     rule="A running broker must send a heartbeat with its BrokerEpoch at least every 3 seconds, a third of the default "
     "session timeout.",
     source="BrokerLifecycleManager.scheduleNextCommunicationAfterSuccess",
-    mutant=on("BrokerHeartbeat", want_fence=False, nth=2, drop=True), symptom="expected BrokerHeartbeat",
-)  # fmt: skip
+    mutant=on("BrokerHeartbeat", want_fence=False, nth=2, drop=True),
+    symptom="expected BrokerHeartbeat",
+)
 async def regular(broker: Broker) -> None:
     async def expect_heartbeats(count: int) -> None:
         latest = broker.requests.sent("BrokerHeartbeat")[-1]
@@ -146,13 +162,15 @@ async def regular(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-HB-06", Level.MUST, "CurrentMetadataOffset follows the log, never decreases and never exceeds the log end",
+    "B-HB-06",
+    Level.MUST,
+    "CurrentMetadataOffset follows the log, never decreases and never exceeds the log end",
     rule="A broker's CurrentMetadataOffset must reach the last record of the metadata log, never decrease, and never "
     "exceed that record's offset.",
     source="MetadataLoader.lastAppliedOffset",
     mutant=on("BrokerHeartbeat", want_fence=False, change_request={"current_metadata_offset": 2**40}),
     symptom="currentMetadataOffset",
-)  # fmt: skip
+)
 async def metadata_offset(broker: Broker) -> None:
     field = "BrokerHeartbeatRequest.currentMetadataOffset"
 
@@ -182,13 +200,16 @@ async def metadata_offset(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-HB-07", Level.KAFKA, "a running broker keeps serving after a heartbeat response with IsFenced",
+    "B-HB-07",
+    Level.KAFKA,
+    "a running broker keeps serving after a heartbeat response with IsFenced",
     rule="When a running Kafka broker gets a heartbeat response with IsFenced, it keeps serving clients and does not "
     "ask to be fenced.",
     apis="Produce v3-12",
     source="BrokerLifecycleManager.BrokerHeartbeatResponseEvent",
-    mutant=defect("fences_itself"), symptom="wantFence",
-)  # fmt: skip
+    mutant=defect("fences_itself"),
+    symptom="wantFence",
+)
 async def fenced(broker: Broker) -> None:
     def change(_: Request, response: Any) -> None:
         response.is_fenced = True
@@ -201,12 +222,15 @@ async def fenced(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-HB-08", Level.SHOULD, "the broker recovers after some heartbeats get STALE_BROKER_EPOCH",
+    "B-HB-08",
+    Level.SHOULD,
+    "the broker recovers after some heartbeats get STALE_BROKER_EPOCH",
     rule="After heartbeats that got STALE_BROKER_EPOCH, a broker should keep running, and either send further "
     "heartbeats or register again.",
     source="BrokerLifecycleManager.BrokerHeartbeatResponseEvent",
-    mutant=gives_up("BrokerHeartbeat", "STALE_BROKER_EPOCH"), symptom="request 3",
-)  # fmt: skip
+    mutant=gives_up("BrokerHeartbeat", "STALE_BROKER_EPOCH"),
+    symptom="request 3",
+)
 async def stale_epoch(broker: Broker) -> None:
     await broker.serving()
     await broker.fired(broker.on("BrokerHeartbeat", times=3, error="STALE_BROKER_EPOCH"), 3)
@@ -224,11 +248,14 @@ async def stale_epoch(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-HB-09", Level.MUST, "the broker sends another heartbeat when one gets no response",
+    "B-HB-09",
+    Level.MUST,
+    "the broker sends another heartbeat when one gets no response",
     rule="When a heartbeat gets no response, a broker must give up on it and send another one.",
     source="NetworkClient.handleTimedOutRequests; BrokerLifecycleManager.BrokerHeartbeatResponseHandler",
-    mutant=gives_up("BrokerHeartbeat", ""), symptom="expected BrokerHeartbeat",
-)  # fmt: skip
+    mutant=gives_up("BrokerHeartbeat", ""),
+    symptom="expected BrokerHeartbeat",
+)
 async def no_response(broker: Broker) -> None:
     await broker.restart(controller_socket_timeout_ms=REQUEST_TIMEOUT_MS)
     await broker.starting()
@@ -243,12 +270,15 @@ async def no_response(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-HB-10", Level.SHOULD, "the broker sends no burst of heartbeats after delayed responses",
+    "B-HB-10",
+    Level.SHOULD,
+    "the broker sends no burst of heartbeats after delayed responses",
     rule="After delayed heartbeat responses, a broker should return to its usual interval, and not send the missed "
     "heartbeats in a burst.",
     source="BrokerLifecycleManager.CommunicationEvent",
-    mutant=defect("sends_missed_heartbeats"), symptom="heartbeats in one quiet period",
-)  # fmt: skip
+    mutant=defect("sends_missed_heartbeats"),
+    symptom="heartbeats in one quiet period",
+)
 async def no_burst(broker: Broker) -> None:
     async def count(after: Request) -> int:
         await trio.sleep(broker.settings.quiet_s)

@@ -29,13 +29,16 @@ TOPICS: Final = 200
 
 
 @GROUP.case(
-    "B-APP-01", Level.MUST, "the leader of a new partition serves Metadata, Produce and Fetch for it",
+    "B-APP-01",
+    Level.MUST,
+    "the leader of a new partition serves Metadata, Produce and Fetch for it",
     rule="When the metadata log makes a broker the leader of a new partition, the broker must show the partition in "
     "Metadata, accept Produce for it, and return the records in Fetch.",
     apis="Fetch v9-12, Metadata v10+, Produce v3-12",
     source="BrokerMetadataPublisher.onMetadataUpdate",
-    mutant=misreads("PartitionRecord", leader=-1), symptom="leaderId",
-)  # fmt: skip
+    mutant=misreads("PartitionRecord", leader=-1),
+    symptom="leaderId",
+)
 async def leader(broker: Broker) -> None:
     await broker.serving()
     partitions = await Topic.create_several(broker, [[broker.id, PEER_ID]] * 2, [[broker.id]] * 2)
@@ -67,13 +70,16 @@ async def expect_new_leader(partition: Topic) -> None:
 
 
 @GROUP.case(
-    "B-APP-02", Level.MUST, "after a leader change the broker rejects Produce and fetches from the new leader",
+    "B-APP-02",
+    Level.MUST,
+    "after a leader change the broker rejects Produce and fetches from the new leader",
     rule="When another replica becomes the leader, a broker must reject Produce with NOT_LEADER_OR_FOLLOWER, and fetch "
     "from the new leader with the new leader epoch, its own id, and from Fetch v15 on its broker epoch.",
     apis="Metadata v10+, Produce v3-12",
     source="ReplicaManager.applyDelta; KIP-903",
-    mutant=misreads("PartitionChangeRecord"), symptom="leaderId: expected 102",
-)  # fmt: skip
+    mutant=misreads("PartitionChangeRecord"),
+    symptom="leaderId: expected 102",
+)
 async def follower(broker: Broker) -> None:
     kept, moved = split(await served(broker, [PEER_ID, SECOND_PEER_ID], [SECOND_PEER_ID, PEER_ID]))
     for leader_id in (PEER_ID, SECOND_PEER_ID, broker.id, PEER_ID):
@@ -121,14 +127,16 @@ def _never_leads_again(record: Any, version: int) -> bytes:
 
 
 @GROUP.case(
-    "B-APP-03", Level.MUST, "a re-elected leader accepts Produce and rejects Fetch with other leader epochs",
+    "B-APP-03",
+    Level.MUST,
+    "a re-elected leader accepts Produce and rejects Fetch with other leader epochs",
     rule="A broker that becomes the leader again must continue at the next offset, and reject a Fetch with "
     "FENCED_LEADER_EPOCH for an earlier leader epoch and UNKNOWN_LEADER_EPOCH for a later one.",
     apis="Fetch v9-12, Metadata v10+, Produce v3-12",
     source="Partition.makeLeader; Partition.checkCurrentLeaderEpoch; KIP-320",
     mutant=on("Fetch", change=instead_of("PartitionChangeRecord", _never_leads_again)),
     symptom="leaderId: expected 101",
-)  # fmt: skip
+)
 async def leader_again(broker: Broker) -> None:
     _, moved = split(await served(broker, [PEER_ID], [PEER_ID]))
     for _round in range(2):
@@ -164,13 +172,16 @@ async def _expect_epoch_checks(partition: Topic) -> None:
 
 
 @GROUP.case(
-    "B-APP-06", Level.MUST, "the broker removes a deleted topic, and a recreated topic starts at offset 0",
+    "B-APP-06",
+    Level.MUST,
+    "the broker removes a deleted topic, and a recreated topic starts at offset 0",
     rule="After a RemoveTopicRecord, a broker must respond to Metadata and Produce for the topic with "
     "UNKNOWN_TOPIC_OR_PARTITION, and a new topic of the same name must begin at offset 0.",
     apis="Metadata v10+, Produce v3-12",
     source="ReplicaManager.applyDelta; LogManager.asyncDelete",
-    mutant=misreads("RemoveTopicRecord"), symptom="expected 3 UNKNOWN_TOPIC",
-)  # fmt: skip
+    mutant=misreads("RemoveTopicRecord"),
+    symptom="expected 3 UNKNOWN_TOPIC",
+)
 async def deleted(broker: Broker) -> None:
     partitions = await deleted_and_recreated(broker)
     feed = await Feed.of_serving(broker)
@@ -225,12 +236,15 @@ async def _expect_empty(partitions: Sequence[Topic]) -> None:
 
 
 @GROUP.case(
-    "B-APP-08", Level.SHOULD, "Metadata lists the unfenced brokers and no fenced broker",
+    "B-APP-08",
+    Level.SHOULD,
+    "Metadata lists the unfenced brokers and no fenced broker",
     rule="A broker's Metadata responses should list exactly the brokers that are registered and unfenced.",
     apis="Metadata",
     source="KRaftMetadataCache.getAliveBrokerNodes",
-    mutant=misreads("BrokerRegistrationChangeRecord", fenced=-1), symptom="got [101, 102]",
-)  # fmt: skip
+    mutant=misreads("BrokerRegistrationChangeRecord", fenced=-1),
+    symptom="got [101, 102]",
+)
 async def live_brokers(broker: Broker) -> None:
     async def shows(*ids: int) -> None:
         async def check() -> None:
@@ -248,13 +262,16 @@ async def live_brokers(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-APP-09", Level.MUST, "Metadata has LEADER_NOT_AVAILABLE for a leaderless partition only",
+    "B-APP-09",
+    Level.MUST,
+    "Metadata has LEADER_NOT_AVAILABLE for a leaderless partition only",
     rule="A broker's Metadata responses must have leader -1 and LEADER_NOT_AVAILABLE for a partition without a leader, "
     "and no error for the other partitions.",
     apis="Metadata v10+",
     source="KRaftMetadataCache.getPartitionMetadata",
-    mutant=misreads("PartitionChangeRecord"), symptom="expected 5 LEADER_NOT_AVAILABLE",
-)  # fmt: skip
+    mutant=misreads("PartitionChangeRecord"),
+    symptom="expected 5 LEADER_NOT_AVAILABLE",
+)
 async def no_leader(broker: Broker) -> None:
     await broker.serving()
     partitions = await Topic.create_several(
@@ -277,12 +294,15 @@ async def no_leader(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-APP-11", Level.SHOULD, "the broker keeps sending heartbeats while it applies 200 new topics",
+    "B-APP-11",
+    Level.SHOULD,
+    "the broker keeps sending heartbeats while it applies 200 new topics",
     rule="A broker should apply the creation and the deletion of 200 topics in one batch, and keep sending heartbeats.",
     apis="Metadata",
     source="BrokerMetadataPublisher.onMetadataUpdate",
-    mutant=misreads("RemoveTopicRecord"), symptom="got 200 topics",
-)  # fmt: skip
+    mutant=misreads("RemoveTopicRecord"),
+    symptom="got 200 topics",
+)
 async def many_topics(broker: Broker) -> None:
     names = [f"many-{number}" for number in range(TOPICS)]
     topics = [CreatableTopic(name=name, num_partitions=1, replication_factor=1) for name in names]

@@ -33,12 +33,15 @@ FIRST_AFTER_API_VERSIONS: Final = 2
 
 
 @GROUP.case(
-    "B-FET-01", Level.MUST, "Fetch has the ClusterId and requests only the metadata partition, by topic id",
+    "B-FET-01",
+    Level.MUST,
+    "Fetch has the ClusterId and requests only the metadata partition, by topic id",
     rule="A broker must fetch the metadata log with Fetch v13 or above, with its ClusterId, only partition 0 of the "
     "metadata topic, whose id is AAAAAAAAAAAAAAAAAAAAAQ, and a MaxWaitMs of at most 5 seconds.",
     source="KafkaRaftClient.buildFetchRequest",
-    mutant=on("Fetch", change_request={"cluster_id": "another"}), symptom="clusterId",
-)  # fmt: skip
+    mutant=on("Fetch", change_request={"cluster_id": "another"}),
+    symptom="clusterId",
+)
 async def first(broker: Broker) -> None:
     await broker.running()
     _expect_metadata_fetch(broker, await broker.next("Fetch"))
@@ -67,13 +70,15 @@ def _expect_metadata_fetch(broker: Broker, fetch: Request) -> None:
 
 
 @GROUP.case(
-    "B-FET-03", Level.MUST, "Fetch has the offset after the broker's last record, and its epoch as LastFetchedEpoch",
+    "B-FET-03",
+    Level.MUST,
+    "Fetch has the offset after the broker's last record, and its epoch as LastFetchedEpoch",
     rule="A broker must fetch from the offset after its last metadata record, with the leader epoch of that record as "
     "LastFetchedEpoch.",
     source="KafkaRaftClient.buildFetchRequest",
     mutant=on("Fetch", change_request={"topics": {"partitions": {"last_fetched_epoch": 0}}}),
     symptom="lastFetchedEpoch",
-)  # fmt: skip
+)
 async def fetch_position(broker: Broker) -> None:
     ends: dict[int, int] = {}
 
@@ -101,14 +106,16 @@ async def fetch_position(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-FET-04", Level.MUST, "the broker applies no record until the high watermark has passed it",
+    "B-FET-04",
+    Level.MUST,
+    "the broker applies no record until the high watermark has passed it",
     rule="A broker must not apply metadata records at or above the HighWatermark, and must apply them once the "
     "HighWatermark has passed them.",
     apis="Metadata v10+",
     source="KafkaRaftClientTest.testHandleCommitCallbackFiresAfterFollowerHighWatermarkAdvances",
     mutant=on("Fetch", change={"responses": {"partitions": {"high_watermark": 2**40}}}),
     symptom="expected 3 UNKNOWN_TOPIC",
-)  # fmt: skip
+)
 async def uncommitted(broker: Broker) -> None:
     feed = await Feed.of_serving(broker)
     removed = await Topic.create(broker)
@@ -147,13 +154,16 @@ def _trusts_any_epoch(request: Request, response: Any) -> None:
 
 
 @GROUP.case(
-    "B-FET-09", Level.MUST, "the broker discards the records of a Fetch response with a stale leader epoch",
+    "B-FET-09",
+    Level.MUST,
+    "the broker discards the records of a Fetch response with a stale leader epoch",
     rule="A broker must discard the records of a Fetch response whose leader epoch is lower than the one it knows, and "
     "fetch the same offset again.",
     apis="Metadata v10+",
     source="KafkaRaftClient.maybeHandleCommonResponse",
-    mutant=on("Fetch", change=_trusts_any_epoch), symptom="fetchOffset",
-)  # fmt: skip
+    mutant=on("Fetch", change=_trusts_any_epoch),
+    symptom="fetchOffset",
+)
 async def earlier_epoch(broker: Broker) -> None:
     def from_leader(leader: LeaderIdAndEpoch, _: FetchPartition, response: FetchedPartition) -> None:
         response.current_leader = leader
@@ -186,13 +196,17 @@ def _skips_partial_batch(_: Request, response: Any) -> None:
 
 
 @GROUP.case(
-    "B-FET-16", Level.MUST, "the broker ignores a partial batch at the end of a response and fetches it again",
+    "B-FET-16",
+    Level.MUST,
+    "the broker ignores a partial batch at the end of a response and fetches it again",
     rule="When the records of a Fetch response end inside a batch, a broker must ignore the partial batch and fetch it "
     "again.",
     apis="Metadata v10+",
-    source="UnifiedLog.analyzeAndValidateRecords", since="3.9",
-    mutant=on("Fetch", change=_skips_partial_batch), symptom="fetchOffset",
-)  # fmt: skip
+    source="UnifiedLog.analyzeAndValidateRecords",
+    since="3.9",
+    mutant=on("Fetch", change=_skips_partial_batch),
+    symptom="fetchOffset",
+)
 async def cut_batch(broker: Broker) -> None:
     def cut(offset: int, kept: int, _: FetchPartition, response: FetchedPartition) -> None:
         records = response.records or b""
@@ -226,12 +240,15 @@ def _forgets_log(request: Request) -> None:
 
 
 @GROUP.case(
-    "B-FET-15", Level.KAFKA, "after a restart the broker resumes fetching from its local metadata log",
+    "B-FET-15",
+    Level.KAFKA,
+    "after a restart the broker resumes fetching from its local metadata log",
     rule="Kafka's broker keeps the metadata log on its disk, and after a restart fetches from the end of that copy "
     "instead of offset 0.",
     source="KafkaRaftClient.initialize",
-    mutant=on("Fetch", change_request=_forgets_log), symptom="fetchOffset",
-)  # fmt: skip
+    mutant=on("Fetch", change_request=_forgets_log),
+    symptom="fetchOffset",
+)
 async def own_log(broker: Broker) -> None:
     await broker.serving()
     await broker.restart_with_data()
@@ -240,11 +257,14 @@ async def own_log(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-FET-11", Level.SHOULD, "the broker retries a Fetch after transient errors",
+    "B-FET-11",
+    Level.SHOULD,
+    "the broker retries a Fetch after transient errors",
     rule="A broker should keep fetching the metadata log after BROKER_NOT_AVAILABLE and UNKNOWN_SERVER_ERROR.",
     source="KafkaRaftClientTest.testObserverLeaderRediscoveryAfterBrokerNotAvailableError",
-    mutant=gives_up("Fetch", "UNKNOWN_SERVER_ERROR"), symptom="expected Fetch",
-)  # fmt: skip
+    mutant=gives_up("Fetch", "UNKNOWN_SERVER_ERROR"),
+    symptom="expected Fetch",
+)
 async def errors(broker: Broker) -> None:
     await broker.serving()
     for error in ("BROKER_NOT_AVAILABLE", "UNKNOWN_SERVER_ERROR"):
@@ -252,13 +272,16 @@ async def errors(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-FET-13", Level.MUST, "the broker retries a Fetch that gets no response",
+    "B-FET-13",
+    Level.MUST,
+    "the broker retries a Fetch that gets no response",
     rule="When a Fetch of the metadata log gets no response, a broker must send another one and continue to apply new "
     "records.",
     apis="Metadata v10+",
     source="KafkaRaftClientTest.testObserverSendDiscoveryFetchAfterFetchTimeout",
-    mutant=gives_up("Fetch", ""), symptom="expected Fetch",
-)  # fmt: skip
+    mutant=gives_up("Fetch", ""),
+    symptom="expected Fetch",
+)
 async def no_response(broker: Broker) -> None:
     await broker.serving()
     dropped = broker.on("Fetch", drop=True, times=2)
@@ -270,24 +293,29 @@ async def no_response(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-FET-08", Level.MUST, "the broker fetches from another voter when CurrentLeader names that voter",
+    "B-FET-08",
+    Level.MUST,
+    "the broker fetches from another voter when CurrentLeader names that voter",
     rule="When a Fetch response has NOT_LEADER_OR_FOLLOWER and names another voter with a higher epoch in "
     "CurrentLeader, a broker must fetch from that voter.",
     source="KafkaRaftClient.maybeHandleCommonResponse",
-    mutant=on("Fetch", change=ignores_new_leader), symptom="where node 3 leads",
-)  # fmt: skip
+    mutant=on("Fetch", change=ignores_new_leader),
+    symptom="where node 3 leads",
+)
 async def another_leader(broker: Broker) -> None:
     await expect_redirects(broker, are_configured=True)
 
 
 @GROUP.case(
-    "B-FET-05", Level.MUST, "the broker applies no record while HighWatermark is -1",
+    "B-FET-05",
+    Level.MUST,
+    "the broker applies no record while HighWatermark is -1",
     rule="A broker must apply no fetched record while the HighWatermark is -1, which means that the leader does not "
     "know yet what is committed.",
     source="KafkaRaftClient.updateFollowerHighWatermark",
     mutant=on("Fetch", change={"responses": {"partitions": {"high_watermark": 2**40}}}),
     symptom="currentMetadataOffset",
-)  # fmt: skip
+)
 async def no_high_watermark(broker: Broker) -> None:
     def change(_: Request, response: Any) -> None:
         response.responses[0].partitions[0].high_watermark = -1

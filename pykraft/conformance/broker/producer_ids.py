@@ -93,13 +93,16 @@ class Producers:
 
 
 @GROUP.case(
-    "B-PID-01", Level.MUST, "the broker sends AllocateProducerIds with its BrokerEpoch",
+    "B-PID-01",
+    Level.MUST,
+    "the broker sends AllocateProducerIds with its BrokerEpoch",
     rule="A broker must get the ids for InitProducerId from the controller, with an AllocateProducerIds that has its "
     "BrokerEpoch.",
     apis="InitProducerId",
     source="ProducerIdManager.sendRequest",
-    mutant=on("AllocateProducerIds", change_request={"broker_epoch": 0}), symptom="expected producer ids",
-)  # fmt: skip
+    mutant=on("AllocateProducerIds", change_request={"broker_epoch": 0}),
+    symptom="expected producer ids",
+)
 async def block(broker: Broker) -> None:
     await broker.serving()
     broker.on("AllocateProducerIds", error="NOT_CONTROLLER")
@@ -109,13 +112,16 @@ async def block(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-PID-02", Level.MUST, "InitProducerId returns unique ids from the allocated blocks",
+    "B-PID-02",
+    Level.MUST,
+    "InitProducerId returns unique ids from the allocated blocks",
     rule="A broker must give each producer an id of its own, from the blocks that the controller has allocated to the "
     "broker.",
     apis="InitProducerId",
     source="ProducerIdManager.generateProducerId",
-    mutant=on("AllocateProducerIds", change={"producer_id_start": 2**40}), symptom="ids of the allocated blocks",
-)  # fmt: skip
+    mutant=on("AllocateProducerIds", change={"producer_id_start": 2**40}),
+    symptom="ids of the allocated blocks",
+)
 async def unique(broker: Broker) -> None:
     await broker.serving()
     producers = Producers(broker)
@@ -128,13 +134,16 @@ async def unique(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-PID-03", Level.MUST, "InitProducerId returns no id twice when a block overlaps the previous one",
+    "B-PID-03",
+    Level.MUST,
+    "InitProducerId returns no id twice when a block overlaps the previous one",
     rule="When the controller allocates a block that overlaps the previous one, a broker must not use it, and must ask "
     "for another block.",
     apis="InitProducerId",
     source="ProducerIdManager.handleAllocateProducerIdsResponse",
-    mutant=defect("uses_any_block"), symptom="duplicates",
-)  # fmt: skip
+    mutant=defect("uses_any_block"),
+    symptom="duplicates",
+)
 async def overlapping(broker: Broker) -> None:
     await broker.serving()
     # Kafka's broker accepts a block that begins with the last id of the previous one, so two ids overlap at least.

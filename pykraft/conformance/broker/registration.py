@@ -57,12 +57,15 @@ def _expect_new_incarnation_ids(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-REG-01", Level.MUST, "BrokerRegistration has ClusterId, BrokerId, IncarnationId and a metadata.version range",
+    "B-REG-01",
+    Level.MUST,
+    "BrokerRegistration has ClusterId, BrokerId, IncarnationId and a metadata.version range",
     rule="A broker's registration must have its node id, the ClusterId of its storage, a random IncarnationId, and a "
     "range of metadata.version that includes the cluster's level.",
     source="BrokerLifecycleManager.sendBrokerRegistration",
-    mutant=on("BrokerRegistration", change_request={"cluster_id": "another"}), symptom="clusterId",
-)  # fmt: skip
+    mutant=on("BrokerRegistration", change_request={"cluster_id": "another"}),
+    symptom="clusterId",
+)
 async def request(broker: Broker) -> None:
     level = await broker.controller.read(lambda image: image.metadata_version)
     for registration in await _across_a_restart(broker):
@@ -81,12 +84,15 @@ async def request(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-REG-02", Level.MUST, "BrokerRegistration has the client listeners and no controller listener",
+    "B-REG-02",
+    Level.MUST,
+    "BrokerRegistration has the client listeners and no controller listener",
     rule="A broker's registration must have at least one listener, and none that is named in "
     "controller.listener.names.",
     source="BrokerServer.startup",
-    mutant=on("BrokerRegistration", change_request={"listeners": {"name": "CONTROLLER"}}), symptom="got [CONTROLLER]",
-)  # fmt: skip
+    mutant=on("BrokerRegistration", change_request={"listeners": {"name": "CONTROLLER"}}),
+    symptom="got [CONTROLLER]",
+)
 async def listeners(broker: Broker) -> None:
     for registration in await _across_a_restart(broker):
         names = [listener.name.upper() for listener in registration.listeners]
@@ -95,12 +101,16 @@ async def listeners(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-REG-03", Level.MUST, "BrokerRegistration has unique, unreserved ids in LogDirs",
+    "B-REG-03",
+    Level.MUST,
+    "BrokerRegistration has unique, unreserved ids in LogDirs",
     rule="A broker's registration must have the id of each of its log directories in LogDirs, none twice and none of "
     "the 100 reserved ids.",
-    source="BrokerLifecycleManagerTest.testRegistrationIncludesDirs; KIP-858", since="3.7",
-    mutant=on("BrokerRegistration", change_request={"log_dirs": []}), symptom="logDirs",
-)  # fmt: skip
+    source="BrokerLifecycleManagerTest.testRegistrationIncludesDirs; KIP-858",
+    since="3.7",
+    mutant=on("BrokerRegistration", change_request={"log_dirs": []}),
+    symptom="logDirs",
+)
 async def log_directories(broker: Broker) -> None:
     def check(registration: BrokerRegistrationRequestData) -> None:
         ids, count = registration.log_dirs, len(broker.log_dirs)
@@ -119,11 +129,14 @@ async def log_directories(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-REG-06", Level.MUST, "the broker retries its registration after NOT_CONTROLLER, with the same IncarnationId",
+    "B-REG-06",
+    Level.MUST,
+    "the broker retries its registration after NOT_CONTROLLER, with the same IncarnationId",
     rule="A broker must retry its registration after NOT_CONTROLLER, with the same IncarnationId.",
     source="NodeToControllerRequestThread.handleResponse",
-    mutant=gives_up("BrokerRegistration", "NOT_CONTROLLER"), symptom="expected BrokerRegistration",
-)  # fmt: skip
+    mutant=gives_up("BrokerRegistration", "NOT_CONTROLLER"),
+    symptom="expected BrokerRegistration",
+)
 async def not_controller(broker: Broker) -> None:
     first = await broker.registering()
     await broker.retried("BrokerRegistration", RETRIES, error="NOT_CONTROLLER")
@@ -132,12 +145,15 @@ async def not_controller(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-REG-07", Level.SHOULD, "the broker retries its registration after transient errors",
+    "B-REG-07",
+    Level.SHOULD,
+    "the broker retries its registration after transient errors",
     rule="A broker should retry its registration after REQUEST_TIMED_OUT, UNKNOWN_SERVER_ERROR and other transient "
     "errors.",
     source="BrokerLifecycleManager.scheduleNextCommunicationAfterFailure",
-    mutant=gives_up("BrokerRegistration", "UNKNOWN_SERVER_ERROR"), symptom="expected BrokerRegistration",
-)  # fmt: skip
+    mutant=gives_up("BrokerRegistration", "UNKNOWN_SERVER_ERROR"),
+    symptom="expected BrokerRegistration",
+)
 async def other_errors(broker: Broker) -> None:
     await broker.registering()
     for error in ("REQUEST_TIMED_OUT", "UNKNOWN_SERVER_ERROR", "COORDINATOR_LOAD_IN_PROGRESS"):
@@ -146,12 +162,15 @@ async def other_errors(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-REG-09", Level.MUST, "heartbeats have all 64 bits of the assigned BrokerEpoch",
+    "B-REG-09",
+    Level.MUST,
+    "heartbeats have all 64 bits of the assigned BrokerEpoch",
     rule="A broker must keep the BrokerEpoch of the registration response as a 64-bit number, and send it unchanged in "
     "its heartbeats.",
     source="BrokerLifecycleManager.sendBrokerHeartbeat",
-    mutant=on("BrokerHeartbeat", change_request={"broker_epoch": 0}), symptom="brokerEpoch",
-)  # fmt: skip
+    mutant=on("BrokerHeartbeat", change_request={"broker_epoch": 0}),
+    symptom="brokerEpoch",
+)
 async def long_epoch(broker: Broker) -> None:
     assigned: list[int] = []
 
@@ -178,11 +197,14 @@ async def long_epoch(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-REG-08", Level.KAFKA, "the broker exits after initial.broker.registration.timeout.ms without a registration",
+    "B-REG-08",
+    Level.KAFKA,
+    "the broker exits after initial.broker.registration.timeout.ms without a registration",
     rule="Kafka's broker exits when no registration has been accepted within initial.broker.registration.timeout.ms.",
     source="BrokerLifecycleManagerTest.testRegistrationTimeout",
-    mutant=on("BrokerRegistration", change={"error_code": "NONE"}), symptom="expected an exit",
-)  # fmt: skip
+    mutant=on("BrokerRegistration", change={"error_code": "NONE"}),
+    symptom="expected an exit",
+)
 async def never_registered(broker: Broker) -> None:
     if not broker.settings.process.sees_end:
         raise SkippedError("the exit of the broker cannot be observed with --attach")
@@ -193,12 +215,14 @@ async def never_registered(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-REG-04", Level.MUST, "the broker has a new IncarnationId after each restart",
+    "B-REG-04",
+    Level.MUST,
+    "the broker has a new IncarnationId after each restart",
     rule="A broker must choose a new IncarnationId each time its process starts.",
     source="BrokerLifecycleManager.incarnationId",
     mutant=on("BrokerRegistration", change_request={"incarnation_id": "AAAAAAAAAAAAAAAAAAAAAQ"}),
     symptom="incarnationId",
-)  # fmt: skip
+)
 async def incarnations(broker: Broker) -> None:
     async with broker.if_possible():
         await broker.shut_down()
@@ -209,12 +233,15 @@ async def incarnations(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-REG-05", Level.MUST, "the broker retries after DUPLICATE_BROKER_REGISTRATION until it is registered",
+    "B-REG-05",
+    Level.MUST,
+    "the broker retries after DUPLICATE_BROKER_REGISTRATION until it is registered",
     rule="A broker must keep retrying its registration after DUPLICATE_BROKER_REGISTRATION, which it gets until the "
     "session of its previous incarnation has expired.",
     source="BrokerLifecycleManager.BrokerRegistrationResponseEvent; KIP-631",
-    mutant=gives_up("BrokerRegistration", "DUPLICATE_BROKER_REGISTRATION"), symptom="request 3",
-)  # fmt: skip
+    mutant=gives_up("BrokerRegistration", "DUPLICATE_BROKER_REGISTRATION"),
+    symptom="request 3",
+)
 async def duplicate(broker: Broker) -> None:
     await broker.registering()
     rule = broker.on("BrokerRegistration", error="DUPLICATE_BROKER_REGISTRATION", times=None)

@@ -73,9 +73,13 @@ def response_to(request: Request, error: ErrorCode) -> AlterPartitionResponseDat
             return AlteredPartition(requested.partition_index, error)
         isr = [*requested.new_isr, *(each.broker_id for each in requested.new_isr_with_epochs)]
         return AlteredPartition(
-            requested.partition_index, ErrorCode.NONE, request.message.broker_id, requested.leader_epoch, isr,
+            requested.partition_index,
+            ErrorCode.NONE,
+            request.message.broker_id,
+            requested.leader_epoch,
+            isr,
             partition_epoch=requested.partition_epoch + 1,
-        )  # fmt: skip
+        )
 
     topics = [
         AlteredTopic(each.topic_name, each.topic_id, [partition_response(part) for part in each.partitions])
@@ -140,13 +144,16 @@ async def out_of_sync(broker: Broker) -> list[Topic]:
 
 
 @GROUP.case(
-    "B-ISR-01", Level.MUST, "the leader sends AlterPartition to add a caught-up follower to the ISR",
+    "B-ISR-01",
+    Level.MUST,
+    "the leader sends AlterPartition to add a caught-up follower to the ISR",
     rule="When a follower has caught up, the partition leader must ask to add it to the ISR with an AlterPartition "
     "that has its BrokerEpoch, the partition's current epochs, and from v3 on the broker epoch of each member.",
     apis="Metadata v10+, Produce v3-12",
     source="AlterPartitionManagerTest.testBasicWithBrokerEpoch; Partition.maybeExpandIsr",
-    mutant=on("AlterPartition", change_request={"broker_epoch": 0}), symptom="brokerEpoch",
-)  # fmt: skip
+    mutant=on("AlterPartition", change_request={"broker_epoch": 0}),
+    symptom="brokerEpoch",
+)
 async def joins(broker: Broker) -> None:
     partitions = await out_of_sync(broker)
     await _expect_expansion(partitions)
@@ -181,13 +188,16 @@ def _expect_isr(entry: PartitionData, members: Collection[int]) -> None:
 
 
 @GROUP.case(
-    "B-ISR-02", Level.MUST, "the leader sends AlterPartition to remove a lagging follower from the ISR",
+    "B-ISR-02",
+    Level.MUST,
+    "the leader sends AlterPartition to remove a lagging follower from the ISR",
     rule="When a follower lags for replica.lag.time.max.ms, the partition leader must ask to remove it from the ISR, "
     "and afterwards acknowledge acks=all without it.",
     apis="Fetch v9-12, Metadata v10+, Produce v3-12",
     source="Partition.maybeShrinkIsr",
-    mutant=on("AlterPartition", drop=True), symptom="expected AlterPartition",
-)  # fmt: skip
+    mutant=on("AlterPartition", drop=True),
+    symptom="expected AlterPartition",
+)
 async def leaves(broker: Broker) -> None:
     partitions = await followed(broker)
     latest = await lagging(partitions)
@@ -221,14 +231,16 @@ async def leaves(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-ISR-03", Level.MUST, "acks=all waits for a lagging follower until the controller confirms the ISR shrink",
+    "B-ISR-03",
+    Level.MUST,
+    "acks=all waits for a lagging follower until the controller confirms the ISR shrink",
     rule="Until the controller has accepted the removal of a follower from the ISR, the partition leader must not "
     "acknowledge an acks=all record that this follower lacks.",
     apis="Metadata v10+, Produce v3-12",
     source="Partition.maybeIncrementLeaderHW; KIP-497",
     mutant=assumes("AlterPartition", lambda request: response_to(request, ErrorCode.NONE)),
     symptom="expected 7 REQUEST_TIMED_OUT",
-)  # fmt: skip
+)
 async def shrink_in_flight(broker: Broker) -> None:
     partitions = await followed(broker)
     held = broker.on("AlterPartition", hold=True, close=True, times=None)
@@ -240,14 +252,16 @@ async def shrink_in_flight(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-ISR-04", Level.MUST, "acks=all waits for a joining follower as soon as the ISR expansion is requested",
+    "B-ISR-04",
+    Level.MUST,
+    "acks=all waits for a joining follower as soon as the ISR expansion is requested",
     rule="As soon as the partition leader has asked to add a follower to the ISR, it must not acknowledge an acks=all "
     "record that this follower lacks, because the controller may already have made it electable.",
     apis="Produce v3-12",
     source="Partition.maybeIncrementLeaderHW; KIP-497",
     mutant=assumes("AlterPartition", lambda request: response_to(request, ErrorCode.INELIGIBLE_REPLICA)),
     symptom="expected 7 REQUEST_TIMED_OUT",
-)  # fmt: skip
+)
 async def expansion_in_flight(broker: Broker) -> None:
     partitions = await out_of_sync(broker)
     # A leader has one request in flight. After an error for the whole request, the next one has all partitions.
@@ -326,12 +340,15 @@ async def retries_expansion(broker: Broker, **fault: Any) -> None:
 
 
 @GROUP.case(
-    "B-ISR-06", Level.MUST, "the leader retries AlterPartition after NOT_CONTROLLER",
+    "B-ISR-06",
+    Level.MUST,
+    "the leader retries AlterPartition after NOT_CONTROLLER",
     rule="A partition leader must send an AlterPartition again after NOT_CONTROLLER.",
     apis="Metadata v10+, Produce v3-12",
     source="NodeToControllerRequestThread.handleResponse",
-    mutant=gives_up("AlterPartition", "NOT_CONTROLLER"), symptom="expected AlterPartition",
-)  # fmt: skip
+    mutant=gives_up("AlterPartition", "NOT_CONTROLLER"),
+    symptom="expected AlterPartition",
+)
 async def not_controller(broker: Broker) -> None:
     partitions = await out_of_sync(broker)
     rejected = broker.on("AlterPartition", error="NOT_CONTROLLER", times=RETRIES)
@@ -352,37 +369,45 @@ async def not_controller(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-ISR-07", Level.SHOULD, "the leader retries AlterPartition after STALE_BROKER_EPOCH",
+    "B-ISR-07",
+    Level.SHOULD,
+    "the leader retries AlterPartition after STALE_BROKER_EPOCH",
     rule="A partition leader should send an AlterPartition again after a top-level STALE_BROKER_EPOCH.",
     apis="Metadata v10+, Produce v3-12",
     source="AlterPartitionManagerTest.testStaleBrokerEpoch",
-    mutant=gives_up("AlterPartition", "STALE_BROKER_EPOCH"), symptom="expected AlterPartition",
-)  # fmt: skip
+    mutant=gives_up("AlterPartition", "STALE_BROKER_EPOCH"),
+    symptom="expected AlterPartition",
+)
 async def stale_epoch(broker: Broker) -> None:
     await retries_expansion(broker, error="STALE_BROKER_EPOCH")
 
 
 @GROUP.case(
-    "B-ISR-08", Level.MUST, "the leader retries an ISR expansion after INELIGIBLE_REPLICA",
+    "B-ISR-08",
+    Level.MUST,
+    "the leader retries an ISR expansion after INELIGIBLE_REPLICA",
     rule="After INELIGIBLE_REPLICA, a partition leader must ask again to add the follower to the ISR while that "
     "follower stays caught up.",
     apis="Metadata v10+, Produce v3-12",
     source="Partition.handleAlterPartitionError; KIP-841",
-    mutant=gives_up("AlterPartition", "INELIGIBLE_REPLICA"), symptom="expected AlterPartition",
-)  # fmt: skip
+    mutant=gives_up("AlterPartition", "INELIGIBLE_REPLICA"),
+    symptom="expected AlterPartition",
+)
 async def ineligible(broker: Broker) -> None:
     await retries_expansion(broker, respond=lambda request: response_to(request, ErrorCode.INELIGIBLE_REPLICA))
 
 
 @GROUP.case(
-    "B-ISR-09", Level.SHOULD, "the leader does not retry AlterPartition after NEW_LEADER_ELECTED",
+    "B-ISR-09",
+    Level.SHOULD,
+    "the leader does not retry AlterPartition after NEW_LEADER_ELECTED",
     rule="After NEW_LEADER_ELECTED, a partition leader should send no further AlterPartition for the partition, and "
     "wait for the change in the metadata log.",
     apis="Produce v3-12",
     source="Partition.handleAlterPartitionError",
     mutant=on("AlterPartition", change={"topics": {"partitions": {"error_code": "INELIGIBLE_REPLICA"}}}),
     symptom="got a retry",
-)  # fmt: skip
+)
 async def another_leader(broker: Broker) -> None:
     partitions = await out_of_sync(broker)
     rejected = broker.on("AlterPartition", respond=partial(response_to, error=ErrorCode.NEW_LEADER_ELECTED), times=None)
@@ -398,13 +423,16 @@ def _one_topic(request: Request) -> None:
 
 
 @GROUP.case(
-    "B-ISR-10", Level.KAFKA, "ISR changes during an in-flight AlterPartition are batched into the next request",
+    "B-ISR-10",
+    Level.KAFKA,
+    "ISR changes during an in-flight AlterPartition are batched into the next request",
     rule="Kafka's broker has one AlterPartition in flight at a time, and sends all ISR changes that came up meanwhile "
     "in the next request.",
     apis="Metadata v10+, Produce v3-12",
     source="AlterPartitionManagerTest.testOneInFlight",
-    mutant=on("AlterPartition", change_request=_one_topic), symptom="two requests at most",
-)  # fmt: skip
+    mutant=on("AlterPartition", change_request=_one_topic),
+    symptom="two requests at most",
+)
 async def together(broker: Broker) -> None:
     partitions = [*await followed(broker), *await followed(broker)]
     held = broker.on("AlterPartition", hold=True)
@@ -418,13 +446,16 @@ async def together(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-ISR-11", Level.SHOULD, "the leader does not try to add a fenced broker to the ISR",
+    "B-ISR-11",
+    Level.SHOULD,
+    "the leader does not try to add a fenced broker to the ISR",
     rule="A partition leader should not ask to add a follower to the ISR while the metadata log says that this broker "
     "is fenced, even if it has caught up.",
     apis="Metadata v10+, Produce v3-12",
     source="Partition.isReplicaIsrEligible; KIP-841",
-    mutant=misreads("BrokerRegistrationChangeRecord", fenced=-1), symptom="expected no AlterPartition",
-)  # fmt: skip
+    mutant=misreads("BrokerRegistrationChangeRecord", fenced=-1),
+    symptom="expected no AlterPartition",
+)
 async def fenced(broker: Broker) -> None:
     topic, *_ = await followed(broker)
     peer = await broker.cluster.peer()

@@ -18,13 +18,16 @@ GROUP: Final = Group[Broker]("B-SHD", "controlled shutdown")
 
 
 @GROUP.case(
-    "B-SHD-05", Level.MUST, "produced records survive a controlled shutdown",
+    "B-SHD-05",
+    Level.MUST,
+    "produced records survive a controlled shutdown",
     rule="After a controlled shutdown and a restart, a broker must still serve the records that it had acknowledged, "
     "at the same offsets.",
     apis="Fetch v9-12, Metadata v10+, Produce v3-12",
     source="LogManager.shutdown",
-    mutant=defect("loses_records"), symptom="a record with b'value', got 0 bytes",
-)  # fmt: skip
+    mutant=defect("loses_records"),
+    symptom="a record with b'value', got 0 bytes",
+)
 async def keeps_records(broker: Broker) -> None:
     async def write(partition: Topic, value: bytes, acks: int) -> None:
         written[partition][await partition.accepts(value, acks)] = value
@@ -51,12 +54,16 @@ async def keeps_records(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-SHD-06", Level.SHOULD, "PreviousBrokerEpoch is the last epoch after a clean shutdown, and -1 after a crash",
+    "B-SHD-06",
+    Level.SHOULD,
+    "PreviousBrokerEpoch is the last epoch after a clean shutdown, and -1 after a crash",
     rule="A broker should register with its last BrokerEpoch as PreviousBrokerEpoch after a clean shutdown, and with "
     "-1 after a crash, so that the controller knows whether it may have lost records.",
-    source="CleanShutdownFileHandler.read; KIP-966", since="3.7",
-    mutant=on("BrokerRegistration", change_request={"previous_broker_epoch": -1}), symptom="previousBrokerEpoch",
-)  # fmt: skip
+    source="CleanShutdownFileHandler.read; KIP-966",
+    since="3.7",
+    mutant=on("BrokerRegistration", change_request={"previous_broker_epoch": -1}),
+    symptom="previousBrokerEpoch",
+)
 async def previous_epoch(broker: Broker) -> None:
     await broker.serving()
     epoch = broker.epoch
@@ -67,13 +74,16 @@ async def previous_epoch(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-SHD-01", Level.MUST, "on SIGTERM the broker sends WantShutDown and serves until it gets ShouldShutDown",
+    "B-SHD-01",
+    Level.MUST,
+    "on SIGTERM the broker sends WantShutDown and serves until it gets ShouldShutDown",
     rule="On SIGTERM, a broker must send heartbeats with WantShutDown, and keep running and responding to clients "
     "until it gets ShouldShutDown.",
     apis="Metadata v10+, Produce v3-12",
     source="BrokerLifecycleManagerTest.testControlledShutdown",
-    mutant=on("BrokerHeartbeat", change_request={"want_shut_down": False}), symptom="want_shut_down",
-)  # fmt: skip
+    mutant=on("BrokerHeartbeat", change_request={"want_shut_down": False}),
+    symptom="want_shut_down",
+)
 async def controlled_shutdown(broker: Broker) -> None:
     await broker.serving()
     topic = await Topic.create(broker)
@@ -101,11 +111,14 @@ async def controlled_shutdown(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-SHD-03", Level.MUST, "the broker exits after ShouldShutDown",
+    "B-SHD-03",
+    Level.MUST,
+    "the broker exits after ShouldShutDown",
     rule="A broker's process must exit after a heartbeat response with ShouldShutDown.",
     source="BrokerServer.shutdown",
-    mutant=on("BrokerHeartbeat", change={"should_shut_down": False}), symptom="expected an exit",
-)  # fmt: skip
+    mutant=on("BrokerHeartbeat", change={"should_shut_down": False}),
+    symptom="expected an exit",
+)
 async def ends(broker: Broker) -> None:
     if broker.stage is not BrokerStage.STOPPING:
         await broker.serving()

@@ -112,13 +112,16 @@ def _expect_chunks(requests: Sequence[Request], snapshot: OffsetAndEpoch) -> Non
 
 
 @GROUP.case(
-    "B-SNP-02", Level.MUST, "the broker fetches a snapshot in chunks, and then the log from the snapshot's end offset",
+    "B-SNP-02",
+    Level.MUST,
+    "the broker fetches a snapshot in chunks, and then the log from the snapshot's end offset",
     rule="When a Fetch response has a SnapshotId, a broker must fetch that snapshot chunk by chunk, each from the "
     "position after the last, load it, and then fetch the log from the snapshot's end offset and epoch.",
     apis="Metadata v10+",
     source="KafkaRaftClient.handleFetchSnapshotResponse",
-    mutant=on("FetchSnapshot", nth=2, drop=True), symptom="unfences the broker",
-)  # fmt: skip
+    mutant=on("FetchSnapshot", nth=2, drop=True),
+    symptom="unfences the broker",
+)
 async def chunks(broker: Broker) -> None:
     await broker.kill()
     snapshots = Snapshots(broker)
@@ -140,13 +143,16 @@ async def chunks(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-SNP-03", Level.MUST, "the broker starts over after SNAPSHOT_NOT_FOUND",
+    "B-SNP-03",
+    Level.MUST,
+    "the broker starts over after SNAPSHOT_NOT_FOUND",
     rule="When FetchSnapshot gets SNAPSHOT_NOT_FOUND, a broker must return to Fetch and load the snapshot that the "
     "next Fetch response names.",
     apis="Metadata v10+",
     source="KafkaRaftClientSnapshotTest.testFetchSnapshotResponseMissingSnapshot",
-    mutant=gives_up("FetchSnapshot", "SNAPSHOT_NOT_FOUND"), symptom="unfences the broker",
-)  # fmt: skip
+    mutant=gives_up("FetchSnapshot", "SNAPSHOT_NOT_FOUND"),
+    symptom="unfences the broker",
+)
 async def gone(broker: Broker) -> None:
     await broker.kill()
     snapshots = Snapshots(broker)
@@ -162,13 +168,16 @@ async def gone(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-SNP-04", Level.MUST, "the broker completes a snapshot after the connection closes between two chunks",
+    "B-SNP-04",
+    Level.MUST,
+    "the broker completes a snapshot after the connection closes between two chunks",
     rule="When the connection closes during a snapshot, a broker must reconnect and complete the snapshot, from its "
     "position or from the start.",
     apis="Metadata v10+",
     source="KafkaRaftClient.buildFetchSnapshotRequest",
-    mutant=gives_up("FetchSnapshot", ""), symptom="unfences the broker",
-)  # fmt: skip
+    mutant=gives_up("FetchSnapshot", ""),
+    symptom="unfences the broker",
+)
 async def cut(broker: Broker) -> None:
     await broker.kill()
     snapshots = Snapshots(broker)

@@ -378,10 +378,15 @@ class Broker:
         await self.registering()
         is_kafka = self._version_of_kafka() is not None
         return report.Target(
-            "broker", self.id, self.controller.address, self.controller.cluster_id,
-            name="kafka" if is_kafka else None, version=str(self.release) if is_kafka else None,
-            metadata_version=await self.controller.read(lambda image: image.metadata_version), api_versions={},
-        )  # fmt: skip
+            "broker",
+            self.id,
+            self.controller.address,
+            self.controller.cluster_id,
+            name="kafka" if is_kafka else None,
+            version=str(self.release) if is_kafka else None,
+            metadata_version=await self.controller.read(lambda image: image.metadata_version),
+            api_versions={},
+        )
 
     def _version_of_kafka(self) -> str | None:
         """Return the broker's ClientSoftwareVersion, or None unless its ClientSoftwareName is Apache Kafka's."""

@@ -95,13 +95,17 @@ async def _finish(broker: Broker, feed: Feed, end: Message) -> Topic:
 
 
 @GROUP.case(
-    "B-BAT-07", Level.MUST, "the broker applies a transaction at its EndTransactionRecord, not before",
+    "B-BAT-07",
+    Level.MUST,
+    "the broker applies a transaction at its EndTransactionRecord, not before",
     rule="A broker must not show the records after a BeginTransactionRecord to clients until it has read the "
     "EndTransactionRecord.",
     apis="Metadata v10+",
-    source="MetadataBatchLoader.replay; KIP-868", since="3.6",
-    mutant=misreads("BeginTransactionRecord"), symptom="expected 3 UNKNOWN_TOPIC",
-)  # fmt: skip
+    source="MetadataBatchLoader.replay; KIP-868",
+    since="3.6",
+    mutant=misreads("BeginTransactionRecord"),
+    symptom="expected 3 UNKNOWN_TOPIC",
+)
 async def ended(broker: Broker) -> None:
     feed = await Feed.of_serving(broker)
     removed, created = await _begin(broker, feed)
@@ -115,13 +119,17 @@ async def ended(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-BAT-08", Level.MUST, "the broker discards a transaction at its AbortTransactionRecord",
+    "B-BAT-08",
+    Level.MUST,
+    "the broker discards a transaction at its AbortTransactionRecord",
     rule="At an AbortTransactionRecord, a broker must discard all records since the BeginTransactionRecord, and apply "
     "the records that follow.",
     apis="Metadata v10+",
-    source="MetadataBatchLoader.replay; KIP-868", since="3.6",
-    mutant=misreads("BeginTransactionRecord"), symptom="expected 3 UNKNOWN_TOPIC",
-)  # fmt: skip
+    source="MetadataBatchLoader.replay; KIP-868",
+    since="3.6",
+    mutant=misreads("BeginTransactionRecord"),
+    symptom="expected 3 UNKNOWN_TOPIC",
+)
 async def aborted(broker: Broker) -> None:
     # The broker's metadata diverges from the controller's here, so the broker gets a log of its own.
     await broker.restart(log_dirs=broker.new_directory())

@@ -31,13 +31,16 @@ PIECE_INTERVAL_S: Final = 0.001
 
 
 @GROUP.case(
-    "B-FLT-01", Level.MUST, "the broker retries when the connection closes before or inside a response",
+    "B-FLT-01",
+    Level.MUST,
+    "the broker retries when the connection closes before or inside a response",
     rule="When the controller's connection closes before or inside a response, a broker must reconnect and send its "
     "Fetch, heartbeat or Envelope again.",
     apis="DescribeQuorum",
     source="NodeToControllerRequestThread.handleResponse",
-    mutant=gives_up("BrokerHeartbeat", ""), symptom="expected BrokerHeartbeat",
-)  # fmt: skip
+    mutant=gives_up("BrokerHeartbeat", ""),
+    symptom="expected BrokerHeartbeat",
+)
 async def cut(broker: Broker) -> None:
     async def is_retried(api: str) -> None:
         rules = [broker.on(api, close=True), *(broker.on(api, truncate=size) for size in TRUNCATED_BYTES)]
@@ -59,12 +62,15 @@ async def cut(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-FLT-03", Level.MUST, "the broker tolerates delayed Fetch and BrokerHeartbeat responses",
+    "B-FLT-03",
+    Level.MUST,
+    "the broker tolerates delayed Fetch and BrokerHeartbeat responses",
     rule="A broker must keep running and sending heartbeats when the responses to Fetch and BrokerHeartbeat arrive "
     "late.",
     source="BrokerLifecycleManager.BrokerHeartbeatResponseEvent",
-    mutant=defect("exits_when_late"), symptom="an exit after late responses",
-)  # fmt: skip
+    mutant=defect("exits_when_late"),
+    symptom="an exit after late responses",
+)
 async def late(broker: Broker) -> None:
     await broker.serving()
     quiet_s = broker.settings.quiet_s
@@ -79,12 +85,15 @@ async def late(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-FLT-06", Level.SHOULD, "the broker sends another heartbeat after an unknown error code",
+    "B-FLT-06",
+    Level.SHOULD,
+    "the broker sends another heartbeat after an unknown error code",
     rule="A broker should treat an error code that it does not know in a heartbeat response as transient, and send "
     "another heartbeat.",
     source="Errors.forCode",
-    mutant=gives_up("BrokerHeartbeat", str(UNKNOWN_ERROR)), symptom="expected BrokerHeartbeat",
-)  # fmt: skip
+    mutant=gives_up("BrokerHeartbeat", str(UNKNOWN_ERROR)),
+    symptom="expected BrokerHeartbeat",
+)
 async def unknown_error(broker: Broker) -> None:
     def change(_: Request, response: Any) -> None:
         response.error_code = UNKNOWN_ERROR
@@ -94,11 +103,14 @@ async def unknown_error(broker: Broker) -> None:
 
 
 @GROUP.case(
-    "B-FLT-07", Level.KAFKA, "the broker continues after a response with ThrottleTimeMs",
+    "B-FLT-07",
+    Level.KAFKA,
+    "the broker continues after a response with ThrottleTimeMs",
     rule="Kafka's broker continues to send Fetch and BrokerHeartbeat after responses that have a ThrottleTimeMs.",
     source="NetworkClient.maybeThrottle",
-    mutant=defect("exits_when_throttled"), symptom="an exit after a ThrottleTimeMs",
-)  # fmt: skip
+    mutant=defect("exits_when_throttled"),
+    symptom="an exit after a ThrottleTimeMs",
+)
 async def throttled(broker: Broker) -> None:
     def change(_: Request, response: Any) -> None:
         response.throttle_time_ms = int(broker.settings.quiet_s * 1000)
@@ -137,12 +149,15 @@ async def in_pieces(address: str, *, task_status: trio.TaskStatus[str]) -> None:
 
 
 @GROUP.case(
-    "B-FLT-02", Level.MUST, "the broker reads responses that arrive one byte at a time",
+    "B-FLT-02",
+    Level.MUST,
+    "the broker reads responses that arrive one byte at a time",
     rule="A broker must assemble the controller's responses from any number of TCP segments, even single bytes.",
     apis="Metadata v10+",
     source="NetworkReceive.readFrom",
-    mutant=defect("reads_once"), symptom="an exit after a partial read",
-)  # fmt: skip
+    mutant=defect("reads_once"),
+    symptom="an exit after a partial read",
+)
 async def single_bytes(broker: Broker) -> None:
     def change(_: Request, response: Any) -> None:
         response.node_endpoints = []  # The broker would connect to that endpoint and bypass the relay.

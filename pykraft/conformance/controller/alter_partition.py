@@ -67,13 +67,15 @@ async def _shrunk(controller: Controller) -> tuple[Partition, list[Sequence[Brok
 
 
 @GROUP.case(
-    "C-ISR-01", Level.MUST, "AlterPartition with a wrong BrokerEpoch gets a top-level STALE_BROKER_EPOCH",
+    "C-ISR-01",
+    Level.MUST,
+    "AlterPartition with a wrong BrokerEpoch gets a top-level STALE_BROKER_EPOCH",
     rule="A controller must reject AlterPartition with a top-level error, and change nothing, when the sender is not "
     "registered or its BrokerEpoch is not the registered one. The error should be STALE_BROKER_EPOCH.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition, Fetch v13+",
     source="ReplicationControlManagerTest.testInvalidAlterPartitionRequests",
     mutant=on("AlterPartition", change={"error_code": "NONE"}),
-)  # fmt: skip
+)
 async def other_broker_epoch(controller: Controller) -> None:
     partition = await new_partition(controller, *await controller.brokers(live=2, fenced=0, has_restarted=True))
     leader = partition.replicas[0]
@@ -89,13 +91,15 @@ async def other_broker_epoch(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ISR-02", Level.MUST, "an unknown topic gets UNKNOWN_TOPIC_ID, or UNKNOWN_TOPIC_OR_PARTITION before v2",
+    "C-ISR-02",
+    Level.MUST,
+    "an unknown topic gets UNKNOWN_TOPIC_ID, or UNKNOWN_TOPIC_OR_PARTITION before v2",
     rule="A controller must reject AlterPartition for a topic that does not exist: with UNKNOWN_TOPIC_ID from v2 on, "
     "and with UNKNOWN_TOPIC_OR_PARTITION in the versions that name topics.",
     apis="BrokerRegistration, BrokerHeartbeat, AlterPartition v2+",
     source="ReplicationControlManagerTest.testAlterPartitionHandleUnknownTopicIdOrName",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def unknown_topic(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     partitions = [Partition(controller, controller.topic_name(), random_uuid(controller.random), (broker,))]
@@ -111,13 +115,15 @@ async def unknown_topic(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ISR-03", Level.MUST, "a LeaderEpoch or PartitionEpoch above the controller's gets NOT_CONTROLLER",
+    "C-ISR-03",
+    Level.MUST,
+    "a LeaderEpoch or PartitionEpoch above the controller's gets NOT_CONTROLLER",
     rule="When the LeaderEpoch or PartitionEpoch of an AlterPartition is higher than the controller's, the controller "
     "must respond with NOT_CONTROLLER for the partition, so that the broker looks for a newer controller.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition, Fetch v13+",
     source="ReplicationControlManager.validateAlterPartitionData; KAFKA-14154",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def newer_epochs(controller: Controller) -> None:
     partition, isrs = await _shrunk(controller)
     for isr, (leader_by, partition_by) in product(isrs, ((1, 0), (0, 1), (1, 1), (9, 0), (0, 9), (1, -1), (-1, 1))):
@@ -135,13 +141,15 @@ async def newer_epochs(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ISR-04", Level.MUST, "a stale LeaderEpoch gets FENCED_LEADER_EPOCH",
+    "C-ISR-04",
+    Level.MUST,
+    "a stale LeaderEpoch gets FENCED_LEADER_EPOCH",
     rule="A controller must reject an AlterPartition whose LeaderEpoch is lower than the partition's with "
     "FENCED_LEADER_EPOCH, and change nothing.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition, Fetch v13+",
     source="ReplicationControlManager.validateAlterPartitionData",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def old_leader_epoch(controller: Controller) -> None:
     partition = await in_sync(controller, 3)
     old, *others = partition.replicas
@@ -156,13 +164,15 @@ async def old_leader_epoch(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ISR-05", Level.MUST, "a stale PartitionEpoch gets INVALID_UPDATE_VERSION",
+    "C-ISR-05",
+    Level.MUST,
+    "a stale PartitionEpoch gets INVALID_UPDATE_VERSION",
     rule="A controller must reject an AlterPartition whose PartitionEpoch is lower than the partition's with "
     "INVALID_UPDATE_VERSION, and change nothing.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition, Fetch v13+",
     source="ReplicationControlManager.validateAlterPartitionData",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def old_partition_epoch(controller: Controller) -> None:
     partition, isrs = await _shrunk(controller)
     for isr, epoch in product(isrs, range(-1, partition.partition_epoch)):
@@ -171,13 +181,15 @@ async def old_partition_epoch(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ISR-06", Level.SHOULD, "AlterPartition from a follower gets INVALID_REQUEST",
+    "C-ISR-06",
+    Level.SHOULD,
+    "AlterPartition from a follower gets INVALID_REQUEST",
     rule="A controller should reject an AlterPartition from a broker that does not lead the partition with "
     "INVALID_REQUEST, and change nothing.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition, Fetch v13+",
     source="ReplicationControlManagerTest.testInvalidAlterPartitionRequests",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def by_a_follower(controller: Controller) -> None:
     partition = await in_sync(controller, 2)
     _, follower = partition.replicas
@@ -186,13 +198,15 @@ async def by_a_follower(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ISR-07", Level.SHOULD, "an ISR with a non-replica, with a duplicate or without the leader gets INVALID_REQUEST",
+    "C-ISR-07",
+    Level.SHOULD,
+    "an ISR with a non-replica, with a duplicate or without the leader gets INVALID_REQUEST",
     rule="A controller should reject a new ISR with INVALID_REQUEST when it is empty, lacks the leader, has a broker "
     "twice, or has a broker that is no replica.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition, Fetch v13+",
     source="ReplicationControlManagerTest.testInvalidAlterPartitionRequests",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def invalid_isr(controller: Controller) -> None:
     leader, follower, other = await controller.live_brokers(3)
     partition = await new_partition(controller, leader, follower)
@@ -223,13 +237,15 @@ async def _expect_ineligible(partition: Partition, ineligible: Broker, follower:
 
 
 @GROUP.case(
-    "C-ISR-08", Level.MUST, "adding a fenced broker to the ISR gets INELIGIBLE_REPLICA",
+    "C-ISR-08",
+    Level.MUST,
+    "adding a fenced broker to the ISR gets INELIGIBLE_REPLICA",
     rule="A controller must reject a new ISR that has a fenced broker: with INELIGIBLE_REPLICA from AlterPartition v2 "
     "on, and with OPERATION_NOT_ATTEMPTED before.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition v2+, Fetch v13+",
     source="ReplicationControlManagerTest.testAlterPartitionShouldRejectFencedBrokers",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def fenced_member(controller: Controller) -> None:
     leader, follower, fenced, lagging = await controller.brokers(live=2, fenced=2)
     if controller.is_varied:
@@ -246,13 +262,16 @@ async def fenced_member(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ISR-09", Level.MUST, "an ISR member with a stale broker epoch gets INELIGIBLE_REPLICA",
+    "C-ISR-09",
+    Level.MUST,
+    "an ISR member with a stale broker epoch gets INELIGIBLE_REPLICA",
     rule="From AlterPartition v3 on, a controller must reject a new ISR with INELIGIBLE_REPLICA when a member's broker "
     "epoch is not the registered one, and must not check an epoch of -1.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v7+, AlterPartition v3+",
-    source="ReplicationControlManagerTest.testAlterPartitionShouldRejectBrokersWithStaleEpoch; KIP-903", since="3.5",
+    source="ReplicationControlManagerTest.testAlterPartitionShouldRejectBrokersWithStaleEpoch; KIP-903",
+    since="3.5",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def restarted_member(controller: Controller) -> None:
     controller.version(ApiKey.ALTER_PARTITION, at_least=BROKER_EPOCHS_SINCE_VERSION)
     partition = await in_sync(controller, 3)
@@ -274,27 +293,31 @@ async def restarted_member(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ISR-10", Level.SHOULD, "a request for the current ISR bumps no epoch",
+    "C-ISR-10",
+    Level.SHOULD,
+    "a request for the current ISR bumps no epoch",
     rule="A controller should accept an AlterPartition that asks for the current ISR, and increase neither the leader "
     "epoch nor the partition epoch.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v7+, AlterPartition",
     source="ReplicationControlManager.alterPartition",
     mutant=on("AlterPartition", change={"topics": {"partitions": {"partition_epoch": 1}}}),
-)  # fmt: skip
+)
 async def unchanged(controller: Controller) -> None:
     partition = await in_sync(controller, 2)
     expect(await partition.alter(*partition.replicas), error_code=ErrorCode.NONE, leader_epoch=0, partition_epoch=0)
 
 
 @GROUP.case(
-    "C-ISR-11", Level.MUST, "shrinking and expanding the ISR each bump PartitionEpoch",
+    "C-ISR-11",
+    Level.MUST,
+    "shrinking and expanding the ISR each bump PartitionEpoch",
     rule="For each accepted ISR change, a controller must increase the partition epoch by one, write the change to the "
     "log and return the new state. A shrink also increases the leader epoch, but only below metadata.version 3.6-IV0 "
     "or during a migration from ZooKeeper.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition, Fetch v13+",
     source="PartitionChangeBuilder.triggerLeaderEpochBumpForIsrShrinkIfNeeded; KAFKA-15021",
     mutant=on("AlterPartition", change={"topics": {"partitions": {"leader_epoch": 9}}}),
-)  # fmt: skip
+)
 async def leaves_and_joins(controller: Controller) -> None:
     partition = await in_sync(controller, 3)
     leader, follower, last = partition.replicas
@@ -331,13 +354,15 @@ async def leaves_and_joins(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ISR-12", Level.MUST, "a retry of an ISR change that was already applied is rejected",
+    "C-ISR-12",
+    Level.MUST,
+    "a retry of an ISR change that was already applied is rejected",
     rule="A controller must reject the retry of an ISR change that it has already applied, because the epochs of the "
     "request are stale by then.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition, Fetch v13+",
     source="ReplicationControlManager.validateAlterPartitionData",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def repeated_request(controller: Controller) -> None:
     partition = await in_sync(controller, 2)
     leader, follower = partition.replicas
@@ -352,14 +377,16 @@ async def repeated_request(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ISR-13", Level.MUST, "completing a reassignment that removes the leader gets NEW_LEADER_ELECTED",
+    "C-ISR-13",
+    Level.MUST,
+    "completing a reassignment that removes the leader gets NEW_LEADER_ELECTED",
     rule="When an ISR change completes a reassignment that removes the leader, the controller must elect one of the "
     "new replicas and, from AlterPartition v2 on, respond with NEW_LEADER_ELECTED.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartitionReassignments, AlterPartition v2+, Fetch "
     "v13+",
     source="ReplicationControlManagerTest.testReassignPartitions",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def reassignment_removes_leader(controller: Controller) -> None:
     leader, follower, added, fourth = await controller.live_brokers(4)
     for target in (follower, added), (added, fourth):
@@ -373,13 +400,15 @@ async def reassignment_removes_leader(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ISR-14", Level.MUST, "of two concurrent ISR changes with the same PartitionEpoch, only one succeeds",
+    "C-ISR-14",
+    Level.MUST,
+    "of two concurrent ISR changes with the same PartitionEpoch, only one succeeds",
     rule="Of two ISR changes that arrive at the same time with the same PartitionEpoch, a controller must accept "
     "exactly one and reject the other as stale.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition, Fetch v13+",
     source="ReplicationControlManager.validateAlterPartitionData",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def concurrent(controller: Controller) -> None:
     partition = await in_sync(controller, 3)
     leader, follower, last = partition.replicas
@@ -398,13 +427,15 @@ async def concurrent(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ISR-15", Level.MUST, "an unknown partition gets UNKNOWN_TOPIC_OR_PARTITION",
+    "C-ISR-15",
+    Level.MUST,
+    "an unknown partition gets UNKNOWN_TOPIC_OR_PARTITION",
     rule="A controller must reject AlterPartition for a partition that an existing topic does not have with "
     "UNKNOWN_TOPIC_OR_PARTITION.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition, Fetch v13+",
     source="ReplicationControlManager.validateAlterPartitionData",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def unknown_partition(controller: Controller) -> None:
     partition = await in_sync(controller, 1)
     for unknown in partition.missing():
@@ -416,13 +447,15 @@ async def unknown_partition(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ISR-16", Level.SHOULD, "changing LeaderRecoveryState from RECOVERED to RECOVERING gets INVALID_REQUEST",
+    "C-ISR-16",
+    Level.SHOULD,
+    "changing LeaderRecoveryState from RECOVERED to RECOVERING gets INVALID_REQUEST",
     rule="A controller should reject an AlterPartition that changes LeaderRecoveryState from RECOVERED back to "
     "RECOVERING with INVALID_REQUEST.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition v1+, Fetch v13+",
     source="ReplicationControlManager.validateAlterPartitionData; KIP-704",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def recovers_again(controller: Controller) -> None:
     partition = await in_sync(controller, 2)
     response = await partition.alter(partition.replicas[0], leader_recovery_state=1)
@@ -431,13 +464,15 @@ async def recovers_again(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ISR-17", Level.MUST, "each partition of an AlterPartition request gets its own error code",
+    "C-ISR-17",
+    Level.MUST,
+    "each partition of an AlterPartition request gets its own error code",
     rule="A controller must judge each partition of an AlterPartition request on its own, and apply the valid changes "
     "even if it rejects others.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition v2+, Fetch v13+",
     source="ReplicationControlManager.alterPartition",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def errors_by_partition(controller: Controller) -> None:
     controller.version(ApiKey.ALTER_PARTITION, at_least=TOPIC_IDS_SINCE_VERSION)
     leader, follower, fenced = await controller.brokers(live=2, fenced=1)
@@ -474,13 +509,15 @@ async def errors_by_partition(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ISR-18", Level.MUST, "adding a broker in controlled shutdown to the ISR gets INELIGIBLE_REPLICA",
+    "C-ISR-18",
+    Level.MUST,
+    "adding a broker in controlled shutdown to the ISR gets INELIGIBLE_REPLICA",
     rule="From AlterPartition v2 on, a controller must reject a new ISR that has a broker in controlled shutdown with "
     "INELIGIBLE_REPLICA.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition v2+, Fetch v13+",
     source="ReplicationControlManager.ineligibleReplicasForIsr; KIP-841",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def member_shuts_down(controller: Controller) -> None:
     leader, follower, other = await controller.live_brokers(3)
     partition = await new_partition(controller, leader, follower, other)

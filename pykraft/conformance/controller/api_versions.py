@@ -47,11 +47,21 @@ NEEDED: Final = {
 NEEDED_WITH_DIRECTORIES: Final = {ApiKey.BROKER_REGISTRATION: 2, ApiKey.ASSIGN_REPLICAS_TO_DIRS: 0}
 """The additional requirements from metadata.version 3.7-IV2 on."""
 FORWARDED: Final = (
-    ApiKey.CREATE_TOPICS, ApiKey.DELETE_TOPICS, ApiKey.CREATE_ACLS, ApiKey.DELETE_ACLS, ApiKey.ALTER_CONFIGS,
-    ApiKey.CREATE_PARTITIONS, ApiKey.ELECT_LEADERS, ApiKey.INCREMENTAL_ALTER_CONFIGS,
-    ApiKey.ALTER_PARTITION_REASSIGNMENTS, ApiKey.LIST_PARTITION_REASSIGNMENTS, ApiKey.ALTER_CLIENT_QUOTAS,
-    ApiKey.DESCRIBE_QUORUM, ApiKey.UPDATE_FEATURES, ApiKey.UNREGISTER_BROKER,
-)  # fmt: skip
+    ApiKey.CREATE_TOPICS,
+    ApiKey.DELETE_TOPICS,
+    ApiKey.CREATE_ACLS,
+    ApiKey.DELETE_ACLS,
+    ApiKey.ALTER_CONFIGS,
+    ApiKey.CREATE_PARTITIONS,
+    ApiKey.ELECT_LEADERS,
+    ApiKey.INCREMENTAL_ALTER_CONFIGS,
+    ApiKey.ALTER_PARTITION_REASSIGNMENTS,
+    ApiKey.LIST_PARTITION_REASSIGNMENTS,
+    ApiKey.ALTER_CLIENT_QUOTAS,
+    ApiKey.DESCRIBE_QUORUM,
+    ApiKey.UPDATE_FEATURES,
+    ApiKey.UNREGISTER_BROKER,
+)
 """The APIs that brokers forward, and advertise to clients only if the controller supports them."""
 LISTS_NOTHING: Final = on("ApiVersions", change={"api_keys": []})
 SUPPORTED_SINCE_VERSION: Final = 3
@@ -96,12 +106,14 @@ def _names(ranges: Mapping[Any, object]) -> dict[str, object]:
 
 
 @GROUP.case(
-    "C-AV-01", Level.MUST, "ApiVersions v0 to v2 list each API once, sorted by API key",
+    "C-AV-01",
+    Level.MUST,
+    "ApiVersions v0 to v2 list each API once, sorted by API key",
     rule="The response to ApiVersions v0 to v2 must list ApiVersions itself, and each API once, with a MinVersion no "
     "higher than its MaxVersion. The APIs should be in ascending order of their keys.",
     source="ApiVersionsRequestTest.testApiVersionsRequestValidationV0ThroughControllerListener",
     mutant=LISTS_NOTHING,
-)  # fmt: skip
+)
 async def first_versions(controller: Controller) -> None:
     connection = await controller.connect()
     lowest, highest = controller.versions.get(ApiKey.API_VERSIONS, (0, 0))
@@ -131,14 +143,16 @@ async def _send_unknown_version(connection: WireConnection, version: int) -> Non
 
 
 @GROUP.case(
-    "C-AV-02", Level.MUST, "a too new ApiVersions gets UNSUPPORTED_VERSION in v0, with the supported range",
+    "C-AV-02",
+    Level.MUST,
+    "a too new ApiVersions gets UNSUPPORTED_VERSION in v0, with the supported range",
     rule="To an ApiVersions request of a version that it does not support, a controller must respond in version 0 "
     "with UNSUPPORTED_VERSION, and keep the connection open for a retry. The response should have the range of "
     "ApiVersions alone.",
     apis="ApiVersions",
     source="ApiVersionsRequest.getErrorResponse; KIP-511",
     mutant=on("ApiVersions", change={"error_code": "NONE"}),
-)  # fmt: skip
+)
 async def unknown_version(controller: Controller) -> None:
     connection = await controller.connect()
     controller.version(ApiKey.API_VERSIONS)
@@ -156,12 +170,14 @@ async def unknown_version(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-AV-03", Level.KAFKA, "ApiVersions with version -1 gets UNSUPPORTED_VERSION",
+    "C-AV-03",
+    Level.KAFKA,
+    "ApiVersions with version -1 gets UNSUPPORTED_VERSION",
     rule="Kafka's controller treats ApiVersions with version -1 like a version that is too new, and responds in "
     "version 0 with UNSUPPORTED_VERSION.",
     source="RequestContext.isUnsupportedApiVersionsRequest",
     mutant=on("ApiVersions", change={"error_code": "NONE"}),
-)  # fmt: skip
+)
 async def negative_version(controller: Controller) -> None:
     connection = await controller.connect()
     await _send_unknown_version(connection, -1)
@@ -169,13 +185,15 @@ async def negative_version(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-AV-04", Level.KAFKA, "an invalid ClientSoftwareName or ClientSoftwareVersion gets INVALID_REQUEST",
+    "C-AV-04",
+    Level.KAFKA,
+    "an invalid ClientSoftwareName or ClientSoftwareVersion gets INVALID_REQUEST",
     rule="Kafka's controller responds with INVALID_REQUEST and no APIs when ClientSoftwareName or "
     "ClientSoftwareVersion is empty, has a space or begins with a hyphen.",
     apis="ApiVersions v3",
     source="ApiVersionsRequest.isValid; KIP-511",
     mutant=on("ApiVersions", change={"error_code": "NONE"}),
-)  # fmt: skip
+)
 async def software_name(controller: Controller) -> None:
     wrong = {"client_software_name": ("", "a b", "-a"), "client_software_version": ("",)}
     for field, values in wrong.items():
@@ -191,12 +209,14 @@ async def _lists(controller: Controller, connection: WireConnection) -> list[Nod
 
 
 @GROUP.case(
-    "C-AV-05", Level.MUST, "repeated ApiVersions requests on a connection get the same version ranges",
+    "C-AV-05",
+    Level.MUST,
+    "repeated ApiVersions requests on a connection get the same version ranges",
     rule="A controller must respond to ApiVersions any number of times on one connection, each time with the same "
     "version ranges.",
     source="ControllerApis.handleApiVersionsRequest",
     mutant=on("ApiVersions", nth=2, change={"api_keys": []}),
-)  # fmt: skip
+)
 async def repeated(controller: Controller) -> None:
     connection = await controller.connect()
     first = await _listed(controller, connection)
@@ -211,13 +231,15 @@ async def repeated(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-AV-06", Level.MUST, "ApiVersions lists the APIs that brokers require",
+    "C-AV-06",
+    Level.MUST,
+    "ApiVersions lists the APIs that brokers require",
     rule="A controller must list Fetch v13 or above, ApiVersions, AlterPartition, Envelope, FetchSnapshot, "
     "BrokerRegistration, BrokerHeartbeat and AllocateProducerIds. From metadata.version 3.7-IV2 on it must also "
     "list BrokerRegistration v2 or above and AssignReplicasToDirs.",
     source="ApiKeys.controllerApis",
     mutant=LISTS_NOTHING,
-)  # fmt: skip
+)
 async def needed_by_brokers(controller: Controller) -> None:
     level = controller.finalized.get(FEATURE_NAME, 0)
     if not level:
@@ -230,23 +252,27 @@ async def needed_by_brokers(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-AV-07", Level.SHOULD, "ApiVersions lists the APIs that brokers forward",
+    "C-AV-07",
+    Level.SHOULD,
+    "ApiVersions lists the APIs that brokers forward",
     rule="A controller should list the admin APIs that brokers forward, such as CreateTopics and "
     "IncrementalAlterConfigs, because a broker hides from its clients those that the controller lacks.",
     source="ApiVersionsResponse.intersectForwardableApis",
     mutant=LISTS_NOTHING,
-)  # fmt: skip
+)
 async def forwarded_by_brokers(controller: Controller) -> None:
     _require_listed(await _listed(controller), map(Need, FORWARDED))
 
 
 @GROUP.case(
-    "C-AV-08", Level.KAFKA, "ApiVersions lists exactly the APIs and versions of the Kafka release",
+    "C-AV-08",
+    Level.KAFKA,
+    "ApiVersions lists exactly the APIs and versions of the Kafka release",
     rule="A replacement for a Kafka release lists exactly the APIs and version ranges of that release's controller "
     "listener.",
     source="ApiKeys.controllerApis; ApiKeys.toApiVersion",
     mutant=LISTS_NOTHING,
-)  # fmt: skip
+)
 async def like_the_release(controller: Controller) -> None:
     found = await _listed(controller)
     wanted = {int(key): versions for key, versions in controller.release.apis.items()}
@@ -258,13 +284,15 @@ async def like_the_release(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-AV-09", Level.MUST, "ApiVersions v3 has no supported feature with MinVersion 0, which breaks older clients",
+    "C-AV-09",
+    Level.MUST,
+    "ApiVersions v3 has no supported feature with MinVersion 0, which breaks older clients",
     rule="An ApiVersions v3 response must have SupportedFeatures, and none with MinVersion 0, because clients before "
     "3.9 cannot parse such a range.",
     apis="ApiVersions v3",
     source="ApiVersionsResponse.maybeFilterSupportedFeatureKeys; KAFKA-17011",
     mutant=on("ApiVersions", change={"supported_features": {"min_version": 0}}),
-)  # fmt: skip
+)
 async def features_from_level_0(controller: Controller) -> None:
     for send in await every_controller(controller):
         for _ in "before a request in the newest version", "after it":
@@ -276,13 +304,16 @@ async def features_from_level_0(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-AV-10", Level.SHOULD, "FinalizedFeatures matches the metadata log",
+    "C-AV-10",
+    Level.SHOULD,
+    "FinalizedFeatures matches the metadata log",
     rule="FinalizedFeatures should have the metadata.version of the metadata log as both its minimum and maximum "
     "level, and no feature at level 0. FinalizedFeaturesEpoch should be an offset of the log.",
     apis="ApiVersions v3+, Fetch v13+",
-    source="ApiVersionsResponse.createFinalizedFeatureKeys", since="3.6",
+    source="ApiVersionsResponse.createFinalizedFeatureKeys",
+    since="3.6",
     mutant=on("ApiVersions", change={"finalized_features": {"max_version_level": 1}}),
-)  # fmt: skip
+)
 async def finalized_features(controller: Controller) -> None:
     response = await controller.features_response()
     await controller.log.read()
@@ -310,12 +341,16 @@ async def finalized_features(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-AV-11", Level.KAFKA, "ZkMigrationReady matches the controller's registration",
+    "C-AV-11",
+    Level.KAFKA,
+    "ZkMigrationReady matches the controller's registration",
     rule="Kafka's controller reports the same ZkMigrationReady in ApiVersions as in its own RegisterControllerRecord.",
     apis="ApiVersions v3+, Fetch v13+",
-    source="SimpleApiVersionManager.apiVersionResponse", since="3.7", until="3.9",
+    source="SimpleApiVersionManager.apiVersionResponse",
+    since="3.7",
+    until="3.9",
     mutant=on("ApiVersions", change={"zk_migration_ready": True}),
-)  # fmt: skip
+)
 async def migration_flag(controller: Controller) -> None:
     registered = (await controller.image()).controllers.get(controller.quorum.leader_id)
     if registered is None:
@@ -324,13 +359,16 @@ async def migration_flag(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-AV-12", Level.KAFKA, "ClusterId and NodeId must be set together, but their values are not checked",
+    "C-AV-12",
+    Level.KAFKA,
+    "ClusterId and NodeId must be set together, but their values are not checked",
     rule="Kafka's controller rejects an ApiVersions v5 request that has only one of ClusterId and NodeId with "
     "INVALID_REQUEST, and accepts any values when it has both.",
     apis="ApiVersions v5",
-    source="ApiVersionsRequest.isValid; KIP-1242", since="4.4",
+    source="ApiVersionsRequest.isValid; KIP-1242",
+    since="4.4",
     mutant=on("ApiVersions", change={"error_code": "NONE"}),
-)  # fmt: skip
+)
 async def identity(controller: Controller) -> None:
     other = uuid_to_text(random_uuid(controller.random))
     for half in ({"cluster_id": other}, {"node_id": 1}):
@@ -341,12 +379,14 @@ async def identity(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-AV-13", Level.MUST, "every controller of the quorum lists the same API versions, followers included",
+    "C-AV-13",
+    Level.MUST,
+    "every controller of the quorum lists the same API versions, followers included",
     rule="Every controller of a quorum must respond to ApiVersions, whether it leads or not, and list the same version "
     "ranges as the leader.",
     source="ControllerApis.handleApiVersionsRequest",
     mutant=LISTS_NOTHING,
-)  # fmt: skip
+)
 async def same_everywhere(controller: Controller) -> None:
     for address in controller.settings.addresses:
         for found in await _lists(controller, await controller.connect(address)):
@@ -354,12 +394,15 @@ async def same_everywhere(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-AV-14", Level.MUST, "the level of every finalized feature is within SupportedFeatures",
+    "C-AV-14",
+    Level.MUST,
+    "the level of every finalized feature is within SupportedFeatures",
     rule="The level of each feature in FinalizedFeatures must lie within that feature's range in SupportedFeatures.",
     apis="ApiVersions v3+",
-    source="QuorumFeatures.reasonNotSupported", since="3.6",
+    source="QuorumFeatures.reasonNotSupported",
+    since="3.6",
     mutant=on("ApiVersions", change={"supported_features": {"max_version": 1}}),
-)  # fmt: skip
+)
 async def supports_finalized_levels(controller: Controller) -> None:
     for version in controller.each_version(ApiKey.API_VERSIONS, SUPPORTED_SINCE_VERSION):
         _expect_supported(await controller.send(_request(), version), version)

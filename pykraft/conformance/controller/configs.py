@@ -80,9 +80,14 @@ class Operation(IntEnum):
 
 
 def change(
-    name: str, key: str, value: str | None, operation: int = Operation.SET, *, kind: int = ResourceType.TOPIC,
+    name: str,
+    key: str,
+    value: str | None,
+    operation: int = Operation.SET,
+    *,
+    kind: int = ResourceType.TOPIC,
     validate_only: bool = False,
-) -> IncrementalAlterConfigsRequestData:  # fmt: skip
+) -> IncrementalAlterConfigsRequestData:
     """Build a request that changes one config of a resource of type `kind`."""
     resource = AlterConfigsResource(kind, name, [AlterableConfig(key, operation, value)])
     return IncrementalAlterConfigsRequestData([resource], validate_only)
@@ -153,13 +158,15 @@ async def _expect_configs(
 
 
 @GROUP.case(
-    "C-CFG-01", Level.MUST, "IncrementalAlterConfigs applies SET, APPEND, SUBTRACT and DELETE",
+    "C-CFG-01",
+    Level.MUST,
+    "IncrementalAlterConfigs applies SET, APPEND, SUBTRACT and DELETE",
     rule="IncrementalAlterConfigs must SET and DELETE a topic config, APPEND to and SUBTRACT from a list config, and "
     "write each result to the log.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, IncrementalAlterConfigs, Fetch v13+",
     source="ConfigurationControlManager.incrementalAlterConfigs",
     mutant=on("IncrementalAlterConfigs", change_request={"validate_only": True}),
-)  # fmt: skip
+)
 async def altered(controller: Controller) -> None:
     topics, _ = await _resources(controller)
     policy, retention = "cleanup.policy", "retention.ms"
@@ -184,13 +191,15 @@ async def altered(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-CFG-02", Level.SHOULD, "an unknown config or an invalid value gets INVALID_CONFIG",
+    "C-CFG-02",
+    Level.SHOULD,
+    "an unknown config or an invalid value gets INVALID_CONFIG",
     rule="A controller should reject a change of a topic config with INVALID_CONFIG when the config is unknown, the "
     "value does not parse, or APPEND is used on a config that is no list.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, IncrementalAlterConfigs",
     source="ConfigurationControlManager.validateAlterConfig",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def wrong_values(controller: Controller) -> None:
     topic = await new_topic(controller)
     found = {
@@ -202,14 +211,16 @@ async def wrong_values(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-CFG-03", Level.SHOULD, "a config change for an unknown topic, broker or resource type is rejected",
+    "C-CFG-03",
+    Level.SHOULD,
+    "a config change for an unknown topic, broker or resource type is rejected",
     rule="A controller should reject a config change with UNKNOWN_TOPIC_OR_PARTITION for an unknown topic, "
     "BROKER_ID_NOT_REGISTERED for an unknown broker, INVALID_REQUEST for a broker name that is no number, and "
     "UNSUPPORTED_VERSION for an unknown resource type. The empty broker name is the cluster-wide default.",
     apis="IncrementalAlterConfigs",
     source="QuorumControllerTest.testConfigResourceExistenceChecker",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def resources(controller: Controller) -> None:
     unknown = await controller.broker()
     of_broker = partial(change, key="max.connections.per.ip", value="1000", kind=ResourceType.BROKER)
@@ -224,13 +235,15 @@ async def resources(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-CFG-04", Level.SHOULD, "a duplicate resource in IncrementalAlterConfigs gets INVALID_REQUEST",
+    "C-CFG-04",
+    Level.SHOULD,
+    "a duplicate resource in IncrementalAlterConfigs gets INVALID_REQUEST",
     rule="A controller should reject a resource that occurs twice in one IncrementalAlterConfigs request with "
     "INVALID_REQUEST.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, IncrementalAlterConfigs",
     source="ControllerApisTest.testInvalidIncrementalAlterConfigsResources",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def resource_twice(controller: Controller) -> None:
     request = change(await new_topic(controller), "retention.ms", "1")
     request.resources *= 2
@@ -241,13 +254,16 @@ async def resource_twice(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-CFG-05", Level.MUST, "an unknown ConfigOperation is rejected, and the quorum leader does not resign",
+    "C-CFG-05",
+    Level.MUST,
+    "an unknown ConfigOperation is rejected, and the quorum leader does not resign",
     rule="A controller must reject an unknown ConfigOperation with INVALID_REQUEST or INVALID_CONFIG, and stay the "
     "leader of the same epoch.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, DescribeQuorum, IncrementalAlterConfigs",
-    source="ControllerApis.handleIncrementalAlterConfigs", needs=Option.DISRUPTIVE,
+    source="ControllerApis.handleIncrementalAlterConfigs",
+    needs=Option.DISRUPTIVE,
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def unknown_operation(controller: Controller) -> None:
     (topics, brokers), before = await _resources(controller), await describe(controller)
     valid = "retention.bytes", Operation.SET, "1"
@@ -271,12 +287,14 @@ async def unknown_operation(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-CFG-06", Level.MUST, "AlterConfigs removes the configs that the request omits",
+    "C-CFG-06",
+    Level.MUST,
+    "AlterConfigs removes the configs that the request omits",
     rule="AlterConfigs must replace all configs of a resource, so that a config that the request omits is removed.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterConfigs, Fetch v13+",
     source="ConfigurationControlManager.legacyAlterConfigs",
     mutant=on("AlterConfigs", change_request={"validate_only": True}),
-)  # fmt: skip
+)
 async def replaced(controller: Controller) -> None:
     topics, brokers = await _resources(controller)
     three = {"retention.ms": "12345", "retention.bytes": "12345", "cleanup.policy": "compact"}
@@ -312,13 +330,15 @@ def quota(entity: Mapping[str, str | None], key: str, value: float) -> AlterClie
 
 
 @GROUP.case(
-    "C-CFG-07", Level.SHOULD, "AlterClientQuotas with an invalid entity, key or value gets INVALID_REQUEST",
+    "C-CFG-07",
+    Level.SHOULD,
+    "AlterClientQuotas with an invalid entity, key or value gets INVALID_REQUEST",
     rule="A controller should reject a quota with INVALID_REQUEST when its entity is empty, of an unknown type or "
     "combines a user with an IP address, when its key is unknown, or when a byte rate is negative or fractional.",
     apis="AlterClientQuotas",
     source="ClientQuotaControlManager.validateEntity; ClientQuotaControlManager.validateQuotaKeyValue",
     mutant=on("AlterClientQuotas", change={"entries": {"error_code": "NONE"}}),
-)  # fmt: skip
+)
 async def wrong_quotas(controller: Controller) -> None:
     user = {"user": controller.prefix}
     requests = {
@@ -337,13 +357,16 @@ async def wrong_quotas(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-CFG-08", Level.SHOULD, "a SCRAM credential with 4096 iterations can be created and deleted, one with 1 cannot",
+    "C-CFG-08",
+    Level.SHOULD,
+    "a SCRAM credential with 4096 iterations can be created and deleted, one with 1 cannot",
     rule="A controller should create and delete a SCRAM credential with 4096 iterations, reject one with 1 iteration "
     "with UNACCEPTABLE_CREDENTIAL, and reject the deletion of a missing one with RESOURCE_NOT_FOUND.",
     apis="AlterUserScramCredentials",
-    source="ScramControlManager.alterCredentials", since="3.5",
+    source="ScramControlManager.alterCredentials",
+    since="3.5",
     mutant=on("AlterUserScramCredentials", change={"results": {"error_code": "NONE"}}),
-)  # fmt: skip
+)
 async def scram(controller: Controller) -> None:
     user = controller.prefix
     deletion = AlterUserScramCredentialsRequestData(deletions=[ScramCredentialDeletion(user, SCRAM_SHA_256)])
@@ -366,13 +389,15 @@ async def scram(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-CFG-09", Level.SHOULD, "CreateAcls is idempotent, and DeleteAcls removes the ACL",
+    "C-CFG-09",
+    Level.SHOULD,
+    "CreateAcls is idempotent, and DeleteAcls removes the ACL",
     rule="A controller with an authorizer should store an ACL once however often it is created, return it in "
     "DescribeAcls, and remove it with DeleteAcls.",
     apis="CreateAcls, DescribeAcls v1+, DeleteAcls v1+",
     source="AclControlManager.createAcls; AclControlManager.deleteAcls",
     mutant=on("DescribeAcls", change={"resources": []}),
-)  # fmt: skip
+)
 async def acls(controller: Controller) -> None:
     topic, user = controller.topic_name(), f"User:{controller.prefix}"
     acl = AclCreation(
@@ -395,13 +420,15 @@ async def acls(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-CFG-10", Level.MUST, "concurrent APPEND operations on one config are all applied",
+    "C-CFG-10",
+    Level.MUST,
+    "concurrent APPEND operations on one config are all applied",
     rule="When several APPEND operations on one config arrive at the same time, a controller must apply each to the "
     "result of the others, so that no value is lost.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, IncrementalAlterConfigs, Fetch v13+",
     source="ConfigurationControlManager.incrementalAlterConfigs",
     mutant=on("IncrementalAlterConfigs", nth=2, change_request={"validate_only": True}),
-)  # fmt: skip
+)
 async def concurrent(controller: Controller) -> None:
     topic, values = await new_topic(controller), list[str]()
     for broker_id in 1, 2:  # The config is unset at first, and then has a value.
@@ -432,12 +459,14 @@ async def _expect_quotas(
 
 
 @GROUP.case(
-    "C-CFG-11", Level.MUST, "AlterClientQuotas sets and removes a quota",
+    "C-CFG-11",
+    Level.MUST,
+    "AlterClientQuotas sets and removes a quota",
     rule="AlterClientQuotas must write a new quota to the log, and remove it from there when the request has Remove.",
     apis="AlterClientQuotas, Fetch v13+",
     source="ClientQuotaControlManager.alterClientQuotas",
     mutant=on("AlterClientQuotas", change_request={"validate_only": True}),
-)  # fmt: skip
+)
 async def quotas(controller: Controller) -> None:
     name = controller.prefix
     entities: list[Mapping[str, str | None]] = [{"user": name}]
@@ -455,13 +484,15 @@ async def quotas(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-CFG-12", Level.MUST, "IncrementalAlterConfigs with ValidateOnly changes no config",
+    "C-CFG-12",
+    Level.MUST,
+    "IncrementalAlterConfigs with ValidateOnly changes no config",
     rule="With ValidateOnly, IncrementalAlterConfigs must respond as if it had changed the config, and write nothing "
     "to the log.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, IncrementalAlterConfigs, Fetch v13+",
     source="ControllerApis.handleIncrementalAlterConfigs",
     mutant=on("IncrementalAlterConfigs", change_request={"validate_only": False}),
-)  # fmt: skip
+)
 async def only_validated(controller: Controller) -> None:
     topics, brokers = await _resources(controller)
     initial = {"retention.ms": "5", LIST_KEY: "0:1,0:2"} if controller.is_varied else {}
@@ -487,14 +518,17 @@ async def only_validated(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-CFG-13", Level.SHOULD, "AlterUserScramCredentials rejects an invalid user, mechanism or iteration count",
+    "C-CFG-13",
+    Level.SHOULD,
+    "AlterUserScramCredentials rejects an invalid user, mechanism or iteration count",
     rule="A controller should reject a SCRAM credential with UNACCEPTABLE_CREDENTIAL for an empty user name or more "
     "than 16384 iterations, UNSUPPORTED_SASL_MECHANISM for an unknown mechanism, and DUPLICATE_RESOURCE for a "
     "user that occurs twice.",
     apis="AlterUserScramCredentials",
-    source="ScramControlManager.alterCredentials", since="3.5",
+    source="ScramControlManager.alterCredentials",
+    since="3.5",
     mutant=on("AlterUserScramCredentials", change={"results": {"error_code": "NONE"}}),
-)  # fmt: skip
+)
 async def wrong_scram(controller: Controller) -> None:
     user = controller.prefix
 

@@ -67,13 +67,16 @@ async def assign(broker: Broker, *assignments: tuple[Partition, Uuid]) -> list[i
 
 
 @GROUP.case(
-    "C-DIR-01", Level.MUST, "AssignReplicasToDirs assigns a replica to a directory, and is idempotent",
+    "C-DIR-01",
+    Level.MUST,
+    "AssignReplicasToDirs assigns a replica to a directory, and is idempotent",
     rule="AssignReplicasToDirs must write the directory of the sender's replica to the log, and succeed again when the "
     "broker repeats the request.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AssignReplicasToDirs, Fetch v13+",
-    source="ReplicationControlManagerTest.testHandleAssignReplicasToDirs", since="3.7",
+    source="ReplicationControlManagerTest.testHandleAssignReplicasToDirs",
+    since="3.7",
     mutant=on("AssignReplicasToDirs", change_request={"directories": []}),
-)  # fmt: skip
+)
 async def assigned(controller: Controller) -> None:
     (broker, directories), (other,) = await broker_with_dirs(controller), await controller.live_brokers(1)
     led, followed = await new_partition(controller, broker, other), await new_partition(controller, other, broker)
@@ -86,14 +89,17 @@ async def assigned(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-DIR-02", Level.SHOULD, "AssignReplicasToDirs rejects an unknown partition and another broker's replica",
+    "C-DIR-02",
+    Level.SHOULD,
+    "AssignReplicasToDirs rejects an unknown partition and another broker's replica",
     rule="A controller should reject a directory assignment with UNKNOWN_TOPIC_ID for an unknown topic, "
     "UNKNOWN_TOPIC_OR_PARTITION for an unknown partition, and NOT_LEADER_OR_FOLLOWER when the sender is no "
     "replica.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AssignReplicasToDirs, Fetch v13+",
-    source="ReplicationControlManagerTest.testHandleAssignReplicasToDirs", since="3.7",
+    source="ReplicationControlManagerTest.testHandleAssignReplicasToDirs",
+    since="3.7",
     mutant=ASSIGNED,
-)  # fmt: skip
+)
 async def foreign_replica(controller: Controller) -> None:
     (broker, (directory, _)), (other, _) = await broker_with_dirs(controller), await broker_with_dirs(controller)
     partition = await new_partition(controller, other)
@@ -108,13 +114,16 @@ async def foreign_replica(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-DIR-03", Level.MUST, "a replica in one of the OfflineLogDirs leaves the ISR, and another replica leads",
+    "C-DIR-03",
+    Level.MUST,
+    "a replica in one of the OfflineLogDirs leaves the ISR, and another replica leads",
     rule="When a heartbeat lists a directory in OfflineLogDirs, the controller must remove the directory from the "
     "registration, remove its replicas from their ISRs and elect other leaders, and leave the broker unfenced.",
     apis="BrokerRegistration, BrokerHeartbeat v1+, CreateTopics, AssignReplicasToDirs, Fetch v13+",
-    source="ReplicationControlManagerTest.testHandleDirectoriesOffline", since="3.7",
+    source="ReplicationControlManagerTest.testHandleDirectoriesOffline",
+    since="3.7",
     mutant=on("BrokerHeartbeat", change_request={"offline_log_dirs": []}),
-)  # fmt: skip
+)
 async def offline_directory(controller: Controller) -> None:
     (broker, directories), (other,) = await broker_with_dirs(controller, 4), await controller.live_brokers(1)
     layouts = (broker, other), (other, broker), (broker, other), (broker, other)
@@ -135,13 +144,16 @@ async def offline_directory(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-DIR-04", Level.MUST, "a replica assigned to an unregistered directory leaves the ISR",
+    "C-DIR-04",
+    Level.MUST,
+    "a replica assigned to an unregistered directory leaves the ISR",
     rule="When a broker assigns a replica to a directory that is not in its registration, the controller must treat "
     "the replica as offline: remove it from the ISR and elect another leader.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AssignReplicasToDirs, Fetch v13+",
-    source="ReplicationControlManager.handleAssignReplicasToDirs", since="3.7",
+    source="ReplicationControlManager.handleAssignReplicasToDirs",
+    since="3.7",
     mutant=on("AssignReplicasToDirs", change_request={"directories": []}),
-)  # fmt: skip
+)
 async def unknown_directory(controller: Controller) -> None:
     broker, (own, *_) = await broker_with_dirs(controller, 1 if controller.is_varied else 2)
     (other,) = await controller.live_brokers(1)
@@ -159,13 +171,16 @@ async def unknown_directory(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-DIR-05", Level.MUST, "AssignReplicasToDirs with a wrong BrokerEpoch gets STALE_BROKER_EPOCH",
+    "C-DIR-05",
+    Level.MUST,
+    "AssignReplicasToDirs with a wrong BrokerEpoch gets STALE_BROKER_EPOCH",
     rule="A controller must reject AssignReplicasToDirs with a top-level error when the BrokerEpoch is not the "
     "registered one. The error should be STALE_BROKER_EPOCH.",
     apis="BrokerRegistration, BrokerHeartbeat, AssignReplicasToDirs, Fetch v13+",
-    source="ClusterControlManager.checkBrokerEpoch", since="3.7",
+    source="ClusterControlManager.checkBrokerEpoch",
+    since="3.7",
     mutant=on("AssignReplicasToDirs", change={"error_code": "NONE"}),
-)  # fmt: skip
+)
 async def other_broker_epoch(controller: Controller) -> None:
     broker, (directory, _) = await broker_with_dirs(controller)
     senders = {label: (broker.id, epoch) for label, epoch in broker.wrong_epochs().items()}
@@ -180,13 +195,16 @@ async def other_broker_epoch(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-DIR-06", Level.KAFKA, "a new replica gets the broker's only directory, or UNASSIGNED if there are several",
+    "C-DIR-06",
+    Level.KAFKA,
+    "a new replica gets the broker's only directory, or UNASSIGNED if there are several",
     rule="Kafka's controller gives a new replica the directory of its broker if the broker has only one, and the "
     "reserved id UNASSIGNED if it has several.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
-    source="ClusterControlManager.defaultDir", since="3.7",
+    source="ClusterControlManager.defaultDir",
+    since="3.7",
     mutant=on("BrokerRegistration", nth=2, change_request={"log_dirs": ["AAAAAAAAAAAAAAAAAAAAzA"]}),
-)  # fmt: skip
+)
 async def default_directory(controller: Controller) -> None:
     (with_several, *_), (with_one,) = await broker_with_dirs(controller), await controller.live_brokers(1)
     partition = await new_partition(controller, with_several, with_one)

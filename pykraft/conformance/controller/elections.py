@@ -40,13 +40,15 @@ UNCLEAN_KEY: Final = "unclean.leader.election.enable"
 
 
 @GROUP.case(
-    "C-ELE-01", Level.MUST, "a preferred election gets ELECTION_NOT_NEEDED when the preferred replica leads",
+    "C-ELE-01",
+    Level.MUST,
+    "a preferred election gets ELECTION_NOT_NEEDED when the preferred replica leads",
     rule="A controller must respond to a preferred election with ELECTION_NOT_NEEDED when the first replica already "
     "leads, and with UNKNOWN_TOPIC_OR_PARTITION for a partition that does not exist.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, ElectLeaders",
     source="ReplicationControlManagerTest.testElectPreferredLeaders",
     mutant=ELECTED,
-)  # fmt: skip
+)
 async def not_needed(controller: Controller) -> None:
     leader, follower, fenced = await controller.brokers(live=2, fenced=1)
     partitions = [await new_partition(controller, leader, follower)]
@@ -64,13 +66,15 @@ async def not_needed(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ELE-02", Level.MUST, "a preferred election elects the preferred replica once it is in the ISR",
+    "C-ELE-02",
+    Level.MUST,
+    "a preferred election elects the preferred replica once it is in the ISR",
     rule="A preferred election must make the first replica the leader if it is in the ISR, increase the leader epoch "
     "by one, and leave the ISR as it is.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition, ElectLeaders, Fetch v13+",
     source="ReplicationControlManagerTest.testElectPreferredLeaders",
     mutant=on("ElectLeaders", version=2, change_request={"election_type": Election.UNCLEAN.value}),
-)  # fmt: skip
+)
 async def preferred(controller: Controller) -> None:
     leader, follower, broker, lagging = await controller.brokers(live=2, fenced=2)
     partition = await new_partition(controller, broker, leader, lagging, follower)
@@ -86,13 +90,15 @@ async def preferred(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ELE-03", Level.SHOULD, "a fenced preferred replica gets PREFERRED_LEADER_NOT_AVAILABLE",
+    "C-ELE-03",
+    Level.SHOULD,
+    "a fenced preferred replica gets PREFERRED_LEADER_NOT_AVAILABLE",
     rule="A controller should respond to a preferred election with PREFERRED_LEADER_NOT_AVAILABLE when the first "
     "replica is fenced.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, ElectLeaders",
     source="ReplicationControlManagerTest.testElectPreferredLeaders",
     mutant=ELECTED,
-)  # fmt: skip
+)
 async def preferred_is_fenced(controller: Controller) -> None:
     (leader,), broker = await controller.live_brokers(1), await controller.fenced_broker()
     partition = await new_partition(controller, broker, leader)
@@ -100,13 +106,15 @@ async def preferred_is_fenced(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ELE-04", Level.SHOULD, "an unclean election requires a leaderless partition and an unfenced replica",
+    "C-ELE-04",
+    Level.SHOULD,
+    "an unclean election requires a leaderless partition and an unfenced replica",
     rule="A controller should respond to an unclean election with ELECTION_NOT_NEEDED when the partition has a leader, "
     "and with ELIGIBLE_LEADERS_NOT_AVAILABLE when all its replicas are fenced.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, ElectLeaders v1+",
     source="ReplicationControlManagerTest.testElectUncleanLeaders_WithoutElr",
     mutant=ELECTED,
-)  # fmt: skip
+)
 async def unclean_election_errors(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     partition = await new_partition(controller, broker)
@@ -121,7 +129,9 @@ async def unclean_election_errors(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ELE-05", Level.MUST, "AlterPartitionReassignments rejects an unknown partition and invalid replicas",
+    "C-ELE-05",
+    Level.MUST,
+    "AlterPartitionReassignments rejects an unknown partition and invalid replicas",
     rule="A controller must reject the reassignment of an unknown partition with UNKNOWN_TOPIC_OR_PARTITION, and "
     "target replicas that are empty, have a duplicate or have an unregistered broker with "
     "INVALID_REPLICA_ASSIGNMENT.",
@@ -129,7 +139,7 @@ async def unclean_election_errors(controller: Controller) -> None:
     source="ReplicationControlManager.alterPartitionReassignment; "
     "ReplicationControlManager.validateManualPartitionAssignment",
     mutant=REASSIGNED,
-)  # fmt: skip
+)
 async def invalid_reassignment(controller: Controller) -> None:
     (a, b, c), unknown = await controller.live_brokers(3), await controller.broker()
     partition = await new_partition(controller, a)
@@ -177,14 +187,16 @@ async def _expect_listed(partition: Partition, **wanted: Sequence[int]) -> None:
 
 
 @GROUP.case(
-    "C-ELE-06", Level.MUST, "ListPartitionReassignments shows a reassignment until it is cancelled",
+    "C-ELE-06",
+    Level.MUST,
+    "ListPartitionReassignments shows a reassignment until it is cancelled",
     rule="ListPartitionReassignments must show an ongoing reassignment with its adding and removing replicas. "
     "Cancelling it, with null as Replicas, must restore the original replicas.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartitionReassignments, ListPartitionReassignments, "
     "Fetch v13+",
     source="ReplicationControlManagerTest.testCancelReassignPartitions",
     mutant=on("ListPartitionReassignments", change={"topics": []}),
-)  # fmt: skip
+)
 async def cancelled(controller: Controller) -> None:
     a, b, c, d = await controller.live_brokers(4)
     partition = await new_partition(controller, a, b)
@@ -207,26 +219,30 @@ async def cancelled(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ELE-07", Level.SHOULD, "cancelling without a reassignment gets NO_REASSIGNMENT_IN_PROGRESS",
+    "C-ELE-07",
+    Level.SHOULD,
+    "cancelling without a reassignment gets NO_REASSIGNMENT_IN_PROGRESS",
     rule="A controller should respond with NO_REASSIGNMENT_IN_PROGRESS when asked to cancel the reassignment of a "
     "partition that has none.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartitionReassignments",
     source="ReplicationControlManagerTest.testCancelReassignPartitions",
     mutant=REASSIGNED,
-)  # fmt: skip
+)
 async def nothing_to_cancel(controller: Controller) -> None:
     partition = await new_partition(controller, *await controller.live_brokers(1))
     expect(await partition.reassign(replicas=None), error_code=ErrorCode.NO_REASSIGNMENT_IN_PROGRESS)
 
 
 @GROUP.case(
-    "C-ELE-08", Level.MUST, "an unclean election elects an unfenced replica, with LeaderRecoveryState RECOVERING",
+    "C-ELE-08",
+    Level.MUST,
+    "an unclean election elects an unfenced replica, with LeaderRecoveryState RECOVERING",
     rule="An unclean election of a leaderless partition must make an unfenced replica the leader and the only ISR "
     "member, and set LeaderRecoveryState to RECOVERING.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, ElectLeaders v1+, Fetch v13+",
     source="ReplicationControlManagerTest.testElectUncleanLeaders_WithoutElr; KIP-704",
     mutant=on("ElectLeaders", change_request={"election_type": Election.PREFERRED.value}),
-)  # fmt: skip
+)
 async def unclean(controller: Controller) -> None:
     leader, fenced, second, third = await controller.brokers(live=1, fenced=3)
     layouts = (leader, second), (fenced, leader, second, third), (second, leader)
@@ -244,14 +260,16 @@ async def unclean(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ELE-09", Level.MUST, "a reassignment completes when the new replica joins the ISR",
+    "C-ELE-09",
+    Level.MUST,
+    "a reassignment completes when the new replica joins the ISR",
     rule="During a reassignment a partition must have both its old and its new replicas. When the new replica joins "
     "the ISR, the controller must remove the old one from the replicas and the ISR in the same change.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartitionReassignments, AlterPartition, "
     "ListPartitionReassignments, Fetch v13+",
     source="ReplicationControlManagerTest.testReassignPartitions",
     mutant=on("AlterPartition", respond={"topics": []}),
-)  # fmt: skip
+)
 async def reassigned(controller: Controller) -> None:
     a, b, c, d, e = await controller.live_brokers(5)
     old, new = ((b, d), (c, e)) if controller.is_varied else ((b,), (c,))
@@ -274,14 +292,16 @@ async def reassigned(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ELE-10", Level.MUST, "a new reassignment replaces the one in progress",
+    "C-ELE-10",
+    Level.MUST,
+    "a new reassignment replaces the one in progress",
     rule="A reassignment of a partition that is already being reassigned must replace the earlier target, so that the "
     "partition ends up with the replicas of the later one.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartitionReassignments, AlterPartition v2+, Fetch "
     "v13+",
     source="ReplicationControlManager.changePartitionReassignment",
     mutant=on("AlterPartitionReassignments", nth=2, change_request={"topics": {"partitions": {"replicas": None}}}),
-)  # fmt: skip
+)
 async def replaced(controller: Controller) -> None:
     a, b, c, d = await controller.live_brokers(4)
     partition = await new_partition(controller, a)
@@ -299,13 +319,15 @@ async def replaced(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ELE-11", Level.MUST, "a reassignment that only reorders the replicas completes at once",
+    "C-ELE-11",
+    Level.MUST,
+    "a reassignment that only reorders the replicas completes at once",
     rule="A reassignment that only changes the order of the replicas must complete at once and keep the leader, until "
     "a preferred election moves the leadership.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartitionReassignments, ElectLeaders, Fetch v13+",
     source="ReplicationControlManager.changePartitionReassignment",
     mutant=on("AlterPartitionReassignments", change_request={"topics": []}),
-)  # fmt: skip
+)
 async def reordered(controller: Controller) -> None:
     a, b, c = await controller.brokers(live=2, fenced=1) if controller.is_varied else await controller.live_brokers(3)
     partition = await new_partition(controller, a, b, c)
@@ -317,13 +339,16 @@ async def reordered(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ELE-12", Level.SHOULD, "without AllowReplicationFactorChange, more replicas get INVALID_REPLICATION_FACTOR",
+    "C-ELE-12",
+    Level.SHOULD,
+    "without AllowReplicationFactorChange, more replicas get INVALID_REPLICATION_FACTOR",
     rule="When AllowReplicationFactorChange is false, a controller should reject a reassignment to another number of "
     "replicas with INVALID_REPLICATION_FACTOR.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartitionReassignments v1+, Fetch v13+",
-    source="ReplicationControlManager.alterPartitionReassignments; KIP-860", since="4.1",
+    source="ReplicationControlManager.alterPartitionReassignments; KIP-860",
+    since="4.1",
     mutant=REASSIGNED,
-)  # fmt: skip
+)
 async def same_number(controller: Controller) -> None:
     a, b = await controller.live_brokers(2)
     partition = await new_partition(controller, a)
@@ -350,26 +375,31 @@ async def allows_unclean_elections(controller: Controller) -> tuple[Partition, B
 
 
 @GROUP.case(
-    "C-ELE-13", Level.MUST, "unclean.leader.election.enable elects a replica outside the ISR when it is unfenced",
+    "C-ELE-13",
+    Level.MUST,
+    "unclean.leader.election.enable elects a replica outside the ISR when it is unfenced",
     rule="When a leaderless partition's topic has unclean.leader.election.enable, a controller must elect a replica "
     "outside the ISR as soon as that broker is unfenced.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, IncrementalAlterConfigs, Fetch v13+",
-    source="ReplicationControlManager.handleBrokerUnfenced; KAFKA-12670", since="3.9",
+    source="ReplicationControlManager.handleBrokerUnfenced; KAFKA-12670",
+    since="3.9",
     mutant=on("IncrementalAlterConfigs", change_request={"validate_only": True}),
-)  # fmt: skip
+)
 async def automatic_unclean_election(controller: Controller) -> None:
     partition, broker = await allows_unclean_elections(controller)
     await partition.expect_state(leader=broker.id, isr=(broker.id,))
 
 
 @GROUP.case(
-    "C-ELE-14", Level.MUST, "only the last ISR member becomes the leader of a leaderless partition when unfenced",
+    "C-ELE-14",
+    Level.MUST,
+    "only the last ISR member becomes the leader of a leaderless partition when unfenced",
     rule="Without unclean elections, a controller must leave a partition leaderless when a replica outside the ISR is "
     "unfenced, and elect the last ISR member when that broker is unfenced.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ReplicationControlManager.handleBrokerUnfenced",
     mutant=on("BrokerHeartbeat", nth=7, change_request={"want_fence": True}),
-)  # fmt: skip
+)
 async def last_member(controller: Controller) -> None:
     leader, follower, never_in_sync = await controller.brokers(live=2, fenced=1)
     layouts = (leader, follower), (follower, leader), (never_in_sync, follower, leader)
@@ -387,13 +417,16 @@ async def last_member(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ELE-15", Level.KAFKA, "unclean.leader.election.enable triggers no election before 3.9",
+    "C-ELE-15",
+    Level.KAFKA,
+    "unclean.leader.election.enable triggers no election before 3.9",
     rule="Before 3.9, Kafka's controller elects no replica outside the ISR by itself, even if the topic has "
     "unclean.leader.election.enable.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, IncrementalAlterConfigs, Fetch v13+",
-    source="ConfigurationControlManager.uncleanLeaderElectionEnabledForTopic; KAFKA-12670", until="3.8",
+    source="ConfigurationControlManager.uncleanLeaderElectionEnabledForTopic; KAFKA-12670",
+    until="3.8",
     mutant=on("BrokerHeartbeat", nth=2, change_request={"want_fence": False}),
-)  # fmt: skip
+)
 async def no_automatic_unclean_election(controller: Controller) -> None:
     partition, _ = await allows_unclean_elections(controller)
     await partition.expect_state(leader=NO_LEADER)

@@ -83,13 +83,15 @@ async def heartbeat_closes(
 
 
 @GROUP.case(
-    "C-COD-01", Level.SHOULD, "a flexible request whose header lacks the tagged fields closes the connection",
+    "C-COD-01",
+    Level.SHOULD,
+    "a flexible request whose header lacks the tagged fields closes the connection",
     rule="When a request of a flexible version lacks the tagged fields of its header, so that the body cannot be "
     "parsed, the controller should close the connection.",
     apis="BrokerHeartbeat",
     source="RequestHeader.parse; RequestContext.parseRequest",
     mutant=KEEPS_OPEN,
-)  # fmt: skip
+)
 async def old_header(controller: Controller) -> None:
     await heartbeat_closes(controller, tags=b"")
 
@@ -112,121 +114,140 @@ async def _expect_alike(controller: Controller, *, in_body: bool = False, **head
 
 
 @GROUP.case(
-    "C-COD-02", Level.MUST, "a null ClientId is accepted",
+    "C-COD-02",
+    Level.MUST,
+    "a null ClientId is accepted",
     rule="A controller must handle a request whose ClientId is null like any other.",
     apis="BrokerHeartbeat",
     source="EdgeCaseRequestTest.testProduceRequestWithNullClientId",
     mutant=NO_RESPONSE,
-)  # fmt: skip
+)
 async def no_client_id(controller: Controller) -> None:
     await expect_response(controller, client_id=None)
     await _expect_alike(controller, client_id=None)
 
 
 @GROUP.case(
-    "C-COD-03", Level.KAFKA, "a ClientId that is not valid UTF-8 is accepted",
+    "C-COD-03",
+    Level.KAFKA,
+    "a ClientId that is not valid UTF-8 is accepted",
     rule="Kafka's controller handles a request whose ClientId is not valid UTF-8 like any other.",
     apis="BrokerHeartbeat",
     source="Readable.readString",
     mutant=NO_RESPONSE,
-)  # fmt: skip
+)
 async def no_utf8(controller: Controller) -> None:
     await expect_response(controller, client_id=b"\xff\xfe")
 
 
 @GROUP.case(
-    "C-COD-04", Level.MUST, "an unknown tagged field in the header is ignored",
+    "C-COD-04",
+    Level.MUST,
+    "an unknown tagged field in the header is ignored",
     rule="A controller must skip tagged fields that it does not know in a request header, because newer brokers may "
     "send them.",
     apis="BrokerHeartbeat",
     source="Readable.readUnknownTaggedField; KIP-482",
     mutant=NO_RESPONSE,
-)  # fmt: skip
+)
 async def tag_in_the_header(controller: Controller) -> None:
     await expect_response(controller, tags=UNKNOWN_TAG)
     await _expect_alike(controller, unknown_tagged_fields=((0, b"a"), *UNKNOWN_FIELDS))
 
 
 @GROUP.case(
-    "C-COD-05", Level.MUST, "an unknown tagged field in the body is ignored",
+    "C-COD-05",
+    Level.MUST,
+    "an unknown tagged field in the body is ignored",
     rule="A controller must skip tagged fields that it does not know in a request body, because newer brokers may send "
     "them.",
     apis="BrokerHeartbeat",
     source="Readable.readUnknownTaggedField; KIP-482",
     mutant=NO_RESPONSE,
-)  # fmt: skip
+)
 async def tag_in_the_body(controller: Controller) -> None:
     await expect_response(controller, lambda body: body.removesuffix(NO_TAGS) + UNKNOWN_TAG)
     await _expect_alike(controller, in_body=True)
 
 
 @GROUP.case(
-    "C-COD-06", Level.SHOULD, "a tagged field longer than its frame closes the connection",
+    "C-COD-06",
+    Level.SHOULD,
+    "a tagged field longer than its frame closes the connection",
     rule="When a tagged field claims more bytes than its frame has left, the controller should close the connection.",
     apis="BrokerHeartbeat",
     source="RequestContext.parseRequest",
     mutant=KEEPS_OPEN,
-)  # fmt: skip
+)
 async def long_tag(controller: Controller) -> None:
     await heartbeat_closes(controller, lambda body: body.removesuffix(NO_TAGS) + TAG_BEYOND_THE_FRAME)
 
 
 @GROUP.case(
-    "C-COD-07", Level.SHOULD, "a truncated request body closes the connection",
+    "C-COD-07",
+    Level.SHOULD,
+    "a truncated request body closes the connection",
     rule="When a frame ends before the last field of the request body, the controller should close the connection.",
     apis="BrokerHeartbeat",
     source="RequestContext.parseRequest",
     mutant=KEEPS_OPEN,
-)  # fmt: skip
+)
 async def short_body(controller: Controller) -> None:
     await heartbeat_closes(controller, lambda body: body[:-3])
 
 
 @GROUP.case(
-    "C-COD-08", Level.KAFKA, "trailing bytes after the request body are ignored",
+    "C-COD-08",
+    Level.KAFKA,
+    "trailing bytes after the request body are ignored",
     rule="Kafka's controller ignores bytes that follow the request body in a frame, and handles the request.",
     apis="BrokerHeartbeat",
     source="AbstractRequest.parseRequest",
     mutant=NO_RESPONSE,
-)  # fmt: skip
+)
 async def long_body(controller: Controller) -> None:
     await expect_response(controller, lambda body: body + b"abc")
 
 
 @GROUP.case(
-    "C-COD-09", Level.SHOULD, "an array longer than its frame closes the connection at once",
+    "C-COD-09",
+    Level.SHOULD,
+    "an array longer than its frame closes the connection at once",
     rule="When an array claims more elements than its frame could hold, the controller should close the connection at "
     "once.",
     apis="CreateTopics v5+",
     source="MessageDataGenerator.generateVariableLengthReader",
     mutant=KEEPS_OPEN,
-)  # fmt: skip
+)
 async def long_array(controller: Controller) -> None:
     version = controller.version(ApiKey.CREATE_TOPICS, at_least=CreateTopicsRequestData.FLEXIBLE_FROM or 0)
     await closes(controller, ApiKey.CREATE_TOPICS, version, HUGE + PADDING)
 
 
 @GROUP.case(
-    "C-COD-10", Level.SHOULD, "a string longer than its frame closes the connection at once",
-    rule="When a string claims more bytes than its frame has left, the controller should close the connection at "
-    "once.",
+    "C-COD-10",
+    Level.SHOULD,
+    "a string longer than its frame closes the connection at once",
+    rule="When a string claims more bytes than its frame has left, the controller should close the connection at once.",
     apis="BrokerRegistration",
     source="Readable.readString",
     mutant=KEEPS_OPEN,
-)  # fmt: skip
+)
 async def long_string(controller: Controller) -> None:
     version = controller.version(ApiKey.BROKER_REGISTRATION)
     await closes(controller, ApiKey.BROKER_REGISTRATION, version, bytes(4) + HUGE + PADDING)
 
 
 @GROUP.case(
-    "C-COD-11", Level.SHOULD, "null in a non-nullable string closes the connection",
+    "C-COD-11",
+    Level.SHOULD,
+    "null in a non-nullable string closes the connection",
     rule="When a request has null in a string that its schema does not declare nullable, the controller should close "
     "the connection.",
     apis="BrokerRegistration",
     source="MessageDataGenerator.generateVariableLengthReader",
     mutant=KEEPS_OPEN,
-)  # fmt: skip
+)
 async def null_string(controller: Controller) -> None:
     version = controller.version(ApiKey.BROKER_REGISTRATION)
     broker = await controller.broker()
@@ -235,49 +256,57 @@ async def null_string(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-COD-12", Level.SHOULD, "an array with a negative length closes the connection",
+    "C-COD-12",
+    Level.SHOULD,
+    "an array with a negative length closes the connection",
     rule="When an array of a non-flexible version has a length below -1, the controller should close the connection.",
     apis="DeleteTopics v0-3",
     source="MessageDataGenerator.generateVariableLengthReader",
     mutant=KEEPS_OPEN,
-)  # fmt: skip
+)
 async def negative_array(controller: Controller) -> None:
     version = _version_without_tags(controller)
     await closes(controller, ApiKey.DELETE_TOPICS, version, b"\xff\xff\xff\xfe" + PADDING, tags=b"")
 
 
 @GROUP.case(
-    "C-COD-13", Level.SHOULD, "an unknown API key closes the connection",
+    "C-COD-13",
+    Level.SHOULD,
+    "an unknown API key closes the connection",
     rule="When a request has an API key that the controller does not know, the controller should close the connection "
     "without a response.",
     source="EdgeCaseRequestTest.testInvalidApiKeyRequest",
     mutant=KEEPS_OPEN,
-)  # fmt: skip
+)
 async def unknown_api(controller: Controller) -> None:
     for key in NOT_LISTED:
         await closes(controller, key, 0, PADDING)
 
 
 @GROUP.case(
-    "C-COD-14", Level.KAFKA, "a broker-only API, such as Metadata, closes the connection",
+    "C-COD-14",
+    Level.KAFKA,
+    "a broker-only API, such as Metadata, closes the connection",
     rule="Kafka's controller closes a connection that sends an API of brokers only, such as Metadata, ListOffsets or "
     "LeaderAndIsr.",
     source="ApiVersionManager.isApiEnabled",
     mutant=KEEPS_OPEN,
-)  # fmt: skip
+)
 async def broker_api(controller: Controller) -> None:
     for key, version in ((ApiKey.METADATA, 9), (ApiKey.LIST_OFFSETS, 6), (ApiKey.LEADER_AND_ISR, 5)):
         await closes(controller, key, version, PADDING)
 
 
 @GROUP.case(
-    "C-COD-15", Level.SHOULD, "a version that ApiVersions does not list closes the connection",
+    "C-COD-15",
+    Level.SHOULD,
+    "a version that ApiVersions does not list closes the connection",
     rule="When a request other than ApiVersions has a version outside the range that the controller lists, the "
     "controller should close the connection.",
     apis="BrokerHeartbeat",
     source="EdgeCaseRequestTest.testInvalidApiVersionRequest",
     mutant=KEEPS_OPEN,
-)  # fmt: skip
+)
 async def unknown_version(controller: Controller) -> None:
     controller.version(ApiKey.BROKER_HEARTBEAT)
     _, highest = controller.versions[ApiKey.BROKER_HEARTBEAT]
@@ -286,13 +315,15 @@ async def unknown_version(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-COD-16", Level.MUST, "flexible response versions have tagged fields in the header, except for ApiVersions",
+    "C-COD-16",
+    Level.MUST,
+    "flexible response versions have tagged fields in the header, except for ApiVersions",
     rule="A response header must have tagged fields exactly if the response's version is flexible, except that the "
     "header of an ApiVersions response never has them.",
     apis="ApiVersions, DeleteTopics v0-3",
     source="ApiKeys.responseHeaderVersion; KIP-511",
     mutant=on("ApiVersions", truncate=9),
-)  # fmt: skip
+)
 async def response_headers(controller: Controller) -> None:
     connection, samples = await controller.connect(), Samples(controller)
     _version_without_tags(controller)
@@ -302,12 +333,14 @@ async def response_headers(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-COD-17", Level.MUST, "every version that ApiVersions lists gets a response in that version",
+    "C-COD-17",
+    Level.MUST,
+    "every version that ApiVersions lists gets a response in that version",
     rule="For every API and version that it lists in ApiVersions, a controller must send a response that decodes in "
     "that version with no byte left over. The response may be an error.",
     source="ControllerApis.handle; ApiKeys.toApiVersion",
     mutant=on("DescribeQuorum", truncate=9),
-)  # fmt: skip
+)
 async def every_version(controller: Controller) -> None:
     failures: dict[str, FailedError] = {}
     samples = Samples(controller)
@@ -331,13 +364,15 @@ async def every_version(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-COD-18", Level.SHOULD, "a ClientId longer than its frame closes the connection",
+    "C-COD-18",
+    Level.SHOULD,
+    "a ClientId longer than its frame closes the connection",
     rule="When the ClientId of a request header claims more bytes than the frame has, the controller should close the "
     "connection.",
     apis="BrokerHeartbeat",
     source="RequestHeader.parse",
     mutant=KEEPS_OPEN,
-)  # fmt: skip
+)
 async def long_client_id(controller: Controller) -> None:
     connection, version, body = await heartbeat(controller)
     request = raw_request(ApiKey.BROKER_HEARTBEAT, version, body, tags=NO_TAGS)

@@ -90,13 +90,15 @@ async def _expect_inner_responses(controller: Controller, *, of_newest_versions:
 
 
 @GROUP.case(
-    "C-ENV-01", Level.MUST, "the ResponseData of an Envelope is the client's response, with its CorrelationId",
+    "C-ENV-01",
+    Level.MUST,
+    "the ResponseData of an Envelope is the client's response, with its CorrelationId",
     rule="A controller must handle the request inside an Envelope, and return the response in ResponseData, with a "
     "header that has the inner CorrelationId and without a size prefix.",
     apis="Envelope, DeleteTopics",
     source="EnvelopeUtils.handleEnvelopeRequest; RequestContext.buildResponseEnvelopePayload",
     mutant=on("DeleteTopics", change={"responses": {"error_code": "NONE"}}),
-)  # fmt: skip
+)
 async def forwarded(controller: Controller) -> None:
     version = controller.version(ApiKey.DELETE_TOPICS)
     await _deleted(controller, version)
@@ -111,13 +113,15 @@ async def forwarded(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ENV-02", Level.SHOULD, "an unreadable RequestPrincipal gets PRINCIPAL_DESERIALIZATION_FAILURE",
+    "C-ENV-02",
+    Level.SHOULD,
+    "an unreadable RequestPrincipal gets PRINCIPAL_DESERIALIZATION_FAILURE",
     rule="A controller should reject an Envelope whose RequestPrincipal is null, truncated or of an unknown version "
     "with PRINCIPAL_DESERIALIZATION_FAILURE.",
     apis="Envelope, DeleteTopics",
     source="EnvelopeUtils.parseForwardedPrincipal",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def principals(controller: Controller) -> None:
     request = deletion(controller, controller.version(ApiKey.DELETE_TOPICS))
     principals = {"null": None, "unknown version": b"\0\x63" + PRINCIPAL[2:], "truncated": PRINCIPAL[:-3]}
@@ -126,13 +130,15 @@ async def principals(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ENV-03", Level.SHOULD, "a ClientHostAddress that has neither 4 nor 16 bytes gets INVALID_REQUEST",
+    "C-ENV-03",
+    Level.SHOULD,
+    "a ClientHostAddress that has neither 4 nor 16 bytes gets INVALID_REQUEST",
     rule="A controller should accept an IPv6 address as ClientHostAddress, and reject an address that has neither 4 "
     "nor 16 bytes with INVALID_REQUEST.",
     apis="Envelope, DeleteTopics",
     source="EnvelopeUtils.parseForwardedClientAddress",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def addresses(controller: Controller) -> None:
     request = deletion(controller, controller.version(ApiKey.DELETE_TOPICS))
     found = {
@@ -143,13 +149,15 @@ async def addresses(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ENV-04", Level.SHOULD, "unparsable RequestData gets UNSUPPORTED_VERSION, and the connection stays open",
+    "C-ENV-04",
+    Level.SHOULD,
+    "unparsable RequestData gets UNSUPPORTED_VERSION, and the connection stays open",
     rule="A controller should respond with UNSUPPORTED_VERSION to an Envelope whose RequestData is empty, truncated, "
     "or of an unknown API or version, and should not close the broker's connection.",
     apis="Envelope, DeleteTopics",
     source="EnvelopeUtils.parseForwardedRequestHeader; EnvelopeUtils.parseForwardedRequest",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def unreadable(controller: Controller) -> None:
     version = controller.version(ApiKey.DELETE_TOPICS)
     request = deletion(controller, version)
@@ -165,13 +173,15 @@ async def unreadable(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ENV-05", Level.SHOULD, "an Envelope with an API that is not forwardable gets INVALID_REQUEST",
+    "C-ENV-05",
+    Level.SHOULD,
+    "an Envelope with an API that is not forwardable gets INVALID_REQUEST",
     rule="A controller should reject an Envelope with INVALID_REQUEST when the request inside is of an API that "
     "brokers do not forward, such as Fetch, ApiVersions or Envelope.",
     apis="Envelope, Fetch v13+",
     source="EnvelopeUtils.handleEnvelopeRequest",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def not_forwardable(controller: Controller) -> None:
     requests = {
         "Fetch": sent(FetchRequestData(), controller.version(ApiKey.FETCH)),
@@ -183,13 +193,15 @@ async def not_forwardable(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-ENV-06", Level.MUST, "a forwarded request of an old version gets a response in that version",
+    "C-ENV-06",
+    Level.MUST,
+    "a forwarded request of an old version gets a response in that version",
     rule="The response inside an Envelope must have the version of the forwarded request and the header that belongs "
     "to it, also for a version that is not flexible.",
     apis="Envelope, DeleteTopics v1",
     source="RequestHeader.toResponseHeader",
     mutant=on("DeleteTopics", change={"responses": {"error_code": "NONE"}}),
-)  # fmt: skip
+)
 async def old_client(controller: Controller) -> None:
     await _deleted(controller, controller.version(ApiKey.DELETE_TOPICS, exactly=1))
     await _expect_inner_responses(controller, of_newest_versions=False)

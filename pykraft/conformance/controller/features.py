@@ -35,13 +35,15 @@ def error(response: Any) -> int:
 
 
 @GROUP.case(
-    "C-FEA-01", Level.SHOULD, "an unsupported level, feature or UpgradeType gets INVALID_UPDATE_VERSION",
+    "C-FEA-01",
+    Level.SHOULD,
+    "an unsupported level, feature or UpgradeType gets INVALID_UPDATE_VERSION",
     rule="A controller should accept an update of metadata.version to its current level, and reject an unsupported "
     "level, an unknown feature or an unknown UpgradeType with INVALID_UPDATE_VERSION.",
     apis="UpdateFeatures v1+, Fetch v13+",
     source="FeatureControlManager.updateFeatures",
     mutant=UPDATED,
-)  # fmt: skip
+)
 async def updates(controller: Controller) -> None:
     now = await level(controller)
     found = {
@@ -55,13 +57,15 @@ async def updates(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FEA-02", Level.MUST, "an UPGRADE to a lower metadata.version gets INVALID_UPDATE_VERSION",
+    "C-FEA-02",
+    Level.MUST,
+    "an UPGRADE to a lower metadata.version gets INVALID_UPDATE_VERSION",
     rule="A controller must reject an update that lowers metadata.version with INVALID_UPDATE_VERSION when its "
     "UpgradeType is UPGRADE.",
     apis="UpdateFeatures v1+, Fetch v13+",
     source="FeatureControlManager.updateFeature",
     mutant=UPDATED,
-)  # fmt: skip
+)
 async def lower(controller: Controller) -> None:
     codes = {
         f"level {to}": error(await update(controller, FEATURE_NAME, to)) for to in range(1, await level(controller))
@@ -70,13 +74,15 @@ async def lower(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FEA-03", Level.KAFKA, "an UpdateFeatures error is top-level or per feature, as in the Kafka release",
+    "C-FEA-03",
+    Level.KAFKA,
+    "an UpdateFeatures error is top-level or per feature, as in the Kafka release",
     rule="Up to 3.9, Kafka's controller reports a rejected feature update in that feature's result. From 4.0 on it "
     "sets the top-level error code and returns no results.",
     apis="UpdateFeatures v1+, Fetch v13+",
     source="FeatureControlManager.updateFeatures",
     mutant=on("UpdateFeatures", change={"error_code": "UNKNOWN_SERVER_ERROR"}),
-)  # fmt: skip
+)
 async def error_position(controller: Controller) -> None:
     to = await level(controller) + FAR_ABOVE
     feature = FeatureUpdateKey(feature=FEATURE_NAME, max_version_level=to)

@@ -84,14 +84,16 @@ async def fetch_of_new_records(controller: Controller) -> FetchRequestData:
 
 
 @GROUP.case(
-    "C-FET-01", Level.MUST, "a Fetch at offset 0 gets the first records or a SnapshotId",
+    "C-FET-01",
+    Level.MUST,
+    "a Fetch at offset 0 gets the first records or a SnapshotId",
     rule="To a Fetch at offset 0, the quorum leader must respond with its CurrentLeader, its HighWatermark, and "
     "either the batches from offset 0 or a SnapshotId. LogStartOffset should be 0 with the batches, and at most the "
     "end offset of the snapshot.",
     apis="Fetch v13+",
     source="KafkaRaftClient.handleFetchRequest",
     mutant=WITHOUT_RECORDS,
-)  # fmt: skip
+)
 async def from_the_beginning(controller: Controller) -> None:
     quorum = await leadership(controller)
     partition = await fetch(controller, fetch_from(controller, quorum.leader_epoch, 0, 0))
@@ -136,12 +138,14 @@ def _batches(partition: PartitionData) -> list[Batch]:
 
 
 @GROUP.case(
-    "C-FET-02", Level.MUST, "every version of Fetch from v13 on gets the same records",
+    "C-FET-02",
+    Level.MUST,
+    "every version of Fetch from v13 on gets the same records",
     rule="The quorum leader must return the same records in every version of Fetch that it lists from v13 on.",
     apis="BrokerRegistration, Fetch v13+",
     source="KafkaRaftClientTest.testLeaderStateUpdateWithDifferentFetchRequestVersions",
     mutant=on("Fetch", version=13, change={"responses": {"partitions": {"records": ""}}}),
-)  # fmt: skip
+)
 async def each_version(controller: Controller) -> None:
     recent = await fetch_of_new_records(controller)
     await controller.fenced_broker()
@@ -163,26 +167,30 @@ async def each_version(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FET-03", Level.KAFKA, "Fetch v12, which has no topic ids, gets INVALID_REQUEST",
+    "C-FET-03",
+    Level.KAFKA,
+    "Fetch v12, which has no topic ids, gets INVALID_REQUEST",
     rule="Kafka's controller rejects Fetch v12, which names the topic instead of giving its id, with a top-level "
     "INVALID_REQUEST.",
     apis="Fetch v12, Fetch v13+",
     source="RaftUtil.hasValidTopicPartition",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def topic_by_name(controller: Controller) -> None:
     response = await controller.send(await fetch_at_end(controller), FIRST_VERSION - 1)
     expect(response, error_code=ErrorCode.INVALID_REQUEST)
 
 
 @GROUP.case(
-    "C-FET-04", Level.MUST, "a wrong ClusterId gets INCONSISTENT_CLUSTER_ID, and a null ClusterId is accepted",
+    "C-FET-04",
+    Level.MUST,
+    "a wrong ClusterId gets INCONSISTENT_CLUSTER_ID, and a null ClusterId is accepted",
     rule="The quorum leader must reject a Fetch with the ClusterId of another cluster with a top-level error, and "
     "accept a Fetch whose ClusterId is null. The error should be INCONSISTENT_CLUSTER_ID.",
     apis="Fetch v13+",
     source="KafkaRaftClientTest.testFetchRequestClusterIdValidation",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def another_cluster(controller: Controller) -> None:
     offset, epoch = await log_end(controller)
     expect(await fetch(controller, await fetch_at_end(controller)), error_code=ErrorCode.NONE)
@@ -197,13 +205,15 @@ async def another_cluster(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FET-05", Level.SHOULD, "a Fetch of anything but the metadata partition gets INVALID_REQUEST",
+    "C-FET-05",
+    Level.SHOULD,
+    "a Fetch of anything but the metadata partition gets INVALID_REQUEST",
     rule="The quorum leader should reject a Fetch with a top-level INVALID_REQUEST unless it names exactly partition 0 "
     "of the metadata topic.",
     apis="Fetch v13+",
     source="RaftUtil.hasValidTopicPartition",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def another_partition(controller: Controller) -> None:
     request = await fetch_at_end(controller)
     (topic,) = request.topics
@@ -225,13 +235,15 @@ async def another_partition(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FET-06", Level.MUST, "a stale CurrentLeaderEpoch gets FENCED_LEADER_EPOCH with CurrentLeader",
+    "C-FET-06",
+    Level.MUST,
+    "a stale CurrentLeaderEpoch gets FENCED_LEADER_EPOCH with CurrentLeader",
     rule="The quorum leader must reject a Fetch whose CurrentLeaderEpoch is below its own with FENCED_LEADER_EPOCH and "
     "fill in CurrentLeader, because that is how a new broker finds the leader.",
     apis="Fetch v13+",
     source="KafkaRaftClient.validateLeaderOnlyRequest",
     mutant=on("Fetch", change={"responses": {"partitions": {"current_leader": {"leader_id": -1}}}}),
-)  # fmt: skip
+)
 async def earlier_epoch(controller: Controller) -> None:
     quorum = await leadership(controller)
     for epoch in earlier_epochs(quorum.leader_epoch):
@@ -242,12 +254,14 @@ async def earlier_epoch(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FET-07", Level.MUST, "a CurrentLeaderEpoch above the leader's gets UNKNOWN_LEADER_EPOCH",
+    "C-FET-07",
+    Level.MUST,
+    "a CurrentLeaderEpoch above the leader's gets UNKNOWN_LEADER_EPOCH",
     rule="The quorum leader must reject a Fetch whose CurrentLeaderEpoch is above its own with UNKNOWN_LEADER_EPOCH.",
     apis="Fetch v13+",
     source="KafkaRaftClientTest.testInvalidFetchRequest",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def later_epoch(controller: Controller) -> None:
     offset, own = await log_end(controller)
     for epoch in own + 1, own + 2, own + 1000:
@@ -259,13 +273,15 @@ async def later_epoch(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FET-08", Level.SHOULD, "an invalid FetchOffset, LastFetchedEpoch or MaxWaitMs gets INVALID_REQUEST",
+    "C-FET-08",
+    Level.SHOULD,
+    "an invalid FetchOffset, LastFetchedEpoch or MaxWaitMs gets INVALID_REQUEST",
     rule="The quorum leader should reject a Fetch with INVALID_REQUEST for the partition when FetchOffset, MaxWaitMs "
     "or LastFetchedEpoch is negative, or LastFetchedEpoch is above CurrentLeaderEpoch.",
     apis="Fetch v13+",
     source="KafkaRaftClientTest.testInvalidFetchRequest",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def invalid_fields(controller: Controller) -> None:
     epoch = (await leadership(controller)).leader_epoch
     wrong = {
@@ -287,13 +303,15 @@ async def _redirection(controller: Controller, request: FetchRequestData) -> Par
 
 
 @GROUP.case(
-    "C-FET-09", Level.MUST, "a FetchOffset beyond the log end offset gets a DivergingEpoch",
+    "C-FET-09",
+    Level.MUST,
+    "a FetchOffset beyond the log end offset gets a DivergingEpoch",
     rule="To a Fetch beyond its log end offset, the quorum leader must respond with no error, no records, and a "
     "DivergingEpoch that tells the replica where to truncate.",
     apis="Fetch v13+",
     source="KafkaRaftClientTest.testLeaderImmediatelySendsDivergingEpoch",
     mutant=on("Fetch", change={"responses": {"partitions": {"diverging_epoch": {"end_offset": 2**40}}}}),
-)  # fmt: skip
+)
 async def beyond_the_end(controller: Controller) -> None:
     for beyond_by, wait_ms in (BEYOND, 0), (1, 0), (50, SHORT_WAIT_MS):
         before, epoch = await log_end(controller)
@@ -313,13 +331,15 @@ async def beyond_the_end(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FET-10", Level.MUST, "the first batch is returned whole, even if it exceeds MaxBytes",
+    "C-FET-10",
+    Level.MUST,
+    "the first batch is returned whole, even if it exceeds MaxBytes",
     rule="The quorum leader must return at least one whole batch when it has records at the FetchOffset, however small "
     "MaxBytes and PartitionMaxBytes are.",
     apis="BrokerRegistration, Fetch v13+",
     source="KafkaRaftClient.tryCompleteFetchRequest",
     mutant=WITHOUT_RECORDS,
-)  # fmt: skip
+)
 async def few_bytes(controller: Controller) -> None:
     requests = [await fetch_of_new_records(controller)]
     if controller.is_varied:
@@ -343,12 +363,14 @@ async def few_bytes(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FET-11", Level.KAFKA, "a FetchOffset inside a batch gets that whole batch",
+    "C-FET-11",
+    Level.KAFKA,
+    "a FetchOffset inside a batch gets that whole batch",
     rule="When the FetchOffset lies inside a batch, Kafka's controller returns that batch from its beginning.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="KafkaMetadataLog.read",
     mutant=WITHOUT_RECORDS,
-)  # fmt: skip
+)
 async def inside_a_batch(controller: Controller) -> None:
     brokers = await controller.live_brokers(1)
     await controller.topic(brokers, brokers, brokers)
@@ -376,13 +398,15 @@ async def _expect_held(controller: Controller, wait_ms: int) -> float:
 
 
 @GROUP.case(
-    "C-FET-12", Level.MUST, "a Fetch at the log end offset waits for new records for MaxWaitMs",
+    "C-FET-12",
+    Level.MUST,
+    "a Fetch at the log end offset waits for new records for MaxWaitMs",
     rule="The quorum leader must hold a Fetch at its log end offset while its log and its HighWatermark do not change, "
     "and respond without an error when there are new records or MaxWaitMs has passed.",
     apis="Fetch v13+",
     source="KafkaRaftClientTest.testPurgatoryFetchTimeout",
     mutant=on("Fetch", drop=True),
-)  # fmt: skip
+)
 async def waits(controller: Controller) -> None:
     if not controller.is_varied:
         await _expect_held(controller, WAIT_MS)
@@ -409,13 +433,15 @@ async def fetch_until(controller: Controller, send: Send, request: FetchRequestD
 
 
 @GROUP.case(
-    "C-FET-13", Level.MUST, "an append completes every waiting Fetch",
+    "C-FET-13",
+    Level.MUST,
+    "an append completes every waiting Fetch",
     rule="When the quorum leader appends records, it must complete every waiting Fetch without waiting for its "
     "MaxWaitMs.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="KafkaRaftClientTest.testPurgatoryFetchSatisfiedByWrite",
     mutant=WITHOUT_RECORDS,
-)  # fmt: skip
+)
 async def wakes_parked_fetches(controller: Controller) -> None:
     brokers, newcomer = await controller.live_brokers(1), await controller.broker()
     text = newcomer.incarnation if controller.is_varied else controller.prefix.encode()
@@ -438,13 +464,15 @@ async def wakes_parked_fetches(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FET-14", Level.MUST, "HighWatermark never decreases and never exceeds the log end offset",
+    "C-FET-14",
+    Level.MUST,
+    "HighWatermark never decreases and never exceeds the log end offset",
     rule="The HighWatermark in the quorum leader's Fetch responses must never decrease and never exceed its log end "
     "offset.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="LeaderState.maybeUpdateHighWatermark",
     mutant=on("Fetch", nth=9, change={"responses": {"partitions": {"high_watermark": 1}}}),
-)  # fmt: skip
+)
 async def high_watermark(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     (start, epoch), highest = await log_end(controller), -1
@@ -463,13 +491,15 @@ async def high_watermark(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FET-15", Level.MUST, "HighWatermark advances past the record of an acknowledged registration",
+    "C-FET-15",
+    Level.MUST,
+    "HighWatermark advances past the record of an acknowledged registration",
     rule="Once a controller has acknowledged a registration, the HighWatermark of its Fetch responses must pass the "
     "offset of that record, which is the BrokerEpoch.",
     apis="BrokerRegistration, Fetch v13+",
     source="LeaderState.maybeUpdateHighWatermark",
     mutant=on("Fetch", change={"responses": {"partitions": {"high_watermark": 1}}}),
-)  # fmt: skip
+)
 async def committed(controller: Controller) -> None:
     for version in controller.tried_versions(ApiKey.FETCH):
         request = await fetch_at_end(controller)
@@ -482,13 +512,15 @@ async def committed(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FET-16", Level.KAFKA, "a Fetch with the leader's own ReplicaId gets UNKNOWN_SERVER_ERROR",
+    "C-FET-16",
+    Level.KAFKA,
+    "a Fetch with the leader's own ReplicaId gets UNKNOWN_SERVER_ERROR",
     rule="Kafka's controller responds to a Fetch that has its own node id as ReplicaId with UNKNOWN_SERVER_ERROR for "
     "the partition.",
     apis="Fetch v13+",
     source="LeaderState.updateReplicaState",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def as_the_leader(controller: Controller) -> None:
     request = await fetch_at_end(controller)
     set_replica(request, controller.version(ApiKey.FETCH), controller.quorum.leader_id)
@@ -496,13 +528,16 @@ async def as_the_leader(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FET-17", Level.MUST, "NodeEndpoints of a Fetch response has a reachable address of the leader",
+    "C-FET-17",
+    Level.MUST,
+    "NodeEndpoints of a Fetch response has a reachable address of the leader",
     rule="From Fetch v17 on, NodeEndpoints must name the quorum leader with an address that accepts connections, also "
     "beside FENCED_LEADER_EPOCH.",
     apis="Fetch v17+",
-    source="RaftUtil.singletonFetchResponse; KIP-853", since="3.9",
+    source="RaftUtil.singletonFetchResponse; KIP-853",
+    since="3.9",
     mutant=on("Fetch", change={"node_endpoints": []}),
-)  # fmt: skip
+)
 async def leader_endpoint(controller: Controller) -> None:
     controller.version(ApiKey.FETCH, at_least=ENDPOINTS_SINCE_VERSION)
     offset, epoch = await log_end(controller)
@@ -521,13 +556,15 @@ async def leader_endpoint(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FET-18", Level.SHOULD, "a non-voter that fetches appears in the Observers of DescribeQuorum",
+    "C-FET-18",
+    Level.SHOULD,
+    "a non-voter that fetches appears in the Observers of DescribeQuorum",
     rule="The quorum leader should list a replica that fetches and is no voter among the Observers of DescribeQuorum, "
     "with its FetchOffset as LogEndOffset.",
     apis="DescribeQuorum, Fetch v13+",
     source="KafkaRaftClientTest.testDescribeQuorumWithObserver",
     mutant=on("DescribeQuorum", change={"topics": {"partitions": {"observers": []}}}),
-)  # fmt: skip
+)
 async def observer(controller: Controller) -> None:
     request, replica_id = await fetch_at_end(controller), controller.random.choice(BROKER_IDS)
     set_replica(request, controller.version(ApiKey.FETCH), replica_id)
@@ -538,13 +575,15 @@ async def observer(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FET-19", Level.MUST, "a LastFetchedEpoch that the leader's log lacks gets a DivergingEpoch or SnapshotId",
+    "C-FET-19",
+    Level.MUST,
+    "a LastFetchedEpoch that the leader's log lacks gets a DivergingEpoch or SnapshotId",
     rule="When a Fetch above offset 0 has a LastFetchedEpoch that neither the quorum leader's log nor its snapshot "
     "has, the leader must return no records, but a DivergingEpoch or a SnapshotId.",
     apis="Fetch v13+",
     source="ReplicatedLog.validateOffsetAndEpoch",
     mutant=on("Fetch", change={"responses": {"partitions": {"diverging_epoch": {"epoch": -1}}}}),
-)  # fmt: skip
+)
 async def epoch_without_records(controller: Controller) -> None:
     end, epoch = await log_end(controller)
     lacking = [0]
@@ -559,13 +598,15 @@ async def epoch_without_records(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FET-20", Level.MUST, "DivergingEpoch has the end offset of an earlier epoch that the replica has overrun",
+    "C-FET-20",
+    Level.MUST,
+    "DivergingEpoch has the end offset of an earlier epoch that the replica has overrun",
     rule="When a replica's log goes beyond the end of an earlier epoch, DivergingEpoch must have that epoch and the "
     "offset at which the quorum leader's next epoch begins.",
     apis="Fetch v13+",
     source="ReplicatedLog.validateOffsetAndEpoch",
     mutant=on("Fetch", change={"responses": {"partitions": {"diverging_epoch": {"end_offset": 1}}}}),
-)  # fmt: skip
+)
 async def diverging_epoch(controller: Controller) -> None:
     (log_end_offset, epoch), is_checked = await log_end(controller), False
     for earlier in earlier_epochs(epoch)[:-1]:

@@ -66,14 +66,16 @@ async def followers(controller: Controller) -> list[Send]:
 
 
 @GROUP.case(
-    "C-FOL-01", Level.MUST, "a follower responds to the requests of brokers with NOT_CONTROLLER",
+    "C-FOL-01",
+    Level.MUST,
+    "a follower responds to the requests of brokers with NOT_CONTROLLER",
     rule="A controller that does not lead must reject BrokerRegistration, BrokerHeartbeat, AlterPartition, "
     "AllocateProducerIds and UnregisterBroker with a top-level NOT_CONTROLLER.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, DescribeQuorum, AlterPartition, AllocateProducerIds, "
     "UnregisterBroker",
     source="ControllerApisTest.testAllocateProducerIdsReturnsNotController",
     mutant=on("BrokerHeartbeat", change={"error_code": "STALE_BROKER_EPOCH"}),
-)  # fmt: skip
+)
 async def brokers(controller: Controller) -> None:
     senders = await followers(controller)
     (known,), unknown = await controller.live_brokers(1), await controller.broker()
@@ -127,13 +129,15 @@ async def _admin_requests(controller: Controller) -> list[tuple[Message, int]]:
 
 
 @GROUP.case(
-    "C-FOL-02", Level.MUST, "a follower responds to topic and config changes with NOT_CONTROLLER in each entry",
+    "C-FOL-02",
+    Level.MUST,
+    "a follower responds to topic and config changes with NOT_CONTROLLER in each entry",
     rule="A controller that does not lead must reject CreateTopics, DeleteTopics and IncrementalAlterConfigs with "
     "NOT_CONTROLLER in the result of each topic or resource.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, DescribeQuorum, IncrementalAlterConfigs, DeleteTopics v6+",
     source="ControllerApisTest.testDeleteTopicsReturnsNotController",
     mutant=on("CreateTopics", change={"topics": {"error_code": "INVALID_REPLICATION_FACTOR"}}),
-)  # fmt: skip
+)
 async def topics(controller: Controller) -> None:
     for send, (request, version) in product(await followers(controller), await _admin_requests(controller)):
         codes = error_codes_in(await send(request, version))
@@ -141,13 +145,15 @@ async def topics(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FOL-03", Level.MUST, "a follower responds to Fetch with NOT_LEADER_OR_FOLLOWER and CurrentLeader",
+    "C-FOL-03",
+    Level.MUST,
+    "a follower responds to Fetch with NOT_LEADER_OR_FOLLOWER and CurrentLeader",
     rule="A follower controller must reject a Fetch with NOT_LEADER_OR_FOLLOWER for the partition, and name the leader "
     "and its epoch in CurrentLeader.",
     apis="DescribeQuorum, Fetch v13+",
     source="KafkaRaftClient.validateLeaderOnlyRequest",
     mutant=on("Fetch", change={"responses": {"partitions": {"error_code": "NONE"}}}),
-)  # fmt: skip
+)
 async def fetch(controller: Controller) -> None:
     quorum = await describe(controller)
     epoch, end = quorum.leader_epoch, quorum.high_watermark
@@ -160,13 +166,15 @@ async def fetch(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FOL-04", Level.MUST, "DescribeQuorum finds exactly one leader among the controllers",
+    "C-FOL-04",
+    Level.MUST,
+    "DescribeQuorum finds exactly one leader among the controllers",
     rule="In a stable quorum, the controllers that respond to DescribeQuorum without an error must all name the same "
     "leader and epoch, and at least one controller must respond without an error.",
     apis="DescribeQuorum",
     source="KafkaRaftClient.handleDescribeQuorumRequest",
     mutant=on("DescribeQuorum", change={"topics": {"partitions": {"error_code": "NONE", "leader_epoch": 1000}}}),
-)  # fmt: skip
+)
 async def one_leader(controller: Controller) -> None:
     controllers = await addressed(controller)
     for _ in range(REPEATED):
@@ -180,13 +188,15 @@ async def one_leader(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FOL-05", Level.SHOULD, "a follower responds to FetchSnapshot with NOT_LEADER_OR_FOLLOWER and CurrentLeader",
+    "C-FOL-05",
+    Level.SHOULD,
+    "a follower responds to FetchSnapshot with NOT_LEADER_OR_FOLLOWER and CurrentLeader",
     rule="A follower controller should reject a FetchSnapshot with NOT_LEADER_OR_FOLLOWER for the partition, and name "
     "the leader and its epoch in CurrentLeader.",
     apis="DescribeQuorum, FetchSnapshot",
     source="KafkaRaftClientSnapshotTest.testFetchSnapshotRequestAsFollower",
     mutant=on("FetchSnapshot", change={"error_code": "UNKNOWN_SERVER_ERROR"}),
-)  # fmt: skip
+)
 async def fetch_snapshot(controller: Controller) -> None:
     quorum = await describe(controller)
     for send in await followers(controller):
@@ -198,13 +208,15 @@ async def fetch_snapshot(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FOL-06", Level.MUST, "a follower responds to an Envelope with NOT_CONTROLLER in the outer response",
+    "C-FOL-06",
+    Level.MUST,
+    "a follower responds to an Envelope with NOT_CONTROLLER in the outer response",
     rule="A controller that does not lead must put NOT_CONTROLLER into the Envelope response itself, not the response "
     "inside, so that the broker retries at the active controller.",
     apis="CreateTopics, DescribeQuorum, Envelope",
     source="RequestChannel.shouldReturnNotController",
     mutant=on("Envelope", change={"error_code": "NONE"}),
-)  # fmt: skip
+)
 async def forwarded(controller: Controller) -> None:
     senders, samples = await followers(controller), Samples(controller)
     creation = CreateTopicsRequestData([topic(controller.topic_name())])

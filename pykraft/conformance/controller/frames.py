@@ -58,11 +58,13 @@ async def _mixed_requests(controller: Controller) -> list[tuple[Message, int]]:
 
 
 @GROUP.case(
-    "C-FRM-01", Level.MUST, "a request that arrives one byte at a time gets a response",
+    "C-FRM-01",
+    Level.MUST,
+    "a request that arrives one byte at a time gets a response",
     rule="A controller must assemble a request from any number of TCP segments, even single bytes, and respond to it.",
     source="NetworkReceive.readFrom",
     mutant=on("ApiVersions", close=True),
-)  # fmt: skip
+)
 async def byte_by_byte(controller: Controller) -> None:
     connection, request = await controller.connect(), ApiVersionsRequestData()
     first, second, third = (framed(connection.encode(request, 0)) for _ in range(3))
@@ -89,12 +91,14 @@ async def _expect_in_order(
 
 
 @GROUP.case(
-    "C-FRM-02", Level.MUST, "pipelined requests get their responses in order",
+    "C-FRM-02",
+    Level.MUST,
+    "pipelined requests get their responses in order",
     rule="When a client writes several requests without waiting, the controller must respond to all of them in the "
     "order in which they arrived.",
     source="SocketServer.processCompletedReceives",
     mutant=on("ApiVersions", nth=5, close=True),
-)  # fmt: skip
+)
 async def pipelined(controller: Controller) -> None:
     requests = await _mixed_requests(controller)
     await _expect_in_order(controller, requests, controller.random.sample(range(1, 1000), REQUESTS_AT_ONCE))
@@ -107,12 +111,14 @@ async def pipelined(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FRM-03", Level.MUST, "the response echoes any CorrelationId, also a negative one",
+    "C-FRM-03",
+    Level.MUST,
+    "the response echoes any CorrelationId, also a negative one",
     rule="A response must have the CorrelationId of its request, for every 32-bit value, including 0 and negative "
     "ones.",
     source="RequestHeader.toResponseHeader",
     mutant=on("ApiVersions", nth=2, close=True),
-)  # fmt: skip
+)
 async def correlation_ids(controller: Controller) -> None:
     connection = await controller.connect()
     for (request, version), correlation_id in product(await _mixed_requests(controller), CORRELATION_IDS):
@@ -122,12 +128,14 @@ async def correlation_ids(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FRM-04", Level.SHOULD, "a negative frame size closes that connection and no other",
+    "C-FRM-04",
+    Level.SHOULD,
+    "a negative frame size closes that connection and no other",
     rule="When a frame's size prefix is negative, the controller should close that connection and keep serving its "
     "other connections.",
     source="NetworkReceive.readFrom",
     mutant=KEEPS_OPEN,
-)  # fmt: skip
+)
 async def negative_length(controller: Controller) -> None:
     for length in (-1, -(2**31)):
         connection, other = await controller.connect(), await controller.connect()
@@ -137,32 +145,38 @@ async def negative_length(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FRM-05", Level.SHOULD, "a frame size above socket.request.max.bytes closes the connection at once",
+    "C-FRM-05",
+    Level.SHOULD,
+    "a frame size above socket.request.max.bytes closes the connection at once",
     rule="When a frame's size prefix exceeds socket.request.max.bytes, 100 MiB by default, the controller should close "
     "the connection without waiting for the bytes.",
     source="NetworkReceive.readFrom",
     mutant=KEEPS_OPEN,
-)  # fmt: skip
+)
 async def too_long(controller: Controller) -> None:
     await closes(controller, struct.pack(">i", FRAME_BYTES_MAX + 1))
 
 
 @GROUP.case(
-    "C-FRM-06", Level.KAFKA, "an empty frame closes the connection",
+    "C-FRM-06",
+    Level.KAFKA,
+    "an empty frame closes the connection",
     rule="Kafka's controller closes a connection that sends a frame of size 0.",
     source="RequestHeader.parse",
     mutant=KEEPS_OPEN,
-)  # fmt: skip
+)
 async def empty(controller: Controller) -> None:
     await closes(controller, framed(b""))
 
 
 @GROUP.case(
-    "C-FRM-07", Level.SHOULD, "a truncated request header closes the connection",
+    "C-FRM-07",
+    Level.SHOULD,
+    "a truncated request header closes the connection",
     rule="When a frame ends inside the request header, the controller should close the connection without a response.",
     source="EdgeCaseRequestTest.testMalformedHeaderRequest",
     mutant=KEEPS_OPEN,
-)  # fmt: skip
+)
 async def half_a_header(controller: Controller) -> None:
     connection = await controller.connect()
     await connection.send_bytes(framed(connection.encode(ApiVersionsRequestData(), 0)[:6]))
@@ -170,12 +184,14 @@ async def half_a_header(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FRM-08", Level.SHOULD, "EOF inside a frame closes the connection without a response",
+    "C-FRM-08",
+    Level.SHOULD,
+    "EOF inside a frame closes the connection without a response",
     rule="When a client closes its side of the connection before a frame is complete, the controller should close the "
     "connection without handling the partial request.",
     source="NetworkReceive.readFrom",
     mutant=KEEPS_OPEN,
-)  # fmt: skip
+)
 async def unfinished(controller: Controller) -> None:
     connection = await controller.connect()
     request = connection.encode(ApiVersionsRequestData(), 0)
@@ -185,24 +201,28 @@ async def unfinished(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FRM-09", Level.SHOULD, "HTTP or a TLS handshake on a PLAINTEXT listener closes the connection",
+    "C-FRM-09",
+    Level.SHOULD,
+    "HTTP or a TLS handshake on a PLAINTEXT listener closes the connection",
     rule="When an HTTP request or a TLS ClientHello arrives on a plaintext listener, the controller should close the "
     "connection: both read as an oversized frame.",
     source="NetworkReceive.readFrom",
     mutant=KEEPS_OPEN,
-)  # fmt: skip
+)
 async def other_protocols(controller: Controller) -> None:
     for data in (HTTP, TLS_CLIENT_HELLO):
         await closes(controller, data)
 
 
 @GROUP.case(
-    "C-FRM-10", Level.MUST, "a request pipelined behind a waiting Fetch gets its response after the Fetch",
+    "C-FRM-10",
+    Level.MUST,
+    "a request pipelined behind a waiting Fetch gets its response after the Fetch",
     rule="A request that follows a waiting Fetch on the same connection must get its response after that of the Fetch.",
     apis="Fetch v13+",
     source="SocketServer.processCompletedReceives",
     mutant=on("ApiVersions", close=True),
-)  # fmt: skip
+)
 async def behind_a_fetch(controller: Controller) -> None:
     version = controller.version(ApiKey.FETCH)
     parked, prompt = await fetch_at_end(controller, PARKED_MS), await fetch_at_end(controller)
@@ -222,13 +242,15 @@ async def behind_a_fetch(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FRM-11", Level.MUST, "connections that are reset during a waiting Fetch do not affect other clients",
+    "C-FRM-11",
+    Level.MUST,
+    "connections that are reset during a waiting Fetch do not affect other clients",
     rule="When clients reset their connections while their Fetch requests wait for records, the controller must keep "
     "accepting connections and handling heartbeats.",
     apis="BrokerRegistration, BrokerHeartbeat, Fetch v13+",
     source="SocketServer.processDisconnected",
     mutant=on("BrokerHeartbeat", nth=2, close=True),
-)  # fmt: skip
+)
 async def lost_connections(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     connections = [await controller.connect() for _ in range(LOST_CONNECTIONS)]
@@ -246,13 +268,15 @@ async def lost_connections(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FRM-12", Level.SHOULD, "a client that never reads its responses does not block other clients",
+    "C-FRM-12",
+    Level.SHOULD,
+    "a client that never reads its responses does not block other clients",
     rule="A client that sends requests and never reads the responses should not keep the controller from handling "
     "heartbeats on other connections.",
     apis="BrokerRegistration, BrokerHeartbeat, Fetch v13+",
     source="SocketServer.processCompletedReceives",
     mutant=on("BrokerHeartbeat", nth=2, close=True),
-)  # fmt: skip
+)
 async def reads_nothing(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     fetch = fetch_request(controller.log.leader_epoch, 0, 0)
@@ -264,12 +288,14 @@ async def reads_nothing(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FRM-13", Level.SHOULD, "a client that half-closes its connection still gets its response",
+    "C-FRM-13",
+    Level.SHOULD,
+    "a client that half-closes its connection still gets its response",
     rule="When a client sends a whole request and then closes its side of the connection, the controller should still "
     "send the response.",
     source="SocketServer.processCompletedReceives",
     mutant=on("ApiVersions", close=True),
-)  # fmt: skip
+)
 async def half_closed(controller: Controller) -> None:
     connection = await controller.connect()
     await connection.send_bytes(framed(connection.encode(ApiVersionsRequestData(), 0)))
@@ -278,12 +304,14 @@ async def half_closed(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-FRM-14", Level.MUST, "a request of 1 MiB gets a response",
+    "C-FRM-14",
+    Level.MUST,
+    "a request of 1 MiB gets a response",
     rule="A controller must accept a request of 1 MiB, and respond to it as to a small one.",
     apis="BrokerHeartbeat",
     source="NetworkReceive.readFrom",
     mutant=on("BrokerHeartbeat", close=True),
-)  # fmt: skip
+)
 async def large(controller: Controller) -> None:
     connection, version = await controller.connect(), controller.version(ApiKey.BROKER_HEARTBEAT)
     heartbeat = (await controller.broker()).heartbeat_request()

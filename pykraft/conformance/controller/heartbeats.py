@@ -62,13 +62,15 @@ def _leaders(state: PartitionRegistration) -> str:
 
 
 @GROUP.case(
-    "C-HB-01", Level.MUST, "a heartbeat of an unregistered broker gets STALE_BROKER_EPOCH",
+    "C-HB-01",
+    Level.MUST,
+    "a heartbeat of an unregistered broker gets STALE_BROKER_EPOCH",
     rule="A controller must reject the heartbeat of a broker that is not registered. The response should have "
     "STALE_BROKER_EPOCH and IsFenced.",
     apis="BrokerHeartbeat",
     source="ClusterControlManager.checkBrokerEpoch",
     mutant=on("BrokerHeartbeat", change={"error_code": "NONE"}),
-)  # fmt: skip
+)
 async def not_registered(controller: Controller) -> None:
     for (broker_id, epoch), wish in product((await unregistered_senders(controller)).values(), WISHES):
         request = BrokerHeartbeatRequestData(broker_id, epoch, CAUGHT_UP_OFFSET, **wish)
@@ -76,13 +78,15 @@ async def not_registered(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-HB-02", Level.MUST, "a heartbeat with a wrong BrokerEpoch gets STALE_BROKER_EPOCH",
+    "C-HB-02",
+    Level.MUST,
+    "a heartbeat with a wrong BrokerEpoch gets STALE_BROKER_EPOCH",
     rule="A controller must reject a heartbeat whose BrokerEpoch is lower or higher than that of the registration. "
     "The error should be STALE_BROKER_EPOCH.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="ClusterControlManager.checkBrokerEpoch",
     mutant=on("BrokerHeartbeat", change={"error_code": "NONE"}),
-)  # fmt: skip
+)
 async def another_epoch(controller: Controller) -> None:
     for broker, wish in product(await registered_brokers(controller), WISHES):
         requests = {
@@ -98,13 +102,15 @@ async def _expect_stays_fenced(controller: Controller, request: Message, *, is_c
 
 
 @GROUP.case(
-    "C-HB-03", Level.MUST, "a broker stays fenced until CurrentMetadataOffset reaches its registration",
+    "C-HB-03",
+    Level.MUST,
+    "a broker stays fenced until CurrentMetadataOffset reaches its registration",
     rule="While a fenced broker's CurrentMetadataOffset is below the offset of its registration record, the controller "
     "must keep it fenced and respond without IsCaughtUp.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="BrokerHeartbeatManagerTest.testCalculateNextBrokerState",
     mutant=on("BrokerHeartbeat", change={"is_fenced": False}),
-)  # fmt: skip
+)
 async def behind(controller: Controller) -> None:
     for broker in await fenced_brokers(controller):
         for offset, want_fence in product((broker.epoch - 1, 0, -1), (False, True)):
@@ -113,13 +119,15 @@ async def behind(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-HB-04", Level.MUST, "a broker that has caught up stays fenced while it sends WantFence",
+    "C-HB-04",
+    Level.MUST,
+    "a broker that has caught up stays fenced while it sends WantFence",
     rule="When a fenced broker has caught up but sends WantFence, the controller must respond with IsCaughtUp and keep "
     "it fenced.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="BrokerHeartbeatManagerTest.testCalculateNextBrokerState",
     mutant=on("BrokerHeartbeat", change={"is_caught_up": False}),
-)  # fmt: skip
+)
 async def wants_to_wait(controller: Controller) -> None:
     for broker in await fenced_brokers(controller):
         for offset in CAUGHT_UP_OFFSET, broker.epoch, broker.epoch + 1:
@@ -128,13 +136,15 @@ async def wants_to_wait(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-HB-05", Level.MUST, "a broker is unfenced once CurrentMetadataOffset reaches its registration",
+    "C-HB-05",
+    Level.MUST,
+    "a broker is unfenced once CurrentMetadataOffset reaches its registration",
     rule="A controller must unfence a broker whose heartbeat has no WantFence and a CurrentMetadataOffset at or above "
     "the offset of its registration record.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="ReplicationControlManager.processBrokerHeartbeat",
     mutant=on("BrokerHeartbeat", change_request={"current_metadata_offset": 0}),
-)  # fmt: skip
+)
 async def caught_up(controller: Controller) -> None:
     for ahead_by in 0, 1:
         for broker in await fenced_brokers(controller):
@@ -145,13 +155,15 @@ async def caught_up(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-HB-06", Level.KAFKA, "an unfenced broker is not fenced for a low CurrentMetadataOffset",
+    "C-HB-06",
+    Level.KAFKA,
+    "an unfenced broker is not fenced for a low CurrentMetadataOffset",
     rule="When an unfenced broker reports a CurrentMetadataOffset below its registration, Kafka's controller responds "
     "without IsCaughtUp but does not fence it.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="BrokerHeartbeatManager.calculateNextBrokerState",
     mutant=on("BrokerHeartbeat", nth=2, change={"is_fenced": True}),
-)  # fmt: skip
+)
 async def falls_behind(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     response = await broker.heartbeat(current_metadata_offset=0)
@@ -159,13 +171,15 @@ async def falls_behind(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-HB-07", Level.MUST, "WantFence fences an active broker, and a heartbeat without it unfences the broker",
+    "C-HB-07",
+    Level.MUST,
+    "WantFence fences an active broker, and a heartbeat without it unfences the broker",
     rule="A controller must fence an unfenced broker that sends WantFence, unfence it at its next heartbeat without "
     "WantFence, and write both to the log.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="BrokerHeartbeatManager.calculateNextBrokerState",
     mutant=NOT_FENCED,
-)  # fmt: skip
+)
 async def fenced_and_back(controller: Controller) -> None:
     broker, other = await controller.live_brokers(2)
     if controller.is_varied:
@@ -196,12 +210,14 @@ async def _responses_of_a_life(broker: Broker, version: int) -> dict[str, object
 
 
 @GROUP.case(
-    "C-HB-08", Level.MUST, "every version of BrokerHeartbeat gets the same response",
+    "C-HB-08",
+    Level.MUST,
+    "every version of BrokerHeartbeat gets the same response",
     rule="A controller must treat a heartbeat alike in every version of BrokerHeartbeat that it lists.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="ControllerApis.handleBrokerHeartBeatRequest",
     mutant=on("BrokerHeartbeat", version=0, change={"is_caught_up": False}),
-)  # fmt: skip
+)
 async def each_version(controller: Controller) -> None:
     versions = controller.each_version(ApiKey.BROKER_HEARTBEAT)
     broker, *others = await controller.brokers(live=1, fenced=len(versions))
@@ -214,13 +230,15 @@ async def each_version(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-HB-09", Level.MUST, "fencing a partition leader elects another ISR member",
+    "C-HB-09",
+    Level.MUST,
+    "fencing a partition leader elects another ISR member",
     rule="When it fences the leader of a partition, a controller must remove that broker from the ISR, elect another "
     "ISR member, and increase the leader epoch by one.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ReplicationControlManager.handleBrokerFenced",
     mutant=NOT_FENCED,
-)  # fmt: skip
+)
 async def leader_is_fenced(controller: Controller) -> None:
     first, second = await controller.live_brokers(2)
     await share_partitions(controller, first, second)
@@ -239,13 +257,15 @@ async def _expect_leaderless(partition: Partition, *candidates: Broker) -> None:
 
 
 @GROUP.case(
-    "C-HB-10", Level.MUST, "fencing the last replica leaves no leader, and keeps that replica in the ISR or ELR",
+    "C-HB-10",
+    Level.MUST,
+    "fencing the last replica leaves no leader, and keeps that replica in the ISR or ELR",
     rule="When it fences the last ISR member of a partition, a controller must set the leader to -1 and keep that "
     "replica in the ISR or among the eligible leader replicas.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="PartitionChangeBuilder.build",
     mutant=NOT_FENCED,
-)  # fmt: skip
+)
 async def last_replica_is_fenced(controller: Controller) -> None:
     broker, partitions = await last_member_partitions(controller)
     for _ in range(2):
@@ -256,13 +276,15 @@ async def last_replica_is_fenced(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-HB-11", Level.MUST, "the last replica of a leaderless partition becomes leader when it is unfenced",
+    "C-HB-11",
+    Level.MUST,
+    "the last replica of a leaderless partition becomes leader when it is unfenced",
     rule="When it unfences the last ISR member of a leaderless partition, a controller must make that broker the "
     "leader and increase the leader epoch by one.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ReplicationControlManager.handleBrokerUnfenced",
     mutant=on("BrokerHeartbeat", nth=3, change_request={"want_fence": True}),
-)  # fmt: skip
+)
 async def back_to_lead(controller: Controller) -> None:
     broker, partitions = await last_member_partitions(controller)
     for restarts in False, controller.is_varied:
@@ -276,13 +298,15 @@ async def back_to_lead(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-HB-12", Level.SHOULD, "heartbeats get responses while CreateTopics creates 1000 partitions",
+    "C-HB-12",
+    Level.SHOULD,
+    "heartbeats get responses while CreateTopics creates 1000 partitions",
     rule="A controller should keep brokers unfenced and handle their heartbeats while it creates a topic with 1000 "
     "partitions.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics",
     source="QuorumController.processBrokerHeartbeat; KAFKA-15019",
     mutant=on("BrokerHeartbeat", nth=4, change={"is_fenced": True}),
-)  # fmt: skip
+)
 async def during_topic_creation(controller: Controller) -> None:
     brokers = await controller.live_brokers(3)
     topic = CreatableTopic(controller.topic_name(), MANY_PARTITIONS, 1)
@@ -295,13 +319,16 @@ async def during_topic_creation(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-HB-13", Level.KAFKA, "a broker whose log directories are all cordoned gets no new replicas",
+    "C-HB-13",
+    Level.KAFKA,
+    "a broker whose log directories are all cordoned gets no new replicas",
     rule="Kafka's controller places no new replica on a broker whose heartbeat lists all of its log directories in "
     "CordonedLogDirs.",
     apis="BrokerRegistration, BrokerHeartbeat v2+, CreateTopics, Fetch v13+",
-    source="ReplicationControlManager.processBrokerHeartbeat; KIP-1066", since="4.3",
+    source="ReplicationControlManager.processBrokerHeartbeat; KIP-1066",
+    since="4.3",
     mutant=on("BrokerHeartbeat", change_request={"cordoned_log_dirs": None}),
-)  # fmt: skip
+)
 async def cordoned(controller: Controller) -> None:
     if not (await controller.image()).metadata_version.is_cordoned_log_dirs_supported:
         raise SkippedError("metadata.version is below 4.3")
@@ -321,12 +348,14 @@ async def cordoned(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-HB-14", Level.SHOULD, "heartbeats that change no state write no metadata records",
+    "C-HB-14",
+    Level.SHOULD,
+    "heartbeats that change no state write no metadata records",
     rule="A controller should write no metadata record for a heartbeat that changes nothing about the broker.",
     apis="BrokerRegistration, BrokerHeartbeat, Fetch v13+",
     source="ReplicationControlManager.processBrokerHeartbeat",
     mutant=on("BrokerHeartbeat", nth=5, change_request={"want_fence": True}),
-)  # fmt: skip
+)
 async def nothing_new(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     before = await controller.registration(broker)
@@ -343,13 +372,15 @@ def _is_about(record: object, broker_id: int) -> bool:
 
 
 @GROUP.case(
-    "C-HB-15", Level.MUST, "a partition whose replicas are fenced concurrently gets a leader when they are unfenced",
+    "C-HB-15",
+    Level.MUST,
+    "a partition whose replicas are fenced concurrently gets a leader when they are unfenced",
     rule="When all replicas of a partition are fenced at the same time, a controller must keep one replica in the ISR "
     "or among the eligible leader replicas, and elect that replica when the brokers are unfenced.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ReplicationControlManager.handleBrokerFenced",
     mutant=NOT_FENCED,
-)  # fmt: skip
+)
 async def fenced_together(controller: Controller) -> None:
     brokers = await controller.live_brokers(3 if controller.is_varied else 2)
     partitions = [await new_partition(controller, *replicas) for replicas in (brokers, brokers[::-1])]
@@ -366,13 +397,15 @@ async def fenced_together(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-HB-16", Level.MUST, "CreateTopics concurrent with fencing the first replica makes the second one leader",
+    "C-HB-16",
+    Level.MUST,
+    "CreateTopics concurrent with fencing the first replica makes the second one leader",
     rule="When a topic is created while its first replica is being fenced, the second replica must end up as the "
     "leader, whichever request the controller handles first.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ReplicationControlManager.createTopic",
     mutant=NOT_FENCED,
-)  # fmt: skip
+)
 async def created_meanwhile(controller: Controller) -> None:
     brokers = await controller.live_brokers(3 if controller.is_varied else 2)
     first, second, *_ = brokers

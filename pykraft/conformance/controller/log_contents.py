@@ -98,9 +98,11 @@ async def expect_regular(controller: Controller, *kinds: Irregularity) -> None:
         rows.append(Comparison(kind.field, kind.regular, actual, kind in log.irregularities))
     if found := {row.field: row for row in rows if row.differs}:
         raise FailedError(
-            {field: row.expected for field, row in found.items()}, {field: row.actual for field, row in found.items()},
-            rows=rows, cause=f"the metadata log is irregular: {joined(list(found))}",
-        )  # fmt: skip
+            {field: row.expected for field, row in found.items()},
+            {field: row.actual for field, row in found.items()},
+            rows=rows,
+            cause=f"the metadata log is irregular: {joined(list(found))}",
+        )
 
 
 async def records_of(controller: Controller) -> list[Record]:
@@ -131,13 +133,15 @@ async def wait_for_record(controller: Controller, kind: type[Message]) -> None:
 
 
 @GROUP.case(
-    "C-LOG-01", Level.MUST, "every batch and record can be decoded, and their offsets are contiguous",
+    "C-LOG-01",
+    Level.MUST,
+    "every batch and record can be decoded, and their offsets are contiguous",
     rule="Every batch of the metadata log must have magic 2, a correct CRC and records that decode. It must begin at "
     "the offset after the previous batch, and its leader epoch must not be lower.",
     apis="Fetch v13+",
     source="DefaultRecordBatch.ensureValid; RecordsIterator.readBatch",
     mutant=on("Fetch", corrupt="crc"),
-)  # fmt: skip
+)
 async def can_be_read(controller: Controller) -> None:
     require(await records_of(controller), "metadata log", "records", "none")
 
@@ -151,13 +155,15 @@ def _leader_in(value: bytes) -> int:
 
 
 @GROUP.case(
-    "C-LOG-03", Level.SHOULD, "every leader epoch begins with a LeaderChangeMessage",
+    "C-LOG-03",
+    Level.SHOULD,
+    "every leader epoch begins with a LeaderChangeMessage",
     rule="The first batch of each leader epoch should be a control batch that begins with a LeaderChangeMessage "
     "naming that epoch's leader.",
     apis="Fetch v13+",
     source="LeaderState.appendStartOfEpochControlRecords",
     mutant=log_with(NoOpRecord()),
-)  # fmt: skip
+)
 async def leader_changes(controller: Controller) -> None:
     await controller.log.read()
     log, leaders = controller.log, dict[int, int]()
@@ -201,13 +207,15 @@ async def _beginnings(controller: Controller) -> list[Sequence[Record]]:
 
 
 @GROUP.case(
-    "C-LOG-04", Level.MUST, "the first metadata record is the FeatureLevelRecord of metadata.version",
+    "C-LOG-04",
+    Level.MUST,
+    "the first metadata record is the FeatureLevelRecord of metadata.version",
     rule="The first metadata record of a log or snapshot must be the FeatureLevelRecord of metadata.version. Only a "
     "BeginTransactionRecord may precede it.",
     apis="Fetch v13+",
     source="ActivationRecordsGenerator.recordsForEmptyLog",
     mutant=log_with(NoOpRecord()),
-)  # fmt: skip
+)
 async def begins_with_version(controller: Controller) -> None:
     for records in await _beginnings(controller):
         messages = [each.message for each in records[:2]]
@@ -220,13 +228,15 @@ async def begins_with_version(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-LOG-05", Level.MUST, "the current epoch gets a metadata record, which brokers wait for to catch up",
+    "C-LOG-05",
+    Level.MUST,
+    "the current epoch gets a metadata record, which brokers wait for to catch up",
     rule="A quorum leader must commit a metadata record in its epoch even when nothing happens. A starting Kafka "
     "broker publishes no metadata while the log has only control records.",
     apis="Fetch v13+",
     source="MetadataLoader.stillNeedToCatchUp",
     mutant=EMPTY,
-)  # fmt: skip
+)
 async def follows_on_the_leader(controller: Controller) -> None:
     await controller.log.read()
     if not controller.log.records or controller.log.records[-1].epoch < controller.quorum.leader_epoch:
@@ -234,13 +244,15 @@ async def follows_on_the_leader(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-LOG-06", Level.MUST, "no record type or version is newer than the finalized metadata.version",
+    "C-LOG-06",
+    Level.MUST,
+    "no record type or version is newer than the finalized metadata.version",
     rule="The log must have no record type or record version that the Kafka release of the finalized metadata.version "
     "cannot read.",
     apis="Fetch v13+",
     source="MetadataVersion.registerBrokerRecordVersion; MetadataVersion.partitionRecordVersion",
     mutant=log_with(FeatureLevelRecord(FEATURE_NAME, MetadataVersion.IBP_3_4_IV0), RegisterControllerRecord()),
-)  # fmt: skip
+)
 async def versions(controller: Controller) -> None:
     level = None
     for record in await records_of(controller):
@@ -262,14 +274,16 @@ def _record_versions(level: MetadataVersion) -> Mapping[str, tuple[int, int]]:
 
 
 @GROUP.case(
-    "C-LOG-07", Level.MUST, "the topics of one CreateTopics are in one batch, each with its partitions in order",
+    "C-LOG-07",
+    Level.MUST,
+    "the topics of one CreateTopics are in one batch, each with its partitions in order",
     rule="The topics of one CreateTopics request must be written in one batch, each with its PartitionRecords in the "
     "order of their indexes, with both epochs 0, and with every replica in the ISR whose broker is neither fenced nor "
     "shutting down.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ReplicationControlManager.createTopics",
     mutant=EMPTY,
-)  # fmt: skip
+)
 async def created_together(controller: Controller) -> None:
     a, b, fenced = await controller.brokers(live=2, fenced=1)
     inactive = [fenced]
@@ -323,13 +337,16 @@ def _expect_initial_state(partition: PartitionRecord, image: MetadataImage) -> N
 
 
 @GROUP.case(
-    "C-LOG-08", Level.MUST, "every BeginTransactionRecord is followed by the end or abort of the transaction",
+    "C-LOG-08",
+    Level.MUST,
+    "every BeginTransactionRecord is followed by the end or abort of the transaction",
     rule="Every BeginTransactionRecord must soon be followed by an EndTransactionRecord or AbortTransactionRecord, "
     "because brokers apply nothing in between.",
     apis="Fetch v13+",
-    source="MetadataBatchLoader.replay; KIP-868", since="3.6",
+    source="MetadataBatchLoader.replay; KIP-868",
+    since="3.6",
     mutant=log_with(BeginTransactionRecord("never ends")),
-)  # fmt: skip
+)
 async def transactions(controller: Controller) -> None:
     await records_of(controller)
     await controller.repeat(controller.log.read, lambda _: not controller.log.image.in_transaction)
@@ -343,13 +360,15 @@ async def transactions(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-LOG-09", Level.MUST, "every partition leader is in the ISR, and every ISR member is a replica",
+    "C-LOG-09",
+    Level.MUST,
+    "every partition leader is in the ISR, and every ISR member is a replica",
     rule="After every PartitionRecord and PartitionChangeRecord, the partition's leader must be -1 or in the ISR, and "
     "every ISR member must be a replica.",
     apis="Fetch v13+",
     source="PartitionChangeBuilder.tryElection; ReplicationControlManager.validateAlterPartitionData",
     mutant=log_with(TopicRecord("t", bytes(16)), PartitionRecord(replicas=[1, 2], isr=[1], leader=2)),
-)  # fmt: skip
+)
 async def leaders_in_sync(controller: Controller) -> None:
     image = MetadataImage()
     for record in await records_of(controller):
@@ -372,13 +391,15 @@ async def leaders_in_sync(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-LOG-10", Level.MUST, "records refer only to existing topics, partitions, brokers and broker epochs",
+    "C-LOG-10",
+    Level.MUST,
+    "records refer only to existing topics, partitions, brokers and broker epochs",
     rule="A record must refer only to topics, partitions and brokers that earlier records have created, and to a "
     "broker only with its registered epoch.",
     apis="Fetch v13+",
     source="ClusterControlManager.replayRegistrationChange",
     mutant=log_with(RegisterBrokerRecord(broker_id=1, broker_epoch=5), FenceBrokerRecord(1, 4)),
-)  # fmt: skip
+)
 async def known_to_the_log(controller: Controller) -> None:
     await expect_regular(controller, Irregularity.REPLAY)
     log, epochs, topics = controller.log, dict[int, int](), set[str]()
@@ -403,13 +424,15 @@ async def known_to_the_log(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-LOG-11", Level.KAFKA, "an idle controller writes a NoOpRecord periodically",
+    "C-LOG-11",
+    Level.KAFKA,
+    "an idle controller writes a NoOpRecord periodically",
     rule="An idle Kafka controller appends a NoOpRecord every metadata.max.idle.interval.ms, which is 500 ms by "
     "default.",
     apis="Fetch v13+",
     source="QuorumControllerTest.testNoOpRecordWriteAfterTimeout",
     mutant=EMPTY,
-)  # fmt: skip
+)
 async def idle(controller: Controller) -> None:
     if await records_of(controller) and not controller.log.image.metadata_version.is_no_op_record_supported:
         raise SkippedError("metadata.version is below 3.3-IV1")
@@ -417,13 +440,15 @@ async def idle(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-LOG-12", Level.MUST, "committed batches are unchanged when they are fetched again",
+    "C-LOG-12",
+    Level.MUST,
+    "committed batches are unchanged when they are fetched again",
     rule="A batch below the high watermark must have the same offset, leader epoch, timestamps and CRC whenever it is "
     "fetched.",
     apis="Fetch v13+",
     source="KafkaMetadataLog.read",
     mutant=on("Fetch", nth=2, corrupt="epoch"),
-)  # fmt: skip
+)
 async def read_again(controller: Controller) -> None:
     await controller.log.read()
     log = controller.log
@@ -450,26 +475,30 @@ async def read_again(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-LOG-13", Level.MUST, "no record has a timestamp delta or headers, and no metadata record has a key",
+    "C-LOG-13",
+    Level.MUST,
+    "no record has a timestamp delta or headers, and no metadata record has a key",
     rule="Every record of the metadata log must have a timestamp delta of 0 and no headers, and only control records "
     "may have a key. Kafka's brokers cannot read any other log.",
     apis="Fetch v13+",
     source="RecordsIterator.readRecord; RecordsIterator.decodeDataRecord",
     mutant=log_with(NoOpRecord(), byte=TIMESTAMP_DELTA_AT, value=2),
-)  # fmt: skip
+)
 async def accepted_by_kafka(controller: Controller) -> None:
     await expect_regular(controller, *(kind for kind in Irregularity if kind.is_rejected))
 
 
 @GROUP.case(
-    "C-LOG-14", Level.SHOULD, "batches and records have the offset deltas, attributes and sizes that Kafka writes",
+    "C-LOG-14",
+    Level.SHOULD,
+    "batches and records have the offset deltas, attributes and sizes that Kafka writes",
     rule="A record's offset delta should be its index in the batch, its attributes should be 0, and batches should be "
     "uncompressed and have no unused bytes. Kafka's brokers read a log that differs in this, but other tools may "
     "not.",
     apis="Fetch v13+",
     source="BatchBuilder.appendRecord; BatchBuilder.writeRecord",
     mutant=log_with(NoOpRecord(), byte=OFFSET_DELTA_AT, value=2),
-)  # fmt: skip
+)
 async def as_kafka_writes(controller: Controller) -> None:
     tolerated = (kind for kind in Irregularity if not kind.is_rejected and kind is not Irregularity.REPLAY)
     await expect_regular(controller, *tolerated)

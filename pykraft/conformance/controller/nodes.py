@@ -48,13 +48,16 @@ UNREGISTERED: Final = on("UnregisterBroker", change={"error_code": "NONE"})
 
 
 @GROUP.case(
-    "C-CLU-01", Level.SHOULD, "DescribeCluster lists the controllers with reachable addresses",
+    "C-CLU-01",
+    Level.SHOULD,
+    "DescribeCluster lists the controllers with reachable addresses",
     rule="DescribeCluster for the EndpointType of controllers should return the cluster id, the id of the active "
     "controller, and every voter with an address that accepts connections.",
     apis="DescribeCluster v1+, DescribeQuorum",
-    source="ControllerApis.handleDescribeCluster; KIP-919", since="3.7",
+    source="ControllerApis.handleDescribeCluster; KIP-919",
+    since="3.7",
     mutant=on("DescribeCluster", change={"controller_id": -1}),
-)  # fmt: skip
+)
 async def controllers(controller: Controller) -> None:
     voters = set(controller.quorum.voters)
     describe = partial(controller.send, DescribeClusterRequestData(endpoint_type=EndpointType.CONTROLLER))
@@ -70,13 +73,16 @@ async def controllers(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-CLU-02", Level.KAFKA, "DescribeCluster rejects every EndpointType but that of controllers",
+    "C-CLU-02",
+    Level.KAFKA,
+    "DescribeCluster rejects every EndpointType but that of controllers",
     rule="Kafka's controller rejects DescribeCluster with MISMATCHED_ENDPOINT_TYPE for the EndpointType of brokers, "
     "UNSUPPORTED_ENDPOINT_TYPE for an unknown one, and INVALID_REQUEST in version 0.",
     apis="DescribeCluster v0, DescribeCluster v1+",
-    source="AuthHelper.computeDescribeClusterResponse", since="3.7",
+    source="AuthHelper.computeDescribeClusterResponse",
+    since="3.7",
     mutant=on("DescribeCluster", change={"error_code": "NONE"}),
-)  # fmt: skip
+)
 async def endpoint_types(controller: Controller) -> None:
     async def send(endpoint_type: int, version: int | None = None) -> int:
         return int((await controller.send(DescribeClusterRequestData(endpoint_type=endpoint_type), version)).error_code)
@@ -90,13 +96,15 @@ async def endpoint_types(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-CLU-03", Level.MUST, "UnregisterBroker removes the broker from the ISR and from the registered brokers",
+    "C-CLU-03",
+    Level.MUST,
+    "UnregisterBroker removes the broker from the ISR and from the registered brokers",
     rule="UnregisterBroker must remove the broker from every ISR and elect other leaders, and must respond with "
     "BROKER_ID_NOT_REGISTERED once the broker is gone.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, UnregisterBroker, Fetch v13+",
     source="QuorumControllerTest.testUnregisterBroker",
     mutant=UNREGISTERED,
-)  # fmt: skip
+)
 async def unregistered(controller: Controller) -> None:
     broker, other, fenced = await controller.brokers(live=2, fenced=1)
     await share_partitions(controller, broker, other)
@@ -112,12 +120,16 @@ async def unregistered(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-CLU-04", Level.KAFKA, "ControllerRegistration of a non-voter is accepted (before 4.4 it cannot be undone)",
+    "C-CLU-04",
+    Level.KAFKA,
+    "ControllerRegistration of a non-voter is accepted (before 4.4 it cannot be undone)",
     rule="Kafka's controller accepts a ControllerRegistration from a node that is no voter.",
     apis="ControllerRegistration",
-    source="ClusterControlManager.registerController", since="3.7", needs=Option.HOSTILE,
+    source="ClusterControlManager.registerController",
+    since="3.7",
+    needs=Option.HOSTILE,
     mutant=on("ControllerRegistration", change={"error_code": "INVALID_REGISTRATION"}),
-)  # fmt: skip
+)
 async def another_controller(controller: Controller) -> None:
     broker = await controller.broker()  # This id is unused.
     request = ControllerRegistrationRequestData(
@@ -134,13 +146,16 @@ async def another_controller(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-CLU-05", Level.KAFKA, "UnregisterController for an unknown id gets CONTROLLER_ID_NOT_REGISTERED",
+    "C-CLU-05",
+    Level.KAFKA,
+    "UnregisterController for an unknown id gets CONTROLLER_ID_NOT_REGISTERED",
     rule="Kafka's controller rejects UnregisterController for an id that has no registration with "
     "CONTROLLER_ID_NOT_REGISTERED.",
     apis="UnregisterController",
-    source="ClusterControlManager.unregisterController", since="4.4",
+    source="ClusterControlManager.unregisterController",
+    since="4.4",
     mutant=on("UnregisterController", change={"error_code": "NONE"}),
-)  # fmt: skip
+)
 async def unknown_controller(controller: Controller) -> None:
     unknown = await controller.broker()
     response = await controller.send(UnregisterControllerRequestData(unknown.id))
@@ -148,13 +163,15 @@ async def unknown_controller(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-CLU-06", Level.MUST, "after UnregisterBroker, heartbeats get STALE_BROKER_EPOCH until a new registration",
+    "C-CLU-06",
+    Level.MUST,
+    "after UnregisterBroker, heartbeats get STALE_BROKER_EPOCH until a new registration",
     rule="A controller must reject the heartbeats of an unregistered broker, and let that broker register and be "
     "unfenced again. The error should be STALE_BROKER_EPOCH.",
     apis="BrokerRegistration, BrokerHeartbeat, UnregisterBroker",
     source="ClusterControlManager.checkBrokerEpoch",
     mutant=on("BrokerHeartbeat", nth=2, change={"error_code": "NONE"}),
-)  # fmt: skip
+)
 async def unregistered_alive(controller: Controller) -> None:
     for broker in await registered_brokers(controller):
         await unregister(controller, broker)
@@ -166,13 +183,15 @@ async def unregistered_alive(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-CLU-07", Level.MUST, "a partition whose only replica is unregistered has no leader",
+    "C-CLU-07",
+    Level.MUST,
+    "a partition whose only replica is unregistered has no leader",
     rule="When the only replica of a partition is unregistered, a controller must set the leader to -1 and keep the "
     "broker among the replicas.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, UnregisterBroker, Fetch v13+",
     source="ReplicationControlManager.handleBrokerUnregistered",
     mutant=on("UnregisterBroker", respond={}),
-)  # fmt: skip
+)
 async def only_replica(controller: Controller) -> None:
     broker, fenced = await controller.live_brokers(2)
     partitions = [await new_partition(controller, broker), await new_partition(controller, fenced)]

@@ -35,13 +35,15 @@ def _require_disjoint(blocks: list[AllocateProducerIdsResponseData]) -> None:
 
 
 @GROUP.case(
-    "C-PID-01", Level.MUST, "each block of producer ids starts after the previous block",
+    "C-PID-01",
+    Level.MUST,
+    "each block of producer ids starts after the previous block",
     rule="Each AllocateProducerIds response must have a block of at least one id that begins after the end of the "
     "previous block.",
     apis="BrokerRegistration, BrokerHeartbeat, AllocateProducerIds",
     source="ProducerIdControlManager.generateNextProducerId",
     mutant=on("AllocateProducerIds", change={"producer_id_start": 0}),
-)  # fmt: skip
+)
 async def blocks(controller: Controller) -> None:
     first, second = await controller.live_brokers(2)
     found: list[AllocateProducerIdsResponseData] = []
@@ -67,13 +69,15 @@ async def blocks(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-PID-02", Level.MUST, "AllocateProducerIds with a wrong BrokerEpoch gets STALE_BROKER_EPOCH",
+    "C-PID-02",
+    Level.MUST,
+    "AllocateProducerIds with a wrong BrokerEpoch gets STALE_BROKER_EPOCH",
     rule="A controller must reject AllocateProducerIds when the sender is not registered or its BrokerEpoch is stale. "
     "The error should be STALE_BROKER_EPOCH.",
     apis="BrokerRegistration, BrokerHeartbeat, AllocateProducerIds",
     source="ClusterControlManager.checkBrokerEpoch",
     mutant=on("AllocateProducerIds", change={"error_code": "NONE"}),
-)  # fmt: skip
+)
 async def other_broker_epoch(controller: Controller) -> None:
     senders = await unregistered_senders(controller)
     for broker in await registered_brokers(controller):
@@ -85,12 +89,14 @@ async def other_broker_epoch(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-PID-03", Level.MUST, "concurrent AllocateProducerIds requests get disjoint blocks",
+    "C-PID-03",
+    Level.MUST,
+    "concurrent AllocateProducerIds requests get disjoint blocks",
     rule="The blocks of producer ids must not overlap, even when several brokers ask for them at the same time.",
     apis="BrokerRegistration, BrokerHeartbeat, AllocateProducerIds",
     source="ProducerIdControlManager.generateNextProducerId",
     mutant=on("AllocateProducerIds", change={"producer_id_start": 0}),
-)  # fmt: skip
+)
 async def concurrent(controller: Controller) -> None:
     brokers = (await controller.live_brokers(2)) * REQUESTS_AT_ONCE
     requests = [AllocateProducerIdsRequestData(broker.id, broker.epoch) for broker in brokers]

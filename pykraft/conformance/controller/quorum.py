@@ -60,10 +60,12 @@ async def changes(controller: Controller, cluster_id: str | None = None) -> dict
         ),
         "RemoveRaftVoter": RemoveRaftVoterRequestData(**voter),
         "UpdateRaftVoter": update.UpdateRaftVoterRequestData(
-            **voter, current_leader_epoch=epoch, listeners=[update.Listener("CONTROLLER", "127.0.0.1", UNUSED_PORT)],
+            **voter,
+            current_leader_epoch=epoch,
+            listeners=[update.Listener("CONTROLLER", "127.0.0.1", UNUSED_PORT)],
             kraft_version_feature=update.KRaftVersionFeature(0, 1),
         ),
-    }  # fmt: skip
+    }
 
 
 async def kraft_version(controller: Controller) -> int:
@@ -83,13 +85,15 @@ async def errors(controller: Controller, requests: dict[str, Message]) -> dict[s
 
 
 @GROUP.case(
-    "C-QRM-01", Level.MUST, "every version of DescribeQuorum returns the leader, its epoch and the high watermark",
+    "C-QRM-01",
+    Level.MUST,
+    "every version of DescribeQuorum returns the leader, its epoch and the high watermark",
     rule="In every version of DescribeQuorum, the quorum leader must report its id, its epoch and the high watermark, "
     "and list itself among the voters with a LogEndOffset at or above the high watermark.",
     apis="DescribeQuorum",
     source="DescribeQuorumRequestTest.testDescribeQuorum",
     mutant=on("DescribeQuorum", version=0, change={"topics": {"partitions": {"current_voters": []}}}),
-)  # fmt: skip
+)
 async def each_version(controller: Controller) -> None:
     for version in controller.each_version(ApiKey.DESCRIBE_QUORUM):
         before = await _fetched(controller)
@@ -120,13 +124,15 @@ async def each_version(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-QRM-02", Level.KAFKA, "another partition gets UNKNOWN_TOPIC_OR_PARTITION, and no topics an empty response",
+    "C-QRM-02",
+    Level.KAFKA,
+    "another partition gets UNKNOWN_TOPIC_OR_PARTITION, and no topics an empty response",
     rule="Kafka's controller responds to DescribeQuorum for another topic or partition with "
     "UNKNOWN_TOPIC_OR_PARTITION, and to one without topics with an empty response.",
     apis="DescribeQuorum",
     source="KafkaRaftClient.handleDescribeQuorumRequest",
     mutant=on("DescribeQuorum", change={"topics": {"partitions": {"error_code": "NONE"}}}),
-)  # fmt: skip
+)
 async def another_partition(controller: Controller) -> None:
     requests = {"another topic": describe_request("another"), "partition 1": describe_request(partition=1)}
     responses = {label: await controller.send(request) for label, request in requests.items()}
@@ -136,13 +142,16 @@ async def another_partition(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-QRM-03", Level.MUST, "a voter change with a wrong ClusterId gets INCONSISTENT_CLUSTER_ID",
+    "C-QRM-03",
+    Level.MUST,
+    "a voter change with a wrong ClusterId gets INCONSISTENT_CLUSTER_ID",
     rule="A controller must reject AddRaftVoter, RemoveRaftVoter and UpdateRaftVoter with the ClusterId of another "
     "cluster with INCONSISTENT_CLUSTER_ID.",
     apis="DescribeQuorum, AddRaftVoter, RemoveRaftVoter, UpdateRaftVoter",
-    source="KafkaRaftClientReconfigTest.testAddVoterInvalidClusterId", since="3.9",
+    source="KafkaRaftClientReconfigTest.testAddVoterInvalidClusterId",
+    since="3.9",
     mutant=on("AddRaftVoter", change={"error_code": "NONE"}),
-)  # fmt: skip
+)
 async def another_cluster(controller: Controller) -> None:
     for send, cluster_id in product(await every_controller(controller), await other_cluster_ids(controller)):
         codes = {
@@ -153,14 +162,17 @@ async def another_cluster(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-QRM-04", Level.MUST, "AddRaftVoter, RemoveRaftVoter and UpdateRaftVoter are rejected in a static quorum",
+    "C-QRM-04",
+    Level.MUST,
+    "AddRaftVoter, RemoveRaftVoter and UpdateRaftVoter are rejected in a static quorum",
     rule="At kraft.version 0, the quorum leader must reject AddRaftVoter and RemoveRaftVoter with UNSUPPORTED_VERSION. "
     "It must reject UpdateRaftVoter of an unknown voter with that error or VOTER_NOT_FOUND, and fill in "
     "CurrentLeader.",
     apis="ApiVersions v3+, DescribeQuorum, AddRaftVoter, RemoveRaftVoter, UpdateRaftVoter",
-    source="KafkaRaftClientReconfigTest.testAddVoterWithKraftVersion0", since="3.9",
+    source="KafkaRaftClientReconfigTest.testAddVoterWithKraftVersion0",
+    since="3.9",
     mutant=on("AddRaftVoter", change={"error_code": "NONE"}),
-)  # fmt: skip
+)
 async def static_voters(controller: Controller) -> None:
     if await kraft_version(controller) > 0:
         raise SkippedError("the quorum is dynamic (kraft.version 1)")
@@ -175,13 +187,16 @@ async def static_voters(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-QRM-05", Level.SHOULD, "RemoveRaftVoter for an unknown voter is rejected",
+    "C-QRM-05",
+    Level.SHOULD,
+    "RemoveRaftVoter for an unknown voter is rejected",
     rule="The quorum leader should reject RemoveRaftVoter of a node that is no voter: with VOTER_NOT_FOUND in a "
     "dynamic quorum, and with UNSUPPORTED_VERSION in a static one.",
     apis="ApiVersions v3+, DescribeQuorum, RemoveRaftVoter",
-    source="KafkaRaftClientReconfigTest.testRemoveVoterWithNoneVoterId", since="3.9",
+    source="KafkaRaftClientReconfigTest.testRemoveVoterWithNoneVoterId",
+    since="3.9",
     mutant=on("RemoveRaftVoter", change={"error_code": "NONE"}),
-)  # fmt: skip
+)
 async def unknown_voter(controller: Controller) -> None:
     is_dynamic = await kraft_version(controller) > 0
     wanted = ErrorCode.VOTER_NOT_FOUND if is_dynamic else ErrorCode.UNSUPPORTED_VERSION
@@ -190,13 +205,15 @@ async def unknown_voter(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-QRM-06", Level.SHOULD, "the leader has the latest LastCaughtUpTimestamp of all voters",
+    "C-QRM-06",
+    Level.SHOULD,
+    "the leader has the latest LastCaughtUpTimestamp of all voters",
     rule="From DescribeQuorum v1 on, the quorum leader should report a LastCaughtUpTimestamp for itself that is no "
     "earlier than that of any other voter.",
     apis="DescribeQuorum v1+",
     source="RaftUtil.toReplicaState; KIP-836",
     mutant=on("DescribeQuorum", change={"topics": {"partitions": {"current_voters": {"last_caught_up_timestamp": 0}}}}),
-)  # fmt: skip
+)
 async def leader_is_current(controller: Controller) -> None:
     controller.version(ApiKey.DESCRIBE_QUORUM, at_least=TIMES_SINCE_VERSION)
     quorum = await describe(controller)
@@ -211,13 +228,16 @@ async def leader_is_current(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-QRM-07", Level.SHOULD, "Nodes has listeners for every voter, and the leader's are reachable",
+    "C-QRM-07",
+    Level.SHOULD,
+    "Nodes has listeners for every voter, and the leader's are reachable",
     rule="From DescribeQuorum v2 on, Nodes should have listeners for exactly the voters, and the quorum leader's "
     "listeners should accept connections.",
     apis="DescribeQuorum v2+",
-    source="RaftUtil.singletonDescribeQuorumResponse; KIP-853", since="3.9",
+    source="RaftUtil.singletonDescribeQuorumResponse; KIP-853",
+    since="3.9",
     mutant=on("DescribeQuorum", change={"nodes": []}),
-)  # fmt: skip
+)
 async def addresses(controller: Controller) -> None:
     controller.version(ApiKey.DESCRIBE_QUORUM, at_least=NODES_SINCE_VERSION)
     response = await controller.send(describe_request())

@@ -52,9 +52,11 @@ async def leadership(controller: Controller) -> describe_quorum_response.Partiti
     partition, m = await controller.log.fetch(), describe_quorum_response
     leader = m.ReplicaState(replica_id=controller.quorum.leader_id, log_end_offset=partition.high_watermark)
     return m.PartitionData(
-        leader_id=leader.replica_id, leader_epoch=controller.log.leader_epoch,
-        high_watermark=partition.high_watermark, current_voters=[leader],
-    )  # fmt: skip
+        leader_id=leader.replica_id,
+        leader_epoch=controller.log.leader_epoch,
+        high_watermark=partition.high_watermark,
+        current_voters=[leader],
+    )
 
 
 def earlier_epochs(epoch: int) -> list[int]:

@@ -63,13 +63,15 @@ async def _applicants(controller: Controller) -> list[Broker]:
 
 
 @GROUP.case(
-    "C-REG-01", Level.MUST, "a new broker gets a BrokerEpoch above all earlier ones",
+    "C-REG-01",
+    Level.MUST,
+    "a new broker gets a BrokerEpoch above all earlier ones",
     rule="A controller must accept the registration of a new broker, and give it a BrokerEpoch that is higher than "
     "every epoch that it has given before.",
     apis="BrokerRegistration",
     source="ClusterControlManager.registerBroker",
     mutant=on("BrokerRegistration", change={"broker_epoch": 7}),
-)  # fmt: skip
+)
 async def new_broker(controller: Controller) -> None:
     latest = await controller.fenced_broker()
     brokers = [await controller.broker() for _ in controller.tried_versions(ApiKey.BROKER_REGISTRATION)]
@@ -84,13 +86,15 @@ async def new_broker(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-02", Level.MUST, "a registration with a wrong ClusterId gets INCONSISTENT_CLUSTER_ID",
+    "C-REG-02",
+    Level.MUST,
+    "a registration with a wrong ClusterId gets INCONSISTENT_CLUSTER_ID",
     rule="A controller must reject a registration whose ClusterId is empty or of another cluster. The response should "
     "have INCONSISTENT_CLUSTER_ID and BrokerEpoch -1.",
     apis="BrokerRegistration",
     source="ClusterControlManagerTest.testRegistrationWithIncorrectClusterId",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def another_cluster(controller: Controller) -> None:
     for broker, cluster_id in product(await _applicants(controller), await other_cluster_ids(controller)):
         request = broker.registration(cluster_id=cluster_id)
@@ -98,13 +102,15 @@ async def another_cluster(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-03", Level.MUST, "a broker that does not support the finalized metadata.version gets UNSUPPORTED_VERSION",
+    "C-REG-03",
+    Level.MUST,
+    "a broker that does not support the finalized metadata.version gets UNSUPPORTED_VERSION",
     rule="A controller must reject a registration when the broker's range of metadata.version does not include the "
     "finalized level. The error should be UNSUPPORTED_VERSION.",
     apis="BrokerRegistration, Fetch v13+",
     source="ClusterControlManagerTest.testRegistrationWithUnsupportedMetadataVersion",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def other_metadata_version(controller: Controller) -> None:
     level = (await controller.image()).metadata_version.value
     others = [each for each in controller.features if each.name != FEATURE_NAME]
@@ -118,13 +124,15 @@ async def other_metadata_version(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-04", Level.KAFKA, "a registration without Features is rejected",
+    "C-REG-04",
+    Level.KAFKA,
+    "a registration without Features is rejected",
     rule="Kafka's controller rejects a registration without Features: with UNSUPPORTED_VERSION up to 3.9, and with "
     "INVALID_REGISTRATION from 4.0 on.",
     apis="BrokerRegistration",
     source="ClusterControlManager.registerBroker",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def no_features(controller: Controller) -> None:
     is_named = controller.release.requires_metadata_version
     wanted = ErrorCode.INVALID_REGISTRATION if is_named else ErrorCode.UNSUPPORTED_VERSION
@@ -138,13 +146,15 @@ async def with_feature(controller: Controller, lowest: int) -> int:
 
 
 @GROUP.case(
-    "C-REG-05", Level.KAFKA, "since 3.8 a broker must support level 0 of a feature that is not finalized",
+    "C-REG-05",
+    Level.KAFKA,
+    "since 3.8 a broker must support level 0 of a feature that is not finalized",
     rule="From 3.8 on, Kafka's controller rejects a registration with UNSUPPORTED_VERSION when it has a feature that "
     "is not finalized and whose range excludes level 0. Earlier releases accept it.",
     apis="BrokerRegistration",
     source="ClusterControlManager.processRegistrationFeature",
     mutant=on("BrokerRegistration", error="INVALID_REQUEST"),
-)  # fmt: skip
+)
 async def feature_from_level_1(controller: Controller) -> None:
     is_checked = controller.release.checks_features_without_level
     wanted = ErrorCode.UNSUPPORTED_VERSION if is_checked else ErrorCode.NONE
@@ -152,13 +162,16 @@ async def feature_from_level_1(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-06", Level.MUST, "a registration with an unknown feature whose range includes level 0 is accepted",
+    "C-REG-06",
+    Level.MUST,
+    "a registration with an unknown feature whose range includes level 0 is accepted",
     rule="A controller must accept a registration with a feature that it does not know if the feature's range includes "
     "level 0, because newer brokers list such features.",
     apis="BrokerRegistration v4+",
-    source="ClusterControlManager.processRegistrationFeature", since="3.9",
+    source="ClusterControlManager.processRegistrationFeature",
+    since="3.9",
     mutant=on("BrokerRegistration", error="UNSUPPORTED_VERSION"),
-)  # fmt: skip
+)
 async def feature_of_newer_brokers(controller: Controller) -> None:
     controller.version(ApiKey.BROKER_REGISTRATION, at_least=FEATURES_FROM_0_SINCE_VERSION)
     expect_errors({UNKNOWN_FEATURE: ErrorCode.NONE}, {UNKNOWN_FEATURE: await with_feature(controller, 0)})
@@ -168,14 +181,16 @@ async def feature_of_newer_brokers(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-07", Level.MUST, "a second incarnation of an active broker gets DUPLICATE_BROKER_REGISTRATION",
+    "C-REG-07",
+    Level.MUST,
+    "a second incarnation of an active broker gets DUPLICATE_BROKER_REGISTRATION",
     rule="While a broker has a valid session, a controller must reject a registration of the same BrokerId with "
     "another IncarnationId, and keep the first incarnation unfenced. The error should be "
     "DUPLICATE_BROKER_REGISTRATION.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="ClusterControlManager.registerBroker; KIP-631",
     mutant=on("BrokerRegistration", nth=2, change={"error_code": "NONE"}),
-)  # fmt: skip
+)
 async def another_incarnation(controller: Controller) -> None:
     brokers = await unfenced_brokers(controller)
     for broker in brokers:
@@ -193,13 +208,15 @@ async def another_incarnation(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-08", Level.KAFKA, "re-registering an active incarnation affects its epoch and fencing as in the release",
+    "C-REG-08",
+    Level.KAFKA,
+    "re-registering an active incarnation affects its epoch and fencing as in the release",
     rule="When an unfenced broker registers again with the same IncarnationId, Kafka 3.9 and later keep its epoch and "
     "leave it unfenced, 3.7 and 3.8 give it a new epoch, and earlier releases also fence it.",
     apis="BrokerRegistration, BrokerHeartbeat, Fetch v13+",
     source="ClusterControlManagerTest.testReRegistrationAndBrokerEpoch",
     mutant=ANOTHER_EPOCH,
-)  # fmt: skip
+)
 async def live_broker_again(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     epoch, release = broker.epoch, controller.release
@@ -218,13 +235,16 @@ async def live_broker_again(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-09", Level.KAFKA, "a fenced broker that re-registers with the same IncarnationId keeps its epoch",
+    "C-REG-09",
+    Level.KAFKA,
+    "a fenced broker that re-registers with the same IncarnationId keeps its epoch",
     rule="When a fenced broker registers again with the same IncarnationId, Kafka's controller responds with the "
     "BrokerEpoch that the broker already has.",
     apis="BrokerRegistration",
-    source="ClusterControlManagerTest.testReRegistrationAndBrokerEpoch", since="3.9",
+    source="ClusterControlManagerTest.testReRegistrationAndBrokerEpoch",
+    since="3.9",
     mutant=ANOTHER_EPOCH,
-)  # fmt: skip
+)
 async def fenced_broker_again(controller: Controller) -> None:
     broker = await controller.broker()
     first = await broker.register()
@@ -233,13 +253,15 @@ async def fenced_broker_again(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-10", Level.MUST, "a new incarnation replaces one that never sent a heartbeat, with a higher epoch",
+    "C-REG-10",
+    Level.MUST,
+    "a new incarnation replaces one that never sent a heartbeat, with a higher epoch",
     rule="A controller must let a new incarnation replace a registration that never sent a heartbeat, and give it a "
     "higher BrokerEpoch.",
     apis="BrokerRegistration",
     source="ClusterControlManager.registerBroker",
     mutant=ANOTHER_EPOCH,
-)  # fmt: skip
+)
 async def replaces_inactive_incarnation(controller: Controller) -> None:
     broker = await controller.fenced_broker()
     elsewhere = {
@@ -252,13 +274,16 @@ async def replaces_inactive_incarnation(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-11", Level.KAFKA, "a new incarnation can register right after a controlled shutdown",
+    "C-REG-11",
+    Level.KAFKA,
+    "a new incarnation can register right after a controlled shutdown",
     rule="Up to 3.9, Kafka's controller accepts a new incarnation of a broker as soon as it has told the previous one "
     "ShouldShutDown.",
     apis="BrokerRegistration, BrokerHeartbeat",
-    source="BrokerHeartbeatManager.hasValidSession; KAFKA-19047", until="3.9",
+    source="BrokerHeartbeatManager.hasValidSession; KAFKA-19047",
+    until="3.9",
     mutant=REJECTED,
-)  # fmt: skip
+)
 async def back_after_shutdown(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     expect(await broker.heartbeat(want_shut_down=True), should_shut_down=True)
@@ -267,13 +292,15 @@ async def back_after_shutdown(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-12", Level.MUST, "a heartbeat of a replaced incarnation gets STALE_BROKER_EPOCH",
+    "C-REG-12",
+    Level.MUST,
+    "a heartbeat of a replaced incarnation gets STALE_BROKER_EPOCH",
     rule="Once a new incarnation of a broker has registered, a controller must reject heartbeats with the previous "
     "BrokerEpoch. The error should be STALE_BROKER_EPOCH.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="ClusterControlManager.checkBrokerEpoch",
     mutant=on("BrokerHeartbeat", change={"error_code": "NONE"}),
-)  # fmt: skip
+)
 async def replaced(controller: Controller) -> None:
     broker = await controller.fenced_broker()
     epochs = broker.epoch, broker.previous_epoch
@@ -287,13 +314,15 @@ async def replaced(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-13", Level.MUST, "without a migration, IsMigratingZkBroker gets BROKER_ID_NOT_REGISTERED",
+    "C-REG-13",
+    Level.MUST,
+    "without a migration, IsMigratingZkBroker gets BROKER_ID_NOT_REGISTERED",
     rule="A controller that does not migrate from ZooKeeper must reject a registration that has IsMigratingZkBroker. "
     "The error should be BROKER_ID_NOT_REGISTERED.",
     apis="BrokerRegistration v1+",
     source="BrokerRegistrationRequestTest.testRegisterZkWithKRaftMigrationDisabled",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def zookeeper_mode(controller: Controller) -> None:
     if controller.is_migrating:
         raise SkippedError("this controller migrates a cluster from ZooKeeper")
@@ -306,13 +335,16 @@ async def zookeeper_mode(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-14", Level.MUST, "missing, reserved or duplicate ids in LogDirs get INVALID_REGISTRATION",
+    "C-REG-14",
+    Level.MUST,
+    "missing, reserved or duplicate ids in LogDirs get INVALID_REGISTRATION",
     rule="From metadata.version 3.7-IV2 on, a controller must reject a registration when LogDirs is empty, or has a "
     "reserved id, an id twice, or an id of another broker. The error should be INVALID_REGISTRATION.",
     apis="BrokerRegistration, Fetch v13+",
-    source="ClusterControlManagerTest.testRegisterWithDuplicateDirectoryId", since="3.7",
+    source="ClusterControlManagerTest.testRegisterWithDuplicateDirectoryId",
+    since="3.7",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def wrong_directories(controller: Controller) -> None:
     await image_with_directories(controller)
     others = await controller.fenced_brokers(2)
@@ -333,13 +365,16 @@ async def wrong_directories(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-15", Level.KAFKA, "from metadata.version 3.7-IV2 on, versions without LogDirs get INVALID_REGISTRATION",
+    "C-REG-15",
+    Level.KAFKA,
+    "from metadata.version 3.7-IV2 on, versions without LogDirs get INVALID_REGISTRATION",
     rule="From metadata.version 3.7-IV2 on, Kafka's controller rejects BrokerRegistration v0 and v1, which have no "
     "LogDirs, with INVALID_REGISTRATION.",
     apis="BrokerRegistration v0-1, Fetch v13+",
-    source="ClusterControlManager.registerBroker", since="3.7",
+    source="ClusterControlManager.registerBroker",
+    since="3.7",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def without_directories(controller: Controller) -> None:
     await image_with_directories(controller)
     versions = [each for each in controller.each_version(ApiKey.BROKER_REGISTRATION) if each < LOG_DIRS_SINCE_VERSION]
@@ -368,13 +403,15 @@ async def _expect_recorded(controller: Controller, broker: Broker, request: Brok
 
 
 @GROUP.case(
-    "C-REG-16", Level.MUST, "the metadata log has the fields of a registration as the broker sent them",
+    "C-REG-16",
+    Level.MUST,
+    "the metadata log has the fields of a registration as the broker sent them",
     rule="A controller must write a broker's IncarnationId, listeners, features, rack and log directories to the "
     "metadata log unchanged, including ports above 32767 and text outside ASCII.",
     apis="BrokerRegistration, Fetch v13+",
     source="ClusterControlManager.registerBroker",
     mutant=on("BrokerRegistration", change_request={"rack": "r"}),
-)  # fmt: skip
+)
 async def recorded(controller: Controller) -> None:
     listeners = [
         Listener("A", "host-a", 65_535, 0),
@@ -403,13 +440,15 @@ async def recorded(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-17", Level.MUST, "RegisterBrokerRecord has the new epoch, Fenced, and a version that fits metadata.version",
+    "C-REG-17",
+    Level.MUST,
+    "RegisterBrokerRecord has the new epoch, Fenced, and a version that fits metadata.version",
     rule="The RegisterBrokerRecord of a new broker must have the BrokerEpoch of the response, Fenced set, and the "
     "record version that belongs to the finalized metadata.version.",
     apis="BrokerRegistration, Fetch v13+",
     source="ClusterControlManagerTest.testRegisterBrokerRecordVersion",
     mutant=on("BrokerRegistration", change={"broker_epoch": 7}),
-)  # fmt: skip
+)
 async def register_broker_record(controller: Controller) -> None:
     await controller.log.read()
     brokers = await controller.fenced_brokers(2)
@@ -426,13 +465,15 @@ async def register_broker_record(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-18", Level.KAFKA, "no listeners, a duplicate listener, and the controller's own node id are all accepted",
+    "C-REG-18",
+    Level.KAFKA,
+    "no listeners, a duplicate listener, and the controller's own node id are all accepted",
     rule="Kafka's controller accepts a registration that has no listeners, the same listener twice, or the node id of "
     "the controller itself, as in combined mode.",
     apis="BrokerRegistration, Fetch v13+",
     source="ClusterControlManager.registerBroker",
     mutant=on("BrokerRegistration", error="INVALID_REGISTRATION"),
-)  # fmt: skip
+)
 async def odd_but_accepted(controller: Controller) -> None:
     listener = Listener("A", "127.0.0.1", UNUSED_PORT, 0)
     for listeners in ([], [listener, listener]):
@@ -444,13 +485,15 @@ async def odd_but_accepted(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-19", Level.MUST, "of two concurrent registrations with one BrokerId, only one gets a valid epoch",
+    "C-REG-19",
+    Level.MUST,
+    "of two concurrent registrations with one BrokerId, only one gets a valid epoch",
     rule="When two incarnations of one BrokerId register at the same time, the controller must accept heartbeats only "
     "with the higher of the two epochs. The other should get STALE_BROKER_EPOCH.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="ClusterControlManager.checkBrokerEpoch",
     mutant=on("BrokerHeartbeat", change={"error_code": "NONE"}),
-)  # fmt: skip
+)
 async def at_the_same_time(controller: Controller) -> None:
     broker = await controller.broker()
     requests = [broker.registration(incarnation_id=random_uuid(controller.random)) for _ in range(2)]
@@ -465,13 +508,15 @@ async def at_the_same_time(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-REG-20", Level.MUST, "a registration can be retried after its response was lost",
+    "C-REG-20",
+    Level.MUST,
+    "a registration can be retried after its response was lost",
     rule="A controller must accept the same registration a second time and then unfence the broker, because a broker "
     "retries when the response is lost.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="ClusterControlManager.registerBroker",
     mutant=REJECTED,
-)  # fmt: skip
+)
 async def response_was_lost(controller: Controller) -> None:
     broker = await controller.broker()
     await broker.register()

@@ -70,13 +70,15 @@ async def _expect_prompt_shutdown(controller: Controller, broker: Broker, **fiel
 
 
 @GROUP.case(
-    "C-SHD-01", Level.MUST, "a broker that leads no partition gets ShouldShutDown at once",
+    "C-SHD-01",
+    Level.MUST,
+    "a broker that leads no partition gets ShouldShutDown at once",
     rule="When a broker that leads no partition sends WantShutDown, the controller must set ShouldShutDown. It should "
     "do so in the first response, together with IsFenced.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="BrokerHeartbeatManager.calculateNextBrokerState",
     mutant=STAYS_UP,
-)  # fmt: skip
+)
 async def leads_nothing(controller: Controller) -> None:
     broker, leader = await controller.live_brokers(2)
     if controller.is_varied:
@@ -86,13 +88,15 @@ async def leads_nothing(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-SHD-02", Level.MUST, "a partition leader gets ShouldShutDown only after its leadership has moved",
+    "C-SHD-02",
+    Level.MUST,
+    "a partition leader gets ShouldShutDown only after its leadership has moved",
     rule="When a partition leader sends WantShutDown, the controller must first move the leadership to another ISR "
     "member, and set ShouldShutDown only in a later response. Until then IsFenced should be false.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ReplicationControlManagerTest.testProcessBrokerHeartbeatInControlledShutdown",
     mutant=STOPS_AT_ONCE,
-)  # fmt: skip
+)
 async def hands_over(controller: Controller) -> None:
     first, second = await controller.live_brokers(2)
     others = await share_partitions(controller, first, second)
@@ -104,13 +108,15 @@ async def hands_over(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-SHD-03", Level.KAFKA, "ShouldShutDown waits until the other brokers have caught up with the leader change",
+    "C-SHD-03",
+    Level.KAFKA,
+    "ShouldShutDown waits until the other brokers have caught up with the leader change",
     rule="Kafka's controller withholds ShouldShutDown until every other unfenced broker reports a "
     "CurrentMetadataOffset that includes the leader changes of the shutdown.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics",
     source="BrokerHeartbeatManager.lowestActiveOffset",
     mutant=on("BrokerHeartbeat", change={"should_shut_down": True}),
-)  # fmt: skip
+)
 async def others_are_behind(controller: Controller) -> None:
     first, second = await controller.live_brokers(2)
     await controller.topic([first, second])
@@ -121,13 +127,15 @@ async def others_are_behind(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-SHD-04", Level.KAFKA, "the only in-sync replica can shut down, which leaves its partition leaderless",
+    "C-SHD-04",
+    Level.KAFKA,
+    "the only in-sync replica can shut down, which leaves its partition leaderless",
     rule="Kafka's controller lets the only in-sync replica of a partition shut down, and sets the partition's leader "
     "to -1.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ReplicationControlManager.handleBrokerInControlledShutdown",
     mutant=STAYS_UP,
-)  # fmt: skip
+)
 async def only_replica(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     partition = await new_partition(controller, broker)
@@ -136,13 +144,15 @@ async def only_replica(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-SHD-05", Level.KAFKA, "WantFence together with WantShutDown gets ShouldShutDown at once",
+    "C-SHD-05",
+    Level.KAFKA,
+    "WantFence together with WantShutDown gets ShouldShutDown at once",
     rule="When an unfenced broker sends WantFence and WantShutDown together, Kafka's controller fences it and sets "
     "ShouldShutDown at once, even if it leads partitions.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics",
     source="BrokerHeartbeatManager.calculateNextBrokerState",
     mutant=STAYS_UP,
-)  # fmt: skip
+)
 async def without_waiting(controller: Controller) -> None:
     first, second = await controller.live_brokers(2)
     await controller.topic([first, second])
@@ -151,13 +161,15 @@ async def without_waiting(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-SHD-06", Level.KAFKA, "after ShouldShutDown, a heartbeat without WantShutDown unfences the broker again",
+    "C-SHD-06",
+    Level.KAFKA,
+    "after ShouldShutDown, a heartbeat without WantShutDown unfences the broker again",
     rule="When a broker that was told ShouldShutDown sends a heartbeat without WantShutDown, Kafka's controller "
     "unfences it again.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="BrokerHeartbeatManager.calculateNextBrokerState",
     mutant=on("BrokerHeartbeat", nth=3, change={"is_fenced": True}),
-)  # fmt: skip
+)
 async def resumes(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     expect(await broker.heartbeat(want_shut_down=True), should_shut_down=True)
@@ -165,13 +177,16 @@ async def resumes(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-SHD-07", Level.KAFKA, "the ZooKeeper-mode ControlledShutdown request gets UNKNOWN_SERVER_ERROR",
+    "C-SHD-07",
+    Level.KAFKA,
+    "the ZooKeeper-mode ControlledShutdown request gets UNKNOWN_SERVER_ERROR",
     rule="Up to 3.9, Kafka's controller lists the ControlledShutdown request of ZooKeeper mode, but responds to it "
     "with UNKNOWN_SERVER_ERROR.",
     apis="ControlledShutdown",
-    source="ControllerApis.handle", until="3.9",
+    source="ControllerApis.handle",
+    until="3.9",
     mutant=on("ControlledShutdown", change={"error_code": "NONE"}),
-)  # fmt: skip
+)
 async def old_request(controller: Controller) -> None:
     broker = await controller.broker()
     request = ControlledShutdownRequestData(broker_id=broker.id)
@@ -192,13 +207,15 @@ async def _expect_handover(controller: Controller, broker: Broker, others: Seque
 
 
 @GROUP.case(
-    "C-SHD-08", Level.MUST, "all replicas of a partition can shut down concurrently without a deadlock",
+    "C-SHD-08",
+    Level.MUST,
+    "all replicas of a partition can shut down concurrently without a deadlock",
     rule="When all replicas of a partition ask to shut down at the same time, a controller must give each of them "
     "ShouldShutDown and leave the partition without a leader.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="BrokerHeartbeatManager.lowestActiveOffset",
     mutant=STAYS_UP,
-)  # fmt: skip
+)
 async def together(controller: Controller) -> None:
     brokers = await controller.live_brokers(2 if controller.is_varied else 3)
     partitions = [await new_partition(controller, *replicas) for replicas in (brokers, brokers[::-1])]
@@ -210,13 +227,15 @@ async def together(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-SHD-09", Level.MUST, "a broker that was never unfenced gets ShouldShutDown at once",
+    "C-SHD-09",
+    Level.MUST,
+    "a broker that was never unfenced gets ShouldShutDown at once",
     rule="When a broker that is still fenced sends WantShutDown, the controller must set ShouldShutDown. It should do "
     "so in the first response, together with IsFenced.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="BrokerHeartbeatManager.calculateNextBrokerState",
     mutant=STAYS_UP,
-)  # fmt: skip
+)
 async def never_served(controller: Controller) -> None:
     for broker in await fenced_brokers(controller):
         await _expect_prompt_shutdown(controller, broker)
@@ -226,13 +245,15 @@ async def never_served(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-SHD-10", Level.MUST, "a broker in controlled shutdown does not become the leader of a new partition",
+    "C-SHD-10",
+    Level.MUST,
+    "a broker in controlled shutdown does not become the leader of a new partition",
     rule="A controller must leave a broker that is in controlled shutdown out of the ISR of a new partition, and must "
     "not make it the leader.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ReplicationControlManagerTest.testCreateTopicsISRInvariants",
     mutant=on("BrokerHeartbeat", wantShutDown=True, change_request={"want_shut_down": False}),
-)  # fmt: skip
+)
 async def leads_nothing_new(controller: Controller) -> None:
     first, second, _ = await controller.live_brokers(3)
     name = await controller.topic([first, second])

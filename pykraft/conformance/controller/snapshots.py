@@ -68,13 +68,15 @@ async def error_of(controller: Controller, request: FetchSnapshotRequestData) ->
 
 
 @GROUP.case(
-    "C-SNP-01", Level.MUST, "FetchSnapshot with a wrong ClusterId gets INCONSISTENT_CLUSTER_ID",
+    "C-SNP-01",
+    Level.MUST,
+    "FetchSnapshot with a wrong ClusterId gets INCONSISTENT_CLUSTER_ID",
     rule="The quorum leader must reject a FetchSnapshot with the ClusterId of another cluster with a top-level error. "
     "The error should be INCONSISTENT_CLUSTER_ID.",
     apis="FetchSnapshot",
     source="KafkaRaftClientSnapshotTest.testFetchSnapshotRequestClusterIdValidation",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def another_cluster(controller: Controller) -> None:
     snapshots = [MISSING_SNAPSHOT]
     with if_possible("a snapshot"):
@@ -86,13 +88,15 @@ async def another_cluster(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-SNP-02", Level.SHOULD, "FetchSnapshot of a snapshot that does not exist gets SNAPSHOT_NOT_FOUND",
+    "C-SNP-02",
+    Level.SHOULD,
+    "FetchSnapshot of a snapshot that does not exist gets SNAPSHOT_NOT_FOUND",
     rule="The quorum leader should respond to a FetchSnapshot for a snapshot that it does not have with "
     "SNAPSHOT_NOT_FOUND.",
     apis="FetchSnapshot, Fetch v13+",
     source="KafkaRaftClientSnapshotTest.testFetchSnapshotRequestMissingSnapshot",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def missing(controller: Controller) -> None:
     request = fetch_snapshot_request(controller.log.leader_epoch, MISSING_SNAPSHOT, 0)
     found = {"a missing snapshot": await error_of(controller, request)}
@@ -100,14 +104,16 @@ async def missing(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-SNP-03", Level.SHOULD, "FetchSnapshot with a wrong leader epoch, topic or partition gets the matching error",
+    "C-SNP-03",
+    Level.SHOULD,
+    "FetchSnapshot with a wrong leader epoch, topic or partition gets the matching error",
     rule="The quorum leader should reject a FetchSnapshot with FENCED_LEADER_EPOCH for a lower leader epoch, "
     "UNKNOWN_LEADER_EPOCH for a higher one, and UNKNOWN_TOPIC_OR_PARTITION for anything but the metadata "
     "partition.",
     apis="DescribeQuorum, FetchSnapshot",
     source="KafkaRaftClientSnapshotTest.testFetchSnapshotRequestWithOlderEpoch",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def wrong_requests(controller: Controller) -> None:
     epoch = (await describe(controller)).leader_epoch
     wanted = {
@@ -125,13 +131,15 @@ async def wrong_requests(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-SNP-05", Level.MUST, "a snapshot fetched in chunks equals the snapshot fetched in one response",
+    "C-SNP-05",
+    Level.MUST,
+    "a snapshot fetched in chunks equals the snapshot fetched in one response",
     rule="The quorum leader must serve a snapshot in chunks from any Position, each with its Position and SnapshotId, "
     "and the chunks must add up to the bytes of the whole snapshot.",
     apis="FetchSnapshot, Fetch v13+",
     source="KafkaRaftClientSnapshotTest.testPartialFetchSnapshotRequestAsLeader",
     mutant=on("FetchSnapshot", nth=2, change={"topics": {"partitions": {"position": 0}}}),
-)  # fmt: skip
+)
 async def in_chunks(controller: Controller) -> None:
     snapshot = await latest(controller)
     whole = await controller.log.read_snapshot(snapshot)
@@ -153,13 +161,15 @@ async def in_chunks(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-SNP-06", Level.SHOULD, "a Position outside the snapshot gets POSITION_OUT_OF_RANGE",
+    "C-SNP-06",
+    Level.SHOULD,
+    "a Position outside the snapshot gets POSITION_OUT_OF_RANGE",
     rule="The quorum leader should reject a FetchSnapshot whose Position is negative, or at or beyond the snapshot's "
     "size, with POSITION_OUT_OF_RANGE.",
     apis="FetchSnapshot, Fetch v13+",
     source="KafkaRaftClientSnapshotTest.testFetchSnapshotRequestWithInvalidPosition",
     mutant=ACCEPTED,
-)  # fmt: skip
+)
 async def outside(controller: Controller) -> None:
     snapshot = await latest(controller)
     size = len(await controller.log.read_snapshot(snapshot))
@@ -172,13 +182,15 @@ async def outside(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-SNP-07", Level.MUST, "a Fetch at the end offset of the snapshot gets neither SnapshotId nor DivergingEpoch",
+    "C-SNP-07",
+    Level.MUST,
+    "a Fetch at the end offset of the snapshot gets neither SnapshotId nor DivergingEpoch",
     rule="The quorum leader must accept a Fetch at the end offset and epoch of its snapshot, without sending the "
     "replica to a snapshot again or making it truncate.",
     apis="Fetch v13+",
     source="KafkaRaftClientSnapshotTest.testFetchRequestAtLogStartOffsetWithValidEpoch",
     mutant=on("Fetch", nth=2, change={"responses": {"partitions": {"snapshot_id": {"end_offset": 1, "epoch": 1}}}}),
-)  # fmt: skip
+)
 async def continues_after_snapshot(controller: Controller) -> None:
     snapshot = await latest(controller)
     request = fetch_from(controller, controller.log.leader_epoch, snapshot.end_offset, snapshot.epoch)
@@ -194,13 +206,15 @@ async def continues_after_snapshot(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-SNP-08", Level.MUST, "a snapshot has the same metadata as the records that it replaces",
+    "C-SNP-08",
+    Level.MUST,
+    "a snapshot has the same metadata as the records that it replaces",
     rule="Loading a snapshot must give the same features, nodes, topics, configs, quotas, ACLs, credentials and "
     "producer ids as replaying the log up to the snapshot's end offset.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, FetchSnapshot, Fetch v13+",
     source="SnapshotEmitter.maybeEmit; MetadataImage.write",
     mutant=on("FetchSnapshot", change={"topics": {"partitions": {"unaligned_records": "", "size": 0}}}),
-)  # fmt: skip
+)
 async def same_metadata(controller: Controller) -> None:
     if controller.is_varied:
         return  # The first round has all kinds of metadata already.
@@ -278,13 +292,15 @@ def _contents(image: MetadataImage) -> dict[str, object]:
 
 
 @GROUP.case(
-    "C-SNP-09", Level.MUST, "a FetchSnapshot response has CurrentLeader and the leader's endpoint",
+    "C-SNP-09",
+    Level.MUST,
+    "a FetchSnapshot response has CurrentLeader and the leader's endpoint",
     rule="A FetchSnapshot response must have CurrentLeader, and from v1 on also NodeEndpoints with an address of the "
     "quorum leader that accepts connections.",
     apis="FetchSnapshot, Fetch v13+",
     source="RaftUtil.singletonFetchSnapshotResponse; KIP-853",
     mutant=on("FetchSnapshot", change={"topics": {"partitions": {"current_leader": {"leader_id": -1}}}}),
-)  # fmt: skip
+)
 async def names_the_leader(controller: Controller) -> None:
     snapshot = await latest(controller)
     for chunk in (0, FETCH_BYTES), (0, 1), (1, 1), (1, FETCH_BYTES):

@@ -76,12 +76,22 @@ CLUSTER_ID: Final = Need(ApiKey.DESCRIBE_CLUSTER, 1)
 DELETES_BY_ID_SINCE_VERSION: Final = 6
 FEATURES_SINCE_VERSION: Final = 3
 LOG_DIRS_SINCE_VERSION: Final = 2
-ADMIN_APIS: Final = frozenset({
-    ApiKey.CREATE_TOPICS, ApiKey.DELETE_TOPICS, ApiKey.CREATE_PARTITIONS, ApiKey.ELECT_LEADERS,
-    ApiKey.ALTER_PARTITION_REASSIGNMENTS, ApiKey.LIST_PARTITION_REASSIGNMENTS, ApiKey.ALTER_CONFIGS,
-    ApiKey.INCREMENTAL_ALTER_CONFIGS, ApiKey.ALTER_CLIENT_QUOTAS, ApiKey.ALTER_USER_SCRAM_CREDENTIALS,
-    ApiKey.UPDATE_FEATURES, ApiKey.UNREGISTER_BROKER,
-})  # fmt: skip
+ADMIN_APIS: Final = frozenset(
+    {
+        ApiKey.CREATE_TOPICS,
+        ApiKey.DELETE_TOPICS,
+        ApiKey.CREATE_PARTITIONS,
+        ApiKey.ELECT_LEADERS,
+        ApiKey.ALTER_PARTITION_REASSIGNMENTS,
+        ApiKey.LIST_PARTITION_REASSIGNMENTS,
+        ApiKey.ALTER_CONFIGS,
+        ApiKey.INCREMENTAL_ALTER_CONFIGS,
+        ApiKey.ALTER_CLIENT_QUOTAS,
+        ApiKey.ALTER_USER_SCRAM_CREDENTIALS,
+        ApiKey.UPDATE_FEATURES,
+        ApiKey.UNREGISTER_BROKER,
+    }
+)
 """The APIs that go to the broker of --bootstrap-server when the controller does not list them."""
 
 
@@ -115,9 +125,14 @@ class Controller:
     """The quorum leader. The brokers and topics that a case creates are removed when the case ends."""
 
     def __init__(
-        self, settings: Settings, discovery: Discovery, address: str, quorum: QuorumFacts,
-        versions: ApiVersionsResponseData, admin_broker: AdminBroker | None = None,
-    ) -> None:  # fmt: skip
+        self,
+        settings: Settings,
+        discovery: Discovery,
+        address: str,
+        quorum: QuorumFacts,
+        versions: ApiVersionsResponseData,
+        admin_broker: AdminBroker | None = None,
+    ) -> None:
         self.settings = settings
         self.session_s = settings.session_s
         self.address = address

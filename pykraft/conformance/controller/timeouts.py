@@ -44,49 +44,58 @@ TOPICS_BEFORE_RESTART: Final = 50
 
 
 @GROUP.case(
-    "C-TIM-01", Level.MUST, "a new incarnation can register only after the session of the previous one has expired",
+    "C-TIM-01",
+    Level.MUST,
+    "a new incarnation can register only after the session of the previous one has expired",
     rule="A controller must reject a new incarnation of an unfenced broker for broker.session.timeout.ms after the "
     "last heartbeat of the previous one, and accept it soon after that.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="BrokerHeartbeatManager.hasValidSession",
     mutant=on("BrokerRegistration", change={"error_code": "NONE"}),
-)  # fmt: skip
+)
 async def another_incarnation(controller: Controller) -> None:
     await SESSION.check(controller, "restarts")
 
 
 @GROUP.case(
-    "C-TIM-02", Level.MUST, "a broker that sends heartbeats is not fenced",
+    "C-TIM-02",
+    Level.MUST,
+    "a broker that sends heartbeats is not fenced",
     rule="A controller must renew a broker's session with each heartbeat, and never fence a broker whose heartbeats "
     "arrive in time.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="BrokerHeartbeatManager.touch",
     mutant=on("BrokerHeartbeat", version=0, change={"is_fenced": True}),
-)  # fmt: skip
+)
 async def heartbeats(controller: Controller) -> None:
     await SESSION.check(controller, "serves")
 
 
 @GROUP.case(
-    "C-TIM-03", Level.KAFKA, "a broker whose CurrentMetadataOffset stops advancing is not fenced",
+    "C-TIM-03",
+    Level.KAFKA,
+    "a broker whose CurrentMetadataOffset stops advancing is not fenced",
     rule="Kafka's controller keeps a broker unfenced as long as it sends heartbeats, even if its CurrentMetadataOffset "
     "no longer advances.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="BrokerHeartbeatManager.touch",
     mutant=on("BrokerHeartbeat", nth=11, change={"is_fenced": True}),
-)  # fmt: skip
+)
 async def behind(controller: Controller) -> None:
     await SESSION.check(controller, "stops fetching")
 
 
 @GROUP.case(
-    "C-TIM-04", Level.SHOULD, "after a Vote for the next epoch the quorum has a leader again within 3 s",
+    "C-TIM-04",
+    Level.SHOULD,
+    "after a Vote for the next epoch the quorum has a leader again within 3 s",
     rule="After a Vote for the next epoch has deposed the quorum leader, the quorum should have an active controller "
     "again within 3 seconds, with Kafka's default election timeout.",
     apis="DescribeQuorum, Vote",
-    source="KafkaRaftClient.handleVoteRequest; CandidateState.hasElectionTimeoutExpired", needs=Option.DISRUPTIVE,
+    source="KafkaRaftClient.handleVoteRequest; CandidateState.hasElectionTimeoutExpired",
+    needs=Option.DISRUPTIVE,
     mutant=on("BrokerHeartbeat", error="NOT_CONTROLLER"),
-)  # fmt: skip
+)
 async def without_leader(controller: Controller) -> None:
     took_s = await depose(controller)
     require(
@@ -128,13 +137,16 @@ async def force_election(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TIM-05", Level.MUST, "brokers keep their epochs and sessions across a quorum election",
+    "C-TIM-05",
+    Level.MUST,
+    "brokers keep their epochs and sessions across a quorum election",
     rule="A newly elected controller must accept the BrokerEpochs that the previous one gave out, and must begin a new "
     "session for each unfenced broker instead of fencing it.",
     apis="BrokerRegistration, BrokerHeartbeat, DescribeQuorum, Vote, Fetch v13+",
-    source="ClusterControlManager.activate", needs=Option.DISRUPTIVE,
+    source="ClusterControlManager.activate",
+    needs=Option.DISRUPTIVE,
     mutant=on("BrokerHeartbeat", nth=6, error="STALE_BROKER_EPOCH"),
-)  # fmt: skip
+)
 async def next_leader(controller: Controller) -> None:
     session = await session_s(controller)
     await controller.log.read()
@@ -165,13 +177,16 @@ async def next_leader(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TIM-06", Level.MUST, "acknowledged topics and registrations survive a crash of the leader",
+    "C-TIM-06",
+    Level.MUST,
+    "acknowledged topics and registrations survive a crash of the leader",
     rule="Every topic and registration that a controller has acknowledged must still exist after the quorum leader is "
     "killed and restarted, and the quorum must continue in a higher epoch.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v1+, DescribeQuorum",
-    source="KafkaRaftClient.initialize", needs=Option.RESTART_COMMAND,
+    source="KafkaRaftClient.initialize",
+    needs=Option.RESTART_COMMAND,
     mutant=on("CreateTopics", validate_only=True, change={"topics": {"error_code": "NONE"}}),
-)  # fmt: skip
+)
 async def crash(controller: Controller) -> None:
     brokers, before = await controller.brokers(live=2, fenced=1), await describe(controller)
     await write_all_kinds(controller)
@@ -220,12 +235,14 @@ def _durable(controller: Controller, image: MetadataImage | None) -> dict[str, o
 
 
 @GROUP.case(
-    "C-TIM-07", Level.MUST, "a broker that stops sending heartbeats is fenced after broker.session.timeout.ms",
+    "C-TIM-07",
+    Level.MUST,
+    "a broker that stops sending heartbeats is fenced after broker.session.timeout.ms",
     rule="A controller must fence a broker that has sent no heartbeat for broker.session.timeout.ms, and write that to "
     "the log.",
     apis="BrokerRegistration, BrokerHeartbeat, Fetch v13+",
     source="ReplicationControlManagerTest.testFenceMultipleBrokers; BrokerHeartbeatManager.findOneStaleBroker",
     mutant=on("Fetch", change={"responses": {"partitions": {"high_watermark": 0}}}),
-)  # fmt: skip
+)
 async def idle(controller: Controller) -> None:
     await SESSION.check(controller, "stops heartbeats")

@@ -144,13 +144,15 @@ def _assignment(image: MetadataImage, name: str) -> dict[int, tuple[int, ...]]:
 
 
 @GROUP.case(
-    "C-TOP-01", Level.MUST, "CreateTopics creates the topic and returns its id, counts and configs",
+    "C-TOP-01",
+    Level.MUST,
+    "CreateTopics creates the topic and returns its id, counts and configs",
     rule="CreateTopics must write the topic with the requested numbers of partitions and distinct replicas to the log, "
     "and return these numbers, the topic's configs and its new id.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v7+, Fetch v13+",
     source="ReplicationControlManagerTest.testCreateTopics",
     mutant=on("CreateTopics", change={"topics": {"num_partitions": 1}}),
-)  # fmt: skip
+)
 async def created(controller: Controller) -> None:
     a, b, c, _ = await controller.brokers(live=3, fenced=1)
     shapes = {controller.topic_name(): shape for shape in ((2, 3), (13, 2), (1, 1), (7, 3))}
@@ -184,13 +186,15 @@ async def created(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TOP-02", Level.SHOULD, "NumPartitions and ReplicationFactor of -1 use the controller's defaults",
+    "C-TOP-02",
+    Level.SHOULD,
+    "NumPartitions and ReplicationFactor of -1 use the controller's defaults",
     rule="A controller should accept -1 for NumPartitions and ReplicationFactor, use its own defaults, and return the "
     "resulting number of partitions.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v5+",
     source="ReplicationControlManager.createTopic; KIP-464",
     mutant=on("CreateTopics", change={"topics": {"num_partitions": -1}}),
-)  # fmt: skip
+)
 async def default_numbers(controller: Controller) -> None:
     await controller.live_brokers(3)
     name = controller.topic_name()
@@ -200,13 +204,15 @@ async def default_numbers(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TOP-03", Level.MUST, "an existing name gets TOPIC_ALREADY_EXISTS, and a duplicate entry INVALID_REQUEST",
+    "C-TOP-03",
+    Level.MUST,
+    "an existing name gets TOPIC_ALREADY_EXISTS, and a duplicate entry INVALID_REQUEST",
     rule="A controller must reject the creation of a topic that exists with TOPIC_ALREADY_EXISTS, and a name that "
     "occurs twice in one request with INVALID_REQUEST.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics",
     source="ControllerApisTest.testCreateTopics",
     mutant=on("CreateTopics", nth=2, change={"topics": {"error_code": "NONE"}}),
-)  # fmt: skip
+)
 async def taken(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     existing = await controller.topics(*[[[broker]]] * 4)
@@ -230,13 +236,15 @@ async def taken(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TOP-04", Level.MUST, "an illegal topic name gets INVALID_TOPIC_EXCEPTION",
+    "C-TOP-04",
+    Level.MUST,
+    "an illegal topic name gets INVALID_TOPIC_EXCEPTION",
     rule="A controller must reject a topic name with INVALID_TOPIC_EXCEPTION when it is empty, '.' or '..', longer "
     "than 249 characters, or has a character other than ASCII letters, digits, '.', '_' and '-'.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v1+",
     source="ReplicationControlManagerTest.testValidateNewTopicNames",
     mutant=CREATED,
-)  # fmt: skip
+)
 async def names(controller: Controller) -> None:
     await controller.live_brokers(1)
     characters = " /ä\n"
@@ -252,13 +260,15 @@ async def names(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TOP-05", Level.MUST, "CreateTopics for __cluster_metadata is rejected",
+    "C-TOP-05",
+    Level.MUST,
+    "CreateTopics for __cluster_metadata is rejected",
     rule="A controller must refuse to create the topic __cluster_metadata, with INVALID_REQUEST or, as Kafka did "
     "before 3.9, with TOPIC_AUTHORIZATION_FAILED.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v1+",
     source="ControllerApis.createTopics",
     mutant=CREATED,
-)  # fmt: skip
+)
 async def own_topic(controller: Controller) -> None:
     brokers = await controller.live_brokers(1)
     code: object = one_of(ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.INVALID_REQUEST)
@@ -270,13 +280,15 @@ async def own_topic(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TOP-06", Level.MUST, "invalid counts get INVALID_PARTITIONS or INVALID_REPLICATION_FACTOR",
+    "C-TOP-06",
+    Level.MUST,
+    "invalid counts get INVALID_PARTITIONS or INVALID_REPLICATION_FACTOR",
     rule="A controller must reject a ReplicationFactor of 0, below -1 or above the number of brokers with "
     "INVALID_REPLICATION_FACTOR, and a NumPartitions of 0 or below -1 with INVALID_PARTITIONS.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v1+",
     source="ReplicationControlManager.createTopic",
     mutant=CREATED,
-)  # fmt: skip
+)
 async def numbers(controller: Controller) -> None:
     await controller.live_brokers(2)
     wrong_factors = [0, -2, -32_768, 32_767]
@@ -295,13 +307,15 @@ async def numbers(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TOP-07", Level.SHOULD, "CreateTopics with an unknown config or an invalid value gets INVALID_CONFIG",
+    "C-TOP-07",
+    Level.SHOULD,
+    "CreateTopics with an unknown config or an invalid value gets INVALID_CONFIG",
     rule="A controller should reject a new topic with INVALID_CONFIG when one of its configs is unknown, null, or has "
     "a value that does not parse.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v1+",
     source="ReplicationControlManagerTest.testCreateTopicsWithConfigs",
     mutant=CREATED,
-)  # fmt: skip
+)
 async def configs(controller: Controller) -> None:
     await controller.live_brokers(1)
     name = controller.topic_name()
@@ -318,14 +332,16 @@ def _assigned(name: str, *replicas: Sequence[Broker], indexes: Sequence[int]) ->
 
 
 @GROUP.case(
-    "C-TOP-08", Level.MUST, "an invalid manual assignment gets INVALID_REPLICA_ASSIGNMENT",
+    "C-TOP-08",
+    Level.MUST,
+    "an invalid manual assignment gets INVALID_REPLICA_ASSIGNMENT",
     rule="A controller must reject a manual assignment with INVALID_REPLICA_ASSIGNMENT when it skips a partition, has "
     "partitions with different numbers of replicas, or has a partition with no replicas, a duplicate, an "
     "unregistered broker or only fenced brokers.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v1+",
     source="ReplicationControlManagerTest.testValidateBadManualPartitionAssignments",
     mutant=CREATED,
-)  # fmt: skip
+)
 async def assignments(controller: Controller) -> None:
     a, b, c, *fenced = await controller.brokers(live=3, fenced=2)
     unknown = await controller.broker()
@@ -356,13 +372,15 @@ async def assignments(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TOP-09", Level.MUST, "a fenced broker can be assigned a replica, but is neither leader nor in the ISR",
+    "C-TOP-09",
+    Level.MUST,
+    "a fenced broker can be assigned a replica, but is neither leader nor in the ISR",
     rule="A controller must accept a manual assignment that includes a fenced broker, and leave that broker out of the "
     "ISR and the leadership.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ReplicationControlManagerTest.testCreateTopicsISRInvariants",
     mutant=on("CreateTopics", change={"topics": {"topic_id": "AAAAAAAAAAAAAAAAAAAAAQ"}}),
-)  # fmt: skip
+)
 async def fenced_replica(controller: Controller) -> None:
     a, b, never_unfenced = await controller.brokers(live=2, fenced=1)
     fenced = (await fenced_brokers(controller))[-1]
@@ -383,13 +401,15 @@ async def fenced_replica(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TOP-10", Level.MUST, "a rejected topic does not prevent the creation of the others in the request",
+    "C-TOP-10",
+    Level.MUST,
+    "a rejected topic does not prevent the creation of the others in the request",
     rule="A controller must judge each topic of a CreateTopics request on its own, and create the valid topics even if "
     "it rejects others.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics",
     source="ReplicationControlManagerTest.testCreateTopics",
     mutant=CREATED,
-)  # fmt: skip
+)
 async def errors_by_topic(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     name = controller.topic_name
@@ -414,12 +434,14 @@ async def errors_by_topic(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TOP-11", Level.MUST, "CreateTopics with ValidateOnly creates no topic",
+    "C-TOP-11",
+    Level.MUST,
+    "CreateTopics with ValidateOnly creates no topic",
     rule="With ValidateOnly, CreateTopics must respond as if it had created the topic, and write nothing to the log.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v1+, Fetch v13+",
     source="ReplicationControlManagerTest.testCreateTopicsWithValidateOnlyFlag",
     mutant=on("CreateTopics", nth=2, change={"topics": {"error_code": "TOPIC_ALREADY_EXISTS"}}),
-)  # fmt: skip
+)
 async def only_validated(controller: Controller) -> None:
     brokers = await controller.live_brokers(2)
     topics = [
@@ -446,13 +468,15 @@ async def only_validated(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TOP-12", Level.KAFKA, "CreateTopics with TimeoutMs 0 gets REQUEST_TIMED_OUT and creates no topic",
+    "C-TOP-12",
+    Level.KAFKA,
+    "CreateTopics with TimeoutMs 0 gets REQUEST_TIMED_OUT and creates no topic",
     rule="Kafka's controller responds to CreateTopics with a TimeoutMs of 0 with REQUEST_TIMED_OUT, and does not "
     "create the topic.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics",
     source="QuorumControllerTest.testTimeouts",
     mutant=CREATED,
-)  # fmt: skip
+)
 async def zero_timeout(controller: Controller) -> None:
     await controller.live_brokers(1)
     name = controller.topic_name()
@@ -465,13 +489,15 @@ def _returned_configs(result: CreatableTopicResult) -> dict[str, str | None]:
 
 
 @GROUP.case(
-    "C-TOP-13", Level.MUST, "DeleteTopics deletes a topic by name and by topic id",
+    "C-TOP-13",
+    Level.MUST,
+    "DeleteTopics deletes a topic by name and by topic id",
     rule="DeleteTopics must delete a topic by name or by id, and respond to a second deletion with "
     "UNKNOWN_TOPIC_OR_PARTITION for a name and UNKNOWN_TOPIC_ID for an id.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v7+, DeleteTopics v6+",
     source="ReplicationControlManagerTest.testDeleteTopics",
     mutant=DELETED,
-)  # fmt: skip
+)
 async def deleted(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     names = await controller.topics(*[[[broker]] * 2] * 7)
@@ -503,13 +529,15 @@ async def deleted(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TOP-14", Level.SHOULD, "DeleteTopics with ambiguous or duplicate entries gets INVALID_REQUEST",
+    "C-TOP-14",
+    Level.SHOULD,
+    "DeleteTopics with ambiguous or duplicate entries gets INVALID_REQUEST",
     rule="A controller should reject a DeleteTopics entry with INVALID_REQUEST, and delete nothing, when it has "
     "neither or both of name and id, or when another entry names the same topic.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, DeleteTopics v6+, Fetch v13+",
     source="ControllerApisTest.testInvalidDeleteTopicsRequest",
     mutant=DELETED,
-)  # fmt: skip
+)
 async def unclear_deletion(controller: Controller) -> None:
     partition = await new_partition(controller, *await controller.live_brokers(1))
     by_name, by_id = DeleteTopicState(name=partition.topic), DeleteTopicState(topic_id=partition.topic_id)
@@ -526,14 +554,16 @@ async def unclear_deletion(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TOP-15", Level.MUST, "CreatePartitions can only increase the partition count, with matching assignments",
+    "C-TOP-15",
+    Level.MUST,
+    "CreatePartitions can only increase the partition count, with matching assignments",
     rule="CreatePartitions must add partitions to an existing topic. It must reject a count that is not higher with "
     "INVALID_PARTITIONS, an unknown topic with UNKNOWN_TOPIC_OR_PARTITION, and assignments of the wrong number or "
     "size with INVALID_REPLICA_ASSIGNMENT.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, CreatePartitions",
     source="ReplicationControlManagerTest.testCreatePartitions",
     mutant=on("CreatePartitions", change={"results": {"error_code": "NONE"}}),
-)  # fmt: skip
+)
 async def more_partitions(controller: Controller) -> None:
     a, b, c = await controller.live_brokers(3)
     name, other = await controller.topics([[a, b], [b, c]], [[c, a]])
@@ -570,13 +600,15 @@ async def more_partitions(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TOP-16", Level.MUST, "of concurrent CreateTopics requests for one name, only one succeeds",
+    "C-TOP-16",
+    Level.MUST,
+    "of concurrent CreateTopics requests for one name, only one succeeds",
     rule="Of several CreateTopics requests for one name that arrive at the same time, exactly one must succeed, and "
     "the others must get TOPIC_ALREADY_EXISTS.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics",
     source="ReplicationControlManager.createTopics",
     mutant=CREATED,
-)  # fmt: skip
+)
 async def concurrent(controller: Controller) -> None:
     await controller.live_brokers(1)
     name = controller.topic_name()
@@ -589,13 +621,15 @@ async def concurrent(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TOP-17", Level.MUST, "a name that collides with another in '.' and '_' gets INVALID_TOPIC_EXCEPTION",
+    "C-TOP-17",
+    Level.MUST,
+    "a name that collides with another in '.' and '_' gets INVALID_TOPIC_EXCEPTION",
     rule="A controller must reject a topic name with INVALID_TOPIC_EXCEPTION when it differs from an existing one only "
     "in '.' and '_', because their metrics would collide.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v1+",
     source="ReplicationControlManager.validateNewTopicNames",
     mutant=on("CreateTopics", nth=2, change={"topics": {"error_code": "NONE"}}),
-)  # fmt: skip
+)
 async def colliding(controller: Controller) -> None:
     await controller.live_brokers(1)
     endings = ".a.b", "_a_b", ".a_b", "_a.b"
@@ -611,13 +645,15 @@ async def colliding(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TOP-18", Level.MUST, "a topic that is deleted and created again gets a new topic id",
+    "C-TOP-18",
+    Level.MUST,
+    "a topic that is deleted and created again gets a new topic id",
     rule="A topic that is created with the name of a deleted topic must get a new topic id, by which brokers tell the "
     "two apart.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v7+, DeleteTopics v6+",
     source="ReplicationControlManager.createTopic; KIP-516",
     mutant=on("CreateTopics", change={"topics": {"topic_id": "AAAAAAAAAAAAAAAAAAAAzA"}}),
-)  # fmt: skip
+)
 async def recreated(controller: Controller) -> None:
     brokers = await controller.live_brokers(1)
     name, ids = controller.topic_name(), list[Uuid]()
@@ -631,13 +667,15 @@ async def recreated(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TOP-19", Level.SHOULD, "Assignments together with NumPartitions or ReplicationFactor gets INVALID_REQUEST",
+    "C-TOP-19",
+    Level.SHOULD,
+    "Assignments together with NumPartitions or ReplicationFactor gets INVALID_REQUEST",
     rule="A controller should reject a new topic with INVALID_REQUEST when it has Assignments, and NumPartitions or "
     "ReplicationFactor is not -1.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v1+",
     source="ReplicationControlManager.createTopic",
     mutant=CREATED,
-)  # fmt: skip
+)
 async def number_and_assignments(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     assignments = [CreatableReplicaAssignment(0, [broker.id])]
@@ -649,13 +687,15 @@ async def number_and_assignments(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TOP-20", Level.MUST, "a topic gets the configs of CreateTopics, and a recreated topic does not inherit them",
+    "C-TOP-20",
+    Level.MUST,
+    "a topic gets the configs of CreateTopics, and a recreated topic does not inherit them",
     rule="A controller must write the configs of CreateTopics to the log and return them, and must remove them with "
     "the topic, so that a new topic of the same name has the defaults.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v5+, DeleteTopics v6+, Fetch v13+",
     source="ReplicationControlManagerTest.testCreateTopicsWithConfigs; ConfigurationControlManager.deleteTopicConfigs",
     mutant=on("CreateTopics", change={"topics": {"configs": []}}),
-)  # fmt: skip
+)
 async def own_configs(controller: Controller) -> None:
     brokers = await controller.live_brokers(1)
     topics = [
@@ -686,12 +726,15 @@ async def own_configs(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TOP-21", Level.KAFKA, "CreateTopics for more than 10,000 partitions gets POLICY_VIOLATION",
+    "C-TOP-21",
+    Level.KAFKA,
+    "CreateTopics for more than 10,000 partitions gets POLICY_VIOLATION",
     rule="Kafka's controller rejects a CreateTopics request for more than 10,000 partitions with POLICY_VIOLATION.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v1+",
-    source="ReplicationControlManager.createTopics; QuorumController.MAX_RECORDS_PER_USER_OP", since="3.5",
+    source="ReplicationControlManager.createTopics; QuorumController.MAX_RECORDS_PER_USER_OP",
+    since="3.5",
     mutant=CREATED,
-)  # fmt: skip
+)
 async def too_many_partitions(controller: Controller) -> None:
     await controller.live_brokers(1)
     topics = {"10,001 partitions": topic(controller.topic_name(), 10_001)}
@@ -699,13 +742,15 @@ async def too_many_partitions(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TOP-22", Level.KAFKA, "DeleteTopics with TimeoutMs 0 gets REQUEST_TIMED_OUT and deletes no topic",
+    "C-TOP-22",
+    Level.KAFKA,
+    "DeleteTopics with TimeoutMs 0 gets REQUEST_TIMED_OUT and deletes no topic",
     rule="Kafka's controller responds to DeleteTopics with a TimeoutMs of 0 with REQUEST_TIMED_OUT, and does not "
     "delete the topic.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, DeleteTopics v6+, Fetch v13+",
     source="QuorumControllerTest.testTimeouts",
     mutant=DELETED,
-)  # fmt: skip
+)
 async def zero_timeout_deletion(controller: Controller) -> None:
     partition = await new_partition(controller, *await controller.live_brokers(1))
     response = await controller.send(DeleteTopicsRequestData([DeleteTopicState(name=partition.topic)], timeout_ms=0))
@@ -714,13 +759,15 @@ async def zero_timeout_deletion(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-TOP-23", Level.SHOULD, "a duplicate topic in CreatePartitions gets INVALID_REQUEST",
+    "C-TOP-23",
+    Level.SHOULD,
+    "a duplicate topic in CreatePartitions gets INVALID_REQUEST",
     rule="When a CreatePartitions request names a topic twice, a controller should respond with one result for the "
     "topic, with INVALID_REQUEST.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, CreatePartitions",
     source="ControllerApisTest.testCreatePartitionsRequest",
     mutant=on("CreatePartitions", change={"results": {"error_code": "NONE"}}),
-)  # fmt: skip
+)
 async def partitions_twice(controller: Controller) -> None:
     partition = await new_partition(controller, *await controller.live_brokers(1))
     wanted = [CreatePartitionsTopic(partition.topic, count, None) for count in (2, 3)]

@@ -86,13 +86,15 @@ def _votes(controller: Controller, quorum: Quorum, epoch: int, *, pre_vote: bool
 
 
 @GROUP.case(
-    "C-VOT-01", Level.MUST, "a wrong ClusterId gets INCONSISTENT_CLUSTER_ID, and a null ClusterId is accepted",
+    "C-VOT-01",
+    Level.MUST,
+    "a wrong ClusterId gets INCONSISTENT_CLUSTER_ID, and a null ClusterId is accepted",
     rule="A controller must reject Vote, BeginQuorumEpoch and EndQuorumEpoch with the ClusterId of another cluster "
     "with a top-level INCONSISTENT_CLUSTER_ID, and accept a null ClusterId.",
     apis="DescribeQuorum, Vote, BeginQuorumEpoch, EndQuorumEpoch",
     source="KafkaRaftClientTest.testVoteRequestClusterIdValidation",
     mutant=VOTE_ACCEPTED,
-)  # fmt: skip
+)
 async def another_cluster(controller: Controller) -> None:
     quorum = await describe(controller)
     stale = leader_of(quorum, epochs_ago=1)
@@ -109,13 +111,15 @@ async def another_cluster(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-VOT-02", Level.SHOULD, "a request for anything but the metadata partition gets INVALID_REQUEST",
+    "C-VOT-02",
+    Level.SHOULD,
+    "a request for anything but the metadata partition gets INVALID_REQUEST",
     rule="A controller should reject Vote, BeginQuorumEpoch and EndQuorumEpoch for anything but partition 0 of the "
     "metadata topic with a top-level INVALID_REQUEST.",
     apis="DescribeQuorum, Vote, BeginQuorumEpoch, EndQuorumEpoch",
     source="KafkaRaftClient.handleVoteRequest",
     mutant=VOTE_ACCEPTED,
-)  # fmt: skip
+)
 async def another_topic(controller: Controller) -> None:
     leader = leader_of(await describe(controller), epochs_ago=1)
     candidate = await candidacy(controller)
@@ -132,13 +136,15 @@ async def another_topic(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-VOT-03", Level.MUST, "a stale BeginQuorumEpoch or EndQuorumEpoch gets FENCED_LEADER_EPOCH and the leader",
+    "C-VOT-03",
+    Level.MUST,
+    "a stale BeginQuorumEpoch or EndQuorumEpoch gets FENCED_LEADER_EPOCH and the leader",
     rule="The quorum leader must reject BeginQuorumEpoch and EndQuorumEpoch of an earlier epoch with "
     "FENCED_LEADER_EPOCH, name itself and its epoch in the response, and stay the leader.",
     apis="DescribeQuorum, BeginQuorumEpoch, EndQuorumEpoch",
     source="KafkaRaftClientTest.testEndQuorumIgnoredAsLeaderIfOlderEpoch",
     mutant=on("EndQuorumEpoch", change={"topics": {"partitions": {"leader_epoch": 0}}}),
-)  # fmt: skip
+)
 async def earlier_leader(controller: Controller) -> None:
     quorum = await describe(controller)
     former_leaders = [quorum.leader_id, *(fields["candidate_id"] for fields in _candidates(controller, quorum))]
@@ -151,13 +157,15 @@ async def earlier_leader(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-VOT-04", Level.MUST, "a Vote with a stale epoch gets FENCED_LEADER_EPOCH and the current leader",
+    "C-VOT-04",
+    Level.MUST,
+    "a Vote with a stale epoch gets FENCED_LEADER_EPOCH and the current leader",
     rule="The quorum leader must reject a Vote of an earlier epoch with FENCED_LEADER_EPOCH, grant no vote, and name "
     "itself and its epoch in the response.",
     apis="DescribeQuorum, Vote",
     source="KafkaRaftClientTest.testHandleInvalidVoteRequestWithOlderEpoch",
     mutant=VOTE_ACCEPTED,
-)  # fmt: skip
+)
 async def earlier_candidate(controller: Controller) -> None:
     quorum = await describe(controller)
     if quorum.leader_epoch < 2:
@@ -169,13 +177,15 @@ async def earlier_candidate(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-VOT-05", Level.MUST, "the leader grants no Vote in its own epoch",
+    "C-VOT-05",
+    Level.MUST,
+    "the leader grants no Vote in its own epoch",
     rule="The quorum leader must grant no vote in its own epoch, must name itself in the response, and must stay the "
     "leader.",
     apis="DescribeQuorum, Vote",
     source="KafkaRaftClientTest.testLeaderIgnoreVoteRequestOnSameEpoch",
     mutant=GRANTED,
-)  # fmt: skip
+)
 async def same_epoch(controller: Controller) -> None:
     quorum = await describe(controller)
     for request in _votes(controller, quorum, quorum.leader_epoch):
@@ -186,13 +196,15 @@ async def same_epoch(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-VOT-06", Level.SHOULD, "a Vote with an invalid candidate id, LastOffset or LastOffsetEpoch gets INVALID_REQUEST",
+    "C-VOT-06",
+    Level.SHOULD,
+    "a Vote with an invalid candidate id, LastOffset or LastOffsetEpoch gets INVALID_REQUEST",
     rule="A controller should reject a Vote with INVALID_REQUEST for the partition when the candidate id or LastOffset "
     "is negative, or LastOffsetEpoch is not below the candidate's epoch.",
     apis="DescribeQuorum, Vote",
     source="KafkaRaftClientTest.testInvalidVoteRequest",
     mutant=VOTE_ACCEPTED,
-)  # fmt: skip
+)
 async def invalid_candidate(controller: Controller) -> None:
     usual = await candidacy(controller)
     wrong = {
@@ -206,13 +218,16 @@ async def invalid_candidate(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-VOT-07", Level.MUST, "an active leader grants no PreVote",
+    "C-VOT-07",
+    Level.MUST,
+    "an active leader grants no PreVote",
     rule="A quorum leader must respond to a Vote that has PreVote without an error and without granting it, and must "
     "stay the leader of the same epoch.",
     apis="DescribeQuorum, Vote v2+",
-    source="LeaderState.canGrantVote; KIP-996", since="4.0",
+    source="LeaderState.canGrantVote; KIP-996",
+    since="4.0",
     mutant=GRANTED,
-)  # fmt: skip
+)
 async def pre_vote(controller: Controller) -> None:
     controller.version(ApiKey.VOTE, at_least=PRE_VOTE_SINCE_VERSION)
     quorum = await describe(controller)
@@ -222,12 +237,14 @@ async def pre_vote(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-VOT-08", Level.MUST, "a repeated BeginQuorumEpoch for the current leader and epoch is accepted",
+    "C-VOT-08",
+    Level.MUST,
+    "a repeated BeginQuorumEpoch for the current leader and epoch is accepted",
     rule="A controller must accept a BeginQuorumEpoch that names the current leader and epoch, and change nothing.",
     apis="DescribeQuorum, BeginQuorumEpoch",
     source="KafkaRaftClient.handleBeginQuorumEpochRequest",
     mutant=on("BeginQuorumEpoch", error="NOT_CONTROLLER"),
-)  # fmt: skip
+)
 async def announced_again(controller: Controller) -> None:
     quorum = await describe(controller)
     leader = leader_of(quorum)
@@ -257,25 +274,31 @@ async def expect_new_leader(controller: Controller, **log: Any) -> None:
 
 
 @GROUP.case(
-    "C-VOT-09", Level.MUST, "after a non-voter's Vote for the next epoch there is a leader, and brokers stay unfenced",
+    "C-VOT-09",
+    Level.MUST,
+    "after a non-voter's Vote for the next epoch there is a leader, and brokers stay unfenced",
     rule="After a Vote for the next epoch from a node that is no voter, the quorum must have an active leader again, "
     "which still accepts the heartbeats of registered brokers.",
     apis="BrokerRegistration, BrokerHeartbeat, DescribeQuorum, Vote",
-    source="KafkaRaftClient.handleVoteRequest", needs=Option.DISRUPTIVE,
+    source="KafkaRaftClient.handleVoteRequest",
+    needs=Option.DISRUPTIVE,
     mutant=on("BrokerHeartbeat", nth=3, change={"error_code": "STALE_BROKER_EPOCH"}),
-)  # fmt: skip
+)
 async def non_voter(controller: Controller) -> None:
     await expect_new_leader(controller)
 
 
 @GROUP.case(
-    "C-VOT-10", Level.MUST, "a candidate that lacks committed records gets no vote, and the quorum recovers",
+    "C-VOT-10",
+    Level.MUST,
+    "a candidate that lacks committed records gets no vote, and the quorum recovers",
     rule="A controller must not vote for a candidate whose log is behind its own, and the quorum must have an active "
     "leader again after such a Vote.",
     apis="BrokerRegistration, BrokerHeartbeat, DescribeQuorum, Vote",
-    source="QuorumState.canGrantVote", needs=Option.DISRUPTIVE,
+    source="QuorumState.canGrantVote",
+    needs=Option.DISRUPTIVE,
     mutant=GRANTED,
-)  # fmt: skip
+)
 async def empty_log(controller: Controller) -> None:
     for behind in "by one record", "by an epoch", "by everything":
         quorum = await describe(controller)
@@ -294,13 +317,16 @@ async def empty_log(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-VOT-12", Level.KAFKA, "a request with a wrong VoterId gets INVALID_VOTER_KEY",
+    "C-VOT-12",
+    Level.KAFKA,
+    "a request with a wrong VoterId gets INVALID_VOTER_KEY",
     rule="Kafka's controller rejects Vote and BeginQuorumEpoch with INVALID_VOTER_KEY when their VoterId is not its "
     "own node id.",
     apis="DescribeQuorum, Vote v1+, BeginQuorumEpoch v1+",
-    source="KafkaRaftClient.isValidVoterKey; KIP-853", since="3.9",
+    source="KafkaRaftClient.isValidVoterKey; KIP-853",
+    since="3.9",
     mutant=VOTE_ACCEPTED,
-)  # fmt: skip
+)
 async def another_voter(controller: Controller) -> None:
     controller.version(ApiKey.VOTE, at_least=VOTER_SINCE_VERSION)
     quorum = await describe(controller)
@@ -312,13 +338,16 @@ async def another_voter(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-VOT-13", Level.MUST, "Vote, BeginQuorumEpoch and EndQuorumEpoch responses have the leader's endpoint",
+    "C-VOT-13",
+    Level.MUST,
+    "Vote, BeginQuorumEpoch and EndQuorumEpoch responses have the leader's endpoint",
     rule="From v1 on, the responses to Vote, BeginQuorumEpoch and EndQuorumEpoch must have NodeEndpoints with an "
     "address of the quorum leader that accepts connections.",
     apis="DescribeQuorum, Vote v1+, BeginQuorumEpoch v1+, EndQuorumEpoch v1+",
-    source="RaftUtil.singletonVoteResponse; KIP-853", since="3.9",
+    source="RaftUtil.singletonVoteResponse; KIP-853",
+    since="3.9",
     mutant=on("Vote", change={"node_endpoints": []}),
-)  # fmt: skip
+)
 async def leader_endpoint(controller: Controller) -> None:
     controller.version(ApiKey.VOTE, at_least=VOTER_SINCE_VERSION)
     quorum = await describe(controller)
@@ -330,13 +359,15 @@ async def leader_endpoint(controller: Controller) -> None:
 
 
 @GROUP.case(
-    "C-VOT-14", Level.KAFKA, "a non-voter gets no vote, and before 3.9 also INCONSISTENT_VOTER_SET",
+    "C-VOT-14",
+    Level.KAFKA,
+    "a non-voter gets no vote, and before 3.9 also INCONSISTENT_VOTER_SET",
     rule="Kafka's quorum leader refuses the Vote of a non-voter in its own epoch: with INCONSISTENT_VOTER_SET before "
     "3.9, and without an error from 3.9 on.",
     apis="DescribeQuorum, Vote",
     source="KafkaRaftClient.validateVoterOnlyRequest; KIP-853",
     mutant=on("Vote", error="NOT_CONTROLLER"),
-)  # fmt: skip
+)
 async def non_voter_error(controller: Controller) -> None:
     wanted = ErrorCode.INCONSISTENT_VOTER_SET if controller.release.rejects_non_voters else ErrorCode.NONE
     partition = await partition_of(controller, vote(**await candidacy(controller)))

@@ -32,12 +32,20 @@ BATCH_BYTES_MAX: Final = 16 << 20
 """A Produce may be this much larger than other requests."""
 ENTRIES_MAX: Final = 32
 _RANGES: Final = {
-    "num_partitions": range(-1, 9), "count": range(9), "replication_factor": range(-1, 4),
-    "partition": range(100), "partition_index": range(100), "index": range(100), "key_type": range(2),
-    "replica_id": (-1,), "session_epoch": range(-1, 1 << 16), "enable2_pc": (False,),
-    "keep_prepared_txn": (False,), "subscribed_topic_regex": (None, ""),
+    "num_partitions": range(-1, 9),
+    "count": range(9),
+    "replication_factor": range(-1, 4),
+    "partition": range(100),
+    "partition_index": range(100),
+    "index": range(100),
+    "key_type": range(2),
+    "replica_id": (-1,),
+    "session_epoch": range(-1, 1 << 16),
+    "enable2_pc": (False,),
+    "keep_prepared_txn": (False,),
+    "subscribed_topic_regex": (None, ""),
     "resource_type": (TOPIC_RESOURCE, GROUP_RESOURCE),
-}  # fmt: skip
+}
 """The values that a field may have."""
 _LISTINGS: Final[Mapping[int, tuple[str, str]]] = {
     K.METADATA: ("topics", "name"),

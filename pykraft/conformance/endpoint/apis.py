@@ -78,10 +78,17 @@ APIS: Final[Mapping[ApiKey, Api]] = {
     K.DESCRIBE_TRANSACTIONS: Api("E-TXN", Route.TRANSACTION),
     K.LIST_TRANSACTIONS: Api("E-TXN", Route.EACH),
 }
-FOR_ALL_GROUPS: Final = frozenset({
-    K.METADATA, K.CREATE_TOPICS, K.DELETE_TOPICS, K.DESCRIBE_CONFIGS, K.INCREMENTAL_ALTER_CONFIGS, K.FIND_COORDINATOR,
-    K.DELETE_GROUPS,
-})  # fmt: skip
+FOR_ALL_GROUPS: Final = frozenset(
+    {
+        K.METADATA,
+        K.CREATE_TOPICS,
+        K.DELETE_TOPICS,
+        K.DESCRIBE_CONFIGS,
+        K.INCREMENTAL_ALTER_CONFIGS,
+        K.FIND_COORDINATOR,
+        K.DELETE_GROUPS,
+    }
+)
 """Set-up and clean-up need these, so they are sent even if their own group is skipped."""
 TRANSACTIONS_V2_SINCE: Final = {K.PRODUCE: 12, K.END_TXN: 5, K.TXN_OFFSET_COMMIT: 5}
 """The versions that a transactional producer uses only with `transaction.version` 2 (KIP-890)."""

@@ -28,11 +28,20 @@ from pykraft.protocol.errors import ErrorCode
 from pykraft.security.client import ClientSecurity
 
 K = ApiKey
-TRANSIENT: Final = frozenset({
-    "COORDINATOR_LOAD_IN_PROGRESS", "COORDINATOR_NOT_AVAILABLE", "NOT_COORDINATOR", "CONCURRENT_TRANSACTIONS",
-    "NOT_LEADER_OR_FOLLOWER", "LEADER_NOT_AVAILABLE", "OFFSET_NOT_AVAILABLE", "NOT_ENOUGH_REPLICAS", "NOT_CONTROLLER",
-    "THROTTLING_QUOTA_EXCEEDED",
-})  # fmt: skip
+TRANSIENT: Final = frozenset(
+    {
+        "COORDINATOR_LOAD_IN_PROGRESS",
+        "COORDINATOR_NOT_AVAILABLE",
+        "NOT_COORDINATOR",
+        "CONCURRENT_TRANSACTIONS",
+        "NOT_LEADER_OR_FOLLOWER",
+        "LEADER_NOT_AVAILABLE",
+        "OFFSET_NOT_AVAILABLE",
+        "NOT_ENOUGH_REPLICAS",
+        "NOT_CONTROLLER",
+        "THROTTLING_QUOTA_EXCEEDED",
+    }
+)
 """The errors after which a client sends the same request again."""
 SHORT_WAIT_S: Final = 0.3
 """The longest wait for something that has not happened within the whole timeout before."""

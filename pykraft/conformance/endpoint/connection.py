@@ -50,9 +50,13 @@ class Connection:
     """
 
     def __init__(
-        self, address: HostPort, guard: AllowList, timeout_s: float, security: ClientSecurity | None = None,
+        self,
+        address: HostPort,
+        guard: AllowList,
+        timeout_s: float,
+        security: ClientSecurity | None = None,
         record: Callable[[bytes, bool], None] = lambda _frame, _is_request: None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._address, self._guard, self._security, self._record = address, guard, security, record
         self._timeout_s = timeout_s
         self._socket: socket.socket | None = None

@@ -24,17 +24,31 @@ from pykraft.testing.cluster_handle import cluster
 
 K = ApiKey
 MIRRORED: Final = (
-    "compression.type", "delete.topic.enable", "group.consumer.max.size", "group.max.session.timeout.ms",
-    "group.max.size", "group.min.session.timeout.ms", "log.cleanup.policy", "log.message.timestamp.after.max.ms",
-    "log.message.timestamp.before.max.ms", "log.message.timestamp.type", "message.max.bytes", "num.partitions",
-    "offset.metadata.max.bytes", "transaction.max.timeout.ms", "transaction.partition.verification.enable",
-)  # fmt: skip
+    "compression.type",
+    "delete.topic.enable",
+    "group.consumer.max.size",
+    "group.max.session.timeout.ms",
+    "group.max.size",
+    "group.min.session.timeout.ms",
+    "log.cleanup.policy",
+    "log.message.timestamp.after.max.ms",
+    "log.message.timestamp.before.max.ms",
+    "log.message.timestamp.type",
+    "message.max.bytes",
+    "num.partitions",
+    "offset.metadata.max.bytes",
+    "transaction.max.timeout.ms",
+    "transaction.partition.verification.enable",
+)
 """The settings that change responses. The reference takes them from the target."""
 ASSIGNMENT_INTERVAL: Final = "group.consumer.assignment.interval.ms"
 _OF_THE_REFERENCE: Final = {
-    "group.initial.rebalance.delay.ms": "0", "offsets.topic.num.partitions": "1", ASSIGNMENT_INTERVAL: "0",
-    "transaction.state.log.num.partitions": "1", "broker.session.timeout.ms": "600000",
-}  # fmt: skip
+    "group.initial.rebalance.delay.ms": "0",
+    "offsets.topic.num.partitions": "1",
+    ASSIGNMENT_INTERVAL: "0",
+    "transaction.state.log.num.partitions": "1",
+    "broker.session.timeout.ms": "600000",
+}
 _REFERENCE_TIMEOUT_S: Final = 60.0
 
 

@@ -22,11 +22,24 @@ ID: Final = re.compile(r"(E-[A-Z]{3})-[0-9A-F]{5}")
 TRAILING: Final = "bytes_after_the_end"
 """The field of the difference that a frame is longer than its response."""
 _NONE: Final = "NONE"
-_PROTECTIVE: Final = frozenset({
-    "OFFSET_OUT_OF_RANGE", "OUT_OF_ORDER_SEQUENCE_NUMBER", "INVALID_PRODUCER_EPOCH", "PRODUCER_FENCED",
-    "UNKNOWN_MEMBER_ID", "ILLEGAL_GENERATION", "REBALANCE_IN_PROGRESS", "FENCED_INSTANCE_ID", "FENCED_MEMBER_EPOCH",
-    "STALE_MEMBER_EPOCH", "UNRELEASED_INSTANCE_ID", "UNSTABLE_OFFSET_COMMIT", "TOPIC_ALREADY_EXISTS", "NON_EMPTY_GROUP",
-})  # fmt: skip
+_PROTECTIVE: Final = frozenset(
+    {
+        "OFFSET_OUT_OF_RANGE",
+        "OUT_OF_ORDER_SEQUENCE_NUMBER",
+        "INVALID_PRODUCER_EPOCH",
+        "PRODUCER_FENCED",
+        "UNKNOWN_MEMBER_ID",
+        "ILLEGAL_GENERATION",
+        "REBALANCE_IN_PROGRESS",
+        "FENCED_INSTANCE_ID",
+        "FENCED_MEMBER_EPOCH",
+        "STALE_MEMBER_EPOCH",
+        "UNRELEASED_INSTANCE_ID",
+        "UNSTABLE_OFFSET_COMMIT",
+        "TOPIC_ALREADY_EXISTS",
+        "NON_EMPTY_GROUP",
+    }
+)
 """The errors that a correct client meets, and without which it loses its place or works beside its successor."""
 _ALIKE: Final = (
     {"PRODUCER_FENCED", "INVALID_PRODUCER_EPOCH"},
@@ -60,10 +73,18 @@ _ESSENTIAL: Final = {
     K.END_TXN: "producer_epoch",
 }
 """The fields of level MUST."""
-_NEEDED_BY_CLIENTS: Final = frozenset({
-    "topics", "partitions", "member_id", "generation_id", "skip_assignment", "producer_id", "protocol_type",
-    "protocol_name",
-})  # fmt: skip
+_NEEDED_BY_CLIENTS: Final = frozenset(
+    {
+        "topics",
+        "partitions",
+        "member_id",
+        "generation_id",
+        "skip_assignment",
+        "producer_id",
+        "protocol_type",
+        "protocol_name",
+    }
+)
 """In the plain situation of a client with its defaults, these are of level MUST too, unless they are left empty."""
 _ONLY_REPORTED: Final = frozenset({"base_offset", "last_stable_offset", "high_watermark", "error_message"})
 """A client passes a wrong value of these on to its application, and goes on working."""
@@ -72,11 +93,25 @@ _LOOK_UPS: Final = {
     -2: ("earliest", "for the earliest offset"),
     -3: ("largest", "for the largest timestamp"),
 }
-_OF_THE_STATE: Final = frozenset({
-    "base_offset", "low_watermark", "generation_id", "leader", "members",
-    "group_state", "assigned_partitions", "topic_partitions", "topics", "partitions", "configs", "value",
-    "producer_id", "producer_epoch", "protocol_name",
-})  # fmt: skip
+_OF_THE_STATE: Final = frozenset(
+    {
+        "base_offset",
+        "low_watermark",
+        "generation_id",
+        "leader",
+        "members",
+        "group_state",
+        "assigned_partitions",
+        "topic_partitions",
+        "topics",
+        "partitions",
+        "configs",
+        "value",
+        "producer_id",
+        "producer_epoch",
+        "protocol_name",
+    }
+)
 
 
 class Symptom(NamedTuple):

@@ -18,9 +18,14 @@ from pykraft.protocol.errors import ErrorCode
 
 K = ApiKey
 _COMMON_CONFIGS: Final = (
-    "cleanup.policy", "compression.type", "max.message.bytes", "min.insync.replicas", "retention.bytes", "retention.ms",
+    "cleanup.policy",
+    "compression.type",
+    "max.message.bytes",
+    "min.insync.replicas",
+    "retention.bytes",
+    "retention.ms",
     "segment.bytes",
-)  # fmt: skip
+)
 _DENIALS: Final = (
     ErrorCode.GROUP_AUTHORIZATION_FAILED,
     ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,

@@ -208,11 +208,20 @@ class Results:
             seen.append(f"in requests like those of {clients} with default settings")
         row = wording.row()
         return self._result(
-            id_, level, title, verdict, expected=row.expected, got=row.actual, rows=[row], reason=reason,
-            cause=None if level is Level.KAFKA else title, sequence=list(wording.sequence()),
-            seen="; ".join(seen), stops=self._stops(id_),
+            id_,
+            level,
+            title,
+            verdict,
+            expected=row.expected,
+            got=row.actual,
+            rows=[row],
+            reason=reason,
+            cause=None if level is Level.KAFKA else title,
+            sequence=list(wording.sequence()),
+            seen="; ".join(seen),
+            stops=self._stops(id_),
             wire=exchanges(evidence.traffic, PASSED_BYTES_MAX),
-        )  # fmt: skip
+        )
 
 
 def _by_ability(stopped: Iterable[tuple[str, str]]) -> dict[str, list[str]]:

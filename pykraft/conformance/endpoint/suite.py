@@ -207,20 +207,38 @@ class _Run:
         words = ["--seed", str(plan.seed), *([] if plan.duration_s is None else ["--duration", f"{plan.duration_s:g}"])]
         words += (word for each in plan.cases for word in ("--case", each))
         facts = report.Target(
-            "endpoint", None, str(target.address), target.endpoint.cluster_id, None,
-            str(self._clusters.release), None,
+            "endpoint",
+            None,
+            str(target.address),
+            target.endpoint.cluster_id,
+            None,
+            str(self._clusters.release),
+            None,
             dict(target.listed),
-        )  # fmt: skip
+        )
         options = {
-            "strict": plan.is_strict, "seed": plan.seed, "duration": plan.duration_s, "prefix": self._clusters.prefix,
-            "brokers": len(target.endpoint.brokers), "generated": tally.generated,
-        }  # fmt: skip
+            "strict": plan.is_strict,
+            "seed": plan.seed,
+            "duration": plan.duration_s,
+            "prefix": self._clusters.prefix,
+            "brokers": len(target.endpoint.brokers),
+            "generated": tally.generated,
+        }
         return report.Report(
-            suite=report.SUITE, time=utc(self._began_ms), command=self._command(*words), target=facts, options=options,
-            seconds=round(real_time.monotonic() - self._begun_s, 3), summary=report.summary(cases), groups=GROUPS,
-            cases=cases, abilities=list(self._results.abilities(cases)), causes=causes(cases),
-            coverage=list(self._results.coverage()), notes=list(self._notes(known, cases)),
-        )  # fmt: skip
+            suite=report.SUITE,
+            time=utc(self._began_ms),
+            command=self._command(*words),
+            target=facts,
+            options=options,
+            seconds=round(real_time.monotonic() - self._begun_s, 3),
+            summary=report.summary(cases),
+            groups=GROUPS,
+            cases=cases,
+            abilities=list(self._results.abilities(cases)),
+            causes=causes(cases),
+            coverage=list(self._results.coverage()),
+            notes=list(self._notes(known, cases)),
+        )
 
     def _notes(self, known: KnownFailures, cases: Sequence[Result]) -> Iterator[str]:
         tally, clusters = self._search.tally, self._clusters

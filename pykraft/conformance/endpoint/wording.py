@@ -24,10 +24,23 @@ from pykraft.ui.elements import shortened
 
 _TEXT_MAX: Final = 60
 _VALUE_MAX: Final = 160
-_ALWAYS: Final = frozenset({
-    *KEYS, "acks", "committed", "fetch_offset", "offset", "timestamp", "committed_offset", "member_epoch",
-    "generation_id", "config_operation", "num_partitions", "replication_factor", "transaction_timeout_ms",
-})  # fmt: skip
+_ALWAYS: Final = frozenset(
+    {
+        *KEYS,
+        "acks",
+        "committed",
+        "fetch_offset",
+        "offset",
+        "timestamp",
+        "committed_offset",
+        "member_epoch",
+        "generation_id",
+        "config_operation",
+        "num_partitions",
+        "replication_factor",
+        "transaction_timeout_ms",
+    }
+)
 _NEVER: Final = frozenset({"timeout_ms", "replica_id", "replica_state", "min_bytes", "resource_type"})
 _GRANTED: Final = ("member_id", "generation_id", "member_epoch", "producer_id", "producer_epoch", "base_offset")
 

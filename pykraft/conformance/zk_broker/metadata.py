@@ -35,13 +35,16 @@ INVENTED_ID: Final = 110
 
 
 @GROUP.case(
-    "Z-UMR-01", Level.MUST, "the broker forwards CreateTopics once the KRaft controller has taken over",
+    "Z-UMR-01",
+    Level.MUST,
+    "the broker forwards CreateTopics once the KRaft controller has taken over",
     rule="After an UpdateMetadata from a KRaft controller, a ZooKeeper-mode broker must forward CreateTopics to that "
     "controller.",
     apis="CreateTopics",
     source="ZkMetadataCache.updateMetadata",
-    mutant=on("Envelope", drop=True), symptom="CreateTopics v",
-)  # fmt: skip
+    mutant=on("Envelope", drop=True),
+    symptom="CreateTopics v",
+)
 async def forwards(broker: ZkBroker) -> None:
     if broker.stage is not BrokerStage.SERVING:
         async with broker.if_possible():
@@ -54,14 +57,17 @@ async def forwards(broker: ZkBroker) -> None:
 
 
 @GROUP.case(
-    "Z-UMR-02", Level.MUST, "the broker rejects UpdateMetadata with a stale BrokerEpoch or ControllerEpoch",
+    "Z-UMR-02",
+    Level.MUST,
+    "the broker rejects UpdateMetadata with a stale BrokerEpoch or ControllerEpoch",
     rule="A ZooKeeper-mode broker must reject UpdateMetadata with STALE_BROKER_EPOCH for a BrokerEpoch below the epoch "
     "of its KRaft registration, and with STALE_CONTROLLER_EPOCH for a ControllerEpoch below the highest that it "
     "has seen.",
     apis="LeaderAndIsr, Metadata v10+, StopReplica, UpdateMetadata",
     source="KafkaApis.handleUpdateMetadataRequest; ReplicaManager.maybeUpdateMetadataCache",
-    mutant=on("UpdateMetadata", change={"error_code": "NONE"}), symptom="stale BrokerEpoch",
-)  # fmt: skip
+    mutant=on("UpdateMetadata", change={"error_code": "NONE"}),
+    symptom="stale BrokerEpoch",
+)
 async def stale(broker: ZkBroker) -> None:
     async def unchanged() -> None:
         expect(await topic.partition(), leader_id=broker.id)
@@ -103,12 +109,15 @@ def _ignores_deletions(request: Request) -> None:
 
 
 @GROUP.case(
-    "Z-UMR-04", Level.MUST, "Metadata lists the LiveBrokers of the latest UpdateMetadata",
+    "Z-UMR-04",
+    Level.MUST,
+    "Metadata lists the LiveBrokers of the latest UpdateMetadata",
     rule="A ZooKeeper-mode broker's Metadata responses must list exactly the LiveBrokers of the latest UpdateMetadata.",
     apis="Metadata v10+, UpdateMetadata",
     source="ZkMetadataCache.updateMetadata",
-    mutant=on("UpdateMetadata", change_request=_keeps_the_peer), symptom="got [101, 102]",
-)  # fmt: skip
+    mutant=on("UpdateMetadata", change_request=_keeps_the_peer),
+    symptom="got [101, 102]",
+)
 async def live_brokers(broker: ZkBroker) -> None:
     async def expect_listed(live: list[UpdateMetadataBroker], roles: Mapping[Topic, Role], **fields: object) -> None:
         expect(await broker.command(update_metadata(roles, live), **fields), error_code=ErrorCode.NONE)
@@ -127,13 +136,16 @@ async def live_brokers(broker: ZkBroker) -> None:
 
 
 @GROUP.case(
-    "Z-UMR-05", Level.MUST, "the broker removes a deleted topic, and a recreated topic starts at offset 0",
+    "Z-UMR-05",
+    Level.MUST,
+    "the broker removes a deleted topic, and a recreated topic starts at offset 0",
     rule="When UpdateMetadata has leader -2 for a topic's partitions, a ZooKeeper-mode broker must treat the topic as "
     "unknown. Once StopReplica has deleted their replicas too, a new topic of the same name must begin at offset 0.",
     apis="Metadata v10+, Produce v3-12, UpdateMetadata",
     source="ZkMetadataCache.updateMetadata; ReplicaManager.stopReplicas",
-    mutant=on("UpdateMetadata", change_request=_ignores_deletions), symptom="expected 3 UNKNOWN_TOPIC",
-)  # fmt: skip
+    mutant=on("UpdateMetadata", change_request=_ignores_deletions),
+    symptom="expected 3 UNKNOWN_TOPIC",
+)
 async def deleted(broker: ZkBroker) -> None:
     await broker.serving()
     partitions = await metadata.deleted_and_recreated(broker)
@@ -146,13 +158,17 @@ async def deleted(broker: ZkBroker) -> None:
 
 
 @GROUP.case(
-    "Z-UMR-06", Level.KAFKA, "the broker removes the topics that a full UpdateMetadata omits",
+    "Z-UMR-06",
+    Level.KAFKA,
+    "the broker removes the topics that a full UpdateMetadata omits",
     rule="Kafka's ZooKeeper-mode broker forgets every topic that an UpdateMetadata of the type FULL from a KRaft "
     "controller omits.",
     apis="Metadata v10+, UpdateMetadata",
-    source="ZkMetadataCache.transformKRaftControllerFullMetadataRequest; KAFKA-15799", since="3.7",
-    mutant=on("UpdateMetadata", change_request={"type": 1}), symptom="expected 3 UNKNOWN_TOPIC",
-)  # fmt: skip
+    source="ZkMetadataCache.transformKRaftControllerFullMetadataRequest; KAFKA-15799",
+    since="3.7",
+    mutant=on("UpdateMetadata", change_request={"type": 1}),
+    symptom="expected 3 UNKNOWN_TOPIC",
+)
 async def full(broker: ZkBroker) -> None:
     topic = await _settled(broker)
     response = await broker.command(UpdateMetadataRequestData(type=RequestType.FULL, live_brokers=broker.live_brokers))

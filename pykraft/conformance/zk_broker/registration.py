@@ -39,12 +39,15 @@ async def create_topic(broker: ZkBroker) -> Topic:
 
 
 @GROUP.case(
-    "Z-REG-01", Level.MUST, "the broker registers with IsMigratingZkBroker and only its configured metadata.version",
+    "Z-REG-01",
+    Level.MUST,
+    "the broker registers with IsMigratingZkBroker and only its configured metadata.version",
     rule="A migrating ZooKeeper-mode broker must register with IsMigratingZkBroker, the cluster id from ZooKeeper, and "
     "its inter.broker.protocol.version as the only level of metadata.version.",
     source="BrokerLifecycleManagerTest.testSuccessfulRegistrationDuringMigration",
-    mutant=on("BrokerRegistration", change_request={"is_migrating_zk_broker": False}), symptom="isMigratingZkBroker",
-)  # fmt: skip
+    mutant=on("BrokerRegistration", change_request={"is_migrating_zk_broker": False}),
+    symptom="isMigratingZkBroker",
+)
 async def registration(broker: ZkBroker) -> None:
     level = int(broker.configured_level)
     for request in await registrations(broker):
@@ -56,12 +59,16 @@ async def registration(broker: ZkBroker) -> None:
 
 
 @GROUP.case(
-    "Z-REG-04", Level.KAFKA, "BrokerRegistration has LogDirs",
+    "Z-REG-04",
+    Level.KAFKA,
+    "BrokerRegistration has LogDirs",
     rule="From 3.7 on, Kafka's ZooKeeper-mode broker has the ids of its log directories in the LogDirs of its "
     "registration.",
-    source="KafkaServer.startup; KIP-858", since="3.7",
-    mutant=on("BrokerRegistration", change_request={"log_dirs": []}), symptom="logDirs",
-)  # fmt: skip
+    source="KafkaServer.startup; KIP-858",
+    since="3.7",
+    mutant=on("BrokerRegistration", change_request={"log_dirs": []}),
+    symptom="logDirs",
+)
 async def log_directories(broker: ZkBroker) -> None:
     require(
         (await broker.registering()).message.log_dirs,
@@ -72,13 +79,16 @@ async def log_directories(broker: ZkBroker) -> None:
 
 
 @GROUP.case(
-    "Z-REG-02", Level.MUST, "the broker serves clients before the KRaft controller has accepted its registration",
+    "Z-REG-02",
+    Level.MUST,
+    "the broker serves clients before the KRaft controller has accepted its registration",
     rule="A ZooKeeper-mode broker must serve Produce and Fetch while the KRaft controller has not accepted its "
     "registration.",
     apis="CreateTopics, Fetch v9-12, Produce v3-12",
     source="KafkaServer.startup",
-    mutant=on("Produce", drop=True), symptom="Produce v",
-)  # fmt: skip
+    mutant=on("Produce", drop=True),
+    symptom="Produce v",
+)
 async def serves(broker: ZkBroker) -> None:
     topic = await create_topic(broker)
     for partition in topic, replace(topic, index=1):
@@ -93,13 +103,16 @@ async def serves(broker: ZkBroker) -> None:
 
 
 @GROUP.case(
-    "Z-REG-03", Level.MUST, "before the migration the broker sends changes only to the ZooKeeper-mode controller",
+    "Z-REG-03",
+    Level.MUST,
+    "before the migration the broker sends changes only to the ZooKeeper-mode controller",
     rule="Until a KRaft controller has taken over, a ZooKeeper-mode broker must not send it Envelope, AlterPartition "
     "or AllocateProducerIds.",
     apis="CreateTopics, Fetch v9-12",
     source="ZkMetadataCache.getControllerId; KAFKA-14304",
-    mutant=on("CreateTopics", change={"topics": {"error_code": "NOT_CONTROLLER"}}), symptom="got 41 NOT_CONTROLLER",
-)  # fmt: skip
+    mutant=on("CreateTopics", change={"topics": {"error_code": "NOT_CONTROLLER"}}),
+    symptom="got 41 NOT_CONTROLLER",
+)
 async def own_controller(broker: ZkBroker) -> None:
     topic = await create_topic(broker)
     async with broker.if_possible():

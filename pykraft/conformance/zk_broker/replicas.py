@@ -36,13 +36,16 @@ GROUP: Final = Group[ZkBroker]("Z-LSR", "LeaderAndIsr")
 
 
 @GROUP.case(
-    "Z-LSR-01", Level.MUST, "the leader of a new partition serves Metadata, Produce and Fetch for it",
+    "Z-LSR-01",
+    Level.MUST,
+    "the leader of a new partition serves Metadata, Produce and Fetch for it",
     rule="When LeaderAndIsr makes a ZooKeeper-mode broker the leader of a new partition, the broker must accept "
     "Produce for it and return the records in Fetch.",
     apis="Fetch v9-12, LeaderAndIsr, Metadata v10+, Produce v3-12, StopReplica, UpdateMetadata",
     source="ReplicaManager.becomeLeaderOrFollower",
-    mutant=on("LeaderAndIsr", change_request={"topic_states": []}), symptom="got 3 UNKNOWN_TOPIC",
-)  # fmt: skip
+    mutant=on("LeaderAndIsr", change_request={"topic_states": []}),
+    symptom="got 3 UNKNOWN_TOPIC",
+)
 async def leader(broker: ZkBroker) -> None:
     await metadata.leader(broker)
     # A partition can be new to this broker only, so that it has a later leader epoch and no IsNew.
@@ -56,25 +59,29 @@ async def leader(broker: ZkBroker) -> None:
 
 
 GROUP.case(
-    "Z-LSR-02", Level.MUST, "after a leader change the broker rejects Produce and fetches from the new leader",
+    "Z-LSR-02",
+    Level.MUST,
+    "after a leader change the broker rejects Produce and fetches from the new leader",
     rule="When LeaderAndIsr names another leader, a ZooKeeper-mode broker must reject Produce with "
     "NOT_LEADER_OR_FOLLOWER, and fetch from the new leader with the new leader epoch.",
     apis="Metadata v10+, Produce v3-12",
     source="ReplicaManager.makeFollowers; KAFKA-14656",
     mutant=on("LeaderAndIsr", change_request={"topic_states": {"partition_states": {"leader": NODE_ID}}}),
     symptom="requests to the new leader",
-)(metadata.follower)  # fmt: skip
+)(metadata.follower)
 
 
 @GROUP.case(
-    "Z-LSR-03", Level.MUST, "LeaderAndIsr with a stale LeaderEpoch gets STALE_CONTROLLER_EPOCH for the partition",
+    "Z-LSR-03",
+    Level.MUST,
+    "LeaderAndIsr with a stale LeaderEpoch gets STALE_CONTROLLER_EPOCH for the partition",
     rule="A ZooKeeper-mode broker must reject a partition state of LeaderAndIsr whose LeaderEpoch is lower than its "
     "own with STALE_CONTROLLER_EPOCH for the partition, and keep its role.",
     apis="Fetch v9-12, LeaderAndIsr, Produce v3-12",
     source="ReplicaManager.becomeLeaderOrFollower",
     mutant=on("LeaderAndIsr", change={"topics": {"partition_errors": {"error_code": "NONE"}}}),
     symptom="stale LeaderEpoch",
-)  # fmt: skip
+)
 async def earlier_leader(broker: ZkBroker) -> None:
     async def reject(role: Role, **fields: object) -> None:
         roles = dict.fromkeys(valid, Role(next(later_epochs))) | dict.fromkeys(stale, role)
@@ -106,27 +113,33 @@ def _rejects_new_replicas(request: Request, response: Any) -> None:
 
 
 @GROUP.case(
-    "Z-LSR-04", Level.KAFKA, "LeaderAndIsr with new replicas and the same LeaderEpoch is accepted",
+    "Z-LSR-04",
+    Level.KAFKA,
+    "LeaderAndIsr with new replicas and the same LeaderEpoch is accepted",
     rule="Kafka's ZooKeeper-mode broker accepts a partition state of LeaderAndIsr with the same LeaderEpoch and other "
     "replicas, as a KRaft controller sends it for a reassignment.",
     apis="LeaderAndIsr, Produce v3-12",
-    source="ReplicaManager.becomeLeaderOrFollower; KAFKA-16121", since="3.7",
-    mutant=on("LeaderAndIsr", change=_rejects_new_replicas), symptom="same LeaderEpoch",
-)  # fmt: skip
+    source="ReplicaManager.becomeLeaderOrFollower; KAFKA-16121",
+    since="3.7",
+    mutant=on("LeaderAndIsr", change=_rejects_new_replicas),
+    symptom="same LeaderEpoch",
+)
 async def same_epoch(broker: ZkBroker) -> None:
     grown = Role(replicas=[PEER_ID, broker.id, SECOND_PEER_ID], partition_epoch=4)
     await assign(broker, "same LeaderEpoch", dict.fromkeys(await led(broker, is_one_enough=True), grown))
 
 
 @GROUP.case(
-    "Z-LSR-05", Level.MUST, "LeaderAndIsr with another id for a known topic gets INCONSISTENT_TOPIC_ID",
+    "Z-LSR-05",
+    Level.MUST,
+    "LeaderAndIsr with another id for a known topic gets INCONSISTENT_TOPIC_ID",
     rule="A ZooKeeper-mode broker must reject a partition state of LeaderAndIsr with INCONSISTENT_TOPIC_ID when its "
     "topic id is not that of the broker's log.",
     apis="Fetch v9-12, LeaderAndIsr, Produce v3-12, UpdateMetadata",
     source="ReplicaManager.becomeLeaderOrFollower; KIP-516",
     mutant=on("LeaderAndIsr", change={"topics": {"partition_errors": {"error_code": "NONE"}}}),
     symptom="another topic id",
-)  # fmt: skip
+)
 async def another_id(broker: ZkBroker) -> None:
     def with_other_id(bit: int) -> list[Topic]:
         return [replace(partition, id=(int.from_bytes(partition.id) ^ 1 << bit).to_bytes(16)) for partition in wrong]
@@ -153,13 +166,16 @@ async def another_id(broker: ZkBroker) -> None:
 
 
 @GROUP.case(
-    "Z-LSR-06", Level.SHOULD, "LeaderAndIsr without the broker among the replicas gets UNKNOWN_TOPIC_OR_PARTITION",
+    "Z-LSR-06",
+    Level.SHOULD,
+    "LeaderAndIsr without the broker among the replicas gets UNKNOWN_TOPIC_OR_PARTITION",
     rule="A ZooKeeper-mode broker should reject a partition state of LeaderAndIsr whose replicas do not include it "
     "with UNKNOWN_TOPIC_OR_PARTITION.",
     apis="LeaderAndIsr",
     source="ReplicaManager.becomeLeaderOrFollower",
-    mutant=on("LeaderAndIsr", change={"topics": {"partition_errors": {"error_code": "NONE"}}}), symptom="not a replica",
-)  # fmt: skip
+    mutant=on("LeaderAndIsr", change={"topics": {"partition_errors": {"error_code": "NONE"}}}),
+    symptom="not a replica",
+)
 async def no_replica(broker: ZkBroker) -> None:
     await broker.serving()
     topic = await Topic.create_on(broker, [PEER_ID])
@@ -168,14 +184,17 @@ async def no_replica(broker: ZkBroker) -> None:
 
 
 @GROUP.case(
-    "Z-LSR-07", Level.MUST, "the broker rejects LeaderAndIsr with a stale BrokerEpoch or ControllerEpoch",
+    "Z-LSR-07",
+    Level.MUST,
+    "the broker rejects LeaderAndIsr with a stale BrokerEpoch or ControllerEpoch",
     rule="A ZooKeeper-mode broker must reject LeaderAndIsr with STALE_BROKER_EPOCH for a BrokerEpoch below the epoch "
     "of its KRaft registration, and with STALE_CONTROLLER_EPOCH for a ControllerEpoch below the highest that it "
     "has seen.",
     apis="Fetch v9-12, LeaderAndIsr, Produce v3-12, StopReplica, UpdateMetadata",
     source="KafkaApis.handleLeaderAndIsrRequest; ReplicaManager.becomeLeaderOrFollower",
-    mutant=on("LeaderAndIsr", change={"error_code": "NONE"}), symptom="stale BrokerEpoch",
-)  # fmt: skip
+    mutant=on("LeaderAndIsr", change={"error_code": "NONE"}),
+    symptom="stale BrokerEpoch",
+)
 async def stale(broker: ZkBroker) -> None:
     partitions = await led(broker, is_one_enough=True)
     request = leader_and_isr(dict.fromkeys(partitions, following(LEADER_EPOCH + 1)), broker.live_brokers)
@@ -184,13 +203,17 @@ async def stale(broker: ZkBroker) -> None:
 
 
 @GROUP.case(
-    "Z-LSR-08", Level.MUST, "the broker stops serving the partitions that a full LeaderAndIsr omits",
+    "Z-LSR-08",
+    Level.MUST,
+    "the broker stops serving the partitions that a full LeaderAndIsr omits",
     rule="A ZooKeeper-mode broker must stop serving every partition that a LeaderAndIsr of the type FULL from a KRaft "
     "controller omits.",
     apis="Fetch v9-12, LeaderAndIsr, Produce v3-12",
-    source="LogManager.findStrayReplicas; KAFKA-15605", since="3.7",
-    mutant=on("LeaderAndIsr", type=2, change_request={"type": 1}), symptom="expected 6 NOT_LEADER",
-)  # fmt: skip
+    source="LogManager.findStrayReplicas; KAFKA-15605",
+    since="3.7",
+    mutant=on("LeaderAndIsr", type=2, change_request={"type": 1}),
+    symptom="expected 6 NOT_LEADER",
+)
 async def full(broker: ZkBroker) -> None:
     kept, omitted = split(await led(broker))
     await assign(broker, "newer LeaderEpoch", {omitted[-1]: following(LEADER_EPOCH + 1)})

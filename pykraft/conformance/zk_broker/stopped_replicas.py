@@ -32,14 +32,16 @@ NO_EPOCH: Final = -1
 
 
 @GROUP.case(
-    "Z-STP-01", Level.MUST, "StopReplica with DeletePartition deletes the replica's records",
+    "Z-STP-01",
+    Level.MUST,
+    "StopReplica with DeletePartition deletes the replica's records",
     rule="On StopReplica with DeletePartition, a ZooKeeper-mode broker must stop serving the partition and delete its "
     "records.",
     apis="Fetch v9-12, LeaderAndIsr, Produce v3-12, StopReplica",
     source="ReplicaManager.stopReplicas",
     mutant=on("StopReplica", change_request={"topic_states": {"partition_states": {"delete_partition": False}}}),
     symptom="expected 6 NOT_LEADER",
-)  # fmt: skip
+)
 async def deletes(broker: ZkBroker) -> None:
     async def expect_deletion(*epochs: int, then: int) -> None:
         stops = {partition: (epoch, True) for partition, epoch in zip(deleted, epochs, strict=False)}
@@ -58,14 +60,16 @@ async def deletes(broker: ZkBroker) -> None:
 
 
 @GROUP.case(
-    "Z-STP-02", Level.MUST, "StopReplica without DeletePartition keeps the replica's records",
+    "Z-STP-02",
+    Level.MUST,
+    "StopReplica without DeletePartition keeps the replica's records",
     rule="On StopReplica without DeletePartition, a ZooKeeper-mode broker must keep the partition's records, and "
     "continue after them when it leads again.",
     apis="Fetch v9-12, LeaderAndIsr, Produce v3-12, StopReplica",
     source="ReplicaManager.stopReplicas",
     mutant=on("StopReplica", change_request={"topic_states": {"partition_states": {"delete_partition": True}}}),
     symptom="offset of the next record",
-)  # fmt: skip
+)
 async def keeps(broker: ZkBroker) -> None:
     async def expect_kept(*epochs: int, then: int) -> None:
         stops = {partition: (epoch, False) for partition, epoch in zip(kept, epochs, strict=False)}
@@ -87,13 +91,16 @@ async def keeps(broker: ZkBroker) -> None:
 
 
 @GROUP.case(
-    "Z-STP-03", Level.MUST, "StopReplica with a stale LeaderEpoch gets FENCED_LEADER_EPOCH and stops nothing",
+    "Z-STP-03",
+    Level.MUST,
+    "StopReplica with a stale LeaderEpoch gets FENCED_LEADER_EPOCH and stops nothing",
     rule="A ZooKeeper-mode broker must reject a StopReplica whose LeaderEpoch is lower than the partition's with "
     "FENCED_LEADER_EPOCH, and keep serving the partition.",
     apis="Fetch v9-12, LeaderAndIsr, Produce v3-12, StopReplica",
     source="ReplicaManager.stopReplicas",
-    mutant=on("StopReplica", change={"partition_errors": {"error_code": "NONE"}}), symptom="stale LeaderEpoch",
-)  # fmt: skip
+    mutant=on("StopReplica", change={"partition_errors": {"error_code": "NONE"}}),
+    symptom="stale LeaderEpoch",
+)
 async def earlier_leader(broker: ZkBroker) -> None:
     async def reject(epoch: int) -> None:
         for deletes_partition in (True, False):
@@ -111,28 +118,33 @@ async def earlier_leader(broker: ZkBroker) -> None:
 
 
 @GROUP.case(
-    "Z-STP-04", Level.KAFKA, "StopReplica for an unknown partition succeeds",
+    "Z-STP-04",
+    Level.KAFKA,
+    "StopReplica for an unknown partition succeeds",
     rule="Kafka's ZooKeeper-mode broker responds without an error to a StopReplica for a partition that it does not "
     "have.",
     apis="StopReplica",
     source="ReplicaManager.stopReplicas",
     mutant=on("StopReplica", change={"partition_errors": {"error_code": "UNKNOWN_TOPIC_OR_PARTITION"}}),
     symptom="unknown topic",
-)  # fmt: skip
+)
 async def unknown(broker: ZkBroker) -> None:
     await broker.serving()
     await stop(broker, "unknown topic", {Topic(broker, Topic.new_name(), ZERO_UUID): (EPOCH_DURING_DELETE, True)})
 
 
 @GROUP.case(
-    "Z-STP-05", Level.MUST, "the broker rejects StopReplica with a stale BrokerEpoch or ControllerEpoch",
+    "Z-STP-05",
+    Level.MUST,
+    "the broker rejects StopReplica with a stale BrokerEpoch or ControllerEpoch",
     rule="A ZooKeeper-mode broker must reject StopReplica with STALE_BROKER_EPOCH for a BrokerEpoch below the epoch of "
     "its KRaft registration, and with STALE_CONTROLLER_EPOCH for a ControllerEpoch below the highest that it has "
     "seen.",
     apis="Fetch v9-12, LeaderAndIsr, Produce v3-12, StopReplica, UpdateMetadata",
     source="KafkaApis.handleStopReplicaRequest; ReplicaManager.stopReplicas",
-    mutant=on("StopReplica", change={"error_code": "NONE"}), symptom="stale BrokerEpoch",
-)  # fmt: skip
+    mutant=on("StopReplica", change={"error_code": "NONE"}),
+    symptom="stale BrokerEpoch",
+)
 async def stale(broker: ZkBroker) -> None:
     partitions = await led(broker, is_one_enough=True)
     stops = (EPOCH_DURING_DELETE, True), (LEADER_EPOCH, False)
@@ -141,13 +153,16 @@ async def stale(broker: ZkBroker) -> None:
 
 
 @GROUP.case(
-    "Z-STP-06", Level.MUST, "AlterPartition has the BrokerEpoch of the KRaft registration",
+    "Z-STP-06",
+    Level.MUST,
+    "AlterPartition has the BrokerEpoch of the KRaft registration",
     rule="Under a KRaft controller, a ZooKeeper-mode broker must send AlterPartition with the BrokerEpoch of its KRaft "
     "registration, not with its epoch from ZooKeeper.",
     apis="Metadata v10+, Produce v3-12",
     source="ZkBrokerEpochManager.get",
-    mutant=on("AlterPartition", change_request={"broker_epoch": 0}), symptom="brokerEpoch",
-)  # fmt: skip
+    mutant=on("AlterPartition", change_request={"broker_epoch": 0}),
+    symptom="brokerEpoch",
+)
 async def joins(broker: ZkBroker) -> None:
     partitions = await replicas.out_of_sync(broker)
     broker.on("AlterPartition", error="STALE_BROKER_EPOCH")
@@ -161,26 +176,35 @@ async def joins(broker: ZkBroker) -> None:
 
 
 GROUP.case(
-    "Z-STP-08", Level.MUST, "AllocateProducerIds has the BrokerEpoch of the KRaft registration",
+    "Z-STP-08",
+    Level.MUST,
+    "AllocateProducerIds has the BrokerEpoch of the KRaft registration",
     rule="Under a KRaft controller, a ZooKeeper-mode broker must send AllocateProducerIds with the BrokerEpoch of its "
     "KRaft registration, not with its epoch from ZooKeeper.",
     apis="InitProducerId",
     source="ZkBrokerEpochManager.get; ProducerIdManager.sendRequest",
-    mutant=on("AllocateProducerIds", change_request={"broker_epoch": 0}), symptom="expected producer ids",
-)(producer_ids.block)  # fmt: skip
+    mutant=on("AllocateProducerIds", change_request={"broker_epoch": 0}),
+    symptom="expected producer ids",
+)(producer_ids.block)
 
 GROUP.case(
-    "Z-STP-07", Level.MUST, "on SIGTERM the broker sends WantShutDown and serves until it gets ShouldShutDown",
+    "Z-STP-07",
+    Level.MUST,
+    "on SIGTERM the broker sends WantShutDown and serves until it gets ShouldShutDown",
     rule="On SIGTERM under a KRaft controller, a ZooKeeper-mode broker must send heartbeats with WantShutDown, and "
     "keep responding to clients until it gets ShouldShutDown.",
     apis="Metadata v10+, Produce v3-12",
     source="KafkaServer.controlledShutdown",
-    mutant=on("BrokerHeartbeat", change_request={"want_shut_down": False}), symptom="want_shut_down",
-)(shutdown.controlled_shutdown)  # fmt: skip
+    mutant=on("BrokerHeartbeat", change_request={"want_shut_down": False}),
+    symptom="want_shut_down",
+)(shutdown.controlled_shutdown)
 
 GROUP.case(
-    "Z-STP-09", Level.MUST, "the broker exits after ShouldShutDown",
+    "Z-STP-09",
+    Level.MUST,
+    "the broker exits after ShouldShutDown",
     rule="A ZooKeeper-mode broker's process must exit after a heartbeat response with ShouldShutDown.",
     source="KafkaServer.shutdown",
-    mutant=on("BrokerHeartbeat", change={"should_shut_down": False}), symptom="expected an exit",
-)(shutdown.ends)  # fmt: skip
+    mutant=on("BrokerHeartbeat", change={"should_shut_down": False}),
+    symptom="expected an exit",
+)(shutdown.ends)

@@ -96,9 +96,16 @@ class PartitionTracker:
             offline, under_min_isr, reassigning, last_leader, _, emptied = self._conditions.get(key, _NONE)
             if state is not None and (since or offline or under_min_isr or reassigning):
                 yield PartitionHealth(
-                    image.topics_by_id[key[0]].name, key[1], state, None if since is None else Mark(*since), offline,
-                    under_min_isr, reassigning, last_leader, _still_empty(emptied, image),
-                )  # fmt: skip
+                    image.topics_by_id[key[0]].name,
+                    key[1],
+                    state,
+                    None if since is None else Mark(*since),
+                    offline,
+                    under_min_isr,
+                    reassigning,
+                    last_leader,
+                    _still_empty(emptied, image),
+                )
 
     def forget_events(self) -> None:
         """Forget the elections and outages so far."""
@@ -182,8 +189,10 @@ class PartitionTracker:
                 (old.offline or mark) if leader == NO_LEADER else None,
                 (old.under_min_isr or mark) if is_under_min else None,
                 (old.reassigning or mark) if state.is_reassigning else None,
-                last_leader, departure, emptied,
-            )  # fmt: skip
+                last_leader,
+                departure,
+                emptied,
+            )
 
     def _follow_recovery(self, key: PartitionKey, old_leader: int, leader: int, image: MetadataImage) -> bool:
         """Return whether `leader` is the first to lead after a recovery, which had allowed that.

@@ -180,9 +180,18 @@ class Problem(NamedTuple):
         kind, _, _, repair, assumed = self.explanation
         for each in sorted(self.subjects, key=lambda subject: subject[1:]):
             yield Finding(
-                kind, each.since.offset, each.since.time_ms or None, self._sentence(each.name, each.since, now_ms),
-                repair, each.topic, each.partition, each.broker, assumed, each.controller, self.kind.level,
-            )  # fmt: skip
+                kind,
+                each.since.offset,
+                each.since.time_ms or None,
+                self._sentence(each.name, each.since, now_ms),
+                repair,
+                each.topic,
+                each.partition,
+                each.broker,
+                assumed,
+                each.controller,
+                self.kind.level,
+            )
 
     def topics(self) -> list[tuple[str, list[int]]]:
         """Return the partitions by topic. Topics with few come first, since their partitions can be named."""

@@ -223,10 +223,11 @@ def topic_risks(moment: Moment) -> Iterator[Problem]:
         and image.configs.get(ConfigResource(ResourceType.BROKER, str(key)), {}).keys() & {*THROTTLE_RATES}
     ]
     throttle = Explanation(
-        "leftover-throttle", "{has} a replication throttle without a reassignment",
+        "leftover-throttle",
+        "{has} a replication throttle without a reassignment",
         "it slows replicas that have to catch up after a failure",
         "Remove it with `kafka-reassign-partitions --verify` or `kafka-configs`.",
-    )  # fmt: skip
+    )
     problems = (
         Explanation(
             "single-rack",

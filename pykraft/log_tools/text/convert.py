@@ -235,9 +235,12 @@ class Conversion:
     def _write_snapshot(self, end: OffsetAndEpoch, records: Sequence[TextRecord]) -> None:
         quorum = [(kind, value) for *_, kind, value in records if kind in _OF_THE_QUORUM and value]
         writer = CheckpointWriter(
-            self._directory, end, last_contained_timestamp_ms=_contained_time_ms(records),
-            timestamp_ms=records[0].timestamp_ms, quorum_records=quorum,
-        )  # fmt: skip
+            self._directory,
+            end,
+            last_contained_timestamp_ms=_contained_time_ms(records),
+            timestamp_ms=records[0].timestamp_ms,
+            quorum_records=quorum,
+        )
         if values := [each.value for each in records if each.value is not None and each.control_type is None]:
             writer.append(values)
         writer.finish()

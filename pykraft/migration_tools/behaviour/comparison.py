@@ -75,9 +75,15 @@ _RULES: Final = {
     Aspect.RESPONSE: _Rule("the response to {subject}"),
 }
 _PLAIN_ASPECTS: Final = (
-    Aspect.RESPONSE, Aspect.ADDRESS, Aspect.ACL, Aspect.QUOTA, Aspect.SCRAM, Aspect.TOPIC_DEFAULT, Aspect.TOPIC_CONFIG,
+    Aspect.RESPONSE,
+    Aspect.ADDRESS,
+    Aspect.ACL,
+    Aspect.QUOTA,
+    Aspect.SCRAM,
+    Aspect.TOPIC_DEFAULT,
+    Aspect.TOPIC_CONFIG,
     Aspect.REPLICAS,
-)  # fmt: skip
+)
 
 
 def differences(before: Observation, now: Observation) -> list[Difference]:

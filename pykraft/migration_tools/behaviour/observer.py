@@ -185,11 +185,17 @@ class _Observer:
         if self._is_granted("DescribeAcls", acls.error_code, Aspect.ACL):
             facts[Aspect.ACL] = observed.acl_facts(
                 Acl(
-                    resource.resource_type, resource.resource_name, resource.pattern_type,
-                    acl.principal, acl.host, acl.operation, acl.permission_type,
+                    resource.resource_type,
+                    resource.resource_name,
+                    resource.pattern_type,
+                    acl.principal,
+                    acl.host,
+                    acl.operation,
+                    acl.permission_type,
                 )
-                for resource in acls.resources for acl in resource.acls
-            )  # fmt: skip
+                for resource in acls.resources
+                for acl in resource.acls
+            )
         quotas = await node.ask(DescribeClientQuotasRequestData([], strict=False), DescribeClientQuotasResponseData)
         if self._is_granted("DescribeClientQuotas", quotas.error_code, Aspect.QUOTA):
             facts[Aspect.QUOTA] = observed.quota_facts(

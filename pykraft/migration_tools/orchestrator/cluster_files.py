@@ -48,10 +48,22 @@ from pykraft.migration_tools.setting_readers import (
     plugin_keys,
 )
 
-_FIRST_AGENTS_KEYS: Final = frozenset({
-    VOTERS, BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, PROTOCOL_MAP, MIGRATION_FLAG, ZOOKEEPER_CONNECT, IBP, AUTHORIZER,
-    CONTROL_PLANE_LISTENER, "process.roles", "node.id", "broker.id",
-})  # fmt: skip
+_FIRST_AGENTS_KEYS: Final = frozenset(
+    {
+        VOTERS,
+        BOOTSTRAP_SERVERS,
+        CONTROLLER_LISTENERS,
+        PROTOCOL_MAP,
+        MIGRATION_FLAG,
+        ZOOKEEPER_CONNECT,
+        IBP,
+        AUTHORIZER,
+        CONTROL_PLANE_LISTENER,
+        "process.roles",
+        "node.id",
+        "broker.id",
+    }
+)
 """The settings that an agent of revision 0 can write."""
 _RELEASE_OPTION: Final = re.compile(r"""--release-version[ =]+['"\\]*(\d[\w.-]*)""")
 _CLUSTER_ID_OPTION: Final = re.compile(r"""--cluster-id[ =]+['"\\]*([\w-]{22})(?![\w-])""")

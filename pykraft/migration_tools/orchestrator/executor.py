@@ -91,9 +91,14 @@ class Executor:
         if follows_log and await self._release.prepare(port, log, self.report):
             last = msgspec.structs.replace(last, raised_versions=True)
         await self._cluster.lock.begin_change(
-            port, node.node_id, step.mode, self._cluster.files.published_for(node.node_id), is_new=step.is_new,
-            is_repeat=step.no_effect is not None, last=last,
-        )  # fmt: skip
+            port,
+            node.node_id,
+            step.mode,
+            self._cluster.files.published_for(node.node_id),
+            is_new=step.is_new,
+            is_repeat=step.no_effect is not None,
+            last=last,
+        )
         self._cluster.changed = node.node_id
         async with background_tasks() as nursery:
             if follows_log:

@@ -41,9 +41,10 @@ def led_by_others(partitions: Iterable[Partition], broker_id: int, except_for: C
     """Return the partitions whose preferred replica is this broker and whose leader is not."""
     skipped = set(except_for)
     return [
-        each for each in partitions
+        each
+        for each in partitions
         if each.replicas and each.replicas[0] == broker_id != each.leader and str(each) not in skipped
-    ]  # fmt: skip
+    ]
 
 
 async def restore_in_kraft(

@@ -19,8 +19,19 @@ PLAIN_CHARACTERS: Final = "letters, digits and _ . , : / @ % + = -, and no - at 
 MESSAGE_CHARACTERS_MAX: Final = 10_000
 """For a placeholder: Linux limits a variable to 128 KiB. Standard input has the whole message."""
 TEXT_PROGRAMS: Final = (
-    "cat", "curl", "echo", "false", "jq", "logger", "mail", "notify-send", "printf", "tee", "true", "wget",
-)  # fmt: skip
+    "cat",
+    "curl",
+    "echo",
+    "false",
+    "jq",
+    "logger",
+    "mail",
+    "notify-send",
+    "printf",
+    "tee",
+    "true",
+    "wget",
+)
 """Programs that never pass an argument to a shell."""
 
 _SHELLS: Final = frozenset({"sh", "bash", "dash", "ksh", "zsh"})

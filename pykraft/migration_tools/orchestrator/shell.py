@@ -27,10 +27,16 @@ async def in_shell(
     # Not stdout, which is for --json. Not a pipe, which a node that is started in the background would keep open.
     output = subprocess.DEVNULL if quiet else STDERR_FD
     done = await trio.run_process(
-        ["/bin/sh", "-c", command], cwd=directory, env={**os.environ, **(variables or {})}, check=False,
-        stdin=stdin.encode(errors="backslashreplace"), stdout=output, stderr=output, start_new_session=True,
+        ["/bin/sh", "-c", command],
+        cwd=directory,
+        env={**os.environ, **(variables or {})},
+        check=False,
+        stdin=stdin.encode(errors="backslashreplace"),
+        stdout=output,
+        stderr=output,
+        start_new_session=True,
         deliver_cancel=_end_group,
-    )  # fmt: skip
+    )
     return done.returncode
 
 

@@ -42,12 +42,14 @@ class Phase(NamedTuple):
 FORWARD: Final = (
     Phase("quorum", Kind.CONTROLLER, Mode.MIGRATION, (StageName.QUORUM, StageName.CONTROLLERS)),
     Phase(
-        "dual-write", Kind.BROKER, Mode.MIGRATION,
+        "dual-write",
+        Kind.BROKER,
+        Mode.MIGRATION,
         (StageName.BROKERS, StageName.REASSIGNMENTS, StageName.COPY, StageName.DUAL_WRITE),
     ),
     Phase("kraft-brokers", Kind.BROKER, Mode.KRAFT, (StageName.KRAFT_BROKERS,)),
     Phase("finalized", Kind.CONTROLLER, Mode.KRAFT, (StageName.FINALIZED,)),
-)  # fmt: skip
+)
 ROLLBACK: Final = (
     Phase("controllers in migration mode", Kind.CONTROLLER, Mode.MIGRATION),
     Phase("brokers in migration mode", Kind.BROKER, Mode.MIGRATION),

@@ -19,10 +19,14 @@ RUNS = os.environ.get("PYKRAFT_CODEC_RUNS") != "0"
 """Whether the code that is made from now on reads and writes arrays in runs; see `runs`."""
 
 _GIVEN: Final = {
-    **wire.NAMES, "read_in_runs": read_in_runs, "write_in_runs": write_in_runs,
-    "READ_FAILURES": READ_FAILURES, "decode_carefully": decode_carefully,
-    "WRITE_FAILURES": WRITE_FAILURES, "encode_carefully": encode_carefully,
-}  # fmt: skip
+    **wire.NAMES,
+    "read_in_runs": read_in_runs,
+    "write_in_runs": write_in_runs,
+    "READ_FAILURES": READ_FAILURES,
+    "decode_carefully": decode_carefully,
+    "WRITE_FAILURES": WRITE_FAILURES,
+    "encode_carefully": encode_carefully,
+}
 
 
 def build(text: str, cls: type[TopStruct], name: str) -> Any:

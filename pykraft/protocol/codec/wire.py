@@ -117,8 +117,18 @@ def add_unknown_tags(out: list[bytes], first: int, unknown: Sequence[tuple[int, 
 
 _NUMBERS: Final = {char: any_count("", char, "pack") for char in "?bhHiIqd"}
 _CALLED: Final = (
-    varint, text_length, read_varint, long_varint, long_length, long_text_length, long_tag, read_tags, framed,
-    framed_numbers, add_unknown_tags, write_in_pieces,
-)  # fmt: skip
+    varint,
+    text_length,
+    read_varint,
+    long_varint,
+    long_length,
+    long_text_length,
+    long_tag,
+    read_tags,
+    framed,
+    framed_numbers,
+    add_unknown_tags,
+    write_in_pieces,
+)
 NAMES: Final[dict[str, object]] = {"AnyCount": any_count, **{function.__name__: function for function in _CALLED}}
 """What compiled code may call, by the names it uses."""

@@ -217,9 +217,10 @@ class RecordedBrokers:
         caught_up = request.current_metadata_offset >= needed
         self._followers.applied(request.broker_id, request.current_metadata_offset)
         return BrokerHeartbeatResponseData(
-            is_caught_up=caught_up, is_fenced=request.want_fence or not caught_up,
+            is_caught_up=caught_up,
+            is_fenced=request.want_fence or not caught_up,
             should_shut_down=request.want_shut_down,
-        )  # fmt: skip
+        )
 
 
 class ReplayServer:
@@ -282,9 +283,14 @@ class ReplayServer:
                 nursery.start_soon(listener.serve, [BoundListener(sockets, self.services.endpoint)])
                 nursery.start_soon(self._serve_clients, clients_socket)
                 emit(
-                    "ready", node_id=leader.id, cluster_id=self.cluster_id, listener=self.address, epoch=leader.epoch,
-                    end_offset=self.cursor.last_offset + 1, bootstrap_servers=str(self.clients_address),
-                )  # fmt: skip
+                    "ready",
+                    node_id=leader.id,
+                    cluster_id=self.cluster_id,
+                    listener=self.address,
+                    epoch=leader.epoch,
+                    end_offset=self.cursor.last_offset + 1,
+                    bootstrap_servers=str(self.clients_address),
+                )
                 self._report_end()
                 emit("leader", epoch=leader.epoch)
                 task_status.started(self)

@@ -110,9 +110,13 @@ class Consumer:
             for index in (self._moved if self._epoch else self.positions)
         ]
         request = FetchRequestData(
-            max_wait_ms=CONSUMER_WAIT_MS, min_bytes=1, max_bytes=bytes_max, session_id=self._id,
-            session_epoch=self._epoch, topics=[FetchTopic("", self._topic_id, wanted)],
-        )  # fmt: skip
+            max_wait_ms=CONSUMER_WAIT_MS,
+            min_bytes=1,
+            max_bytes=bytes_max,
+            session_id=self._id,
+            session_epoch=self._epoch,
+            topics=[FetchTopic("", self._topic_id, wanted)],
+        )
         self.broker.serve(request, Fetcher(self.broker.fetch_version), self._receive)
 
     def _receive(self, response: FetchResponseData | None) -> None:

@@ -72,9 +72,15 @@ class FaultyCluster:
         rng = self._random
         common = (self._kill, self._strand_records, self._move_leader, self._interrupt_leader)
         rare = (
-            self._shut_down, self._pause, self._cut_off, self._delay_metadata, self._separate, self._reassign,
-            delete_records, *((self._elect_uncleanly, self._restart_with_less) if may_lose else ()),
-        )  # fmt: skip
+            self._shut_down,
+            self._pause,
+            self._cut_off,
+            self._delay_metadata,
+            self._separate,
+            self._reassign,
+            delete_records,
+            *((self._elect_uncleanly, self._restart_with_less) if may_lose else ()),
+        )
         return {
             self._repair: rng.choice((0.2, 1, 4)),
             **{each: rng.choice((0, 1, 2, 3)) for each in common},

@@ -93,9 +93,12 @@ class Controller:
     def create_topic(self, assignments: Sequence[list[int]], configs: Mapping[str, str]) -> None:
         """Create the one topic."""
         topic = creation.CreatableTopic(
-            TOPIC, -1, -1, [creation.CreatableReplicaAssignment(*each) for each in enumerate(assignments)],
+            TOPIC,
+            -1,
+            -1,
+            [creation.CreatableReplicaAssignment(*each) for each in enumerate(assignments)],
             [creation.CreatableTopicConfig(*each) for each in configs.items()],
-        )  # fmt: skip
+        )
         self.run(lambda ctx: create_topics(ctx, creation.CreateTopicsRequestData([topic]), _CREATE_TOPICS_VERSION))
 
     def reassign(self, index: int, replicas: list[int]) -> None:

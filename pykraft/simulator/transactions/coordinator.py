@@ -78,9 +78,12 @@ class Coordinator:
         """Verify and append a transactional batch, and return its offset once it is committed. Raises ApiError."""
         replica, header = self.replicas.leader(TOPIC, index), read_header(batch)
         errors = await self._verifier.verify(
-            transactional_id, (header.producer_id, header.producer_epoch), {replica: header.base_sequence},
-            adds=self.version >= VERSION_2, knows_abortable=False,
-        )  # fmt: skip
+            transactional_id,
+            (header.producer_id, header.producer_epoch),
+            {replica: header.base_sequence},
+            adds=self.version >= VERSION_2,
+            knows_abortable=False,
+        )
         if errors:
             raise errors[replica]
         base_offset, end_offset, _ = replica.append(batch, needs_min_isr=True)

@@ -84,10 +84,15 @@ class ClusterFaults:
         if source is None and seed is None:
             seed = random.randrange(SEEDS_DRAWN)
         schedule = chosen_schedule(
-            self._brokers, seed or 0, source, options.duration_s, recreate_topics=options.recreate_topics,
-            controllers=len(self._quorum.controllers), instances=options.instances,
+            self._brokers,
+            seed or 0,
+            source,
+            options.duration_s,
+            recreate_topics=options.recreate_topics,
+            controllers=len(self._quorum.controllers),
+            instances=options.instances,
             session_timeout_s=self._quorum.broker_session_timeout_ms / 1000,
-        )  # fmt: skip
+        )
         if schedule.moves_ports and not self._has_bootstrap:
             raise FaultError(f"{schedule.name} moves brokers to other ports: start the cluster with bootstrap_port=0")
         schedule = schedule.with_restarts(options.restarts)

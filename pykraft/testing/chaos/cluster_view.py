@@ -47,20 +47,29 @@ def clients_view(
     rows = {each.key: _partition(each, leader, n < LATEST_RECORDS_MAX) for n, (each, leader) in enumerate(fullest)}
     groups = [
         GroupView(
-            group.id, group.state_name, sorted(each.client_id for each in group.members.values()),
+            group.id,
+            group.state_name,
+            sorted(each.client_id for each in group.members.values()),
             {f"{t}-{n}": max(0, ends[t, n] - each.offset) for (t, n), each in offsets.items() if (t, n) in ends},
         )
         for group, offsets in sorted(brokers.groups(), key=lambda each: each[0].id)[:ROWS_MAX]
-    ]  # fmt: skip
+    ]
     begun_s = started_s if run is None else run.history.begun_s
     absences = () if run is None else run.history.ledger.absences
     shown = [fault for fault in faults[-ROWS_MAX:] if (fault.ended_ms or math.inf) >= begun_s * 1000]
     view = ClientsView(
-        int(begun_s * 1000), real_time.time() - begun_s, None, (), (),
-        [_bar(fault_row(Cause.of(fault), begun_s, absences)) for fault in shown], {},
-        groups, [rows[each.key] for each, _ in found if each.key in rows], len(found),
+        int(begun_s * 1000),
+        real_time.time() - begun_s,
+        None,
+        (),
+        (),
+        [_bar(fault_row(Cause.of(fault), begun_s, absences)) for fault in shown],
+        {},
+        groups,
+        [rows[each.key] for each, _ in found if each.key in rows],
+        len(found),
         {each.key.topic_id: each.topic for each in everything},
-    )  # fmt: skip
+    )
     return view if run is None else _with_run(view, run)
 
 

@@ -72,10 +72,15 @@ def chosen_schedule(
     if source is None:
         log_dirs = min(len(clients_of(each).log_dirs.ids) for each in brokers)
         return seeded_schedule(
-            seed, DURATION_S if duration_s is None else duration_s, brokers=list(brokers.by_id), log_dirs=log_dirs,
-            controllers=controllers, session_timeout_s=session_timeout_s, recreate_topics=recreate_topics,
+            seed,
+            DURATION_S if duration_s is None else duration_s,
+            brokers=list(brokers.by_id),
+            log_dirs=log_dirs,
+            controllers=controllers,
+            session_timeout_s=session_timeout_s,
+            recreate_topics=recreate_topics,
             instances=instances,
-        )  # fmt: skip
+        )
     if recreate_topics:
         raise FaultError("recreate_topics is for a seed: add a step `recreate_topic` to the schedule instead")
     schedule = source if isinstance(source, Schedule) else load_schedule(source)

@@ -31,9 +31,14 @@ from pykraft.security.settings import ANONYMOUS
 from pykraft.testing.from_log.shape import Shape
 
 BROKER_ACL: Final = Acl(
-    AclResourceType.CLUSTER, CLUSTER_NAME, PatternType.LITERAL, ANONYMOUS, WILDCARD, AclOperation.CLUSTER_ACTION,
+    AclResourceType.CLUSTER,
+    CLUSTER_NAME,
+    PatternType.LITERAL,
+    ANONYMOUS,
+    WILDCARD,
+    AclOperation.CLUSTER_ACTION,
     AclPermission.ALLOW,
-)  # fmt: skip
+)
 
 
 def load_shape(ctx: OperationContext, shape: Shape) -> ControllerResult[None]:

@@ -35,9 +35,14 @@ LOAD_PATIENCE: Final = 20
 """A start fails only if the loading takes this many times as long."""
 NAMES_SHOWN_MAX: Final = 8
 _OF_THE_MACHINE: Final = (
-    "listeners", "advertised.listeners", "listener.*", "ssl.*", "sasl.*", "max.connections.per.ip.overrides",
+    "listeners",
+    "advertised.listeners",
+    "listener.*",
+    "ssl.*",
+    "sasl.*",
+    "max.connections.per.ip.overrides",
     "cordoned.log.dirs",
-)  # fmt: skip
+)
 """Patterns of the dynamic broker configs that name addresses or files."""
 _CLUSTER_ACTION: Final = (AclOperation.CLUSTER_ACTION, AclOperation.ALL)
 

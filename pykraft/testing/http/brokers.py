@@ -157,8 +157,12 @@ class OneFault(Arguments):
 
 
 _EXAMPLES: Final[dict[str, object]] = {
-    "broker": 2, "topic": "orders", "replicas": [3, 1, 2], "count": 4, "partitions": {"orders": [0]},
-}  # fmt: skip
+    "broker": 2,
+    "topic": "orders",
+    "replicas": [3, 1, 2],
+    "count": 4,
+    "partitions": {"orders": [0]},
+}
 """For the required options of faults."""
 
 

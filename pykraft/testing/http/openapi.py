@@ -84,14 +84,16 @@ def _input(route: Route, arguments: Json) -> Json:
         if route.has_body and not route.is_in_path(name):
             body[name] = schema
             continue
-        parameters.append({
-            "name": name,
-            "in": "path" if route.is_in_path(name) else "query",
-            "required": name in arguments["required"],
-            "description": schema.get("description", ""),
-            "schema": _without_null(schema),
-            **({"example": route.example[name]} if name in route.example else {}),
-        })  # fmt: skip
+        parameters.append(
+            {
+                "name": name,
+                "in": "path" if route.is_in_path(name) else "query",
+                "required": name in arguments["required"],
+                "description": schema.get("description", ""),
+                "schema": _without_null(schema),
+                **({"example": route.example[name]} if name in route.example else {}),
+            }
+        )
     found: Json = {"parameters": parameters}
     if body:
         required = [name for name in arguments["required"] if name in body]

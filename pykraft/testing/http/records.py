@@ -82,9 +82,13 @@ def produce(cluster: Cluster, arguments: NewRecord) -> TopicRecord:
     given = arguments.headers
     headers = [(each.name, _given(each, "value")) for each in given] if isinstance(given, list) else given
     record = cluster.produce(
-        arguments.topic, _given(arguments, "value"), key=_given(arguments, "key"), headers=headers,
-        partition=arguments.partition, timeout_s=arguments.wait_s,
-    )  # fmt: skip
+        arguments.topic,
+        _given(arguments, "value"),
+        key=_given(arguments, "key"),
+        headers=headers,
+        partition=arguments.partition,
+        timeout_s=arguments.wait_s,
+    )
     return _shown(record)
 
 

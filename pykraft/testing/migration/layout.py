@@ -29,11 +29,23 @@ from pykraft.zookeeper.dump import load_tree, tree_from_json
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 from pykraft.zookeeper.fake.small_cluster import small_zookeeper
 
-_OWN_KEYS: Final = frozenset({
-    "broker.id", "node.id", "process.roles", "listeners", "advertised.listeners", "log.dir", "log.dirs",
-    "metadata.log.dir", "controller.quorum.voters", "controller.quorum.bootstrap.servers", "controller.listener.names",
-    ZOOKEEPER_CONNECT, MIGRATION_FLAG,
-})  # fmt: skip
+_OWN_KEYS: Final = frozenset(
+    {
+        "broker.id",
+        "node.id",
+        "process.roles",
+        "listeners",
+        "advertised.listeners",
+        "log.dir",
+        "log.dirs",
+        "metadata.log.dir",
+        "controller.quorum.voters",
+        "controller.quorum.bootstrap.servers",
+        "controller.listener.names",
+        ZOOKEEPER_CONNECT,
+        MIGRATION_FLAG,
+    }
+)
 """The settings that differ between the nodes or between the stages."""
 
 

@@ -128,9 +128,11 @@ class LocalCopy:
         self._configs = {node_id: KafkaConfig.of_other_machine(Properties(text)) for node_id, text in texts.items()}
         # If one node's value is unknown, all nodes get the same stand-in.
         self._unknown = {
-            key for config in self._configs.values() for key in config
+            key
+            for config in self._configs.values()
+            for key in config
             if key in config.unknown or config.known[key] == HIDDEN
-        }  # fmt: skip
+        }
 
     @property
     def replaced(self) -> dict[Reason, list[str]]:

@@ -69,9 +69,14 @@ class Stages:
 
         async def run(cluster: PlannedCluster) -> RunResult:
             runner = Runner(
-                cluster, Executor(cluster), GOALS[goal], reporter=reporter, approver=approver, timeout_s=timeout_s,
+                cluster,
+                Executor(cluster),
+                GOALS[goal],
+                reporter=reporter,
+                approver=approver,
+                timeout_s=timeout_s,
                 poll_interval_s=self._poll_interval_s,
-            )  # fmt: skip
+            )
             async with background_tasks() as nursery:
                 nursery.start_soon(self._watch_restarted)
                 return await runner.run()

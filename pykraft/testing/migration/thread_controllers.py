@@ -27,10 +27,18 @@ from pykraft.testing.start import node_of, started
 from pykraft.testing.state import STOPPED
 from pykraft.testing.zookeeper_access import ZooKeeper
 
-_SET_BY_ARGUMENT: Final = frozenset({
-    "node.id", "broker.id", "process.roles", "listeners", "log.dirs", "metadata.log.dir", ZOOKEEPER_CONNECT,
-    MIGRATION_FLAG,
-})  # fmt: skip
+_SET_BY_ARGUMENT: Final = frozenset(
+    {
+        "node.id",
+        "broker.id",
+        "process.roles",
+        "listeners",
+        "log.dirs",
+        "metadata.log.dir",
+        ZOOKEEPER_CONNECT,
+        MIGRATION_FLAG,
+    }
+)
 """The settings of a controller's file that `controller()` takes as arguments."""
 _NOT_STARTED: Final = (
     'has not started yet: advance("quorum") starts it, and it accepts changes after advance("dual-write"). For topics'

@@ -80,10 +80,14 @@ class ZooKeeperController:
                 self._write(path, znodes.encode_partition_state(replace(state, controller_epoch=self._epoch)))
             told.partition_states.append(
                 api.LeaderAndIsrPartitionState(
-                    partition_index=number, leader=state.leader, leader_epoch=state.leader_epoch, isr=state.isr,
-                    partition_epoch=node.version, replicas=topic.partitions[number],
+                    partition_index=number,
+                    leader=state.leader,
+                    leader_epoch=state.leader_epoch,
+                    isr=state.isr,
+                    partition_epoch=node.version,
+                    replicas=topic.partitions[number],
                 )
-            )  # fmt: skip
+            )
         return told
 
     def _unclean_at(self, path: str, *, default: bool) -> bool:

@@ -285,16 +285,27 @@ def abort_open_transactions(c, case):
 def run(case, directory, words, settings=(), **changes):
     """Return the outcome of a case. `settings` are the cluster's, and `changes` are options of the run."""
     is_service, is_consumer = case.shape != "producer", case.shape == "consumer"
-    options = ChaosOptions(**{
-        "seed": case.seed, "schedule": None, "duration_s": 12, "allow": (), "recreate_topics": False, "catch_up_s": 45,
-        "start_timeout_s": 120, "strict": True, "input": "orders" if is_service else None,
-        "template": InputTemplate(), "instances": case.instances,
-        "output_topic": OUTPUT_TOPICS.get(case.shape, "invoices"), "output_command": None,
-        "output": partial(rows, directory) if is_consumer else None,
-        "exactly_once": is_consumer or case.flaw == "repeats" or case.shape == "transactions",
-        "restarts": (1 + case.seed % 2) * (is_service and case.flaw not in ("dies", "crashes", "hangs-late")),
-        **changes,
-    })  # fmt: skip
+    options = ChaosOptions(
+        **{
+            "seed": case.seed,
+            "schedule": None,
+            "duration_s": 12,
+            "allow": (),
+            "recreate_topics": False,
+            "catch_up_s": 45,
+            "start_timeout_s": 120,
+            "strict": True,
+            "input": "orders" if is_service else None,
+            "template": InputTemplate(),
+            "instances": case.instances,
+            "output_topic": OUTPUT_TOPICS.get(case.shape, "invoices"),
+            "output_command": None,
+            "output": partial(rows, directory) if is_consumer else None,
+            "exactly_once": is_consumer or case.flaw == "repeats" or case.shape == "transactions",
+            "restarts": (1 + case.seed % 2) * (is_service and case.flaw not in ("dies", "crashes", "hangs-late")),
+            **changes,
+        }
+    )
     directory.mkdir()
     in_directory = ["sh", "-c", 'cd "$0" && exec "$@" 2>>errors.log', str(directory)]
     command = [*in_directory, *command_of(case, words)]

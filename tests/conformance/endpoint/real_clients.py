@@ -26,10 +26,19 @@ RECORDING = SOURCES / "recorded.tsv"
 CLIENTS = ("librdkafka", "java", "kafka-go")
 STEPS = ("list", "produce", "consume", "commit")
 JAVA_RELEASE = "4.1.2"
-OF_THE_STATE = frozenset({
-    "partition", "partition_index", "index", "fetch_offset", "committed_offset", "generation_id", "session_id",
-    "generation_id_or_member_epoch", "session_epoch",
-})  # fmt: skip
+OF_THE_STATE = frozenset(
+    {
+        "partition",
+        "partition_index",
+        "index",
+        "fetch_offset",
+        "committed_offset",
+        "generation_id",
+        "session_id",
+        "generation_id_or_member_epoch",
+        "session_epoch",
+    }
+)
 """Of these numbers only the sign is a client's choice."""
 
 

@@ -134,10 +134,15 @@ class Cluster:
     async def _register(self, broker_id, mode):
         level = self._release.metadata_versions[-1]
         identity = BrokerIdentity(
-            broker_id, CLUSTER_ID, [Feature("metadata.version", level, level)], random_uuid(self._rng),
-            bytes([broker_id] * 16), (HOST, self._ports[broker_id]), f"rack-{broker_id}" if broker_id % 2 else None,
+            broker_id,
+            CLUSTER_ID,
+            [Feature("metadata.version", level, level)],
+            random_uuid(self._rng),
+            bytes([broker_id] * 16),
+            (HOST, self._ports[broker_id]),
+            f"rack-{broker_id}" if broker_id % 2 else None,
             mode == "zookeeper",
-        )  # fmt: skip
+        )
         response = await self._ask(identity.registration())
         if not response.error_code:
             identity.epoch, self._identities[broker_id] = response.broker_epoch, identity

@@ -30,10 +30,16 @@ class Explanations:
         earlier, self._replicas = self._replicas, set(map(tuple, facts["replicas"]))
         self._removed |= {each[:3] for each in earlier - self._replicas}
         for difference in (
-            Difference.RECREATED_TOPIC, Difference.FULL_REQUESTS, Difference.STRAY_REPLICA,
-            Difference.DELETION_REQUESTS, Difference.FENCED_BROKER_LISTED, Difference.ESCAPED_ADDRESS,
-            Difference.TOKEN_NOT_ANNOUNCED, Difference.LAST_QUOTA, Difference.REWRITES,
-        ):  # fmt: skip
+            Difference.RECREATED_TOPIC,
+            Difference.FULL_REQUESTS,
+            Difference.STRAY_REPLICA,
+            Difference.DELETION_REQUESTS,
+            Difference.FENCED_BROKER_LISTED,
+            Difference.ESCAPED_ADDRESS,
+            Difference.TOKEN_NOT_ANNOUNCED,
+            Difference.LAST_QUOTA,
+            Difference.REWRITES,
+        ):
             before = deepcopy((kafka, pykraft)) if kafka != pykraft else None
             getattr(self, f"_{difference.name.lower()}")(kafka, pykraft)
             if before not in (None, (kafka, pykraft)):

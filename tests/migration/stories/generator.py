@@ -23,10 +23,18 @@ SECRET = "secret-of-the-story"
 FAILOVER_INTERVAL = 170
 CLIENT_METRICS = 16
 VERSIONS = {
-    "CreateTopics": 7, "DeleteTopics": 6, "CreatePartitions": 3, "IncrementalAlterConfigs": 1, "AlterConfigs": 2,
-    "AlterPartitionReassignments": 0, "ElectLeaders": 2, "AlterClientQuotas": 1, "AlterUserScramCredentials": 0,
-    "CreateAcls": 3, "DeleteAcls": 3,
-}  # fmt: skip
+    "CreateTopics": 7,
+    "DeleteTopics": 6,
+    "CreatePartitions": 3,
+    "IncrementalAlterConfigs": 1,
+    "AlterConfigs": 2,
+    "AlterPartitionReassignments": 0,
+    "ElectLeaders": 2,
+    "AlterClientQuotas": 1,
+    "AlterUserScramCredentials": 0,
+    "CreateAcls": 3,
+    "DeleteAcls": 3,
+}
 _ACL_TYPES = ("Topic", "Group", "Cluster", "TransactionalId", "DelegationToken", "User")
 _YEAR_2100_MS = 4_102_444_800_000
 
@@ -47,10 +55,15 @@ def draw_znodes(rng):
     values[paths.PRODUCER_ID_BLOCK] = rng.choice([None, block])
     token = uuid_to_text(random_uuid(rng))
     values[paths.delegation_token(token)] = {
-        "version": 3, "tokenId": token, "owner": "User%3Aalice", "tokenRequester": "User%3Aalice",
-        "renewers": rng.choice([[], ["User%3Acarol"]]), "issueTimestamp": 1, "expiryTimestamp": _YEAR_2100_MS,
+        "version": 3,
+        "tokenId": token,
+        "owner": "User%3Aalice",
+        "tokenRequester": "User%3Aalice",
+        "renewers": rng.choice([[], ["User%3Acarol"]]),
+        "issueTimestamp": 1,
+        "expiryTimestamp": _YEAR_2100_MS,
         "maxTimestamp": _YEAR_2100_MS,
-    }  # fmt: skip
+    }
     values |= dict.fromkeys([paths.ACL_CHANGES_LITERAL, paths.ACL_CHANGES_EXTENDED, paths.DELEGATION_TOKEN_CHANGES])
     data = dict.fromkeys(each for path in values for each in paths.ancestors(path))
     data |= cluster_znodes(CLUSTER_ID, [0, *BROKERS], {}) | cluster_znodes(CLUSTER_ID, BROKERS[:2], {MARKER: 1})

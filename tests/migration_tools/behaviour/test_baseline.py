@@ -37,14 +37,17 @@ async def test_format_1_is_read():
     assert baseline.observation.end_offsets == {"t": EndOffsets("x", [7])}
 
 
-@pytest.mark.parametrize(("head", "part", "error"), [
-    (b'{"format":2,"parts":7}', b"", FormatVersionError),
-    (b"{", b"", ZnodeError),
-    (b'{"parts":["gone"]}', b"", ZnodeError),
-    (b'{"parts":["a-0"]}', b"not compressed", ZnodeError),
-    (b'{"parts":["a-0"]}', zlib.compress(FORMAT_1)[:-9], ZnodeError),
-    (b'{"parts":["a-0"]}', zlib.compress(b"[]"), ZnodeError),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("head", "part", "error"),
+    [
+        (b'{"format":2,"parts":7}', b"", FormatVersionError),
+        (b"{", b"", ZnodeError),
+        (b'{"parts":["gone"]}', b"", ZnodeError),
+        (b'{"parts":["a-0"]}', b"not compressed", ZnodeError),
+        (b'{"parts":["a-0"]}', zlib.compress(FORMAT_1)[:-9], ZnodeError),
+        (b'{"parts":["a-0"]}', zlib.compress(b"[]"), ZnodeError),
+    ],
+)
 async def test_a_damaged_or_newer_baseline_is_named(head, part, error):
     with pytest.raises(error, match=ROOT):
         await read_baseline(await stored(head, part))

@@ -25,42 +25,54 @@ def ids(now: Observation, before: Observation | None = None) -> list[str]:
     return [each.id for each in differences(before or observation(), now)]
 
 
-@pytest.mark.parametrize(("change", "id_"), [
-    (("address", "1", "EXTERNAL", "SSL://other:9093"), "address:1:EXTERNAL"),
-    (("address", "1", "EXTERNAL", None), "address:1:EXTERNAL"),
-    (("topic", "orders", None, None), "topic:orders:id"),
-    (("topic", "orders", "id", "BBB"), "topic:orders:id"),
-    (("topic", "orders", "partitions", "3"), "topic:orders:partitions"),
-    (("replicas", "orders", "1", "1,2"), "replicas:orders:1"),
-    (("topic-config", "orders", "retention.ms", None), "topic-config:orders:retention.ms"),
-    (("topic-config", "orders", "cleanup.policy", "compact"), "topic-config:orders:cleanup.policy"),
-    (("topic-default", "min.insync.replicas", "", "1"), "topic-default:min.insync.replicas"),
-    (("broker-config", "1", "authorizer.class.name", ""), "broker-config:authorizer.class.name:1"),
-    (("broker-config", "2", "ssl.keystore.password", None), "broker-config:ssl.keystore.password:2"),
-    (("controller-config", "", "delete.topic.enable", "true"), "controller-config:delete.topic.enable"),
-    (("controller-config", "", "authorizer.class.name", ""), "controller-config:authorizer.class.name"),
-    (("controller-config", "", "num.partitions", "1"), "controller-config:num.partitions"),
-    (("acl", "TOPIC:LITERAL:orders", None, None), "acl:TOPIC:LITERAL:orders:User:eve:DENY:READ"),
-    (("acl", "TOPIC:LITERAL:*", "User:$(x):ALLOW:ALL", "present"), "acl:TOPIC:LITERAL:%2A:User:%24%28x%29:ALLOW:ALL"),
-    (("quota", "user=ann", "producer_byte_rate", "200"), "quota:user=ann:producer_byte_rate"),
-    (("scram", "ann", None, None), "scram:ann:SCRAM-SHA-256"),
-    (("response", "CreateTopics with defaults", "", "partitions=1, replicas=1"), "response:CreateTopics-with-defaults"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("change", "id_"),
+    [
+        (("address", "1", "EXTERNAL", "SSL://other:9093"), "address:1:EXTERNAL"),
+        (("address", "1", "EXTERNAL", None), "address:1:EXTERNAL"),
+        (("topic", "orders", None, None), "topic:orders:id"),
+        (("topic", "orders", "id", "BBB"), "topic:orders:id"),
+        (("topic", "orders", "partitions", "3"), "topic:orders:partitions"),
+        (("replicas", "orders", "1", "1,2"), "replicas:orders:1"),
+        (("topic-config", "orders", "retention.ms", None), "topic-config:orders:retention.ms"),
+        (("topic-config", "orders", "cleanup.policy", "compact"), "topic-config:orders:cleanup.policy"),
+        (("topic-default", "min.insync.replicas", "", "1"), "topic-default:min.insync.replicas"),
+        (("broker-config", "1", "authorizer.class.name", ""), "broker-config:authorizer.class.name:1"),
+        (("broker-config", "2", "ssl.keystore.password", None), "broker-config:ssl.keystore.password:2"),
+        (("controller-config", "", "delete.topic.enable", "true"), "controller-config:delete.topic.enable"),
+        (("controller-config", "", "authorizer.class.name", ""), "controller-config:authorizer.class.name"),
+        (("controller-config", "", "num.partitions", "1"), "controller-config:num.partitions"),
+        (("acl", "TOPIC:LITERAL:orders", None, None), "acl:TOPIC:LITERAL:orders:User:eve:DENY:READ"),
+        (
+            ("acl", "TOPIC:LITERAL:*", "User:$(x):ALLOW:ALL", "present"),
+            "acl:TOPIC:LITERAL:%2A:User:%24%28x%29:ALLOW:ALL",
+        ),
+        (("quota", "user=ann", "producer_byte_rate", "200"), "quota:user=ann:producer_byte_rate"),
+        (("scram", "ann", None, None), "scram:ann:SCRAM-SHA-256"),
+        (
+            ("response", "CreateTopics with defaults", "", "partitions=1, replicas=1"),
+            "response:CreateTopics-with-defaults",
+        ),
+    ],
+)
 def test_a_changed_value_is_one_difference_with_a_stable_id(change, id_):
     assert ids(observation(change)) == [f"changed:{id_}"]
 
 
-@pytest.mark.parametrize("change", [
-    ("topic", "new", "id", "CCC"),
-    ("topic-config", "new", "retention.ms", "5"),
-    ("broker-config", "1", "zookeeper.connect", ""),
-    ("broker-config", "1", "authorizer.class.name", STANDARD_AUTHORIZER),
-    ("broker-config", "1", "listener.name.controller.ssl.keystore.location", "/keys/c.p12"),
-    ("broker-config", "1", "listener.name.cp.ssl.keystore.location", None),
-    ("controller-config", "", "authorizer.class.name", STANDARD_AUTHORIZER),
-    ("controller-config", "", "num.partitions", "6"),
-    ("controller-config", "", "log.retention.hours", "168"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "change",
+    [
+        ("topic", "new", "id", "CCC"),
+        ("topic-config", "new", "retention.ms", "5"),
+        ("broker-config", "1", "zookeeper.connect", ""),
+        ("broker-config", "1", "authorizer.class.name", STANDARD_AUTHORIZER),
+        ("broker-config", "1", "listener.name.controller.ssl.keystore.location", "/keys/c.p12"),
+        ("broker-config", "1", "listener.name.cp.ssl.keystore.location", None),
+        ("controller-config", "", "authorizer.class.name", STANDARD_AUTHORIZER),
+        ("controller-config", "", "num.partitions", "6"),
+        ("controller-config", "", "log.retention.hours", "168"),
+    ],
+)
 def test_what_every_migration_or_normal_use_changes_is_no_difference(change):
     assert ids(observation(change)) == []
 

@@ -156,22 +156,31 @@ def _listeners(rng, shared):
 def _hand_written(rng, controller_ids):
     """Return the settings that all controllers share, some with a mistake, and a client's file."""
     settings = {
-        "process.roles": "controller", "controller.listener.names": "CONTROLLER", "listeners": "CONTROLLER://:9093",
+        "process.roles": "controller",
+        "controller.listener.names": "CONTROLLER",
+        "listeners": "CONTROLLER://:9093",
         "controller.quorum.voters": ",".join(f"{node_id}@c{node_id}.invalid:9093" for node_id in controller_ids),
-    }  # fmt: skip
+    }
     settings |= rng.choice([{}, {MAP: "CONTROLLER:PLAINTEXT"}, {MAP: "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT"}])
     client = None
     if rng.random() < 0.5:
         settings |= {
-            MAP: "CONTROLLER:SASL_PLAINTEXT", "sasl.enabled.mechanisms": "PLAIN",
-            "sasl.mechanism.controller.protocol": "PLAIN", "listener.name.controller.plain.sasl.jaas.config": PLAIN,
-        }  # fmt: skip
+            MAP: "CONTROLLER:SASL_PLAINTEXT",
+            "sasl.enabled.mechanisms": "PLAIN",
+            "sasl.mechanism.controller.protocol": "PLAIN",
+            "listener.name.controller.plain.sasl.jaas.config": PLAIN,
+        }
         client = f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={PLAIN}\n"
     mistakes = [
-        {"controller.listener.names": "controller"}, {"listeners": "CONTROLLER://0.0.0.0:9093"},
-        {"listeners": "CONTROLLER://:9093,PLAINTEXT://:9092"}, {"inter.broker.listener.name": "INTERNAL"},
-        {"security.inter.broker.protocol": "SASL_PLAINTEXT"}, {"num.partitions": "many"},
-        {"zookeeper.metadata.migration.enable": "true"}, {"num.io.threads": "8 threads"},
-        {"control.plane.listener.name": "CONTROLLER"}, {"sasl.enabled.mechanisms": "PLAIN,GSSAPI"},
-    ]  # fmt: skip
+        {"controller.listener.names": "controller"},
+        {"listeners": "CONTROLLER://0.0.0.0:9093"},
+        {"listeners": "CONTROLLER://:9093,PLAINTEXT://:9092"},
+        {"inter.broker.listener.name": "INTERNAL"},
+        {"security.inter.broker.protocol": "SASL_PLAINTEXT"},
+        {"num.partitions": "many"},
+        {"zookeeper.metadata.migration.enable": "true"},
+        {"num.io.threads": "8 threads"},
+        {"control.plane.listener.name": "CONTROLLER"},
+        {"sasl.enabled.mechanisms": "PLAIN,GSSAPI"},
+    ]
     return settings | (rng.choice(mistakes) if rng.random() < 0.3 else {}), client

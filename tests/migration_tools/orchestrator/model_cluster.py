@@ -24,10 +24,16 @@ CONTROLLERS: Final = (3000, 3001, 3002)
 STEPS_MAX: Final = 50
 TO_KRAFT: Final = [
     *(f"quorum {node_id} MIGRATION" for node_id in CONTROLLERS),
-    "dual-write 0 MIGRATION", "dual-write 2 MIGRATION", "dual-write 1 MIGRATION",
-    "kraft-brokers 0 KRAFT", "kraft-brokers 1 KRAFT", "kraft-brokers 2 KRAFT",
-    "finalized 3001 KRAFT", "finalized 3002 KRAFT", "finalized 3000 KRAFT",
-]  # fmt: skip
+    "dual-write 0 MIGRATION",
+    "dual-write 2 MIGRATION",
+    "dual-write 1 MIGRATION",
+    "kraft-brokers 0 KRAFT",
+    "kraft-brokers 1 KRAFT",
+    "kraft-brokers 2 KRAFT",
+    "finalized 3001 KRAFT",
+    "finalized 3002 KRAFT",
+    "finalized 3000 KRAFT",
+]
 """ZooKeeper's controller is broker 1, and 3000 leads the quorum: they come last."""
 
 
@@ -82,8 +88,11 @@ class Cluster:
     def status(self, zookeeper: ZooKeeperFacts) -> StatusFacts | None:
         if not self.has_quorum:
             return None
-        registered = [broker(node_id, zk=self.modes[node_id] is Mode.MIGRATION) for node_id in BROKERS
-                      if self.modes[node_id] is not Mode.ZOOKEEPER and node_id != self.down]  # fmt: skip
+        registered = [
+            broker(node_id, zk=self.modes[node_id] is Mode.MIGRATION)
+            for node_id in BROKERS
+            if self.modes[node_id] is not Mode.ZOOKEEPER and node_id != self.down
+        ]
         image = image_of(self.state, *registered)
         for node_id in CONTROLLERS:
             end = ControllerEndpoint("CONTROLLER", "c", node_id)
@@ -92,9 +101,12 @@ class Cluster:
                 RegisterControllerRecord(controller_id=node_id, zk_migration_ready=is_ready, end_points=[end]), 99, 1
             )
         return StatusFacts(
-            image=image, leader_id=3001 if self.down == 3000 else 3000, voters=dict.fromkeys(CONTROLLERS, 0),
-            zookeeper=zookeeper, expected=frozenset(BROKERS),
-        )  # fmt: skip
+            image=image,
+            leader_id=3001 if self.down == 3000 else 3000,
+            voters=dict.fromkeys(CONTROLLERS, 0),
+            zookeeper=zookeeper,
+            expected=frozenset(BROKERS),
+        )
 
     def execute(self, step: Step) -> None:
         if step.action is Action.RELEASE:

@@ -114,10 +114,12 @@ class World:
         if node.kind is Kind.BROKER:
             alive = {each.id for each in self.brokers if each.process is not None} - {node.id}
             return [
-                f"{each} falls below its minimum ISR" for each in self.partitions
-                if node.id in each.isr and len(alive.intersection(each.isr)) < each.min_isr
+                f"{each} falls below its minimum ISR"
+                for each in self.partitions
+                if node.id in each.isr
+                and len(alive.intersection(each.isr)) < each.min_isr
                 and each.topic not in self.accepted
-            ]  # fmt: skip
+            ]
         if not self.is_copied or state.status is None:  # Nothing uses the quorum, or it has no majority to lose.
             return []
         if mode is Mode.ZOOKEEPER:  # A rollback has to stop the quorum.

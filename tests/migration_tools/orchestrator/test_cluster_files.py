@@ -53,10 +53,15 @@ ACLS = f"authorizer.class.name={ACL_AUTHORIZER}\nsuper.users=User:kafka\n"
 ALL = "nodes/broker-1001.properties,nodes/broker-1002.properties,nodes/controller-3000.properties"
 BROKERS, C3000 = ALL.rsplit(",", 1)
 THERE_AND_BACK = (
-    (Kind.CONTROLLER, Mode.MIGRATION), (Kind.BROKER, Mode.MIGRATION), (Kind.BROKER, Mode.KRAFT),
-    (Kind.CONTROLLER, Mode.KRAFT), (Kind.CONTROLLER, Mode.MIGRATION), (Kind.BROKER, Mode.MIGRATION),
-    (Kind.CONTROLLER, Mode.ZOOKEEPER), (Kind.BROKER, Mode.ZOOKEEPER),
-)  # fmt: skip
+    (Kind.CONTROLLER, Mode.MIGRATION),
+    (Kind.BROKER, Mode.MIGRATION),
+    (Kind.BROKER, Mode.KRAFT),
+    (Kind.CONTROLLER, Mode.KRAFT),
+    (Kind.CONTROLLER, Mode.MIGRATION),
+    (Kind.BROKER, Mode.MIGRATION),
+    (Kind.CONTROLLER, Mode.ZOOKEEPER),
+    (Kind.BROKER, Mode.ZOOKEEPER),
+)
 
 
 def brokers(lines="", second=""):
@@ -97,43 +102,58 @@ def test_a_controller_gets_what_the_brokers_decided():
     assert cluster.blockers() == []
     assert "plugin:create.topic.policy.class.name" in [finding.id for finding in cluster.findings()]
     assert differences(cluster.nodes[3000].text, cluster.files.text_for(3000, Mode.MIGRATION)) == [
-        "+ broker.session.timeout.ms=30000", "+ create.topic.policy.class.name=rules.Names",
-        "+ delegation.token.secret.key=[hidden]", "+ delete.topic.enable=false", "+ num.partitions=6",
-        "+ rules.prefix=[hidden]", f"+ zookeeper.connect={ZOOKEEPER}", "+ zookeeper.metadata.migration.enable=true",
+        "+ broker.session.timeout.ms=30000",
+        "+ create.topic.policy.class.name=rules.Names",
+        "+ delegation.token.secret.key=[hidden]",
+        "+ delete.topic.enable=false",
+        "+ num.partitions=6",
+        "+ rules.prefix=[hidden]",
+        f"+ zookeeper.connect={ZOOKEEPER}",
+        "+ zookeeper.metadata.migration.enable=true",
         "+ zookeeper.set.acl=true",
-    ]  # fmt: skip
+    ]
     change(cluster, Kind.CONTROLLER, Mode.MIGRATION)
     edit(cluster, 1001, "num.partitions=6", "num.partitions=7")
     final = parse(cluster.files.text_for(3000, Mode.KRAFT))
     assert (final["num.partitions"], [key for key in final if key.startswith("zookeeper.")]) == ("6", [])
 
 
-@pytest.mark.parametrize(("cluster", "expected"), [
-    (by_hand("num.partitions=6\n", "num.partitions=06\n", second="delete.topic.enable=TRUE\n"), []),
-    (by_hand("num.partitions=6\n", "num.partitions=3\n"), ["controller-value:num.partitions"]),
-    (by_hand("", "delete.topic.enable=false\n"), ["controller-value:delete.topic.enable"]),
-    (by_hand(second="num.partitions=6\n"), ["brokers-differ:num.partitions"]),
-    (by_hand("", "num.partitions=6\n", second="num.partitions=6\n"), []),
-    (by_hand(second="log.retention.hours=1\n"), []),
-    (by_hand(ACLS), [finding_id("cluster-action", "command_config", *ALL.split(",")) + ":User:ANONYMOUS"]),
-    (by_hand(ACLS, "super.users=User:kafka;User:ANONYMOUS\n"), [f"anonymous-clients:{C3000}"]),
-    (by_hand(ACLS + SASL_BROKER, "super.users=User:ANONYMOUS\n"), ["controller-value:super.users"]),
-    (by_hand(ACLS + SASL_BROKER, "super.users=User:ANONYMOUS;User:kafka\n"), []),
-    (by_hand(ACLS + SASL_BROKER, SASL_CONTROLLER, CLIENT), []),
-    (by_hand(ACLS + SASL_BROKER, SASL_CONTROLLER), ["controller-protocol:command_config"]),
-    (by_hand("", SASL_CONTROLLER, CLIENT.replace(PASSWORD, "x")), ["login-rejected:command_config:controllers"]),
-    (by_hand(ACLS, SASL_CONTROLLER, CLIENT.replace('"kafka"', '"shop"').replace(PASSWORD, f"{PASSWORD}2")),
-     ["cluster-action:command_config:User:shop"]),
-    (by_hand("", SASL_LISTENER, CLIENT), [f"no-login:{ALL}:{LOGIN_KEY}"]),
-    (by_hand(f"{MAP}=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL\n"), [f"controller-protocol:{BROKERS}"]),
-    (by_hand("", "listeners=CONTROLLER://0.0.0.0:9093\n"), [f"rejected-by-kafka:{C3000}:listeners"]),
-    (by_hand("", "num.io.threads=0\n"), [f"rejected-by-kafka:{C3000}:num.io.threads"]),
-    (by_hand("", "num.io.threads=x\n"), [f"rejected-by-kafka:{C3000}:num.io.threads"]),
-    (by_hand(release="3.8"), ["release-version:format"]),
-    (by_hand("", "controller.quorum.voters=\ncontroller.quorum.bootstrap.servers=c:9093\n"), ["initial-voters:format"]),
-    (by_hand(second="config.providers=env\nauthorizer.class.name=${env:A}\n"),
-     ["not-rewritable:nodes/broker-1002.properties"]),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("cluster", "expected"),
+    [
+        (by_hand("num.partitions=6\n", "num.partitions=06\n", second="delete.topic.enable=TRUE\n"), []),
+        (by_hand("num.partitions=6\n", "num.partitions=3\n"), ["controller-value:num.partitions"]),
+        (by_hand("", "delete.topic.enable=false\n"), ["controller-value:delete.topic.enable"]),
+        (by_hand(second="num.partitions=6\n"), ["brokers-differ:num.partitions"]),
+        (by_hand("", "num.partitions=6\n", second="num.partitions=6\n"), []),
+        (by_hand(second="log.retention.hours=1\n"), []),
+        (by_hand(ACLS), [finding_id("cluster-action", "command_config", *ALL.split(",")) + ":User:ANONYMOUS"]),
+        (by_hand(ACLS, "super.users=User:kafka;User:ANONYMOUS\n"), [f"anonymous-clients:{C3000}"]),
+        (by_hand(ACLS + SASL_BROKER, "super.users=User:ANONYMOUS\n"), ["controller-value:super.users"]),
+        (by_hand(ACLS + SASL_BROKER, "super.users=User:ANONYMOUS;User:kafka\n"), []),
+        (by_hand(ACLS + SASL_BROKER, SASL_CONTROLLER, CLIENT), []),
+        (by_hand(ACLS + SASL_BROKER, SASL_CONTROLLER), ["controller-protocol:command_config"]),
+        (by_hand("", SASL_CONTROLLER, CLIENT.replace(PASSWORD, "x")), ["login-rejected:command_config:controllers"]),
+        (
+            by_hand(ACLS, SASL_CONTROLLER, CLIENT.replace('"kafka"', '"shop"').replace(PASSWORD, f"{PASSWORD}2")),
+            ["cluster-action:command_config:User:shop"],
+        ),
+        (by_hand("", SASL_LISTENER, CLIENT), [f"no-login:{ALL}:{LOGIN_KEY}"]),
+        (by_hand(f"{MAP}=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL\n"), [f"controller-protocol:{BROKERS}"]),
+        (by_hand("", "listeners=CONTROLLER://0.0.0.0:9093\n"), [f"rejected-by-kafka:{C3000}:listeners"]),
+        (by_hand("", "num.io.threads=0\n"), [f"rejected-by-kafka:{C3000}:num.io.threads"]),
+        (by_hand("", "num.io.threads=x\n"), [f"rejected-by-kafka:{C3000}:num.io.threads"]),
+        (by_hand(release="3.8"), ["release-version:format"]),
+        (
+            by_hand("", "controller.quorum.voters=\ncontroller.quorum.bootstrap.servers=c:9093\n"),
+            ["initial-voters:format"],
+        ),
+        (
+            by_hand(second="config.providers=env\nauthorizer.class.name=${env:A}\n"),
+            ["not-rewritable:nodes/broker-1002.properties"],
+        ),
+    ],
+)
 def test_what_the_dry_run_refuses(cluster, expected):
     assert cluster.blockers() == expected
 
@@ -178,9 +198,10 @@ def test_dynamic_configs_that_kraft_mode_reads_differently_are_named():
         "1001": {"unclean.leader.election.enable": "true", "listener.name.ssl.ssl.keystore.password": "x"},
     }
     assert [finding.id for finding in cluster.findings()] == [
-        "cluster-wide-config:max.connections", "per-broker-config:unclean.leader.election.enable",
+        "cluster-wide-config:max.connections",
+        "per-broker-config:unclean.leader.election.enable",
         "dynamic-only:nodes/broker-1001.properties",
-    ]  # fmt: skip
+    ]
 
 
 def test_pykraft_as_the_controller_cannot_run_a_policy():

@@ -50,9 +50,18 @@ PLACES = [
     "own link",
 ]
 CONTENTS = [
-    "nothing", "earlier attempt", "two earlier attempts", "running", "other cluster", "other node", "stray file",
-    "hidden file", "attempt and stray file", "link to broker's log", "no meta.properties",
-]  # fmt: skip
+    "nothing",
+    "earlier attempt",
+    "two earlier attempts",
+    "running",
+    "other cluster",
+    "other node",
+    "stray file",
+    "hidden file",
+    "attempt and stray file",
+    "link to broker's log",
+    "no meta.properties",
+]
 
 
 class Host:
@@ -80,10 +89,16 @@ class Host:
         link.symlink_to(own if self.place == "own link" else self.broker)
         (self.broker / "empty").mkdir()
         return {
-            "own": own, "missing": own / "a/b", "broker": self.broker, "inside": self.broker / "empty",
-            "missing inside": self.broker / "a/b", "around": self.broker.parent, "link to broker": link,
-            "through link": link / "orders-0", "own link": link,
-        }[self.place]  # fmt: skip
+            "own": own,
+            "missing": own / "a/b",
+            "broker": self.broker,
+            "inside": self.broker / "empty",
+            "missing inside": self.broker / "a/b",
+            "around": self.broker.parent,
+            "link to broker": link,
+            "through link": link / "orders-0",
+            "own link": link,
+        }[self.place]
 
     def _fill(self, directory):
         kind = self.contents
@@ -164,10 +179,12 @@ def run_plan(tmp_path):
         after = host.files()
         is_moved = set(after.values()).__contains__ if host.is_safe else lambda _: False
         harmed = [
-            path for path, file in before.items()
-            if after.get(path) != file and path.name != "server.properties"
+            path
+            for path, file in before.items()
+            if after.get(path) != file
+            and path.name != "server.properties"
             and not (path in host.attempt and is_moved(file))
-        ]  # fmt: skip
+        ]
         return formatted.returncode == 0, harmed
 
     return run
@@ -203,12 +220,15 @@ def test_no_plan_is_written_for_a_directory_that_is_seen_to_be_shared(tmp_path, 
     assert not list((tmp_path / "desk").iterdir())
 
 
-@pytest.mark.parametrize(("command", "paths"), [
-    ("ssh h 'sudo find /var/lib/c -mindepth 1 -delete && kafka-storage.sh format --config /etc/c'", ["/var/lib/c"]),
-    ("ssh h 'systemctl stop kafka; rm -rf /data/a/* \"/data/b\"; ls /other'", ["/data/a/", "/data/b"]),
-    ("docker volume rm controller", []),
-    ("docker run --rm kafka kafka-storage.sh format --config /etc/c", None),
-    ("find /data -name x && confirm /data", None),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("command", "paths"),
+    [
+        ("ssh h 'sudo find /var/lib/c -mindepth 1 -delete && kafka-storage.sh format --config /etc/c'", ["/var/lib/c"]),
+        ("ssh h 'systemctl stop kafka; rm -rf /data/a/* \"/data/b\"; ls /other'", ["/data/a/", "/data/b"]),
+        ("docker volume rm controller", []),
+        ("docker run --rm kafka kafka-storage.sh format --config /etc/c", None),
+        ("find /data -name x && confirm /data", None),
+    ],
+)
 def test_what_a_command_is_seen_to_delete(command, paths):
     assert (deletes(command), deleted_paths(command)) == (paths is not None, paths or [])

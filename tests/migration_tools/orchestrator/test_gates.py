@@ -50,11 +50,17 @@ def test_a_retry_waits_while_another_controller_is_down(goal, check_works):
     assert "the quorum would have no majority without controller 3002: controller 3001 is down" in step.reasons[-1]
 
 
-@pytest.mark.parametrize(("accept", "action"), [
-    ([], Action.WAIT), (["no-spare-replica:order"], Action.WAIT), (["no-spare-replica:orders:1"], Action.WAIT),
-    (["no-spare-replica:orders"], Action.CHANGE), (["no-spare-replica:orders:0"], Action.CHANGE),
-    (["no-spare-replica"], Action.CHANGE),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("accept", "action"),
+    [
+        ([], Action.WAIT),
+        (["no-spare-replica:order"], Action.WAIT),
+        (["no-spare-replica:orders:1"], Action.WAIT),
+        (["no-spare-replica:orders"], Action.CHANGE),
+        (["no-spare-replica:orders:0"], Action.CHANGE),
+        (["no-spare-replica"], Action.CHANGE),
+    ],
+)
 def test_nothing_begins_until_a_partition_without_a_spare_replica_is_accepted(accept, action):
     tight = without_spare_replica([Partition("orders", 0, 1, [1, 2], [1, 2], 2)], Acceptances(accept))
     step = next_step(Cluster().facts(without_spare=tight), FORWARD)

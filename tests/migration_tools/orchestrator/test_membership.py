@@ -148,17 +148,20 @@ NEW_CONTROLLER = [NodeState(3003, Kind.CONTROLLER, Mode.ZOOKEEPER, runs=False)]
 NEW_BROKER = [NodeState(7, Kind.BROKER, Mode.ZOOKEEPER, runs=False)]
 
 
-@pytest.mark.parametrize(("state", "phases", "refusal"), [
-    (after(6, add=NEW_CONTROLLER), FORWARD, Wait.NOT_A_VOTER),
-    (after(9, remove=3002), FORWARD, Wait.VOTER_NOT_IN_PLAN),
-    (after(6, remove=3002), FORWARD[:3], None),
-    (after(6, remove=3002, lag=5000), FORWARD[:3], Wait.VOTER_NOT_IN_PLAN),
-    (after(9, remove=3002), ROLLBACK, Wait.VOTER_NOT_STOPPED),
-    (after(9, remove=3002, add=NEW_CONTROLLER), ROLLBACK, Wait.VOTER_NOT_STOPPED),
-    (after(9, remove=3002, lag=5000), ROLLBACK, None),
-    (after(9, remove=3002, accept=["voter-not-in-plan:3002"]), ROLLBACK, None),
-    (after(10, add=NEW_BROKER), FORWARD, Wait.ADDED_TOO_LATE),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("state", "phases", "refusal"),
+    [
+        (after(6, add=NEW_CONTROLLER), FORWARD, Wait.NOT_A_VOTER),
+        (after(9, remove=3002), FORWARD, Wait.VOTER_NOT_IN_PLAN),
+        (after(6, remove=3002), FORWARD[:3], None),
+        (after(6, remove=3002, lag=5000), FORWARD[:3], Wait.VOTER_NOT_IN_PLAN),
+        (after(9, remove=3002), ROLLBACK, Wait.VOTER_NOT_STOPPED),
+        (after(9, remove=3002, add=NEW_CONTROLLER), ROLLBACK, Wait.VOTER_NOT_STOPPED),
+        (after(9, remove=3002, lag=5000), ROLLBACK, None),
+        (after(9, remove=3002, accept=["voter-not-in-plan:3002"]), ROLLBACK, None),
+        (after(10, add=NEW_BROKER), FORWARD, Wait.ADDED_TOO_LATE),
+    ],
+)
 def test_a_change_of_the_nodes_that_cannot_work_is_refused_at_once(state, phases, refusal):
     step = next_step(state, phases)
     expected = (Action.CHANGE, []) if refusal is None else (Action.REFUSE, [refusal])
@@ -177,17 +180,20 @@ def registration(directory, *, zk):
     )
 
 
-@pytest.mark.parametrize(("records", "is_snapshot", "verdict"), [
-    ([registration([1], zk=True), registration([1], zk=False)], False, "safe"),
-    ([registration([1], zk=True), registration([1, 2], zk=False)], False, "formatted"),
-    ([registration([1], zk=False), registration([1], zk=True)], False, "formatted"),
-    ([registration([1], zk=False), registration([2], zk=True), registration([2], zk=False)], False, "safe"),
-    ([registration([], zk=True)], False, "safe"),
-    ([registration([], zk=True), registration([], zk=False)], False, "unknown"),
-    ([registration([], zk=True), registration([1], zk=False)], False, "unknown"),
-    ([registration([1], zk=False)], True, "unknown"),
-    ([registration([1], zk=True)], True, "unknown"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("records", "is_snapshot", "verdict"),
+    [
+        ([registration([1], zk=True), registration([1], zk=False)], False, "safe"),
+        ([registration([1], zk=True), registration([1, 2], zk=False)], False, "formatted"),
+        ([registration([1], zk=False), registration([1], zk=True)], False, "formatted"),
+        ([registration([1], zk=False), registration([2], zk=True), registration([2], zk=False)], False, "safe"),
+        ([registration([], zk=True)], False, "safe"),
+        ([registration([], zk=True), registration([], zk=False)], False, "unknown"),
+        ([registration([], zk=True), registration([1], zk=False)], False, "unknown"),
+        ([registration([1], zk=False)], True, "unknown"),
+        ([registration([1], zk=True)], True, "unknown"),
+    ],
+)
 def test_the_registrations_tell_how_a_directory_was_formatted(records, is_snapshot, verdict):
     history, image = DirectoryHistory(), image_of(ZkMigrationState.MIGRATION, *records)
     for offset, record in enumerate([NoOpRecord(), *records]):

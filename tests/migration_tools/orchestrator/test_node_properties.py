@@ -78,8 +78,9 @@ def test_a_kraft_broker_knows_nothing_of_zookeeper() -> None:
 def test_a_controller_gets_zookeeper_for_the_migration_only() -> None:
     migrating = controller(Mode.MIGRATION)
     assert differences(CONTROLLER_TEXT, migrating) == [
-        "+ zookeeper.connect=zk:2181/kafka", "+ zookeeper.metadata.migration.enable=true"
-    ]  # fmt: skip
+        "+ zookeeper.connect=zk:2181/kafka",
+        "+ zookeeper.metadata.migration.enable=true",
+    ]
     assert controller(Mode.KRAFT, migrating) == CONTROLLER_TEXT
     assert controller(Mode.ZOOKEEPER, migrating) == CONTROLLER_TEXT
 
@@ -95,15 +96,22 @@ def test_what_was_changed_during_the_migration_stays_on_the_rollback() -> None:
     changed = broker(Mode.KRAFT).replace("1000000", "2000000") + "num.io.threads=16\n"
     back = broker(Mode.ZOOKEEPER, changed)
     assert differences(BROKER_TEXT, back) == [
-        "- log.segment.bytes=1000000", "+ log.segment.bytes=2000000", "+ num.io.threads=16"
-    ]  # fmt: skip
+        "- log.segment.bytes=1000000",
+        "+ log.segment.bytes=2000000",
+        "+ num.io.threads=16",
+    ]
 
 
 def test_a_protocol_map_that_a_broker_does_not_have_gets_kafkas_default() -> None:
     text = broker(Mode.MIGRATION, "broker.id=1\n", "broker.id=1\n")
     protocols = parse(text)["listener.security.protocol.map"].split(",")
-    assert protocols == ["PLAINTEXT:PLAINTEXT", "SSL:SSL", "SASL_PLAINTEXT:SASL_PLAINTEXT", "SASL_SSL:SASL_SSL",
-                         "CONTROLLER:SSL"]  # fmt: skip
+    assert protocols == [
+        "PLAINTEXT:PLAINTEXT",
+        "SSL:SSL",
+        "SASL_PLAINTEXT:SASL_PLAINTEXT",
+        "SASL_SSL:SASL_SSL",
+        "CONTROLLER:SSL",
+    ]
 
 
 def test_what_cannot_be_made_is_an_error() -> None:

@@ -31,13 +31,16 @@ async def notified(directory, notify):
     return (directory / "out").read_text()
 
 
-@pytest.mark.parametrize(("notify", "expected"), [
-    ("printf '[%s]' {message} > out", f"[{MESSAGE}]"),
-    ('printf "[%s]" "a {message} b" > out 2>&1', f"[a {MESSAGE} b]"),
-    ("printf '[%s]' 'a \"{message}\" b' | tee out", f'[a "{MESSAGE}" b]'),
-    ("# it's here\nprintf '[%s]' \"it's {message}\" > out # isn't it", f"[it's {MESSAGE}]"),
-    ("sh -c 'cat > out'", f"{MESSAGE}\n"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("notify", "expected"),
+    [
+        ("printf '[%s]' {message} > out", f"[{MESSAGE}]"),
+        ('printf "[%s]" "a {message} b" > out 2>&1', f"[a {MESSAGE} b]"),
+        ("printf '[%s]' 'a \"{message}\" b' | tee out", f'[a "{MESSAGE}" b]'),
+        ("# it's here\nprintf '[%s]' \"it's {message}\" > out # isn't it", f"[it's {MESSAGE}]"),
+        ("sh -c 'cat > out'", f"{MESSAGE}\n"),
+    ],
+)
 async def test_a_message_arrives_whole_and_is_not_run(tmp_path, notify, expected):
     assert await notified(tmp_path, notify) == expected
 
@@ -46,13 +49,29 @@ async def test_a_message_can_be_a_json_string(tmp_path):
     assert json.loads(await notified(tmp_path, """printf %s '{"text": "{message_json}"}' > out""")) == {"text": MESSAGE}
 
 
-@pytest.mark.parametrize("notify", [
-    'ssh pager "echo {message}"', "ssh pager echo {message}", "sh -c 'echo {message}'", "echo {message} | sh",
-    "eval echo {message}", "true&&sudo -i echo {message}", "echo $(echo {message})", "echo `echo {message}`",
-    "cat <<END\n{message}\nEND", "A=/usr/bin/echo sh -c {message}", "(sh -c {message})", "echo 'a {message}",
-    "echo {message} \\\n | sh", "python3 -c 'print({message_json})'", "echo {message} | ssh pager",
-    "timeout 5 ssh -p 22 pager page {message}", "bash -o pipefail -c {message}", "echo {message} | xargs",
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "notify",
+    [
+        'ssh pager "echo {message}"',
+        "ssh pager echo {message}",
+        "sh -c 'echo {message}'",
+        "echo {message} | sh",
+        "eval echo {message}",
+        "true&&sudo -i echo {message}",
+        "echo $(echo {message})",
+        "echo `echo {message}`",
+        "cat <<END\n{message}\nEND",
+        "A=/usr/bin/echo sh -c {message}",
+        "(sh -c {message})",
+        "echo 'a {message}",
+        "echo {message} \\\n | sh",
+        "python3 -c 'print({message_json})'",
+        "echo {message} | ssh pager",
+        "timeout 5 ssh -p 22 pager page {message}",
+        "bash -o pipefail -c {message}",
+        "echo {message} | xargs",
+    ],
+)
 def test_a_message_for_what_may_be_a_shell_is_refused_with_a_line_that_is_accepted(notify):
     with pytest.raises(PlanError, match="standard input: write notify = ") as error:
         plan(notify)
@@ -66,10 +85,16 @@ def script(tmp_path):
 
 
 @pytest.mark.usefixtures("script")
-@pytest.mark.parametrize("notify", [
-    "./page.sh --text {message}", './page.sh --text "{message}"', "sh page.sh $(date +%s) {message}",
-    "timeout 60 ./page.sh ssh.log {message}", """sh -c 'printf %s "$1" > out' _ {message}""",
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "notify",
+    [
+        "./page.sh --text {message}",
+        './page.sh --text "{message}"',
+        "sh page.sh $(date +%s) {message}",
+        "timeout 60 ./page.sh ssh.log {message}",
+        """sh -c 'printf %s "$1" > out' _ {message}""",
+    ],
+)
 async def test_any_program_gets_the_message_as_one_word(tmp_path, notify):
     assert await notified(tmp_path, notify) == MESSAGE
 
@@ -89,19 +114,32 @@ def test_a_host_that_is_not_one_plain_word_is_refused(host):
         plan(host=host)
 
 
-@pytest.mark.parametrize("restart", [
-    "ssh {host} cat {properties}", "sh -c 'cat {properties}'", "scp a {host}:{properties}", "cat $(ls {properties})",
-    "ssh {host} 'cat < {properties}'", "ssh {host} 'cat < {properties}; true'",
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "restart",
+    [
+        "ssh {host} cat {properties}",
+        "sh -c 'cat {properties}'",
+        "scp a {host}:{properties}",
+        "cat $(ls {properties})",
+        "ssh {host} 'cat < {properties}'",
+        "ssh {host} 'cat < {properties}; true'",
+    ],
+)
 def test_a_path_with_a_space_is_refused_for_a_second_shell(restart):
     with pytest.raises(PlanError, match="write properties = "):
         plan(properties="my nodes/{id}", restart=restart)
 
 
 @pytest.mark.parametrize("name", ["my nodes", 'it\'s $(touch hit) "*"', "-n"])
-@pytest.mark.parametrize("restart", [
-    "cat {properties}", 'cat "{properties}"', "cat '{properties}'", "eval cat < {properties} && eval true",
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "restart",
+    [
+        "cat {properties}",
+        'cat "{properties}"',
+        "cat '{properties}'",
+        "eval cat < {properties} && eval true",
+    ],
+)
 def test_any_path_is_one_word_of_a_local_command(tmp_path, name, restart):
     (tmp_path / f"{name}1").write_text("content")
     command = plan(properties=name + "{id}", restart=restart).brokers.command(restart, 1)

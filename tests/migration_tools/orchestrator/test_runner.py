@@ -67,9 +67,14 @@ async def run(
         return approves
 
     runner = Runner(
-        cluster, cluster, phases, reporter=cluster.reports.append, approver=approver, scope=ApprovalScope(scope),
+        cluster,
+        cluster,
+        phases,
+        reporter=cluster.reports.append,
+        approver=approver,
+        scope=ApprovalScope(scope),
         timeout_s=timeout_s,
-    )  # fmt: skip
+    )
     return (await runner.run()).outcome
 
 
@@ -220,11 +225,15 @@ class SlowCluster(TimedCluster):
         return self.cluster.facts(under_replicated={"orders-0": [2]} if left_s > -20 else {}, isr_leaders=[1])
 
 
-@pytest.mark.parametrize("facts", [
-    lambda _: {"lock_owner": "another agent"},
-    lambda left_s: {"reversible_until": "Friday", "reversible_s": left_s},
-    lambda left_s: {"under_replicated": {f"orders-{number}": [2] for number in range(int(left_s / 50) + 1)}},
-], ids=["standby", "rollback window", "long catch-up"])  # fmt: skip
+@pytest.mark.parametrize(
+    "facts",
+    [
+        lambda _: {"lock_owner": "another agent"},
+        lambda left_s: {"reversible_until": "Friday", "reversible_s": left_s},
+        lambda left_s: {"under_replicated": {f"orders-{number}": [2] for number in range(int(left_s / 50) + 1)}},
+    ],
+    ids=["standby", "rollback window", "long catch-up"],
+)
 async def test_a_healthy_run_sends_no_alarm_however_long_it_takes(autojump_clock: trio.abc.Clock, facts) -> None:
     cluster = SlowCluster(facts)
     options = {"timeout_s": math.inf, "poll_interval_s": 10, "may_stand_by": True}

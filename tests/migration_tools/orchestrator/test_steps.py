@@ -167,27 +167,30 @@ def as_after(steps: int) -> Callable[[ClusterState], ClusterState]:
     return change
 
 
-@pytest.mark.parametrize(("steps", "change", "reason"), [
-    (0, with_facts(blockers=["b.properties has no zookeeper.connect"]), "has no zookeeper.connect"),
-    (0, with_facts(under_replicated={"orders-0": [2]}), "under-replicated or offline partitions: orders-0"),
-    (0, stopped, "broker 2 is not running: its `check` command fails"),
-    (0, without_node, "broker 2 is registered but not in the plan: add or stop it"),
-    (0, with_zookeeper(controller=None), "/controller does not exist"),
-    (0, with_zookeeper(not_ready=[0, 2]), "broker 1 still runs in migration mode"),
-    (3, with_facts(status=None), "nobody leads"),
-    (3, with_status(voters={3000: 0, 3001: 0, 3002: 500}), "3002 is 500 records behind"),
-    (4, with_zookeeper(brokers={1: "", 2: ""}), "broker 0 is not registered in ZooKeeper"),
-    (4, as_after(3), "broker 0 is not registered with the controllers in migration mode"),
-    (6, with_facts(missing=["orders"]), "zookeeper-lacks:orders"),
-    (6, with_status(unwritten=2000), "ZooKeeper is 2000 records behind"),
-    (7, with_facts(under_replicated={"orders-0": [2]}), "under-replicated or offline partitions: orders-0"),
-    (8, as_after(7), "broker 1 is not registered with the controllers in KRaft mode"),
-    (9, as_after(8), "kraft-brokers waiting: broker 2 is in ZooKeeper mode"),
-    (9, with_facts(missing=["orders"]), "zookeeper-lacks:orders"),
-    (9, with_facts(reversible_until="Friday"), "the rollback window is open until Friday"),
-    (10, as_after(9), "controller 3001 has not registered since its restart: check its log"),
-    (10, stopped, "broker 2 is not running"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("steps", "change", "reason"),
+    [
+        (0, with_facts(blockers=["b.properties has no zookeeper.connect"]), "has no zookeeper.connect"),
+        (0, with_facts(under_replicated={"orders-0": [2]}), "under-replicated or offline partitions: orders-0"),
+        (0, stopped, "broker 2 is not running: its `check` command fails"),
+        (0, without_node, "broker 2 is registered but not in the plan: add or stop it"),
+        (0, with_zookeeper(controller=None), "/controller does not exist"),
+        (0, with_zookeeper(not_ready=[0, 2]), "broker 1 still runs in migration mode"),
+        (3, with_facts(status=None), "nobody leads"),
+        (3, with_status(voters={3000: 0, 3001: 0, 3002: 500}), "3002 is 500 records behind"),
+        (4, with_zookeeper(brokers={1: "", 2: ""}), "broker 0 is not registered in ZooKeeper"),
+        (4, as_after(3), "broker 0 is not registered with the controllers in migration mode"),
+        (6, with_facts(missing=["orders"]), "zookeeper-lacks:orders"),
+        (6, with_status(unwritten=2000), "ZooKeeper is 2000 records behind"),
+        (7, with_facts(under_replicated={"orders-0": [2]}), "under-replicated or offline partitions: orders-0"),
+        (8, as_after(7), "broker 1 is not registered with the controllers in KRaft mode"),
+        (9, as_after(8), "kraft-brokers waiting: broker 2 is in ZooKeeper mode"),
+        (9, with_facts(missing=["orders"]), "zookeeper-lacks:orders"),
+        (9, with_facts(reversible_until="Friday"), "the rollback window is open until Friday"),
+        (10, as_after(9), "controller 3001 has not registered since its restart: check its log"),
+        (10, stopped, "broker 2 is not running"),
+    ],
+)
 def test_it_waits_until_the_cluster_can_bear_the_next_step(
     steps: int, change: Callable[[ClusterState], ClusterState], reason: str
 ) -> None:
@@ -242,12 +245,15 @@ def test_an_election_is_the_remedy_for_old_controllers_that_do_not_copy() -> Non
     assert "Missing apiVersion from nodes" in step.reasons[0]
 
 
-@pytest.mark.parametrize("changes", [
-    pytest.param({"level": 15}, id="controllers register"),
-    pytest.param({"down": 3002}, id="a controller is down"),
-    pytest.param({"down": 2}, id="a broker is down"),
-    pytest.param({"holder": Controller(broker_id=3000, kraft_controller_epoch=1)}, id="the copy has begun"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "changes",
+    [
+        pytest.param({"level": 15}, id="controllers register"),
+        pytest.param({"down": 3002}, id="a controller is down"),
+        pytest.param({"down": 2}, id="a broker is down"),
+        pytest.param({"holder": Controller(broker_id=3000, kraft_controller_epoch=1)}, id="the copy has begun"),
+    ],
+)
 def test_no_election_is_called_that_cannot_help(changes: dict[str, Any]) -> None:
     step = next_step(ready_for_the_copy(**changes), FORWARD)
     assert (step.action, step.remedy) == (Action.WAIT, None)

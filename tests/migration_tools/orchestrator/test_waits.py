@@ -127,10 +127,15 @@ def test_the_plans_log_command_is_not_run_at_every_poll(tmp_path):
     assert (trio.run(errors, clock=frozen), (tmp_path / "calls").read_text()) == ([ERROR, ERROR], "\n")
 
 
-@pytest.mark.parametrize(("accepted", "left"), [
-    ("partition-offline:a-0,a-1", "234"), ("partition-without-state:a-2", "0134"), ("reassignment:a-3,a-4", "0124"),
-    ("partition-offline:a-3", "01234"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("accepted", "left"),
+    [
+        ("partition-offline:a-0,a-1", "234"),
+        ("partition-without-state:a-2", "0134"),
+        ("reassignment:a-3,a-4", "0124"),
+        ("partition-offline:a-3", "01234"),
+    ],
+)
 def test_a_finding_of_the_preflight_does_not_block_again_as_under_replicated(accepted, left):
     states = (-1, [1], ()), (-1, [2], ()), (-1, [], ()), (1, [1, 2], [3]), (1, [1], [3])
     found = [
@@ -151,11 +156,14 @@ def test_a_broker_that_is_accepted_as_missing_excuses_only_its_own_replicas(plan
     assert partitions.unaccepted(partitions.under_replicated(found), acceptances, gone=gone) == left
 
 
-@pytest.mark.parametrize("facts", [
-    {"needed_brokers": [1]},
-    {"following": Following(unproven={0: "no login"})},
-    {"following": Following(lags={0: Lag(FENCED)})},
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "facts",
+    [
+        {"needed_brokers": [1]},
+        {"following": Following(unproven={0: "no login"})},
+        {"following": Following(lags={0: Lag(FENCED)})},
+    ],
+)
 def test_no_restart_is_advised_of_a_leader_that_no_other_broker_may_replace(facts):
     step = next_step(in_dual_write(under_replicated={"orders-0": [2]}, isr_leaders=[1], **facts), FORWARD)
     assert step.action is Action.WAIT

@@ -19,23 +19,59 @@ from pykraft.migration_tools.orchestrator.znodes import (
 from pykraft.zookeeper.znodes import ZnodeError
 
 
-@pytest.mark.parametrize(("content", "stored"), [
-    (SharedState(3, Mode.KRAFT, True, {"a": "b"}, 1.5, "back", "quorum"), {
-        "node_id": 3, "mode": 2, "is_new": True, "controller": {"a": "b"}, "changed_s": 1.5, "goal": "back",
-        "reached": "quorum", "request": "", "is_repeat": False, "last": None,
-    }),
-    (SharedState(request="ab", is_repeat=True, last=LastChange(3, Mode.KRAFT, 17, ["orders-0"])), {
-        "node_id": None, "mode": 0, "is_new": False, "controller": {}, "changed_s": 0.0, "goal": "", "reached": "",
-        "request": "ab", "is_repeat": True, "last": {
-            "node_id": 3, "mode": 2, "czxid": 17, "not_led": ["orders-0"], "is_seen": False, "raised_versions": False,
-        },
-    }),
-    (LockOwner("host, process 7", "ab"), {"who": "host, process 7", "token": "ab"}),
-    (AgentReport(NodeProperties(Kind.BROKER, "a=1", "a=0", True), True, "failed", 1.5), {
-        "settings": {"kind": "broker", "text": "a=1", "before": "a=0", "is_due": True}, "runs": True,
-        "failure": "failed", "tried_s": 1.5, "revision": 0,
-    }),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("content", "stored"),
+    [
+        (
+            SharedState(3, Mode.KRAFT, True, {"a": "b"}, 1.5, "back", "quorum"),
+            {
+                "node_id": 3,
+                "mode": 2,
+                "is_new": True,
+                "controller": {"a": "b"},
+                "changed_s": 1.5,
+                "goal": "back",
+                "reached": "quorum",
+                "request": "",
+                "is_repeat": False,
+                "last": None,
+            },
+        ),
+        (
+            SharedState(request="ab", is_repeat=True, last=LastChange(3, Mode.KRAFT, 17, ["orders-0"])),
+            {
+                "node_id": None,
+                "mode": 0,
+                "is_new": False,
+                "controller": {},
+                "changed_s": 0.0,
+                "goal": "",
+                "reached": "",
+                "request": "ab",
+                "is_repeat": True,
+                "last": {
+                    "node_id": 3,
+                    "mode": 2,
+                    "czxid": 17,
+                    "not_led": ["orders-0"],
+                    "is_seen": False,
+                    "raised_versions": False,
+                },
+            },
+        ),
+        (LockOwner("host, process 7", "ab"), {"who": "host, process 7", "token": "ab"}),
+        (
+            AgentReport(NodeProperties(Kind.BROKER, "a=1", "a=0", True), True, "failed", 1.5),
+            {
+                "settings": {"kind": "broker", "text": "a=1", "before": "a=0", "is_due": True},
+                "runs": True,
+                "failure": "failed",
+                "tried_s": 1.5,
+                "revision": 0,
+            },
+        ),
+    ],
+)
 def test_a_znode_states_its_format_and_is_read_without_one(content, stored):
     assert json.loads(encode(content)) == {"format": 1, **stored}
     for fields in (stored, {"format": 1, "added_later": 0, **stored}):

@@ -43,9 +43,11 @@ VOTERS = (NODE, NODE + 1, NODE + 2)
 class VoterHarness(QuorumHarness):
     """A voter, its log, its clock, and the requests that it has sent."""
 
-    hidden = QuorumHarness.hidden | {"cluster_id", "current_voters", "max_wait_ms", "max_bytes", "directory_id"} | {
-        "candidate_directory_id", "replica_directory_id", "preferred_candidates"
-    }  # fmt: skip
+    hidden = (
+        QuorumHarness.hidden
+        | {"cluster_id", "current_voters", "max_wait_ms", "max_bytes", "directory_id"}
+        | {"candidate_directory_id", "replica_directory_id", "preferred_candidates"}
+    )
 
     def __init__(self) -> None:
         super().__init__()

@@ -24,11 +24,19 @@ ROUTES = [route for table in all_tables() for route in table]
 ENDS_CONTROLLERS = re.compile(r"/restart|/kill_leader|/partition|/controllers/.*|/on_disk|/crash")
 """After these routes an election may be due, which takes far longer than a request."""
 OVER_HTTP = {
-    "requests": "list_requests", "wait_request": "list_requests", "wait_requests": "list_requests",
-    "find_events": "list_events", "wait_event": "list_events", "wait_events": "list_events",
-    "read": "read_image", "wait": "list_brokers", "wait_end": "list_controllers",
-    "kill": "kill_controller", "stop": "stop_controller", "start": "start_controller",
-}  # fmt: skip
+    "requests": "list_requests",
+    "wait_request": "list_requests",
+    "wait_requests": "list_requests",
+    "find_events": "list_events",
+    "wait_event": "list_events",
+    "wait_events": "list_events",
+    "read": "read_image",
+    "wait": "list_brokers",
+    "wait_end": "list_controllers",
+    "kill": "kill_controller",
+    "stop": "stop_controller",
+    "start": "start_controller",
+}
 """The methods of a handle whose routes have other names."""
 EXISTING = {"topic": "a", "partition": 0, "broker": 12, "node_id": 2}
 """Every other request names what exists, which random values would never do."""

@@ -138,27 +138,30 @@ def test_a_rule_that_never_fired_fails_the_block():
         m.controller.on("LeaderAndIsr", delay_s=1)
 
 
-@pytest.mark.parametrize(("options", "named"), [
-    ({"mode": "kraft"}, "mode"),
-    ({"brokers": 0}, "brokers"),
-    ({"controller": "kafka"}, "without Java"),
-    ({"controller": object()}, "controller="),
-    ({"release": "4.0.2"}, "4.0.2"),
-    ({"release": ["3.7.2", "3.8.1", "3.9.1"]}, "release="),
-    ({"log_dirs": "/data"}, "log.dirs"),
-    ({"ssl_keystore_location": "/store"}, "ssl.keystore.location"),
-    ({"controller_settings": {"node_id": 5}}, "node.id"),
-    ({"controller_settings": {"release": "3.7"}}, "controller_release"),
-    ({"controller_release": "4.0"}, "4.0"),
-    ({"log_dirs": 2}, "without Java"),
-    ({"security": "ssl"}, "without Java"),
-    ({"security": "sasl_sl"}, "sasl_ssl"),
-    ({"like_kafka": "no"}, "like_kafka"),
-    ({"from_dump": "dump.json", "brokers": 2}, "leave out"),
-    ({"from_dump": "missing.json"}, "missing.json"),
-    ({"simulate": True}, "did you mean simulated"),
-    ({"topics": {"orders": 0}}, "orders"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("options", "named"),
+    [
+        ({"mode": "kraft"}, "mode"),
+        ({"brokers": 0}, "brokers"),
+        ({"controller": "kafka"}, "without Java"),
+        ({"controller": object()}, "controller="),
+        ({"release": "4.0.2"}, "4.0.2"),
+        ({"release": ["3.7.2", "3.8.1", "3.9.1"]}, "release="),
+        ({"log_dirs": "/data"}, "log.dirs"),
+        ({"ssl_keystore_location": "/store"}, "ssl.keystore.location"),
+        ({"controller_settings": {"node_id": 5}}, "node.id"),
+        ({"controller_settings": {"release": "3.7"}}, "controller_release"),
+        ({"controller_release": "4.0"}, "4.0"),
+        ({"log_dirs": 2}, "without Java"),
+        ({"security": "ssl"}, "without Java"),
+        ({"security": "sasl_sl"}, "sasl_ssl"),
+        ({"like_kafka": "no"}, "like_kafka"),
+        ({"from_dump": "dump.json", "brokers": 2}, "leave out"),
+        ({"from_dump": "missing.json"}, "missing.json"),
+        ({"simulate": True}, "did you mean simulated"),
+        ({"topics": {"orders": 0}}, "orders"),
+    ],
+)
 def test_an_option_that_cannot_be_obeyed_is_an_error(options, named):
     with pytest.raises((PykraftError, ValueError), match=named), kafka_migration(simulated=True, **options):
         pass

@@ -240,7 +240,8 @@ def test_the_option_reaches_every_controller(tmp_path):
 
 @pytest.mark.parametrize("workers", chosen("0", nightly=["2"]))
 def test_the_summary_has_one_line_for_each_kind(tmp_path, workers):
-    (tmp_path / "test_stop.py").write_text(textwrap.dedent("""
+    (tmp_path / "test_stop.py").write_text(
+        textwrap.dedent("""
         import pytest
 
         @pytest.mark.parametrize("broker", [1, 2])
@@ -248,7 +249,8 @@ def test_the_summary_has_one_line_for_each_kind(tmp_path, workers):
         def test_stop(kafka_migration, broker):
             kafka_migration.advance("dual-write")
             kafka_migration.broker(broker).stop()
-    """))  # fmt: skip
+    """)
+    )
     command = [sys.executable, "-m", "pytest", "-W", "error", "-n", workers]
     output = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True).stdout
     (line,) = [each for each in output.splitlines() if "fenced-broker-listed" in each]

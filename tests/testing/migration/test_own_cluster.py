@@ -70,9 +70,14 @@ def test_a_change_that_cannot_be_made_leaves_the_brokers_as_they_are(kafka_migra
     assert [each.is_running for each in m.brokers] == [True, True]
 
 
-@pytest.mark.parametrize(("build", "version"), [
-    ("3.9.2-SNAPSHOT", "3.9.2"), ("7.9.0-ccs", "3.9.0"), ("3.9.0.redhat-00007", "3.9.0"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("build", "version"),
+    [
+        ("3.9.2-SNAPSHOT", "3.9.2"),
+        ("7.9.0-ccs", "3.9.0"),
+        ("3.9.0.redhat-00007", "3.9.0"),
+    ],
+)
 def test_a_build_may_have_any_suffix(tmp_path, monkeypatch, build, version):
     (tmp_path / "libs").mkdir()
     for suffix in ("", "-test"):

@@ -27,9 +27,20 @@ from tests.wire.themes import Theme
 
 K = ApiKey
 ACTIONS = {
-    "join": 14, "follow": 36, "resubscribe": 7, "err": 7, "leave": 6, "classic_join": 12, "classic_act": 12,
-    "commit": 8, "fetch": 3, "administer": 5, "change_topics": 3, "configure": 1, "deny": 1,
-}  # fmt: skip
+    "join": 14,
+    "follow": 36,
+    "resubscribe": 7,
+    "err": 7,
+    "leave": 6,
+    "classic_join": 12,
+    "classic_act": 12,
+    "commit": 8,
+    "fetch": 3,
+    "administer": 5,
+    "change_topics": 3,
+    "configure": 1,
+    "deny": 1,
+}
 MEMBER_ID_REQUIRED = 79
 
 
@@ -57,10 +68,22 @@ class ConsumerGroupRecorder(Recorder, ConsumerGroups):
     these episodes create no topics."""
 
     actions, length = ACTIONS, 150
-    apis = frozenset({
-        K.CONSUMER_GROUP_HEARTBEAT, K.CONSUMER_GROUP_DESCRIBE, K.JOIN_GROUP, K.SYNC_GROUP, K.HEARTBEAT, K.LEAVE_GROUP,
-        K.OFFSET_COMMIT, K.OFFSET_FETCH, K.OFFSET_DELETE, K.DESCRIBE_GROUPS, K.LIST_GROUPS, K.DELETE_GROUPS,
-    })  # fmt: skip
+    apis = frozenset(
+        {
+            K.CONSUMER_GROUP_HEARTBEAT,
+            K.CONSUMER_GROUP_DESCRIBE,
+            K.JOIN_GROUP,
+            K.SYNC_GROUP,
+            K.HEARTBEAT,
+            K.LEAVE_GROUP,
+            K.OFFSET_COMMIT,
+            K.OFFSET_FETCH,
+            K.OFFSET_DELETE,
+            K.DESCRIBE_GROUPS,
+            K.LIST_GROUPS,
+            K.DELETE_GROUPS,
+        }
+    )
 
     def __init__(self, kafka, served, seed):
         super().__init__(kafka, served, seed)
@@ -118,8 +141,10 @@ class ConsumerGroupRecorder(Recorder, ConsumerGroups):
             request = message(K.CONSUMER_GROUP_DESCRIBE, group_ids=[self.group])
             until(
                 lambda: self.kafka.exchange(request, 1).groups[0].group_state == "Assigning",
-                "the topics of a pattern", deadline_s=DEADLINE_S, poll_s=0.002,
-            )  # fmt: skip
+                "the topics of a pattern",
+                deadline_s=DEADLINE_S,
+                poll_s=0.002,
+            )
 
     def joining(self):
         """Return the fields of a new member's first heartbeat."""
@@ -145,15 +170,27 @@ class ConsumerGroupRecorder(Recorder, ConsumerGroups):
         self.follow(**self.pick([self.subscription()], *others, rate=0.3))
 
     def err(self):
-        wrong = self.rng.choice([
-            *({"group_id": each, "member_epoch": 1} for each in self.wrong_groups), {"member_id": " "},
-            {"member_id": "unknown", "member_epoch": 2}, {"instance_id": ""}, {"rack_id": ""}, {"member_epoch": -3},
-            {"instance_id": "i1", "member_epoch": 2}, {"instance_id": "unknown", "member_epoch": 2},
-            {"server_assignor": "sticky"}, {"server_assignor": ""}, {"rebalance_timeout_ms": -1},
-            {"topic_partitions": None}, {"topic_partitions": [{"topic_id": bytes(range(16)), "partitions": [0]}]},
-            {"subscribed_topic_names": None, "subscribed_topic_regex": None}, {"member_epoch": -2},
-            {"member_epoch": -1}, {"member_id": "", "member_epoch": -1},
-        ])  # fmt: skip
+        wrong = self.rng.choice(
+            [
+                *({"group_id": each, "member_epoch": 1} for each in self.wrong_groups),
+                {"member_id": " "},
+                {"member_id": "unknown", "member_epoch": 2},
+                {"instance_id": ""},
+                {"rack_id": ""},
+                {"member_epoch": -3},
+                {"instance_id": "i1", "member_epoch": 2},
+                {"instance_id": "unknown", "member_epoch": 2},
+                {"server_assignor": "sticky"},
+                {"server_assignor": ""},
+                {"rebalance_timeout_ms": -1},
+                {"topic_partitions": None},
+                {"topic_partitions": [{"topic_id": bytes(range(16)), "partitions": [0]}]},
+                {"subscribed_topic_names": None, "subscribed_topic_regex": None},
+                {"member_epoch": -2},
+                {"member_epoch": -1},
+                {"member_id": "", "member_epoch": -1},
+            ]
+        )
         if self.rng.random() < 0.5:
             self.follow(**wrong)
         else:
@@ -185,10 +222,15 @@ class ConsumerGroupRecorder(Recorder, ConsumerGroups):
             identity = {"member_id": others[0].member_id, "group_instance_id": others[0].group_instance_id}
         version = self.rng.choice([each for each in self.versions[K.JOIN_GROUP] if each >= 5 * any(identity.values())])
         join = partial(
-            self.ask, K.JOIN_GROUP, version, group_id=self.group, session_timeout_ms=TIMEOUT_MS,
-            rebalance_timeout_ms=TIMEOUT_MS, protocol_type=self.pick(["consumer"], "connect", rate=0.05),
+            self.ask,
+            K.JOIN_GROUP,
+            version,
+            group_id=self.group,
+            session_timeout_ms=TIMEOUT_MS,
+            rebalance_timeout_ms=TIMEOUT_MS,
+            protocol_type=self.pick(["consumer"], "connect", rate=0.05),
             protocols=self.protocols(member),
-        )  # fmt: skip
+        )
         joined = join(**identity)
         if joined.error_code == MEMBER_ID_REQUIRED:
             joined = join(member_id=joined.member_id)
@@ -197,10 +239,14 @@ class ConsumerGroupRecorder(Recorder, ConsumerGroups):
             embedded = assigned.ConsumerProtocolAssignment(share, self.pick([None, b""], b"custom"))
             assignment = self.pick([_versioned(embedded, 1)], b"\1")
             self.ask(
-                K.SYNC_GROUP, group_id=self.group, generation_id=joined.generation_id, member_id=joined.member_id,
-                protocol_type=joined.protocol_type or "consumer", protocol_name=joined.protocol_name,
+                K.SYNC_GROUP,
+                group_id=self.group,
+                generation_id=joined.generation_id,
+                member_id=joined.member_id,
+                protocol_type=joined.protocol_type or "consumer",
+                protocol_name=joined.protocol_name,
                 assignments=[{"member_id": joined.member_id, "assignment": assignment}],
-            )  # fmt: skip
+            )
 
     def identity(self, members):
         """Return the id, instance id and epoch of one of some members, or wrong ones."""
@@ -293,13 +339,16 @@ class ConsumerGroupReplay(Replay):
 
     def assign(self, state, name, assignor, members, sizes):
         targets = {
-            self.ids.get(member.member_id, member.member_id): (member.member_id, [
-                TopicPartition(self.ids.get(each.topic_id), index)
-                for each in member.target_assignment.topic_partitions
-                for index in each.partitions
-            ])
+            self.ids.get(member.member_id, member.member_id): (
+                member.member_id,
+                [
+                    TopicPartition(self.ids.get(each.topic_id), index)
+                    for each in member.target_assignment.topic_partitions
+                    for index in each.partitions
+                ],
+            )
             for member in state.members
-        }  # fmt: skip
+        }
         own_ids = {each.member_id for each in members}
         for unpaired, new in zip(targets.keys() - own_ids, own_ids - targets.keys(), strict=False):
             targets[new] = targets.pop(unpaired)

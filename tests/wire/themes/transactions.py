@@ -88,14 +88,22 @@ class Transactions(Recorder, transactions.Transactions):
         offsets = message(K.OFFSET_FETCH, group_id=self.groups[self.id], topics=None, require_stable=True)
         until(
             lambda: not any(p.error_code for t in self.kafka.exchange(offsets, 7).topics for p in t.partitions),
-            "stable offsets", deadline_s=DEADLINE_S, poll_s=0.002,
-        )  # fmt: skip
+            "stable offsets",
+            deadline_s=DEADLINE_S,
+            poll_s=0.002,
+        )
 
     def act_without_permission(self):
-        kind, name, operation = self.rng.choice([
-            (TRANSACTIONAL_ID, self.id, WRITE), (TRANSACTIONAL_ID, self.id, DESCRIBE), (TOPIC, self.topics[0], WRITE),
-            (TOPIC, self.topics[0], DESCRIBE), (TOPIC, self.topics[0], READ), (GROUP, self.groups[self.id], READ),
-        ])  # fmt: skip
+        kind, name, operation = self.rng.choice(
+            [
+                (TRANSACTIONAL_ID, self.id, WRITE),
+                (TRANSACTIONAL_ID, self.id, DESCRIBE),
+                (TOPIC, self.topics[0], WRITE),
+                (TOPIC, self.topics[0], DESCRIBE),
+                (TOPIC, self.topics[0], READ),
+                (GROUP, self.groups[self.id], READ),
+            ]
+        )
         acl = {
             "resource_type": kind,
             "resource_name": name,
@@ -186,10 +194,13 @@ class Transactions(Recorder, transactions.Transactions):
             producer_id, coordinator_epoch = UNKNOWN_ID, self.rng.randrange(3)
         wrong = ("absent", 0), (self.topics[0], 2)
         marker = {
-            "producer_id": producer_id, "producer_epoch": epoch, "coordinator_epoch": coordinator_epoch,
-            "transaction_result": self.rng.random() < 0.3, "transaction_version": self.rng.choice([0, 2]),
+            "producer_id": producer_id,
+            "producer_epoch": epoch,
+            "coordinator_epoch": coordinator_epoch,
+            "transaction_result": self.rng.random() < 0.3,
+            "transaction_version": self.rng.choice([0, 2]),
             "topics": [{"name": topic, "partition_indexes": indexes} for topic, indexes in self.partitions(*wrong)],
-        }  # fmt: skip
+        }
         return {"markers": self.pick([[marker]], [], rate=0.05)}
 
     def delete_records(self):
@@ -255,8 +266,9 @@ def prepare(side):
     request = message(K.DESCRIBE_TRANSACTIONS, transactional_ids=["d", "e", "f"])  # Of partitions 0, 1 and 2.
     until(
         lambda: {each.error_code for each in side.exchange(request, 0).transaction_states} == {105},  # Not found.
-        "the coordinators", deadline_s=DEADLINE_S,
-    )  # fmt: skip
+        "the coordinators",
+        deadline_s=DEADLINE_S,
+    )
 
 
 THEME = Theme(

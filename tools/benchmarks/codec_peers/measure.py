@@ -98,8 +98,10 @@ def kafka_python(schema: str, version: int, raw: bytes, bound: bool) -> Pair:
 
 
 CODECS: dict[str, Callable[[str, int, bytes, bool], Pair]] = {
-    "pykraft": pykraft, "kio": kio, "kafka-python": kafka_python,
-}  # fmt: skip
+    "pykraft": pykraft,
+    "kio": kio,
+    "kafka-python": kafka_python,
+}
 
 
 def reading(names: dict[str, Any], message: Any) -> Callable[[Any], None]:

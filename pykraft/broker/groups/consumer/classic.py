@@ -90,10 +90,14 @@ def upgraded_state(group: Group, image: MetadataImage) -> State:
         if state.unowned(share) != share:
             raise cannot_upgrade(group.id, "two of its members have the same partition")
         state.subscriptions[member.id] = Subscription(
-            member.instance_id, subscription.rack_id or None, member.client_id, member.client_host,
-            frozenset(subscription.topics), rebalance_timeout_ms=member.rebalance_timeout_ms,
+            member.instance_id,
+            subscription.rack_id or None,
+            member.client_id,
+            member.client_host,
+            frozenset(subscription.topics),
+            rebalance_timeout_ms=member.rebalance_timeout_ms,
             classic=ClassicProtocols(member.session_timeout_ms, tuple(member.protocols.items())),
-        )  # fmt: skip
+        )
         state.ownerships[member.id] = Ownership(epoch, epoch, assigned=dict.fromkeys(share, epoch))
         state.targets[member.id] = share
     return state
@@ -103,12 +107,17 @@ def downgraded_members(state: State, image: MetadataImage) -> list[Member]:
     """Return the classic members, each with its share of the target assignment."""
     members = [
         Member(
-            member_id, each.instance_id, each.client_id, each.client_host, each.rebalance_timeout_ms,
-            each.classic.session_timeout_ms, dict(each.classic.protocols),
+            member_id,
+            each.instance_id,
+            each.client_id,
+            each.client_host,
+            each.rebalance_timeout_ms,
+            each.classic.session_timeout_ms,
+            dict(each.classic.protocols),
         )
         for member_id, each in state.subscriptions.items()
         if each.classic is not None
-    ]  # fmt: skip
+    ]
     protocol = select_protocol(members)
     for member in members:
         member.assignment = encode_assignment(image, state.targets.get(member.id, ()), member.protocols[protocol])

@@ -393,10 +393,16 @@ class ConsumerGroup:
         protocol, metadata = next(iter(join.protocols.items()))
         old, told = self.members[member_id], classic.decode_subscription(metadata)
         new = Subscription(
-            instance_id or old.instance_id, told.rack_id or old.rack_id, join.client_id, join.client_host,
-            frozenset(told.topics), "", join.rebalance_timeout_ms, old.assignor,
+            instance_id or old.instance_id,
+            told.rack_id or old.rack_id,
+            join.client_id,
+            join.client_host,
+            frozenset(told.topics),
+            "",
+            join.rebalance_timeout_ms,
+            old.assignor,
             ClassicProtocols(request.session_timeout_ms, tuple(join.protocols.items())),
-        )  # fmt: skip
+        )
         generation, has_changed = state.epoch, self._subscribe(member_id, new) or bool(old.pattern)
         self._update_epoch(has_changed)
         if not downgrades:

@@ -49,9 +49,16 @@ def _subscription_value(each: Subscription) -> Message:
         each.classic.session_timeout_ms, [member.ClassicProtocol(*protocol) for protocol in each.classic.protocols]
     )
     return member.ConsumerGroupMemberMetadataValue(
-        each.instance_id, each.rack_id, each.client_id, each.client_host, sorted(each.topics), each.pattern,
-        each.rebalance_timeout_ms, each.assignor, classic,
-    )  # fmt: skip
+        each.instance_id,
+        each.rack_id,
+        each.client_id,
+        each.client_host,
+        sorted(each.topics),
+        each.pattern,
+        each.rebalance_timeout_ms,
+        each.assignor,
+        classic,
+    )
 
 
 def _subscription(value: member.ConsumerGroupMemberMetadataValue) -> Subscription:
@@ -60,9 +67,16 @@ def _subscription(value: member.ConsumerGroupMemberMetadataValue) -> Subscriptio
         protocols = tuple((each.name, bytes(each.metadata)) for each in stored.supported_protocols)
         classic = ClassicProtocols(stored.session_timeout_ms, protocols)
     return Subscription(
-        value.instance_id, value.rack_id, value.client_id, value.client_host, frozenset(value.subscribed_topic_names),
-        value.subscribed_topic_regex or "", value.rebalance_timeout_ms, value.server_assignor, classic,
-    )  # fmt: skip
+        value.instance_id,
+        value.rack_id,
+        value.client_id,
+        value.client_host,
+        frozenset(value.subscribed_topic_names),
+        value.subscribed_topic_regex or "",
+        value.rebalance_timeout_ms,
+        value.server_assignor,
+        classic,
+    )
 
 
 def _ownership_value(each: Ownership) -> Message:
@@ -145,22 +159,32 @@ _TYPES: Final[Mapping[int, _Entries | _Numbers]] = {
         "matches", ConsumerGroupRegularExpressionKey, ConsumerGroupRegularExpressionValue, _matches_value, _matches
     ),
     5: _Entries(
-        "subscriptions", ConsumerGroupMemberMetadataKey, member.ConsumerGroupMemberMetadataValue, _subscription_value,
+        "subscriptions",
+        ConsumerGroupMemberMetadataKey,
+        member.ConsumerGroupMemberMetadataValue,
+        _subscription_value,
         _subscription,
     ),
     6: _Numbers(
-        ("assignment_epoch", "assignment_ms"), ConsumerGroupTargetAssignmentMetadataKey,
+        ("assignment_epoch", "assignment_ms"),
+        ConsumerGroupTargetAssignmentMetadataKey,
         ConsumerGroupTargetAssignmentMetadataValue,
     ),
     7: _Entries(
-        "targets", ConsumerGroupTargetAssignmentMemberKey, target.ConsumerGroupTargetAssignmentMemberValue,
-        _target_value, _target,
+        "targets",
+        ConsumerGroupTargetAssignmentMemberKey,
+        target.ConsumerGroupTargetAssignmentMemberValue,
+        _target_value,
+        _target,
     ),
     8: _Entries(
-        "ownerships", ConsumerGroupCurrentMemberAssignmentKey, current.ConsumerGroupCurrentMemberAssignmentValue,
-        _ownership_value, _ownership,
+        "ownerships",
+        ConsumerGroupCurrentMemberAssignmentKey,
+        current.ConsumerGroupCurrentMemberAssignmentValue,
+        _ownership_value,
+        _ownership,
     ),
-}  # fmt: skip
+}
 """By the number that begins their keys. Kafka's coordinator needs tombstones in the reverse of this order."""
 
 

@@ -106,13 +106,15 @@ async def _survives(
 
 
 @step(
-    "C-MIG-10", Level.MUST, "a broker that rejects UpdateMetadata or disconnects does not block the other brokers",
+    "C-MIG-10",
+    Level.MUST,
+    "a broker that rejects UpdateMetadata or disconnects does not block the other brokers",
     rule="When one ZooKeeper-mode broker rejects a request or closes the connection, a migrating controller must keep "
     "updating the other brokers, and reconnect to that broker.",
     sends="CreateTopics",
     source="RequestSendThread.doWork",
     mutant=on("UpdateMetadata", change_request={"topic_states": []}),
-)  # fmt: skip
+)
 async def faulty_broker(migration: MigrationRun) -> None:
     first, second, third = sorted(migration.brokers[:HOSTS], key=lambda broker: broker.broker_id)
     await _survives(migration, first, "UpdateMetadata", ErrorCode.STALE_BROKER_EPOCH, 1)
@@ -141,13 +143,16 @@ async def _deleted_partitions(migration: MigrationRun, copied: str) -> States:
 
 
 @step(
-    "C-MIG-09", Level.MUST, "deleting a topic sends StopReplica with DeletePartition to its replicas",
+    "C-MIG-09",
+    Level.MUST,
+    "deleting a topic sends StopReplica with DeletePartition to its replicas",
     rule="When a topic is deleted during a migration, the controller must send each replica a StopReplica with "
     "DeletePartition and LeaderEpoch -2.",
-    sends="DeleteTopics v6+", seed=lambda migration: usual_topic("stopped", migration.ids),
+    sends="DeleteTopics v6+",
+    seed=lambda migration: usual_topic("stopped", migration.ids),
     source="MigrationPropagator.sendRPCsToBrokersFromMetadataDelta",
     mutant=on("StopReplica", change_request={"topic_states": {"partition_states": {"delete_partition": False}}}),
-)  # fmt: skip
+)
 async def deletes(migration: MigrationRun) -> None:
     for place, state in (await _deleted_partitions(migration, "stopped")).items():
         await expect_sent(
@@ -161,12 +166,15 @@ async def deletes(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-26", Level.SHOULD, "the LeaderAndIsr after the copy has the type FULL",
+    "C-MIG-26",
+    Level.SHOULD,
+    "the LeaderAndIsr after the copy has the type FULL",
     rule="After the copy, each unfenced ZooKeeper-mode broker should get a LeaderAndIsr of the type FULL, from which "
     "it finds its stray replicas.",
-    source="MigrationPropagator.sendRPCsToBrokersFromMetadataImage; KAFKA-15605", since="3.6",
+    source="MigrationPropagator.sendRPCsToBrokersFromMetadataImage; KAFKA-15605",
+    since="3.6",
     mutant=on("LeaderAndIsr", change_request={"type": 0}),
-)  # fmt: skip
+)
 async def full(migration: MigrationRun) -> None:
     for broker_id in migration.ids[:HOSTS]:
         types = [each.type for each in migration.views[broker_id].requests if isinstance(each, LeaderAndIsrRequestData)]
@@ -193,12 +201,15 @@ async def create_topics(migration: MigrationRun, mirror: Mirror) -> str:
 
 
 @step(
-    "C-MIG-27", Level.MUST, "a new topic is sent to its replicas in LeaderAndIsr, and to all in UpdateMetadata",
+    "C-MIG-27",
+    Level.MUST,
+    "a new topic is sent to its replicas in LeaderAndIsr, and to all in UpdateMetadata",
     rule="The replicas of a new partition must get its topic id and state in a LeaderAndIsr with IsKRaftController, "
     "and all ZooKeeper-mode brokers must get the state in an UpdateMetadata.",
-    sends="CreateTopics", source="MigrationPropagator.sendRPCsToBrokersFromMetadataDelta; KIP-866",
+    sends="CreateTopics",
+    source="MigrationPropagator.sendRPCsToBrokersFromMetadataDelta; KIP-866",
     mutant=_with_partitions("LeaderAndIsr", partition_epoch=9),
-)  # fmt: skip
+)
 async def creates(migration: MigrationRun) -> None:
     mirror, (a, b, c, *_) = await Mirror.from_now(migration, *SENT_PARTITIONS), await migration.replicas()
     name = await create_topics(migration, mirror)
@@ -232,26 +243,31 @@ async def elect_leaders(migration: MigrationRun, mirror: Mirror, copied: str) ->
 
 
 @step(
-    "C-MIG-28", Level.MUST, "a new leader is sent in LeaderAndIsr and UpdateMetadata",
+    "C-MIG-28",
+    Level.MUST,
+    "a new leader is sent in LeaderAndIsr and UpdateMetadata",
     rule="After a leader election, the replicas must get the new leader and leader epoch in a LeaderAndIsr, and all "
     "ZooKeeper-mode brokers in an UpdateMetadata.",
     sends="CreateTopics, AlterPartitionReassignments, ElectLeaders",
     source="MigrationPropagator.sendRPCsToBrokersFromMetadataDelta; KIP-866",
     seed=lambda migration: usual_topic("elected", migration.ids),
     mutant=_with_partitions("UpdateMetadata", leader_epoch=0),
-)  # fmt: skip
+)
 async def elects(migration: MigrationRun) -> None:
     await elect_leaders(migration, Mirror(migration, Aspect.CACHED_STATE, Aspect.LEADERSHIP), "elected")
 
 
 @step(
-    "C-MIG-29", Level.MUST, "a replica that a reassignment removes gets StopReplica with DeletePartition",
+    "C-MIG-29",
+    Level.MUST,
+    "a replica that a reassignment removes gets StopReplica with DeletePartition",
     rule="When a reassignment removes a replica from a ZooKeeper-mode broker, that broker must get a StopReplica with "
     "DeletePartition.",
-    sends="CreateTopics, AlterPartitionReassignments", since="3.7",
+    sends="CreateTopics, AlterPartitionReassignments",
+    since="3.7",
     source="MigrationPropagator.sendRPCsToBrokersFromMetadataDelta; KAFKA-16120",
     mutant=_with_partitions("StopReplica", delete_partition=False),
-)  # fmt: skip
+)
 async def reassigns(migration: MigrationRun) -> None:
     a, b, c, d, _ = await migration.replicas()
 
@@ -287,13 +303,16 @@ async def reassigns(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-30", Level.MUST, "a deleted topic is sent in UpdateMetadata with the leader -2",
+    "C-MIG-30",
+    Level.MUST,
+    "a deleted topic is sent in UpdateMetadata with the leader -2",
     rule="When a topic is deleted, every ZooKeeper-mode broker must get an UpdateMetadata in which its partitions have "
     "the Leader -2, so that clients no longer see the topic.",
-    sends="CreateTopics, DeleteTopics v6+", source="MigrationPropagator.sendRPCsToBrokersFromMetadataDelta",
+    sends="CreateTopics, DeleteTopics v6+",
+    source="MigrationPropagator.sendRPCsToBrokersFromMetadataDelta",
     seed=lambda migration: usual_topic("forgotten", migration.ids),
     mutant=_with_partitions("UpdateMetadata", leader=-1),
-)  # fmt: skip
+)
 async def forgets(migration: MigrationRun) -> None:
     for place in await _deleted_partitions(migration, "forgotten"):
         await expect_sent(migration, migration.ids, UpdateMetadataRequestData, place, leader=LEADER_DURING_DELETE)
@@ -332,12 +351,15 @@ again("C-MIG-08")(names_epochs)  # A broker forgets its requests when it restart
 
 
 @step(
-    "C-MIG-31", Level.MUST, "a follower's shutdown reaches the leader with a higher leader epoch",
+    "C-MIG-31",
+    Level.MUST,
+    "a follower's shutdown reaches the leader with a higher leader epoch",
     rule="When the controller removes a broker from an ISR during a migration, the leader must get a LeaderAndIsr with "
     "a higher leader epoch, because a ZooKeeper-mode broker ignores any other.",
-    sends="CreateTopics", source="PartitionChangeBuilder.triggerLeaderEpochBumpIfNeeded; KAFKA-15109",
+    sends="CreateTopics",
+    source="PartitionChangeBuilder.triggerLeaderEpochBumpIfNeeded; KAFKA-15109",
     mutant=_with_partitions("LeaderAndIsr", leader_epoch=0),
-)  # fmt: skip
+)
 async def shrinks(migration: MigrationRun) -> None:
     controller, (a, b, c, d, _) = migration.controller, await migration.replicas()
     fenced, unregistered = await migration.kraft_broker(), await migration.kraft_broker()
@@ -357,12 +379,15 @@ async def shrinks(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-32", Level.MUST, "a restarted broker gets all metadata again",
+    "C-MIG-32",
+    Level.MUST,
+    "a restarted broker gets all metadata again",
     rule="A ZooKeeper-mode broker that has restarted must get all partitions in UpdateMetadata and its own in "
     "LeaderAndIsr, also those that have not changed.",
-    sends="CreateTopics", source="MigrationPropagator.sendRPCsToBrokersFromMetadataDelta",
+    sends="CreateTopics",
+    source="MigrationPropagator.sendRPCsToBrokersFromMetadataDelta",
     mutant=defect("sends_all_once"),
-)  # fmt: skip
+)
 async def restarts(migration: MigrationRun) -> None:
     await migration.topic()
     for brokers in migration.brokers[2:], migration.brokers[2:3]:
@@ -371,12 +396,14 @@ async def restarts(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-33", Level.MUST, "a KRaft broker can join, and UpdateMetadata lists the brokers of both modes",
+    "C-MIG-33",
+    Level.MUST,
+    "a KRaft broker can join, and UpdateMetadata lists the brokers of both modes",
     rule="After the copy a controller must accept KRaft brokers, and UpdateMetadata must have the endpoints of the "
     "unfenced brokers of both modes in LiveBrokers.",
     source="MigrationPropagator.sendRPCsToBrokersFromMetadataDelta; KIP-866",
     mutant=on("UpdateMetadata", change_request={"live_brokers": {"endpoints": {"port": 1}}}),
-)  # fmt: skip
+)
 async def lists_brokers(migration: MigrationRun) -> None:
     controller, mirror = migration.controller, Mirror(migration, Aspect.LIVE_BROKER)
     joined = [await controller.broker(), await controller.broker()]
@@ -400,12 +427,16 @@ async def lists_brokers(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-34", Level.SHOULD, "a KRaft broker gets no requests from the controller",
+    "C-MIG-34",
+    Level.SHOULD,
+    "a KRaft broker gets no requests from the controller",
     rule="A migrating controller should not connect to KRaft brokers, which read the metadata log and reject "
     "UpdateMetadata and LeaderAndIsr.",
-    sends="CreateTopics", source="MigrationPropagator.publishMetadata; KAFKA-14918", since="3.5",
+    sends="CreateTopics",
+    source="MigrationPropagator.publishMetadata; KAFKA-14918",
+    since="3.5",
     mutant=defect("sends_to_all"),
-)  # fmt: skip
+)
 async def spares_kraft_brokers(migration: MigrationRun) -> None:
     broker = await migration.controller.broker()
     (listener,) = await trio.open_tcp_listeners(0, host=broker.address[0])

@@ -79,12 +79,14 @@ async def _expect_copy(migration: MigrationRun, *aspects: Aspect) -> None:
 
 
 @step(
-    "C-MIG-14", Level.MUST, "topics are copied with their ids, replicas, leaders, ISRs and epochs",
+    "C-MIG-14",
+    Level.MUST,
+    "topics are copied with their ids, replicas, leaders, ISRs and epochs",
     rule="The copy must keep the id of each topic, and the replicas, leader, ISR and leader epoch of each partition. "
     "The partition epoch must be the version of the partition's state znode.",
     source="ZkMigrationClient.migrateTopics; KIP-866",
     mutant=miscopies("PartitionRecord", partition_epoch=0),
-)  # fmt: skip
+)
 async def topics(migration: MigrationRun) -> None:
     await _expect_copy(migration, *TOPICS, Aspect.PARTITION_EPOCH)
 
@@ -101,11 +103,14 @@ def _moving_topic(migration: MigrationRun) -> Mapping[str, object]:
 
 
 @step(
-    "C-MIG-15", Level.MUST, "a reassignment in progress is copied",
+    "C-MIG-15",
+    Level.MUST,
+    "a reassignment in progress is copied",
     rule="The copy must keep the adding and removing replicas of a partition that is being reassigned.",
-    source="ZkMigrationClient.migrateTopics", seed=_moving_topic,
+    source="ZkMigrationClient.migrateTopics",
+    seed=_moving_topic,
     mutant=miscopies("PartitionRecord", removing_replicas=[]),
-)  # fmt: skip
+)
 async def reassignments(migration: MigrationRun) -> None:
     await _expect_copy(migration, Aspect.REASSIGNMENT)
 
@@ -118,13 +123,16 @@ def _marked_topics(migration: MigrationRun) -> Mapping[str, object]:
 
 
 @step(
-    "C-MIG-16", Level.MUST, "a topic that is marked for deletion is not copied, and leaves ZooKeeper",
+    "C-MIG-16",
+    Level.MUST,
+    "a topic that is marked for deletion is not copied, and leaves ZooKeeper",
     rule="A migrating controller must not copy a topic that is in /admin/delete_topics, and must delete both the mark "
     "and the topic's znode.",
-    source="ZkTopicMigrationClient.iterateTopics; KAFKA-15605", since="3.6",
+    source="ZkTopicMigrationClient.iterateTopics; KAFKA-15605",
+    since="3.6",
     seed=_marked_topics,
     mutant=defect("ignores_deletion_marks"),
-)  # fmt: skip
+)
 async def pending_deletions(migration: MigrationRun) -> None:
     copied = of_log(await _copy(migration), (Aspect.TOPIC_ID, Aspect.TOPIC_CONFIG))
     expect_none({key: (None, value) for key, value in copied.items() if _is_of_marked_topic(key)}, "the log's")
@@ -134,10 +142,13 @@ async def pending_deletions(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-17", Level.MUST, "topic configs are copied",
+    "C-MIG-17",
+    Level.MUST,
+    "topic configs are copied",
     rule="The copy must have the configs of each topic in /config/topics.",
-    source="ZkMigrationClient.migrateTopics; KIP-866", mutant=miscopies("ConfigRecord"),
-)  # fmt: skip
+    source="ZkMigrationClient.migrateTopics; KIP-866",
+    mutant=miscopies("ConfigRecord"),
+)
 async def topic_configs(migration: MigrationRun) -> None:
     await _expect_copy(migration, Aspect.TOPIC_CONFIG)
 
@@ -158,12 +169,15 @@ def _broker_configs(migration: MigrationRun) -> Mapping[str, object]:
 
 
 @step(
-    "C-MIG-18", Level.MUST, "broker configs and their cluster-wide defaults are copied",
+    "C-MIG-18",
+    Level.MUST,
+    "broker configs and their cluster-wide defaults are copied",
     rule="The copy must have the dynamic configs in /config/brokers, and those of the default entity under the empty "
     "resource name.",
-    source="ZkMigrationClient.migrateBrokerConfigs; KAFKA-15374", mutant=miscopies("ConfigRecord", value="1"),
+    source="ZkMigrationClient.migrateBrokerConfigs; KAFKA-15374",
+    mutant=miscopies("ConfigRecord", value="1"),
     seed=_broker_configs,
-)  # fmt: skip
+)
 async def broker_configs(migration: MigrationRun) -> None:
     await _expect_copy(migration, Aspect.BROKER_CONFIG)
 
@@ -184,13 +198,16 @@ def _quotas(_: MigrationRun) -> Mapping[str, object]:
 
 
 @step(
-    "C-MIG-19", Level.MUST, "quotas are copied, with unescaped names and null for the default entity",
+    "C-MIG-19",
+    Level.MUST,
+    "quotas are copied, with unescaped names and null for the default entity",
     rule="The copy must have the quotas of users, client ids, their pairs and IP addresses. Names must lose the "
     "percent-encoding of their znodes, and the name of a default entity must be null.",
-    source="ZkMigrationClient.migrateClientQuotas; KAFKA-16222; KAFKA-16411", since="3.6",
+    source="ZkMigrationClient.migrateClientQuotas; KAFKA-16222; KAFKA-16411",
+    since="3.6",
     seed=_quotas,
     mutant=defect("keeps_names_escaped"),
-)  # fmt: skip
+)
 async def quotas(migration: MigrationRun) -> None:
     await _expect_copy(migration, Aspect.QUOTA)
 
@@ -217,25 +234,31 @@ def _credentials(migration: MigrationRun) -> Mapping[str, object]:
 
 
 @step(
-    "C-MIG-20", Level.MUST, "SCRAM credentials are copied",
+    "C-MIG-20",
+    Level.MUST,
+    "SCRAM credentials are copied",
     rule="The copy must have the salt, stored key, server key and iterations of each SCRAM credential in "
     "/config/users.",
-    source="ZkMigrationClient.migrateClientQuotas; KAFKA-14859", since="3.5",
+    source="ZkMigrationClient.migrateClientQuotas; KAFKA-14859",
+    since="3.5",
     seed=_credentials,
     mutant=miscopies("UserScramCredentialRecord", server_key=bytes(32)),
-)  # fmt: skip
+)
 async def credentials(migration: MigrationRun) -> None:
     await _expect_copy(migration, Aspect.CREDENTIAL)
 
 
 @step(
-    "C-MIG-21", Level.MUST, "literal and prefixed ACLs are copied",
+    "C-MIG-21",
+    Level.MUST,
+    "literal and prefixed ACLs are copied",
     rule="The copy must have each entry in /kafka-acl and /kafka-acl-extended, with its pattern type, host and "
     "permission.",
-    source="ZkMigrationClient.migrateAcls; KAFKA-14796", since="3.5",
+    source="ZkMigrationClient.migrateAcls; KAFKA-14796",
+    since="3.5",
     seed=lambda _: acl_znodes(acls_of_each_kind("secured")),
     mutant=miscopies("AccessControlEntryRecord", pattern_type=PatternType.LITERAL),
-)  # fmt: skip
+)
 async def acls(migration: MigrationRun) -> None:
     await _expect_copy(migration, Aspect.ACL)
 
@@ -259,11 +282,15 @@ def _tokens(_: MigrationRun) -> Mapping[str, object]:
 
 
 @step(
-    "C-MIG-22", Level.MUST, "delegation tokens are copied",
+    "C-MIG-22",
+    Level.MUST,
+    "delegation tokens are copied",
     rule="The copy must have the owner, requester, renewers and timestamps of each delegation token.",
-    source="ZkMigrationClient.migrateDelegationTokens", since="3.6", seed=_tokens,
+    source="ZkMigrationClient.migrateDelegationTokens",
+    since="3.6",
+    seed=_tokens,
     mutant=miscopies("DelegationTokenRecord", renewers=[]),
-)  # fmt: skip
+)
 async def tokens(migration: MigrationRun) -> None:
     await _expect_copy(migration, Aspect.TOKEN)
 
@@ -274,24 +301,31 @@ def _producer_ids(_: MigrationRun) -> Mapping[str, object]:
 
 
 @step(
-    "C-MIG-23", Level.MUST, "producer ids continue after the last block in ZooKeeper",
+    "C-MIG-23",
+    Level.MUST,
+    "producer ids continue after the last block in ZooKeeper",
     rule="After the copy, the next producer id must be beyond the end of the block in /latest_producer_id_block, which "
     "a broker is still using.",
-    source="ZkMigrationClient.migrateProducerId; KAFKA-15552", since="3.5", seed=_producer_ids,
+    source="ZkMigrationClient.migrateProducerId; KAFKA-15552",
+    since="3.5",
+    seed=_producer_ids,
     mutant=miscopies("ProducerIdsRecord", next_producer_id=LAST_PRODUCER_ID),
-)  # fmt: skip
+)
 async def producer_ids(migration: MigrationRun) -> None:
     found = (await migration.controller.image()).producer_ids.next_producer_id
     require(found > LAST_PRODUCER_ID, "ProducerIdsRecord.nextProducerId", f"above {LAST_PRODUCER_ID}", found)
 
 
 @step(
-    "C-MIG-24", Level.MUST, "the log has the migration state MIGRATION after the copy",
+    "C-MIG-24",
+    Level.MUST,
+    "the log has the migration state MIGRATION after the copy",
     rule="The copy must end with a ZkMigrationStateRecord of the state MIGRATION, from which the other controllers "
     "learn that it is complete.",
-    source="QuorumController.MigrationRecordConsumer; KIP-866", since="3.5",
+    source="QuorumController.MigrationRecordConsumer; KIP-866",
+    since="3.5",
     mutant=defect("serves_another_state"),
-)  # fmt: skip
+)
 async def state(migration: MigrationRun) -> None:
     found, log = (await migration.controller.image()).zk_migration_state, migration.controller.log
     expect_equal("migration state in the log", ZkMigrationState.MIGRATION.name, found.name)
@@ -312,12 +346,16 @@ def _many_records(_: MigrationRun) -> Mapping[str, object]:
 
 
 @step(
-    "C-MIG-25", Level.MUST, "the copy is one metadata transaction",
+    "C-MIG-25",
+    Level.MUST,
+    "the copy is one metadata transaction",
     rule="All copied records must be between one BeginTransactionRecord and its EndTransactionRecord, so that a "
     "failover during the copy leaves no partial metadata.",
-    source="QuorumController.MigrationRecordConsumer; KIP-868", since="3.6", mutant=defect("has_no_transaction"),
+    source="QuorumController.MigrationRecordConsumer; KIP-868",
+    since="3.6",
+    mutant=defect("has_no_transaction"),
     seed=_many_records,
-)  # fmt: skip
+)
 async def transaction(migration: MigrationRun) -> None:
     log = migration.controller.log
     await log.read()

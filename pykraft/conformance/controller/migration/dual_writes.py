@@ -108,11 +108,15 @@ async def _expect_notification(
 
 
 @step(
-    "C-MIG-35", Level.MUST, "a new topic is written to ZooKeeper",
+    "C-MIG-35",
+    Level.MUST,
+    "a new topic is written to ZooKeeper",
     rule="During dual write, a new topic must get a znode in /brokers/topics with its id and assignment, and each "
     "partition a state znode with its leader, leader epoch and ISR.",
-    sends="CreateTopics", source="ZkTopicMigrationClient.createTopic; KIP-866", mutant=omits("Create .*/state"),
-)  # fmt: skip
+    sends="CreateTopics",
+    source="ZkTopicMigrationClient.createTopic; KIP-866",
+    mutant=omits("Create .*/state"),
+)
 async def topics(migration: MigrationRun) -> None:
     mirror, replicas = await Mirror.from_now(migration, *TOPICS), await migration.replicas()
     await create_topics(migration, mirror)
@@ -122,12 +126,17 @@ async def topics(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-36", Level.MUST, "added partitions are written to ZooKeeper",
+    "C-MIG-36",
+    Level.MUST,
+    "added partitions are written to ZooKeeper",
     rule="During dual write, a partition that CreatePartitions adds must be in the topic's znode and have a state "
     "znode.",
-    sends="CreateTopics, CreatePartitions", source="ZkTopicMigrationClient.createTopicPartitions; KAFKA-15149",
-    since=str(ADDS_PARTITIONS_SINCE), mutant=omits("Create .*/partitions/1.*"), seed=_copied("grown"),
-)  # fmt: skip
+    sends="CreateTopics, CreatePartitions",
+    source="ZkTopicMigrationClient.createTopicPartitions; KAFKA-15149",
+    since=str(ADDS_PARTITIONS_SINCE),
+    mutant=omits("Create .*/partitions/1.*"),
+    seed=_copied("grown"),
+)
 async def partitions(migration: MigrationRun) -> None:
     name, (a, b, c, *_) = await migration.topic(), await migration.replicas()
     mirror, add = await Mirror.from_now(migration, *TOPICS), partial(add_partitions, migration.controller)
@@ -138,12 +147,15 @@ async def partitions(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-37", Level.MUST, "changes of the ISR and of the leader are written to ZooKeeper",
+    "C-MIG-37",
+    Level.MUST,
+    "changes of the ISR and of the leader are written to ZooKeeper",
     rule="During dual write, a partition's state znode must follow each change of its ISR, leader and leader epoch.",
     sends="CreateTopics, AlterPartition, AlterPartitionReassignments, ElectLeaders",
-    source="ZkTopicMigrationClient.updateTopicPartitions; KIP-866", mutant=omits("SetData .*/state"),
+    source="ZkTopicMigrationClient.updateTopicPartitions; KIP-866",
+    mutant=omits("SetData .*/state"),
     seed=_copied("changed"),
-)  # fmt: skip
+)
 async def states(migration: MigrationRun) -> None:
     partition = await migration.partition()
     (a, b, c), mirror = partition.replicas, await Mirror.from_now(migration, Aspect.STATE)
@@ -155,12 +167,16 @@ async def states(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-38", Level.MUST, "a reassignment is written to ZooKeeper when it begins and when it ends",
+    "C-MIG-38",
+    Level.MUST,
+    "a reassignment is written to ZooKeeper when it begins and when it ends",
     rule="During dual write, a topic's znode must have the adding and removing replicas of a reassignment in progress, "
     "and afterwards only the new replicas.",
-    sends="CreateTopics, AlterPartition, AlterPartitionReassignments", since="3.5",
-    source="ZkTopicMigrationClient.updateTopic; KAFKA-15003", mutant=omits("SetData /brokers/topics/[^/]+"),
-)  # fmt: skip
+    sends="CreateTopics, AlterPartition, AlterPartitionReassignments",
+    since="3.5",
+    source="ZkTopicMigrationClient.updateTopic; KAFKA-15003",
+    mutant=omits("SetData /brokers/topics/[^/]+"),
+)
 async def reassignments(migration: MigrationRun) -> None:
     a, b, c, d, _ = await migration.replicas()
     partition = await migration.partition(a, b)
@@ -182,11 +198,16 @@ def _doomed_topics(migration: MigrationRun) -> Mapping[str, object]:
 
 
 @step(
-    "C-MIG-39", Level.MUST, "a deleted topic and its configs leave ZooKeeper",
+    "C-MIG-39",
+    Level.MUST,
+    "a deleted topic and its configs leave ZooKeeper",
     rule="During dual write, deleting a topic must delete its znodes in /brokers/topics and /config/topics.",
-    sends="CreateTopics, IncrementalAlterConfigs, DeleteTopics v6+", source="ZkTopicMigrationClient.deleteTopic",
-    since="3.5", mutant=omits("Delete /config/topics/.*"), seed=_doomed_topics,
-)  # fmt: skip
+    sends="CreateTopics, IncrementalAlterConfigs, DeleteTopics v6+",
+    source="ZkTopicMigrationClient.deleteTopic",
+    since="3.5",
+    mutant=omits("Delete /config/topics/.*"),
+    seed=_doomed_topics,
+)
 async def deletions(migration: MigrationRun) -> None:
     first, emptied, bare = await configured_topic(migration), await configured_topic(migration), await migration.topic()
     await migration.configure(emptied, "retention.ms", None)
@@ -225,11 +246,15 @@ BROKER_KEYS: Final = ("log.cleaner.backoff.ms", "log.retention.bytes", "log.flus
 
 
 @step(
-    "C-MIG-40", Level.MUST, "topic configs are written to ZooKeeper",
+    "C-MIG-40",
+    Level.MUST,
+    "topic configs are written to ZooKeeper",
     rule="During dual write, a topic's znode in /config/topics must follow each config that is set or deleted.",
-    sends="CreateTopics, IncrementalAlterConfigs", source="ZkConfigMigrationClient.writeConfigs; KIP-866",
-    mutant=omits("SetData /config/topics/.*"), seed=_copied("configured"),
-)  # fmt: skip
+    sends="CreateTopics, IncrementalAlterConfigs",
+    source="ZkConfigMigrationClient.writeConfigs; KIP-866",
+    mutant=omits("SetData /config/topics/.*"),
+    seed=_copied("configured"),
+)
 async def topic_configs(migration: MigrationRun) -> None:
     controller, mirror = migration.controller, await Mirror.from_now(migration, Aspect.TOPIC_CONFIG)
     resources = [
@@ -245,12 +270,16 @@ async def topic_configs(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-41", Level.MUST, "broker configs and their cluster-wide defaults are written to ZooKeeper",
+    "C-MIG-41",
+    Level.MUST,
+    "broker configs and their cluster-wide defaults are written to ZooKeeper",
     rule="During dual write, dynamic broker configs must be written to /config/brokers, and those of the empty "
     "resource name to the znode of the default entity.",
-    sends="IncrementalAlterConfigs", source="ZkConfigMigrationClient.writeConfigs; KAFKA-15374", since="3.6",
+    sends="IncrementalAlterConfigs",
+    source="ZkConfigMigrationClient.writeConfigs; KAFKA-15374",
+    since="3.6",
     mutant=omits("SetData /config/brokers/<default>"),
-)  # fmt: skip
+)
 async def broker_configs(migration: MigrationRun) -> None:
     mirror = await Mirror.from_now(migration, Aspect.BROKER_CONFIG)
     ids = [*migration.ids[:2], *(broker.id for broker in await migration.kraft_broker(is_fenced=True))]
@@ -261,12 +290,16 @@ async def broker_configs(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-42", Level.MUST, "quotas are written to ZooKeeper, under escaped names",
+    "C-MIG-42",
+    Level.MUST,
+    "quotas are written to ZooKeeper, under escaped names",
     rule="During dual write, the quotas of users, client ids, their pairs, IP addresses and default entities must be "
     "written below /config, with percent-encoded names and with rates as whole numbers.",
-    sends="AlterClientQuotas", source="ZkConfigMigrationClient.writeClientQuotas; KAFKA-16411", since="3.6",
+    sends="AlterClientQuotas",
+    source="ZkConfigMigrationClient.writeClientQuotas; KAFKA-16411",
+    since="3.6",
     mutant=omits("SetData /config/users/.*/clients/.*"),
-)  # fmt: skip
+)
 async def quotas(migration: MigrationRun) -> None:
     controller, mirror = migration.controller, await Mirror.from_now(migration, Aspect.QUOTA)
     changes: list[Mapping[str, float | None]] = [
@@ -284,12 +317,16 @@ async def quotas(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-43", Level.MUST, "a changed config or quota is announced in /config/changes",
+    "C-MIG-43",
+    Level.MUST,
+    "a changed config or quota is announced in /config/changes",
     rule="During dual write, a change of a config or quota must add a sequential znode with its entity_path to "
     "/config/changes, because ZooKeeper-mode brokers watch only that.",
-    sends="CreateTopics, IncrementalAlterConfigs, AlterClientQuotas", source="ZkConfigMigrationClient.writeConfigs",
-    since="3.5", mutant=omits("Create /config/changes/.*"),
-)  # fmt: skip
+    sends="CreateTopics, IncrementalAlterConfigs, AlterClientQuotas",
+    source="ZkConfigMigrationClient.writeConfigs",
+    since="3.5",
+    mutant=omits("Create /config/changes/.*"),
+)
 async def config_changes(migration: MigrationRun) -> None:
     controller, name = migration.controller, await migration.topic()
 
@@ -340,11 +377,15 @@ async def set_credentials(
 
 
 @step(
-    "C-MIG-44", Level.MUST, "SCRAM credentials are written to ZooKeeper",
+    "C-MIG-44",
+    Level.MUST,
+    "SCRAM credentials are written to ZooKeeper",
     rule="During dual write, a user's znode in /config/users must follow each SCRAM credential that is set or deleted.",
-    sends="AlterUserScramCredentials", source="KRaftMigrationZkWriter.handleClientQuotasDelta; KAFKA-14970",
-    since="3.5", mutant=omits("SetData /config/users/.*"),
-)  # fmt: skip
+    sends="AlterUserScramCredentials",
+    source="KRaftMigrationZkWriter.handleClientQuotasDelta; KAFKA-14970",
+    since="3.5",
+    mutant=omits("SetData /config/users/.*"),
+)
 async def credentials(migration: MigrationRun) -> None:
     controller, mirror = migration.controller, await Mirror.from_now(migration, Aspect.CREDENTIAL, Aspect.QUOTA)
     users = ["eve", "fay", "CN=gil x@y"] if controller.release.migrates_entity_names else ["eve", "fay"]
@@ -388,13 +429,17 @@ def _announcement(acl: Acl) -> object:
 
 
 @step(
-    "C-MIG-45", Level.MUST, "new ACLs are written to ZooKeeper and announced",
+    "C-MIG-45",
+    Level.MUST,
+    "new ACLs are written to ZooKeeper and announced",
     rule="During dual write, a literal ACL must be written to /kafka-acl and announced in /kafka-acl-changes, and a "
     "prefixed one to /kafka-acl-extended and in /kafka-acl-extended-changes.",
-    sends="CreateAcls v1+", source="ZkAclMigrationClient.writeResourceAcls; KAFKA-14796", since="3.5",
+    sends="CreateAcls v1+",
+    source="ZkAclMigrationClient.writeResourceAcls; KAFKA-14796",
+    since="3.5",
     seed=lambda _: acl_znodes(),
     mutant=omits("Create /kafka-acl-extended-changes/.*"),
-)  # fmt: skip
+)
 async def acls(migration: MigrationRun) -> None:
     mirror = await Mirror.from_now(migration, Aspect.ACL)
     for pattern, prefix in (
@@ -410,11 +455,16 @@ async def acls(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-46", Level.MUST, "a deleted ACL leaves ZooKeeper, and the others of its resource stay",
+    "C-MIG-46",
+    Level.MUST,
+    "a deleted ACL leaves ZooKeeper, and the others of its resource stay",
     rule="During dual write, deleting an ACL must remove that entry, and no other, from the znode of its resource.",
-    sends="CreateAcls v1+, DeleteAcls v1+", source="KRaftMigrationZkWriter.handleAclsDelta", since="3.6",
-    seed=lambda _: acl_znodes(similar_acls("revoked", PatternType.PREFIXED)), mutant=omits("Delete /kafka-acl/.*"),
-)  # fmt: skip
+    sends="CreateAcls v1+, DeleteAcls v1+",
+    source="KRaftMigrationZkWriter.handleAclsDelta",
+    since="3.6",
+    seed=lambda _: acl_znodes(similar_acls("revoked", PatternType.PREFIXED)),
+    mutant=omits("Delete /kafka-acl/.*"),
+)
 async def deleted_acls(migration: MigrationRun) -> None:
     literal, prefixed = (similar_acls("revoked", pattern) for pattern in (PatternType.LITERAL, PatternType.PREFIXED))
     of_group = [replace(acl, resource_type=AclResourceType.GROUP) for acl in literal[:2]]
@@ -455,11 +505,16 @@ async def create_token(migration: MigrationRun, *renewers: str) -> str:
 
 
 @step(
-    "C-MIG-47", Level.MUST, "delegation tokens are written to ZooKeeper",
+    "C-MIG-47",
+    Level.MUST,
+    "delegation tokens are written to ZooKeeper",
     rule="During dual write, a new delegation token must get a znode in /delegation_token/tokens.",
-    sends="Envelope, CreateDelegationToken v2", source="ZkDelegationTokenMigrationClient.writeDelegationToken",
-    since="3.6", seed=lambda _: token_znodes(), mutant=omits(".* /delegation_token/tokens/.*"),
-)  # fmt: skip
+    sends="Envelope, CreateDelegationToken v2",
+    source="ZkDelegationTokenMigrationClient.writeDelegationToken",
+    since="3.6",
+    seed=lambda _: token_znodes(),
+    mutant=omits(".* /delegation_token/tokens/.*"),
+)
 async def tokens(migration: MigrationRun) -> None:
     mirror = await Mirror.from_now(migration, Aspect.TOKEN)
     await mirror.follows(create_token(migration))
@@ -475,12 +530,16 @@ async def allocate_producer_ids(migration: MigrationRun, broker: Broker) -> rang
 
 
 @step(
-    "C-MIG-48", Level.MUST, "allocated producer ids are written to ZooKeeper",
+    "C-MIG-48",
+    Level.MUST,
+    "allocated producer ids are written to ZooKeeper",
     rule="During dual write, the block in /latest_producer_id_block must not end before the last allocated producer "
     "id, so that no id is given out twice after a rollback.",
-    sends="AllocateProducerIds", source="ZkMigrationClient.writeProducerId; KIP-866", since="3.5",
+    sends="AllocateProducerIds",
+    source="ZkMigrationClient.writeProducerId; KIP-866",
+    since="3.5",
     mutant=omits("SetData /latest_producer_id_block"),
-)  # fmt: skip
+)
 async def producer_ids(migration: MigrationRun) -> None:
     (a, b, *_), other_mode = await migration.replicas(), await migration.kraft_broker(is_fenced=True)
     # Each broker asks several times in a row, because ZooKeeper may be a block ahead.
@@ -511,12 +570,16 @@ async def _expect_offset(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-49", Level.MUST, "/migration follows the offset that has been written to ZooKeeper",
+    "C-MIG-49",
+    Level.MUST,
+    "/migration follows the offset that has been written to ZooKeeper",
     rule="During dual write, the znode /migration must name the active controller and its epoch, and the offset and "
     "epoch in the log up to which ZooKeeper is current.",
-    sends="CreateTopics", source="KRaftMigrationDriver.MetadataChangeEvent; KIP-866", since="3.5",
+    sends="CreateTopics",
+    source="KRaftMigrationDriver.MetadataChangeEvent; KIP-866",
+    since="3.5",
     mutant=defect("keeps_first_offset"),
-)  # fmt: skip
+)
 async def offset(migration: MigrationRun) -> None:
     name = await migration.topic()
     await _expect_offset(migration)
@@ -563,12 +626,16 @@ async def all_brokers(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-50", Level.SHOULD, "the removal of a client id's last quota is written to ZooKeeper",
+    "C-MIG-50",
+    Level.SHOULD,
+    "the removal of a client id's last quota is written to ZooKeeper",
     rule="During dual write, removing the last quota of a client id should remove it from ZooKeeper, where it would "
     "otherwise stay in force for ZooKeeper-mode brokers.",
-    sends="AlterClientQuotas", source="KRaftMigrationZkWriter.handleClientQuotasDelta", since="3.5",
+    sends="AlterClientQuotas",
+    source="KRaftMigrationZkWriter.handleClientQuotasDelta",
+    since="3.5",
     mutant=defect("keeps_last_quota"),
-)  # fmt: skip
+)
 async def last_quota(migration: MigrationRun) -> None:
     for rate in 1000, None:
         await set_quotas(migration.controller, [{"client-id": "batch"}], {"consumer_byte_rate": rate})
@@ -578,12 +645,17 @@ async def last_quota(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-51", Level.SHOULD, "a new delegation token is announced in ZooKeeper",
+    "C-MIG-51",
+    Level.SHOULD,
+    "a new delegation token is announced in ZooKeeper",
     rule="During dual write, a new delegation token should be announced in /delegation_token/token_changes, or else "
     "ZooKeeper-mode brokers accept it only after a restart.",
-    sends="Envelope, CreateDelegationToken v2", source="DelegationTokenManagerZk.updateToken", since="3.6",
-    seed=lambda _: token_znodes(), mutant=omits("Create /delegation_token/token_changes/.*"),
-)  # fmt: skip
+    sends="Envelope, CreateDelegationToken v2",
+    source="DelegationTokenManagerZk.updateToken",
+    since="3.6",
+    seed=lambda _: token_znodes(),
+    mutant=omits("Create /delegation_token/token_changes/.*"),
+)
 async def token_changes(migration: MigrationRun) -> None:
     token_id, prefix = await create_token(migration), paths.DELEGATION_TOKEN_CHANGE_PREFIX
     probe = partial(migration.znodes.notifications, prefix)

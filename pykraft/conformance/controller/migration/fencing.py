@@ -80,9 +80,10 @@ async def _fail_over(migration: MigrationRun) -> None:
         return [await migration.znodes.read(paths.CONTROLLER_EPOCH), *sent]
 
     await migration.until(
-        epochs, lambda found: all(each == found[0] for each in found) and found[0] > before,
+        epochs,
+        lambda found: all(each == found[0] for each in found) and found[0] > before,
         f"a higher {paths.CONTROLLER_EPOCH} after an election, and requests with it to every broker",
-    )  # fmt: skip
+    )
     migration.has_lost_claim = False
     for view in migration.views.values():
         view.keep(lambda request: request.controller_epoch > before)
@@ -170,12 +171,16 @@ async def _expect_no_write(migration: MigrationRun, rival: Callable[[], Abstract
 
 
 @step(
-    "C-MIG-52", Level.MUST, "a newly elected controller claims ZooKeeper again and sends all metadata to the brokers",
+    "C-MIG-52",
+    Level.MUST,
+    "a newly elected controller claims ZooKeeper again and sends all metadata to the brokers",
     rule="After a quorum election, the new controller must write its epoch to /controller, increase /controller_epoch, "
     "and send all partitions to the ZooKeeper-mode brokers with that ControllerEpoch.",
-    sends=f"CreateTopics, {ELECTION}", source="KRaftMigrationDriver.BecomeZkControllerEvent; KIP-866",
-    deposes=True, mutant=defect("keeps_earlier_claim"),
-)  # fmt: skip
+    sends=f"CreateTopics, {ELECTION}",
+    source="KRaftMigrationDriver.BecomeZkControllerEvent; KIP-866",
+    deposes=True,
+    mutant=defect("keeps_earlier_claim"),
+)
 async def claims_again(migration: MigrationRun) -> None:
     await migration.topic()
     for _ in range(2):
@@ -195,12 +200,16 @@ async def names_new_epoch(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-53", Level.MUST, "nothing is written after another controller has increased /controller_epoch",
+    "C-MIG-53",
+    Level.MUST,
+    "nothing is written after another controller has increased /controller_epoch",
     rule="Each write of metadata to ZooKeeper must be conditional on the version of /controller_epoch from the "
     "controller's own claim, so that it fails once another controller has taken over.",
-    sends=CHANGE, source="KafkaZkClient.retryMigrationRequestsUntilConnected; KIP-866",
-    deposes=True, mutant=defect("ignores_controller_epoch"),
-)  # fmt: skip
+    sends=CHANGE,
+    source="KafkaZkClient.retryMigrationRequestsUntilConnected; KIP-866",
+    deposes=True,
+    mutant=defect("ignores_controller_epoch"),
+)
 async def fenced_by_epoch(migration: MigrationRun) -> None:
     await _expect_no_write(migration, partial(_rival_claim, migration))
 
@@ -237,12 +246,17 @@ async def _further_changes(migration: MigrationRun) -> Changes:
 
 
 @step(
-    "C-MIG-54", Level.MUST, "a newly elected controller writes what ZooKeeper lacks, and does not copy it again",
+    "C-MIG-54",
+    Level.MUST,
+    "a newly elected controller writes what ZooKeeper lacks, and does not copy it again",
     rule="After a quorum election, the new controller must write to ZooKeeper the committed changes that its "
     "predecessor had not written, and must not copy the older values into the log.",
-    sends=f"{CHANGE}, {ELECTION}", source="KRaftMigrationDriver.SyncKRaftMetadataEvent; KAFKA-15010", since="3.5",
-    deposes=True, mutant=defect("does_not_reconcile"),
-)  # fmt: skip
+    sends=f"{CHANGE}, {ELECTION}",
+    source="KRaftMigrationDriver.SyncKRaftMetadataEvent; KAFKA-15010",
+    since="3.5",
+    deposes=True,
+    mutant=defect("does_not_reconcile"),
+)
 async def catches_up(migration: MigrationRun) -> None:
     controller, changes = migration.controller, await _changes(migration)
     if controller.release.migrates_entity_names:
@@ -270,12 +284,16 @@ async def catches_up(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-55", Level.MUST, "nothing is written after a later controller has written /migration",
+    "C-MIG-55",
+    Level.MUST,
+    "nothing is written after a later controller has written /migration",
     rule="Each write to ZooKeeper must be conditional on the version of /migration, so that it fails once a controller "
     "of a later epoch has written that znode.",
-    sends=f"{CHANGE}, {ELECTION}", source="KafkaZkClient.retryMigrationRequestsUntilConnected; KIP-866",
-    deposes=True, mutant=defect("ignores_migration_version"),
-)  # fmt: skip
+    sends=f"{CHANGE}, {ELECTION}",
+    source="KafkaZkClient.retryMigrationRequestsUntilConnected; KIP-866",
+    deposes=True,
+    mutant=defect("ignores_migration_version"),
+)
 async def fenced_by_migration(migration: MigrationRun) -> None:
     def rival() -> AbstractAsyncContextManager[None]:
         epoch = migration.controller.leader_epoch + 1
@@ -287,12 +305,16 @@ async def fenced_by_migration(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-56", Level.MUST, "a controller does not take /controller from one of a later epoch",
+    "C-MIG-56",
+    Level.MUST,
+    "a controller does not take /controller from one of a later epoch",
     rule="A newly elected controller must not claim the znode /controller while that has a higher kraftControllerEpoch "
     "than its own.",
-    sends=ELECTION, source="KafkaZkClient.tryRegisterKRaftControllerAsActiveController; KIP-866",
-    deposes=True, mutant=defect("claims_from_anyone"),
-)  # fmt: skip
+    sends=ELECTION,
+    source="KafkaZkClient.tryRegisterKRaftControllerAsActiveController; KIP-866",
+    deposes=True,
+    mutant=defect("claims_from_anyone"),
+)
 async def yields(migration: MigrationRun) -> None:
     controller, znodes = migration.controller, migration.znodes
     async with _rival_claim(migration):

@@ -274,6 +274,8 @@ class MigrationRun:
     async def reaches(self, path: str, name: str, lowest: int) -> None:
         """Wait until a field of a znode is a number of at least `lowest`. Raises FailedError."""
         await self.becomes(
-            f"{name} in {path}", partial(self.znodes.field, path, name), f"at least {lowest}",
+            f"{name} in {path}",
+            partial(self.znodes.field, path, name),
+            f"at least {lowest}",
             lambda found: str(found).isdecimal() and int(found) >= lowest,
-        )  # fmt: skip
+        )

@@ -48,13 +48,16 @@ COPIED: Final = frozenset(
 
 
 @step(
-    "C-MIG-03", Level.MUST, "a KRaft broker is rejected until the metadata is copied",
+    "C-MIG-03",
+    Level.MUST,
+    "a KRaft broker is rejected until the metadata is copied",
     rule="Until it has copied the metadata from ZooKeeper, a migrating controller must reject the registration of a "
     "KRaft broker.",
     apis="BrokerRegistration",
-    source="ClusterControlManager.registerBroker; KAFKA-14805", since="3.5",
+    source="ClusterControlManager.registerBroker; KAFKA-14805",
+    since="3.5",
     mutant=on("BrokerRegistration", is_migrating_zk_broker=False, change={"error_code": "NONE"}),
-)  # fmt: skip
+)
 async def before_a_broker(migration: MigrationRun) -> None:
     """Register a KRaft broker in each version, and try again as a broker does."""
     controller = migration.controller
@@ -67,13 +70,16 @@ async def before_a_broker(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-04", Level.MUST, "CreateTopics gets NOT_CONTROLLER until the metadata is copied",
+    "C-MIG-04",
+    Level.MUST,
+    "CreateTopics gets NOT_CONTROLLER until the metadata is copied",
     rule="Until it has copied the metadata from ZooKeeper, a migrating controller must reject CreateTopics with "
     "NOT_CONTROLLER.",
     apis="CreateTopics",
-    source="BrokerRegistrationRequestTest.testNoMetadataChangesInPreMigrationMode", since="3.5",
+    source="BrokerRegistrationRequestTest.testNoMetadataChangesInPreMigrationMode",
+    since="3.5",
     mutant=on("CreateTopics", change={"topics": {"error_code": "NONE"}}),
-)  # fmt: skip
+)
 async def before_a_topic(migration: MigrationRun) -> None:
     """Create topics in each version, and validate them."""
     controller = migration.controller
@@ -87,13 +93,16 @@ async def before_a_topic(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-02", Level.KAFKA, "a ZooKeeper-mode broker without the inter-broker listener gets INVALID_REGISTRATION",
+    "C-MIG-02",
+    Level.KAFKA,
+    "a ZooKeeper-mode broker without the inter-broker listener gets INVALID_REGISTRATION",
     rule="Kafka's controller rejects a ZooKeeper-mode broker with INVALID_REGISTRATION when the registration lacks the "
     "inter-broker listener, to which the controller has to connect.",
     apis="BrokerRegistration v1+, Fetch v13+",
-    source="ClusterControlManager.registerBroker; KAFKA-16468", since="3.9",
+    source="ClusterControlManager.registerBroker; KAFKA-16468",
+    since="3.9",
     mutant=on("BrokerRegistration", is_migrating_zk_broker=True, change={"error_code": "NONE"}),
-)  # fmt: skip
+)
 async def without_listener(migration: MigrationRun) -> None:
     """Register a ZooKeeper-mode broker without the listener that the controller connects to."""
     controller = migration.controller
@@ -107,13 +116,15 @@ async def without_listener(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-01", Level.MUST, "ZooKeeper-mode brokers can register with IsMigratingZkBroker",
+    "C-MIG-01",
+    Level.MUST,
+    "ZooKeeper-mode brokers can register with IsMigratingZkBroker",
     rule="A controller that is configured to migrate must accept the registration of a ZooKeeper-mode broker, which "
     "has IsMigratingZkBroker.",
     apis="BrokerRegistration v1+, BrokerHeartbeat",
     source="BrokerRegistrationRequestTest.testRegisterZkWithKRaftMigrationEnabled",
     mutant=on("BrokerRegistration", is_migrating_zk_broker=True, error="BROKER_ID_NOT_REGISTERED"),
-)  # fmt: skip
+)
 async def registers(migration: MigrationRun) -> None:
     """Register the brokers that are in /brokers/ids."""
     await migration.fill()
@@ -121,12 +132,15 @@ async def registers(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-11", Level.MUST, "the controller waits for a broker that is down and has replicas",
+    "C-MIG-11",
+    Level.MUST,
+    "the controller waits for a broker that is down and has replicas",
     rule="A migrating controller must leave the znode /controller alone while a broker that is in the assignment of a "
     "topic has not registered, even if that broker is not in /brokers/ids.",
-    source="KRaftMigrationDriver.areZkBrokersReadyForMigration; KIP-866", since=str(WAITS_SINCE),
+    source="KRaftMigrationDriver.areZkBrokersReadyForMigration; KIP-866",
+    since=str(WAITS_SINCE),
     mutant=defect("ignores_assignments"),
-)  # fmt: skip
+)
 async def waits_for_replicas(migration: MigrationRun) -> None:
     await migration.pause()
     found = await migration.znodes.field(paths.CONTROLLER, "kraftControllerEpoch")
@@ -166,14 +180,16 @@ async def no_topic_while_waiting(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-06", Level.MUST, "the controller claims /controller only after all ZooKeeper-mode brokers have registered",
+    "C-MIG-06",
+    Level.MUST,
+    "the controller claims /controller only after all ZooKeeper-mode brokers have registered",
     rule="A migrating controller must leave the znode /controller alone until all ZooKeeper-mode brokers have "
     "registered. Then it must claim /controller, increase /controller_epoch by one, and record its log offset in "
     "/migration.",
     source="KRaftMigrationDriver.areZkBrokersReadyForMigration; "
     "KafkaZkClient.tryRegisterKRaftControllerAsActiveController",
     mutant=on("BrokerRegistration", is_migrating_zk_broker=True, nth=5, error="BROKER_ID_NOT_REGISTERED"),
-)  # fmt: skip
+)
 async def takes_over(migration: MigrationRun) -> None:
     """Register the broker that was down, and then one that is only in /brokers/ids."""
 
@@ -243,12 +259,14 @@ def _is_positive(znode: object, field: str) -> bool:
 
 
 @step(
-    "C-MIG-07", Level.MUST, "each broker gets an UpdateMetadata with the migrated topics before any LeaderAndIsr",
+    "C-MIG-07",
+    Level.MUST,
+    "each broker gets an UpdateMetadata with the migrated topics before any LeaderAndIsr",
     rule="The first request of a migrating controller to each ZooKeeper-mode broker must be an UpdateMetadata with "
     "IsKRaftController and the migrated topics, and a LeaderAndIsr must follow.",
     source="MigrationPropagator.sendRPCsToBrokersFromMetadataImage; KAFKA-14656",
     mutant=on("UpdateMetadata", change_request={"is_kraft_controller": False}),
-)  # fmt: skip
+)
 async def sends_metadata(migration: MigrationRun) -> None:
     """Check the first requests to each broker."""
 
@@ -284,13 +302,15 @@ async def begins_with_metadata(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-08", Level.MUST, "requests to brokers have the incremented ControllerEpoch and a valid BrokerEpoch",
+    "C-MIG-08",
+    Level.MUST,
+    "requests to brokers have the incremented ControllerEpoch and a valid BrokerEpoch",
     rule="Each request to a ZooKeeper-mode broker must have the value that the controller wrote to the znode "
     "/controller_epoch as ControllerEpoch, and either the epoch of that broker's KRaft registration or -1 as "
     "BrokerEpoch.",
     source="MigrationPropagator.sendRPCsToBrokersFromMetadataImage",
     mutant=on("UpdateMetadata", change_request={"controller_epoch": CONTROLLER_EPOCH}),
-)  # fmt: skip
+)
 async def names_epochs(migration: MigrationRun) -> None:
     """Check the epochs by which brokers reject the requests of earlier controllers."""
     require(any(view.requests for view in migration.views.values()), "requests of the controller", "some", "none")
@@ -304,11 +324,14 @@ async def names_epochs(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-12", Level.MUST, "the claimed /controller is persistent and has the quorum's epoch",
+    "C-MIG-12",
+    Level.MUST,
+    "the claimed /controller is persistent and has the quorum's epoch",
     rule="The znode /controller of a migrating controller must have its leader epoch as kraftControllerEpoch, and must "
     "be persistent, so that no broker becomes the controller when a ZooKeeper session ends.",
-    source="KafkaZkClient.tryRegisterKRaftControllerAsActiveController; KIP-866", mutant=defect("claims_ephemerally"),
-)  # fmt: skip
+    source="KafkaZkClient.tryRegisterKRaftControllerAsActiveController; KIP-866",
+    mutant=defect("claims_ephemerally"),
+)
 async def claims_persistently(migration: MigrationRun) -> None:
     await migration.holds(paths.CONTROLLER, kraftControllerEpoch=migration.controller.leader_epoch)
     found = await get_data(migration.znodes.port, paths.CONTROLLER)
@@ -316,12 +339,16 @@ async def claims_persistently(migration: MigrationRun) -> None:
 
 
 @step(
-    "C-MIG-13", Level.SHOULD, "metadata.version cannot be updated during a migration",
+    "C-MIG-13",
+    Level.SHOULD,
+    "metadata.version cannot be updated during a migration",
     rule="A migrating controller should reject UpdateFeatures for metadata.version, as ZooKeeper-mode brokers stay "
     "at their inter.broker.protocol.version.",
-    sends="UpdateFeatures v1+", source="FeatureControlManager.updateMetadataVersion; KIP-866", since="3.5",
+    sends="UpdateFeatures v1+",
+    source="FeatureControlManager.updateMetadataVersion; KIP-866",
+    since="3.5",
     mutant=on("UpdateFeatures", change={"error_code": "NONE", "results": {"error_code": "NONE"}}),
-)  # fmt: skip
+)
 async def keeps_metadata_version(migration: MigrationRun) -> None:
     """Ask for the current level, because the brokers' registrations rule out every other one anyway."""
     update = FeatureUpdateKey(FEATURE_NAME, int((await migration.controller.image()).metadata_version))

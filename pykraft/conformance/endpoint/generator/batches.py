@@ -30,9 +30,12 @@ def sized(data: bytes | None) -> bytes:
 
 
 def record(
-    offset: int, value: bytes | None, key: bytes | None = None, delta_ms: int = 0,
+    offset: int,
+    value: bytes | None,
+    key: bytes | None = None,
+    delta_ms: int = 0,
     headers: Sequence[tuple[bytes | None, bytes | None]] = (),
-) -> bytes:  # fmt: skip
+) -> bytes:
     tail = varint(len(headers)) + b"".join(sized(name) + sized(each) for name, each in headers)
     return sized(b"\0" + varint(delta_ms) + varint(offset) + sized(key) + sized(value) + tail)
 

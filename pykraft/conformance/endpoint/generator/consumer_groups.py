@@ -24,8 +24,15 @@ class ConsumerGroups(Recorder):
     """Each of the `actions` is a method that takes a turn. The assignor is `range`, which has only one right result."""
 
     actions: ClassVar[Mapping[str, int]] = {
-        "join": 10, "follow": 36, "resubscribe": 6, "err": 9, "leave": 9, "commit": 8, "fetch": 4, "administer": 5,
-    }  # fmt: skip
+        "join": 10,
+        "follow": 36,
+        "resubscribe": 6,
+        "err": 9,
+        "leave": 9,
+        "commit": 8,
+        "fetch": 4,
+        "administer": 5,
+    }
 
     def __init__(self, side: Side, offered: Versions, seed: int | str, prefix: str) -> None:
         super().__init__(side, offered, seed, prefix)
@@ -154,9 +161,14 @@ class ConsumerGroups(Recorder):
         is_possible = self.described[self.group] is not None or epoch < 0 or member_id
         if is_possible and K.OFFSET_COMMIT in self.versions:
             self.ask(
-                K.OFFSET_COMMIT, version, group_id=self.group, member_id=member_id, group_instance_id=instance_id,
-                generation_id_or_member_epoch=epoch, topics=[self.topic(version, 10, partitions=offsets)],
-            )  # fmt: skip
+                K.OFFSET_COMMIT,
+                version,
+                group_id=self.group,
+                member_id=member_id,
+                group_instance_id=instance_id,
+                generation_id_or_member_epoch=epoch,
+                topics=[self.topic(version, 10, partitions=offsets)],
+            )
 
     def fetch(self) -> None:
         member_id, _, epoch = self.identity(self.members())

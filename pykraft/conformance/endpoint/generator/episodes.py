@@ -116,12 +116,17 @@ class Recorder:
     def create_topics(self, layout: Mapping[str, Any], without_configs: Sequence[str] = ()) -> None:
         """Create the episode's topics with these partitions and replicas; without CreateTopics, by Metadata."""
         topics = [
-            {"name": self.make.prefix + name, **layout, "configs": [
-                {"name": key, "value": value}
-                for key, value in self.rng.choice(TOPICS[name]).items() if key not in without_configs
-            ]}
+            {
+                "name": self.make.prefix + name,
+                **layout,
+                "configs": [
+                    {"name": key, "value": value}
+                    for key, value in self.rng.choice(TOPICS[name]).items()
+                    if key not in without_configs
+                ],
+            }
             for name in self.topic_names
-        ]  # fmt: skip
+        ]
         if K.CREATE_TOPICS in self.versions:
             self.ask(K.CREATE_TOPICS, self.versions[K.CREATE_TOPICS][-1], topics=topics, timeout_ms=60_000)
         else:

@@ -17,13 +17,18 @@ TIMEOUT_MS: Final = 120_000
 """The timeout of sessions, rebalances and transactions. None ends during an episode."""
 TOPICS: Final[Mapping[str, Sequence[Mapping[str, str]]]] = {
     "plain": [{}],
-    "strict": [{
-        "cleanup.policy": policy, "max.message.bytes": "4000", "message.timestamp.before.max.ms": "500000000",
-        "message.timestamp.after.max.ms": "60000",
-    } for policy in ("compact", "compact,delete")],
+    "strict": [
+        {
+            "cleanup.policy": policy,
+            "max.message.bytes": "4000",
+            "message.timestamp.before.max.ms": "500000000",
+            "message.timestamp.after.max.ms": "60000",
+        }
+        for policy in ("compact", "compact,delete")
+    ],
     "stamped": [{"message.timestamp.type": "LogAppendTime", "compression.type": each} for each in ("producer", "gzip")],
     "packed": [{"compression.type": each} for each in ("uncompressed", "gzip", "snappy", "lz4", "zstd")],
-}  # fmt: skip
+}
 """The topics of an episode, and the configs that each may get. Only in `plain` do batches keep their size."""
 CONFIGS: Final = (("delete.retention.ms", "5"), ("cleanup.policy", "compact"), ("max.message.bytes", "4000"))
 WRONG_CONFIGS: Final = (("delete.retention.ms", "soon"), ("unknown", "1"), ("cleanup.policy", "shred"))

@@ -21,9 +21,16 @@ class Topics(Recorder):
     """Metadata, and topics that are created, changed and deleted."""
 
     weights: ClassVar[Mapping[ApiKey, float]] = {
-        K.CREATE_TOPICS: 7, K.DELETE_TOPICS: 3, K.CREATE_PARTITIONS: 3, K.METADATA: 6, K.DESCRIBE_CONFIGS: 2,
-        K.INCREMENTAL_ALTER_CONFIGS: 4, K.ALTER_CONFIGS: 2, K.DESCRIBE_TOPIC_PARTITIONS: 2, K.DESCRIBE_CLUSTER: 1,
-    }  # fmt: skip
+        K.CREATE_TOPICS: 7,
+        K.DELETE_TOPICS: 3,
+        K.CREATE_PARTITIONS: 3,
+        K.METADATA: 6,
+        K.DESCRIBE_CONFIGS: 2,
+        K.INCREMENTAL_ALTER_CONFIGS: 4,
+        K.ALTER_CONFIGS: 2,
+        K.DESCRIBE_TOPIC_PARTITIONS: 2,
+        K.DESCRIBE_CLUSTER: 1,
+    }
     length = 25
 
     def take(self, key: ApiKey) -> None:
@@ -40,9 +47,13 @@ class Records(Recorder):
     """Producers, of which one is idempotent and sends a batch again at times, and readers."""
 
     weights: ClassVar[Mapping[ApiKey, float]] = {
-        K.PRODUCE: 45, K.FETCH: 30, K.LIST_OFFSETS: 16, K.DELETE_RECORDS: 5, K.OFFSET_FOR_LEADER_EPOCH: 3,
+        K.PRODUCE: 45,
+        K.FETCH: 30,
+        K.LIST_OFFSETS: 16,
+        K.DELETE_RECORDS: 5,
+        K.OFFSET_FOR_LEADER_EPOCH: 3,
         K.DESCRIBE_PRODUCERS: 2,
-    }  # fmt: skip
+    }
     length = 70
     topic_names: ClassVar[Sequence[str]] = tuple(TOPICS)
 
@@ -70,9 +81,13 @@ class Offsets(Recorder):
     """The offsets of groups without members."""
 
     weights: ClassVar[Mapping[ApiKey, float]] = {
-        K.OFFSET_COMMIT: 10, K.OFFSET_FETCH: 10, K.OFFSET_DELETE: 2, K.DELETE_GROUPS: 1, K.LIST_GROUPS: 1,
+        K.OFFSET_COMMIT: 10,
+        K.OFFSET_FETCH: 10,
+        K.OFFSET_DELETE: 2,
+        K.DELETE_GROUPS: 1,
+        K.LIST_GROUPS: 1,
         K.FIND_COORDINATOR: 3,
-    }  # fmt: skip
+    }
     length = 25
 
 
@@ -80,9 +95,17 @@ class ClassicGroups(Recorder):
     """Groups of up to two members that join, sync, commit and leave."""
 
     weights: ClassVar[Mapping[ApiKey, float]] = {
-        K.JOIN_GROUP: 14, K.SYNC_GROUP: 12, K.HEARTBEAT: 8, K.LEAVE_GROUP: 3, K.OFFSET_COMMIT: 7, K.OFFSET_FETCH: 2,
-        K.DESCRIBE_GROUPS: 2, K.OFFSET_DELETE: 3, K.DELETE_GROUPS: 2, K.LIST_GROUPS: 2,
-    }  # fmt: skip
+        K.JOIN_GROUP: 14,
+        K.SYNC_GROUP: 12,
+        K.HEARTBEAT: 8,
+        K.LEAVE_GROUP: 3,
+        K.OFFSET_COMMIT: 7,
+        K.OFFSET_FETCH: 2,
+        K.DESCRIBE_GROUPS: 2,
+        K.OFFSET_DELETE: 3,
+        K.DELETE_GROUPS: 2,
+        K.LIST_GROUPS: 2,
+    }
 
     def before_first_join(self, group_id: str) -> None:
         """Commit an offset that stays: whenever any topic is deleted, Kafka 3 removes all empty groups without one."""

@@ -19,13 +19,22 @@ K = ApiKey
 _Fields: TypeAlias = dict[str, Any]
 _Partition: TypeAlias = tuple[str, int]
 CHANGES: Final[Mapping[ApiKey, float]] = {
-    K.INIT_PRODUCER_ID: 7, K.ADD_PARTITIONS_TO_TXN: 14, K.PRODUCE: 26, K.ADD_OFFSETS_TO_TXN: 7, K.TXN_OFFSET_COMMIT: 7,
+    K.INIT_PRODUCER_ID: 7,
+    K.ADD_PARTITIONS_TO_TXN: 14,
+    K.PRODUCE: 26,
+    K.ADD_OFFSETS_TO_TXN: 7,
+    K.TXN_OFFSET_COMMIT: 7,
     K.END_TXN: 16,
-}  # fmt: skip
+}
 READS: Final[Mapping[ApiKey, float]] = {
-    K.FETCH: 14, K.LIST_OFFSETS: 7, K.DESCRIBE_PRODUCERS: 3, K.OFFSET_FETCH: 9, K.DESCRIBE_TRANSACTIONS: 1,
-    K.LIST_TRANSACTIONS: 3, K.FIND_COORDINATOR: 1,
-}  # fmt: skip
+    K.FETCH: 14,
+    K.LIST_OFFSETS: 7,
+    K.DESCRIBE_PRODUCERS: 3,
+    K.OFFSET_FETCH: 9,
+    K.DESCRIBE_TRANSACTIONS: 1,
+    K.LIST_TRANSACTIONS: 3,
+    K.FIND_COORDINATOR: 1,
+}
 
 
 class Transactions(Recorder):
