@@ -141,7 +141,7 @@ class CatchUp:
         filled = ledger.filled_topics(topic_ids).union(filter(None, [self._input_topic]))
         self._failed_producers = list(ledger.producers.stalled(healed_s, topic_ids, may_lack_work=may_lack_work))
         self._never_fetched = list(ledger.consumers.never_fetched(filled))
-        if self._service is not None:
+        if self._service:
             self._never_fetched += self._service.left_out_by_groups()
         if tested is None:  # A transaction that only further input ends has held up its readers all the same.
             self._left_open = ledger.left_open(healed_s)

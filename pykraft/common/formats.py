@@ -1,4 +1,4 @@
-"""Versions of the formats that pykraft itself defines. docs/reference/stability.md lists the formats."""
+"""Versions of the formats that pykraft itself defines. docs/stability.md says what is promised for them."""
 
 from __future__ import annotations
 
