@@ -177,12 +177,13 @@ def explain(error: Exception, function: Callable[..., Any], args: Sequence[Any],
     except TypeError as mismatch:
         meant = next(filter(None, (synonym(name, names) or nearest(name, names) for name in unknown)), None)
         hint = f"did you mean {meant}? " if meant else ""
+        usage = _usage(function)
         if function.__name__ in _OF_ONE_NODE and args and hasattr(type(args[0]), "broker"):
-            hint += f"for one broker, call broker(id).{function.__name__}(). "
+            usage += f", or for one broker, call broker(id).{function.__name__}()"
         takes_options = any(own.kind is own.VAR_KEYWORD for own in parameters.values())
         if takes_options and "too many positional" in str(mismatch):
             hint += "give each further option as name=value. "
-        raise ArgumentError(f"{function.__name__}(): {mismatch}: {hint}Write {_usage(function)}") from None
+        raise ArgumentError(f"{function.__name__}(): {mismatch}: {hint}Write {usage}") from None
     for name, value in (given | dict(kwargs)).items():
         is_default = name in parameters and value is parameters[name].default
         if name not in _FORMS or is_default or _FORMS[name].fits(value):

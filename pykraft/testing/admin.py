@@ -190,6 +190,8 @@ def _assignments(assignments: object) -> list[list[int]] | None:
         return None
     if not isinstance(assignments, Sequence) or not assignments:
         raise FaultError(f"assignments={assignments!r}: give each partition's broker ids, such as [[2, 3], [3, 2]]")
+    if any(isinstance(each, int) for each in assignments):
+        raise FaultError(f"assignments={assignments!r}: give a list of broker ids for each partition, such as [[2, 3]]")
     return [_broker_ids(each) for each in assignments]
 
 

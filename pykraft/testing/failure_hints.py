@@ -5,9 +5,12 @@ from __future__ import annotations
 import re
 import traceback
 from collections.abc import Collection
+from pathlib import Path
 from typing import Final
 
 _HANDLE: Final = r"'(?:[\w.]+\.)?(?:Cluster|Controller|Quorum|KafkaMigration|KafkaCluster|Replay)' object"
+_TUPLES: Final = "`replicas` and `isr` are tuples, and an ISR is not sorted: compare list(replicas) or sorted(isr)."
+_PACKAGE: Final = Path(__file__).parents[1]
 _HINTS: Final = (
     (f"{_HANDLE} is not callable", "", "The fixture is a running handle: give its options to the mark of its name."),
     (f"{_HANDLE} does not support the", "", "The handle runs already, and its fixture stops it: leave out `with`."),
@@ -52,6 +55,23 @@ _HINTS: Final = (
         "",
         "The handle's own calls, such as produce() and create_topic(), trigger no rule: use a Kafka client for that.",
     ),
+    (r"applied to 0 of 0", "", "A rule sees only later requests: add it before the call that causes them."),
+    (r"'coroutine' (?:object|has no)", "", "The calls of an asynchronous handle return coroutines: add `await`."),
+    (
+        r"Data' object has no attribute '[a-z]*[A-Z]",
+        "",
+        "The fields of Kafka's messages are in snake case: write broker_id for BrokerId.",
+    ),
+    (
+        r"has stopped; start\(\)",
+        "",
+        "A handle also stops at the end of its `with` block: in a fixture, yield the handle instead of returning it.",
+    ),
+    (
+        r"the condition was not true within",
+        r"kraft_replay",
+        "A replay stands still until the test calls step(), advance() or play().",
+    ),
 )
 """A pattern of the error, a pattern of the fixtures that it can concern, and the advice."""
 _HINTS_BY_LINE: Final = (
@@ -78,24 +98,27 @@ _HINTS_BY_LINE: Final = (
         r"\.(?:key|value)\b",
         "A record's key and value are bytes: decode them, or compare with bytes.",
     ),
+    (r"assert (?:\(.*\) == [\[{]|[\[{].* == \()", r"\b(?:isr|replicas)\b", _TUPLES),
+    (r"the condition was not true within", r"\.(?:isr|replicas) == [\[{]", _TUPLES),
     (
-        r"assert (?:\(.*\) == [\[{]|[\[{].* == \()",
-        r"\b(?:isr|replicas)\b",
-        "`replicas` and `isr` are tuples, and an ISR is not sorted: compare list(replicas) or sorted(isr).",
+        r"^AssertionError",
+        r"assert .*\.read\(lambda",
+        "read() returns the metadata of this moment. If a change takes time, as after kill(), use wait() instead.",
     ),
 )
-"""For errors that any code can raise: a pattern of the error, a pattern of the line that raised it, and the advice."""
+"""For errors that any code can raise: a pattern of the error, a pattern of the test's line, and the advice."""
 
 
 def hint_for(error: BaseException, fixtures: Collection[str]) -> str | None:
     """Return advice for the error of a test that uses these of pykraft's fixtures, if there is any."""
     message = error.args[0] if error.args and isinstance(error.args[0], str) else ""
-    line = "".join(frame.line or "" for frame in traceback.extract_tb(error.__traceback__, limit=-1))
+    frames = reversed(traceback.extract_tb(error.__traceback__))
+    line = next((frame.line or "" for frame in frames if _PACKAGE not in Path(frame.filename).parents), "")
     summary = traceback.format_exception_only(error)[0]
     for of_error, of_line, advice in _HINTS_BY_LINE:
         if re.search(of_line, line) and re.search(of_error, summary):
             return advice
     for of_error, of_fixture, advice in _HINTS:
-        if any(re.search(of_fixture, name) for name in fixtures) and re.search(of_error, message):
+        if re.search(of_fixture, " ".join(fixtures)) and re.search(of_error, message):
             return advice
     return None

@@ -28,8 +28,22 @@ def compare_isr(c, expected):
     assert partitions(c)[0].isr == expected
 
 
+def read_too_early(c):
+    assert c.read(lambda image: len(image.brokers)) == 2
+
+
+def wait_for_a_list(c):
+    c.wait(lambda image: image.topics_by_name["orders"].partitions[0].isr == [1], timeout_s=0.1)
+
+
+def use_after_the_block(_):
+    with testing.cluster(1) as stopped:
+        pass
+    stopped.produce("orders", "tea")
+
+
 def hint_after(mistake, c):
-    with pytest.raises((AssertionError, AttributeError, KeyError, TypeError)) as raised:
+    with pytest.raises((AssertionError, AttributeError, KeyError, TypeError, PykraftError)) as raised:
         mistake(c)
     return hint_for(raised.value, ["kraft_cluster"])
 
@@ -44,6 +58,10 @@ def hint_after(mistake, c):
         (lambda c: c.wait_request("BrokerHeartbeat").response["error_code"], "response.error_code"),
         (lambda c: compare_value(c, "tea"), "are bytes"),
         (lambda c: compare_isr(c, [1]), "sorted(isr)"),
+        (wait_for_a_list, "sorted(isr)"),
+        (read_too_early, "use wait()"),
+        (use_after_the_block, "yield the handle"),
+        (lambda c: c.wait_request("BrokerHeartbeat").message.brokerId, "snake case"),
     ],
 )
 def test_a_misread_result_gets_a_hint(c, mistake, advice):
@@ -63,6 +81,18 @@ def test_another_failure_gets_no_hint(c, mistake):
     assert hint_after(mistake, c) is None
 
 
+def test_a_replay_that_was_never_advanced(kraft_replay):
+    with pytest.raises(PykraftError) as raised:
+        kraft_replay(testing.EXAMPLE_LOG).wait(lambda image: image.topics_by_name, timeout_s=0.1)
+    assert "advance()" in hint_for(raised.value, ["kraft_replay"])
+    assert hint_for(raised.value, ["kraft_controller"]) is None
+
+
+def test_flat_assignments(c):
+    with pytest.raises(PykraftError, match=r"assignments=\[1\].*\[\[2, 3\]\]"):
+        c.create_topic("audit", assignments=[1])
+
+
 def test_an_option_without_its_name(c):
     with pytest.raises(PykraftError, match="name=value"):
         c.inject("freeze", 1)
@@ -71,3 +101,11 @@ def test_an_option_without_its_name(c):
 def test_a_topic_in_place_of_a_group(c):
     with pytest.raises(PykraftError, match=r"give the group\.id"):
         c.wait_consumed("orders", timeout_s=1)
+
+
+@pytest.mark.parametrize(("first_line", "has_hint"), [("from pykraft import testing", True), ("", False)])
+def test_without_a_fixture_only_a_module_that_imports_pykraft_gets_hints(pytester, first_line, has_hint):
+    pytester.makepyfile(f"{first_line}\nasync def records(): ...\ndef test_it(): len(records())")
+    result = pytester.runpytest_subprocess()
+    result.assert_outcomes(failed=1)
+    assert ("add `await`" in result.stdout.str()) == has_hint
