@@ -7,6 +7,7 @@ from pykraft.errors import PykraftError
 from pykraft.testing.failure_hints import hint_for
 
 pytestmark = pytest.mark.integration
+pytest_plugins = ["pytester"]
 
 
 @pytest.fixture(scope="module")
