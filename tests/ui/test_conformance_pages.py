@@ -70,7 +70,7 @@ def test_a_failed_case_marks_the_field_and_both_pages_are_readable(open_page, pa
             check_readable(page)
         expect(page.locator("img")).to_have_count(0)
     expect(page.locator("mark:visible")).to_have_text(
-        "errorCode 42 INVALID_REQUEST expected 17 INVALID_TOPIC_EXCEPTION"
+        ["errorCode 42 INVALID_REQUEST expected 17 INVALID_TOPIC_EXCEPTION"] * 3  # The case tries three names.
     )
     expect(page.locator(".frames > [open]")).to_contain_text(["CreateTopics v", MARKUP])
     expect(page.locator("h2")).to_contain_text(["Passedkafka-3.4.1kafka-3.7.2", "Failed"])
