@@ -4,8 +4,16 @@ import threading
 from contextlib import suppress
 from functools import partial
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, ElectionType, KafkaException, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka import (
+    OFFSET_BEGINNING,
+    Consumer,
+    ElectionType,
+    KafkaError,
+    KafkaException,
+    Producer,
+    TopicPartition,
+)
+from confluent_kafka.admin import AdminClient, ClusterMetadata, NewTopic
 
 from pykraft.common.polling import poll
 from tests import waiting
@@ -17,6 +25,16 @@ REPLICAS = [[1, 2], [2, 1]]
 PAUSE_S = 0.2
 DEADLINE_S = 60
 until = partial(waiting.until, deadline_s=DEADLINE_S)
+
+
+def metadata(admin):
+    """A broker listens before its first UpdateMetadata. librdkafka takes its empty response for an error."""
+    try:
+        return admin.list_topics(timeout=DEADLINE_S)
+    except KafkaException as error:
+        if error.args[0].code() != KafkaError._PARTIAL:
+            raise
+        return ClusterMetadata()
 
 
 class Client:
@@ -48,7 +66,7 @@ class Client:
     def create(self, topic):
         """Create a topic, and wait until all replicas of all topics are in sync."""
         admin = AdminClient(self._settings)
-        until(lambda: len(admin.list_topics(timeout=DEADLINE_S).brokers) == 2, "both brokers are in the cluster")
+        until(lambda: len(metadata(admin).brokers) == 2, "both brokers are in the cluster")
         admin.create_topics([NewTopic(topic, len(REPLICAS), replica_assignment=REPLICAS)])[topic].result(DEADLINE_S)
         self.wait_in_sync(topic)
 
@@ -56,7 +74,7 @@ class Client:
         admin = AdminClient(self._settings)
 
         def is_in_sync():
-            topics = admin.list_topics(timeout=DEADLINE_S).topics
+            topics = metadata(admin).topics
             isrs = [partition.isrs for found in topics.values() for partition in found.partitions.values()]
             return topic in topics and all(len(isr) == 2 for isr in isrs)
 
