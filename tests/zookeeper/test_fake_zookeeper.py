@@ -2,12 +2,23 @@
 
 import pytest
 import trio
+from trio.testing import wait_all_tasks_blocked
 
-from pykraft.zookeeper.errors import ConnectionLossError, NotConnectedError, SessionExpiredError, ZkCode
+from pykraft.zookeeper.errors import ConnectionLossError, NotConnectedError, SessionExpiredError, ZkCode, ZooKeeperError
 from pykraft.zookeeper.fake.server import FakeZooKeeper, Fault, FaultKind, On
 from pykraft.zookeeper.fake.tree import valid_path
 from pykraft.zookeeper.ops import get_data
-from pykraft.zookeeper.port import Create, GetData, Op, ReadError, SessionState, SetData, ZooKeeperPort
+from pykraft.zookeeper.port import (
+    ANY_VERSION,
+    Create,
+    Delete,
+    GetData,
+    Op,
+    ReadError,
+    SessionState,
+    SetData,
+    ZooKeeperPort,
+)
 
 
 async def _version(port: ZooKeeperPort, path: str) -> int:
@@ -135,3 +146,59 @@ def test_an_impossible_edit_changes_nothing(edit, error) -> None:
     with pytest.raises(error):
         edit(server)
     assert server.tree.nodes["/a/b"].data == b"kept"
+
+
+@pytest.mark.parametrize(
+    ("op", "code"),
+    [
+        (Create("relative/child"), ZkCode.BAD_ARGUMENTS),
+        (Create("/missing/a\0"), ZkCode.BAD_ARGUMENTS),
+        (Create("/a", acls=()), ZkCode.INVALID_ACL),
+        (Delete("/zookeeper", ANY_VERSION), ZkCode.BAD_ARGUMENTS),
+    ],
+)
+async def test_an_illegal_operation_is_refused_and_changes_nothing(op: Op, code: ZkCode) -> None:
+    server = FakeZooKeeper()
+    before = set(server.tree.nodes)
+    (result,) = await server.connect().multi([op])
+    assert (result.code, set(server.tree.nodes)) == (code, before)
+
+
+async def test_a_refused_edit_names_the_path_and_zookeepers_code() -> None:
+    server = FakeZooKeeper()
+    await server.connect().multi([Create("/a", ephemeral=True)])
+    with pytest.raises(ZooKeeperError, match=r"/a/b .*NO_CHILDREN_FOR_EPHEMERALS"):
+        server.create("/a/b")
+
+
+def test_closing_a_port_that_never_had_a_session_deletes_nothing() -> None:
+    server = FakeZooKeeper()
+    server.create("/a", b"kept")
+    server.stop()
+    server.connect().close()
+    assert server.get("/a") == b"kept"
+
+
+async def test_a_session_that_expires_during_an_outage_is_replaced_at_the_restart() -> None:
+    server = FakeZooKeeper()
+    port = server.connect()
+    expired_id = port.session_id
+    await port.multi([Create("/a", ephemeral=True)])
+    server.stop()
+    server.expire(port)
+    assert (server.is_running, port.session.status.state) == (False, SessionState.EXPIRED)
+    server.start()
+    assert (server.is_running, await get_data(port, "/a")) == (True, None)
+    assert port.session_id not in (0, expired_id)
+
+
+async def test_a_restart_from_another_thread_wakes_a_task_that_waits_for_the_connection() -> None:
+    server = FakeZooKeeper()
+    port = server.connect()
+    server.stop()
+    with trio.fail_after(60):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(port.session.wait_connected)
+            await wait_all_tasks_blocked()
+            await trio.to_thread.run_sync(server.start)
+    assert port.session.status == (SessionState.CONNECTED, 1, 2)

@@ -235,6 +235,7 @@ class FakeZooKeeper:
     def expire(self, port: "FakeZooKeeperPort") -> None:
         """End the port's session; the port opens a new one."""
         self.tree.delete_ephemerals(port.session_id)
+        port.session_id = 0
         port.session.update(SessionState.EXPIRED)
         if self.running:
             self._open_session(port)
