@@ -189,3 +189,36 @@ async def test_a_kraft_broker_is_owed_no_deletion(nursery):
     cluster.commit(RegisterBrokerRecord(broker_id=0))
     cluster.channels.publish_delta(*cluster.commit(RemoveTopicRecord(topic_id=topic_id(2))))
     assert [len(list(cluster.channels.undeleted_replicas(cluster.image, broker_id))) for broker_id in (0, 1)] == [0, 1]
+
+
+async def test_a_held_change_is_not_sent_before_the_full_metadata_that_replace_it(nursery, monkeypatch):
+    monkeypatch.setattr(broker_channels, "QUEUED_REQUESTS_MAX", 2)
+    cluster = await started(nursery, like_kafka=True)
+    for _ in range(3):  # The first fills the queue, and the second overflows it.
+        cluster.channels.hold_delta(*cluster.commit(SHRINK))
+        cluster.channels.release_held(is_lost=False)
+    assert await cluster.sent() == "U0 L2 U2"
+
+
+async def test_a_late_response_removes_no_request_from_a_replaced_queue(nursery):
+    cluster = await started(nursery, like_kafka=True)
+    cluster.is_responding = trio.Event()
+    cluster.channels.publish_delta(*cluster.commit(SHRINK))
+    assert await cluster.sent() == ""
+    cluster.channels.publish_full(cluster.image, 6)
+    cluster.is_responding.set()
+    assert await cluster.sent() == "L1 U0 L2 U2"
+
+
+async def test_full_metadata_replace_a_change_that_waits_for_a_busy_writer(nursery, monkeypatch):
+    async def read_when_idle(_writer, reader, *_):
+        await is_idle.wait()
+        return reader(cluster.image)
+
+    cluster, is_idle = await started(nursery), trio.Event()
+    monkeypatch.setattr(RecordedMetadata, "read", read_when_idle)
+    cluster.channels.publish_delta(*cluster.commit(SHRINK))
+    assert await cluster.sent() == ""
+    cluster.channels.publish_full(cluster.image, 6)
+    is_idle.set()
+    assert await cluster.sent() == "U2 L2"

@@ -330,8 +330,8 @@ class BrokerChannels:
         channel.needs_full = False
         missed = MetadataDelta(topics=self._pending_deletions.get(broker_id, {}))
         deletions = self._propagator.delta(image, missed, [broker_id], epoch).get(broker_id, [])
-        if full := self._propagator.full(image, [broker_id], epoch).get(broker_id):
-            channel.queue.extend([*deletions, *full])
+        full = self._propagator.full(image, [broker_id], epoch)[broker_id]
+        channel.queue.extend([*deletions, *full])
 
 
 _FORMS: Final[dict[type[ControlRequest], tuple[int, type[ControlResponse]]]] = {
