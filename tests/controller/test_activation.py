@@ -234,3 +234,10 @@ def test_no_op_records_are_written_where_they_are_known(version: MetadataVersion
     cluster = Cluster(version)
     cluster.run(no_op_record)
     assert cluster.messages == records
+
+
+def test_the_repair_of_a_quota_keeps_the_names_that_are_right() -> None:
+    copied = [quota(1.0, ("users", None)), quota(2.0, ("users", "a%40b"), ("client-id", "c%40d"))]
+    cluster = controller(V.IBP_3_4_IV0, True, level(V.IBP_3_4_IV0), state(Z.MIGRATION), *copied)
+    activate(cluster)
+    assert set(cluster.image.client_quotas) == {(("user", None),), (("client-id", "c%40d"), ("user", "a@b"))}

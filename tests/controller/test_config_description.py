@@ -318,3 +318,15 @@ def test_keys_and_synonyms_are_given_when_wanted(cluster: Cluster) -> None:
     assert [(found.name, found.synonyms) for found in plain] == [("min.insync.replicas", []), ("retention.ms", [])]
     assert value_of(plain[0]) == ("2", STATIC)
     assert len(describe(cluster, TOPIC, "t", []).configs) == 36
+
+
+def test_an_invalid_value_in_the_log_is_described_as_it_is(cluster: Cluster) -> None:
+    put(cluster, TOPIC, "t", retention_ms="a week")
+    assert value_of(entry(cluster, TOPIC, "t", "retention.ms")) == ("a week", OWN)
+
+
+def test_an_invalid_static_value_leaves_a_topic_with_kafkas_default() -> None:
+    cluster = Cluster(log_roll_hours="daily")
+    cluster.start(1)
+    cluster.create("t", [1])
+    assert entry(cluster, TOPIC, "t", "segment.ms").value == str(7 * 24 * 3_600_000)

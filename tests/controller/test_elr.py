@@ -215,3 +215,11 @@ def test_an_unregistration_holds_an_election_only_where_the_broker_was_eligible(
     cluster.apply([ApiMessageAndVersion(ConfigRecord(2, "a", "unclean.leader.election.enable", "true"), 0)])
     cluster.run(lambda ctx: unregister_broker(ctx, UnregisterBrokerRequestData(1)))
     assert [cluster.partition("a", number).leader for number in (0, 1)] == [3, -1]
+
+
+def test_a_repeated_registration_is_no_unclean_shutdown() -> None:
+    cluster = elr_cluster(1, 2)
+    cluster.create("a", [1, 2], configs=TWO)
+    before = cluster.image.brokers[1]
+    assert cluster.register(1, features=FEATURES, incarnation_id=before.incarnation_id) == before.epoch
+    assert shape(cluster) == ((1, 2), (), (), 1)

@@ -164,3 +164,13 @@ def test_what_this_controller_supports() -> None:
         (FEATURE_NAME, 1, 21),
         (KRAFT_VERSION, 0, 1),
     }
+
+
+@pytest.mark.parametrize(("api_version", "listed"), [(1, [FEATURE_NAME]), (2, [])])
+def test_version_2_has_no_result_for_each_feature(api_version: int, listed: list[str]) -> None:
+    cluster = Cluster(V34)
+    cluster.stand_for("4.0")
+    request = UpdateFeaturesRequestData(feature_updates=[FeatureUpdateKey(FEATURE_NAME, V39.value, upgrade_type=UP)])
+    response = cluster.run(lambda ctx: update_features(ctx, request, api_version))
+    assert (response.error_code, [result.feature for result in response.results]) == (NONE, listed)
+    assert cluster.image.metadata_version is V39

@@ -450,3 +450,31 @@ def test_a_broker_that_is_fenced_between_two_parts_gets_no_more_partitions(monke
     cluster.heartbeat(1, fence=True)
     cluster.run(first.rest)
     assert shape(cluster, "many") == [(-1, (1,))] * 10
+
+
+def test_a_broker_that_leads_nothing_leaves_its_many_partitions_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fencing, "PARTITIONS_AT_ONCE", 4)
+    cluster = Cluster()
+    cluster.start(1, 2)
+    cluster.create("offline", *[[1]] * 5)
+    cluster.create("many", *[[2, 1]] * 6)
+    offline = cluster.image.topics_by_name["offline"].id
+    cluster.apply([ApiMessageAndVersion(PartitionChangeRecord(number, offline, leader=-1), 0) for number in range(5)])
+    assert cluster.heartbeat(1, fence=True).is_fenced
+    assert [len(part) for part in cluster.parts] == [4, 3]
+    assert (shape(cluster, "many"), shape(cluster, "offline")) == ([(2, (2,))] * 6, [(-1, (1,))] * 5)
+
+
+@pytest.mark.parametrize("at_once", [4, 100])
+def test_fencing_ends_although_damaged_isrs_name_the_broker_twice(
+    monkeypatch: pytest.MonkeyPatch, at_once: int
+) -> None:
+    monkeypatch.setattr(fencing, "PARTITIONS_AT_ONCE", at_once)
+    cluster = Cluster()
+    cluster.start(1, 2)
+    damaged = cluster.create("damaged", *[[1]] * 5).topic_id
+    cluster.create("a", [1, 2])
+    changes = [PartitionChangeRecord(number, damaged, isr=[1, 1], leader=-1) for number in range(5)]
+    cluster.apply([ApiMessageAndVersion(change, 0) for change in changes])
+    assert cluster.heartbeat(1, fence=True).is_fenced
+    assert (len(cluster.parts), shape(cluster)) == (1, [(2, (2,))])

@@ -2,9 +2,14 @@
 
 import pytest
 
+from pykraft.config.errors import UnknownValueError
+from pykraft.config.kafka_config import KafkaConfig
 from pykraft.controller.configs.broker_definitions import dynamic_config_problem
 from pykraft.controller.configs.controller_config import ConfigError, ControllerConfig
+from pykraft.controller.configs.kafka_checks import invalid_values, tolerated
+from pykraft.controller.configs.validators import validator
 from pykraft.controller.known_keys import check_keys
+from pykraft.controller.releases import DEFAULT_RELEASE
 
 VALID = {
     "process.roles": "controller",
@@ -89,3 +94,33 @@ def test_read_only_configs_among_dynamic_ones_are_named_together():
     assert dynamic_config_problem(dynamic, per_broker=True) is None
     problem = dynamic_config_problem(dynamic | {"node.id": "1", "log.dirs": "/a"}, per_broker=True)
     assert problem.endswith("Set(node.id, log.dirs)")
+
+
+@pytest.mark.parametrize("key", ["group.consumer.session.timeout.ms", "remote.log.storage.system.enable"])
+def test_an_unresolved_value_is_refused_at_the_start_if_a_request_would_need_it(tmp_path, key):
+    unresolved = f"${{file:{tmp_path}/missing:key}}"
+    properties = VALID | {
+        "config.providers": "file",
+        "config.providers.file.class": "org.apache.kafka.common.config.provider.FileConfigProvider",
+        "plugin.password": unresolved,
+    }
+    assert ControllerConfig.from_properties(properties).node_id == 1
+    with pytest.raises(UnknownValueError, match=key):
+        ControllerConfig.from_properties(properties | {key: unresolved})
+
+
+@pytest.mark.parametrize(("protocol", "is_invalid"), [("SSL", False), ("TLS", True)])
+def test_the_inter_broker_protocol_must_be_a_security_protocol(protocol, is_invalid):
+    key = "security.inter.broker.protocol"
+    reasons = invalid_values(KafkaConfig.of(VALID | {key: protocol}), [], DEFAULT_RELEASE)
+    assert [key in reason for reason in reasons] == ([True] if is_invalid else [])
+
+
+def test_missing_listeners_get_no_warning_because_they_have_a_default():
+    config = KafkaConfig.of({key: value for key, value in VALID.items() if key != "listeners"})
+    assert list(tolerated(config, DEFAULT_RELEASE)) == []
+
+
+def test_an_unknown_validator_of_a_new_release_is_not_skipped():
+    with pytest.raises(NotImplementedError, match="PowerOfTwo"):
+        validator("PowerOfTwo", DEFAULT_RELEASE)

@@ -172,3 +172,13 @@ def calls(cluster: Cluster, operation: Callable[[OperationContext], ControllerRe
         steps.append(count)
         rest = result.rest
     return steps
+
+
+def test_many_log_levels_are_checked_in_parts(cluster: Cluster) -> None:
+    nodes = ["3000", "1", "3000", "2"]
+    resources = [AlterConfigsResource(ResourceType.BROKER_LOGGER, node) for node in nodes]
+    request = IncrementalAlterConfigsRequestData(resources=resources)
+    responses = cluster.run(lambda ctx: incremental_alter_configs(ctx, request)).responses
+    assert [response.resource_name for response in responses] == nodes
+    assert [response.error_code for response in responses] == [ErrorCode.NONE, ErrorCode.INVALID_REQUEST] * 2
+    assert cluster.parts == [[], []]

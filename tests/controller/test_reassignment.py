@@ -213,3 +213,22 @@ def test_from_4_3_on_the_added_replicas_are_enough(release: str, replicas: tuple
     in_sync(cluster, 1, 3, 4)
     assert move(cluster, [1, 2, 4]) is E.NONE
     assert cluster.partition("a").replicas == replicas
+
+
+@pytest.mark.parametrize(
+    ("release", "isr", "replicas"), [("3.7", (1, 3), (1, 2)), ("4.3", (1, 3), (1, 2, 3)), ("4.3", (1, 2), (1, 2))]
+)
+def test_a_smaller_replica_set_waits_for_the_replicas_that_stay(release, isr, replicas) -> None:
+    cluster = ready()
+    cluster.stand_for(release)
+    in_sync(cluster, *isr)
+    assert move(cluster, [1, 2]) is E.NONE
+    assert cluster.partition("a").replicas == replicas
+
+
+def test_a_reassignment_that_adds_every_replica_cannot_be_cancelled() -> None:
+    """Source: PartitionReassignmentRevert.java. Even an unclean election would find no replica."""
+    cluster = ready(configs={"unclean.leader.election.enable": "true"})
+    damage = PartitionChangeRecord(0, cluster.image.topics_by_name["a"].id, adding_replicas=[1, 2, 3])
+    cluster.apply([ApiMessageAndVersion(damage, 1)])
+    assert (move(cluster, None), cluster.written) == (E.INVALID_REPLICA_ASSIGNMENT, [])

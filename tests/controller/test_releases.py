@@ -403,3 +403,8 @@ def test_a_feature_may_be_known_before_a_level_of_it_is_supported() -> None:
         "3.8",
         "3.9",
     ]
+
+
+@pytest.mark.parametrize(("release", "replicas", "required"), [("3.6", 1, 2), ("3.7", 1, 1), ("3.7", 3, 2)])
+def test_from_3_7_on_the_replication_factor_limits_the_min_isr(release: str, replicas: int, required: int) -> None:
+    assert Release.from_text(release).effective_min_isr(2, replicas) == required

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from pykraft.controller.errors import RECORDS_PER_USER_OPERATION_MAX, ApiError, TooManyRecordsError
-from pykraft.controller.partitions import create_partitions
+from pykraft.controller.partitions import NewPartitions, create_partitions
 from pykraft.controller.reassignment import alter_partition_reassignments
 from pykraft.controller.topics import create_topics, delete_topics
 from pykraft.image.metadata_version import MetadataVersion
@@ -390,3 +390,12 @@ def test_each_colliding_name_of_a_request_is_rejected() -> None:
         "c_d": 0,
         "a_b": ErrorCode.INVALID_TOPIC_EXCEPTION,
     }
+
+
+def test_a_placement_on_fenced_brokers_only_is_refused_in_kafkas_words() -> None:
+    cluster = Cluster()
+    cluster.register(1)
+    cluster.register(2)
+    with pytest.raises(ApiError, match=r"2 time\(s\): All brokers are currently fenced") as refused:
+        NewPartitions(cluster.ctx()).in_sync(0, (1, 2), ErrorCode.INVALID_REPLICATION_FACTOR)
+    assert refused.value.code is ErrorCode.INVALID_REPLICATION_FACTOR

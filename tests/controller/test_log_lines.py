@@ -1,0 +1,21 @@
+"""Each log line goes to the logger that Kafka uses for its subject."""
+
+import logging
+
+import pytest
+
+from pykraft.controller.log_lines import kafka_logger
+
+
+@pytest.mark.parametrize(
+    ("name", "level", "expected"),
+    [
+        ("pykraft.server.quorum", logging.ERROR, "org.apache.kafka.raft.KafkaRaftClient"),
+        ("pykraft.server.quorum.driver", logging.INFO, "org.apache.kafka.raft.KafkaRaftClient"),
+        ("pykraft.server.quorum.leadership", logging.INFO, "org.apache.kafka.controller.QuorumController"),
+        ("pykraft.server.quorum", logging.CRITICAL, "org.apache.kafka.server.fault.ProcessTerminatingFaultHandler"),
+        ("pykraft.ui", logging.INFO, None),
+    ],
+)
+def test_the_longest_name_decides_unless_the_line_is_fatal(name, level, expected):
+    assert kafka_logger(name, level) == expected
