@@ -220,3 +220,15 @@ def test_what_is_shared_has_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_change_after_it_and_a_record_again() -> None:
     change = encode_record(PartitionChangeRecord(partition_id=3, topic_id=TOPIC_ID, isr=[2], leader=2), 0)
     assert_same([TOPIC, encode_record(PLAIN, 1), change, encode_record(PLAIN, 1)])
+
+
+def test_a_run_of_partitions_may_alternate_between_topics() -> None:
+    other = b"another topic id"
+    records = [
+        msgspec.structs.replace(PLAIN, topic_id=topic_id, partition_id=number)
+        for number in range(3)
+        for topic_id in (TOPIC_ID, other)
+    ]
+    values = [TOPIC, encode_record(TopicRecord(name="u", topic_id=other), 0)]
+    values += [encode_record(record, 1) for record in records]
+    assert contents(short_cut(values)) == contents(long_way(values))

@@ -8,6 +8,7 @@ from pykraft.image import fast_forward
 from pykraft.image.difference import difference
 from pykraft.image.errors import ReplayError
 from pykraft.image.metadata_image import MetadataImage
+from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.records.no_op_record import NoOpRecord
@@ -115,3 +116,29 @@ def test_a_change_of_only_isr_and_leader_takes_the_fast_path(fields, expected):
     value = encode_record(PartitionChangeRecord(partition_id=0, topic_id=A, **fields), 0)
     assert forward.decoded(value) == expected
     assert forward.change(iter([(3, 0, value)])) is None
+
+
+@pytest.mark.parametrize(
+    ("damaged", "error"),
+    [
+        (encode_record(PartitionChangeRecord(1, A, replicas=[]), 0), ReplayError),
+        (encode_record(PartitionChangeRecord(1, A, isr=[2]), 0)[:-1], ProtocolError),
+    ],
+    ids=["no replicas", "cut short"],
+)
+def test_a_damaged_change_fails_after_the_changes_before_it(damaged, error):
+    image, shrink = replayed(topic(A)), PartitionChangeRecord(0, A, isr=[1])
+    with pytest.raises(error):
+        fast_forward.FastForward(image).apply([encode_record(shrink, 0), damaged], [3, 4], 1)
+    assert (image.offset, contents(image)) == (3, contents(replayed([*topic(A), shrink])))
+
+
+def test_each_step_has_the_partition_before_and_after_its_record():
+    records = [PartitionChangeRecord(1, A, leader=2), NoOpRecord(), PartitionChangeRecord(1, A, leader=-1)]
+    rows = ((offset, offset * 100, encode_record(record, 0)) for offset, record in enumerate(records, 3))
+    steps = []
+    assert fast_forward.FastForward(replayed(topic(A))).change(rows, steps) is None
+    assert [
+        (offset, mark, changed.id, number, before.leader, after.leader)
+        for offset, mark, changed, number, before, after in steps
+    ] == [(3, 300, A, 1, 1, 2), (5, 500, A, 1, 2, -1)]

@@ -290,3 +290,13 @@ def test_no_snapshot_is_taken_inside_a_transaction() -> None:
         "ZkMigrationStateRecord",
         "ConfigRecord",
     ]
+
+
+def test_a_snapshot_has_a_topic_that_is_changed_and_deleted_after_its_offset() -> None:
+    topic = TopicRecord(name="t0", topic_id=topic_id(0))
+    image = image_of([level(MetadataVersion.IBP_3_9_IV0), topic, partition(0, 0), partition(0, 1)])
+    expected, cursor = snapshot_contents(image), SnapshotCursor(image)
+    image.apply(PartitionChangeRecord(partition_id=0, topic_id=topic_id(0), isr=[1], leader=1), 10, 1)
+    image.apply(RemoveTopicRecord(topic_id=topic_id(0)), 11, 1)
+    cursor.add_delta(image.take_delta())
+    assert snapshot_contents(through_bytes(cursor.take(image, 100))) == expected

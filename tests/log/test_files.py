@@ -14,7 +14,7 @@ import pytest
 from pykraft.log import files
 from pykraft.log.batch import ControlRecordType, encode_control_batch
 from pykraft.log.checkpoint import checkpoint_name, iter_checkpoint, list_checkpoints, read_checkpoint
-from pykraft.log.epochs import OffsetAndEpoch
+from pykraft.log.epochs import EpochCache, OffsetAndEpoch
 from pykraft.log.errors import CorruptLogError, LogLockedError, LogStateError
 from pykraft.log.meta_properties import (
     ForeignDirectoryError,
@@ -260,3 +260,31 @@ def test_a_directory_of_another_cluster_or_node_is_refused_naming_both(tmp_path:
         MetaProperties(None, 3).check(tmp_path, cluster_id="abc", node_id=3)
     with pytest.raises(ForeignDirectoryError, match="belongs to no node"):
         MetaProperties("abc", None, None, 0).check(tmp_path, cluster_id="abc", node_id=3)
+
+
+@pytest.mark.parametrize(("start_offset", "entries"), [(4, [(1, 5), (2, 9)]), (6, [(1, 6), (2, 9)]), (9, [(2, 9)])])
+def test_a_new_log_start_never_moves_an_epoch_back(start_offset, entries) -> None:
+    """Source: LeaderEpochFileCache.truncateFromStart."""
+    epochs = EpochCache()
+    epochs.assign(1, 5)
+    epochs.assign(2, 9)
+    epochs.truncate_from_start(start_offset)
+    assert epochs.entries() == entries
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_a_forked_child_gets_a_directory_that_its_parent_has_released(tmp_path: Path) -> None:
+    lock = files.DirectoryLock(tmp_path)
+    reader, writer = os.pipe()
+    if not (child := os.fork()):
+        try:
+            os.close(writer)
+            os.read(reader, 1)  # Returns when the parent closes its end.
+            files.DirectoryLock(tmp_path)
+            os._exit(0)
+        finally:
+            os._exit(1)
+    lock.release()
+    os.close(writer)
+    os.close(reader)
+    assert os.waitpid(child, 0) == (child, 0)

@@ -449,3 +449,13 @@ def test_a_late_epoch_has_one_entry_and_an_unreadable_file_of_epochs_is_replaced
         fill(log, 3, epoch=500)
     assert log.epochs == read_epochs(log.directory) == [(500, 0)]
     assert log.end_offset_for_epoch(int("500")) == (3, 500)
+
+
+def test_a_reader_fails_at_the_next_segment_of_a_closed_log(log: MetadataLog) -> None:
+    for _ in range(2):
+        fill(log, 1, bytes(SMALL.segment_bytes // 2))
+    batches = log.iter_batches()
+    assert next(batches).header.base_offset == 0
+    log.close()
+    with pytest.raises(LogClosedError):
+        next(batches)

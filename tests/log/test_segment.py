@@ -95,3 +95,10 @@ def test_batches_of_any_size_get_an_entry_once_4_kib_have_passed(tmp_path, monke
     assert positions == [size * (each - each % 6) for each in range(30)]
     with pytest.raises(OSError, match="Bad file descriptor"):
         os.fstat(opened.fd)
+
+
+def test_an_offset_after_the_last_batch_has_no_position(tmp_path):
+    with closing(segment.Segment.open(tmp_path, 0, create=True)) as opened:
+        append(opened, range(3), 10)
+        with pytest.raises(AssertionError, match="offset 3"):
+            opened.position_of(3)

@@ -3,7 +3,7 @@
 import pytest
 
 from pykraft.protocol.errors import ErrorCode
-from pykraft.protocol.messages import fetch_response, fetch_snapshot_response
+from pykraft.protocol.messages import fetch_response, fetch_snapshot_response, vote_response
 from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.raft import events
 from pykraft.raft.roles import Role
@@ -118,3 +118,14 @@ def test_a_vote_outlasts_a_restart_and_a_pre_vote_without_responses(voted_id, ro
     assert node.role is Role.PROSPECTIVE
     node.step(events.Tick(), 120_000)
     assert (node.role, node.epoch, node.voted_id) == (role, 5, voted_id)
+
+
+def test_a_candidate_follows_the_winner_that_a_refused_vote_names():
+    node = samples.node(samples.FactLog([1]), voters=VOTERS)
+    node.step(events.Started(), 0)
+    sent, _ = of(events.SendRequest, node.step(events.Tick(), 60_000))
+    assert node.role is Role.CANDIDATE
+    refusal = vote_response.PartitionData(leader_id=LEADER, leader_epoch=node.epoch, vote_granted=False)
+    response = vote_response.VoteResponseData(topics=[vote_response.TopicData(partitions=[refusal])])
+    node.step(events.ResponseReceived(sent.request_id, response), 60_000)
+    assert (node.role, node.leader_id, node.epoch) == (Role.FOLLOWER, LEADER, refusal.leader_epoch)

@@ -69,3 +69,12 @@ def test_a_voter_is_updated_only_after_the_previous_change_is_committed():
         voter_changes.updated(leader.node, moved)
     leader.fetch_the_end(FOLLOWER)
     assert voter_changes.updated(leader.node, moved).get(FOLLOWER) == moved
+
+
+def test_a_flush_without_news_leaves_a_fetch_waiting():
+    leader = Leader()
+    leader.fetch_the_end(OBSERVER)
+    assert leader.fetch_the_end(OBSERVER) == set()
+    assert leader.node.step(events.LogFlushed(leader.log.end_offset), ELECTED_MS) == []
+    effects = leader.node.step(events.LogFlushed(leader.log.append(leader.node.epoch)), ELECTED_MS)
+    assert [reply.token for reply in of(events.ReplyFetch, effects)] == [OBSERVER]

@@ -80,3 +80,7 @@ def test_a_voter_with_another_disk_is_another_one() -> None:
     leadership.set_voters([ONE.key, other])
     assert {each.key: each.end_offset for each in leadership.voters} == {ONE.key: 20, other: -1}
     assert [each.key for each in leadership.observers(0)] == [TWO.key]
+
+
+def test_the_order_of_voters_matters_neither_for_equality_nor_for_the_hash() -> None:
+    assert len({VoterSet([ONE, TWO]), VoterSet([TWO, ONE]), VoterSet([ONE, THREE])}) == 2
