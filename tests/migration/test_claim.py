@@ -27,6 +27,7 @@ from pykraft.migration.operations import (
 from pykraft.migration.states import EMPTY, ZkMigrationLeadershipState
 from pykraft.server.migration import fenced_writes
 from pykraft.server.migration.fenced_writes import FencedError, MigrationChangedError, MigrationZooKeeper
+from pykraft.server.migration.skipped_znodes import without_znodes
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.errors import ConnectionLossError, RequestFailedError, RequestTooLargeError, ZkCode
 from pykraft.zookeeper.fake.server import FakeZooKeeper, Fault, FaultKind, On
@@ -627,3 +628,11 @@ async def test_a_claim_that_loses_the_race_with_an_election_writes_nothing(serve
     refusal = await MigrationZooKeeper(port, lambda: 1).claim(LEADER)
     assert "lost a race" in refusal.reason
     assert server.tree.nodes.keys().isdisjoint([paths.CONTROLLER, paths.MIGRATION])
+
+
+async def test_a_migration_znode_that_exists_but_is_never_found_ends_the_attempts(server: FakeZooKeeper) -> None:
+    port = without_znodes(server.connect(), lambda path, _data: path == paths.MIGRATION)
+    with pytest.raises(RequestFailedError, match=paths.MIGRATION) as failed:
+        await MigrationZooKeeper(port, lambda: 1).read_migration_state()
+    assert failed.value.code is ZkCode.NODE_EXISTS
+    assert server.get(paths.MIGRATION) == EMPTY.encode()

@@ -591,3 +591,15 @@ async def test_a_batch_has_the_configured_size_or_that_of_a_write(autojump_clock
         await h.writer.write(activation_records, runs_in_premigration=True)
         _, manifest = await copy_metadata(h.port, h.writer, PlainPasswords(), Random(1), configured)
     assert (manifest.records, manifest.batches) == (12, batches)
+
+
+async def test_without_an_encoder_secret_passwords_are_copied_and_written_unchanged(autojump_clock) -> None:
+    """As with Kafka's PasswordEncoder.NOOP."""
+    name = "listener.name.x.ssl.key.password"
+    server = server_with({"/config/brokers/0": json.dumps({"config": {name: "first"}})})
+    async with migrating_controller(server.connect()) as h:
+        await until_copied(h)
+        assert h.image.configs[ConfigResource(ImageResourceType.BROKER, "0")] == {name: "first"}
+        await h.write(ConfigRecord(resource_type=4, resource_name="0", name=name, value="second"))
+        await h.until_written()
+        assert content(server, "/config/brokers/0")["config"] == {name: "second"}

@@ -13,6 +13,7 @@ from pykraft.migration.states import MigrationDriverState as S
 from pykraft.migration.zk_planner import ZkPlanner
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
+from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from tests.migration.driver_harness import NODE, DriverHarness, only, topic_id
 
@@ -224,3 +225,20 @@ def test_changes_that_the_image_has_together_are_written_together():
     assert [type(effect) for effect in first] == [effects.SendDeltaRpcs]
     write = only(effects.WriteZk, harness.step(events.MetadataChanged(deletion)))
     assert [operation.type.name for operation in write.operations] == ["DELETE_TOPIC"]
+
+
+def test_a_loaded_image_with_the_awaited_brokers_ends_the_wait_at_once() -> None:
+    harness = DriverHarness()
+    harness.reach(S.WAIT_FOR_BROKERS)
+    only(effects.ReportWaiting, harness.done())
+    harness.commit(*(RegisterBrokerRecord(broker_id=broker_id, is_migrating_zk_broker=True) for broker_id in (0, 1)))
+    only(effects.ReadBrokerIds, harness.load_image())
+
+
+def test_changes_concern_zookeeper_only_once_a_reconciliation_has_started() -> None:
+    merged, change = merged_changes.MergedChanges(), DriverHarness().commit(ConfigRecord(4, "0", "k", "v"))
+    merged.add(change)
+    assert not merged.concerns_zookeeper
+    merged.on_reconcile_started()
+    merged.add(change)
+    assert merged.concerns_zookeeper

@@ -7,6 +7,7 @@ import trio
 
 from pykraft.controller.errors import ApiError
 from pykraft.controller.migration_differences import Difference, ReproducedError
+from pykraft.migration.events import LeaderChanged
 from pykraft.migration.operations import UnrepairableError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord
@@ -20,7 +21,7 @@ from pykraft.zookeeper import errors, paths
 from pykraft.zookeeper.errors import RequestFailedError, ZkCode
 from pykraft.zookeeper.fake.server import Fault, FaultKind, On
 from pykraft.zookeeper.znodes import ZnodeError
-from tests.migration.migrating_controller import make, migrating_controller
+from tests.migration.migrating_controller import NODE_ID, make, migrating_controller
 from tests.migration.small_tree import GROWN, OLD, zookeeper
 from tests.migration.zk_sides import BROKER, config
 
@@ -208,3 +209,16 @@ async def test_a_topic_that_is_recreated_in_one_commit_is_reported(autojump_cloc
     name = c.image.topics_by_id[OLD].name
     await c.write(RemoveTopicRecord(topic_id=OLD), TopicRecord(name=name, topic_id=b"n" * 16))
     assert "merged-changes" in emitted(c, "kafka_problem_avoided", "problem")
+
+
+async def test_a_job_of_a_term_that_ends_at_once_is_never_started(autojump_clock, c, server):
+    def win_and_lose(image):
+        c.runner._step(LeaderChanged(NODE_ID, 2), image)
+        c.runner._step(LeaderChanged(NODE_ID + 1, 3), image)
+
+    any_request = server.inject(Fault(FaultKind.SLOW))
+    await c.writer.read(win_and_lose)
+    await trio.sleep(1)
+    assert (c.state.name, server.unused_faults) == ("INACTIVE", [any_request])
+    c.runner.leader_changed(NODE_ID, 4)
+    await c.until_written()

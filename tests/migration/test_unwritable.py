@@ -8,6 +8,7 @@ from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.records.delegation_token_record import DelegationTokenRecord
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
+from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.producer_ids_record import ProducerIdsRecord
 from pykraft.zookeeper.znodes import ZnodeError
 from tests.migration.zk_sides import BROKER, TOPIC, acl, config, quota, scram, topic, topic_id
@@ -44,3 +45,8 @@ def test_a_throttle_that_is_too_long_has_its_own_remedy():
     record = ConfigRecord(2, "t", "leader.replication.throttled.replicas", "0:1," * 10_000)
     with pytest.raises(ZnodeError, match="kafka-reassign-partitions"):
         require_encodable([ApiMessageAndVersion(record, 0)])
+
+
+def test_a_record_without_a_znode_keeps_its_own_error():
+    with pytest.raises(EncodeError):
+        require_encodable([ApiMessageAndVersion(FeatureLevelRecord("feature", 2**15), 0)])

@@ -24,9 +24,22 @@ from pykraft.server.node import Node
 from pykraft.server.replay.server import RecordedMetadata
 from pykraft.testing import serve_controller
 from pykraft.transport import KafkaRequest
-from pykraft.zookeeper.errors import ConnectionLossError, NotConnectedError, ZooKeeperError
-from pykraft.zookeeper.fake.server import FakeZooKeeper
-from pykraft.zookeeper.gated_port import GatedPort, ZooKeeperAclReads, ZooKeeperReads, ZooKeeperTransaction
+from pykraft.zookeeper.errors import (
+    ConnectionLossError,
+    NotConnectedError,
+    RequestFailedError,
+    SessionExpiredError,
+    ZkCode,
+    ZooKeeperError,
+)
+from pykraft.zookeeper.fake.server import FakeZooKeeper, Fault, FaultKind
+from pykraft.zookeeper.gated_port import (
+    BrokenConnectionError,
+    GatedPort,
+    ZooKeeperAclReads,
+    ZooKeeperReads,
+    ZooKeeperTransaction,
+)
 from pykraft.zookeeper.ops import get_data
 from pykraft.zookeeper.port import Create, failed_index
 from tests.server.client import connected, create, register, registration
@@ -157,3 +170,27 @@ async def test_after_a_transaction_without_answer_no_later_one_is_sent() -> None
     assert await get_data(port, "/c") is None
     with pytest.raises(ConnectionLossError):
         await GatedPort(port, Gate(lose_the_second)).multi([Create("/b")])
+
+
+@pytest.mark.parametrize(
+    ("error", "outcomes", "sessions"),
+    [
+        (RequestFailedError(ZkCode.NO_AUTH, "writing"), [RequestFailedError, list], 1),
+        (BrokenConnectionError(expires=True), [SessionExpiredError, NotConnectedError], 2),
+    ],
+)
+async def test_a_pipeline_goes_on_after_a_refusal_but_not_after_an_expiry(error, outcomes, sessions) -> None:
+    async def fail_the_first(message: Any, deliver: Deliver) -> Any:
+        if message.ops[0].path == "/a":
+            raise error
+        return await deliver(message)
+
+    port = FakeZooKeeper().connect()
+    results = await GatedPort(port, Gate(fail_the_first)).multi_pipelined([[Create("/a")], [Create("/b")]])
+    assert ([type(result) for result in results], port.session.status.sessions) == (outcomes, sessions)
+
+
+async def test_without_an_interceptor_transactions_are_in_flight_together() -> None:
+    server = FakeZooKeeper(faults=[Fault(FaultKind.LOSE_BEFORE_APPLY)])
+    results = await GatedPort(server.connect(), Gate()).multi_pipelined([[Create("/a")], [Create("/b")]])
+    assert [type(result) for result in results] == [ConnectionLossError] * 2

@@ -4,12 +4,14 @@ import pytest
 import trio
 
 from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.controller.migration_differences import OWN_WAY
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
-from pykraft.server.migration.session import ZooKeeperSession
+from pykraft.server.migration.session import ZooKeeperSession, open_session
 from pykraft.server.storage import StorageError
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.errors import ConnectTimeoutError
 from pykraft.zookeeper.fake.server import FakeZooKeeper, Fault, FaultKind
+from pykraft.zookeeper.port import SessionState
 from tests.migration.migrating_controller import make
 
 CLUSTER = {paths.CLUSTER_ID: '{"version":"1","id":"middle"}'}
@@ -60,3 +62,12 @@ async def test_each_step_is_tried_once_a_second_and_each_wait_is_reported_once(n
     server.inject(Fault(FaultKind.NO_AUTH))
     nursery.start_soon(start_broker)
     assert (await session.connect(None), reported_s, round(trio.current_time())) == ("middle", [0, 3], 6)
+
+
+async def test_the_session_ends_with_its_block(autojump_clock):
+    make(server := FakeZooKeeper(), CLUSTER)
+    client = server.client()
+    with trio.fail_after(1):
+        async with open_session(ControllerConfig(zookeeper_connect="zk:2181"), lambda: client, OWN_WAY) as session:
+            assert await session.connect(None) == "middle"
+    assert client.session.status.state is SessionState.CLOSED

@@ -6,7 +6,7 @@ from collections import Counter
 import trio
 
 CONNECT_ANSWER = struct.pack("!iiqi16s", 0, 6_000, 0x1234, 16, b"p" * 16)
-PING, CLOSE, GET_DATA, AUTH, MULTI, MULTI_READ = 11, -11, 4, 100, 14, 22
+PING, CLOSE, GET_DATA, AUTH, MULTI, MULTI_READ, SASL = 11, -11, 4, 100, 14, 22, 102
 NO_NODE, UNIMPLEMENTED, AUTH_FAILED = -101, -6, -115
 CHECK_APPLIED = struct.pack("!iBiiBi", 13, 0, 0, -1, 1, -1)
 STAT_BYTES = struct.pack("!qqqqiiiqiiq", *([0] * 11))
@@ -18,6 +18,7 @@ class StubServer:
     The first `refusals` connections that authenticate are refused. Of all multis, each with one check, the first
     `multis_answered` get an answer; the next one closes the connection. `asked` counts requests by type,
     `multis_seen` the multis on each connection. The next `hang_ups` connections are closed without a session.
+    A SASL request closes the connection without a response.
     """
 
     def __init__(self, data: dict[str, bytes], *, refusals: int = 0, multis_answered: int = 0) -> None:
@@ -54,7 +55,7 @@ class StubServer:
             xid, kind = struct.unpack_from("!ii", frame)
             self.asked[kind] += 1
             code, body, stay = self._answer(kind, frame)
-            if not stay and kind == MULTI:
+            if not stay and kind in (MULTI, SASL):
                 return
             await frames.write(struct.pack("!iqi", xid, 1, code) + body)
             if not stay:
@@ -68,6 +69,8 @@ class StubServer:
             self.multis_seen[-1] += 1
             self.multis_answered -= 1
             return 0, CHECK_APPLIED, self.multis_answered >= 0
+        if kind == SASL:
+            return AUTH_FAILED, b"", False
         if kind == AUTH:
             self.refusals -= 1
             return (AUTH_FAILED, b"", False) if self.refusals >= 0 else (0, b"", True)

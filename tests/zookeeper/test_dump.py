@@ -16,8 +16,8 @@ from pykraft.zookeeper.dump import (
     tree_from_json,
     tree_to_json,
 )
-from pykraft.zookeeper.errors import RequestFailedError, ZooKeeperError
-from pykraft.zookeeper.fake.server import FakeZooKeeper
+from pykraft.zookeeper.errors import RequestFailedError, ZkCode, ZooKeeperError
+from pykraft.zookeeper.fake.server import FakeZooKeeper, Fault, FaultKind, On
 from pykraft.zookeeper.ops import get_data
 from pykraft.zookeeper.znodes import ZnodeError
 from tools.surface.samples import in_memory_zookeeper, run
@@ -199,3 +199,17 @@ def test_every_znode_that_kafka_wrote_is_decoded(name: str) -> None:
     lines = [dump.typed_line(*item) for item in tree_from_json(tree_path(name).read_bytes(), name).items()]
     assert [line for line in lines if "error" in line] == []
     assert {"Feature", "TopicAssignment", "PartitionState"} <= {line["kind"] for line in lines}
+
+
+async def test_a_znode_whose_children_may_not_be_listed_is_reported() -> None:
+    server, refused = FakeZooKeeper(), {}
+    server.create("/open/child")
+    server.create("/private/child")
+    server.inject(Fault(FaultKind.NO_AUTH, On.READ, "/private", skip=1))
+    assert list(await dump_tree(server.connect(), refused=refused)) == ["/open", "/private", "/open/child"]
+    assert refused == {"/private": ZkCode.NO_AUTH}
+
+
+def test_a_subtree_has_its_root_but_no_sibling_with_a_longer_name() -> None:
+    whole = dict.fromkeys(["/a", "/a/b", "/ab", "/c", "/c/d"], ZnodeDump(b"", 0, False))
+    assert list(dump.subtrees(whole, ["/a", "/c/d"])) == ["/a", "/a/b", "/c/d"]

@@ -9,7 +9,7 @@ from kazoo.protocol import serialization as kazoo
 from kazoo.security import ACL, Id
 
 from pykraft.zookeeper import jute
-from pykraft.zookeeper.acls import CREATOR_ALL_WORLD_READ, WORLD_ALL, ZkAcls
+from pykraft.zookeeper.acls import CREATOR_ALL_WORLD_READ, WORLD_ALL, ZkAcl, ZkAcls
 from pykraft.zookeeper.errors import ZkCode
 from pykraft.zookeeper.port import (
     Check,
@@ -178,3 +178,13 @@ def test_a_multi_read_asks_without_watches() -> None:
 def test_a_response_with_an_impossible_length_or_type_is_rejected(decode, body: bytes) -> None:
     with pytest.raises(ValueError, match="77"):
         decode(body, 0)
+
+
+def test_get_acl_is_encoded_and_decoded_as_by_kazoo() -> None:
+    assert jute.encode_get_acl("/a", jute.Chroot("/kafka")) == kazoo.GetACL("/kafka/a").serialize()
+    entries = [("sasl", "kafka", 31), ("world", "anyone", 1)]
+    body = b"head" + struct.pack("!i", len(entries))
+    for scheme, name, perms in entries:
+        body += struct.pack("!i", perms) + kazoo.write_string(scheme) + kazoo.write_string(name)
+    kazoos, _ = kazoo.GetACL.deserialize(body + STAT_BYTES, 4)
+    assert list(jute.decode_acls(body + STAT_BYTES, 4)) == [ZkAcl(*acl.id, acl.perms) for acl in kazoos]

@@ -3,11 +3,16 @@
 import signal
 from collections import deque
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 import trio
+from kazoo import exceptions as kazoo_errors
+from kazoo.protocol.serialization import CloseInstance
+from trio.testing import wait_all_tasks_blocked
 
 from pykraft.lab.cluster import Node, free_port
+from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperKerberos
 from pykraft.zookeeper import kazoo_port
 from pykraft.zookeeper.errors import (
     AuthError,
@@ -262,3 +267,135 @@ async def test_a_denied_multi_read_is_not_taken_for_an_old_server(stub: StubServ
         async with open_zookeeper(ZooKeeperConfig(connect=stub.address)):
             pass
     assert failed.value.code is ZkCode.NO_AUTH
+
+
+async def test_a_slow_connection_is_announced_once_before_it_succeeds(stub: StubServer, monkeypatch) -> None:
+    monkeypatch.setattr(kazoo_port, "SLOW_CONNECTION_S", 0)
+    on_slow = Mock()
+    async with open_zookeeper(ZooKeeperConfig(connect=stub.address), on_slow):
+        on_slow.assert_called_once_with()
+
+
+async def test_a_server_before_3_6_refuses_kerberos_by_closing_the_connection(stub: StubServer) -> None:
+    def messages(_host, _address):
+        yield b"ticket"
+
+    security = IN_PLAINTEXT._replace(login=Mock(ZooKeeperKerberos, messages=messages))
+    with pytest.raises(AuthError, match=r"127\.0\.0\.1.*closed the connection during GSSAPI"):
+        async with open_zookeeper(ZooKeeperConfig(connect=stub.address, security=security)):
+            pass
+
+
+class ScriptedKazoo:
+    """Stands in for the kazoo client of a port. The test responds to requests, and changes the connection's state."""
+
+    client_state = "CONNECTING"
+
+    def __init__(self, **config) -> None:
+        self._queue = deque()
+        self.stop, self.close = Mock(), Mock()
+        self.port = KazooPort(ZooKeeperConfig(connect="127.0.0.1:1", **config))
+        self.port._client = self
+
+    def _call(self, request, result) -> None:
+        self._queue.append((request, result))
+
+    async def become(self, state: str) -> None:
+        self.port._on_kazoo_state(self, state)
+        await wait_all_tasks_blocked()
+
+    async def next_request(self):
+        await wait_all_tasks_blocked()
+        return self._queue.popleft()[0]
+
+    async def fail_next(self, error: Exception) -> None:
+        (await self.next_request()).set_exception(error)
+
+
+@pytest.fixture
+async def kazoo() -> ScriptedKazoo:
+    client = ScriptedKazoo(request_bytes_max=1000)
+    await client.become("CONNECTED")
+    return client
+
+
+async def test_the_first_connection_is_tried_again_after_a_loss_but_not_after_a_refusal(kazoo, nursery) -> None:
+    async def lose_and_refuse() -> None:
+        await kazoo.fail_next(kazoo_errors.ConnectionLoss())
+        await kazoo.become("SUSPENDED")
+        await kazoo.become("CONNECTED")
+        await kazoo.fail_next(kazoo_errors.SessionClosedRequireSaslError())
+
+    nursery.start_soon(lose_and_refuse)
+    with pytest.raises(AuthError, match="SASL"):
+        await kazoo.port.first_connect()
+
+
+async def test_a_timeout_names_the_failure_of_the_tls_handshake(autojump_clock) -> None:
+    port = ScriptedKazoo().port
+    port._outage.tls_failure = "the certificate has expired"
+    with pytest.raises(ConnectTimeoutError, match=r"TLS.*the certificate has expired"):
+        await port.first_connect()
+
+
+async def test_a_later_denied_multi_read_raises_its_own_code(kazoo, nursery) -> None:
+    nursery.start_soon(kazoo.fail_next, kazoo_errors.NoAuthError())
+    with pytest.raises(RequestFailedError) as failed:
+        await kazoo.port.read_many([GetData("/a"), GetData("/b")])
+    assert failed.value.code is ZkCode.NO_AUTH
+
+
+async def test_a_read_that_is_above_the_limit_by_itself_is_named(kazoo) -> None:
+    with pytest.raises(RequestTooLargeError, match="/long"):
+        await kazoo.port.read_many([GetData("/a"), GetData("/long" * 200), GetData("/b")])
+
+
+async def test_closing_fails_a_request_in_flight_whatever_kazoo_reports_later(kazoo) -> None:
+    request = await kazoo.port._send(kazoo.port._multi_request([Check("/", 0)]))
+    await kazoo.port._close()
+    request.set_exception(kazoo_errors.SessionExpiredError())
+    await wait_all_tasks_blocked()
+    with pytest.raises(ConnectionLossError):
+        await request.answer()
+
+
+async def test_an_error_while_closing_is_only_logged(kazoo, caplog) -> None:
+    kazoo.stop.side_effect = OSError("bad descriptor")
+    await kazoo.port._close()
+    assert kazoo.port.session.status.state is SessionState.CLOSED
+    assert "bad descriptor" in caplog.text
+
+
+async def test_a_port_that_is_cancelled_before_it_has_a_client_is_closed(stub: StubServer) -> None:
+    port = KazooPort(ZooKeeperConfig(connect=stub.address))
+    with trio.CancelScope() as scope:
+        scope.cancel()
+        await port.run()
+    assert port.session.status.state is SessionState.CLOSED
+
+
+async def test_an_outage_drops_kazoos_own_requests_and_an_expiry_in_it_is_logged(kazoo, caplog) -> None:
+    kazoo._call(CloseInstance, None)
+    await kazoo.become("SUSPENDED")
+    assert (list(kazoo._queue), caplog.messages) == ([], [])
+    await kazoo.become("LOST")
+    assert kazoo.port.session.status.state is SessionState.EXPIRED
+    assert "expired" in caplog.text
+
+
+async def test_a_repeated_authentication_failure_is_logged_once(kazoo, caplog) -> None:
+    for reason in ("no ticket", "no ticket", "clock skew"):
+        kazoo.port._on_login_failure(reason)
+    await wait_all_tasks_blocked()
+    assert caplog.messages == ["no ticket", "clock skew"]
+
+
+async def test_breaking_the_connection_waits_until_the_port_is_closed_at_the_latest(kazoo) -> None:
+    kazoo.handler = Mock()
+    with trio.fail_after(DEADLINE_S):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(lambda: kazoo.port.break_connection(expires=True))
+            await kazoo.next_request()
+            await kazoo.become("SUSPENDED")
+            assert nursery.child_tasks, "the session has not expired yet"
+            await kazoo.port._close()

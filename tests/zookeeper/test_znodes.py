@@ -262,3 +262,8 @@ def test_the_id_after_a_producer_id_block_must_fit_64_bits() -> None:
     assert znodes.decode_producer_id_block(block(2**63 - 2)).block_end == 2**63 - 2
     with pytest.raises(znodes.ZnodeError, match=str(2**63 - 1)):
         znodes.decode_producer_id_block(block(2**63 - 1))
+
+
+@pytest.mark.parametrize(("epoch", "is_kraft"), [(None, False), (-1, False), (0, True), (7, True)])
+def test_only_a_controller_with_a_kraft_epoch_is_a_kraft_controller(epoch: int | None, is_kraft: bool) -> None:
+    assert znodes.Controller(broker_id=1, kraft_controller_epoch=epoch).is_kraft is is_kraft
