@@ -411,11 +411,13 @@ async def acls(controller: Controller) -> None:
             raise SkippedError("this controller has no authorizer")
         controller.send_at_end(deletion)
         expect(result, error_code=ErrorCode.NONE)
-    found = only((await controller.send(DescribeAclsRequestData(*acl_filter))).resources)
+    # Kafka's authorizer learns of a change from the log, which can be after the response (AclPublisher).
+    describe = partial(controller.send, DescribeAclsRequestData(*acl_filter))
+    found = only((await controller.repeat(describe, lambda response: bool(response.resources))).resources)
     expect(found, resource_type=AclResourceType.TOPIC, resource_name=topic, pattern_type=PatternType.LITERAL)
     expect(only(found.acls), principal=user, host="*", operation=AclOperation.READ, permission_type=AclPermission.ALLOW)
     expect(only((await controller.send(deletion)).filter_results), error_code=ErrorCode.NONE)
-    left = (await controller.send(DescribeAclsRequestData(*acl_filter))).resources
+    left = (await controller.repeat(describe, lambda response: not response.resources)).resources
     require(not left, "DescribeAclsResponse.resources", "no ACL", left)
 
 
