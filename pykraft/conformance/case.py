@@ -214,6 +214,14 @@ class Case(Generic[T]):
 
 
 @dataclass(frozen=True)
+class EarlyStart(Generic[T]):
+    """A long wait of a group, which `start` begins in the background when the earlier group `beside` begins."""
+
+    beside: str
+    start: Callable[[T, trio.Nursery], None]
+
+
+@dataclass(frozen=True)
 class Group(Generic[T]):
     """Cases with one subject, in the order of execution. The ids of the cases begin with `id`."""
 
@@ -223,6 +231,7 @@ class Group(Generic[T]):
     tests_listener: bool = False
     runs: Callable[[Case[T], T], Awaitable[None]] | None = None
     """Runs the function of a case, if that takes more than one call."""
+    early_start: EarlyStart[T] | None = None
 
     def __iter__(self) -> Iterator[Case[T]]:
         return iter(self.cases)

@@ -166,6 +166,31 @@ async def run(
 ) -> list[Result]:
     """Run the selected cases. A case that fails while it is disturbed runs again, up to `attempts` times in all."""
     known, watcher = known or KnownFailures(), watcher or Watcher()
+    async with trio.open_nursery() as nursery:
+        results = await _run_groups(
+            _with_early_starts(list(groups), target, selection, nursery), target, selection, known, watcher, attempts
+        )
+        nursery.cancel_scope.cancel()
+    return results
+
+
+def _with_early_starts(
+    groups: Sequence[Group[T]], target: T, selection: Selection, nursery: trio.Nursery
+) -> Iterator[Group[T]]:
+    """Yield the selected groups, and before each one begin the waits of later groups that may run beside it."""
+    selected = [group for group in groups if any(map(selection.includes, group))]
+    may_lose_leader = bool(selection.allowed)  # The flags add cases that depose, restart or crash the target.
+    early_starts = [group.early_start for group in selected if group.early_start and not may_lose_leader]
+    for group in selected:
+        for early_start in early_starts:
+            if early_start.beside == group.id:
+                early_start.start(target, nursery)
+        yield group
+
+
+async def _run_groups(
+    groups: Iterable[Group[T]], target: T, selection: Selection, known: KnownFailures, watcher: Watcher, attempts: int
+) -> list[Result]:
     results: list[Result] = []
     unreachable: str | None = None
     for group in groups:
@@ -187,8 +212,7 @@ async def run(
                 loss = f"target ended by itself during or before {_last_cases([*results, *found])}"
                 watcher.exited(f"The {loss}: {ended}")
                 found[-1] = _failed_by_exit(found[-1], ended, f"the {loss}")
-        if found:
-            watcher.ends(group, found)
+        watcher.ends(group, found)
         results += found
     return results
 

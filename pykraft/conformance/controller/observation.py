@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from dataclasses import replace
 from typing import TypeAlias
 from weakref import WeakKeyDictionary
 
-from pykraft.conformance.case import FailedError, SkippedError, omit
+import trio
+
+from pykraft.conformance.case import FailedError, SkippedError, collected_omissions, omit
 from pykraft.conformance.controller.target import Controller
 from pykraft.conformance.wire import Sent
 
@@ -29,9 +33,29 @@ class Observation:
         self._watch = watch
         self._only_once = only_once
         self._seen: WeakKeyDictionary[Controller, tuple[Failures, list[Sent], Omissions]] = WeakKeyDictionary()
+        self._early_run_ended: WeakKeyDictionary[Controller, trio.Event] = WeakKeyDictionary()
+
+    def start_early(self, controller: Controller, nursery: trio.Nursery) -> None:
+        """Run the scenario beside other cases. They may disturb it, so only a run without any failure counts."""
+        self._early_run_ended[controller] = trio.Event()
+        nursery.start_soon(self._run_early, controller, controller.random.getrandbits(64))
+
+    async def _run_early(self, controller: Controller, seed: int) -> None:
+        omissions: Omissions = defaultdict(list)
+        missing_set_up: list[tuple[str, Exception]] = []
+        # After any error the first case runs the scenario again, and reports what goes wrong.
+        with suppress(Exception), collected_omissions(missing_set_up):
+            second_client = await Controller.find(replace(controller.settings, seed=seed))
+            async with second_client.case() as traffic:
+                failures = await self._watch(second_client, omissions)
+                if not any([*failures.values(), *omissions.values(), *missing_set_up]):
+                    self._seen[controller] = failures, list(traffic), omissions
+        self._early_run_ended[controller].set()
 
     async def check(self, controller: Controller, name: str) -> None:
         """Raises FailedError when the check `name` has failed, and SkippedError when it could not run."""
+        if controller in self._early_run_ended:
+            await self._early_run_ended[controller].wait()
         if controller in self._seen:
             controller.traffic.include(self._seen[controller][1])
         else:

@@ -1,7 +1,7 @@
 """C-TIM: broker sessions, election timeouts and durability.
 
-The first case that needs a whole session runs the scenarios of all such cases concurrently. The other cases only report
-their results.
+The scenarios of all cases that need a whole session run concurrently, if possible beside earlier groups. These cases
+only report their results.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from typing import Final
 import trio
 
 from pykraft.conformance.case import (
+    EarlyStart,
     FailedError,
     Group,
     Level,
@@ -35,7 +36,10 @@ from pykraft.conformance.controller.workload import write_all_kinds
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.protocol.errors import ErrorCode
 
-GROUP: Final = Group[Controller]("C-TIM", "sessions, timeouts and durability")
+# From C-CFG on, no case lets the controller place replicas or complete a shutdown, which further brokers would change.
+GROUP: Final = Group[Controller](
+    "C-TIM", "sessions, timeouts and durability", early_start=EarlyStart("C-CFG", SESSION.start_early)
+)
 
 WITHOUT_LEADER_S_MAX: Final = 3.0
 """Twice Kafka's default of controller.quorum.election.timeout.ms, plus a second."""
