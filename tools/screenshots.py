@@ -17,7 +17,8 @@ from typing import Final, NamedTuple
 from playwright.sync_api import Browser, Playwright, sync_playwright
 
 ROOT: Final = Path(__file__).parents[1]
-BROWSERS: Final = ("chromium", "chromium-browser", "google-chrome")
+BROWSERS: Final = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
+"""The first is the quickest, because it builds no browser window for each page."""
 WIDTH: Final = 1280
 
 
