@@ -68,6 +68,10 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(Recorder(path))
     config.pluginmanager.register(CaughtDefects(config))
     config.pluginmanager.register(situations)
+    # Many tests run a user's pytest, each start of which would take a second longer with this plugin.
+    environment = pytest.MonkeyPatch()
+    environment.setenv("PYTEST_ADDOPTS", "-p no:schemathesis", prepend=" ")
+    config.add_cleanup(environment.undo)
 
 
 @pytest.hookimpl(tryfirst=True)

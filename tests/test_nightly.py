@@ -146,7 +146,7 @@ def test_the_seed_of_a_run_repeats_the_examples_of_a_property_test(tmp_path):
 
     def examples(seed):
         environment = os.environ | nightly_environment(seed) | {"PYTHONPATH": str(HOME)}
-        command = [sys.executable, "-m", "pytest", "-s", "-p", "no:schemathesis"]
+        command = [sys.executable, "-m", "pytest", "-s"]
         return re.findall(r"drawn \S+", subprocess.check_output(command, cwd=tmp_path, env=environment, text=True))
 
     assert examples(7) == examples(7) != examples(8)

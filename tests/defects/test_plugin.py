@@ -64,7 +64,7 @@ def test_only_tests_with_exactly_the_expected_defects_pass(tmp_path):
     (tmp_path / "conftest.py").write_text("from tests.conftest import pytest_addoption, pytest_configure\n")
     (tmp_path / "test_samples.py").write_text(SAMPLES)
     environment = os.environ | {"PYTHONPATH": str(Path(__file__).parents[2]), "COLUMNS": "200"}
-    command = [sys.executable, "-m", "pytest", "-p", "no:schemathesis", "-rfE"]
+    command = [sys.executable, "-m", "pytest", "-rfE"]
     output = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True).stdout
 
     assert "collected 8 items" in output

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -16,7 +17,11 @@ def run(folder: Path, text: str, *options: str, path: str | None = None) -> str:
     """What pytest prints about a file with this text."""
     (folder / "test_it.py").write_text(text)
     command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "-W", "error", *options, "."]
-    environment = {"PYTHONPATH": str(ROOT), "PATH": path or "/usr/bin:/bin"}
+    environment = {
+        "PYTHONPATH": str(ROOT),
+        "PATH": path or "/usr/bin:/bin",
+        "PYTEST_ADDOPTS": os.environ["PYTEST_ADDOPTS"],
+    }
     done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
     return done.stdout + done.stderr
 
