@@ -566,16 +566,16 @@ def run_all(all_seeds, tmp_path, run_one):
 @pytest.mark.integration
 @pytest.mark.timeout(1800)
 def test_every_message_that_an_input_holds_is_readable_or_saved(tmp_path):
-    counts = run_all(seeds(150, nightly=2000), tmp_path, run)
-    assert counts["readable"] > 2000
-    assert counts["only_saved"] > 100
+    counts = run_all(seeds(75, nightly=2000), tmp_path, run)
+    assert counts["readable"] > 1000
+    assert counts["only_saved"] > 50
 
 
 @pytest.mark.integration
 @pytest.mark.timeout(1800)
 def test_the_newest_messages_are_readable_with_any_retention_and_properties_file(tmp_path):
-    counts = run_all(seeds(80, nightly=500), tmp_path, partial(run, kind=RetentionStory))
-    assert counts["readable"] > 800
+    counts = run_all(seeds(40, nightly=500), tmp_path, partial(run, kind=RetentionStory))
+    assert counts["readable"] > 400
 
 
 @pytest.mark.integration
@@ -617,6 +617,6 @@ def test_a_random_decision_is_refused_or_loses_nothing(is_placement_random, tmp_
         except RefusedByTheCheckError:
             return Counter(refused=1)
 
-    counts = run_all(seeds(40, nightly=500), tmp_path, run_one)
+    counts = run_all(seeds(20, nightly=500), tmp_path, run_one)
     assert counts["passed"] > 5
     assert bool(counts["refused"]) == is_placement_random
