@@ -16,6 +16,7 @@ from pykraft.protocol.errors import ErrorCode as E
 from tests.clients.members import SESSION_MS, Consumer, RawGroup
 from tests.clients.outcomes import eventually, only, settle
 from tests.clients.targets import DEADLINE_S, SETTINGS
+from tests.jvm import quick_java
 from tests.waiting import until
 
 VERSION = "4.4.0"
@@ -319,7 +320,7 @@ def test_the_java_consumer_and_kafka_consumer_groups(target, clients, group, top
 def test_javas_share_and_streams_groups_fail_with_the_reason(target, topic, tmp_path):
     streams = jars.ensure_more(VERSION, "streams", [("org.apache.kafka", "kafka-streams", VERSION)])
     source, class_path = Path(__file__).with_name("OtherGroups.java"), f"{jars.ensure(VERSION)}{os.pathsep}{streams}"
-    command = [jars.java(), "-XX:TieredStopAtLevel=1", "-cp", class_path, source, target.bootstrap_servers, topic]
+    command = [*quick_java(), "-cp", class_path, source, target.bootstrap_servers, topic]
     done = subprocess.run([*command, tmp_path], capture_output=True, text=True, timeout=3 * DEADLINE_S, check=False)
     reasons = dict(line.split(" ", 2)[1:] for line in done.stdout.splitlines() if line.startswith("failed "))
     assert reasons.keys() == {"share", "streams"}, done.stderr

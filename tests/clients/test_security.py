@@ -16,6 +16,7 @@ from pykraft.testing import cluster
 from tests.clients.authentications import watch_authentications
 from tests.clients.conftest import CLIENTS_WARNINGS
 from tests.clients.factories import Clients
+from tests.jvm import quick_java
 from tests.waiting import until
 
 pytestmark = [pytest.mark.filterwarnings(each) for each in CLIENTS_WARNINGS]
@@ -221,7 +222,7 @@ def test_kcat_reads_the_file_of_the_command(clients, security):
     ],
 )
 def test_javas_tools_read_the_file_of_the_command(clients, security, version):
-    java = jars.java(), "-XX:TieredStopAtLevel=1", "-cp", jars.ensure(version)
+    java = *quick_java(), "-cp", jars.ensure(version)
     with command(security) as ready:
         assert delivered(clients.confluent_producer(ready["client_settings"]["librdkafka"]), "t") is None
         consumed = output_of(

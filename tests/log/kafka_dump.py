@@ -8,6 +8,7 @@ import subprocess
 from pathlib import Path
 
 from pykraft.lab import jars
+from tests.jvm import quick_java
 
 TIMEOUT_S = 120
 
@@ -16,7 +17,7 @@ def dump(path: Path) -> list[str]:
     """The lines of kafka-dump-log for a segment."""
     done = subprocess.run(
         [
-            jars.java(),
+            *quick_java(),
             "-cp",
             jars.class_path("3.9.1"),
             "kafka.tools.DumpLogSegments",

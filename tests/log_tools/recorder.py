@@ -48,6 +48,7 @@ from pykraft.protocol.messages.delete_acls_request import DeleteAclsFilter, Dele
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
 from pykraft.protocol.messages.unregister_controller_request import UnregisterControllerRequestData
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
+from tests.jvm import quick_java
 from tests.kafka.admin_sides import Connection
 from tests.log_tools.samples import DATA, SEGMENT
 
@@ -90,10 +91,9 @@ def record(folder: Path, release: str) -> Path:
 def kafkas_text(release: str, folder: Path, names: list[str], *options: str) -> str:
     """What the release's tool prints of files in a folder, as far as it goes."""
     command = [
-        jars.java(),
+        *quick_java(),
         "-Dfile.encoding=UTF-8",
         "-Dstdout.encoding=UTF-8",
-        "-XX:TieredStopAtLevel=1",
         "-cp",
         jars.ensure(release),
         tools.main_class(tools.DUMP_LOG, release),

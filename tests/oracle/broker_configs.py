@@ -7,10 +7,11 @@ from pathlib import Path
 from pykraft.controller.configs.release_definitions import TABLE
 from pykraft.lab import jars
 from pykraft.protocol.api import releases
+from tests.jvm import quick_java
 
 
 def kafkas_lines(version):
-    command = [jars.java(), "-cp", jars.ensure(version), str(Path(__file__).with_name("BrokerConfigs.java"))]
+    command = [*quick_java(), "-cp", jars.ensure(version), str(Path(__file__).with_name("BrokerConfigs.java"))]
     return subprocess.run(command, capture_output=True, text=True, check=True).stdout.splitlines()
 
 

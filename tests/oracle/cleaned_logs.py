@@ -15,6 +15,7 @@ from pykraft.controller.releases import DEFAULT_RELEASE
 from pykraft.lab import jars
 from pykraft.log.batch import HEADER_SIZE, LOG_APPEND_TIME_ATTRIBUTE, batch_crc, read_header
 from tests.clients.raw_records import keyed_batch
+from tests.jvm import quick_java
 
 SOURCE = Path(__file__).with_name("CleanerOracle.java")
 TIMEOUT_S = 280
@@ -261,7 +262,7 @@ class History:
 def kafkas_results(version, histories, directory):
     """Return the results of Kafka's classes for each history."""
     done = subprocess.run(
-        [jars.java(), "-XX:TieredStopAtLevel=1", "-cp", jars.ensure(version), str(SOURCE), str(directory)],
+        [*quick_java(), "-cp", jars.ensure(version), str(SOURCE), str(directory)],
         input="".join(f"{line}\n" for each in histories for line in each.lines),
         capture_output=True,
         text=True,

@@ -6,7 +6,7 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
-from pykraft.lab import jars
+from tests.jvm import quick_java
 
 SOURCE: Final = Path(__file__).parent / "CodecOracle.java"
 TIMEOUT_S: Final = 300
@@ -15,7 +15,7 @@ TIMEOUT_S: Final = 300
 def ask(class_path: str, questions: list[str]) -> list[list[str]]:
     """The answers, in the order of the questions; see CodecOracle.java for both."""
     done = subprocess.run(
-        [jars.java(), "-Xmx512m", "-cp", class_path, str(SOURCE)],
+        [*quick_java(), "-Xmx512m", "-cp", class_path, str(SOURCE)],
         input="\n".join(questions) + "\n",
         capture_output=True,
         text=True,

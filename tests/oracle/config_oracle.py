@@ -8,6 +8,7 @@ import subprocess
 from pathlib import Path
 
 from pykraft.lab import jars
+from tests.jvm import quick_java
 
 SOURCE = Path(__file__).parent / "ConfigOracle.java"
 TIMEOUT_S = 300
@@ -16,7 +17,7 @@ TIMEOUT_S = 300
 def read_by_kafka(version, paths, environment=None, keys=()):
     """Return the oracle's results for these files. `keys` are its arguments."""
     done = subprocess.run(
-        [jars.java(), "-XX:TieredStopAtLevel=1", "-cp", jars.ensure(version), str(SOURCE), *keys],
+        [*quick_java(), "-cp", jars.ensure(version), str(SOURCE), *keys],
         input="".join(f"{path}\n" for path in paths),
         env=os.environ | (environment or {}),
         capture_output=True,

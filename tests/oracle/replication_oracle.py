@@ -14,6 +14,7 @@ from pykraft.protocol import jsonconv
 from pykraft.protocol.api import message_class
 from pykraft.protocol.message import Message
 from pykraft.protocol.record_frame import ApiMessageAndVersion
+from tests.jvm import quick_java
 
 FOLDER: Final = Path(__file__).parent / "replication"
 COMPILE_TIMEOUT_S: Final = 120
@@ -61,7 +62,7 @@ class ReplicationOracle:
         assert done.returncode == 0, done.stderr
         self._log = (folder / "stderr").open("wb")
         self._process = subprocess.Popen(
-            [jars.java(), "-Xmx256m", "-cp", f"{folder}:{libs}", "org.apache.kafka.controller.ReplicationOracle"],
+            [*quick_java(), "-Xmx256m", "-cp", f"{folder}:{libs}", "org.apache.kafka.controller.ReplicationOracle"],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=self._log,

@@ -21,6 +21,7 @@ from pykraft.broker.patterns.matching import matching
 from pykraft.controller.errors import ApiError
 from pykraft.image.model import TopicPartition
 from pykraft.lab import jars
+from tests.jvm import quick_java
 from tests.profile import FIRST_SEED, NIGHTLY
 
 SOURCE = Path(__file__).parent / "ConsumerGroupOracle.java"
@@ -140,7 +141,7 @@ def differences():
         *records(),
     ]
     done = subprocess.run(
-        [jars.java(), "-XX:TieredStopAtLevel=1", *UTF_8, "-cp", jars.ensure("4.4.0"), str(SOURCE)],
+        [*quick_java(), *UTF_8, "-cp", jars.ensure("4.4.0"), str(SOURCE)],
         input="".join(f"{line}\n" for line, _ in cases),
         capture_output=True,
         encoding="utf-8",

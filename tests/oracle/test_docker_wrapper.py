@@ -8,6 +8,7 @@ import pytest
 
 from pykraft.lab import jars
 from pykraft.server.container.environment import ROOT, read_environment
+from tests.jvm import quick_java
 
 SOURCE = Path(__file__).parent / "DockerWrapperOracle.java"
 TIMEOUT_S = 120
@@ -69,7 +70,7 @@ def test_variables_on_top_of_a_mounted_file(tmp_path, version):
         " ".join(f"{name.encode().hex()}={value.encode().hex()}" for name, value in each.items()) for each in cases
     )
     done = subprocess.run(
-        [jars.java(), "-cp", jars.ensure(version), SOURCE, tmp_path],
+        [*quick_java(), "-cp", jars.ensure(version), SOURCE, tmp_path],
         input="\n".join(lines),
         capture_output=True,
         text=True,

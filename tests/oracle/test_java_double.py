@@ -9,8 +9,8 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from pykraft.lab import jars
 from pykraft.protocol.java_double import java_double
+from tests.jvm import quick_java
 
 SOURCE: Final = Path(__file__).parent / "DoubleOracle.java"
 TIMEOUT_S: Final = 120
@@ -37,7 +37,7 @@ def doubles(rng: Random) -> list[float]:
 def test_doubles_are_shown_as_java_shows_them() -> None:
     values = doubles(Random(19))
     done = subprocess.run(
-        [jars.java(), str(SOURCE)],
+        [*quick_java(), str(SOURCE)],
         input="".join(f"{struct.pack('>d', value).hex()}\n" for value in values),
         capture_output=True,
         text=True,

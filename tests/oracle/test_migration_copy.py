@@ -17,6 +17,7 @@ from pykraft.migration_tools import zk_survey
 from pykraft.migration_tools.findings import blockers
 from pykraft.migration_tools.preflight import Survey, check_zookeeper
 from pykraft.zookeeper.dump import ZnodeDump
+from tests.jvm import quick_java
 
 pytestmark = pytest.mark.nightly
 
@@ -103,9 +104,7 @@ class Kafka:
 @pytest.fixture(scope="module")
 def kafka(tmp_path_factory):
     command = [
-        jars.java(),
-        "-XX:TieredStopAtLevel=1",
-        "-XX:+UseSerialGC",
+        *quick_java(),
         "-Dzookeeper.forceSync=no",
         "-cp",
         jars.ensure("3.9.1"),

@@ -26,6 +26,7 @@ from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.uuids import uuid_to_text
 from tests.controller.cluster import Cluster, directory_of
+from tests.jvm import quick_java
 
 SOURCE: Final = Path(__file__).parent / "PartitionChangeOracle.java"
 TIMEOUT_S: Final = 120
@@ -196,7 +197,7 @@ def test_kafka_s_builder_makes_the_same_records(version: str, kafka_class_path: 
     rng, clusters = Random(3_9), _clusters(version)
     cases = [Case(rng, version, clusters) for _ in range(CASES)]
     done = subprocess.run(
-        [jars.java(), "-Xmx256m", "-cp", jars.class_path(version), str(SOURCE)],
+        [*quick_java(), "-Xmx256m", "-cp", jars.class_path(version), str(SOURCE)],
         input="".join(case.question() + "\n" for case in cases),
         capture_output=True,
         text=True,

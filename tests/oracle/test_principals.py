@@ -13,6 +13,7 @@ from cryptography.x509.oid import NameOID, ObjectIdentifier
 from pykraft.lab import jars
 from pykraft.security.principals import distinguished_name, principal_rules
 from pykraft.security.settings import SecurityError
+from tests.jvm import quick_java
 
 SOURCE: Final = Path(__file__).parent / "PrincipalOracle.java"
 TIMEOUT_S: Final = 120
@@ -84,7 +85,7 @@ def mapped(name: Name, rules: str) -> str:
 def test_names_and_rules() -> None:
     cases = list(product(names(), RULES))
     done = subprocess.run(
-        [jars.java(), "-Dfile.encoding=UTF-8", "-cp", jars.ensure(), str(SOURCE)],
+        [*quick_java(), "-Dfile.encoding=UTF-8", "-cp", jars.ensure(), str(SOURCE)],
         input="".join(f"{name.public_bytes().hex()} {rules}\n" for name, rules in cases),
         capture_output=True,
         text=True,

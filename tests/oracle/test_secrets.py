@@ -9,13 +9,14 @@ from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
 from pykraft.controller.secrets import is_secret_config
 from pykraft.image.model import ResourceType
 from pykraft.lab import jars
+from tests.jvm import quick_java
 
 PREFIXES = ("", "listener.name.internal.", "listener.name.internal.scram-sha-512.", "rsm.config.", "LISTENER.NAME.X.")
 
 
 @pytest.mark.parametrize("version", ["3.9.1", "4.4.0"])
 def test_the_secrets_are_the_passwords_of_kafka(version):
-    command = [jars.java(), "-cp", jars.ensure(version), str(Path(__file__).with_name("ConfigTypes.java"))]
+    command = [*quick_java(), "-cp", jars.ensure(version), str(Path(__file__).with_name("ConfigTypes.java"))]
     lines = subprocess.run(command, capture_output=True, text=True, timeout=120, check=True).stdout.splitlines()
     configs = [line.split() for line in lines if line.startswith(("BROKER ", "TOPIC "))]
     passwords = {name for _, name, kind in configs if kind == "PASSWORD"}

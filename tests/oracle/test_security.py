@@ -18,6 +18,7 @@ from pykraft.security.key_stores import own_keys, trusted_certificates
 from pykraft.security.principals import principal_rules
 from pykraft.security.scram import HASHES, scram_client
 from pykraft.security.settings import SecurityError, SecuritySettings
+from tests.jvm import quick_java
 from tests.profile import seeds
 from tests.security import bearer_cases, jaas_texts, scram_peers
 from tests.security.certificates import KEY_PASSWORD, STORE_PASSWORD, STORES
@@ -30,7 +31,7 @@ SECTIONS = ("KafkaServer", "c-1.KafkaServer", "Client")
 def java():
     """A function that runs a command of SecurityOracle.java, and returns its results; None if Java throws."""
     source = Path(__file__).parent / "SecurityOracle.java"
-    command = [jars.java(), "-XX:TieredStopAtLevel=1", "-Dlog4j.defaultInitOverride=true", "-cp", jars.ensure(), source]
+    command = [*quick_java(), "-Dlog4j.defaultInitOverride=true", "-cp", jars.ensure(), source]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
 
         def call(*words):
