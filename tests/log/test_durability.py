@@ -1,6 +1,7 @@
 """Data reaches the disk before the name or the offset that promises it."""
 
 import os
+import stat
 from contextlib import suppress
 
 import pytest
@@ -8,9 +9,9 @@ import pytest
 from pykraft.log import recovery
 from pykraft.log.errors import CorruptLogError, LogError
 from pykraft.log.files import replace_file
-from pykraft.log.metadata_log import MetadataLog
+from pykraft.log.metadata_log import LogConfig, MetadataLog
 from pykraft.log.new_directory import new_log_directory
-from tests.log.samples import batch
+from tests.log.samples import batch, write_checkpoint
 
 
 def test_a_state_file_is_synced_before_it_replaces_the_old_one_and_its_directory_afterwards(tmp_path, monkeypatch):
@@ -67,3 +68,29 @@ def test_a_write_goes_on_where_a_short_one_has_ended(tmp_path, monkeypatch):
     (tmp_path / "state.tmp").write_text("the longer rest of an earlier attempt")
     replace_file(tmp_path / "state", "0123456789")
     assert (tmp_path / "state").read_text() == "0123456789"
+
+
+def test_each_new_or_removed_name_of_a_log_is_synced_before_the_call_returns(tmp_path, monkeypatch):
+    synced_names = {}
+
+    def fsync(fd):
+        if stat.S_ISDIR(os.fstat(fd).st_mode):
+            synced_names[os.fstat(fd).st_ino] = set(os.listdir(fd))
+
+    def unsynced(directory):
+        return {path.name for path in directory.iterdir()} ^ synced_names.get(directory.stat().st_ino, set())
+
+    monkeypatch.setattr(os, "fsync", fsync)
+    with MetadataLog.open(tmp_path, LogConfig(segment_ms=1)) as log:
+        assert unsynced(tmp_path) == unsynced(log.directory) == set()
+        for offset in range(4):
+            log.append([batch(offset, at_ms=10 * offset)])
+            assert (len(list(log.directory.glob("*.log"))), unsynced(log.directory)) == (offset + 1, set())
+        log.truncate(2)
+        assert not unsynced(log.directory)
+    for offset in (1, 2):
+        write_checkpoint(log.directory, offset, 1)
+        assert not unsynced(log.directory)
+    with MetadataLog.open(tmp_path) as log:
+        assert log.clean(retention_bytes=0, retention_ms=-1, now_ms=0)
+        assert not unsynced(log.directory)

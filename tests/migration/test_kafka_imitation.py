@@ -122,3 +122,12 @@ async def test_pykraft_replaces_a_leftover_config(site):
 async def test_a_quorum_that_is_two_epochs_ahead_is_no_problem(site, quorum_epoch, avoided):
     await site.claim(like_kafka=False, leader=EMPTY.with_leader(3000, quorum_epoch))
     assert site.avoided == avoided
+
+
+async def test_kafka_writes_nothing_that_follows_a_topic_with_a_leftover_config(site):
+    zookeeper, state = await site.claim(like_kafka=True)
+    make(site.server, {paths.topic_config("t"): "old"})
+    following = ZkOperation(ZkOperationType.CREATE_TOPIC, "t2", [Create(paths.topic("t2"), b"new")])
+    with pytest.raises(ReproducedError, match="leftover-config"):
+        await zookeeper.write([*NEW_TOPIC, following], state, store=True)
+    assert site.server.get_children(paths.BROKER_TOPICS) == ["t"]

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from pykraft.client.zk_reader import read_contents
 from pykraft.controller.migration_differences import Difference, Differences, ReproducedError
+from pykraft.image.model import DIRECTORY_MIGRATING
 from pykraft.migration import effects, events, write_queue
 from pykraft.migration.operations import count_by_type, repair
 from pykraft.migration.propagator import Propagator, RequestType
@@ -324,3 +325,25 @@ def test_kafka_rewrites_a_topic_if_one_of_several_changed_partitions_has_other_d
     sides.apply(change(directories=DIRECTORIES), replace(change(isr=[0]), partition_id=1))
     operations = ZkPlanner(EPOCH, differences=KAFKA).delta(sides.image, sides.image.take_delta())
     assert count_by_type(operations)["UpdateTopic"] == 1
+
+
+async def test_kafkas_sync_rewrites_a_topic_if_one_of_its_replicas_has_a_directory(sides):
+    await sides.follow(*topic(1, "t", 2), change(directories=[DIRECTORY_MIGRATING, DIRECTORIES[0]]))
+    contents = await read_contents(sides.port, PlainPasswords(), strict=False)
+    operations = ZkPlanner(EPOCH, differences=KAFKA).reconcile(sides.image, contents)
+    assert count_by_type(operations) == {"UpdateTopic": 1, "UpdatePartition": 1}
+
+
+async def test_kafkas_sync_fails_if_one_of_several_missing_partitions_has_changed(sides):
+    await sides.follow(*topic(1, "t"))
+    sides.apply(partition(1, 1, **FRESH), partition(1, 2, partition_epoch=1))
+    contents = await read_contents(sides.port, PlainPasswords(), strict=False)
+    with pytest.raises(ReproducedError, match="missing-partition"):
+        ZkPlanner(EPOCH, differences=KAFKA).reconcile(sides.image, contents)
+
+
+def test_kafka_writes_no_quota_if_one_of_several_entities_loses_its_last(sides):
+    sides.apply(quota("k", 1, {"ip": "1"}))
+    sides.image.take_delta()
+    sides.apply(quota("k", 0, {"ip": "1"}, remove=True), quota("k", 1, {"user": "u"}))
+    assert ZkPlanner(EPOCH, differences=KAFKA).delta(sides.image, sides.image.take_delta()) == []

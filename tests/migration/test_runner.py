@@ -222,3 +222,24 @@ async def test_a_job_of_a_term_that_ends_at_once_is_never_started(autojump_clock
     assert (c.state.name, server.unused_faults) == ("INACTIVE", [any_request])
     c.runner.leader_changed(NODE_ID, 4)
     await c.until_written()
+
+
+@pytest.mark.parametrize(
+    ("znodes", "problem", "subject"),
+    [
+        ({paths.delete_topic("old"): None}, "forgotten-deletion", "topic old"),
+        ({paths.topic("by-tool"): '{"version":1,"partitions":{"0":[0]}}'}, "topic-without-id", "topic by-tool"),
+        ({"/kafka-acl/Topic/t": '{"version":2,"acls":[]}'}, "unreadable-znode", "the znode /kafka-acl/Topic/t"),
+    ],
+)
+async def test_a_new_controller_reports_what_kafkas_sync_would_get_wrong(
+    autojump_clock, server, znodes, problem, subject
+):
+    async with migrating_controller(server.connect()) as first:
+        await first.register_brokers(0, 1)
+        await first.until_written()
+    make(server, znodes)
+    async with migrating_controller(server.connect(), log=first.log, epoch=2) as second:
+        await second.until_written()
+    assert emitted(second, "kafka_problem_avoided", "problem") == [problem]
+    assert emitted(second, "kafka_problem_avoided", "subject") == [subject]

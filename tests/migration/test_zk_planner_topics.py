@@ -189,3 +189,13 @@ async def test_a_new_controller_writes_the_assignment_if_the_replicas_differ_in_
     await sides.both(*topic(1, "t", isr=[0]))
     sides.apply(partition(1, 0, replicas=replicas, isr=[0]))
     assert await sides.reconcile() == ({} if replicas == [0, 1] else {"UpdateTopic": 1})
+
+
+@pytest.mark.parametrize("moved", [{"replicas": [0, 1, 2]}, {"adding_replicas": [1]}, {"removing_replicas": [1]}])
+async def test_the_assignment_is_written_if_one_of_several_changed_partitions_moves(sides: Sides, moved) -> None:
+    await sides.both(*topic(1, "t", 3))
+    changes = [
+        PartitionChangeRecord(topic_id=topic_id(1), partition_id=number, **fields)
+        for number, fields in enumerate([{"isr": [0]}, moved, {"leader": 1}])
+    ]
+    assert await sides.both(*changes) == {"UpdateTopic": 1, "UpdatePartition": 1}

@@ -129,3 +129,26 @@ def test_a_candidate_follows_the_winner_that_a_refused_vote_names():
     response = vote_response.VoteResponseData(topics=[vote_response.TopicData(partitions=[refusal])])
     node.step(events.ResponseReceived(sent.request_id, response), 60_000)
     assert (node.role, node.leader_id, node.epoch) == (Role.FOLLOWER, LEADER, refusal.leader_epoch)
+
+
+@pytest.mark.parametrize(
+    ("earlier", "response", "restarts"),
+    [
+        (fetched(), fetched(), True),
+        (fetched(), fetched(snapshot_id=fetch_response.SnapshotId(20, 5)), True),
+        (fetched(), fetched(diverging_epoch=fetch_response.EpochEndOffset(epoch=1, end_offset=2)), True),
+        (fetched(snapshot_id=fetch_response.SnapshotId(20, 5)), chunk(0, b"abc"), True),
+        (fetched(), fetched(error_code=ErrorCode.UNKNOWN_SERVER_ERROR), False),
+    ],
+    ids=["empty", "snapshot-id", "diverging", "chunk", "error"],
+)
+def test_a_successful_response_restarts_the_fetch_timeout(follower, earlier, response, restarts):
+    follower.respond(earlier)
+    follower.now_ms = 700
+    if of(events.TruncateLog | events.StoreSnapshot, follower.respond(response)):
+        follower.step(events.LogFlushed(follower.log.end_offset))
+    timeout_at_ms = samples.CONFIG.fetch_timeout_ms + (700 if restarts else 0)
+    follower.node.step(events.Tick(), timeout_at_ms - 1)
+    assert follower.node.role is Role.FOLLOWER
+    follower.node.step(events.Tick(), timeout_at_ms)
+    assert follower.node.role is Role.CANDIDATE

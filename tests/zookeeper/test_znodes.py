@@ -3,6 +3,8 @@
 import json
 import re
 from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 
 import pytest
 
@@ -267,3 +269,41 @@ def test_the_id_after_a_producer_id_block_must_fit_64_bits() -> None:
 @pytest.mark.parametrize(("epoch", "is_kraft"), [(None, False), (-1, False), (0, True), (7, True)])
 def test_only_a_controller_with_a_kraft_epoch_is_a_kraft_controller(epoch: int | None, is_kraft: bool) -> None:
     assert znodes.Controller(broker_id=1, kraft_controller_epoch=epoch).is_kraft is is_kraft
+
+
+@pytest.mark.parametrize(
+    ("decode", "content", "known"),
+    [
+        (
+            partial(acl_znodes.decode_delegation_token, "id"),
+            {
+                "owner": "User%3Aalice",
+                "tokenRequester": "User%3Aalice",
+                "renewers": [],
+                "issueTimestamp": 1,
+                "maxTimestamp": 2,
+                "expiryTimestamp": 3,
+                "tokenId": "id",
+            },
+            [1, 2, 3],
+        ),
+        (partial(acl_znodes.decode_acl_entries, "/kafka-acl/Topic/t"), {"acls": []}, [1]),
+        (partial(znodes.decode_broker_registration, 0), {"host": "h", "port": 9092}, [1, 2, 3, 4, 5, 6]),
+    ],
+    ids=["token", "acl", "broker"],
+)
+def test_exactly_the_versions_that_kafka_reads_are_read(decode, content, known) -> None:
+    read = []
+    for version in range(-1, 7):
+        with suppress(ZnodeError):
+            decode(json.dumps(content | {"version": version}).encode())
+            read.append(version)
+    assert read == known
+
+
+@pytest.mark.parametrize("prefix", [paths.ACL_CHANGE_PREFIX_LITERAL, paths.ACL_CHANGE_PREFIX_EXTENDED])
+@pytest.mark.parametrize("data", [b"TOPIC", b"TABLE:t"])
+def test_a_broken_acl_change_is_named_once(prefix: str, data: bytes) -> None:
+    with pytest.raises(ZnodeError) as caught:
+        acl_znodes.decode_acl_change(f"{prefix}0", data)
+    assert str(caught.value).count(f"{prefix}0") == 1
