@@ -180,12 +180,25 @@ def _with_early_starts(
     """Yield the selected groups, and before each one begin the waits of later groups that may run beside it."""
     selected = [group for group in groups if any(map(selection.includes, group))]
     may_lose_leader = bool(selection.allowed)  # The flags add cases that depose, restart or crash the target.
-    early_starts = [group.early_start for group in selected if group.early_start and not may_lose_leader]
+    # A wait that no case awaits is cancelled at the end of the run, maybe before it knows what it has to remove.
+    early_starts = [
+        group.early_start
+        for group in selected
+        if group.early_start and not may_lose_leader and any(_will_run(case, target, selection) for case in group)
+    ]
     for group in selected:
         for early_start in early_starts:
             if early_start.beside == group.id:
                 early_start.start(target, nursery)
         yield group
+
+
+def _will_run(case: Case[T], target: T, selection: Selection) -> bool:
+    try:
+        target.require_apis(case)
+    except SkippedError:
+        return False
+    return selection.includes(case) and selection.missing(case, target.release) is None
 
 
 async def _run_groups(

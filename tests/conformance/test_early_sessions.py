@@ -1,5 +1,7 @@
 """The scenarios that wait for a broker session run beside earlier groups, with the same verdicts as after them."""
 
+from functools import partial
+
 import pytest
 import trio
 
@@ -10,6 +12,7 @@ from pykraft.conformance.controller.sessions import SCENARIOS
 from pykraft.conformance.controller.target import Controller, Settings
 from pykraft.conformance.report import Verdict
 from pykraft.conformance.runner import Selection, run
+from pykraft.protocol.api import ApiKey
 from tests.conformance.made_up import MUTANT
 from tests.waiting import async_until
 
@@ -25,14 +28,14 @@ def controller():
         yield started
 
 
-def run_after(controller, earlier_check, *allowed):
-    """Return the verdict of C-TIM-01 after an earlier case, which must pass."""
+def run_after(controller, earlier_check, *allowed, case_id="C-TIM-01"):
+    """Return the verdict of a case of C-TIM after an earlier case, which must pass."""
     earlier = Group(timeouts.GROUP.early_start.beside, "an earlier group")
     earlier.case(f"{earlier.id}-01", Level.MUST, "an earlier case", source="", mutant=MUTANT)(earlier_check)
 
     async def run_both():
         target = await Controller.find(Settings([controller.address], seed=1))
-        return await run([earlier, timeouts.GROUP], target, Selection([earlier.id, "C-TIM-01"], allowed=allowed))
+        return await run([earlier, timeouts.GROUP], target, Selection([earlier.id, case_id], allowed=allowed))
 
     first, second = trio.run(run_both)
     assert first.verdict is Verdict.PASS, first
@@ -62,9 +65,23 @@ def test_a_disturbed_early_run_is_repeated(controller):
     assert len(controller.requests("UnregisterBroker")) >= 2 * BROKERS
 
 
-def test_nothing_runs_beside_cases_that_may_depose_the_leader(controller):
-    async def sees_no_broker(target):
-        await trio.sleep(target.settings.quiet_s)
-        assert not controller.requests("BrokerRegistration")
+async def sees_no_broker(controller, target):
+    await trio.sleep(target.settings.quiet_s)
+    assert not controller.requests("BrokerRegistration")
 
-    assert run_after(controller, sees_no_broker, Option.DISRUPTIVE) is Verdict.PASS
+
+def test_nothing_runs_beside_cases_that_may_depose_the_leader(controller):
+    assert run_after(controller, partial(sees_no_broker, controller), Option.DISRUPTIVE) is Verdict.PASS
+
+
+@pytest.mark.parametrize("case_id", ["C-TIM-03", "C-TIM-04"])
+def test_nothing_runs_for_a_case_that_lacks_its_flag(controller, case_id):
+    assert run_after(controller, partial(sees_no_broker, controller), case_id=case_id) is Verdict.SKIP
+
+
+def test_nothing_runs_for_a_case_that_lacks_its_api(controller):
+    def hide_fetch(_request, response):
+        response.api_keys = [api for api in response.api_keys if api.api_key != ApiKey.FETCH]
+
+    controller.on("ApiVersions", times=None, change=hide_fetch)
+    assert run_after(controller, partial(sees_no_broker, controller), case_id="C-TIM-07") is Verdict.SKIP
