@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
@@ -14,7 +13,7 @@ from pykraft.conformance.broker.mutants import misreads
 from pykraft.conformance.broker.records import instead_of
 from pykraft.conformance.broker.target import NODE_ID, Broker
 from pykraft.conformance.broker.topic import ALL, Topic, by_topic, delete_topics, elect, served, split
-from pykraft.conformance.case import FailedError, Group, Level, expect, on, require
+from pykraft.conformance.case import Group, Level, expect, if_possible, on, require
 from pykraft.image.model import TopicPartition
 from pykraft.journal.request import Request
 from pykraft.protocol.errors import ErrorCode
@@ -199,7 +198,7 @@ async def deleted_and_recreated(broker: Broker) -> list[Topic]:
     """Check the deletion of topics that the broker leads, follows and does not host. Returns their successors."""
     partitions = await served(broker, [], [PEER_ID])
     if partitions[1:]:
-        with suppress(FailedError):
+        with if_possible("a partition that the broker follows"):
             await elect(partitions[-1:], PEER_ID)
     elsewhere, kept = await Topic.create_several(broker, [[PEER_ID]], [[broker.id]])
     end = await kept.accepts() + 1

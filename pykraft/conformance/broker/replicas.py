@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import AsyncIterator, Collection, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any, Final
 
@@ -15,7 +15,7 @@ from pykraft.conformance.broker.feed import RESPONSE_DELAY_S
 from pykraft.conformance.broker.mutants import assumes, gives_up, misreads
 from pykraft.conformance.broker.target import RETRIES, Broker, BrokerStage
 from pykraft.conformance.broker.topic import ALL, PRODUCE_VERSIONS, Topic, elect, produced, served, split
-from pykraft.conformance.case import FailedError, Group, Level, expect, on, require
+from pykraft.conformance.case import Group, Level, expect, if_possible, on, require
 from pykraft.conformance.wire import WireConnection
 from pykraft.image.model import TopicPartition
 from pykraft.journal.request import Request
@@ -157,7 +157,7 @@ async def out_of_sync(broker: Broker) -> list[Topic]:
 async def joins(broker: Broker) -> None:
     partitions = await out_of_sync(broker)
     await _expect_expansion(partitions)
-    with suppress(FailedError):
+    with if_possible("a change of the leader"):
         await elect(split(partitions)[1], PEER_ID)  # The leader epochs and the partition epochs now differ.
     for partition in partitions:
         await partition.reassign(sorted((await partition.state()).replicas))  # The broker is the peer's successor.
@@ -211,7 +211,7 @@ async def leaves(broker: Broker) -> None:
     for partition in partitions:
         await partition.expect_produce(ErrorCode.NONE)
     await catch_up(broker)
-    with suppress(FailedError):
+    with if_possible("followers that have joined the ISR again"):
         await in_sync(partitions)
     # Now both followers lag. The peer fetches one partition without progress, and has never fetched another.
     for peer_id in (PEER_ID, SECOND_PEER_ID):

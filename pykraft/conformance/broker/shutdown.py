@@ -10,7 +10,7 @@ import trio
 from pykraft.conformance.broker.cluster import PEER_ID
 from pykraft.conformance.broker.target import Broker, BrokerStage
 from pykraft.conformance.broker.topic import ALL, Topic, served
-from pykraft.conformance.case import FailedError, Group, Level, defect, expect, on
+from pykraft.conformance.case import FailedError, Group, Level, defect, expect, if_possible, on
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.metadata_request import MetadataRequestData
 
@@ -122,7 +122,7 @@ async def controlled_shutdown(broker: Broker) -> None:
 async def ends(broker: Broker) -> None:
     if broker.stage is not BrokerStage.STOPPING:
         await broker.serving()
-    with suppress(FailedError):  # Neither a replica nor a connected client may keep the broker running.
+    with if_possible("a replica and a connected client"):  # Neither may keep the broker running.
         await Topic.create_on(broker, [broker.id, PEER_ID])
         await broker.client.send_if_listed(MetadataRequestData())
     await broker.shut_down()

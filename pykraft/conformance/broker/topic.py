@@ -13,7 +13,7 @@ from msgspec import structs
 from pykraft.common import real_time
 from pykraft.conformance.broker.cluster import TIMEOUT_MS
 from pykraft.conformance.broker.target import Broker
-from pykraft.conformance.case import FailedError, expect, one_of, only, require, setting_up
+from pykraft.conformance.case import expect, if_possible, one_of, only, require, setting_up
 from pykraft.image.model import PartitionRegistration
 from pykraft.log.batch import encode_batch, iter_headers, whole_batches
 from pykraft.protocol.errors import ErrorCode
@@ -275,12 +275,12 @@ async def served(broker: Broker, first: Sequence[int] = (), second: Sequence[int
     await broker.serving()
     partitions = await Topic.create_several(broker, [[broker.id, *first]] * 2, [[broker.id, *second]] * 2)
     await partitions[0].accepts(acks=ALL)
-    try:
+    usable = partitions[:1]
+    with if_possible("further partitions"):
         for partition in partitions[1:]:
             await partition.accepts(acks=ALL)
-    except FailedError:
-        return partitions[:1]
-    return partitions
+        usable = partitions
+    return usable
 
 
 def split(partitions: Sequence[Topic]) -> tuple[Sequence[Topic], Sequence[Topic]]:
