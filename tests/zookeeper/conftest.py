@@ -23,7 +23,8 @@ def zookeeper_node(tmp_path_factory: pytest.TempPathFactory, kafka_class_path: s
 
 @pytest.fixture
 def real_harness(zookeeper_node: Node) -> RealHarness:
-    return RealHarness(zookeeper_node, f"/tests/tree-{next(_chroots)}")
+    # Tests share no parent: a client with `zookeeper.set.acl` would create it, and lock the other clients out.
+    return RealHarness(zookeeper_node, f"/test-{next(_chroots)}/tree")
 
 
 @pytest.fixture(params=["fake", pytest.param("real", marks=pytest.mark.kafka)])
