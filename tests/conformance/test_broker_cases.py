@@ -62,20 +62,6 @@ async def test_a_broker_without_produce_skips_the_cases_that_need_it(tmp_path, m
     assert [each.title for each in causes(results)] == ["Produce is missing"]
 
 
-async def test_a_case_that_passes_with_one_partition_says_so(tmp_path, monkeypatch):
-    accepts = Topic.accepts
-
-    async def only_partition_0(partition, **options):
-        if partition.index:
-            raise FailedError("a record", "an error", "Produce")
-        return await accepts(partition, **options)
-
-    monkeypatch.setattr(Topic, "accepts", only_partition_0)
-    (result,) = (await run_cases(tmp_path, "Z-LSR-03")).results
-    assert result.verdict is Verdict.PASS
-    assert result.reason.startswith("ran without further partitions")
-
-
 async def test_a_late_request_for_the_topic_of_an_earlier_case_is_left_alone(
     tmp_path: Path, nursery: trio.Nursery
 ) -> None:

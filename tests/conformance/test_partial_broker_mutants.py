@@ -124,3 +124,4 @@ def test_a_broker_that_serves_only_first_partitions_passes_the_other_rules(tmp_p
     mutant = on("LeaderAndIsr", change_request=first_partitions)
     (result,) = trio.run(run_cases, tmp_path, "Z-STP-01", mutant, 5.0, 1.0).results
     assert result.verdict == "pass"
+    assert result.reason.startswith("ran without further partitions")
