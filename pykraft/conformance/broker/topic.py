@@ -279,7 +279,7 @@ async def served(broker: Broker, first: Sequence[int] = (), second: Sequence[int
     with if_possible("further partitions"):
         for partition in partitions[1:]:
             await partition.accepts(acks=ALL)
-        usable = partitions
+        usable += partitions[1:]
     return usable
 
 
