@@ -8,6 +8,7 @@ from __future__ import annotations
 from base64 import b64encode
 from collections.abc import Collection, Mapping
 from enum import IntEnum, StrEnum
+from functools import lru_cache
 from typing import Final, TypeAlias
 from urllib.parse import quote
 
@@ -95,6 +96,7 @@ def credential_text(credential: ScramCredential) -> str:
     return f"{','.join(keys)},iterations={credential.iterations}"
 
 
+@lru_cache
 def pascal_case(kind: type[IntEnum], code: int) -> str:
     """Return the name of an ACL's resource type, operation or permission as a znode has it, such as `ClusterAction`."""
     return kind(code).name.title().replace("_", "") if code in list(kind) else str(code)
