@@ -29,7 +29,7 @@ def controller():
 
 
 def run_after(controller, earlier_check, *allowed, case_id="C-TIM-01"):
-    """Return the verdict of a case of C-TIM after an earlier case, which must pass."""
+    """Return the result of a case of C-TIM after an earlier case, which must pass."""
     earlier = Group(timeouts.GROUP.early_start.beside, "an earlier group")
     earlier.case(f"{earlier.id}-01", Level.MUST, "an earlier case", source="", mutant=MUTANT)(earlier_check)
 
@@ -39,7 +39,7 @@ def run_after(controller, earlier_check, *allowed, case_id="C-TIM-01"):
 
     first, second = trio.run(run_both)
     assert first.verdict is Verdict.PASS, first
-    return second.verdict
+    return second
 
 
 async def wait_for_requests(controller, api, count):
@@ -47,22 +47,33 @@ async def wait_for_requests(controller, api, count):
 
 
 def test_the_scenarios_run_during_an_earlier_case_and_remove_their_brokers(controller):
-    verdict = run_after(controller, lambda _: wait_for_requests(controller, "UnregisterBroker", BROKERS))
-    assert verdict is Verdict.PASS
+    result = run_after(controller, lambda _: wait_for_requests(controller, "UnregisterBroker", BROKERS))
+    assert result.verdict is Verdict.PASS
     assert controller.read(lambda image: [*image.brokers, *image.topics_by_name]) == []
 
 
 def test_a_broken_rule_fails_its_case(controller):
     controller.on("BrokerRegistration", times=None, change={"error_code": "NONE"})
-    verdict = run_after(controller, lambda _: wait_for_requests(controller, "BrokerRegistration", BROKERS))
-    assert verdict is Verdict.FAIL
+    result = run_after(controller, lambda _: wait_for_requests(controller, "BrokerRegistration", BROKERS))
+    assert result.verdict is Verdict.FAIL
 
 
 def test_a_disturbed_early_run_is_repeated(controller):
     controller.on("BrokerHeartbeat", nth=BROKERS + 1, close=True)
-    verdict = run_after(controller, lambda _: wait_for_requests(controller, "BrokerRegistration", BROKERS))
-    assert verdict is Verdict.PASS
+    result = run_after(controller, lambda _: wait_for_requests(controller, "BrokerRegistration", BROKERS))
+    assert result.verdict is Verdict.PASS
     assert len(controller.requests("UnregisterBroker")) >= 2 * BROKERS
+
+
+def test_the_report_names_a_fault_that_only_the_early_run_has_seen(controller):
+    def accept(_request, response):
+        if not controller.requests("UnregisterBroker"):
+            response.error_code = 0
+
+    controller.on("BrokerRegistration", times=None, change=accept)
+    result = run_after(controller, lambda _: wait_for_requests(controller, "BrokerRegistration", BROKERS))
+    assert result.verdict is Verdict.PASS
+    assert "failed beside other cases" in result.reason
 
 
 async def sees_no_broker(controller, target):
@@ -71,12 +82,12 @@ async def sees_no_broker(controller, target):
 
 
 def test_nothing_runs_beside_cases_that_may_depose_the_leader(controller):
-    assert run_after(controller, partial(sees_no_broker, controller), Option.DISRUPTIVE) is Verdict.PASS
+    assert run_after(controller, partial(sees_no_broker, controller), Option.DISRUPTIVE).verdict is Verdict.PASS
 
 
 @pytest.mark.parametrize("case_id", ["C-TIM-03", "C-TIM-04"])
 def test_nothing_runs_for_a_case_that_lacks_its_flag(controller, case_id):
-    assert run_after(controller, partial(sees_no_broker, controller), case_id=case_id) is Verdict.SKIP
+    assert run_after(controller, partial(sees_no_broker, controller), case_id=case_id).verdict is Verdict.SKIP
 
 
 def test_nothing_runs_for_a_case_that_lacks_its_api(controller):
@@ -84,4 +95,4 @@ def test_nothing_runs_for_a_case_that_lacks_its_api(controller):
         response.api_keys = [api for api in response.api_keys if api.api_key != ApiKey.FETCH]
 
     controller.on("ApiVersions", times=None, change=hide_fetch)
-    assert run_after(controller, partial(sees_no_broker, controller), case_id="C-TIM-07") is Verdict.SKIP
+    assert run_after(controller, partial(sees_no_broker, controller), case_id="C-TIM-07").verdict is Verdict.SKIP

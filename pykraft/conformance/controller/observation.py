@@ -34,6 +34,7 @@ class Observation:
         self._only_once = only_once
         self._seen: WeakKeyDictionary[Controller, tuple[Failures, list[Sent], Omissions]] = WeakKeyDictionary()
         self._early_run_ended: WeakKeyDictionary[Controller, trio.Event] = WeakKeyDictionary()
+        self._early_failures: WeakKeyDictionary[Controller, Failures] = WeakKeyDictionary()
 
     def start_early(self, controller: Controller, nursery: trio.Nursery) -> None:
         """Run the scenario beside other cases. They may disturb it, so only a run without any failure counts."""
@@ -48,6 +49,7 @@ class Observation:
             second_client = await Controller.find(replace(controller.settings, seed=seed))
             async with second_client.case() as traffic:
                 failures = await self._watch(second_client, omissions)
+                self._early_failures[controller] = failures
                 if not any([*failures.values(), *omissions.values(), *missing_set_up]):
                     self._seen[controller] = failures, list(traffic), omissions
         self._early_run_ended[controller].set()
@@ -64,6 +66,9 @@ class Observation:
         failures, _, omissions = self._seen[controller]
         for part, error in omissions[name]:
             omit(part, error)
+        early_failure = self._early_failures.get(controller, {}).get(name)
+        if isinstance(early_failure, FailedError):
+            omit("the result of a first run, which failed beside other cases", early_failure)
         failure = failures[name]
         if failure is not None:
             if isinstance(failure, FailedError) and not self._only_once:
