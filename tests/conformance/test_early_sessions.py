@@ -6,8 +6,9 @@ import pytest
 import trio
 
 import pykraft.testing
-from pykraft.conformance.case import Group, Level, Option
+from pykraft.conformance.case import Group, Level, Option, SkippedError, omit
 from pykraft.conformance.controller import timeouts
+from pykraft.conformance.controller.observation import Observation
 from pykraft.conformance.controller.sessions import SCENARIOS
 from pykraft.conformance.controller.target import Controller, Settings
 from pykraft.conformance.report import Verdict
@@ -74,6 +75,27 @@ def test_the_report_names_a_fault_that_only_the_early_run_has_seen(controller):
     result = run_after(controller, lambda _: wait_for_requests(controller, "BrokerRegistration", BROKERS))
     assert result.verdict is Verdict.PASS
     assert "failed beside other cases" in result.reason
+    assert "registration of a new incarnation" in result.reason
+
+
+@pytest.mark.parametrize(("omitted_by", "runs"), [(None, 1), ("set-up", 2), ("check", 2)])
+async def test_a_passed_early_run_is_repeated_only_if_it_omitted_a_part(controller, nursery, omitted_by, runs):
+    clients = []
+
+    async def scenario(client, omissions):
+        clients.append(client)
+        if omitted_by == "set-up":
+            omit("a part", SkippedError("a reason"))
+        elif omitted_by == "check":
+            omissions["a check"].append(("a part", SkippedError("a reason")))
+        return {"a check": None}
+
+    target = await Controller.find(Settings([controller.address], seed=1))
+    observation = Observation(scenario)
+    observation.start_early(target, nursery)
+    async with target.case():
+        await observation.check(target, "a check")
+    assert len(clients) == runs
 
 
 async def sees_no_broker(controller, target):
