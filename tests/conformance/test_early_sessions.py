@@ -78,6 +78,28 @@ def test_the_report_names_a_fault_that_only_the_early_run_has_seen(controller):
     assert "registration of a new incarnation" in result.reason
 
 
+def test_the_report_names_a_failed_set_up_of_the_early_run(controller):
+    controller.on("BrokerRegistration", nth=3, error="UNKNOWN_SERVER_ERROR")
+    result = run_after(controller, lambda _: wait_for_requests(controller, "BrokerRegistration", 3))
+    assert result.verdict is Verdict.PASS
+    assert "UNKNOWN_SERVER_ERROR" in result.reason
+
+
+def test_the_report_names_a_session_that_could_not_be_checked(controller):
+    asked_for_fencing = set()
+
+    def keep_fenced(request, response):
+        if request.message.want_fence:
+            asked_for_fencing.add(request.message.broker_epoch)
+        response.is_fenced |= request.message.broker_epoch in asked_for_fencing
+
+    controller.on("BrokerHeartbeat", times=None, change=keep_fenced)
+    result = run_after(
+        controller, lambda _: wait_for_requests(controller, "BrokerRegistration", BROKERS), case_id="C-TIM-07"
+    )
+    assert "the expiry of a session" in result.reason
+
+
 @pytest.mark.parametrize(("omitted_by", "runs"), [(None, 1), ("set-up", 2), ("check", 2)])
 async def test_a_passed_early_run_is_repeated_only_if_it_omitted_a_part(controller, nursery, omitted_by, runs):
     clients = []

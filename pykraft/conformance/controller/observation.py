@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
 from dataclasses import replace
 from typing import TypeAlias
 from weakref import WeakKeyDictionary
 
 import trio
 
-from pykraft.conformance.case import FailedError, SkippedError, collected_omissions, omit
+from pykraft.conformance.case import FailedError, SkippedError, collected_omissions, decisive, omit
 from pykraft.conformance.controller.target import Controller
 from pykraft.conformance.wire import Sent
 
@@ -34,7 +33,7 @@ class Observation:
         self._only_once = only_once
         self._seen: WeakKeyDictionary[Controller, tuple[Failures, list[Sent], Omissions]] = WeakKeyDictionary()
         self._early_run_ended: WeakKeyDictionary[Controller, trio.Event] = WeakKeyDictionary()
-        self._early_failures: WeakKeyDictionary[Controller, Failures] = WeakKeyDictionary()
+        self._early_outcomes: WeakKeyDictionary[Controller, Failures | BaseException] = WeakKeyDictionary()
 
     def start_early(self, controller: Controller, nursery: trio.Nursery) -> None:
         """Run the scenario beside other cases. They may disturb it, so only a run without any failure counts."""
@@ -44,15 +43,24 @@ class Observation:
     async def _run_early(self, controller: Controller, seed: int) -> None:
         omissions: Omissions = defaultdict(list)
         missing_set_up: list[tuple[str, Exception]] = []
-        # After any error the first case runs the scenario again, and reports what goes wrong.
-        with suppress(Exception), collected_omissions(missing_set_up):
+        try:
             second_client = await Controller.find(replace(controller.settings, seed=seed))
             async with second_client.case() as traffic:
-                failures = await self._watch(second_client, omissions)
-                self._early_failures[controller] = failures
+                with collected_omissions(missing_set_up):
+                    failures = await self._watch(second_client, omissions)
                 if not any([*failures.values(), *omissions.values(), *missing_set_up]):
                     self._seen[controller] = failures, list(traffic), omissions
+            self._early_outcomes[controller] = failures
+        except Exception as error:
+            self._early_outcomes[controller] = decisive(error)
         self._early_run_ended[controller].set()
+
+    def _report_early_failure(self, controller: Controller, name: str) -> None:
+        """Add to the case's result how the check `name`, or the set-up of all checks, has failed in the early run."""
+        outcome = self._early_outcomes.get(controller)
+        error = outcome.get(name) if isinstance(outcome, Mapping) else outcome
+        if isinstance(error, Exception) and not isinstance(error, SkippedError):
+            omit("counting a first attempt that failed beside other cases", error)
 
     async def check(self, controller: Controller, name: str) -> None:
         """Raises FailedError when the check `name` has failed, and SkippedError when it could not run."""
@@ -66,9 +74,7 @@ class Observation:
         failures, _, omissions = self._seen[controller]
         for part, error in omissions[name]:
             omit(part, error)
-        early_failure = self._early_failures.get(controller, {}).get(name)
-        if isinstance(early_failure, FailedError):
-            omit("the result of a first run, which failed beside other cases", early_failure)
+        self._report_early_failure(controller, name)
         failure = failures[name]
         if failure is not None:
             if isinstance(failure, FailedError) and not self._only_once:

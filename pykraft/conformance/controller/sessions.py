@@ -29,6 +29,7 @@ from pykraft.conformance.controller.target import Controller
 from pykraft.image.model import ResourceType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData
 from pykraft.protocol.messages.describe_configs_request import DescribeConfigsRequestData, DescribeConfigsResource
 from pykraft.protocol.uuids import random_uuid
 
@@ -63,13 +64,20 @@ def was_fenced(controller: Controller, broker: Broker, since_offset: int = 0) ->
     )
 
 
+def _has_session(response: BrokerHeartbeatResponseData) -> bool:
+    """Return whether a heartbeat has left its broker unfenced. Otherwise there is no expiry to check."""
+    if response.is_fenced and not response.should_shut_down:
+        omit("the expiry of a session", SkippedError("the broker's last heartbeat left it fenced"))
+    return not response.is_fenced
+
+
 async def _restarts(controller: Controller, broker: Broker, session: float, **last_heartbeat: Any) -> None:
     """Register another incarnation of a broker, retrying until the session of its last heartbeat has expired."""
     await trio.sleep(session / 7)
     sent_s = trio.current_time()
     response = await broker.heartbeat(**last_heartbeat)
     expect(response, error_code=ErrorCode.NONE)
-    if response.is_fenced:
+    if not _has_session(response):
         return
     responded_s, field = trio.current_time(), "registration of a new incarnation"
     incarnation = random_uuid(controller.random)
@@ -114,7 +122,7 @@ async def expect_expiry(
 async def _stops(controller: Controller, broker: Broker, session: float, **last_heartbeat: Any) -> None:
     """Send a last heartbeat, and wait until the broker is fenced."""
     sent_s = trio.current_time()
-    if not (await broker.heartbeat(**last_heartbeat)).is_fenced:
+    if _has_session(await broker.heartbeat(**last_heartbeat)):
         await expect_expiry(controller, broker, session, sent_s)
 
 
@@ -128,7 +136,7 @@ async def _only_fetches(controller: Controller, broker: Broker, session: float) 
 
     await broker.heartbeat(want_fence=True)
     sent_s = trio.current_time()
-    if not (await broker.heartbeat()).is_fenced:
+    if _has_session(await broker.heartbeat()):
         await expect_expiry(controller, broker, session, sent_s, fetch_as_broker)
 
 
