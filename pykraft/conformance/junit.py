@@ -65,7 +65,8 @@ def _add_outcome(case: ET.Element, result: Result, cause: str | None) -> None:
         case Verdict.WARN:
             ET.SubElement(case, "system-out").text = clean(f"warning:\n{comparison}")
         case Verdict.PASS:
-            pass
+            if result.reason:
+                ET.SubElement(case, "system-out").text = clean(result.reason)
 
 
 def clean(value: str | None) -> str:

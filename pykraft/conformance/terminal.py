@@ -200,8 +200,10 @@ def _groups(report: Report, *, verbose: bool) -> Iterator[Line]:
         results = list(found)
         seconds = sum(each.seconds for each in results)
         yield [(f"{f'{group} {report.groups[group]}':<48}", ""), (f"{seconds:6.1f} s  ", "quiet"), *_counts(results)]
-        if verbose:
-            yield from (_brief(each) for each in results if each.verdict not in _IN_FULL)
+        for result in results:
+            is_partial_pass = result.verdict is Verdict.PASS and result.reason is not None
+            if is_partial_pass or (verbose and result.verdict not in _IN_FULL):
+                yield _brief(result)
 
 
 def _failures(report: Report, again: Callable[[str], str], *, verbose: bool) -> Iterator[Line]:
@@ -256,7 +258,7 @@ def _counts(results: Sequence[Result]) -> Line:
 
 
 def _brief(result: Result) -> Line:
-    """Return one line for a case that needs no attention."""
+    """Return one line for a case that is not shown in full."""
     word, tone = _SHOWN[result.verdict]
     why = f" ({reason(result)})" if result.reason else ""
     return [(f"  {result.id:<9} ", ""), (word.removesuffix("s"), tone), (f": {result.title}{why}", "")]

@@ -12,6 +12,7 @@ from pykraft.conformance.abilities import ABILITIES, abilities
 from pykraft.conformance.case import FailedError, Level, expect, expect_errors, one_of, require
 from pykraft.conformance.catalog import all_groups
 from pykraft.conformance.causes import advice, causes, missing_apis
+from pykraft.conformance.junit import junit_xml
 from pykraft.conformance.report import Verdict, differences, load, result
 from pykraft.conformance.rows import plain
 from pykraft.conformance.terminal import details, report_lines
@@ -99,6 +100,17 @@ def test_causes_with_the_same_cases_are_printed_together():
     assert lines.count("  C-ENV-01") == 1
     assert lines[lines.index("  C-ENV-01") - 1] == "Envelope is missing, Vote is missing"
     assert lines[-1].startswith("1 case: 1 skipped")
+
+
+def test_a_pass_without_a_part_says_so_in_the_terminal_and_in_junit():
+    reason = "ran without further partitions"
+    results = [result(CASES["C-ENV-01"], Verdict.PASS, reason=reason), result(CASES["C-ENV-02"], Verdict.PASS)]
+    stored = load(Path(__file__).parents[1] / "data/released/9c3c5b1/report.json")
+    report = msgspec.structs.replace(stored, groups={"C-ENV": "Envelope"}, cases=results, causes=[])
+    printed = "".join(text for line in report_lines(report, str) for text, _ in line)
+    assert reason in printed
+    assert "C-ENV-02" not in printed
+    assert re.findall("<system-out>(.*)</system-out>", junit_xml(report).decode()) == [reason]
 
 
 def test_one_wrong_error_is_one_cause_and_each_missing_validation_its_own():
