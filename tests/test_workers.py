@@ -10,7 +10,7 @@ SMALL = Machine(2, 8 * GIB)
 
 @pytest.mark.parametrize(
     ("cores", "memory_gib", "expected"),
-    [(2, 7, (3, 2)), (2, 64, (3, 2)), (8, 32, (9, 5)), (8, 4, (4, 1)), (1, 0.5, (1, 1)), (64, 256, (16, 16))],
+    [(2, 7, (4, 2)), (2, 64, (4, 3)), (8, 32, (16, 8)), (8, 4, (4, 1)), (1, 0.5, (1, 1)), (64, 256, (16, 16))],
 )
 def test_the_scarcer_of_cores_and_memory_decides(cores, memory_gib, expected):
     assert workers(Machine(cores, int(memory_gib * GIB))) == expected

@@ -21,10 +21,10 @@ class Machine(NamedTuple):
 
 def workers(machine):
     """Return the number of processes for the tests without a JVM, and for those with one."""
-    # Many tests wait for a timeout, so one more than the cores run at a time.
-    without_jvm = min(machine.cores + 1, machine.memory_bytes // WORKER_BYTES, WORKERS_MAX)
-    # A cluster of JVMs needs two cores while it starts. It then mostly waits, so two cores are enough for two.
-    with_jvm = min(machine.cores // 2 + 1, math.ceil(machine.memory_bytes / JVM_WORKER_BYTES), WORKERS_MAX)
+    # Many tests wait for a timeout, so two share a core.
+    without_jvm = min(machine.cores * 2, machine.memory_bytes // WORKER_BYTES, WORKERS_MAX)
+    # A cluster of JVMs needs two cores while it starts. It then mostly waits, so two cores are enough for three.
+    with_jvm = min(machine.cores * 3 // 2, math.ceil(machine.memory_bytes / JVM_WORKER_BYTES), WORKERS_MAX)
     return max(without_jvm, 1), with_jvm
 
 
