@@ -18,6 +18,8 @@ from pykraft.protocol.api import ApiKey, request_class
 from pykraft.protocol.errors import ErrorCode
 
 K = ApiKey
+_BURSTS: Final = 5
+"""A busy proxy may pass on a response before it reads the next request, so one burst can miss its fault."""
 _IN_FLIGHT: Final = 5
 """Java's default."""
 _USUAL_BATCH_BYTES_MAX: Final = 1_000_000
@@ -81,6 +83,11 @@ def responses_keep_their_order(t: Trial) -> None:
 
 def writes_keep_their_order(t: Trial) -> None:
     t.create_topic()
+    for _ in range(_BURSTS):
+        _write_in_a_burst(t)
+
+
+def _write_in_a_burst(t: Trial) -> None:
     with t.connection.in_one_write():
         t.send(K.METADATA)
         sent = [t.send_record(b"%d" % number) for number in range(_IN_FLIGHT)]

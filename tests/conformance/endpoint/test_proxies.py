@@ -119,6 +119,14 @@ def test_pykraft_passes_each_case_of_the_connection(run_with):
     assert (code, {case.verdict for case in report.cases}) == (0, {"pass"})
 
 
+def test_a_fault_that_the_first_burst_of_writes_misses_is_found(run_with):
+    def is_in_a_later_burst(call):
+        return call.link.answered.count(K.PRODUCE) >= 5 and is_behind(K.PRODUCE)(call)
+
+    code, _ = run_with(closes(K.PRODUCE, is_in_a_later_burst), *SHORT, "--case", "E-NET-00004")
+    assert code == 1
+
+
 @pytest.mark.parametrize("name", FAULTS)
 def test_a_fault_is_one_cause(run_with, monkeypatch, name):
     fault, selected, denied = FAULTS[name]
