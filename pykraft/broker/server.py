@@ -135,8 +135,9 @@ def start_servers(loop: BackgroundLoop, brokers: Sequence[BrokerServer]) -> None
     """Return when the brokers listen. Raises SimulatedBrokerError if one cannot."""
     try:
         loop.start(*(broker.serve_in_group for broker in brokers))
-    except* RuntimeError as errors:  # A task has ended before it reported its start.
+    except ExceptionGroup as errors:  # After `except*`, Python 3.11.2 would wrap the new error in a group.
+        ended_before_start = all(isinstance(cause, RuntimeError) for cause in root_causes(errors))
         failed = next((each.state for each in brokers if each.state.failure), None)
-        if failed is None:
+        if failed is None or not ended_before_start:
             raise
         raise SimulatedBrokerError(f"{failed.failure} (listening on {failed.host}:{failed.port})") from errors
