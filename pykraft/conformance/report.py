@@ -61,7 +61,7 @@ class Exchange(msgspec.Struct, omit_defaults=True):
     t: float
     connection: int
     to: str
-    hex: Annotated[str, msgspec.Meta(pattern=r"^(?:[0-9a-fA-F]{2})*+\Z")]
+    hex: Annotated[str, msgspec.Meta(pattern=r"^(?>[0-9a-fA-F]{2})*+\Z")]
     api: str = ""
     version: int = -1
 

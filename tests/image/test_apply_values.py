@@ -232,3 +232,12 @@ def test_a_run_of_partitions_may_alternate_between_topics() -> None:
     values = [TOPIC, encode_record(TopicRecord(name="u", topic_id=other), 0)]
     values += [encode_record(record, 1) for record in records]
     assert contents(short_cut(values)) == contents(long_way(values))
+
+
+def test_a_run_of_partitions_ends_at_a_record_of_the_same_size_and_another_shape() -> None:
+    shapes = [([1, 2], [1, 2]), ([1, 2], [1, 2]), ([1, 2, 3], [1])]
+    values = [TOPIC] + [
+        encode_record(PartitionRecord(partition_id=index, topic_id=TOPIC_ID, replicas=replicas, isr=isr, leader=1), 0)
+        for index, (replicas, isr) in enumerate(shapes)
+    ]
+    assert contents(short_cut(values)) == contents(long_way(values))

@@ -411,3 +411,15 @@ def test_without_runs_there_is_no_trace_of_them() -> None:
         environment = {**os.environ, "PYKRAFT_CODEC_RUNS": value}
         done = subprocess.run(command, env=environment, capture_output=True, text=True, check=True)
         assert done.stdout.strip() == expected
+
+
+def test_runs_of_changing_shapes_need_no_careful_decoder(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(careful, "FIELDS_MAX", 0)
+    partitions = [
+        MetadataResponsePartition(
+            partition_index=index, replica_nodes=[1, 2, 3], isr_nodes=[1, 2, 3] if index % 5 else [1, 2]
+        )
+        for index in range(1000)
+    ]
+    response = MetadataResponseData(topics=[MetadataResponseTopic(name="t", partitions=partitions)])
+    assert MetadataResponseData.decode(response.encode(METADATA), METADATA) == response

@@ -16,7 +16,7 @@ _START: Final = re.compile(
     rf"|(?P<payload>payload:(?=\s*(?:\\?\{{|$|Error))|{BARE_RECORD})"
     r"|(?P<snapshot>Snapshot end offset:|KRaft bootstrap snapshot)"
 )
-_START_OR_STRING: Final = re.compile(rf'{_START.pattern}|"(?:[^"\\]|\\.)*+"?')
+_START_OR_STRING: Final = re.compile(rf'{_START.pattern}|"(?>[^"\\]|\\.)*+"?')
 _QUOTE: Final = re.compile(r"[\s>]*")
 _CONTENT_BEGUN: Final = re.compile(r"\{|controlType:|payload:\s*Error")
 
