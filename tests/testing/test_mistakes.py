@@ -5,6 +5,8 @@ import re
 import subprocess
 import sys
 import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import trio
@@ -175,9 +177,16 @@ def test_advance_names_a_stopped_broker_once(m):
 def test_advance_waits_for_a_broker_that_another_thread_starts(m, monkeypatch):
     monkeypatch.setattr(local_cluster, "STOPPED_BROKER_TIMEOUT_S", 0)
     m.broker(1).stop()
-    (timer := threading.Timer(0.5, m.broker(1).start)).start()
-    m.advance("quorum")
-    timer.join()
+
+    def start_later():
+        time.sleep(0.5)
+        m.broker(1).start()
+
+    # A pool's thread outlives its task. Otherwise `advance` could see a thread's end before the broker's start.
+    with ThreadPoolExecutor() as pool:
+        started = pool.submit(start_later)
+        m.advance("quorum")
+    started.result()
     assert m.controller.is_running
 
 
