@@ -16,7 +16,7 @@ _NOT_IN_XML: Final = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U00
 
 
 def junit_xml(report: Report) -> bytes:
-    """Return a `testsuite` for each group with a `testcase` for each case. Warnings go to `system-out`."""
+    """Return a `testsuite` for each group with a `testcase` for each case. Warnings and notes go to `system-out`."""
     root = ET.Element("testsuites", {"name": f"pykraft conformance {report.target.kind}", **_totals(report.cases)})
     causes = {id_: cause.title for cause in reversed(report.causes) if len(cause.cases) > 1 for id_ in cause.cases}
     for group, results in groupby(report.cases, key=lambda each: each.group):
