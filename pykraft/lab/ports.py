@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import random
 import socket
+from collections import defaultdict, deque
+from contextlib import suppress
 
 from pykraft.lab.errors import LabError
 
@@ -11,15 +14,53 @@ HOST = "127.0.0.1"
 # Below Linux's ephemeral range, so that no outgoing connection takes the port of a broker that is restarting.
 PORTS = range(20_000, 32_000)
 PORT_TRIES_MAX = 200
+_BLOCK_SIZE = 50
+_RESERVED_BLOCKS_MAX = 4
+"""A process frees its older blocks, so that long test runs leave ports for each other."""
+
+
+class _ReservedPorts:
+    """Keeps other processes from handing out this one's latest ports, which a starting node has not bound yet.
+
+    A process reserves a block of ports by binding the first one for UDP, and hands out the others.
+    """
+
+    def __init__(self) -> None:
+        self._descriptors = deque[int]()
+        self._unused: list[int] = []
+
+    def take(self) -> int:
+        while True:
+            with suppress(IndexError):
+                return self._unused.pop()
+            first = self._reserve_block()
+            others = range(first + 1, first + _BLOCK_SIZE)
+            self._unused.extend(random.SystemRandom().sample(others, len(others)))
+
+    def _reserve_block(self) -> int:
+        """Return the first port of a block. If none can be reserved, it is shared with another process."""
+        blocks = list(PORTS[::_BLOCK_SIZE])
+        random.SystemRandom().shuffle(blocks)
+        blocks.sort(key=lambda first: len(_given_ports.intersection(range(first, first + _BLOCK_SIZE))))
+        for first in blocks:
+            with suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as reservation:
+                reservation.bind((HOST, first))
+                self._descriptors.append(reservation.detach())
+                if len(self._descriptors) > _RESERVED_BLOCKS_MAX:
+                    socket.close(self._descriptors.popleft())
+                return first
+        return blocks[0]
+
 
 _given_ports: set[int] = set()
+_reserved_by_pid = defaultdict[int, _ReservedPorts](_ReservedPorts)
+"""A forked child reserves blocks of its own."""
 
 
 def free_port() -> int:
     """Return an unused port that this process has not handed out before. Raises LabError if none is found."""
-    draw = random.SystemRandom()
     for _ in range(PORT_TRIES_MAX):
-        port = draw.choice(PORTS)
+        port = _reserved_by_pid[os.getpid()].take()
         if port in _given_ports:
             continue
         with socket.socket() as probe:
