@@ -23,6 +23,7 @@ class _ReservedPorts:
     """Keeps other processes from handing out this one's latest ports, which a starting node has not bound yet.
 
     A process reserves a block of ports by binding the first one for UDP, and hands out the others.
+    A `HeldPort` would not do, since nothing can close it at the moment when a JVM binds the port.
     """
 
     def __init__(self) -> None:
