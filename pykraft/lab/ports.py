@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import random
 import socket
+import threading
 from collections import defaultdict, deque
 from contextlib import suppress
 
@@ -23,20 +24,21 @@ class _ReservedPorts:
     """Keeps other processes from handing out this one's latest ports, which a starting node has not bound yet.
 
     A process reserves a block of ports by binding the first one for UDP, and hands out the others.
-    A `HeldPort` would not do, since nothing can close it at the moment when a JVM binds the port.
+    A `HeldPort` would not do, since it holds nothing on macOS, and the probe of `free_port` would not notice it.
     """
 
     def __init__(self) -> None:
         self._descriptors = deque[int]()
         self._unused: list[int] = []
+        self._lock = threading.Lock()
 
     def take(self) -> int:
-        while True:
-            with suppress(IndexError):
-                return self._unused.pop()
-            first = self._reserve_block()
-            others = range(first + 1, first + _BLOCK_SIZE)
-            self._unused.extend(random.SystemRandom().sample(others, len(others)))
+        with self._lock:
+            if not self._unused:
+                first = self._reserve_block()
+                others = range(first + 1, first + _BLOCK_SIZE)
+                self._unused = random.SystemRandom().sample(others, len(others))
+            return self._unused.pop()
 
     def _reserve_block(self) -> int:
         """Return the first port of a block. If none can be reserved, it is shared with another process."""

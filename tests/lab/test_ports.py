@@ -3,10 +3,17 @@
 import socket
 import subprocess
 import sys
+import time
+from collections import defaultdict
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager
+from types import SimpleNamespace
 
 import pytest
 
-from pykraft.lab.ports import HOST, free_port
+from pykraft.lab import ports
+from pykraft.lab.errors import LabError
+from pykraft.lab.ports import HOST, PORTS, free_port
 
 FORKED_WORKERS = """
 import multiprocessing
@@ -36,8 +43,8 @@ print(*(free_port() for _ in range(3000)))
 @pytest.mark.integration
 @pytest.mark.parametrize("script", [FORKED_WORKERS, LONG_RUN], ids=["forked workers", "long run with few descriptors"])
 def test_no_port_is_handed_out_twice(script):
-    ports = subprocess.check_output([sys.executable, "-c", script], text=True).split()
-    assert len(set(ports)) == 3000
+    taken = subprocess.check_output([sys.executable, "-c", script], text=True).split()
+    assert len(set(taken)) == 3000
 
 
 def test_a_port_is_also_free_for_udp_as_a_kdc_needs():
@@ -49,3 +56,52 @@ def test_a_port_is_also_free_for_udp_as_a_kdc_needs():
             except OSError:
                 failures += 1
     assert failures < 5, "other programs of this machine may hold a few"
+
+
+@pytest.fixture
+def udp_ports(monkeypatch):
+    """Give a new process an imitated machine, on which every TCP port is free, and return the bound UDP ports."""
+    bound = set()
+
+    class Socket(AbstractContextManager):
+        def __init__(self, **options):
+            self.type = options.get("type")
+
+        def __exit__(self, *error): ...
+
+        def setsockopt(self, *option): ...
+
+        def bind(self, address):
+            self.port = address[1]
+            if self.type == socket.SOCK_DGRAM:
+                if self.port in bound:
+                    raise OSError("in use")
+                bound.add(self.port)
+                time.sleep(0.002)  # Other threads run during a system call.
+
+        def detach(self):
+            return self.port
+
+    monkeypatch.setattr(ports, "socket", SimpleNamespace(**vars(socket) | {"socket": Socket, "close": bound.remove}))
+    monkeypatch.setattr(ports, "_given_ports", set())
+    monkeypatch.setattr(ports, "_reserved_by_pid", defaultdict(ports._ReservedPorts))
+    return bound
+
+
+@pytest.mark.parametrize("threads", [1, 12])
+def test_the_latest_ports_stay_reserved(udp_ports, threads):
+    for _ in range(300):
+        free_port()
+    with ThreadPoolExecutor(threads) as pool:
+        latest = list(pool.map(lambda _: free_port(), range(120)))
+    assert {port - port % 50 for port in latest} <= udp_ports
+
+
+@pytest.mark.parametrize("reserved_by_others", [(), PORTS], ids=["alone", "all blocks reserved"])
+def test_every_port_is_handed_out_once_before_the_error(udp_ports, monkeypatch, reserved_by_others):
+    monkeypatch.setattr(ports, "PORTS", PORTS[:2000])
+    udp_ports.update(reserved_by_others)
+    usable = [port for port in ports.PORTS if port % 50]
+    assert sorted(free_port() for _ in usable) == usable
+    with pytest.raises(LabError, match="no free port"):
+        free_port()
