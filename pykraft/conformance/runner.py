@@ -27,7 +27,7 @@ from pykraft.conformance.case import (
     decisive,
 )
 from pykraft.conformance.known import KnownFailures
-from pykraft.conformance.report import Result, Verdict, applicable, exchanges, result
+from pykraft.conformance.report import Result, Verdict, applicable, exchanges, outcome, result
 from pykraft.conformance.rows import plain
 from pykraft.conformance.wire import Sent
 from pykraft.controller.releases import Release
@@ -155,6 +155,9 @@ class Watcher:
     def exited(self, note: str) -> None:
         """Report that the target's process has ended by itself."""
 
+    def discarded(self, note: str) -> None:
+        """Report a failure that does not count, because the case was disturbed and has not failed in the end."""
+
 
 async def run(
     groups: Iterable[Group[T]],
@@ -216,7 +219,7 @@ async def _run_groups(
                 cause = unreachable if reason == NO_CONNECTION else None
                 found.append(result(case, Verdict.SKIP, reason=reason, cause=cause))
                 continue
-            found.append(await _run_with_retries(case, target, attempts, strict=selection.strict))
+            found.append(await _run_with_retries(case, target, watcher, attempts, strict=selection.strict))
             if found[-1].reason == NO_CONNECTION:
                 found[-1].cause = unreachable = f"{UNREACHABLE} since {_last_cases([*results, *found])}"
             else:  # No list excuses the loss of the target, which keeps all later cases from running.
@@ -243,20 +246,31 @@ def _last_cases(results: Sequence[Result]) -> str:
     return results[-1].id + (f"; the case before was {ran[-1]}" if ran else "")
 
 
-async def _run_with_retries(case: Case[T], target: T, attempts: int, *, strict: bool) -> Result:
+async def _run_with_retries(case: Case[T], target: T, watcher: Watcher, attempts: int, *, strict: bool) -> Result:
     try:
         target.require_apis(case)
     except SkippedError as skipped:
         verdict, fields = _judged(skipped)
         return result(case, verdict, **fields)
-    for _ in range(attempts):
+    notes = []
+    for attempt in range(1, attempts + 1):
         epoch = target.leader_epoch
         async with _stalls() as stalls:
             found = await _run(case, target)
-        is_deposed = target.leader_epoch != epoch and Option.DISRUPTIVE not in case.options
-        is_disturbed = stalls or is_deposed or found.seconds > target.session_s
-        if found.verdict in (Verdict.PASS, Verdict.SKIP) or not is_disturbed:
+        if found.verdict in (Verdict.PASS, Verdict.SKIP) or attempt == attempts:
             break
+        if target.leader_epoch != epoch and Option.DISRUPTIVE not in case.options:
+            disturbance = "the leader changed"
+        elif stalls:
+            disturbance = "the machine stalled the suite"
+        elif found.seconds > target.session_s:
+            disturbance = "it took longer than --session-timeout"
+        else:
+            break
+        notes.append(f"{case.id} ran again because {disturbance}. This failure does not count: {outcome(found)}")
+    if found.verdict is not Verdict.FAIL:
+        for note in notes:
+            watcher.discarded(note)
     if found.verdict is Verdict.FAIL and case.level is Level.SHOULD and not strict and found.reason != NO_CONNECTION:
         found.verdict = Verdict.WARN
     if found.verdict is Verdict.WARN and strict:

@@ -80,6 +80,9 @@ class Progress(Watcher):
     def exited(self, note: str) -> None:
         self.notes.append(note)
 
+    def discarded(self, note: str) -> None:
+        self.notes.append(note)
+
 
 def print_plain(lines: Iterable[Line]) -> None:
     """Print lines to stdout without colour."""

@@ -10,15 +10,17 @@ from pathlib import Path
 from xml.etree import ElementTree as ET
 
 import pytest
+import trio
 
 from pykraft.common.formats import FormatVersionError
 from pykraft.common.user_files import UserFileError
+from pykraft.conformance.case import FailedError, Group, Level
 from pykraft.conformance.matrix import Matrix
 from pykraft.conformance.pages import write_pages
 from pykraft.conformance.report import load
 from pykraft.conformance.runner import Selection
 from pykraft.conformance.suite import Output, run_suite
-from tests.conformance.made_up import GROUP, MARKUP, Nothing
+from tests.conformance.made_up import GROUP, MARKUP, MUTANT, Nothing
 
 SUMMARY = (
     "7 cases: 1 passed, 1 warning, 1 failed, 4 skipped"
@@ -60,6 +62,29 @@ async def test_a_terminal_shows_which_case_runs(tmp_path: Path, monkeypatch: pyt
     monkeypatch.setattr("sys.stderr", terminal)
     await report_to(tmp_path)
     assert "2 of 7: C-MUP-02\x1b[K" in terminal.getvalue()
+
+
+@pytest.mark.parametrize(("failures", "exit_code", "noted"), [(0, 0, 0), (2, 0, 2), (3, 1, 0)])
+@pytest.mark.parametrize("why", ["the leader changed", "the machine stalled", "it took longer"])
+async def test_a_discarded_failure_is_noted(tmp_path, capsys, autojump_clock, why, failures, exit_code, noted):
+    group = Group[Nothing]("C-TMP", "of a test")
+
+    @group.case("C-TMP-01", Level.MUST, "it works", source="", mutant=MUTANT)
+    async def disturbed(target):
+        if why == "the leader changed":
+            target.leader_epoch += 1
+        elif why == "the machine stalled":
+            autojump_clock.jump(1)
+        else:
+            await trio.sleep(target.session_s + 1)
+        target.tested.append("")
+        if len(target.tested) <= failures:
+            raise FailedError("a response", "NOT_CONTROLLER")
+
+    path = tmp_path / "report.json"
+    assert await run_suite([group], Nothing(), Selection(), Output(report=path), []) == exit_code
+    assert ["NOT_CONTROLLER" in note for note in load(path).notes] == [True] * noted
+    assert capsys.readouterr().out.count(f"Note: C-TMP-01 ran again because {why}") == noted
 
 
 async def test_json_is_alone_on_stdout(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
