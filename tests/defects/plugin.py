@@ -3,9 +3,7 @@
 A test that provokes a defect has the mark `defect(PATTERN)`, and fails unless a logged message or traceback matches.
 """
 
-import os
 import re
-from pathlib import Path
 from tempfile import NamedTemporaryFile
 
 import pytest
@@ -18,8 +16,8 @@ class CaughtDefects:
         self._file = NamedTemporaryFile(prefix="caught-defects-", buffering=0)  # noqa: SIM115 - closed with the run
         self._missing_patterns = set()
         environment = pytest.MonkeyPatch()
-        environment.setenv(sitecustomize.VARIABLE, self._file.name)
-        environment.setenv("PYTHONPATH", str(Path(sitecustomize.__file__).parent), prepend=os.pathsep)
+        for name, value in sitecustomize.environment_for(self._file.name).items():
+            environment.setenv(name, value)
         config.add_cleanup(environment.undo)
         config.add_cleanup(self._file.close)
         config.addinivalue_line("markers", "defect(pattern): provokes a defect that pykraft catches and logs")

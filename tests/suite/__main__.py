@@ -19,7 +19,7 @@ from pykraft.lab.errors import LabError
 from tests import results
 from tests.results import FAILED, PASSED, Result
 from tests.suite import class_paths, table
-from tests.suite.runner import Outcome, Setup, run_classes
+from tests.suite.runner import CAUGHT_DEFECT, Outcome, Setup, run_classes
 from tests.suite.table import Row
 
 
@@ -123,7 +123,7 @@ def _report(row: Row, outcome: Outcome, options: argparse.Namespace) -> None:
     _print(f"{row}  {len(outcome.left_out):>8} {outcome.duration_s:>6.0f}")
     for line in _problems(row.name, outcome):
         _print(line)
-    if options.keep:
+    if options.keep and CAUGHT_DEFECT not in outcome.failed:
         table.keep(options.table_name, row)
 
 

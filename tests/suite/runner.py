@@ -18,6 +18,7 @@ import trio
 
 from pykraft.controller.releases import RELEASES
 from pykraft.lab import jars
+from tests.defects.startup import sitecustomize
 from tests.suite.class_paths import HERE
 
 JVM_TIMEOUT_S: Final = 3600
@@ -33,6 +34,9 @@ FOR_KERBEROS: Final = ("--add-opens=java.security.jgss/sun.security.krb5=ALL-UNN
 JUNIT: Final = "org.junit.platform.console.ConsoleLauncher"
 REPEATED_MAX: Final = 10
 """Kafka's own build repeats a failed test once, unless more than so many have failed (its Jenkinsfile)."""
+CAUGHT_DEFECT: Final = "(caught defect)"
+"""Stands for a failed test in each class of the JVM, since a defect does not tell which test has provoked it."""
+DEFECTS_FILE: Final = "caught-defects.txt"
 _METHOD: Final = re.compile(r"^unique-id: .*\[(?:method|test-template):([^]]+)]", re.MULTILINE)
 
 
@@ -73,10 +77,14 @@ async def run_classes(setup: Setup, names: Sequence[str], folder: Path) -> dict[
     """
     outcomes = await _run_once(setup, names, folder)
     methods = sorted({method for outcome in outcomes.values() for method in outcome.methods})
-    if not 0 < len(methods) <= REPEATED_MAX:
-        return outcomes
-    again = await _run_once(setup, methods, folder / "again")
-    return {name: each.repeated(again[each.methods[0]]) if each.methods else each for name, each in outcomes.items()}
+    if 0 < len(methods) <= REPEATED_MAX:
+        again = await _run_once(setup, methods, folder / "again")
+        outcomes |= {name: each.repeated(again[each.methods[0]]) for name, each in outcomes.items() if each.methods}
+    for defects in (folder / DEFECTS_FILE, folder / "again" / DEFECTS_FILE):
+        if await trio.Path(defects).exists():
+            for outcome in outcomes.values():
+                outcome.failed[CAUGHT_DEFECT] = f"pykraft caught a defect of its own during this JVM, see {defects}"
+    return outcomes
 
 
 async def _run_once(setup: Setup, names: Sequence[str], folder: Path) -> dict[str, Outcome]:
@@ -85,6 +93,7 @@ async def _run_once(setup: Setup, names: Sequence[str], folder: Path) -> dict[st
         process = await trio.lowlevel.open_process(
             _command(setup, names, folder),
             cwd=folder,
+            env=os.environ | sitecustomize.environment_for(folder / DEFECTS_FILE),
             stdin=subprocess.DEVNULL,
             stdout=console,
             stderr=subprocess.STDOUT,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 
 import pytest
@@ -40,6 +41,22 @@ def test_a_test_that_passes_the_second_time_is_flaky() -> None:
     assert first.repeated(Outcome(passed=1)) == Outcome(passed=3, flaky={"asks": "expected 1"})
     assert first.repeated(Outcome(passed=1, failed={"asks": "expected 2"})) == first
     assert first.repeated(Outcome(left_out={"asks": ""})) == first
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("run_with_defect", [None, "first", "again"])
+async def test_a_caught_defect_fails_classes_whose_tests_pass(tmp_path, monkeypatch, run_with_defect):
+    def instead_of_java(setup, names, folder):
+        passed = '<testsuite><testcase name="asks()" classname="a.OneTest"/></testsuite>'
+        (folder / "TEST-junit-jupiter.xml").write_text(REPORT if folder.name == "first" else passed)
+        provoke = "from pykraft.server.diagnostics import diagnostic; diagnostic('a gauge', lambda: 1 / 0)()"
+        return [sys.executable, "-c", provoke if folder.name == run_with_defect else ""]
+
+    monkeypatch.setattr(runner, "_command", instead_of_java)
+    monkeypatch.delenv("PYTHONPATH")
+    outcomes = await runner.run_classes(runner.Setup(""), ["a.OneTest", "a.OtherTest"], tmp_path / "first")
+    failed = [runner.CAUGHT_DEFECT] if run_with_defect else []
+    assert [(each.passed, list(each.failed)) for each in outcomes.values()] == [(1, failed)] * 2
 
 
 def test_numbers_are_kept_in_the_row_of_their_class(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -15,6 +15,13 @@ SEPARATOR = "\0"
 PROGRAMMING_ERRORS = (ArithmeticError, AssertionError, AttributeError, LookupError, NameError, TypeError)
 
 
+def environment_for(path):
+    """Return the variables with which a subprocess appends its defects to the file at `path`."""
+    directory = __file__.rpartition(os.sep)[0]  # pathlib would slow down the start of each subprocess.
+    python_path = filter(None, [directory, os.environ.get("PYTHONPATH")])
+    return {VARIABLE: str(path), "PYTHONPATH": os.pathsep.join(python_path)}
+
+
 def defect_behind(exc_info):
     """Return the error whose traceback is being logged, or else the programming error that pykraft is handling."""
     if isinstance(exc_info, BaseException):
