@@ -156,7 +156,7 @@ class Watcher:
         """Report that the target's process has ended by itself."""
 
     def discarded(self, note: str) -> None:
-        """Report a failure that does not count, because the case was disturbed and has not failed in the end."""
+        """Report a failure that does not count, because the case was disturbed and then got another verdict."""
 
 
 async def run(
@@ -252,7 +252,7 @@ async def _run_with_retries(case: Case[T], target: T, watcher: Watcher, attempts
     except SkippedError as skipped:
         verdict, fields = _judged(skipped)
         return result(case, verdict, **fields)
-    notes = []
+    disturbed: list[tuple[Result, str]] = []
     for attempt in range(1, attempts + 1):
         epoch = target.leader_epoch
         async with _stalls() as stalls:
@@ -267,10 +267,10 @@ async def _run_with_retries(case: Case[T], target: T, watcher: Watcher, attempts
             disturbance = "it took longer than --session-timeout"
         else:
             break
-        notes.append(f"{case.id} ran again because {disturbance}. This failure does not count: {outcome(found)}")
-    if found.verdict is not Verdict.FAIL:
-        for note in notes:
-            watcher.discarded(note)
+        disturbed.append((found, disturbance))
+    for earlier, why in disturbed:
+        if earlier.verdict is not found.verdict:
+            watcher.discarded(f"{case.id} ran again because {why}. This failure does not count: {outcome(earlier)}")
     if found.verdict is Verdict.FAIL and case.level is Level.SHOULD and not strict and found.reason != NO_CONNECTION:
         found.verdict = Verdict.WARN
     if found.verdict is Verdict.WARN and strict:

@@ -87,6 +87,18 @@ async def test_a_discarded_failure_is_noted(tmp_path, capsys, autojump_clock, wh
     assert capsys.readouterr().out.count(f"Note: C-TMP-01 ran again because {why}") == noted
 
 
+async def test_an_error_that_repeats_is_not_noted_as_discarded(tmp_path):
+    group, path = Group[Nothing]("C-TMP", "of a test"), tmp_path / "report.json"
+
+    @group.case("C-TMP-01", Level.MUST, "it works", source="", mutant=MUTANT)
+    async def disturbed(target):
+        target.leader_epoch += 1
+        raise ZeroDivisionError
+
+    await run_suite([group], Nothing(), Selection(), Output(report=path), [])
+    assert (load(path).cases[0].verdict, load(path).notes) == ("error", [])
+
+
 async def test_json_is_alone_on_stdout(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     path = await report_to(tmp_path, json=True)
     printed = capsys.readouterr()
