@@ -32,6 +32,7 @@ PLUGIN_FILES = (
     "tests/server/channels.py",
 )
 """The pytest plugins, and the modules that they import."""
+OPERATORS_QUESTIONS = Path("tests/kafka/operators_questions.py")
 LAST_WITH_MOVED_HELPERS = "0.5.0"
 
 
@@ -54,6 +55,8 @@ def assemble(directory, release, package_commit):
     # Up to 0.5.0 the browser's event loop ran until the session ended, and failed each later test that uses asyncio.
     browser_fixtures = directory / "tests/ui/conftest.py"
     browser_fixtures.write_text(browser_fixtures.read_text().replace('scope="session"', 'scope="module"'))
+    if release.version == "0.6.0":  # Its copy asks the same, but fills Kafka's cluster with a race for the coordinator.
+        shutil.copy(ROOT / OPERATORS_QUESTIONS, directory / OPERATORS_QUESTIONS)
 
 
 def count_tests(report):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import closing
 
 import trio
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaException, Producer, TopicPartition
@@ -247,8 +248,9 @@ class Questions:
         return {node.id: (node.port, node.rack) for node in nodes}
 
     def _commit(self) -> None:
-        offsets = ConsumerGroupTopicPartitions("auditors", [TopicPartition("audit", 0, 2)])
-        only(self.admin.alter_consumer_group_offsets([offsets]))
+        """Commit as a consumer, which keeps looking for the coordinator while Kafka creates `__consumer_offsets`."""
+        with closing(Consumer({**self._settings("admin"), "group.id": "auditors"})) as consumer:
+            consumer.commit(offsets=[TopicPartition("audit", 0, 2)], asynchronous=False)
 
     def _group_offsets(self) -> list[tuple[str, int, int]]:
         found = only(self.admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions("auditors")]))
