@@ -32,7 +32,10 @@ PLUGIN_FILES = (
     "tests/server/channels.py",
 )
 """The pytest plugins, and the modules that they import."""
-OPERATORS_QUESTIONS = Path("tests/kafka/operators_questions.py")
+COMMIT_AS_ADMIN = "only(self.admin.alter_consumer_group_offsets([offsets]))"
+COMMIT_AS_CONSUMER = """from contextlib import closing
+        with closing(Consumer({**self._settings("admin"), "group.id": offsets.group_id})) as consumer:
+            consumer.commit(offsets=offsets.topic_partitions, asynchronous=False)"""
 LAST_WITH_MOVED_HELPERS = "0.5.0"
 
 
@@ -55,8 +58,9 @@ def assemble(directory, release, package_commit):
     # Up to 0.5.0 the browser's event loop ran until the session ended, and failed each later test that uses asyncio.
     browser_fixtures = directory / "tests/ui/conftest.py"
     browser_fixtures.write_text(browser_fixtures.read_text().replace('scope="session"', 'scope="module"'))
-    if release.version == "0.6.0":  # Its copy asks the same, but fills Kafka's cluster with a race for the coordinator.
-        shutil.copy(ROOT / OPERATORS_QUESTIONS, directory / OPERATORS_QUESTIONS)
+    # Up to 0.6.0 this set-up times out if Kafka is slow to create __consumer_offsets. The step does not use pykraft.
+    if (questions := directory / "tests/kafka/operators_questions.py").exists():
+        questions.write_text(questions.read_text().replace(COMMIT_AS_ADMIN, COMMIT_AS_CONSUMER))
 
 
 def count_tests(report):
