@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.suite import __main__ as command
 from tests.suite import class_paths, runner, table
 from tests.suite.runner import Outcome
 from tests.suite.table import Row
@@ -68,6 +69,16 @@ def test_numbers_are_kept_in_the_row_of_their_class(tmp_path: Path, monkeypatch:
         table.keep("3.9.1", table.read("3.9.1")["a.OneTest"].after(outcome, with_kafka=with_kafka))
     assert (tmp_path / "classes/3.9.1.txt").read_text() == "# notes\na.OneTest 3 2 2 ci\na.OneTestToo ? ? ?\n"
     assert table.total(table.read("3.9.1").values()) == Row("1 classes", "3", "2", "2")
+
+
+@pytest.mark.parametrize(("failed", "kept"), [("asks", "3 ? 2"), (runner.CAUGHT_DEFECT, "? ? ?")])
+def test_keep_does_not_count_a_caught_defect_as_one_of_kafkas_tests(tmp_path, monkeypatch, failed, kept):
+    monkeypatch.setattr(table, "HERE", tmp_path)
+    monkeypatch.setattr(sys, "argv", ["suite", "--version", "3.9.1", "--keep"])
+    (tmp_path / "classes").mkdir()
+    (tmp_path / "classes/3.9.1.txt").write_text("a.OneTest ? ? ?\n")
+    command._report(Row("a.OneTest"), Outcome(passed=2, failed={failed: ""}), command._options())
+    assert (tmp_path / "classes/3.9.1.txt").read_text() == f"a.OneTest {kept}\n"
 
 
 def test_what_has_not_run_with_kafkas_controller_has_no_sum() -> None:
