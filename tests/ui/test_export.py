@@ -12,6 +12,7 @@ from pykraft.cli.main import main
 from pykraft.ui import export
 from tests.log_tools.samples import CONTROLLER_DATA, DATA
 from tests.ui.conftest import Open
+from tests.ui.slider import slide
 
 
 @pytest.mark.integration
@@ -20,7 +21,7 @@ def test_a_file_can_be_rewound(tmp_path: Path, open_page: Open) -> None:
     assert main(["log", "view", "--export", str(path), str(DATA / "replay/4.4.0")]) == 0
     page = open_page(path.as_uri())
     expect(page.locator("header")).to_contain_text("Change 33 of 33")
-    page.get_by_label("Moment").fill("22")
+    slide(page, 22)
     expect(page.locator(".grid")).to_contain_text("controlled shutdown")
     page.get_by_role("link", name="Offline 1").click()
     expect(page.locator(".grid tbody th")).to_have_text([re.compile("topic-1")])
@@ -43,7 +44,7 @@ def test_it_has_the_latest_steps(
     assert main(["log", "view", "--export", str(path), str(CONTROLLER_DATA)]) == 0
     assert "the latest 5 of 17 changes" in capsys.readouterr().err
     page = open_page(path.as_uri())
-    page.get_by_label("Moment").fill("0")
+    slide(page, 0)
     expect(page.locator("header")).to_contain_text("Change 13 of 17")
     expect(page.locator(".moments a[href]")).to_have_count(5)
 
@@ -72,7 +73,7 @@ def test_a_journal_can_be_attached_to_a_ticket(tmp_path: Path, open_page: Open) 
     expect(page.locator(".exchange dl")).to_contain_text("TOPIC_ALREADY_EXISTS")
     expect(page.locator(".fields").first).to_contain_text("topic-1")
     page.keyboard.press("Home")
-    page.get_by_label("Moment").fill("9")
+    slide(page, 9)
     page.get_by_role("link", name="All").click()
     expect(page.locator(".exchange h2").first).to_have_text("BrokerRegistration v4")
 

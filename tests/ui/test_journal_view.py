@@ -19,6 +19,7 @@ from pykraft.transport import KafkaRequest
 from tests.log_tools.samples import DATA
 from tests.ui.conftest import Open, Serve
 from tests.ui.readable import check_readable
+from tests.ui.slider import slide
 from tools.screenshots import serving
 
 pytestmark = pytest.mark.integration
@@ -41,7 +42,7 @@ def test_errors_are_one_click_away(link: str, open_page: Open) -> None:
 
 def test_a_request_has_its_fields_and_their_bytes(link: str, open_page: Open) -> None:
     page = open_page(link)
-    page.get_by_label("Moment").fill("9")
+    slide(page, 9)
     expect(page.locator(".exchange h2").first).to_have_text("BrokerRegistration v4")
     row = page.locator(".fields tr", has=page.get_by_role("rowheader", name="port", exact=True))
     expect(row.locator("td")).to_have_text(["26970", "69 5a"])
@@ -100,7 +101,7 @@ def test_what_was_said_is_never_markup(tmp_path: Path, serve: Serve, open_page: 
     file.close()
     page = open_page(serve("journal", "view", tmp_path / "journal"))
     for place in range(len(said)):
-        page.get_by_label("Moment").fill(str(place))
+        slide(page, place)
         expect(page.locator("header")).to_contain_text(f"Request {place + 1} of 4")
         assert page.locator("main img, main script").count() == 0
     assert page.title() == str(tmp_path / "journal")

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 import pytest
-from playwright.sync_api import Page, expect
+from playwright.sync_api import expect
 
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.records.partition_record import PartitionRecord
@@ -16,6 +16,7 @@ from pykraft.protocol.records.topic_record import TopicRecord
 from tests.log_tools.samples import CONTROLLER_DATA, DATA, SEGMENT, batches, recorded
 from tests.ui.conftest import Open, Serve
 from tests.ui.readable import check_readable
+from tests.ui.slider import slide
 from tools.screenshots import serving
 
 pytestmark = pytest.mark.integration
@@ -28,10 +29,6 @@ SHUTDOWN_STEP: Final = 22
 def link() -> Iterator[str]:
     with serving("log", "view", DATA / "replay/4.4.0") as link:
         yield link
-
-
-def slide(page: Page, step: int) -> None:
-    page.get_by_label("Moment").fill(str(step))
 
 
 def test_it_opens_on_the_newest_moment(link: str, open_page: Open) -> None:
