@@ -139,9 +139,9 @@ def _last_nonzero(fd: int, position: int, end: int) -> int:
     """Position after the last byte that is not zero, `position` when all are."""
     while end > position:
         start = max(position, end - _PAGE_BYTES)
-        kept = os.pread(fd, end - start, start).rstrip(b"\0")
-        if kept:
-            return start + len(kept)
+        page = os.pread(fd, end - start, start)
+        if page != bytes(len(page)):  # Much faster than stripping a page of zeros.
+            return start + len(page.rstrip(b"\0"))
         end = start
     return position
 
