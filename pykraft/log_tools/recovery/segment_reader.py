@@ -67,7 +67,7 @@ class _Reader:
             self._take(batch)
             on_position(self._position)
         self._file.seek(self._position)
-        has_unread_bytes = any(chunk.strip(b"\0") for chunk in iter(lambda: self._file.read(CHUNK_BYTES), b""))
+        has_unread_bytes = any(chunk != bytes(len(chunk)) for chunk in iter(lambda: self._file.read(CHUNK_BYTES), b""))
         return replace(self._segment(), has_unread_bytes=has_unread_bytes), self._position < self._size
 
     def skim(self, index: BinaryIO) -> Segment | None:
