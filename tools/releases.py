@@ -30,6 +30,7 @@ RELEASES: Final = (
     Release("0.4.0", "a22be249"),
     Release("0.5.0", "41ff6d33"),
     Release("0.6.0", "237abe30"),
+    Release("0.7.0", "46ecef48"),
 )
 """Oldest first."""
 

@@ -376,3 +376,18 @@ def test_a_voter_with_two_listeners(stored):
     assert "SECOND" in run("log", "dump", stored / "voter").output
     with controller(data_directory=stored / "voter") as c:
         c.read(lambda image: assert_is_the_sample_cluster(image, "broker"))
+
+
+@since("0.7.0")
+def test_a_survey_with_a_renamed_segment(stored):
+    (disk,) = read_survey(unpack(stored / "renamed.survey")).disks
+    assert {replica.name: replica.renamed_before for replica in disk.replicas} == {"orders-0": 1, "orders-1": 0}
+
+
+@since("0.7.0")
+def test_a_report_with_the_note_of_a_passed_case(stored):
+    path = stored / "report-note.json.gz"
+    written = json.loads(gzip.decompress(path.read_bytes()))
+    (case,) = written["cases"]
+    assert (written["suite"], case["verdict"], bool(case["reason"])) == ("3", "pass", True)
+    assert includes(json.loads(msgspec.json.encode(report.load(path))), written)

@@ -35,6 +35,7 @@ def listing() -> Listing:
         }
         for name, value in returned.items():
             found |= members(name, value)
+    found.pop("Controller.rules.put_first", None)  # Only pykraft's other packages call it.
     return found | _image() | _example_log()
 
 

@@ -116,6 +116,9 @@ def main() -> None:
             _voter_with_two_listeners()
             with patch("sys.executable", "/opt/pykraft/bin/python"):  # Without that file, the jar starts python3.
                 _must("lab", "launcher", "launcher.jar")
+        if find("pykraft.conformance.case:if_possible") is not None:
+            _report_with_a_note()
+            _survey_with_a_renamed_segment()
         for lock in Path().rglob(".lock"):
             lock.unlink()
 
@@ -258,6 +261,29 @@ def _surveys_with_config() -> None:
         for trust, text in {"own": f"node.id=7\nlog.dirs={disk}", "same-id": "node.id=7", "unconfirmed": ""}.items():
             config.write_text(f"{text}\nlog.retention.ms=5000\n")
             _must("log", "survey", disk, "--config", config, "--to", f"{trust}.survey")
+
+
+def _survey_with_a_renamed_segment() -> None:
+    """Store the survey of a broker that crashed after it had renamed the first segment of orders-0 to delete it."""
+    from pykraft.log.batch import encode_batch
+
+    with TemporaryDirectory() as name, patch("socket.gethostname", return_value="host"):
+        disk = broker_disk(Path("data"), Path(name, "broker"))
+        first = disk / "orders-0" / f"{0:020}.log"
+        first.rename(f"{first}.deleted")
+        first.with_name(f"{1:020}.log").write_bytes(encode_batch([b"y"], base_offset=1, leader_epoch=0, timestamp_ms=2))
+        _must("log", "survey", disk, "--to", "renamed.survey")
+
+
+def _report_with_a_note() -> None:
+    """Store the report of a case that passes without a part of its set-up."""
+    from pykraft.testing import controller
+
+    with controller() as c:
+        c.on("CreateTopics", error="POLICY_VIOLATION", times=None)
+        target = ("--bootstrap-controller", c.address)
+        _must("conformance", "controller", *target, "--case", "C-ENV-01", "--report", "report-note.json")
+    _compress(Path("report-note.json")).unlink()
 
 
 def _voter_with_two_listeners() -> None:
