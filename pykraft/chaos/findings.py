@@ -11,6 +11,7 @@ import msgspec
 from pykraft.chaos.causes import Cause, cause_of
 from pykraft.chaos.evidence import KINDS, PRODUCER_APIS, Evidence, Kind
 from pykraft.chaos.ranges import Ranges
+from pykraft.common.wording import counted, inflected
 
 RANGES_SHOWN_MAX: Final = 4
 TOKENS_SHOWN_MAX: Final = 3
@@ -112,10 +113,9 @@ def _finding(group: Sequence[Evidence], cause: Cause | None, begun_s: float) -> 
             offsets.add(each.start, each.start + each.records)
     runs, partition = [(start, end - 1) for start, end in offsets], f"{first.topic}-{first.partition}"
     shown = _first_few([str(a) if a == b else f"{a} to {b}" for a, b in runs])
-    plural = "" if count == 1 else "s"
-    records = f"{count:,} record{plural} of {partition}"
+    records = f"{counted(count, 'record')} of {partition}"
     words: Mapping[str, str] = {
-        "records": records + (f" (offset{plural} {shown})" if runs else ""),
+        "records": records + (f" ({inflected(count, 'offset')} {shown})" if runs else ""),
         "were": "was" if count == 1 else "were",
         "partition": partition,
     }

@@ -13,6 +13,7 @@ import msgspec
 from pykraft.chaos.checks import Check
 from pykraft.chaos.evidence import KINDS, Kind
 from pykraft.chaos.findings import Finding, context_lines, merged
+from pykraft.common.wording import counted
 
 SHOWN_OF_A_KIND_MAX: Final = 3
 _ABOUT_TOKENS: Final = " (ids in these input records: search your log for them)"
@@ -116,20 +117,20 @@ class ChaosReport(msgspec.Struct, frozen=True, kw_only=True):
 def headline(report: ChaosReport) -> str:
     """Return the verdict in one line."""
     faults = sum(each.took_effect for each in report.faults)
-    run = f"{report.schedule}, {faults} fault{'' if faults == 1 else 's'} in {report.duration_s:.0f} s"
+    run = f"{report.schedule}, {counted(faults, 'fault')} in {report.duration_s:.0f} s"
     if flaws := merged(report.findings):
         records = Counter[Kind]()
         for finding in report.findings:
             records[finding.kind] += finding.records
-        found = ", ".join(_OUTCOMES[kind].format(records=_records(count)) for kind, count in records.items())
-        verdict = f"{len(flaws)} finding{'' if len(flaws) == 1 else 's'}: {found}"
+        found = ", ".join(_OUTCOMES[kind].format(records=counted(count, "record")) for kind, count in records.items())
+        verdict = f"{counted(len(flaws), 'finding')}: {found}"
     elif report.no_verdict:
         verdict = f"No verdict: {report.no_verdict}"
     else:
         passed = sum(each.result == "passed" for each in report.checks)
         verdict = f"No finding: {passed} of {len(report.checks)} kinds checked"
     if abandoned := report.figures.records_abandoned:
-        verdict += f"; {abandoned:,} {'record was' if abandoned == 1 else 'records were'} sent and never stored"
+        verdict += f"; {counted(abandoned, 'record was', 'records were')} sent and never stored"
     return f"{verdict} ({run})"
 
 
@@ -153,27 +154,24 @@ def blind_spots(report: ChaosReport) -> list[str]:
     return [_UNSEEN] if report.checks and report.was_used and report.figures.inputs_found is None else []
 
 
-def _records(count: int) -> str:
-    return "1 record" if count == 1 else f"{count:,} records"
-
-
 def figure_lines(figures: Figures) -> list[str]:
     """Return a sentence each about the producers, the consumers and the input."""
-    batches = "1 batch" if figures.failed_batches == 1 else f"{figures.failed_batches:,} batches"
+    batches = counted(figures.failed_batches, "batch", "batches")
     produced = (
-        f"Producers: {_records(figures.records_acknowledged)} acknowledged, {batches} failed;"
+        f"Producers: {counted(figures.records_acknowledged, 'record')} acknowledged, {batches} failed;"
         f" up to {figures.longest_pause_s:.1f} s between two writes to a partition."
     )
     consumed = (
-        f"Consumers: {_records(figures.records_delivered)} fetched, {figures.records_redelivered:,} of them again;"
+        f"Consumers: {counted(figures.records_delivered, 'record')} fetched,"
+        f" {figures.records_redelivered:,} of them again;"
         f" up to {figures.longest_stall_s:.1f} s without a fetch of waiting records."
     )
     lines = [produced if figures.producers else "No producer.", consumed if figures.consumers else "No consumer."]
     if figures.inputs_found is not None:
         found = f"{figures.inputs_found:,} of them in the output, {figures.inputs_repeated:,} more than once"
-        lines.append(f"Input: {_records(figures.inputs or 0)}, {found}.")
+        lines.append(f"Input: {counted(figures.inputs or 0, 'record')}, {found}.")
     elif figures.inputs is not None:
-        lines.append(f"Input: {_records(figures.inputs)}.")
+        lines.append(f"Input: {counted(figures.inputs, 'record')}.")
     return lines
 
 

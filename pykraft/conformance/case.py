@@ -12,7 +12,8 @@ from typing import Any, Final, Generic, TypeAlias, TypeVar
 
 import trio
 
-from pykraft.conformance.needs import Need, joined, parse_needs
+from pykraft.common.wording import listed
+from pykraft.conformance.needs import Need, parse_needs
 from pykraft.conformance.rows import Comparison, OneOf, compared, matches, path_of, rows_of
 from pykraft.controller.releases import Release
 from pykraft.errors import PykraftError, is_expected, root_causes
@@ -99,7 +100,7 @@ class MissingApiError(SkippedError):
     """The target does not list the APIs, or versions of them, that are named in `missing`."""
 
     def __init__(self, *missing: str) -> None:
-        super().__init__(f"needs {joined(missing)}")
+        super().__init__(f"needs {listed(missing)}")
         self.missing = missing
 
 

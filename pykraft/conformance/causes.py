@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from pykraft.common.wording import and_more
 from pykraft.conformance.report import Cause, CauseKind, Result, Verdict, differences
 
 WRONG: Final = "Wrong behaviour"
@@ -110,6 +111,6 @@ def _symptom(result: Result) -> str | None:
 def _title(result: Result) -> str:
     """Describe the failure of a single case."""
     rows = differences(result)
-    more = f" (and {len(rows) - 1} more)" * (len(rows) > 1)
+    more = f" ({and_more(len(rows) - 1)})" * (len(rows) > 1)
     first_line = str(rows[0] if rows else result.reason).partition("\n")[0]
     return f"{result.id}: {first_line}{more}"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import Final, NamedTuple, Self
 
 from pykraft.client.api_versions import NodeApiVersions
@@ -54,8 +54,3 @@ def parse_needs(text: str) -> tuple[Need, ...]:
 def unmet(needs: Iterable[Need], versions: NodeApiVersions) -> list[str]:
     """Return what a target with these versions lacks."""
     return list(dict.fromkeys(need.lacking(versions) for need in needs if need.version(versions) is None))
-
-
-def joined(names: Sequence[str]) -> str:
-    """Return `a, b and c`."""
-    return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))

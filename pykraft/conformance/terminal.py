@@ -10,6 +10,7 @@ from typing import Any, Final, TextIO, TypeAlias
 
 from pykraft.common import real_time
 from pykraft.common.terminal import one_line, show_status
+from pykraft.common.wording import counted
 from pykraft.conformance.abilities import heading_of, without_combined
 from pykraft.conformance.case import Case, Group, Level
 from pykraft.conformance.causes import MISSING, WARNINGS, WRONG, advice, by_urgency, missing_apis
@@ -246,16 +247,19 @@ def _summary(report: Report) -> Iterator[Line]:
     shown = [f"{why}: {count}" for why, count in reasons.most_common(REASONS_MAX)]
     shown += ["…"] * (len(reasons) > REASONS_MAX)
     why = f" ({'; '.join(shown)})" if shown else ""
-    noun = "case" if len(report.cases) == 1 else "cases"
-    yield [(f"{len(report.cases)} {noun}: ", ""), *_counts(report.cases), (f"{why}   {report.seconds:.0f} s", "")]
+    yield [
+        (f"{counted(len(report.cases), 'case')}: ", ""),
+        *_counts(report.cases),
+        (f"{why}   {report.seconds:.0f} s", ""),
+    ]
 
 
 def _counts(results: Sequence[Result]) -> Line:
     """Return the counts by verdict, such as `16 passed, 1 failed`."""
-    counted = Counter(each.verdict for each in results)
+    verdicts = Counter(each.verdict for each in results)
     parts: list[tuple[str, str]] = []
     for verdict, (word, tone) in _SHOWN.items():
-        if count := counted[verdict]:
+        if count := verdicts[verdict]:
             parts += (", ", ""), (f"{count} {word.removesuffix('s') if count == 1 else word}", tone)
     return parts[1:]
 

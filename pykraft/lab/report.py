@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
+from pykraft.common.wording import some_lines
 from pykraft.lab.clients import Accounts
 from pykraft.lab.quorum import PYKRAFT
 
@@ -104,9 +105,7 @@ class Report:
         lines += ["", "checks"]
         for check in self.checks:
             lines.append(f"  {'ok    ' if check.passed else 'FAILED'}  {check.name}{_colon(check.detail)}")
-            lines += [f"            {problem}" for problem in check.problems[:DETAILS_SHOWN_MAX]]
-            if len(check.problems) > DETAILS_SHOWN_MAX:
-                lines.append(f"            and {len(check.problems) - DETAILS_SHOWN_MAX} more")
+            lines += [f"            {problem}" for problem in some_lines(check.problems, DETAILS_SHOWN_MAX)]
         if self.failure:
             lines += ["", f"FAILED: {self.failure}"]
         lines += ["", "passed" if self.passed else f"NOT passed; logs in {self.folder}"]

@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from pykraft.common.terminal import one_line
+from pykraft.common.wording import counted
 from pykraft.controller.secrets import HIDDEN, is_secret_config
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.fast_forward import PartitionStep
@@ -24,7 +25,6 @@ from pykraft.log_tools.formatting import (
     broker_state,
     changed,
     clock,
-    counted,
     entity_text,
     feature_text,
     mechanism_text,

@@ -12,11 +12,11 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from pykraft.common.wording import counted
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log.errors import LogError
 from pykraft.log.meta_properties import read_meta_properties
 from pykraft.log_tools.errors import NotALogError, RecordError
-from pykraft.log_tools.formatting import counted
 from pykraft.log_tools.points import End, end_of
 from pykraft.log_tools.reader import Progress, StoredLog
 from pykraft.log_tools.text.source import coverage_of

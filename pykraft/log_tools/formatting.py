@@ -1,4 +1,4 @@
-"""Formats the values of a metadata log for people: times, counts, states, configs, quotas and ACLs."""
+"""Formats the values of a metadata log for people: times, states, configs, quotas and ACLs."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from enum import IntEnum
 from functools import lru_cache
 from typing import Final
 
+from pykraft.common.wording import inflected, listed
 from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType
 from pykraft.controller.scram import ScramMechanism
 from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
@@ -49,25 +50,9 @@ def duration(span_ms: int) -> str:
     return f"{max(0, span_ms) // unit_ms} {unit}"
 
 
-def counted(number: int, noun: str) -> str:
-    """Return `1 partition` or `1,200 partitions`."""
-    return f"{number:,} {noun}{'' if number == 1 else 's'}"
-
-
-def listed(ids: Sequence[int]) -> str:
-    """Return `1`, `1 and 2` or `1, 2 and 3`."""
-    *others, last = map(str, ids)
-    return f"{', '.join(others)} and {last}" if others else last
-
-
-def some(names: Sequence[str], most: int) -> str:
-    """Return the first names, and the number of the others."""
-    return ", ".join(names[:most]) + (f" and {len(names) - most:,} more" if len(names) > most else "")
-
-
 def brokers_text(ids: Sequence[int]) -> str:
     """Return `broker 1` or `brokers 1 and 2`."""
-    return f"broker{'' if len(ids) == 1 else 's'} {listed(ids)}"
+    return f"{inflected(len(ids), 'broker')} {listed(ids)}"
 
 
 def broker_state(broker: BrokerRegistration | None) -> str:

@@ -9,12 +9,12 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, TypeAlias
 
+from pykraft.common.wording import inflected, some
 from pykraft.controller.migration_differences import Difference
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ResourceType
 from pykraft.migration import client_entities
-from pykraft.migration.preconditions import some
 from pykraft.migration.propagator import gets_requests
 from pykraft.protocol.uuids import Uuid
 from pykraft.zookeeper import paths
@@ -135,9 +135,7 @@ def wrongly_replayed(image: MetadataImage, since_snapshot: MetadataDelta) -> Ite
 
 def named_topics(names: set[str]) -> str:
     """Return the subject for some topics, such as `topic orders`."""
-    more = f" and {len(names) - TOPICS_NAMED_MAX} more" if len(names) > TOPICS_NAMED_MAX else ""
-    noun = "topics" if len(names) > 1 else "topic"
-    return f"{noun} {', '.join(sorted(names)[:TOPICS_NAMED_MAX])}{more}"
+    return f"{inflected(len(names), 'topic')} {some(sorted(names), TOPICS_NAMED_MAX)}"
 
 
 def _of_brokers(image: MetadataImage, delta: MetadataDelta) -> Iterator[Problem]:

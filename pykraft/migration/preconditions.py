@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
+from pykraft.common.wording import some
 from pykraft.controller.log_lines import LogLine
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import MetadataVersion
@@ -21,8 +22,6 @@ _OLDER_LOG_ADVICE: Final = (
     " /migration"
 )
 
-NAMED_MAX: Final = 10
-"""How many brokers or topics one message names."""
 
 RESTORE_TOPIC_ID: Final = (
     "read the id from the file partition.metadata in a replica's directory, and write it into the topic's znode as"
@@ -252,9 +251,3 @@ def log_lacks_last_claim(
 def _brokers(named: Mapping[int, str]) -> str:
     texts = [f"{id_} ({text})" if text else str(id_) for id_, text in sorted(named.items())]
     return f"broker {some(texts)}"
-
-
-def some(names: Collection[str]) -> str:
-    """Join up to NAMED_MAX names, and count the rest."""
-    listed = ", ".join(list(names)[:NAMED_MAX])
-    return listed if len(names) <= NAMED_MAX else f"{listed} and {len(names) - NAMED_MAX} more"

@@ -6,13 +6,13 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Final
 
+from pykraft.common.wording import some
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig
 from pykraft.config.providers import PROVIDERS, placeholders
 from pykraft.config.values import split_list, trim
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, SYNONYMS
 from pykraft.controller.secrets import HIDDEN
-from pykraft.migration.preconditions import some
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.effective_config import ZOOKEEPER_SESSION_TIMEOUT
 from pykraft.migration_tools.findings import Finding, blocker, warning

@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 import msgspec
 
-from pykraft.migration.preconditions import some
+from pykraft.common.wording import some
 from pykraft.migration_tools.codes import Code
 
 ID_NAMES_MAX: Final = 3

@@ -13,12 +13,13 @@ from typing import Final
 
 import msgspec
 
+from pykraft.common.wording import some
 from pykraft.config.errors import UnknownValueError
 from pykraft.controller.releases import Release
 from pykraft.errors import MissingExtraError
 from pykraft.migration.client_entities import SCRAM_CODES
 from pykraft.migration.passwords import password_encoder
-from pykraft.migration.preconditions import ASSIGN_TOPIC_IDS, RESTORE_TOPIC_ID, some
+from pykraft.migration.preconditions import ASSIGN_TOPIC_IDS, RESTORE_TOPIC_ID
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords, is_password_config
 from pykraft.migration_tools.broker_rights import is_cluster_resource
 from pykraft.migration_tools.codes import Code

@@ -12,12 +12,12 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from typing import Final
 
+from pykraft.common.wording import some
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig, listener_prefix
 from pykraft.config.providers import placeholders
 from pykraft.controller.configs.broker_definitions import applicable_dynamic_configs
 from pykraft.controller.secrets import HIDDEN
-from pykraft.migration.preconditions import some
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.effective_config import EffectiveConfig, LiveSettings
 from pykraft.migration_tools.findings import Finding, blocker, warning
@@ -100,7 +100,7 @@ def _hidden_protocols(brokers: Mapping[str, EffectiveConfig]) -> Iterator[Findin
         yield blocker(
             Code.DYNAMIC_HIDES,
             PROTOCOL_MAP,
-            f"is a dynamic config without {entries}, and replaces the line in {some(list(hidden))}: the broker would"
+            f"is a dynamic config without {entries}, and replaces the line in {some(hidden)}: the broker would"
             " not start in migration mode",
             f"add {entries} to the dynamic config: kafka-configs --alter --entity-type brokers --entity-name ID"
             f" --add-config '{PROTOCOL_MAP}=[…,{entries}]'",

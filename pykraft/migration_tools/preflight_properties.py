@@ -15,6 +15,7 @@ from typing import Final, NamedTuple, TypeVar
 import msgspec
 
 from pykraft.common.address import HostPort
+from pykraft.common.wording import some
 from pykraft.config.errors import ConfigError, UnknownValueError
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, VOTERS, KafkaConfig
 from pykraft.config.listeners import SecurityProtocol
@@ -28,7 +29,7 @@ from pykraft.image.metadata_version import (
     UnknownMetadataVersionError,
     metadata_version_from_text,
 )
-from pykraft.migration.preconditions import contents_without_record, some
+from pykraft.migration.preconditions import contents_without_record
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.controller_settings import BROKER_SESSION_TIMEOUT, BrokerSettings, check_plugins
 from pykraft.migration_tools.effective_config import EffectiveConfig, to_carry_over
@@ -521,7 +522,7 @@ def _inter_broker_listener_of_controller(file: _File) -> Iterator[Finding]:
             Code.INTER_BROKER_LISTENER,
             name,
             f"inter.broker.listener.name is {listener}, which"
-            f" broker {some([str(id_) for id_ in without])} has not registered: the controller could not reach it",
+            f" broker {some(without)} has not registered: the controller could not reach it",
             "set it to the brokers' inter-broker listener",
         )
     here = config.protocol_map[listener].name if listener in config.protocol_map else listener
@@ -673,7 +674,7 @@ def _ids_together(
             yield blocker(
                 Code.ID_CLASH,
                 name,
-                f"{VOTERS} names {some([str(id_) for id_ in clash])}, the id of a broker",
+                f"{VOTERS} names {some(clash)}, the id of a broker",
                 "give the controllers ids that no broker has",
             )
         if name in controllers and name in ids and voters and ids[name] not in voters:
@@ -685,7 +686,7 @@ def _ids_together(
     if brokers and unseen and not has_unknown_id:
         yield warning(
             Code.NO_PROPERTIES,
-            f"broker {some([str(id_) for id_ in unseen])}",
+            f"broker {some(unseen)}",
             "is registered, but its properties were not given",
             "pass its server.properties with --properties; otherwise errors show only when the broker restarts",
         )

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from pykraft.common.wording import some
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.controller.releases import RELEASES, Release
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration.client_entities import SCRAM_CODES, entity_path
-from pykraft.migration.preconditions import some
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import Finding, blocker, warning
 from pykraft.migration_tools.preflight import SurveyedCluster

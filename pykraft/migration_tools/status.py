@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from pykraft.common.wording import some
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER_CHANGE, ResourceType, ZkMigrationState
 from pykraft.migration import preconditions
@@ -311,7 +312,7 @@ def _reassignments(facts: StatusFacts) -> _Result:
     if not (found := reassigning(facts)):
         return _done("no reassignment is in progress")
     return _blocked(
-        f"{preconditions.some(sorted(found))} being reassigned: wait for the reassignment, or cancel it"
+        f"{some(sorted(found))} being reassigned: wait for the reassignment, or cancel it"
         " (kafka-reassign-partitions --cancel)"
     )
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 
+from pykraft.common.wording import some
+
 _noted: dict[str, str] = {}
 
 
@@ -27,6 +29,5 @@ def summary(tests: Iterable[tuple[str, Mapping[str, str]]]) -> list[str]:
             by_problem[problem].setdefault(test, text)
     lines = []
     for problem, texts in sorted(by_problem.items()):
-        first, more = min(texts), f" and {len(texts) - 1} more" if len(texts) > 1 else ""
-        lines.append(f"{problem} in {first}{more}: {texts[first]}")
+        lines.append(f"{problem} in {some(sorted(texts), 1)}: {texts[min(texts)]}")
     return lines

@@ -14,6 +14,7 @@ from msgspec.structs import asdict
 
 from pykraft.chaos.starts import Starts
 from pykraft.common import terminal
+from pykraft.common.wording import some_lines
 from pykraft.journal.parties import Parties
 from pykraft.journal.request import Request, is_at_broker, outcome
 from pykraft.journal.text import one_line
@@ -52,10 +53,12 @@ class _Error(NamedTuple):
 def client_report(requests: Iterable[Request], groups: Sequence[str], *, is_complete: bool) -> str:
     """Return the report on the requests of a journal, which may have dropped some, and on described groups."""
     own = [each for each in requests if is_at_broker(each) and not _is_of_broker(each)]
-    lines = _limited(_errors(own)) or ["No client got an error." if own else "No client has sent a request."]
+    lines = some_lines(_errors(own), LINES_SHOWN_MAX) or [
+        "No client got an error." if own else "No client has sent a request."
+    ]
     if not is_complete:
         lines.append("The journal has dropped earlier requests, which may have had errors too.")
-    lines += _limited([*_late_starts(own), *groups])
+    lines += some_lines([*_late_starts(own), *groups], LINES_SHOWN_MAX)
     if busy := [each for each in own if not is_idle(each)]:
         lines += ["", f"The last of {len(busy)} requests, without idle heartbeats and fetches:"]
         lines += map(one_line, busy[-LINES_SHOWN_MAX:])
@@ -77,11 +80,6 @@ def is_idle(request: Request) -> bool:
 
 def _is_of_broker(request: Request) -> bool:
     return request.is_readable and bool(_OF_BROKERS.fullmatch(request.client_id or ""))
-
-
-def _limited(lines: Sequence[str]) -> list[str]:
-    more = len(lines) - LINES_SHOWN_MAX
-    return [*lines[:LINES_SHOWN_MAX], f"… and {more} more"] if more > 0 else list(lines)
 
 
 def _late_starts(requests: Iterable[Request]) -> Iterator[str]:

@@ -6,7 +6,8 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Final
 
-from pykraft.log_tools.formatting import clock, counted
+from pykraft.common.wording import counted
+from pykraft.log_tools.formatting import clock
 from pykraft.log_tools.keyframes import History
 from pykraft.ui.address import ClusterAddress
 from pykraft.ui.change_index import ChangeIndex, Line

@@ -6,6 +6,7 @@ import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
+from pykraft.common.wording import and_more
 from pykraft.log_tools.formatting import clock
 from pykraft.ui.clients_view import Bar, ClientsView, FindingView, GroupView, PartitionView
 from pykraft.ui.elements import Element, Node, e
@@ -63,7 +64,7 @@ def _findings(view: ClientsView) -> Iterator[Element]:
     if view.findings:
         yield e("ul", *map(item, view.findings[:FINDINGS_MAX]), class_="findings")
     if len(view.findings) > FINDINGS_MAX:
-        yield e("p", f"and {len(view.findings) - FINDINGS_MAX:,} more; --json has all", class_="more")
+        yield e("p", f"{and_more(len(view.findings) - FINDINGS_MAX)}; --json has all", class_="more")
 
 
 def _checks(view: ClientsView) -> Iterator[Element]:
@@ -112,7 +113,7 @@ def _partitions(partitions: Sequence[PartitionView], count: int) -> Iterator[Ele
     else:
         yield e("p", "The cluster has no topic.", class_="quiet")
     if count > len(partitions):
-        yield e("p", f"and {count - len(partitions):,} more, with fewer messages", class_="more")
+        yield e("p", f"{and_more(count - len(partitions))}, with fewer messages", class_="more")
 
 
 def _causes(view: ClientsView) -> set[int | None]:

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
+from pykraft.common.wording import and_more
 from pykraft.log_tools.changes import SUBJECTS, Subject
 from pykraft.log_tools.formatting import clock
 from pykraft.log_tools.playback import Step
@@ -48,4 +49,4 @@ def _subject(subject: Subject, step: Step) -> Iterator[Node]:
     yield e("h3", f"{subject.title} ", e("small", f"{count:,}"))
     yield e("ul", *(e("li", e("bdi", shortened(each.text, TEXT_MAX)), class_=each.tone or None) for each in found))
     if count > len(found):
-        yield e("p", f"and {count - len(found):,} more", class_="more")
+        yield e("p", and_more(count - len(found)), class_="more")

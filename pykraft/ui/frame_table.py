@@ -8,6 +8,7 @@ from itertools import islice
 from typing import Final
 
 from pykraft.broker.storage.record_batch import decode_records, split_batches
+from pykraft.common.wording import and_more, counted
 from pykraft.controller.errors import ApiError
 from pykraft.journal.request import Request, decode_response_to_with_version, is_at_broker
 from pykraft.protocol.errors import ProtocolError, error_name
@@ -74,7 +75,7 @@ def _table(found: FrameFields, frame: bytes, has_records: bool) -> Iterator[Elem
     head = e("thead", e("tr", *(e("th", title, scope="col") for title in ("Field", "Value", "Bytes"))))
     yield e("div", e("table", head, e("tbody", *rows), class_="fields"), class_="wide")
     if len(fields) > ROWS_MAX:
-        yield e("p", f"and {len(fields) - ROWS_MAX:,} more; `pykraft journal show --json` has all", class_="more")
+        yield e("p", f"{and_more(len(fields) - ROWS_MAX)}; `pykraft journal show --json` has all", class_="more")
     if found.problem is not None:
         yield e("p", found.problem, class_="bad")
 
@@ -106,7 +107,7 @@ def _value(name: str, field: FieldBytes) -> str:
     if value is None:
         return "null" if field.end > field.start else ""
     if isinstance(value, list):
-        return f"{len(value):,} element{'' if len(value) == 1 else 's'}"
+        return counted(len(value), "element")
     if isinstance(value, AnyStruct):
         return ""
     if field.kind == "uuid":

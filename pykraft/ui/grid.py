@@ -12,18 +12,14 @@ from functools import cache, lru_cache
 from itertools import islice, product
 from typing import Final, NamedTuple, TypeAlias
 
+from pykraft.common.wording import and_more, counted
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, BrokerRegistration, PartitionRegistration, TopicImage
 from pykraft.log_tools.changes import target_replicas
 from pykraft.log_tools.diagnosis.broker_health import Event
 from pykraft.log_tools.diagnosis.health import HealthTracker
-from pykraft.log_tools.formatting import (
-    TONES,
-    UNFENCED,
-    broker_state,
-    counted,
-)
+from pykraft.log_tools.formatting import TONES, UNFENCED, broker_state
 from pykraft.ui.address import ClusterAddress as Address
 from pykraft.ui.elements import Element, Node, e
 
@@ -321,7 +317,7 @@ def _listed(topic: TopicImage, changed: Collection[int], address: Address) -> El
     titles = ("Partition", "Leader", "Replicas", "In sync", "Under-replicated", "Leader epoch")
     head = e("thead", e("tr", *(e("th", title, scope="col") for title in titles)))
     left = len(order) - len(rows)
-    return e("div", e("table", head, e("tbody", *rows)), e("p", f"and {left:,} more") if left else None)
+    return e("div", e("table", head, e("tbody", *rows)), e("p", and_more(left)) if left else None)
 
 
 def _ids(brokers: Iterable[int]) -> str:

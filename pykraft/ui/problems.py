@@ -6,9 +6,9 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from pykraft.common.wording import and_more, counted
 from pykraft.log_tools.diagnosis.problems import KINDS, PAST, PROBLEM, RISK, Problem
 from pykraft.log_tools.diagnosis.report import Diagnosis
-from pykraft.log_tools.formatting import counted
 from pykraft.ui.address import ClusterAddress
 from pykraft.ui.elements import Element, Node, e, shortened
 
@@ -48,7 +48,7 @@ def diagnosis(found: Diagnosis, address: ClusterAddress) -> Element:
         for problem in found.problems[:PROBLEMS_MAX]
     ]
     if left := len(found.problems) - len(items):
-        items.append(e("li", e("small", *_with_code(f"and {left:,} more; `pykraft log diagnose` prints all"))))
+        items.append(e("li", e("small", *_with_code(f"{and_more(left)}; `pykraft log diagnose` prints all"))))
     return e("div", head, e("ul", *items, aria_label=title, tabindex=0), class_="problems")
 
 

@@ -9,6 +9,7 @@ from typing import Final
 import msgspec
 
 from pykraft.cli.common import CHECK_FAILED, DONE, client_security, command_config_option, in_trio, json_option
+from pykraft.common.wording import some_lines
 from pykraft.conformance.replay import replay_case
 from pykraft.conformance.report import load
 
@@ -41,8 +42,7 @@ async def _replay(options: argparse.Namespace) -> int:
             print(msgspec.json.encode({"request": request, "differences": differences}).decode(), flush=True)
         else:
             outcome = "different response" if differences else "as before"
-            more = [f"and {len(differences) - DIFFERENCES_MAX} more"] if len(differences) > DIFFERENCES_MAX else []
-            print("\n  ".join([f"{request}: {outcome}", *differences[:DIFFERENCES_MAX], *more]), flush=True)
+            print("\n  ".join([f"{request}: {outcome}", *some_lines(differences, DIFFERENCES_MAX)]), flush=True)
 
     await replay_case(load(options.report), options.case, show, options.to, client_security(options))
     return CHECK_FAILED if all_differences else DONE

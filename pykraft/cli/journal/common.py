@@ -16,6 +16,7 @@ import msgspec
 
 from pykraft.cli.common import say
 from pykraft.common.spelling import nearest
+from pykraft.common.wording import some_lines
 from pykraft.journal.file import read_journal
 from pykraft.journal.request import Request
 from pykraft.journal.selection import ANY_ERROR, Selection
@@ -107,10 +108,8 @@ def ignore_option(parser: argparse.ArgumentParser) -> None:
 
 def print_fields(differences: Sequence[str]) -> None:
     """Print the first differing fields of a response, and how many more there are."""
-    for each in differences[:FIELDS_SHOWN_MAX]:
+    for each in some_lines(differences, FIELDS_SHOWN_MAX):
         print(f"  {each}")
-    if len(differences) > FIELDS_SHOWN_MAX:
-        print(f"  and {len(differences) - FIELDS_SHOWN_MAX} more")
 
 
 def shortened(message: object) -> str:

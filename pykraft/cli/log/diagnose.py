@@ -12,10 +12,11 @@ from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, client_security, 
 from pykraft.cli.log.common import is_live, log_argument, opened, skip_unknown_option
 from pykraft.cli.log.points import window_of, window_options
 from pykraft.cli.progress import Bar
+from pykraft.common.wording import counted
 from pykraft.log_tools.diagnosis.problems import KINDS, PAST, PROBLEM, RISK, Problem
 from pykraft.log_tools.diagnosis.quorum import no_leader
 from pykraft.log_tools.diagnosis.report import Diagnosis, diagnose
-from pykraft.log_tools.formatting import clock, counted
+from pykraft.log_tools.formatting import clock
 from pykraft.log_tools.reader import StoredLog
 from pykraft.protocol.messages.describe_quorum_response import PartitionData
 

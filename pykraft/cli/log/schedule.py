@@ -12,8 +12,8 @@ from pykraft.cli.common import DONE, UsageError, json_option, say
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
 from pykraft.cli.log.points import window_options
 from pykraft.cli.progress import Bar
+from pykraft.common.wording import counted
 from pykraft.log_tools import lookup
-from pykraft.log_tools.formatting import counted
 from pykraft.testing.from_log.shape import Shape
 from pykraft.testing.from_log.source import recorded_image
 

@@ -10,7 +10,7 @@ import msgspec
 from pykraft.cli.colour import Painter
 from pykraft.cli.common import DONE, json_option, say
 from pykraft.cli.progress import Bar
-from pykraft.log_tools.formatting import counted
+from pykraft.common.wording import counted
 from pykraft.log_tools.recovery.survey_file import write_survey
 
 

@@ -11,6 +11,7 @@ from typing import Final
 from weakref import WeakSet
 
 from pykraft.client.metadata_log import fetch_request
+from pykraft.common.wording import and_more, listed
 from pykraft.conformance.case import (
     FailedError,
     Group,
@@ -31,7 +32,6 @@ from pykraft.conformance.controller.snapshots import COMPARED_MAX, latest
 from pykraft.conformance.controller.target import Controller, assigned_topic
 from pykraft.conformance.controller.topics import CONFIGS, config_entries, create, topic
 from pykraft.conformance.controller.workload import write_all_kinds
-from pykraft.conformance.needs import joined
 from pykraft.conformance.rows import Comparison
 from pykraft.image.errors import ReplayError
 from pykraft.image.metadata_image import MetadataImage
@@ -93,7 +93,7 @@ async def expect_regular(controller: Controller, *kinds: Irregularity) -> None:
     require(await records_of(controller), "metadata log", "records", "none")
     log, rows = controller.log, []
     for kind in kinds:
-        more = f", and {log.counts[kind] - 1} more" * (log.counts[kind] > 1)
+        more = f", {and_more(log.counts[kind] - 1)}" * (log.counts[kind] > 1)
         actual = log.irregularities.get(kind, kind.regular) + more
         rows.append(Comparison(kind.field, kind.regular, actual, kind in log.irregularities))
     if found := {row.field: row for row in rows if row.differs}:
@@ -101,7 +101,7 @@ async def expect_regular(controller: Controller, *kinds: Irregularity) -> None:
             {field: row.expected for field, row in found.items()},
             {field: row.actual for field, row in found.items()},
             rows=rows,
-            cause=f"the metadata log is irregular: {joined(list(found))}",
+            cause=f"the metadata log is irregular: {listed(found)}",
         )
 
 

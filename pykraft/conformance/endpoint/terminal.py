@@ -6,6 +6,7 @@ import textwrap
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from pykraft.common.wording import counted
 from pykraft.conformance.case import Level
 from pykraft.conformance.endpoint.apis import CONNECTION_GROUP
 from pykraft.conformance.endpoint.results import NOT_IN_THE_SUITE
@@ -35,8 +36,8 @@ def report_lines(report: Report, *, verbose: bool) -> Iterator[Line]:
         for verdict in _SECTIONS
     }
     in_full = list(_SECTIONS) if verbose else [Verdict.FAIL, Verdict.WARN]
-    brokers = _counted(report.options["brokers"], "broker")
-    counts = [_counted(len(found), _SECTIONS[verdict][2]) for verdict, found in causes.items() if found]
+    brokers = counted(report.options["brokers"], "broker")
+    counts = [counted(len(found), _SECTIONS[verdict][2]) for verdict, found in causes.items() if found]
     nothing = "no cause found, see the notes" if report.notes else "no difference"
     outcome = ", ".join(counts) or nothing, "bad" if causes[Verdict.FAIL] else "good"
     target = f"endpoint at {report.target.address}, {brokers}"
@@ -58,14 +59,10 @@ def report_lines(report: Report, *, verbose: bool) -> Iterator[Line]:
     compared = [each.requests for each in report.coverage if each.requests]
     yield []
     yield [
-        (f"{_counted(sum(compared), 'request')} of {_counted(len(compared), 'API')} compared: ", ""),
+        (f"{counted(sum(compared), 'request')} of {counted(len(compared), 'API')} compared: ", ""),
         outcome,
         (f"{' (see -v)' if causes[Verdict.SKIP] and not verbose else ''}   {report.seconds:.0f} s", ""),
     ]
-
-
-def _counted(count: int, noun: str) -> str:
-    return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
 def _heading(result: Result) -> Line:
@@ -120,12 +117,12 @@ def _coverage(report: Report, *, verbose: bool) -> Iterator[Line]:
         yield [(f"{api:<24}{requests:>8}  {compared:<{width}}  {others}".rstrip(), "" if number else "title")]
     for why, names in left_out.items():
         is_brief = why == NOT_IN_THE_SUITE and not verbose
-        listed = f"{_counted(len(names), 'other API')}, which -v lists" if is_brief else ", ".join(names)
+        listed = f"{counted(len(names), 'other API')}, which -v lists" if is_brief else ", ".join(names)
         yield from _labelled("Not compared: ", f"{listed} ({why})")
     of_connection = [case for case in report.cases if case.group == CONNECTION_GROUP]
     if of_connection:
         passed = sum(case.verdict is Verdict.PASS for case in of_connection)
-        yield [(f"The connection: {passed} of {_counted(len(of_connection), 'case')} passed", "")]
+        yield [(f"The connection: {passed} of {counted(len(of_connection), 'case')} passed", "")]
     for case in of_connection:
         if case.verdict is Verdict.SKIP:
             yield from _labelled("Not tested: ", f"{case.id} {case.title} ({case.reason})")

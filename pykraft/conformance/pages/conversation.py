@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from pykraft.common.wording import counted
 from pykraft.conformance.pages.marks import Place, marks
 from pykraft.conformance.report import Result, differences
 from pykraft.conformance.rows import Comparison, rows_of, text
@@ -41,10 +42,10 @@ def conversation(result: Result) -> Iterator[Element]:
     ]
     start = min(unfolded, default=max(0, checked - _CONTEXT_FRAMES) if differences(result) else 0)
     if start:
-        yield _folded(f"{start} earlier frame{'s' * (start > 1)}", frames[:start])
+        yield _folded(counted(start, "earlier frame"), frames[:start])
     yield e("div", *frames[start:checked], class_="frames")
     if after := frames[checked:]:
-        yield _folded(f"{len(after)} frame{'s' * (len(after) > 1)} of the clean-up", after)
+        yield _folded(f"{counted(len(after), 'frame')} of the clean-up", after)
 
 
 def _rows(result: Result) -> list[Comparison]:

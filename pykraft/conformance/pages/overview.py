@@ -6,11 +6,12 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from pykraft.common.wording import and_more, counted
 from pykraft.conformance.abilities import abilities, heading_of, without_combined
 from pykraft.conformance.case import Level
 from pykraft.conformance.causes import advice, by_urgency, causes
 from pykraft.conformance.matrix import Matrix, Row, share
-from pykraft.conformance.pages.verdicts import LOOKS, breakable, command_line, counted, link, look
+from pykraft.conformance.pages.verdicts import LOOKS, breakable, command_line, link, look, tally
 from pykraft.conformance.reference import kinds
 from pykraft.conformance.report import Cause, Report, Result, Verdict, differences, reason
 from pykraft.conformance.terminal import NEXT_MAX, lockouts
@@ -35,7 +36,7 @@ def overview(matrix: Matrix) -> Iterator[Element]:
     rows = [row for found in matrix.groups.values() for row in found]
     subject = " and ".join(kinds(matrix.reports.values())).replace("zk-", "ZooKeeper-mode ")
     heading = e("h1", "Conformance ", e("small", f"of {subject}") if subject else None)
-    yield e("header", heading, e("p", f"{len(rows)} case{'s' * (len(rows) != 1)}", class_="quiet"))
+    yield e("header", heading, e("p", counted(len(rows), "case"), class_="quiet"))
     totals = (_totals(name, report) for name, report in matrix.reports.items())
     findings = (_findings(number, *each) for number, each in enumerate(matrix.reports.items()))
     yield e(
@@ -51,7 +52,7 @@ def _totals(name: str, report: Report) -> Element:
     counts = Counter(map(look, report.cases))
     found = [each for each in LOOKS if counts[each]]
     bar = (e("span", class_=each.name, style=f"flex-grow: {counts[each]}") for each in found)
-    words = (e("span", counted(each, counts[each]), class_=each.name) for each in found)
+    words = (e("span", tally(each, counts[each]), class_=each.name) for each in found)
     return e("div", e("b", name), e("div", *bar, class_="bar"), e("p", *words))
 
 
@@ -78,7 +79,7 @@ def _findings(column: int, name: str, report: Report) -> Element:
         elif items:
             parts += e("h2", title), listed
     about = [f"{sum(each.works is True for each in judged)} of {len(judged)} abilities"] * bool(judged)
-    about += [f"{len(found)} cause{'s' * (len(found) > 1)}"] * bool(found)
+    about += [counted(len(found), "cause")] * bool(found)
     return e("details", e("summary", e("b", name), " ", e("small", ", ".join(about))), *parts, open=not column)
 
 
@@ -86,7 +87,7 @@ def _cause(column: int, cause: Cause, report: Report) -> Element:
     count = len(cause.cases)
     hint = advice(cause, report.command)
     title = e("div", *breakable(shortened(cause.title, OUTCOME_MAX)), hint and f": {hint}")
-    summary = e("summary", e("b", f"{count} case{'s' * (count > 1)}"), title)
+    summary = e("summary", e("b", counted(count, "case")), title)
     return e("li", e("details", summary, e("p", *(link(each, column) for each in cause.cases))))
 
 
@@ -157,7 +158,7 @@ def _why(row: Row, names: Sequence[str]) -> Element | None:
 def _brief(result: Result) -> str:
     """Return the first differing row of a result, or its reason."""
     rows = differences(result)
-    more = f" (and {len(rows) - 1} more)" * (len(rows) > 1)
+    more = f" ({and_more(len(rows) - 1)})" * (len(rows) > 1)
     return shortened(str(rows[0]) if rows else reason(result), OUTCOME_MAX) + more
 
 

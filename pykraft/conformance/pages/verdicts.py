@@ -41,7 +41,7 @@ def look(result: Result) -> Look:
     return BLOCKED if is_blocked(result) else _LOOKS[result.verdict]
 
 
-def counted(shown: Look, count: int) -> str:
+def tally(shown: Look, count: int) -> str:
     """Return `1 warning` or `2 warnings`."""
     return f"{count} {shown.word if count == 1 else _PLURALS.get(shown.name, shown.word)}"
 

@@ -13,8 +13,8 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from pykraft.common.wording import listed
 from pykraft.conformance.catalog import all_groups
-from pykraft.conformance.needs import joined
 from pykraft.conformance.report import Report, ReportError, load
 
 DIRECTORY: Final = Path(__file__).parent
@@ -43,11 +43,11 @@ def comparable(wanted: Sequence[str], reports: Iterable[Report]) -> dict[str, Re
         return {}
     found = kinds(reports)
     if len(found) != 1:
-        about = joined(found) or "no known cases"
+        about = listed(found) or "no known cases"
         raise ReportError(f"--against needs reports of one kind of target, and these are of {about}")
     available = names(found[0])
     if absent := [name for name in wanted if name not in (*available, ALL)]:
-        raise ReportError(f"{absent[0]} has no results for {found[0]}: choose among {joined(available)}")
+        raise ReportError(f"{absent[0]} has no results for {found[0]}: choose among {listed(available)}")
     return {name: load_reference(found[0], name) for name in available if name in wanted or ALL in wanted}
 
 

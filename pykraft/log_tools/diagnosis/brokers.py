@@ -6,12 +6,13 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final
 
+from pykraft.common.wording import counted, some
 from pykraft.image.model import DIRECTORY_LOST, BrokerRegistration, ZkMigrationState
 from pykraft.log_tools.diagnosis.addresses import shared_addresses
 from pykraft.log_tools.diagnosis.broker_health import FLAP_GAP_MS, REPEATS_MIN, TOGETHER_MS, Event, Stop
 from pykraft.log_tools.diagnosis.health import Moment
 from pykraft.log_tools.diagnosis.problems import Explanation, Problem, Repeats, Subject, repeated
-from pykraft.log_tools.formatting import brokers_text, counted, some
+from pykraft.log_tools.formatting import brokers_text
 from pykraft.protocol.uuids import Uuid, uuid_to_text
 
 NAMES_SHOWN_MAX: Final = 10

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import Final
 
+from pykraft.common.wording import counted, listed
 from pykraft.image.model import NO_LEADER, ConfigResource, PartitionRegistration, ResourceType
 from pykraft.log_tools.changes import target_replicas
 from pykraft.log_tools.diagnosis.addresses import shared_addresses
@@ -13,7 +14,7 @@ from pykraft.log_tools.diagnosis.min_isr import MIN_ISR, MinIsr, highest_level
 from pykraft.log_tools.diagnosis.partition_health import Departure, PartitionHealth
 from pykraft.log_tools.diagnosis.problems import Explanation, Mark, Problem, Subject
 from pykraft.log_tools.diagnosis.risks import THROTTLE_RATES, THROTTLED_REPLICAS, allows_unclean_elections
-from pykraft.log_tools.formatting import UNFENCED, broker_state, brokers_text, counted, duration, listed
+from pykraft.log_tools.formatting import UNFENCED, broker_state, brokers_text, duration
 
 _UNCLEAN_ELECTION: Final = "`kafka-leader-election --election-type unclean`"
 _AFTER_A_LOSS: Final = "Check consumers for offset resets, and produce the lost messages again."

@@ -7,7 +7,8 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from pykraft.log_tools.formatting import BAD, DAY_MS, WARN, clock, counted, duration, listed
+from pykraft.common.wording import counted, listed
+from pykraft.log_tools.formatting import BAD, DAY_MS, WARN, clock, duration
 
 PROBLEM: Final = "problem"
 RISK: Final = "risk"

@@ -10,6 +10,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
+from pykraft.common.wording import counted
 from pykraft.image.model import NO_LEADER, LeaderRecoveryState, ResourceType
 from pykraft.image.partition_tallies import PartitionKey
 from pykraft.log.batch import ControlRecordType
@@ -19,7 +20,7 @@ from pykraft.log_tools.diagnosis.min_isr import MIN_ISR
 from pykraft.log_tools.diagnosis.problems import Explanation, Mark, Problem, Repeats, Subject, repeated
 from pykraft.log_tools.diagnosis.quorum_health import QuorumTracker
 from pykraft.log_tools.diagnosis.silences import Silences, quorum_outages
-from pykraft.log_tools.formatting import brokers_text, counted
+from pykraft.log_tools.formatting import brokers_text
 from pykraft.log_tools.points import Window
 from pykraft.log_tools.text.coverage import Coverage
 from pykraft.log_tools.text.excerpt import fields_set_by

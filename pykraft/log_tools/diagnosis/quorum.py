@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from pykraft.common.wording import counted, inflected, listed
 from pykraft.log.errors import LogStateError
 from pykraft.log.meta_properties import MetaProperties, read_meta_properties
 from pykraft.log.quorum_state import read_quorum_state
@@ -14,7 +15,7 @@ from pykraft.log_tools.diagnosis.health import Moment
 from pykraft.log_tools.diagnosis.min_isr import highest_level
 from pykraft.log_tools.diagnosis.problems import Explanation, Mark, Problem, Subject
 from pykraft.log_tools.errors import warn_once
-from pykraft.log_tools.formatting import counted, duration, listed
+from pykraft.log_tools.formatting import duration
 from pykraft.log_tools.points import End, end_of
 from pykraft.log_tools.reader import StoredLog
 from pykraft.protocol.messages.describe_quorum_response import PartitionData, ReplicaState
@@ -81,7 +82,7 @@ def quorum_problems(moment: Moment, view: QuorumView) -> Iterator[Problem]:
             " controller.quorum.fetch.timeout.ms."
         )
         if restarted:
-            cause += f", and controller{'s' if len(restarted) > 1 else ''} {listed(restarted)} restarted in that time"
+            cause += f", and {inflected(len(restarted), 'controller')} {listed(restarted)} restarted in that time"
             repair = "Find what restarts the controllers, such as a liveness probe or a memory limit."
         yield Explanation("election-storm", "had an election storm from {when} on", cause, repair).of(
             Subject(elections.first)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
+from pykraft.common.wording import counted
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER
 from pykraft.log_tools.diagnosis.brokers import broker_problems
@@ -15,7 +16,6 @@ from pykraft.log_tools.diagnosis.proven import proven_outages, proven_problems
 from pykraft.log_tools.diagnosis.quorum import QuorumView, quorum_problems
 from pykraft.log_tools.diagnosis.risks import broker_risks, cluster_risks, open_transaction, topic_risks
 from pykraft.log_tools.diagnosis.silences import Silences, quorum_outages
-from pykraft.log_tools.formatting import counted
 from pykraft.log_tools.history import unknown_topic
 from pykraft.log_tools.playback import Entry, Playback
 from pykraft.log_tools.points import NEVER, Window

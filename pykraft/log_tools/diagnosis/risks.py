@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
+from pykraft.common.wording import inflected, listed
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import FEATURE_NAME
 from pykraft.image.model import ConfigResource, ResourceType, ZkMigrationState
@@ -14,7 +15,7 @@ from pykraft.log_tools.diagnosis.addresses import is_loopback
 from pykraft.log_tools.diagnosis.health import Moment
 from pykraft.log_tools.diagnosis.min_isr import MIN_ISR, highest_level
 from pykraft.log_tools.diagnosis.problems import Explanation, Mark, Problem, Subject
-from pykraft.log_tools.formatting import brokers_text, listed
+from pykraft.log_tools.formatting import brokers_text
 
 THROTTLE_RATES: Final = "leader.replication.throttled.rate", "follower.replication.throttled.rate"
 THROTTLED_REPLICAS: Final = "leader.replication.throttled.replicas", "follower.replication.throttled.replicas"
@@ -72,7 +73,7 @@ def _migration(image: MetadataImage) -> Explanation:
         )
         repair = "Restart every broker with zookeeper.metadata.migration.enable=true."
         if unready:
-            cause = f"the copy waits for controller{'s' if len(unready) > 1 else ''} {listed(unready)} to enable it"
+            cause = f"the copy waits for {inflected(len(unready), 'controller')} {listed(unready)} to enable it"
             repair = "Restart every controller with zookeeper.metadata.migration.enable=true."
     elif old:
         cause = f"{brokers_text(old)} {'are' if len(old) > 1 else 'is'} still in ZooKeeper mode"

@@ -10,12 +10,12 @@ from collections.abc import Iterable, Iterator
 from operator import sub
 from typing import Final, NamedTuple
 
+from pykraft.common.wording import counted
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log.batch import read_header
 from pykraft.log.joined import Joined
 from pykraft.log.no_ops import NO_OP_BATCH_BYTES, NO_OP_VALUE, run_rows
 from pykraft.log_tools.diagnosis.problems import Explanation, Mark, Problem, Subject
-from pykraft.log_tools.formatting import counted
 from pykraft.log_tools.points import Window
 from pykraft.log_tools.reader import LoggedBatch
 

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from pykraft.common import real_time
 from pykraft.common.terminal import one_line
+from pykraft.common.wording import some
 from pykraft.image.model import DIRECTORY_UNASSIGNED
 from pykraft.log.epochs import FILE_NAME as EPOCHS
 from pykraft.log.epochs import read_epochs
@@ -22,7 +23,6 @@ from pykraft.log.meta_properties import FILE_NAME as META_PROPERTIES
 from pykraft.log.meta_properties import MetaProperties
 from pykraft.log.partition_metadata import FILE_NAME as PARTITION_METADATA
 from pykraft.log_tools.errors import warn_once
-from pykraft.log_tools.formatting import some
 from pykraft.log_tools.locate import PARTITION_DIRECTORY, SEARCHED_DIRECTORIES_MAX, TOPIC_ID_LINE
 from pykraft.log_tools.origins import shown_path
 from pykraft.log_tools.reader import Progress

@@ -7,8 +7,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from pykraft.common.user_files import MIB, size_text
+from pykraft.common.wording import counted, listed, some
 from pykraft.controller.partition_change import UNCLEAN_ELECTION_CONFIG
-from pykraft.log_tools.formatting import brokers_text, clock, counted, listed, some
+from pykraft.log_tools.formatting import brokers_text, clock
 from pykraft.log_tools.recovery.commands import Host
 from pykraft.log_tools.recovery.new_log import Recovery
 from pykraft.log_tools.recovery.report import NAMES_SHOWN_MAX, Report, SuspendedConfig

@@ -16,6 +16,7 @@ from typing import Final
 import msgspec
 
 from pykraft.common.address import HostPort
+from pykraft.common.wording import some
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
 from pykraft.log.batch import Batch, ControlRecordType, encode_batches, encode_control_batch
@@ -30,7 +31,6 @@ from pykraft.log.quorum_state import read_quorum_state, write_quorum_state
 from pykraft.log.segment import segment_name
 from pykraft.log_tools.copies import Copy, compare_with_images, log_directory
 from pykraft.log_tools.errors import DamagedLogError, RecordError, warn_once
-from pykraft.log_tools.formatting import some
 from pykraft.log_tools.locate import Checkpoint, base_offset
 from pykraft.log_tools.playback import election_of, voters_of
 from pykraft.log_tools.reader import Place, Progress, StoredLog

@@ -14,6 +14,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from pykraft.common.wording import some
 from pykraft.controller.partition_change import UNCLEAN_ELECTION_CONFIG
 from pykraft.image.detached import detached
 from pykraft.image.metadata_image import MetadataImage
@@ -29,7 +30,7 @@ from pykraft.image.model import (
 from pykraft.image.records import partition_record
 from pykraft.log.epochs import LEADER_EPOCH_MAX
 from pykraft.log_tools.changes import RECOVERY_EPOCH_STEP
-from pykraft.log_tools.formatting import brokers_text, some
+from pykraft.log_tools.formatting import brokers_text
 from pykraft.log_tools.recovery.disk_changes import DiskChanges
 from pykraft.log_tools.recovery.errors import RecoveryError
 from pykraft.log_tools.recovery.later_topics import restoring_records

@@ -14,9 +14,9 @@ from typing import Final, NamedTuple, TypeAlias, TypeVar
 import trio
 
 from pykraft.client.quorum import NodeClient, NodeRequestError, connected_to_leader
+from pykraft.common.wording import some
 from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
 from pykraft.image.model import Acl, ResourceType
-from pykraft.migration.preconditions import some
 from pykraft.migration_tools.behaviour import observation as observed
 from pykraft.migration_tools.behaviour.listener import Listener, connected_to_listener
 from pykraft.migration_tools.behaviour.observation import UNKNOWN_OFFSET, Aspect, EndOffsets, Facts, Observation

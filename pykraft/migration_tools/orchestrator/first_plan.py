@@ -9,9 +9,9 @@ from contextlib import suppress
 from pathlib import PurePath
 from typing import Final
 
+from pykraft.common.wording import some
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import KafkaConfig
-from pykraft.migration.preconditions import some
 from pykraft.migration_tools.orchestrator.cluster_files import brokers_advertising
 from pykraft.migration_tools.orchestrator.controller_files import Quorum
 from pykraft.migration_tools.orchestrator.format_command import (
@@ -139,7 +139,7 @@ def match_brokers(files: Mapping[str, KafkaConfig], facts: SurveyedCluster) -> d
         if names.setdefault(node_id, name) != name:
             raise PlanError(f"{names[node_id]} and {name} are both files of broker {node_id}: give one for each broker")
     if missing := sorted(facts.brokers.keys() - names.keys()):
-        raise PlanError(f"the file of broker {some(list(map(str, missing)))} is missing: add it to --properties")
+        raise PlanError(f"the file of broker {some(missing)} is missing: add it to --properties")
     return dict(sorted(names.items()))
 
 

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from pykraft.client.quorum import NodeRequestError
 from pykraft.common.polling import async_poll
+from pykraft.common.wording import some
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.migration.preconditions import some
 from pykraft.migration_tools.orchestrator import following, rollback_risks
 from pykraft.migration_tools.orchestrator.behaviour_check import advertised_listeners
 from pykraft.migration_tools.orchestrator.broker_views import Brokers, BrokerView, Listeners

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from pykraft.migration.preconditions import some
+from pykraft.common.wording import some
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import finding_id
 from pykraft.migration_tools.orchestrator.following import FENCED
@@ -62,7 +62,7 @@ def unchecked_warnings(state: ClusterState, node: NodeState | None) -> Iterator[
     if node is not None and (partitions := found.outages.get(node.node_id)):
         yield (
             f"not checked: that partitions stay writable when {node} restarts. Broker {listed(found.lags)} does not"
-            f" follow the controller, so {some(list(partitions))} may take no writes until a broker is the controller"
+            f" follow the controller, so {some(partitions)} may take no writes until a broker is the controller"
         )
     elif unproven:
         yield (

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import Final
 
 from pykraft.common.terminal import one_line
-from pykraft.migration.preconditions import some
+from pykraft.common.wording import some
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import finding_id
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
@@ -49,7 +49,7 @@ def health_problems(
         elif node.node_id not in cut_off and (reason := not_registered(state, node)):
             reasons.append(reason)
     if unplanned := sorted(state.registered - {node.node_id for node in state.nodes}):
-        reasons.append(Wait.NOT_IN_PLAN(brokers=some(list(map(str, unplanned)))))
+        reasons.append(Wait.NOT_IN_PLAN(brokers=some(unplanned)))
     if state.zookeeper is not None and state.zookeeper.controller is None:
         reasons.append(Wait.NO_ZOOKEEPER_CONTROLLER())
     if partitions := [name for name, missing in state.under_replicated.items() if set(missing) - {excused}]:
@@ -106,5 +106,5 @@ def _quorum_problems(state: ClusterState, node: NodeState, mode: Mode) -> Iterat
     voters = state.status.voters.keys()
     others = voters - {node.node_id}
     if len(others & state.caught_up) < (len(others) if len(voters) <= SMALL_QUORUM_MAX else len(voters) // 2 + 1):
-        lacking = some(list(map(str, sorted(others - state.caught_up))))
+        lacking = some(sorted(others - state.caught_up))
         yield Wait.NO_MAJORITY(node=node, lacking=lacking)

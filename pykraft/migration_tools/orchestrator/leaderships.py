@@ -14,7 +14,7 @@ import msgspec
 
 from pykraft.client.quorum import NodeRequestError, connected_to_leader
 from pykraft.common.polling import async_poll
-from pykraft.migration.preconditions import some
+from pykraft.common.wording import some
 from pykraft.migration_tools.orchestrator.partitions import Partition, partitions_in_log
 from pykraft.migration_tools.orchestrator.znodes import LastChange
 from pykraft.migration_tools.status_facts import CONTROLLER_TIMEOUT_S, LeadersLog
@@ -82,7 +82,7 @@ async def _restore(read: Read, elect: Callable[[Sequence[Partition]], Awaitable[
         return left
 
     left = await async_poll(attempt, RESTORE_TIMEOUT_S, until=lambda left: not left, interval_s=POLL_INTERVAL_S)
-    return f"{some(list(map(str, left)))} after {RESTORE_TIMEOUT_S:g} s" if left else None
+    return f"{some(left)} after {RESTORE_TIMEOUT_S:g} s" if left else None
 
 
 async def _elect_in_kraft(

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pykraft.migration.preconditions import some
+from pykraft.common.wording import some
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import finding_id
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
@@ -53,7 +53,7 @@ def rollback_refusals(state: ClusterState) -> Iterator[Reason]:
     if state.has_no_controller or (state.is_claimed and has_stopped_voter(state.nodes, state.status)):
         return
     if state.without_backup:
-        yield Wait.NO_BACKUP(brokers=some(list(map(str, state.without_backup))))
+        yield Wait.NO_BACKUP(brokers=some(state.without_backup))
     if (status := state.status) is None:
         return
     for node in state.nodes:
@@ -73,7 +73,7 @@ def rollback_warnings(state: ClusterState) -> Iterator[str]:
     planned = {node.node_id for node in state.nodes}
     if state.status is not None and (unknown := sorted(planned.intersection(state.status.maybe_formatted))):
         yield (
-            f"the metadata log does not tell whether broker {some(list(map(str, unknown)))} got a new disk in KRaft"
+            f"the metadata log does not tell whether broker {some(unknown)} got a new disk in KRaft"
             " mode: it has too little history, or no directory ids. If so, its meta.properties needs version=0 and"
             " broker.id= before the controllers stop"
         )

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from enum import Enum
 from typing import Final, Literal, NamedTuple, Self
 
-from pykraft.migration.preconditions import some
+from pykraft.common.wording import some
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.links import Link
 from pykraft.migration_tools.next_steps import BEFORE_BROKER_RESTART, BEFORE_FAILOVER
@@ -25,7 +25,7 @@ _REPAIR_OR_ROLL_BACK: Final = (
 
 def listed(node_ids: Iterable[int]) -> str:
     """Return the first of these node ids, in order, for a message."""
-    return some([str(node_id) for node_id in sorted(node_ids)])
+    return some(sorted(node_ids))
 
 
 class _Row(NamedTuple):

@@ -7,6 +7,7 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Final
 
+from pykraft.common.wording import some
 from pykraft.config.properties import Properties
 from pykraft.server.container import apache, bitnami
 from pykraft.server.container.variables import CLUSTER_ID, ImageSettings, Variables, is_setting
@@ -43,7 +44,11 @@ def read_environment(environment: Mapping[str, str], file: Mapping[str, str] | N
         image = "apache/kafka"
     settings.properties |= variables.system_properties()
     if variables.unused:
-        log.warning("Read by the rules of %s, these variables have no effect: %s", image, _names(variables.unused))
+        log.warning(
+            "Read by the rules of %s, these variables have no effect: %s",
+            image,
+            some(sorted(variables.unused), NAMES_SHOWN_MAX),
+        )
     return settings
 
 
@@ -60,7 +65,9 @@ def warn_of_unread(environment: Mapping[str, str], written: Mapping[str, str], c
         and not any(f":{name}}}" in text for text in written.values())
     ]
     if unread:
-        log.warning("These variables configure the controller only with --env: %s", _names(unread))
+        log.warning(
+            "These variables configure the controller only with --env: %s", some(sorted(unread), NAMES_SHOWN_MAX)
+        )
 
 
 def _is_for_bitnami(names: Collection[str], *, has_file: bool) -> bool:
@@ -76,8 +83,3 @@ def _mounted(path: Path) -> Properties | None:
         return None
     log.info("Reading the mounted configuration %s.", path)
     return Properties.read(path)
-
-
-def _names(names: Collection[str]) -> str:
-    more = len(names) - NAMES_SHOWN_MAX
-    return ", ".join(sorted(names)[:NAMES_SHOWN_MAX]) + (f" and {more} more" if more > 0 else "")

@@ -8,10 +8,10 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from pykraft.common.wording import some
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import PartitionRegistration, TopicImage
 from pykraft.log_tools.text.coverage import Coverage
-from pykraft.migration.preconditions import some
 from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord
 from pykraft.protocol.records.fence_broker_record import FenceBrokerRecord

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Final
 
 from pykraft.broker.broker import SimulatedBroker, clients_of
 from pykraft.common.descriptors import require_descriptors
+from pykraft.common.wording import some
 from pykraft.config.errors import ConfigError
 from pykraft.config.values import ConfigValueError
 from pykraft.controller.authorizer import EVERYONE, WILDCARD_PRINCIPAL, AclOperation, AclPermission, AclResourceType
@@ -33,7 +34,6 @@ REPLICAS_PER_MS: Final = 3
 """The brokers share one thread, which loads at least this many replicas in a millisecond, also on a busy machine."""
 LOAD_PATIENCE: Final = 20
 """A start fails only if the loading takes this many times as long."""
-NAMES_SHOWN_MAX: Final = 8
 _OF_THE_MACHINE: Final = (
     "listeners",
     "advertised.listeners",
@@ -129,13 +129,13 @@ class Shape:
         usable = sorted(each for each in found if each is not None and version in each.metadata_versions)
         release = usable[0] if usable else Release.of_metadata_version(version)
         if len(usable) > 1:
-            self.left_out.append(f"The brokers had the releases {_listed(usable)}; all behave like {release}.")
+            self.left_out.append(f"The brokers had the releases {some(sorted(usable))}; all behave like {release}.")
         self._settings["inter.broker.protocol.version"] = version.text
         supported = {each.name: range(each.min_version, each.max_version + 1) for each in release.features}
         levels = {name: level for name, level in self.image.features.items() if name != FEATURE_NAME}
         self.features = {name: level for name, level in levels.items() if level in supported.get(name, ())}
         if unknown := levels.keys() - self.features.keys():
-            self.left_out.append(f"Features that Kafka {release} lacks are left out: {_listed(unknown)}.")
+            self.left_out.append(f"Features that Kafka {release} lacks are left out: {some(sorted(unknown))}.")
         return str(release)
 
     def _configs(self, release: Release) -> dict[ConfigResource, dict[str, str]]:
@@ -147,7 +147,7 @@ class Shape:
                     kept[resource][name] = value
                 else:
                     dropped[reason].add(name)
-        self.left_out += [f"Configs {reason} are left out: {_listed(names)}." for reason, names in dropped.items()]
+        self.left_out += [f"Configs {reason} are left out: {some(sorted(names))}." for reason, names in dropped.items()]
         return dict(kept)
 
     def _let_brokers_in(self) -> None:
@@ -179,7 +179,7 @@ class Shape:
         if image.zk_migration_state in (ZkMigrationState.PRE_MIGRATION, ZkMigrationState.MIGRATION):
             yield "The migration from ZooKeeper is left out: all brokers are in KRaft mode."
         if stopping := [each.id for each in brokers if each.in_controlled_shutdown and not each.fenced]:
-            yield f"The controlled shutdown of broker(s) {_listed(stopping)} is left out: they keep running."
+            yield f"The controlled shutdown of broker(s) {some(sorted(stopping))} is left out: they keep running."
         if all(each.fenced for each in brokers):
             yield "All brokers are fenced in the log, so none runs: start them, or choose an earlier point."
 
@@ -211,9 +211,3 @@ def _denies_brokers(acl: Acl) -> bool:
         and acl.principal in (ANONYMOUS, WILDCARD_PRINCIPAL)
         and acl.operation in _CLUSTER_ACTION
     )
-
-
-def _listed(items: Collection[str] | Collection[int] | Collection[Release]) -> str:
-    names = [str(each) for each in sorted(items)]
-    more = len(names) - NAMES_SHOWN_MAX
-    return ", ".join(names[:NAMES_SHOWN_MAX]) + (f" and {more} more" if more > 0 else "")

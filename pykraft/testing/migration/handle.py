@@ -8,13 +8,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, Literal, TypeAlias, cast
 
+from pykraft.common.wording import some
 from pykraft.faults.errors import FaultError, check_broker_id, unknown
 from pykraft.faults.mistakes import Explained
 from pykraft.lab.cluster import Lab, ZooKeeperNode
 from pykraft.lab.errors import LabError
 from pykraft.lab.process import Process
 from pykraft.lab.readiness import LATER_METADATA_TIMEOUT_S, wait_usable
-from pykraft.migration.preconditions import some
 from pykraft.migration_tools.orchestrator.checks import MISSING_SETTLE_S
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.migration_tools.orchestrator.runner import Outcome

@@ -13,8 +13,8 @@ import trio
 from msgspec.structs import replace
 
 from pykraft.client.quorum import NodeRequestError
+from pykraft.common.wording import some
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.migration.preconditions import some
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import Finding
 from pykraft.migration_tools.orchestrator import checks
