@@ -22,6 +22,7 @@ from pykraft.conformance.controller.target import Controller, Settings
 from pykraft.conformance.report import Result, Verdict
 from pykraft.conformance.runner import Selection, run
 from pykraft.conformance.terminal import details
+from pykraft.controller.mutation_quotas import ControllerMutationQuotas
 from pykraft.controller.releases import Release
 from pykraft.faults.kinds import ON
 from pykraft.protocol.api import ApiKey
@@ -57,7 +58,7 @@ PARTIAL_MUTANTS: Final = {
 
 
 @contextmanager
-def migrating(zookeeper: FakeZooKeeper, release: Release) -> Iterator[pykraft.testing.Controller]:
+def migrating(zookeeper: FakeZooKeeper, release: Release, **other_settings) -> Iterator[pykraft.testing.Controller]:
     """A controller that migrates from it; it starts once ZooKeeper has the id of the cluster."""
 
     async def fill() -> None:
@@ -65,7 +66,7 @@ def migrating(zookeeper: FakeZooKeeper, release: Release) -> Iterator[pykraft.te
         await zookeeper.connect().multi([Create("/cluster", None), Create("/cluster/id", cluster_id)])
 
     trio.run(fill)
-    settings = {name.replace(".", "_"): value for name, value in MIGRATION_SETTINGS.items()}
+    settings = {name.replace(".", "_"): value for name, value in MIGRATION_SETTINGS.items()} | other_settings
     # The suite has seed 1.
     with pykraft.testing.controller(release=str(release), zookeeper=zookeeper, seed=2, **settings) as c:
         yield c
@@ -104,10 +105,19 @@ def run_cases(
 
 
 @pytest.mark.parametrize("release", [RELEASE, Release(3, 4)], ids=str)
-def test_pykraft_passes(release: Release) -> None:
-    zookeeper = FakeZooKeeper()
-    with migrating(zookeeper, release) as c:
+def test_pykraft_passes(release: Release, monkeypatch) -> None:
+    """No quota or ACL of the suite acts on the suite: it is no super user, and no time passes for its quotas."""
+    draw, zookeeper = ControllerMutationQuotas.draw, FakeZooKeeper()
+    monkeypatch.setattr(
+        ControllerMutationQuotas,
+        "draw",
+        lambda quotas, key, partitions, _, strict: draw(quotas, key, partitions, 10**12, strict=strict),
+    )
+    with migrating(zookeeper, release, super_users="User:admin", allow_everyone_if_no_acl_found=True) as c:
         results = run_cases(c, zookeeper, release, ["C-MIG"], RESPONSE_TIMEOUT_S)
+        quotas = c.read(lambda image: {entity: dict(values) for entity, values in image.client_quotas.items()})
+    of_defaults = [values for entity, values in quotas.items() if all(name is None for _, name in entity)]
+    assert [values for values in of_defaults if min(values.values()) < 10**9] == []
     wrong = [line for each in results if each.verdict not in (Verdict.PASS, Verdict.SKIP) for line in details(each, "")]
     assert not wrong, "\n".join(wrong)
     passed = [each.id for each in results if each.verdict is Verdict.PASS]

@@ -24,6 +24,7 @@ from pykraft.conformance.controller.migration.facts import (
 from pykraft.conformance.controller.migration.mutants import miscopies
 from pykraft.conformance.controller.migration.run import MigrationRun
 from pykraft.conformance.controller.migration.seeds import (
+    AMPLE,
     acl_znodes,
     acls_of_each_kind,
     client_entities,
@@ -160,7 +161,7 @@ def _broker_configs(migration: MigrationRun) -> Mapping[str, object]:
         configs = {
             "log.retention.ms": f"{number}200000",
             "log.cleanup.policy": "compact,delete",
-            "listener.name.plaintext.max.connections": f"{number}00",
+            "listener.name.plaintext.max.connections": str(AMPLE + number),
         }
         if broker_id is not None:
             configs["leader.replication.throttled.rate"] = f"{number}000"
@@ -185,15 +186,15 @@ async def broker_configs(migration: MigrationRun) -> None:
 def _quotas(_: MigrationRun) -> Mapping[str, object]:
     quotas = {
         entity_path(entity): {
-            "producer_byte_rate": f"{number}001",
+            "producer_byte_rate": str(AMPLE + number),
             "consumer_byte_rate": str(2**33 + number),
-            "request_percentage": f"{number}.3",
-            "controller_mutation_rate": f"{number}.5",
+            "request_percentage": f"{AMPLE + number}.3",
+            "controller_mutation_rate": f"{AMPLE + number}.5",
         }
         for number, entity in enumerate(client_entities("ann", "app"), 1)
     }
     for number, address in enumerate(("192.0.2.1", "192.0.2.9", None), 1):
-        quotas[entity_path({"ip": address})] = {"connection_creation_rate": f"{number}000"}
+        quotas[entity_path({"ip": address})] = {"connection_creation_rate": str(AMPLE + 100 + number)}
     return {f"{paths.CONFIG}/{path}": config_znode(values) for path, values in quotas.items()}
 
 

@@ -45,6 +45,7 @@ from pykraft.conformance.controller.migration.mirror import Mirror
 from pykraft.conformance.controller.migration.mutants import omits
 from pykraft.conformance.controller.migration.run import MigrationRun, Seed
 from pykraft.conformance.controller.migration.seeds import (
+    AMPLE,
     acl_znodes,
     acls_of_each_kind,
     client_entities,
@@ -303,14 +304,16 @@ async def broker_configs(migration: MigrationRun) -> None:
 async def quotas(migration: MigrationRun) -> None:
     controller, mirror = migration.controller, await Mirror.from_now(migration, Aspect.QUOTA)
     changes: list[Mapping[str, float | None]] = [
-        {"consumer_byte_rate": 1000},
-        {"producer_byte_rate": 2**34 + 1, "request_percentage": 12.5},
-        {"consumer_byte_rate": 20_000_000, "controller_mutation_rate": 2.5},
+        {"consumer_byte_rate": AMPLE},
+        {"producer_byte_rate": 2**34 + 1, "request_percentage": AMPLE + 12.5},
+        {"consumer_byte_rate": 2 * AMPLE, "controller_mutation_rate": AMPLE + 2.5},
         {"producer_byte_rate": None},
     ]
     for values in changes:
         await mirror.follows(set_quotas(controller, client_entities("bob", "web"), values))
-    for rate in 5000, 20_000_000:
+    small = {"consumer_byte_rate": 1000, "request_percentage": 12.5, "controller_mutation_rate": 0.5}
+    await mirror.follows(set_quotas(controller, [{"user": controller.prefix}], small))
+    for rate in AMPLE, 2 * AMPLE:
         await mirror.follows(
             set_quotas(controller, [{"ip": "192.0.2.2"}, {"ip": None}], {"connection_creation_rate": rate})
         )
@@ -349,8 +352,8 @@ async def config_changes(migration: MigrationRun) -> None:
                 [f"{directory}/{resource or DEFAULT}" for resource in names],
             )
     changes: list[Mapping[str, float | None]] = [
-        {"producer_byte_rate": 1, "consumer_byte_rate": 1},
-        {"producer_byte_rate": 2},
+        {"producer_byte_rate": AMPLE + 1, "consumer_byte_rate": AMPLE + 1},
+        {"producer_byte_rate": AMPLE + 2},
         {"producer_byte_rate": None},
     ]
     for values in changes:
@@ -447,7 +450,8 @@ async def acls(migration: MigrationRun) -> None:
         (PatternType.PREFIXED, paths.ACL_CHANGE_PREFIX_EXTENDED),
     ):
         first = similar_acls("granted", pattern)[0]
-        others = [acl for acl in acls_of_each_kind("granted") if acl.pattern_type == pattern and acl != first]
+        present = {first, *(await migration.controller.image()).acls.values()}
+        others = [acl for acl in acls_of_each_kind("granted") if acl.pattern_type == pattern and acl not in present]
         for new in [first], others:
             await _expect_notification(
                 migration, prefix, mirror.follows(create_acls(migration, *new)), *map(_announcement, new)

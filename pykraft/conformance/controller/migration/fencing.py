@@ -48,7 +48,7 @@ from pykraft.conformance.controller.target import assigned_topic
 from pykraft.conformance.controller.timeouts import force_election
 from pykraft.conformance.controller.topics import CONFIGS, config_entries, create
 from pykraft.controller.authorizer import PatternType
-from pykraft.image.model import ResourceType
+from pykraft.image.model import Acl, ResourceType
 from pykraft.zookeeper import paths
 
 RIVAL_ID: Final = 999_999
@@ -109,6 +109,11 @@ async def _rival(migration: MigrationRun, path: str, **fields: int) -> AsyncIter
 _rival_claim: Final = partial(_rival, path=paths.CONTROLLER, brokerid=RIVAL_ID, kraftControllerEpoch=RIVAL_EPOCH)
 
 
+def _unrelated_acls(name: str, pattern: PatternType) -> list[Acl]:
+    """Return new ACLs that match no topic of the suite, whose own requests they would deny."""
+    return similar_acls(f"beside-{name}", pattern)
+
+
 async def _changes(migration: MigrationRun) -> Changes:
     """Return a change of each kind of znode, once the controller is seen to write to ZooKeeper. Raises FailedError."""
     if migration.has_lost_claim:
@@ -123,7 +128,7 @@ async def _changes(migration: MigrationRun) -> Changes:
         "an ISR": partial(partition.alter, a),
         "a deleted topic": partial(migration.delete, doomed),
         "a quota": partial(set_quotas, controller, [{"user": name}, {"client-id": name}], {"producer_byte_rate": 1000}),
-        "an ACL": partial(create_acls, migration, *similar_acls(name, PatternType.LITERAL)),
+        "an ACL": partial(create_acls, migration, *_unrelated_acls(name, PatternType.LITERAL)),
         "producer ids": partial(allocate_producer_ids, migration, a),
     }
 
@@ -222,7 +227,7 @@ async def _further_changes(migration: MigrationRun) -> Changes:
         await migration.partition(),
         await migration.partition(a, b),
     )
-    literal, prefixed = (similar_acls(name, pattern) for pattern in (PatternType.LITERAL, PatternType.PREFIXED))
+    literal, prefixed = (_unrelated_acls(name, pattern) for pattern in (PatternType.LITERAL, PatternType.PREFIXED))
     entities = [{"user": name}, {"user": name, "client-id": name}]
     configured = assigned_topic(controller.topic_name(), [c, a])
     configured.configs = config_entries(CONFIGS)

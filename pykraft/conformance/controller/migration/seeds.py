@@ -18,6 +18,8 @@ from pykraft.zookeeper.fake.small_cluster import CONTROLLER_EPOCH
 RESOURCE_TYPES: Final = ("Topic", "Group", "Cluster", "TransactionalId", "DelegationToken", "User")
 STATE_VERSIONS: Final = (5, 0, 3, 2, 8, 1, 6)
 """The versions that the state znodes get in turn. They are the partition epochs."""
+AMPLE: Final = 1_000_000_000
+"""A rate or limit that no run reaches. Those of a default entity also apply to the suite's own requests."""
 
 SeededPartition: TypeAlias = tuple[list[int], int, list[int]]
 """The replicas, the leader and the ISR."""
@@ -116,12 +118,16 @@ def similar_acls(name: str, pattern: PatternType) -> list[Acl]:
 
 
 def acls_of_each_kind(name: str) -> list[Acl]:
-    """Return `similar_acls` and an ACL of each other resource type in both pattern types, and those with wildcards."""
+    """Return `similar_acls` and an ACL of each other resource type in both pattern types, and those with wildcards.
+
+    Any ACL of the cluster ends allow.everyone.if.no.acl.found for it, so one of them lets the suite's requests pass.
+    """
     literal, allow = PatternType.LITERAL, AclPermission.ALLOW
     acls = [
         Acl(
             AclResourceType.CLUSTER, "kafka-cluster", literal, f"User:{name}", "*", AclOperation.IDEMPOTENT_WRITE, allow
         ),
+        Acl(AclResourceType.CLUSTER, "kafka-cluster", literal, "User:*", "*", AclOperation.ALL, allow),
         Acl(AclResourceType.GROUP, "*", literal, f"Group:{name}", "2001:db8::1", AclOperation.ALL, allow),
     ]
     others = (
