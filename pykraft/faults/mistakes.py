@@ -1,6 +1,7 @@
 """Explains the mistakes that a test makes in a call: a wrong name, a wrong form, or a wait that blocks an event loop.
 
-Arguments are examined only after a call has failed, so whatever works stays accepted.
+Arguments are examined only after a call has failed, so whatever works stays accepted. An exception that has passed
+through the user's own code, such as a callback or the method of a subclass, is never replaced.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ import inspect
 import os
 import re
 import sys
+import traceback
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import wraps
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, TypeVar, cast
@@ -46,7 +48,7 @@ def _is_list_of(kind: type, value: object) -> bool:
 
 def _takes_one_argument(value: Any) -> bool:
     try:
-        inspect.signature(value).bind(None)
+        inspect.signature(value, follow_wrapped=False).bind(None)
     except TypeError:
         return False
     except ValueError:  # A built-in function has no signature.
@@ -154,6 +156,8 @@ _OF_CONTROLLERS: Final = (
     "wait_request",
     "requests",
 )
+_NOT_THE_USERS: Final = {"pykraft", "trio", "outcome", "msgspec", "kazoo", "trustme", *sys.stdlib_module_names}
+"""The packages in which a wrong argument of pykraft's can cause an exception."""
 _BLOCKED_LOOP: Final = (
     "This call has blocked the event loop, so no task of the test has run meanwhile. Await the waits of"
     " pykraft.testing.async_cluster or async_controller, or write `await pykraft.testing.in_thread(lambda: …)`."
@@ -165,9 +169,18 @@ def synonym(word: str, known: Collection[str]) -> str | None:
     return next((name for name, words in _OTHER_WORDS.items() if name in known and word in words.split()), None)
 
 
+def _is_from_users_code(error: Exception) -> bool:
+    """Code that pykraft generates at run time has no module."""
+    modules = (frame.f_globals.get("__name__", "pykraft") for frame, _ in traceback.walk_tb(error.__traceback__))
+    return any(module.partition(".")[0] not in _NOT_THE_USERS for module in modules)
+
+
 def explain(error: Exception, function: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
     """Raise ArgumentError if a wrong argument explains one of Python's errors. Add advice to one of pykraft's."""
     __tracebackhide__ = True
+    is_users = _is_from_users_code(error)
+    if is_users and not isinstance(error, PykraftError):
+        return
     signature = inspect.signature(function)
     parameters = signature.parameters
     names = [name for name, own in parameters.items() if name != "self" and own.kind is not own.VAR_KEYWORD]
@@ -175,6 +188,8 @@ def explain(error: Exception, function: Callable[..., Any], args: Sequence[Any],
     try:
         given = signature.bind(*args, **kwargs).arguments
     except TypeError as mismatch:
+        if is_users:  # A decorator has supplied the other arguments.
+            return
         meant = next(filter(None, (synonym(name, names) or nearest(name, names) for name in unknown)), None)
         hint = f"did you mean {meant}? " if meant else ""
         usage = _usage(function)
@@ -243,7 +258,7 @@ def explained(function: FunctionT) -> FunctionT:
             return function(*args, **kwargs)
         except Exception as error:
             explain(error, function, args, kwargs)
-            if isinstance(error, PykraftError) and _is_in_event_loop():
+            if isinstance(error, PykraftError) and _is_in_event_loop() and not _is_from_users_code(error):
                 bound = inspect.signature(function).bind(*args, **kwargs)
                 bound.apply_defaults()
                 timeout_s = bound.arguments.get("timeout_s")

@@ -53,8 +53,8 @@ class _Block(_NotEntered, ContextDecorator):
         unentered.pop(self._name, None)
         raise ArgumentError(f"{self._advice()}. For `async with` there are async_cluster() and its like")
 
-    async def __aexit__(self, *error: object) -> None:
-        """Python looks for this before it calls `__aenter__`."""
+    __aexit__ = None
+    """Python looks for this before it calls `__aenter__`. For `isinstance`, None means that the method is missing."""
 
 
 class _AsyncBlock(_NotEntered, AsyncContextDecorator):
@@ -71,8 +71,8 @@ class _AsyncBlock(_NotEntered, AsyncContextDecorator):
         unentered.pop(self._name, None)
         raise ArgumentError(self._advice())
 
-    def __exit__(self, *error: object) -> None:
-        """Python looks for this before it calls `__enter__`."""
+    __exit__ = None
+    """Python looks for this before it calls `__enter__`. For `isinstance`, None means that the method is missing."""
 
 
 def explained_block(start: FunctionT) -> FunctionT:

@@ -1,4 +1,8 @@
-"""Advice for the errors that Python or pytest raises about a fixture without calling pykraft; for a test's report."""
+"""Advice for the errors that Python or pytest raises about a fixture without calling pykraft; for a test's report.
+
+A hint needs evidence that pykraft is involved: the error names a class of pykraft or is pykraft's own, or the test's
+line names a member of pykraft. New advice belongs where the object raises its error, as in `pykraft.faults.mistakes`.
+"""
 
 from __future__ import annotations
 
@@ -9,37 +13,22 @@ from pathlib import Path
 from typing import Final
 
 _HANDLE: Final = r"'(?:[\w.]+\.)?(?:Cluster|Controller|Quorum|KafkaMigration|KafkaCluster|Replay)' object"
+_RULE: Final = r"'(?:[\w.]+\.)?(?:Request|ZooKeeper|Disk|Crash)Rule' object"
+_BLOCKING: Final = (
+    "The handles of the fixtures block: leave out `await` or `async`, or use pykraft.testing.async_cluster()."
+)
 _TUPLES: Final = "`replicas` and `isr` are tuples, and an ISR is not sorted: compare list(replicas) or sorted(isr)."
 _PACKAGE: Final = Path(__file__).parents[1]
 _HINTS: Final = (
     (f"{_HANDLE} is not callable", "", "The fixture is a running handle: give its options to the mark of its name."),
     (f"{_HANDLE} does not support the", "", "The handle runs already, and its fixture stops it: leave out `with`."),
-    (r"Rule' object does not support the", "", "A rule is no context manager: end it with rule.remove()."),
+    (rf"{_RULE} does not support the", "", "A rule is no context manager: end it with rule.remove()."),
     (
         r"ScopeMismatch.* fixture (?:kraft|kafka)_",
         "",
         "For a fixture of a wider scope, call a factory, such as kraft_cluster_factory(brokers=3).",
     ),
-    (
-        r"'function' object (?:has no attribute|is not)",
-        r"_factory|simulated_brokers|kraft_replay",
-        "The factories, simulated_brokers and kraft_replay are functions: call one, and use its result.",
-    ),
-    (
-        r"'int' object has no attribute",
-        r"kraft_|kafka_migration",
-        "`brokers`, `controllers` and a topic's `partitions` are mappings: loop over their values().",
-    ),
-    (
-        r"can't be (?:used in 'await'|awaited)|InjectedFault' object does not support the",
-        "",
-        "The handles of the fixtures block: leave out `await` or `async`, or use pykraft.testing.async_cluster().",
-    ),
-    (
-        r"'(?:str|bytes|int|bool)' object is not callable",
-        "",
-        "A handle's addresses and states, and the fields of a Record, are attributes: leave out the parentheses.",
-    ),
+    (r"InjectedFault' object (?:does not support the|can't be)|object InjectedFault can't be", "", _BLOCKING),
     (
         r"'MetadataImage' object (?:has no attribute|is not)",
         "",
@@ -56,9 +45,8 @@ _HINTS: Final = (
         "The handle's own calls, such as produce() and create_topic(), trigger no rule: use a Kafka client for that.",
     ),
     (r"applied to 0 of 0", "", "A rule sees only later requests: add it before the call that causes them."),
-    (r"'coroutine' (?:object|has no)", "", "The calls of an asynchronous handle return coroutines: add `await`."),
     (
-        r"Data' object has no attribute '[a-z]*[A-Z]",
+        r"(?:Request|Response)Data' object has no attribute '[a-z]*[A-Z]",
         "",
         "The fields of Kafka's messages are in snake case: write broker_id for BrokerId.",
     ),
@@ -76,6 +64,22 @@ _HINTS: Final = (
 """A pattern of the error, a pattern of the fixtures that it can concern, and the advice."""
 _HINTS_BY_LINE: Final = (
     (
+        r"'function' object (?:has no attribute|is not)",
+        r"\b(?:kraft_\w+_factory|simulated_brokers|kraft_replay)\b(?!\()",
+        "The factories, simulated_brokers and kraft_replay are functions: call one, and use its result.",
+    ),
+    (
+        r"'int' object has no attribute",
+        r"\.(?:brokers|controllers|partitions|broker_id|leader|isr|replicas)\b",
+        "`brokers`, `controllers` and a topic's `partitions` are mappings: loop over their values().",
+    ),
+    (r"can't be (?:used in 'await'|awaited)", r"await (?:kraft_\w+|kafka_migration)\.", _BLOCKING),
+    (
+        r"'(?:str|int|bool)' object is not callable",
+        r"\.(?:bootstrap_servers|cluster_id|fenced|is_running)\(|\bkraft_\w+\.\w+\(\)",
+        "A handle's addresses and states are attributes: leave out the parentheses.",
+    ),
+    (
         r"'(?:Controller|NoneType)' object is not callable",
         r"\.leader\(",
         (
@@ -85,7 +89,7 @@ _HINTS_BY_LINE: Final = (
     ),
     (
         r"'list' object has no attribute",
-        r"(?:records|requests|events|brokers)\b",
+        r"(?:\.(?:wait_records|records|requests|events)|\bsimulated_brokers)\(",
         "Calls such as wait_records() and simulated_brokers() return a list, even of one item: take [0], or loop.",
     ),
     (
@@ -95,10 +99,10 @@ _HINTS_BY_LINE: Final = (
     ),
     (
         r"""assert (?:\[?b['"].* == \[?['"{]|\[?['"{].* == \[?b['"])""",
-        r"\.(?:key|value)\b",
+        r"\.(?:wait_)?records\(.*\.(?:key|value)\b",
         "A record's key and value are bytes: decode them, or compare with bytes.",
     ),
-    (r"assert (?:\(.*\) == [\[{]|[\[{].* == \()", r"\b(?:isr|replicas)\b", _TUPLES),
+    (r"assert (?:\(.*\) == [\[{]|[\[{].* == \()", r"\.(?:isr|replicas)\b", _TUPLES),
     (r"the condition was not true within", r"\.(?:isr|replicas) == [\[{]", _TUPLES),
     (
         r"^AssertionError",

@@ -1,5 +1,7 @@
 """A test that misreads the result of a call gets advice, and an unrelated error of the same type gets none."""
 
+import contextlib
+
 import pytest
 
 from pykraft import testing
@@ -59,6 +61,8 @@ def hint_after(mistake, c):
         (lambda c: c.wait_request("BrokerHeartbeat").response["error_code"], "response.error_code"),
         (lambda c: compare_value(c, "tea"), "are bytes"),
         (lambda c: compare_isr(c, [1]), "sorted(isr)"),
+        (lambda c: c.bootstrap_servers(), "leave out the parentheses"),
+        (lambda c: contextlib.ExitStack().enter_context(c.on("DeleteAcls", drop=True, optional=True)), "rule.remove()"),
         (wait_for_a_list, "sorted(isr)"),
         (read_too_early, "use wait()"),
         (use_after_the_block, "yield the handle"),
@@ -73,6 +77,10 @@ def test_a_misread_result_gets_a_hint(c, mistake, advice):
     "mistake",
     [
         lambda c: [c].value,
+        lambda c: (3).foo,
+        lambda c: str(c)(),
+        lambda c: partitions.value,
+        lambda c: [c.brokers].value,
         lambda c: c.broker(1).leaders["orders", 99],
         lambda c: compare_value(c, b"coffee"),
         lambda c: compare_isr(c, (2,)),
@@ -106,7 +114,8 @@ def test_a_topic_in_place_of_a_group(c):
 
 @pytest.mark.parametrize(("first_line", "has_hint"), [("from pykraft import testing", True), ("", False)])
 def test_without_a_fixture_only_a_module_that_imports_pykraft_gets_hints(pytester, first_line, has_hint):
-    pytester.makepyfile(f"{first_line}\nasync def records(): ...\ndef test_it(): len(records())")
+    imports = f"{first_line}\nfrom pykraft.protocol.messages.metadata_request import MetadataRequestData"
+    pytester.makepyfile(f"{imports}\ndef test_it(): MetadataRequestData()['topics']")
     result = pytester.runpytest_subprocess()
     result.assert_outcomes(failed=1)
-    assert ("add `await`" in result.stdout.str()) == has_hint
+    assert ("are attributes" in result.stdout.str()) == has_hint

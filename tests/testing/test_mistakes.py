@@ -1,12 +1,14 @@
 """A mistake with the fixtures gets an error or a note that names the right form, and the same thing has one name."""
 
 import asyncio
+import contextlib
 import re
 import subprocess
 import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import pytest
 import trio
@@ -86,6 +88,43 @@ def test_a_migration_points_to_its_controller(m):
 def test_the_error_of_a_tests_own_function_stays_as_it_is(c):
     with pytest.raises(TypeError, match=r"^unsupported operand"):
         c.read(lambda image: image + 1)
+
+
+def test_the_error_of_a_callback_stays_although_an_argument_seems_wrong(c):
+    @mock.patch("os.getcwd")
+    def patched(image, getcwd):
+        raise LookupError
+
+    with pytest.raises(LookupError):
+        c.read(patched)
+
+
+def test_the_error_of_a_subclass_stays_although_an_argument_seems_wrong():
+    class Tagged(testing.SimulatedBroker):
+        def tag(self, name):
+            raise LookupError(name)
+
+    broker = Tagged.__new__(Tagged)
+    with pytest.raises(LookupError):
+        broker.tag(name=7)
+    with pytest.raises(testing.FaultError, match="did you mean name"):
+        broker.tag(nme=7)
+
+
+def test_a_block_is_only_one_kind_of_context_manager():
+    kinds = contextlib.AbstractContextManager, contextlib.AbstractAsyncContextManager
+    blocks = testing.controller(), testing.async_controller()
+    assert [[isinstance(block, kind) for kind in kinds] for block in blocks] == [[True, False], [False, True]]
+
+
+@LOOPS
+def test_async_with_a_blocking_block_names_the_right_form(run):
+    async def main():
+        async with testing.controller():
+            pass
+
+    with pytest.raises(testing.FaultError, match="with controller"):
+        run(main)
 
 
 def test_a_block_still_decorates_a_function():
