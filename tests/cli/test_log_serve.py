@@ -21,9 +21,9 @@ SERVE = [sys.executable, "-m", "pykraft", "log", "serve", DATA / "incident/follo
 
 
 @contextmanager
-def serving(*arguments):
+def serving(*arguments, command=SERVE):
     """Yield the process and its first event. SIGTERM then has to end it with code 0; `process.err` is its stderr."""
-    with subprocess.Popen([*SERVE, *arguments], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
+    with subprocess.Popen([*command, *arguments], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
         try:
             yield process, json.loads(process.stdout.readline())
             process.terminate()
@@ -49,6 +49,12 @@ def broker_of(ready):
     return running(
         [SimulatedBroker(99, ready["cluster_id"], HostPort.parse(ready["listener"]), heartbeat_interval_s=0.02)]
     )
+
+
+def test_a_log_without_a_cluster_id_is_served_with_a_new_one():
+    with serving("--isolate", command=SERVE[:-2]) as (process, ready):
+        assert len(ready["cluster_id"]) == 22
+    assert "--cluster-id" in process.err
 
 
 def test_steps_over_http_with_faults_a_journal_and_a_page(tmp_path):

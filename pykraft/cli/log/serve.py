@@ -55,7 +55,7 @@ def add_serve(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="stay at the log's first state, or at --from, until POST /replay/step or /replay/advance",
     )
-    option("--cluster-id", metavar="ID", help="cluster id (default: from meta.properties)")
+    option("--cluster-id", metavar="ID", help="cluster id (default: from meta.properties, or else a new one)")
     option("--node-id", type=int, metavar="ID", help="node id of the controller (default: the last leader in the log)")
     mapping_options(parser)
     skip_unknown_option(parser)

@@ -12,7 +12,6 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Final
 
-from pykraft.cli.common import UsageError
 from pykraft.cli.controller import read_token
 from pykraft.cli.log.common import opened
 from pykraft.cli.log.edit import mappings
@@ -36,6 +35,10 @@ NOT_ISOLATED: Final = (
     "Brokers will connect to the recorded addresses of their peers and of the voters, which may be production's."
     " --isolate maps all that --map-host does not."
 )
+NO_CLUSTER_ID: Final = (
+    "Found no meta.properties with a cluster id for %s, so the replay has a new id, which its first event gives. For"
+    " brokers that are formatted with the recorded id, give that id with --cluster-id."
+)
 
 log = logging.getLogger(__name__)
 
@@ -47,7 +50,7 @@ async def serve(options: argparse.Namespace) -> None:
     recorded, (ids, hosts) = opened(options), mappings(options)
     cluster_id = options.cluster_id or lookup.cluster_id(recorded)
     if not cluster_id:
-        raise UsageError(f"found no meta.properties with a cluster id for {recorded.root}: give --cluster-id")
+        log.warning(NO_CLUSTER_ID, recorded.root)
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="pykraft-serve-")))
         if ids:
