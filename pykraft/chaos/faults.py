@@ -636,7 +636,7 @@ def option_meanings(kind: type[Fault]) -> dict[str, str]:
 def kind_named(name: object) -> type[Fault]:
     """Return the class of a fault. Raises FaultError with the closest name."""
     if not isinstance(name, str) or name not in FAULTS:
-        raise unknown("fault", name, FAULTS, similarity_min=0.75)  # A remote match is a wholly different fault.
+        raise unknown("fault", name, FAULTS)
     return FAULTS[name]
 
 

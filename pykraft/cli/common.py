@@ -12,13 +12,13 @@ import sys
 from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from importlib import import_module
-from itertools import takewhile, zip_longest
+from itertools import zip_longest
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
+from pykraft.cli import usage_advice
 from pykraft.cli.termination import terminated_as_interrupted
 from pykraft.common.address import AddressError, HostPort
-from pykraft.common.spelling import nearest
 from pykraft.common.terminal import GuardedBytes, guarded_output, one_line
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.errors import PykraftError, is_expected, root_causes
@@ -38,17 +38,17 @@ class UsageError(PykraftError):
     """Invalid arguments. The message says which arguments would work."""
 
 
-def run(name: str, command: Callable[[], int]) -> int:
-    """Run a command and return its exit code. An expected error is printed as one line; a closed pipe is no error."""
+def run(name: str, command: Callable[[], int], describe: Callable[[BaseException], str] = str) -> int:
+    """Run a command and return its exit code. An expected error is described in one line; a closed pipe is no error."""
     _open_closed_streams()
     with guarded_output(), _log_levels_restored():
         if name != "log":
-            return _run(name, command)
+            return _run(name, command, describe)
         with terminated_as_interrupted():  # Its private copies of logs hold secrets.
-            return _run(name, command)
+            return _run(name, command, describe)
 
 
-def _run(name: str, command: Callable[[], int]) -> int:
+def _run(name: str, command: Callable[[], int], describe: Callable[[BaseException], str]) -> int:
     try:
         code = command()
         sys.stdout.flush()
@@ -63,7 +63,7 @@ def _run(name: str, command: Callable[[], int]) -> int:
         if not all(map(is_expected, causes)):
             raise
         for cause in causes:
-            say(f"pykraft {name}: {' '.join(str(cause).splitlines())}")
+            say(f"pykraft {name}: {' '.join(describe(cause).splitlines())}")
         return CANNOT_RUN
     return code
 
@@ -127,7 +127,10 @@ class Parser(argparse.ArgumentParser):
         self.formatter_class = HelpFormatter
         self.source: tuple[str, str] | None = None
         """The module in pykraft.cli and the function in it that adds the arguments; None once they are added."""
-        self._words: Sequence[str] = ()
+        self.words: Sequence[str] = ()
+        """The part of the command line that this parser got."""
+        self.values: list[tuple[argparse.Action, str]] = []
+        """Each value that was parsed, as it was written, with its argument."""
 
     def load(self) -> None:
         """Import the module of `source` and add the arguments, unless that was done."""
@@ -135,32 +138,43 @@ class Parser(argparse.ArgumentParser):
             (module, function), self.source = self.source, None
             getattr(import_module(f"pykraft.cli.{module}"), function)(self)
 
+    def has_option(self, flag: str) -> bool:
+        """Return whether the command has this option."""
+        return flag in self._option_string_actions
+
+    def chosen(self) -> Parser:
+        """Return the parser of the subcommand that was parsed; this parser if it has no subcommands."""
+        for action, text in self.values:
+            if isinstance(action, argparse._SubParsersAction):
+                command: Parser = action.choices[text]
+                return command.chosen()
+        return self
+
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
         self.load()
-        self._words = sys.argv[1:] if args is None else args
-        if self._subparsers is not None and not self._words:
+        self.words, self.values = sys.argv[1:] if args is None else args, []
+        if self._subparsers is not None and not self.words:
             self.exit(CANNOT_RUN, self.format_help())
         options, unknown = super().parse_known_args(args, namespace)
         if unknown:  # Reported here, with the usage and the flags of the subcommand instead of those of `pykraft`.
-            self.error(f"unrecognized arguments: {' '.join(unknown)}")
+            self.error(usage_advice.about_surplus(self, self.words, unknown))
         return options, unknown
 
     def error(self, message: str) -> NoReturn:
-        """Exit with the usage and `message`. A misspelt flag is named whichever error it caused."""
-        flags = self._option_string_actions
-        is_leaf = self._subparsers is None
-        for word in takewhile(lambda word: word != "--" and (is_leaf or word.startswith("-")), self._words):
-            flag = word.partition("=")[0]
-            if flag.startswith("--") and not self._get_option_tuples(flag) and (meant := nearest(flag, flags)):
-                super().error(f"unrecognized arguments: {flag}; did you mean {flags[meant].option_strings[-1]}?")
-        super().error(message)
+        """Exit with the usage, `message` and advice. An unknown flag is named whichever error it caused."""
+        message = usage_advice.about_unknown_option(self, self.words) or message
+        super().error("\n".join([message, *usage_advice.reference(self, message)]))
+
+    def _get_value(self, action: argparse.Action, arg_string: str) -> Any:
+        self.values.append((action, arg_string))
+        try:
+            return super()._get_value(action, arg_string)
+        except argparse.ArgumentError as error:
+            raise argparse.ArgumentError(action, usage_advice.about_value(action, arg_string, error)) from None
 
     def _check_value(self, action: argparse.Action, value: Any) -> None:
         if action.choices is not None and value not in action.choices:
-            choices = list(map(str, action.choices))
-            meant = nearest(str(value), choices)
-            hint = f"did you mean {meant!r}?" if meant else f"choose from {', '.join(choices)}"
-            raise argparse.ArgumentError(action, f"invalid choice: {value!r}; {hint}")
+            raise argparse.ArgumentError(action, usage_advice.about_choice(action, str(value)))
 
     def _get_option_tuples(self, option_string: str) -> Any:
         matches = super()._get_option_tuples(option_string)

@@ -2,15 +2,47 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from difflib import get_close_matches
+from typing import Final
+
+SIMILARITY_MIN: Final = 0.78
+"""Of difflib's ratio. Below it, words are alike by chance, such as `start` and `status`."""
+PREFIX_CHARACTERS_MIN: Final = 3
 
 
-def nearest(word: str, known: Iterable[str], *, similarity_min: float = 0.6) -> str | None:
-    """Return the known word that `word` is probably a misspelling of. Case and leading dashes are ignored.
+def nearest(word: str, known: Iterable[str]) -> str | None:
+    """Return the known word that `word` is probably a misspelling of, or None if no known word is close.
 
-    `similarity_min` ranges from 0, which accepts any known word, to 1, which accepts only an equal word.
+    Case and separators are ignored. A list with commas is no misspelling of one of its items.
     """
-    names = {name.lstrip("-").lower(): name for name in known}
-    found = get_close_matches(word.lstrip("-").lower(), names, n=1, cutoff=similarity_min)
-    return names[found[0]] if found else None
+    names, given = {bare(name): name for name in known}, bare(word)
+    if not given or "," in word:
+        return None
+    if found := get_close_matches(given, names, n=1, cutoff=SIMILARITY_MIN):
+        return names[found[0]]
+    # The ratio is low for a slip in a short word, and for the beginning of a long word.
+    slips = [name for name in names if _is_one_slip_apart(given, name)]
+    longer = [name for name in names if len(given) >= PREFIX_CHARACTERS_MIN and name.startswith(given)]
+    candidates = slips or longer
+    return names[candidates[0]] if len(candidates) == 1 else None
+
+
+def bare(word: str) -> str:
+    """Return a word in lower case and without separators, so that `NotController` equals `NOT_CONTROLLER`."""
+    return re.sub(r"[-_.]", "", word).lower()
+
+
+def _is_one_slip_apart(one: str, other: str) -> bool:
+    """A slip adds, omits or replaces a character, or swaps two. Another character must be right."""
+    start = _shared(one, other)
+    end = _shared(one[start:][::-1], other[start:][::-1])
+    wrong, right = one[start : len(one) - end], other[start : len(other) - end]
+    is_swap = len(wrong) == 2 and wrong == right[::-1]
+    return start + end > 0 and (is_swap or max(len(wrong), len(right)) == 1)
+
+
+def _shared(one: str, other: str) -> int:
+    """Return the length of the common beginning."""
+    return next((at for at, (a, b) in enumerate(zip(one, other, strict=False)) if a != b), min(len(one), len(other)))

@@ -120,10 +120,9 @@ class Selection:
         cases = [case for group in groups for case in group]
         for pattern in (*self.run, *self.skip, *listed):
             if not any(_is_like(case.id, pattern) for case in cases):
-                meant = nearest(pattern, [case.id for case in cases], similarity_min=0)
-                raise SelectionError(
-                    f"there is no case {pattern}: did you mean {meant}? `pykraft conformance list` prints all"
-                )
+                meant = nearest(pattern, [case.id for case in cases])
+                hint = f"did you mean {meant}? " if meant else ""
+                raise SelectionError(f"there is no case {pattern}: {hint}`pykraft conformance list` prints all")
         if not any(map(self.includes, cases)):
             raise SelectionError("--skip leaves no case to run")
 

@@ -2,10 +2,29 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable
+from typing import Final
 
-from pykraft.common.spelling import nearest
+from pykraft.common.spelling import bare, nearest
 from pykraft.errors import PykraftError
+
+_OTHER_ERROR_NAMES: Final = {
+    "NOT_LEADER_FOR_PARTITION": "NOT_LEADER_OR_FOLLOWER",
+    "GROUP_LOAD_IN_PROGRESS": "COORDINATOR_LOAD_IN_PROGRESS",
+    "GROUP_COORDINATOR_NOT_AVAILABLE": "COORDINATOR_NOT_AVAILABLE",
+    "NOT_COORDINATOR_FOR_GROUP": "NOT_COORDINATOR",
+    "UNKNOWN": "UNKNOWN_SERVER_ERROR",
+    "INVALID_MESSAGE": "CORRUPT_MESSAGE",
+    "INVALID_MSG": "CORRUPT_MESSAGE",
+    "CORRUPT_RECORD": "CORRUPT_MESSAGE",
+    "INVALID_MSG_SIZE": "INVALID_FETCH_SIZE",
+    "MESSAGE_SIZE_TOO_LARGE": "MESSAGE_TOO_LARGE",
+    "MSG_SIZE_TOO_LARGE": "MESSAGE_TOO_LARGE",
+    "RECORD_TOO_LARGE": "MESSAGE_TOO_LARGE",
+    "TIMEOUT": "REQUEST_TIMED_OUT",
+}
+"""The present name of an error by its former name, or by the name of its exception or constant in a client."""
 
 
 class FaultError(PykraftError, ValueError):
@@ -19,12 +38,20 @@ class UnmetRuleError(PykraftError):
     """A rule never fired. The message lists the requests that arrived instead."""
 
 
-def unknown(what: str, word: object, known: Iterable[str], *, similarity_min: float = 0.5) -> FaultError:
+def unknown(what: str, word: object, known: Iterable[str]) -> FaultError:
     """Return the error for an unknown name, with the closest known name."""
     words = list(known)
-    meant = nearest(str(word), words, similarity_min=similarity_min)
+    meant = (nearest_error if what == "error" else nearest)(str(word), words)
     hint = f"did you mean {meant!r}?" if meant else f"use one of {', '.join(map(repr, words))}"
     return FaultError(f"{word!r} is not a known {what}: {hint}")
+
+
+def nearest_error(word: str, known: Collection[str]) -> str | None:
+    """Return the known error of Kafka that `word` is another name or a misspelling of."""
+    stem = re.sub(r"(?<=.)(error|exception)$", "", bare(word))
+    present = next((name for other, name in _OTHER_ERROR_NAMES.items() if bare(other) == stem and name in known), None)
+    exact = next((name for name in known if bare(name) == bare(word)), None)
+    return exact or present or nearest(stem, known) or nearest(word, known)
 
 
 def check_broker_id(value: object, name: str = "broker") -> None:

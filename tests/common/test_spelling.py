@@ -15,7 +15,18 @@ def test_the_known_spelling_is_returned_whatever_the_case_and_dashes(word, meant
     assert nearest(word, KNOWN) == meant
 
 
-def test_a_lower_similarity_accepts_a_distant_word():
-    assert nearest("ch", KNOWN) is None
-    assert nearest("ch", KNOWN, similarity_min=0) == "Fetch"
-    assert nearest("ch", [], similarity_min=0) is None
+@pytest.mark.parametrize(
+    ("word", "known", "meant"),
+    [
+        ("EOI", ["EIO", "ENOSPC"], "EIO"),
+        ("NotController", KNOWN, "NOT_CONTROLLER"),
+        ("dual", ["dual-write", "done"], "dual-write"),
+        ("start", ["status", "run"], None),
+        ("freeze", ["release", "fence"], None),
+        ("a", ["b"], None),
+        ("ab", ["ac", "ad"], None),
+        ("FetchSnapshot,Fetch", KNOWN, None),
+    ],
+)
+def test_only_a_close_word_is_suggested(word, known, meant):
+    assert nearest(word, known) == meant

@@ -17,6 +17,7 @@ import msgspec
 from pykraft.cli.common import say
 from pykraft.common.spelling import nearest
 from pykraft.common.wording import some_lines
+from pykraft.faults.errors import nearest_error
 from pykraft.journal.file import read_journal
 from pykraft.journal.request import Request
 from pykraft.journal.selection import ANY_ERROR, Selection
@@ -89,7 +90,7 @@ def _time(text: str) -> int:
 
 def _one_of(kind: str, known: Collection[str], text: str) -> str:
     """Return the known name that equals `text` in any case."""
-    meant = nearest(text, known)
+    meant = (nearest_error if kind == "error" else nearest)(text, known)
     if meant is None or meant.lower() != text.lower():
         raise argparse.ArgumentTypeError(f"there is no {kind} {text}" + (f": did you mean {meant}?" if meant else ""))
     return meant

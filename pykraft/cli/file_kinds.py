@@ -1,0 +1,104 @@
+"""Tells the kinds of files that commands read from each other, so that an error can name a file of the wrong kind."""
+
+from __future__ import annotations
+
+import argparse
+import re
+from pathlib import Path
+from typing import Final, NamedTuple
+
+HEAD_BYTES: Final = 1 << 16
+"""How much of a file is read to recognise it."""
+
+
+class FileKind(NamedTuple):
+    """A kind of file. `mark` is a pattern that its beginning has, and `origin` says how a user gets such a file."""
+
+    name: str
+    mark: bytes
+    origin: str = ""
+
+
+_TOML_TABLE: Final = rb"(?m)^\[\[?(%b)[\].]"
+LOG: Final = FileKind(
+    "a metadata log",
+    rb"(?s)\A\0.{15}\x02|\ADumping ",
+    "name the data directory of a controller or broker, or a file of its __cluster_metadata-0",
+)
+JOURNAL: Final = FileKind(
+    "a journal", rb'\A\{"type": ?"journal"', "`pykraft record` and the option --journal write a journal"
+)
+REPORT: Final = FileKind(
+    "a conformance report", rb'\A\{\s*"suite":', "`pykraft conformance controller --report FILE` writes a report"
+)
+RAW_DUMP: Final = FileKind("a raw ZooKeeper dump", rb'\A\{\s*"/', "`pykraft zk dump --raw` writes a raw dump")
+MIGRATION_PLAN: Final = FileKind(
+    "a migration plan",
+    _TOML_TABLE % b"brokers|controllers",
+    "`pykraft migration plan` writes a plan from the brokers' properties files",
+)
+FAULT_PLAN: Final = FileKind(
+    "a fault plan",
+    _TOML_TABLE % b"on|on_zookeeper|on_disk|crash",
+    'a fault plan is a TOML file of rules, each with lines such as [[on]], api = "Fetch" and delay_s = 1',
+)
+SCHEDULE: Final = FileKind(
+    "a schedule for `pykraft chaos --schedule`",
+    _TOML_TABLE % b"step",
+    'a schedule is a TOML file of steps, each with lines such as [[step]], at_s = 1 and fault = "kill"',
+)
+PROPERTIES: Final = FileKind(
+    "a properties file",
+    rb"(?m)^[a-z]+(\.[a-z]+)+ ?= ?[^\s\"'\[]",
+    "a properties file has Kafka's settings as lines of KEY=VALUE",
+)
+_KINDS: Final = (
+    LOG,
+    JOURNAL,
+    REPORT,
+    RAW_DUMP,
+    FileKind("a ZooKeeper dump that was made without --raw", rb'\A\{"path":'),
+    FileKind("the text log of a server", rb"\A\[\d{4}-\d\d-\d\d \d\d:\d\d:\d\d,\d+\] [A-Z]+ "),
+    MIGRATION_PLAN,
+    FAULT_PLAN,
+    SCHEDULE,
+    PROPERTIES,
+)
+"""The first kind whose mark a file has is its kind."""
+_EXPECTED: Final = {
+    "LOG": LOG,
+    "PLAN.toml": MIGRATION_PLAN,
+    "REPORT": REPORT,
+    "server.properties": PROPERTIES,
+    "--faults": FAULT_PLAN,
+    "--schedule": SCHEDULE,
+    "--dump": RAW_DUMP,
+    "--from-log": LOG,
+    "--properties": PROPERTIES,
+    "--command-config": PROPERTIES,
+    "--zk-tls-config-file": PROPERTIES,
+}
+
+
+def expected_by(parser: argparse.ArgumentParser, action: argparse.Action) -> FileKind | None:
+    """Return the kind of file that an argument of a command is read as, if it is one of these kinds."""
+    command = parser.prog.split()[1:]
+    if not action.option_strings:
+        if command == ["migration", "plan"]:  # It writes its PLAN.
+            return None
+        if command[:1] == ["journal"]:
+            return JOURNAL
+        if command == ["log", "dump"]:
+            return LOG
+    return _EXPECTED.get(action.option_strings[-1] if action.option_strings else str(action.metavar))
+
+
+def kind_of(path: Path) -> FileKind | None:
+    """Return the kind of a regular file, or None if it is of no known kind or cannot be read."""
+    try:
+        with path.open("rb") as file:
+            head = file.read(HEAD_BYTES)
+    except OSError:
+        return None
+    kinds = [LOG] if b"\0" in head else _KINDS  # An archive can contain a text of any kind.
+    return next((kind for kind in kinds if re.search(kind.mark, head)), None)

@@ -1,0 +1,151 @@
+"""Each kind of mistake on the command line gets an error that says what to write instead."""
+
+import argparse
+import re
+import shlex
+import tarfile
+
+import pytest
+
+from pykraft.cli import file_kinds, main, usage_advice
+from pykraft.cli.completion import load_all, subparsers
+from pykraft.faults.errors import FaultError
+from pykraft.faults.requests import error_named
+from tests.log_tools.samples import DATA
+
+SAMPLES = DATA / "released/46ecef48"
+LOG = DATA / "incident/follower"
+
+
+@pytest.fixture
+def error_of(tmp_path, monkeypatch, capsys):
+    """Run a command line that fails, in a directory with files of several kinds, and return its error."""
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "server.properties").write_text("broker.id=1\nlog.dirs=/var/lib/kafka\n")
+    (tmp_path / "faults.yaml").write_text("on:\n  - api: Fetch\n")
+    (tmp_path / "slip.toml").write_text("[brokers]\nrestart = \n")
+    for name in ("faults.toml", "controller.journal", "report.json"):
+        (tmp_path / name).symlink_to(SAMPLES / name)
+    (tmp_path / "copy").symlink_to(LOG)
+
+    def run(line):
+        try:
+            code = main.main(shlex.split(line))
+        except SystemExit as exit_:
+            code = exit_.code
+        assert code == 2
+        return re.sub(r"usage:.*\n( .*\n)*", "", capsys.readouterr().err)
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("line", "advice"),
+    [
+        ("log dump --cluster-metadata-decoder --files x", "--files; give FILE without an option"),
+        ("migration run --plan x", "give PLAN.toml without an option"),
+        ("lab up --zookeeper", "did you mean --mode zk?"),
+        ("cluster --partitions 3", "did you mean --topic NAME:PARTITIONS:REPLICAS?"),
+        ("cluster --num.partitions=3", "--override num.partitions=VALUE"),
+        ("cluster -brokers 3", "did you mean --brokers?"),
+        ("cluster -d", "-d\nexample: pykraft cluster"),
+        ("log history x --leader 2", "example: pykraft log history"),
+        ("log --json diagnose x", "begin with a command"),
+        ("chaos python app.py --flag", "put -- before COMMAND"),
+        ("faults add on Fetch --delay 5", "OPTION=VALUE, without dashes"),
+        ("migration start x", "did you mean 'run'?"),
+        ("help", "did you mean '--help'?"),
+        ("faults freeze 2", "choose from add, inject"),
+        ("lab down", "\n--data DIR: "),
+        ("cluster --log-dirs /data", "'/data' is not a whole number\n--log-dirs N: "),
+        ("migration run x --timeout 10m", "--timeout 600\n"),
+        ("chaos --duration 500ms -- true", "--duration 0.5\n"),
+        ("cluster --max-stored-bytes 1GB", "--max-stored-bytes 1073741824\n"),
+        ("cluster --control 8080", "--control 127.0.0.1:8080\n"),
+        ("migration status --bootstrap-controller c1", "add the port"),
+        ("log recover x --to y --lost-broker 1,2", "--lost-broker 1 --lost-broker 2"),
+        ("chaos --allow duplicated,lost -- true", "--allow duplicated --allow lost"),
+        ("cluster --topic a b", "--topic a --topic b"),
+        ("cluster --broker-ids 1 2", "--broker-ids 1,2"),
+        ("log history x --broker 1,2", "give only one ID"),
+        ("journal show x --error NotLeaderForPartitionError", "did you mean NOT_LEADER_OR_FOLLOWER?"),
+        ("log edit copy new --map-id 1=2,3=4", "--map-id 1=2 --map-id 3=4"),
+        ("conformance broker --case B-REG-01,B-REG-02 -- true", "--case B-REG-01 --case B-REG-02"),
+        ("migration preflight --properties a,b", "--properties a b"),
+        ("log history copy --to 100", "--to is short for --topic here: did you mean --until?"),
+        ("log diagnose c1:9093", "--bootstrap-controller c1:9093"),
+        ("log diagnose controller.journal", "this file is a journal"),
+        ("journal show report.json", "this file is a conformance report"),
+        ("journal show copy", "`pykraft record`"),
+        ("migration run server.properties --dry-run", "this file is a properties file; `pykraft migration plan`"),
+        ("migration run faults.toml --dry-run", "this file is a fault plan; `pykraft migration plan`"),
+        ("migration run absent.toml --dry-run", "check the path; `pykraft migration plan`"),
+        ("log serve copy --faults faults.yaml", "a fault plan is a TOML file"),
+    ],
+)
+def test_the_error_says_what_to_write(error_of, line, advice):
+    assert advice in error_of(line)
+
+
+@pytest.mark.parametrize(
+    ("line", "guess"),
+    [
+        ("conformance broker --case heartbeat -- true", "did you mean"),
+        ("conformance broker --case B-REG-01,B-REG-02 -- true", "did you mean"),
+        ("log history x --replicas 3", "did you mean"),
+        ("migration run slip.toml --dry-run", "pykraft migration plan"),
+        ("log edit absent new --map-id 1=2 --drop 1,2", "check the path"),
+        ("migration status --bootstrap-controller a:1,b", "only one"),
+    ],
+)
+def test_no_advice_without_evidence(error_of, line, guess):
+    assert guess not in error_of(line)
+
+
+@pytest.mark.parametrize(
+    ("name", "present"),
+    [
+        ("NotLeaderForPartition", "NOT_LEADER_OR_FOLLOWER"),
+        ("NOT_COORDINATOR_FOR_GROUP", "NOT_COORDINATOR"),
+        ("NotEnoughReplicasException", "NOT_ENOUGH_REPLICAS"),
+        ("NetworkException", "NETWORK_EXCEPTION"),
+    ],
+)
+def test_another_name_of_an_error_leads_to_kafkas_present_name(name, present):
+    with pytest.raises(FaultError, match=f"did you mean '{present}'"):
+        error_named(name)
+
+
+@pytest.mark.parametrize(
+    ("sample", "kind"),
+    [
+        ("data/__cluster_metadata-0/00000000000000000000.log", file_kinds.LOG),
+        ("dump.txt", file_kinds.LOG),
+        ("controller.journal", file_kinds.JOURNAL),
+        ("report.json", file_kinds.REPORT),
+        ("zk-raw.json", file_kinds.RAW_DUMP),
+        ("plan.toml", file_kinds.MIGRATION_PLAN),
+        ("faults.toml", file_kinds.FAULT_PLAN),
+        ("schedule-written.toml", file_kinds.SCHEDULE),
+        ("server.properties", file_kinds.PROPERTIES),
+        ("junit.xml", None),
+    ],
+)
+def test_the_files_of_a_release_are_recognised(sample, kind):
+    assert file_kinds.kind_of(SAMPLES / sample) is kind
+
+
+def test_an_archive_is_not_taken_for_a_file_in_it(tmp_path):
+    with tarfile.open(tmp_path / "copy.tar", "w") as archive:
+        archive.add(SAMPLES / "server.properties", "server.properties")
+    assert file_kinds.kind_of(tmp_path / "copy.tar") is None
+
+
+def test_the_tables_name_only_arguments_and_commands_that_exist():
+    parser = main.make_parser(main.COMMANDS)
+    load_all(parser)
+    actions = [action for each in (parser, *subparsers(parser)) for action in each._actions]
+    names = {name for action in actions for name in action.option_strings or [action.metavar]}
+    names.update(name for each in actions if isinstance(each, argparse._SubParsersAction) for name in each.choices)
+    tables = [*usage_advice._OPTIONS_ELSEWHERE, *usage_advice._COMMANDS_ELSEWHERE, *file_kinds._EXPECTED]
+    assert {each.split()[0] for each in tables} <= names
