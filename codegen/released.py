@@ -29,8 +29,9 @@ class ReleasedClasses:
         self._orders: dict[str, list[list[str]]] = {}
         for path in sorted((root / LISTINGS).glob("*/messages.txt")):
             for line in path.read_text("utf-8").splitlines():
-                name, _, *fields = line.split()
-                self._orders.setdefault(name, []).append(fields)
+                name, kind, *fields = line.split()
+                if kind == "fields":  # A class that a release has removed is still promised by the earlier ones.
+                    self._orders.setdefault(name, []).append(fields)
 
     def order(self, name: str, attributes: Sequence[str]) -> list[str]:
         """Return the attributes with the released ones first. Raises SchemaError if a released one is missing."""

@@ -6,19 +6,19 @@ import argparse
 import logging
 import re
 from collections import defaultdict
-from pathlib import Path
 
 import pytest
 
 from pykraft.cli import main
 from pykraft.cli.common import Parser, alias, run, table
 from pykraft.cli.completion import load_all, subparsers
+from tools.releases import RELEASES
+from tools.surface.released import listing_of
 
 PARSER = main.make_parser(main.COMMANDS)
 load_all(PARSER)
 COMMANDS = {each.prog: each for each in (PARSER, *subparsers(PARSER))}
 GROUPS = [name for name, parser in COMMANDS.items() if parser._subparsers is not None]
-LISTINGS = sorted((Path(__file__).parents[1] / "compatibility/released").glob("*/commands.txt"))
 
 METAVARS = {
     "--bootstrap-controller": {"HOST:PORT,…"},
@@ -85,10 +85,12 @@ def test_every_command_can_print_json() -> None:
     assert {name.removeprefix("pykraft ") for name in without} == WITHOUT_JSON_FLAG
 
 
-@pytest.mark.parametrize("listing", LISTINGS, ids=lambda path: path.parent.name)
-def test_released_flags_and_their_abbreviations_keep_their_meaning(listing: Path) -> None:
+@pytest.mark.parametrize("commit", [release.commit for release in RELEASES])
+def test_released_flags_and_their_abbreviations_keep_their_meaning(commit: str) -> None:
     released = defaultdict(lambda: {"--help"})
-    for name, flag in re.findall(r"^(pykraft[a-z ]*) (--[a-z-]+)\t", listing.read_text(), re.MULTILINE):
+    for name, flag in re.findall(
+        r"^(pykraft[a-z ]*) (--[a-z-]+)$", "\n".join(listing_of(commit, "commands")), re.MULTILINE
+    ):
         released[name].add(flag)
     assert len(released) > 15
     lost = []

@@ -10,10 +10,11 @@ import pytest
 from pykraft.migration_tools.codes import Code
 from tools.releases import RELEASES, since
 from tools.surface import PARTS, read
+from tools.surface import released as stored
 from tools.surface.compare import breaks
+from tools.surface.released import LISTINGS, listing_of
 
 ROOT = Path(__file__).parents[2]
-LISTINGS = Path(__file__).parent / "released"
 
 FIRST_RELEASE = {"cluster": "0.2.0", "words": "0.2.0", "chaos": "0.3.0", "endpoint": "0.4.0", "launcher": "0.5.0"}
 """The parts of a listing that earlier releases have nothing for."""
@@ -53,7 +54,7 @@ def test_nothing_released_is_gone_or_narrower(part, tmp_path):
     current = read(tmp_path / f"{part}.txt")
     found = []
     for release in since(FIRST_RELEASE.get(part, "0.1.0")):
-        released = read(LISTINGS / release.commit / f"{part}.txt")
+        released = listing_of(release.commit, part)
         assert released
         for name in NOW_NONE.keys() & released:
             for default in NOW_NONE[name]:
@@ -72,9 +73,20 @@ def test_nothing_released_is_gone_or_narrower(part, tmp_path):
 def test_the_exceptions_are_exactly_the_differences_between_the_first_two_releases():
     differences = {}
     for part in ("commands", "messages", "names"):
-        differences |= breaks(*(read(LISTINGS / name / f"{part}.txt") for name in ("f04b79b", "9c3c5b1")))
+        differences |= breaks(*(listing_of(name, part) for name in ("f04b79b", "9c3c5b1")))
     assert {name for name, why in differences.items() if why != "is gone"} == MOVED_FIELDS | NO_BREAKS
     assert len(MOVED_FIELDS) == 9
+
+
+def test_a_release_stores_only_its_differences_and_is_rebuilt_whole(tmp_path, monkeypatch):
+    monkeypatch.setattr(stored, "LISTINGS", tmp_path)
+    first = {"kept": "", "changed": "(a)", "returns": "= 1"}
+    listings = {"f04b79b": first, "9c3c5b1": {"kept": "", "changed": "(a, b=1)", "new": ""}, "7d269d4d": first}
+    for commit, listing in listings.items():
+        (tmp_path / commit).mkdir()
+        stored.store(commit, "names", listing)
+    assert (tmp_path / "9c3c5b1/names.txt").read_text() == "changed\t(a, b=1)\nnew\nreturns\tremoved\n"
+    assert {commit: listing_of(commit, "names") for commit in listings} == listings
 
 
 @pytest.mark.parametrize("directory", [LISTINGS, ROOT / "tests" / "data" / "released"], ids=["listings", "samples"])

@@ -1,6 +1,7 @@
 """Lists the public surface of a checkout of pykraft, and compares it with that of a release (docs/stability.md).
 
 A listing has parts, one file each. A line of a part is a name and, behind a tab, the details of that name.
+A release stores only its differences from the previous release: see `tools.surface.released`.
 The parts import pykraft only inside their functions, so that they can list any checkout.
 """
 

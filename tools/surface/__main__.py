@@ -1,18 +1,23 @@
 """Write the listing of a checkout's public surface.
 
+The directory of a release in tools/releases.py gets only the differences from the previous release.
+
 example: python -m tools.surface . tests/compatibility/released/COMMIT
 """
 
 from __future__ import annotations
 
-from tools.surface import PARTS, checkout_arguments, list_part, write
+from tools.surface import PARTS, checkout_arguments, list_part, released, write
 
 
 def main() -> None:
     options = checkout_arguments("python -m tools.surface", __doc__, parts=True)
     for part in options.part or PARTS:
         listing = list_part(part)
-        write(options.directory / f"{part}.txt", listing)
+        if options.directory.resolve().parent == released.LISTINGS:
+            released.store(options.directory.resolve().name, part, listing)
+        else:
+            write(options.directory / f"{part}.txt", listing)
         print(f"{part}: {len(listing)} names", flush=True)
 
 

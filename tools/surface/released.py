@@ -1,0 +1,41 @@
+"""The listings of the releases. Each part is stored as its differences from the same part of the previous release."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from tools.releases import RELEASES
+from tools.surface import Listing, read, write
+
+LISTINGS: Final = Path(__file__).resolve().parents[2] / "tests/compatibility/released"
+REMOVED: Final = "removed"
+"""The details of a name that the previous release has and this release lacks."""
+
+
+def listing_of(commit: str, part: str) -> Listing:
+    """Return the whole listing of a part of a release."""
+    return _merged([*_before(commit), commit], part)
+
+
+def store(commit: str, part: str, listing: Listing) -> None:
+    """Store how the whole listing of a part of a release differs from that of the previous release."""
+    previous = _merged(_before(commit), part)
+    changed = {name: details for name, details in listing.items() if previous.get(name) != details}
+    write(LISTINGS / commit / f"{part}.txt", changed | dict.fromkeys(previous.keys() - listing.keys(), REMOVED))
+
+
+def _before(commit: str) -> list[str]:
+    commits = [release.commit for release in RELEASES]
+    if commit not in commits:
+        raise SystemExit(f"{commit} is no release: add it to tools/releases.py")
+    return commits[: commits.index(commit)]
+
+
+def _merged(commits: Sequence[str], part: str) -> Listing:
+    merged: Listing = {}
+    for path in (LISTINGS / commit / f"{part}.txt" for commit in commits):
+        if path.exists():  # An early release has nothing for some parts.
+            merged |= read(path)
+    return {name: details for name, details in merged.items() if details != REMOVED}
