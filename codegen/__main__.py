@@ -1,4 +1,4 @@
-"""`python -m codegen [write|check|show NAME VERSION]`: regenerate, list stale files, print a version's code."""
+"""`python -m codegen show NAME VERSION` prints a version's code. `tools/generate` writes the generated files."""
 
 from __future__ import annotations
 
@@ -50,32 +50,6 @@ def generate(root: Path) -> dict[Path, str]:
     return files
 
 
-def stale(root: Path) -> list[str]:
-    """What differs between the checkout and what would be generated, one line a file."""
-    files = generate(root)
-    found = [
-        f"{path}: {'missing' if not (root / path).exists() else 'stale'}"
-        for path, text in files.items()
-        if not (root / path).exists() or (root / path).read_text("utf-8") != text
-    ]
-    present = {path.relative_to(root) for folder in FOLDERS for path in (root / PROTOCOL / folder).glob("*.py")}
-    return sorted([*found, *(f"{path}: no longer generated" for path in present - files.keys())])
-
-
-def write(root: Path) -> int:
-    """Write every generated file, remove the ones no longer generated; gives the number of changed files."""
-    changed = stale(root)
-    files = generate(root)
-    for line in changed:
-        path = Path(line.partition(":")[0])
-        if path in files:
-            (root / path).parent.mkdir(parents=True, exist_ok=True)
-            (root / path).write_text(files[path], "utf-8")
-        else:
-            (root / path).unlink()
-    return len(changed)
-
-
 def show(name: str, version: int) -> str:
     """The straight-line reader and writer of one version of a message or record, by schema or class name.
 
@@ -102,22 +76,13 @@ def show(name: str, version: int) -> str:
 
 def main(arguments: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m codegen", description=__doc__)
-    commands = parser.add_subparsers(dest="command")
-    commands.add_parser("write", help="regenerate (the default)")
-    commands.add_parser("check", help="list stale generated files; exit 1 when there are any")
+    commands = parser.add_subparsers(dest="command", required=True)
     shown = commands.add_parser("show", help="print the straight-line code of one version")
     shown.add_argument("name")
     shown.add_argument("version", type=int)
     given = parser.parse_args(arguments)
     try:
-        if given.command == "show":
-            print(show(given.name, given.version), end="")
-        elif given.command == "check":
-            lines = stale(ROOT)
-            print("\n".join([*lines, f"{len(lines)} stale: run `python -m codegen`"] if lines else ["up to date"]))
-            return 1 if lines else 0
-        else:
-            print(f"{write(ROOT)} files changed")
+        print(show(given.name, given.version), end="")
     except SchemaError as error:
         print(error, file=sys.stderr)
         return 2

@@ -188,7 +188,7 @@ PAGE: Final = """# Conformance results
 The results of [`pykraft conformance`](../conformance.md) for Apache Kafka's releases, and for pykraft as a replacement
 for two of them. A row in bold shows the passed cases out of those that ran. Only the groups and cases that did not
 pass everywhere are listed; [the rules](rules/README.md) has every case.
-`tools/conformance` generates this page: do not edit it.
+`tools/generate` writes this page from the reports of `tools/conformance`: do not edit it.
 
 {legend}.
 
@@ -223,11 +223,7 @@ def main() -> int:
         metavar="N",
         help="publish nothing: test N times, and exit with 1 unless every verdict is the published one each time",
     )
-    parser.add_argument("--page-only", action="store_true", help="test nothing: write the page from the stored reports")
     args = parser.parse_args()
-    if args.page_only:
-        _write_page()
-        return 0
     differing = 0
     for number, name in enumerate(names, 1):
         if args.only in (None, name):
@@ -319,7 +315,8 @@ def _publish() -> None:
             path.write_bytes(
                 reference.packed(report) if column.is_kafka else gzip.compress(msgspec.json.encode(report), mtime=0)
             )
-    _write_page()
+    (PUBLISHED / "README.md").write_text(page(), "utf-8")
+    _say(f"written: {PUBLISHED / 'README.md'}")
 
 
 def _path(directory: str, column: Column) -> Path:
@@ -333,11 +330,6 @@ def published() -> dict[str, Report]:
     """Return the published reports by names such as `brokers/kafka-3.9.1`, Kafka's without titles and sources."""
     paths = {f"{name}/{each.name}": _path(name, each) for name, table in TABLES.items() for each in table.columns}
     return {name: load(path) for name, path in paths.items() if path.exists()}
-
-
-def _write_page() -> None:
-    (PUBLISHED / "README.md").write_text(page(), "utf-8")
-    _say(f"written: {PUBLISHED / 'README.md'}")
 
 
 def page() -> str:

@@ -1,18 +1,8 @@
-"""The table of pykraft's releases, which this module also writes into docs/install.md.
-
-python -m tools.releases            write the table
-python -m tools.releases --check    exit with 1 if it is out of date
-"""
+"""The table of pykraft's releases."""
 
 from __future__ import annotations
 
-import sys
-from pathlib import Path
 from typing import Final, NamedTuple
-
-from tools import page_parts
-
-PAGE: Final = Path(__file__).parents[1] / "docs" / "install.md"
 
 
 class Release(NamedTuple):
@@ -41,13 +31,3 @@ def since(name: str) -> tuple[Release, ...]:
         if name in (release.version, release.commit):
             return RELEASES[position:]
     raise ValueError(f"{name} is neither the version nor the commit of a release")
-
-
-def render(page: str) -> str:
-    """Return the page with the releases, newest first."""
-    rows = ((release.version, f"`{release.commit}`") for release in reversed(RELEASES))
-    return page_parts.put(page, "releases", page_parts.table("version | commit", rows))
-
-
-if __name__ == "__main__":
-    sys.exit(page_parts.main("tools.releases", {PAGE: render}))

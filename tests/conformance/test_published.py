@@ -8,7 +8,7 @@ from tools.conformance_matrix import PUBLISHED, TABLES, page, published
 
 
 def test_the_page_is_generated_from_the_reports():
-    assert (PUBLISHED / "README.md").read_text("utf-8") == page(), "run tools/conformance --page-only"
+    assert (PUBLISHED / "README.md").read_text("utf-8") == page(), "run tools/generate"
 
 
 def test_every_published_case_keeps_its_id_and_level():

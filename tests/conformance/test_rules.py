@@ -11,15 +11,15 @@ from pykraft.cli.main import make_parser
 from pykraft.conformance.case import Group
 from pykraft.conformance.catalog import all_groups
 from pykraft.conformance.commands import command
-from tools import conformance_rules
-from tools.conformance_rules import DIRECTORY, pages
+from tools.generators import conformance_rules
+from tools.generators.conformance_rules import DIRECTORY, pages
 
 CASES = [case for group in all_groups() for case in group]
 
 
 def test_the_pages_are_generated_from_the_cases():
     stored = {path.name: path.read_text("utf-8") for path in DIRECTORY.iterdir()}
-    assert stored == pages(), "run python -m tools.conformance_rules"
+    assert stored == pages(), "run tools/generate"
 
 
 def test_every_rule_is_there_once_with_its_facts():

@@ -14,7 +14,7 @@ from playwright.sync_api import sync_playwright
 import pykraft.testing
 from pykraft.testing.pytest_plugin import MARKS
 from tests.docs.checkout import ROOT
-from tools.diagrams import MACHINES
+from tools.generators.diagrams import MACHINES
 from tools.screenshots import browser_path, launched
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]

@@ -1,4 +1,4 @@
-"""The hand-written tables of tools/supported.py agree with a controller; `--check` in the lint covers the rest."""
+"""The hand-written tables of tools/generators/supported.py agree with a controller; the lint covers the rest."""
 
 import re
 
@@ -9,7 +9,7 @@ from pykraft.controller.known_keys import KNOWN
 from pykraft.security.settings import SecurityError
 from pykraft.security.zookeeper import ZooKeeperSecurity
 from tests.security.certificates import key_file
-from tools.supported import PAGE, REFUSED_FOR_SECURITY
+from tools.generators.supported import PAGE, REFUSED_FOR_SECURITY
 
 OTHER_CONNECTIONS = ("zookeeper.", "sasl.client.", "java.security.krb5.", "sasl.oauthbearer.")
 """tests/security/test_support.py and test_kerberos_settings.py have those of SASL."""

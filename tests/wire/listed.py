@@ -2,7 +2,7 @@
 
 from fnmatch import fnmatchcase
 
-from tools.broker_differences import differences
+from tools.generators.broker_differences import differences
 
 
 def listed(difference, release):

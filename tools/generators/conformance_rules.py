@@ -17,9 +17,9 @@ from pykraft.conformance.matrix import escape_markdown
 from pykraft.conformance.report import Verdict, releases, result
 from pykraft.controller.releases import RELEASES
 
-DIRECTORY: Final = Path(__file__).parents[1] / "docs" / "conformance" / "rules"
-TOPICS: Final = Path(__file__).with_name("conformance_topics.toml")
-GENERATED: Final = "<!-- `python -m tools.conformance_rules` generates this page: do not edit it. -->"
+DIRECTORY: Final = Path(__file__).parents[2] / "docs" / "conformance" / "rules"
+TOPICS: Final = Path(__file__).parents[1] / "conformance_topics.toml"
+GENERATED: Final = "<!-- `tools/generate` generates this page: do not edit it. -->"
 _LITERAL: Final = re.compile(r"(\b[A-Z]+(?:_[A-Z]+)+\b|\b__\w+|(?<![\w.])[a-z]{2,}(?:\.[a-z]+)+\b|(?<!\S)/[a-z_/-]+)")
 """Errors, internal topics, settings and znodes."""
 _KAFKA_NAME: Final = re.compile(r"(?!KIP-|KAFKA-)[\w.$]+")
@@ -121,18 +121,3 @@ def _rule(case: Case[Any], *, with_command: bool) -> str:
     own_command = f"<br>\n`{command(case)}`" if with_command else ""
     start = f'<div class="rule" id="{case.id}" markdown>'
     return "\n\n".join((start, sentence, f"<small>{' · '.join(facts)}{own_command}</small>", "</div>"))
-
-
-def main() -> None:
-    """Write the pages, and remove those that are no longer planned."""
-    texts = pages()
-    DIRECTORY.mkdir(exist_ok=True)
-    for path in DIRECTORY.glob("*.md"):
-        path.unlink()
-    for name, text in texts.items():
-        (DIRECTORY / name).write_text(text, "utf-8")
-    print(f"written: {len(texts)} pages in {DIRECTORY}")
-
-
-if __name__ == "__main__":
-    main()

@@ -1,12 +1,7 @@
-"""Writes the options of fault rules, the faults by name, the shipped schedules and the HTTP routes into the manual.
-
-python -m tools.fault_words            write the tables
-python -m tools.fault_words --check    exit with 1 if they are out of date
-"""
+"""Writes the options of fault rules, the faults by name, the shipped schedules and the HTTP routes into the manual."""
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
@@ -20,10 +15,10 @@ from pykraft.testing.http.records import RECORDS
 from pykraft.testing.http.replay import REPLAY
 from pykraft.testing.http.routes import Route
 from pykraft.testing.http.serve import all_tables
-from tools import page_parts
-from tools.page_parts import table
+from tools.generators import page_parts
+from tools.generators.page_parts import table
 
-DOCS: Final = Path(__file__).parents[1] / "docs"
+DOCS: Final = Path(__file__).parents[2] / "docs"
 
 
 def rules(words: RuleOptions) -> str:
@@ -88,12 +83,10 @@ def _route(route: Route) -> tuple[str, str, str]:
     return f"`{route.method} {route.path}`", ", ".join(names), route.summary
 
 
-if __name__ == "__main__":
-    pages: dict[Path, Callable[[str], str]] = {
-        DOCS / "reference/faults.md": render_faults,
-        DOCS / "reference/control-api.md": render_routes,
-        DOCS / "reference/chaos.md": render_chaos,
-        DOCS / "reference/cluster.md": partial(render_more_routes, [*RECORDS, *BROKERS]),
-        DOCS / "replay.md": partial(render_more_routes, REPLAY),
-    }
-    sys.exit(page_parts.main("tools.fault_words", pages))
+PAGES: Final[dict[Path, Callable[[str], str]]] = {
+    DOCS / "reference/faults.md": render_faults,
+    DOCS / "reference/control-api.md": render_routes,
+    DOCS / "reference/chaos.md": render_chaos,
+    DOCS / "reference/cluster.md": partial(render_more_routes, [*RECORDS, *BROKERS]),
+    DOCS / "replay.md": partial(render_more_routes, REPLAY),
+}

@@ -1,8 +1,4 @@
-"""Writes the supported APIs, features and settings into docs/reference/supported.md.
-
-python -m tools.supported            write the tables
-python -m tools.supported --check    exit with 1 if they are out of date
-"""
+"""Writes the supported APIs, features and settings into docs/reference/supported.md."""
 
 from __future__ import annotations
 
@@ -28,10 +24,10 @@ from pykraft.protocol.api import ApiKey
 from pykraft.protocol.api_tables import APIS
 from pykraft.security import support
 from pykraft.server.registry import handler
-from tools import page_parts
-from tools.page_parts import table
+from tools.generators import page_parts
+from tools.generators.page_parts import table
 
-ROOT: Final = Path(__file__).parents[1]
+ROOT: Final = Path(__file__).parents[2]
 PAGE: Final = ROOT / "docs" / "reference/supported.md"
 
 READERS: Final = (
@@ -165,7 +161,3 @@ def render(page: str) -> str:
     for title, part in parts.items():
         page = page_parts.put(page, title, part)
     return page
-
-
-if __name__ == "__main__":
-    sys.exit(page_parts.main("tools.supported", {PAGE: render}))

@@ -1,21 +1,16 @@
-"""Writes the differences between pykraft and Kafka's controller into docs/reference/migration-differences.md.
-
-python -m tools.migration_differences            write the tables
-python -m tools.migration_differences --check    exit with 1 if they are out of date
-"""
+"""Writes the differences between pykraft and Kafka's controller into docs/reference/migration-differences.md."""
 
 from __future__ import annotations
 
-import sys
 from collections import defaultdict
 from pathlib import Path
 from typing import Final
 
 from pykraft.controller.migration_differences import Difference
-from tools import page_parts
-from tools.page_parts import table
+from tools.generators import page_parts
+from tools.generators.page_parts import table
 
-PAGE: Final = Path(__file__).parents[1] / "docs" / "reference/migration-differences.md"
+PAGE: Final = Path(__file__).parents[2] / "docs" / "reference/migration-differences.md"
 _BOTH: Final = "name | Kafka's controller | pykraft"
 HEADERS: Final = {
     "guards": f"{_BOTH} | consequence under Kafka",
@@ -42,7 +37,3 @@ def render(page: str) -> str:
     for part, header in HEADERS.items():
         page = page_parts.put(page, part, table(header, rows[part]))
     return page
-
-
-if __name__ == "__main__":
-    sys.exit(page_parts.main("tools.migration_differences", {PAGE: render}))

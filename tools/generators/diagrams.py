@@ -1,12 +1,7 @@
-"""Draws the state machines of pykraft into docs/internals/states.md, from the tables that the code runs on.
-
-python -m tools.diagrams            write the diagrams
-python -m tools.diagrams --check    end with 1 if they are not up to date, or a state is not explained
-"""
+"""Draws the state machines of pykraft into docs/internals/states.md, from the tables that the code runs on."""
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Iterator
 from enum import Enum
 from pathlib import Path
@@ -17,9 +12,9 @@ from pykraft.broker.transactions import transaction
 from pykraft.controller.heartbeats import EXPIRY_MOVES, HEARTBEAT_MOVES, BrokerControlState, Guard, Move, Wish
 from pykraft.migration import states
 from pykraft.raft import roles
-from tools import page_parts
+from tools.generators import page_parts
 
-PAGE: Final = Path(__file__).parents[1] / "docs" / "internals" / "states.md"
+PAGE: Final = Path(__file__).parents[2] / "docs" / "internals" / "states.md"
 SHARED_MIN: Final = 5
 """An arrow that so many states have is drawn once."""
 
@@ -105,7 +100,3 @@ def render(page: str) -> str:
             raise SystemExit(f"{PAGE.name} has no row that explains {', '.join(missing)} ({title})")
         page = page_parts.put(page, f"diagram: {title}", diagram(names, list(arrows())))
     return page
-
-
-if __name__ == "__main__":
-    sys.exit(page_parts.main("tools.diagrams", {PAGE: render}))

@@ -1,21 +1,16 @@
-"""Writes the log lines that scripts can wait for, and Kafka's loggers, into docs/reference/launcher.md.
-
-python -m tools.log_lines            write the tables
-python -m tools.log_lines --check    exit with 1 if they are out of date
-"""
+"""Writes the log lines that scripts can wait for, and Kafka's loggers, into docs/reference/launcher.md."""
 
 from __future__ import annotations
 
 import re
-import sys
 from pathlib import Path
 from typing import Final
 
 from pykraft.controller.log_lines import KAFKA_LOGGERS, LogLine
-from tools import page_parts
-from tools.page_parts import table
+from tools.generators import page_parts
+from tools.generators.page_parts import table
 
-PAGE: Final = Path(__file__).parents[1] / "docs" / "reference/launcher.md"
+PAGE: Final = Path(__file__).parents[2] / "docs" / "reference/launcher.md"
 
 
 def render(page: str) -> str:
@@ -29,7 +24,3 @@ def render(page: str) -> str:
 
 def _with_capitals(words: str) -> str:
     return re.sub(r"{(\w+)}", lambda placeholder: placeholder[1].upper(), words)
-
-
-if __name__ == "__main__":
-    sys.exit(page_parts.main("tools.log_lines", {PAGE: render}))

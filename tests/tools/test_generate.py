@@ -1,0 +1,37 @@
+"""`tools/generate` finds and repairs generated files. The lint runs its check on the checkout."""
+
+import pytest
+
+from tools.generators import __main__ as generators
+from tools.generators.output import Output
+
+
+@pytest.fixture
+def directory(tmp_path, monkeypatch):
+    """A directory with a current, a stale, a left-over and a foreign file. One more is missing."""
+    texts = {tmp_path / f"{name}.md": name for name in ("current", "stale", "missing")}
+    for name, text in {"current.md": "current", "stale.md": "edited", "gone.md": "", "own.txt": ""}.items():
+        (tmp_path / name).write_text(text)
+    monkeypatch.setattr(generators, "ROOT", tmp_path)
+    monkeypatch.setattr(generators, "outputs", lambda: [Output(texts, [tmp_path / "*.md"]), Output({})])
+    return tmp_path
+
+
+def contents(directory):
+    return {path.name: path.read_text() for path in directory.iterdir()}
+
+
+def test_the_check_names_each_file_and_the_command_and_changes_nothing(directory, capsys):
+    before = contents(directory)
+    assert generators.main(["--check"]) == 1
+    assert capsys.readouterr().out.splitlines() == [
+        "gone.md is no longer generated: run tools/generate",
+        "missing.md is missing: run tools/generate",
+        "stale.md is stale: run tools/generate",
+    ]
+    assert contents(directory) == before
+
+
+def test_after_writing_the_check_passes(directory):
+    assert (generators.main([]), generators.main(["--check"])) == (0, 0)
+    assert contents(directory) == {"current.md": "current", "stale.md": "stale", "missing.md": "missing", "own.txt": ""}

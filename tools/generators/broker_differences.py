@@ -1,0 +1,25 @@
+"""Writes the known differences between pykraft's brokers and Kafka's into docs/reference/limits.md."""
+
+from __future__ import annotations
+
+import tomllib
+from functools import cache
+from pathlib import Path
+from typing import Any, Final
+
+from tools.generators import page_parts
+
+TABLE: Final = Path(__file__).parents[1] / "broker_differences.toml"
+PAGE: Final = Path(__file__).parents[2] / "docs/reference/limits.md"
+
+
+@cache
+def differences() -> list[dict[str, Any]]:
+    """Return the entries of broker_differences.toml."""
+    return list(tomllib.loads(TABLE.read_text("utf-8"))["difference"])
+
+
+def render(page: str) -> str:
+    """Return the page with the current list."""
+    rows = ((each["requests"], " ".join(each["text"].split())) for each in differences())
+    return page_parts.put(page, "differences", page_parts.table("requests | difference", rows))

@@ -1,0 +1,20 @@
+"""Writes the events of a controller into docs/reference/events.md."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+from pykraft.server.events import EVENTS
+from tools.generators import page_parts
+from tools.generators.page_parts import table
+
+PAGE: Final = Path(__file__).parents[2] / "docs" / "reference/events.md"
+
+
+def render(page: str) -> str:
+    """Return the page with the current events."""
+    rows = (
+        (f"`{name}`", event.when, ", ".join(f"`{each}`" for each in event.fields)) for name, event in EVENTS.items()
+    )
+    return page_parts.put(page, "events", table("event | when | fields", rows))

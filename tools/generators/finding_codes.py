@@ -1,0 +1,18 @@
+"""Writes the codes that `accept` takes into docs/reference/migration-checks.md."""
+
+from __future__ import annotations
+
+import textwrap
+from pathlib import Path
+from typing import Final
+
+from pykraft.migration_tools.codes import Code
+from tools.generators import page_parts
+
+PAGE: Final = Path(__file__).parents[2] / "docs" / "reference/migration-checks.md"
+
+
+def render(page: str) -> str:
+    """Return the page with the current codes."""
+    codes = ", ".join(f"`{code}`" for code in sorted(Code))
+    return page_parts.put(page, "codes", textwrap.fill(codes, 120, break_on_hyphens=False))

@@ -1,0 +1,34 @@
+"""Compares generated texts with the files of the checkout, and writes them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+
+class Output(NamedTuple):
+    """The text of each file of a generator. Any other file that matches a pattern in `owned` is left over."""
+
+    texts: Mapping[Path, str]
+    owned: Sequence[Path] = ()
+
+    def differences(self) -> dict[Path, str]:
+        """Return each file that is `missing`, `stale` or `no longer generated`."""
+        present = {path for pattern in self.owned for path in pattern.parent.glob(pattern.name)}
+        found = dict.fromkeys(present - self.texts.keys(), "no longer generated")
+        for path, text in self.texts.items():
+            if not path.exists():
+                found[path] = "missing"
+            elif path.read_text("utf-8") != text:
+                found[path] = "stale"
+        return dict(sorted(found.items()))
+
+    def write(self) -> None:
+        """Write the files that differ, and remove those that are left over."""
+        for path in self.differences():
+            if path in self.texts:
+                path.parent.mkdir(parents=True, exist_ok=True)
+                path.write_text(self.texts[path], "utf-8")
+            else:
+                path.unlink()
