@@ -209,7 +209,7 @@ def reference(parser: argparse.ArgumentParser, message: str) -> list[str]:
     named = re.match(r"argument (\S+):|the following arguments are required: (.*)", message)
     names = re.split(r", |/", named[1] or named[2]) if named else []
     formatter = parser._get_formatter()
-    about = [each for each in parser._actions if set(each.option_strings or [each.metavar]).intersection(names)]
+    about = [each for each in parser._actions if set(each.option_strings or [str(each.metavar)]).intersection(names)]
     lines = [f"{formatter._format_action_invocation(a)}: {formatter._expand_help(a)}" for a in about if a.help]
     examples = re.findall(r"^(?:example: |  )(.*pykraft .*)", parser.epilog or "", re.MULTILINE)
     fitting = [each for each in examples if set(names).intersection(each.split())]

@@ -248,10 +248,7 @@ def test_bar(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
     assert capsys.readouterr().err == "\r\x1b[K"
 
 
-def test_serve_needs_what_the_log_does_not_say(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    (tmp_path / SEGMENT).write_bytes(CONTROLLER_LOG.read_bytes())
-    assert main(["log", "serve", str(tmp_path / SEGMENT)]) == 2
-    assert "give --cluster-id" in capsys.readouterr().err
+def test_serve_refuses_a_wrong_address_or_pace() -> None:
     assert main(["log", "serve", str(CONTROLLER_DATA), "--listen", "here"]) == 2
     assert main(["log", "serve", str(CONTROLLER_DATA), "--pace", "0"]) == 2
 

@@ -222,7 +222,7 @@ def test_what_is_named_as_a_segment_and_is_none(tmp_path: Path) -> None:
     assert "symbolic links" in refused("image", str(tmp_path / "loop"))
 
 
-@pytest.mark.parametrize("properties", [b"\\u12", b"version=x", b"version=1\nnode.id=3000\n", b"\xff\xfe\0\0"])
+@pytest.mark.parametrize("properties", [b"\\u12", b"version=x"])
 def test_serve_without_a_readable_cluster_id(tmp_path: Path, properties: bytes) -> None:
     shutil.copytree(CONTROLLER_DATA, tmp_path / "data")
     (tmp_path / "data/meta.properties").write_bytes(properties)

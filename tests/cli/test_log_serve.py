@@ -1,6 +1,7 @@
 """`pykraft log serve` under control, as a process."""
 
 import json
+import shutil
 import subprocess
 import sys
 import urllib.error
@@ -12,7 +13,7 @@ import pytest
 from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.common.address import HostPort
 from pykraft.journal.file import read_journal
-from tests.log_tools.samples import DATA
+from tests.log_tools.samples import CONTROLLER_DATA, DATA
 
 pytestmark = pytest.mark.integration
 
@@ -51,8 +52,12 @@ def broker_of(ready):
     )
 
 
-def test_a_log_without_a_cluster_id_is_served_with_a_new_one():
-    with serving("--isolate", command=SERVE[:-2]) as (process, ready):
+@pytest.mark.parametrize("meta", [None, b"version=1\nnode.id=3000\n", b"\xff\xfe\x00\x00"])
+def test_a_log_without_a_readable_cluster_id_is_served_with_a_new_one(tmp_path, meta):
+    shutil.copytree(CONTROLLER_DATA / "__cluster_metadata-0", tmp_path / "__cluster_metadata-0")
+    if meta is not None:
+        (tmp_path / "meta.properties").write_bytes(meta)
+    with serving("--isolate", command=[*SERVE[:5], tmp_path]) as (process, ready), broker_of(ready):
         assert len(ready["cluster_id"]) == 22
     assert "--cluster-id" in process.err
 

@@ -15,6 +15,7 @@ import trio
 
 from pykraft import testing
 from pykraft.errors import PykraftError
+from pykraft.testing import blocks
 from pykraft.testing.migration import local_cluster
 
 pytestmark = pytest.mark.integration
@@ -113,8 +114,9 @@ def test_the_error_of_a_subclass_stays_although_an_argument_seems_wrong():
 
 def test_a_block_is_only_one_kind_of_context_manager():
     kinds = contextlib.AbstractContextManager, contextlib.AbstractAsyncContextManager
-    blocks = testing.controller(), testing.async_controller()
-    assert [[isinstance(block, kind) for kind in kinds] for block in blocks] == [[True, False], [False, True]]
+    made = testing.controller(), testing.async_controller()
+    blocks.unentered.clear()  # They are not meant to start.
+    assert [[isinstance(block, kind) for kind in kinds] for block in made] == [[True, False], [False, True]]
 
 
 @LOOPS
