@@ -9,14 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Final
 
+from pykraft.common.java.numbers import parse_integer
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig
 from pykraft.config.listeners import parse_listeners, parse_protocol_map
-from pykraft.config.values import (
-    ConfigValueError,
-    at_least,
-    parse_integer,
-)
+from pykraft.config.values import ConfigValueError, at_least
 from pykraft.controller.configs.broker_definitions import LISTENER_PREFIX, dynamic_config_problem
 from pykraft.controller.configs.controller_config import parse_host_counts
 from pykraft.controller.configs.cordoned import CORDONED_LOG_DIRS

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import Final
 
+from pykraft.common.java.znode_paths import is_znode_path
+
 ZNODE_BYTES_MAX: Final = 1_000_000
 """ZooKeeper closes the connection at a request of 1 MiB."""
 
 
 def check_path(path: str) -> None:
     """Raise ValueError unless a test may write the znode at this path."""
-    root, *names = path.split("/")
-    is_valid = not root and names and path.isprintable() and {"", ".", ".."}.isdisjoint(names)
-    if not is_valid or names[0] == "zookeeper":
+    if not is_znode_path(path) or path.split("/")[1] in ("", "zookeeper"):
         raise ValueError(f"{path!r} is not the path of a znode that can be written: give one such as /migration")
 
 

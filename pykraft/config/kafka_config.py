@@ -13,6 +13,8 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from pykraft.common.address import HostPort
+from pykraft.common.java.numbers import parse_integer
+from pykraft.common.java.text import trim
 from pykraft.config.errors import ConfigError, UnknownValueError
 from pykraft.config.listeners import (
     DEFAULT_PROTOCOL_MAP,
@@ -28,7 +30,7 @@ from pykraft.config.listeners import (
 )
 from pykraft.config.properties import Properties
 from pykraft.config.providers import PROVIDERS, Providers, placeholders
-from pykraft.config.values import ConfigType, parse_integer, parse_value, trim
+from pykraft.config.values import ConfigType, parse_value
 
 T = TypeVar("T")
 

@@ -11,8 +11,10 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from pykraft.common.address import HostPort
+from pykraft.common.java.numbers import parse_integer
+from pykraft.common.java.text import trim
 from pykraft.config.errors import ConfigError
-from pykraft.config.values import parse_integer, split_list, trim
+from pykraft.config.values import split_list
 
 HOST_PATTERN: Final = re.compile(r"[0-9a-zA-Z%._:-]*")
 _ADDRESS: Final = re.compile(rf"\[?{HOST_PATTERN.pattern}\]?:[0-9]+")

@@ -13,11 +13,12 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from pykraft.common.java.text import split
 from pykraft.common.user_files import MIB, UserFileError, read_bytes
 from pykraft.config.errors import ConfigError
 from pykraft.config.java_regex import JavaRegexError, compile_java
 from pykraft.config.properties import PROPERTIES_BYTES_MAX, Properties
-from pykraft.config.values import split_like_java, split_list
+from pykraft.config.values import split_list
 
 PROVIDERS: Final = "config.providers"
 PROVIDED_CHARACTERS_MAX: Final = 16 * MIB
@@ -65,7 +66,7 @@ class Providers:
         """`environment` is None for the configuration of another machine, where no provider can be asked."""
         self._written, self._environment = written, environment
         self.names = frozenset(split_list(written.get(PROVIDERS, "")))
-        self._exact_names = frozenset(split_like_java(written.get(PROVIDERS, "")))
+        self._exact_names = frozenset(split(written.get(PROVIDERS, "")))
         self._files: dict[Path, Properties | str] = {}
         """The settings of each file, or why it cannot be read."""
         self._characters = 0
@@ -149,7 +150,7 @@ class Providers:
             raise ConfigError(f"it names no path; write ${{{found.provider}:PATH:KEY}}")
         if not self._written.get(key):
             return Path(found.path)
-        allowed = split_like_java(self._written[key])
+        allowed = split(self._written[key])
         for each in allowed:
             if not (Path(each).is_absolute() and os.path.exists(each)):
                 raise ConfigError(f"{key} has {each!r}, which is not the absolute path of a file or directory")

@@ -6,13 +6,13 @@ Source: clients/src/main/java/org/apache/kafka/common/config/ConfigDef.java.
 from __future__ import annotations
 
 import math
-import re
 from collections.abc import Callable, Sequence
 from enum import IntEnum
 from typing import Final, TypeAlias
 
+from pykraft.common.java.numbers import java_double, parse_double, parse_integer
+from pykraft.common.java.text import equals_ignore_case, trim
 from pykraft.errors import PykraftError
-from pykraft.protocol.java_double import java_double
 
 ConfigValue: TypeAlias = bool | int | float | str | tuple[str, ...]
 """A config's value after reading: BOOLEAN, SHORT/INT/LONG, DOUBLE, STRING/CLASS/PASSWORD, LIST."""
@@ -52,15 +52,7 @@ def invalid_value(name: str, value: ConfigValue, reason: str) -> ConfigValueErro
 
 
 _INTEGER_BITS: Final = {ConfigType.SHORT: 16, ConfigType.INT: 32, ConfigType.LONG: 64}
-_INTEGER: Final = re.compile(r"[+-]?\d+")
-_DOUBLE: Final = re.compile(r"[+-]?(?:NaN|Infinity|(?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d+)?[fFdD]?)", re.ASCII)
 _AROUND_COMMA: Final = " \t\n\x0b\f\r"
-_JAVA_WHITESPACE: Final = "".join(map(chr, range(0x21)))
-
-
-def trim(text: str) -> str:
-    """Remove what Java's String.trim removes: blanks and control characters, but no Unicode spaces."""
-    return text.strip(_JAVA_WHITESPACE)
 
 
 def split_list(text: str) -> tuple[str, ...]:
@@ -69,40 +61,24 @@ def split_list(text: str) -> tuple[str, ...]:
     return tuple(entry.strip(_AROUND_COMMA) for entry in trimmed.split(",")) if trimmed else ()
 
 
-def parse_integer(text: str, bits: int) -> int:
-    """What Java's parseInt and parseLong read: no blanks, no underscores, in range. Raises ValueError."""
-    if not _INTEGER.fullmatch(text):
-        raise ValueError(f"{text!r} is not a whole number")
-    number = int(text)
-    if not -(1 << (bits - 1)) <= number < 1 << (bits - 1):
-        raise ValueError(f"{text} does not fit into {bits} bits")
-    return number
-
-
-def split_like_java(text: str) -> list[str]:
-    """The parts between commas as Java's String.split gives them: none that are empty at the end."""
-    parts = text.split(",")
-    while len(parts) > 1 and not parts[-1]:
-        parts.pop()
-    return [] if parts == [""] and text else parts
-
-
 def parse_value(name: str, text: str, value_type: ConfigType) -> ConfigValue:
     """Read the text of a config. Raises ConfigValueError."""
     trimmed = trim(text)
     if value_type is ConfigType.BOOLEAN:
-        if trimmed.lower() not in ("true", "false"):
+        is_true = equals_ignore_case(trimmed, "true")
+        if not is_true and not equals_ignore_case(trimmed, "false"):
             raise invalid_value(name, text, "Expected value to be either true or false")
-        return trimmed.lower() == "true"
+        return is_true
     if value_type in _INTEGER_BITS:
         try:
             return parse_integer(trimmed, _INTEGER_BITS[value_type])
         except ValueError as error:
             raise invalid_value(name, text, f"Not a number of type {value_type.name}") from error
     if value_type is ConfigType.DOUBLE:
-        if not _DOUBLE.fullmatch(trimmed):
-            raise invalid_value(name, text, f"Not a number of type {value_type.name}")
-        return float(trimmed.rstrip("fFdD"))
+        try:
+            return parse_double(trimmed)
+        except ValueError as error:
+            raise invalid_value(name, text, f"Not a number of type {value_type.name}") from error
     if value_type is ConfigType.LIST:
         return split_list(trimmed)
     return trimmed

@@ -12,8 +12,10 @@ from enum import IntEnum
 from functools import partial
 from typing import Final, Protocol, TypeAlias, TypeVar
 
+from pykraft.common.java.numbers import parse_integer
+from pykraft.common.java.text import length, split
 from pykraft.common.topic_names import topic_name_problem
-from pykraft.config.values import ConfigType, ConfigValueError, parse_integer, split_like_java
+from pykraft.config.values import ConfigType, ConfigValueError
 from pykraft.controller.authorizer import CLUSTER_NAME, AclOperation, AclResourceType, Authorize, allow_all
 from pykraft.controller.configs.client_metrics import check_client_metrics_configs
 from pykraft.controller.configs.controller_config import ControllerConfig
@@ -262,7 +264,7 @@ def incremental_changes(
             raise ApiError(ErrorCode.INVALID_REQUEST, f"Null value not supported for : {change.name}")
         else:
             parts = _list_parts(before if before is not None else _default(release, resource, change.name))
-            value = ",".join(_altered_list(parts, split_like_java(change.value), OpType(change.config_operation)))
+            value = ",".join(_altered_list(parts, split(change.value), OpType(change.config_operation)))
         if _is_written(resource, before, value):
             changes[change.name] = value
     return changes
@@ -312,7 +314,7 @@ def _altered(
         check_cordoned_log_dirs(ctx.image, resource, changes, forwarded=forwarded)
     check_record_limit(changes)
     written = {name: value for name, value in changes.items() if value is not None}
-    if release.limits_config_values and any(len(value) > VALUE_LENGTH_MAX for value in written.values()):
+    if release.limits_config_values and any(length(value) > VALUE_LENGTH_MAX for value in written.values()):
         raise ApiError(
             ErrorCode.INVALID_CONFIG,
             f"The configuration value cannot be added because it exceeds the maximum value size of {VALUE_LENGTH_MAX}"

@@ -8,8 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from pykraft.common.java.numbers import parse_integer
 from pykraft.common.topic_names import topic_name_problem
-from pykraft.config.values import ConfigType, ConfigValueError, parse_integer, parse_value, value_text
+from pykraft.config.values import ConfigType, ConfigValueError, parse_value, value_text
 from pykraft.controller.authorizer import CLUSTER_NAME, AclOperation, AclResourceType, Authorize, allow_all
 from pykraft.controller.configs.broker_definitions import (
     REPLICATION_QUOTAS,

@@ -8,9 +8,9 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Mapping
 from functools import partial
-from ipaddress import ip_address
 from typing import Final
 
+from pykraft.common.java.addresses import parse_address
 from pykraft.controller.errors import ApiError
 from pykraft.controller.parts import ANSWERED_US, Parts, Records, TimeSlice, in_parts, validated
 from pykraft.controller.result import ControllerResult, OperationContext
@@ -42,7 +42,7 @@ _IP_LIMITS: Final[_Limits] = {"connection_creation_rate": _INT32_MAX}
 
 
 def host_names(request: AlterClientQuotasRequestData) -> set[str]:
-    """The names of ip entities that are no addresses: the server resolves them before the operation runs."""
+    """Return the names of ip entities that are not plainly addresses. The server resolves them before the operation."""
     names = {entity.entity_name for entry in request.entries for entity in entry.entity if entity.entity_type == IP}
     return {name for name in names if name and not _is_address(name)}
 
@@ -52,9 +52,9 @@ def alter_client_quotas(
 ) -> ControllerResult[answer.AlterClientQuotasResponseData]:
     """Set and remove quotas (v0 to v1); an entity with one bad change keeps all its quotas.
 
-    `unresolvable_hosts`: those of `host_names(request)` that do not resolve. An entity that comes twice is refused
-    the second time, which also is its response; what the first entry set stays, as in Kafka. Raises ApiError
-    POLICY_VIOLATION for too many records.
+    `unresolvable_hosts`: those of `host_names(request)` that do not resolve. Unlike in Kafka, their quotas can still be
+    removed. An entity that comes twice is refused the second time, which also is its response; what the first entry
+    set stays, as in Kafka. Raises ApiError POLICY_VIOLATION for too many records.
     """
 
     def alter(ctx: OperationContext, entry: tuple[QuotaEntity, EntryData]) -> Records:
@@ -109,8 +109,9 @@ def _alter(
     changes: Mapping[str, float | None],
     unresolvable_hosts: Collection[str],
 ) -> list[ApiMessageAndVersion]:
-    limits = _limits(entity, unresolvable_hosts)
     current = ctx.image.client_quotas.get(entity, {})
+    only_removes = bool(current) and all(value is None for value in changes.values())
+    limits = _limits(entity, () if only_removes else unresolvable_hosts)
     records = []
     for key, value in changes.items():
         if value is None:
@@ -173,11 +174,12 @@ def _record(entity: QuotaEntity, key: str, value: float, *, remove: bool) -> Api
 
 
 def _is_address(name: str) -> bool:
+    """Return whether a name is an address on every host."""
     try:
-        ip_address(name)
+        literal = parse_address(name)
     except ValueError:
         return False
-    return True
+    return literal is not None and literal.interface is None
 
 
 def _shown(entity: QuotaEntity) -> str:

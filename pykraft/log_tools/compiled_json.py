@@ -8,8 +8,8 @@ import functools
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
+from pykraft.common.java.numbers import java_double
 from pykraft.log_tools.json_text import string_text
-from pykraft.protocol.java_double import java_double
 from pykraft.protocol.layout import Field, layout
 from pykraft.protocol.message import AnyStruct, Message
 from pykraft.protocol.uuids import uuid_to_text

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import msgspec
 
-from pykraft.protocol.java_double import java_double
+from pykraft.common.java.numbers import java_double
 
 _ENCODER: Final = msgspec.json.Encoder()
 _ESCAPE: Final = re.compile(r"\\(?:u00([0-9a-f]{2})|.)")

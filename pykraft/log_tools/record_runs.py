@@ -13,11 +13,11 @@ from bisect import bisect_right
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
+from pykraft.common.java.numbers import java_double
 from pykraft.log.batch import BATCH_RECORDS_MAX
 from pykraft.log_tools.batch_walk import varint
 from pykraft.log_tools.compiled_json import BOOLEANS, TEXTS, UUIDS, Cached, base64_text
 from pykraft.log_tools.record_text import UnreadableRecordError, parse
-from pykraft.protocol.java_double import java_double
 from pykraft.protocol.layout import FIXED
 from pykraft.protocol.record_frame import FRAME_BYTES
 from pykraft.protocol.shapes import Part, Shaped, pattern, shape_of, sized

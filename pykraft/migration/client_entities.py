@@ -14,10 +14,10 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from pykraft.common.java.numbers import java_double
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import QuotaEntity, ScramCredential, ScramKey
 from pykraft.migration.zk_contents import is_znode_name
-from pykraft.protocol.java_double import java_double
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.znodes import ZnodeError
 

@@ -6,11 +6,12 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Final
 
+from pykraft.common.java.text import trim
 from pykraft.common.wording import some
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig
 from pykraft.config.providers import PROVIDERS, placeholders
-from pykraft.config.values import split_list, trim
+from pykraft.config.values import split_list
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, SYNONYMS
 from pykraft.controller.secrets import HIDDEN
 from pykraft.migration_tools.codes import Code

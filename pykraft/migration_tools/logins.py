@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, NamedTuple, Self
 
+from pykraft.common.java.text import trim
 from pykraft.config.kafka_config import KafkaConfig, listener_prefix
 from pykraft.config.listeners import SecurityProtocol, parse_protocol
 from pykraft.config.providers import placeholders
-from pykraft.config.values import trim
 from pykraft.migration_tools.setting_readers import (
     CONNECTING,
     PRINCIPAL_BUILDER,

@@ -16,9 +16,10 @@ from fnmatch import fnmatchcase
 from functools import lru_cache
 from typing import Final, NamedTuple
 
+from pykraft.common.java.text import trim
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.providers import PROVIDERS, is_placeholder, placeholders
-from pykraft.config.values import ConfigValueError, parse_value, split_list, trim
+from pykraft.config.values import ConfigValueError, parse_value, split_list
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
 from pykraft.controller.secrets import is_secret_config
 from pykraft.image.model import ResourceType

@@ -17,7 +17,7 @@ import jwt
 
 from pykraft.common import real_time
 from pykraft.common.documents import decode_json
-from pykraft.config.values import trim
+from pykraft.common.java.text import trim
 from pykraft.security.provider_keys import KEY_TYPES, ProviderKeys
 from pykraft.security.sasl import SASL_NAME, Identity, LoginError
 from pykraft.security.settings import SecurityError, SecuritySettings

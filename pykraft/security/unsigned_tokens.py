@@ -11,7 +11,7 @@ from typing import Final
 import jwt
 
 from pykraft.common import real_time
-from pykraft.config.values import trim
+from pykraft.common.java.text import trim
 from pykraft.security.client import LogIn
 from pykraft.security.login_contexts import OAUTH_MODULE, require_context
 from pykraft.security.sasl import Identity, LoginError, Messages

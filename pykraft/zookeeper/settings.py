@@ -12,6 +12,7 @@ from ipaddress import IPv6Address
 from typing import Final, NamedTuple
 
 from pykraft.common.address import PORT_MAX, HostPort
+from pykraft.common.java.znode_paths import is_znode_path
 from pykraft.errors import PykraftError
 from pykraft.zookeeper.port import JUTE_MAXBUFFER_BYTES
 
@@ -21,7 +22,6 @@ _INT_MAX: Final = 2**31 - 1
 _SERVER: Final = re.compile(r"(?:\[(?P<ipv6>[^]]+)\]|(?P<name>[\w.-]+))(?::(?P<port>[0-9]{1,5})?)?")
 _INTEGER: Final = re.compile(r"\+?(?:(?:0[xX]|#)([0-9a-fA-F]{1,16})|(0[0-7]{1,16})|([1-9][0-9]{0,16}))")
 """The positive forms of Java's Integer.decode: hexadecimal, octal and decimal."""
-_FORBIDDEN_IN_PATH: Final = re.compile("[\x00-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\U0010ffff]")
 
 
 class ZooKeeperSettingError(PykraftError, ValueError):
@@ -61,7 +61,7 @@ def _server(entry: str) -> HostPort:
 def parse_path(text: str) -> str:
     """Return the path of a znode without trailing slashes. Raises ZooKeeperSettingError."""
     path = text.rstrip("/")
-    if not text.startswith("/") or {"", ".", ".."} & set(path.split("/")[1:]) or _FORBIDDEN_IN_PATH.search(path):
+    if not text.startswith("/") or not is_znode_path(path or "/"):
         raise ZooKeeperSettingError(f"{text!r} is not the absolute path of a znode, such as /kafka")
     return path or "/"
 

@@ -184,4 +184,4 @@ def test_too_many_records_are_refused_as_a_whole() -> None:
 def test_names_of_hosts_are_to_be_resolved() -> None:
     names = ["10.0.0.1", "::1", "host", "", None, "1.2", "a b"]
     wanted = request(*(([("ip", name)], IP_RATE) for name in names), ([("user", "someone")], RATE))
-    assert host_names(wanted) == {"host", "1.2", "a b"}
+    assert host_names(wanted) == {"host", "a b"}

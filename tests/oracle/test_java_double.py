@@ -9,7 +9,7 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from pykraft.protocol.java_double import java_double
+from pykraft.common.java.numbers import java_double
 from tests.jvm import quick_java
 
 SOURCE: Final = Path(__file__).parent / "DoubleOracle.java"

@@ -4,9 +4,9 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
+from pykraft.common.java.znode_paths import is_znode_path
 from pykraft.zookeeper.errors import ConnectionLossError, NotConnectedError, SessionExpiredError, ZkCode, ZooKeeperError
 from pykraft.zookeeper.fake.server import FakeZooKeeper, Fault, FaultKind, On
-from pykraft.zookeeper.fake.tree import valid_path
 from pykraft.zookeeper.ops import get_data
 from pykraft.zookeeper.port import (
     ANY_VERSION,
@@ -123,12 +123,12 @@ async def test_a_client_that_comes_while_the_server_is_down_connects_later() -> 
 
 @pytest.mark.parametrize("path", ["/", "/a", "/a/b.c", "/kafka-acl/Group/*", "/a/...", "/a/ö"])
 def test_paths_that_zookeeper_accepts(path: str) -> None:
-    assert valid_path(path)
+    assert is_znode_path(path)
 
 
 @pytest.mark.parametrize("path", ["", "a", "/a/", "//", "/a//b", "/.", "/a/../b", "/a\x00", "/a\x7f", "/\ue000"])
 def test_paths_that_zookeeper_refuses(path: str) -> None:
-    assert not valid_path(path)
+    assert not is_znode_path(path)
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ from pykraft.broker.context import ClientContext
 from pykraft.broker.dynamic_configs import change_problem
 from pykraft.broker.metadata_barrier import MetadataBarrier
 from pykraft.broker.registry import handles
-from pykraft.config.values import parse_integer
+from pykraft.common.java.numbers import parse_integer
 from pykraft.controller.alter_configs import OpType, altered_loggers, incremental_changes
 from pykraft.controller.authorizer import AclOperation
 from pykraft.controller.configs.effective import broker_configs

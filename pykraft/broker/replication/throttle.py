@@ -7,7 +7,7 @@ from collections.abc import Container, Mapping
 from typing import Literal
 
 from pykraft.broker.rate import Rate
-from pykraft.config.values import trim
+from pykraft.common.java.text import trim
 
 _ALL = range(2**31)
 

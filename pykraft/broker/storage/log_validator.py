@@ -10,7 +10,8 @@ from typing import Final, NamedTuple
 
 from pykraft.broker.storage.compression import Compression, compress
 from pykraft.broker.storage.record_batch import read_records, records_of, renumbered, summarize, with_crc
-from pykraft.config.values import parse_integer, trim
+from pykraft.common.java.numbers import parse_integer
+from pykraft.common.java.text import trim
 from pykraft.controller.errors import ApiError
 from pykraft.log.batch import (
     COMPRESSION_MASK,

@@ -9,15 +9,9 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from pykraft.config.values import (
-    ConfigType,
-    ConfigValue,
-    ConfigValueError,
-    no_empty_entries,
-    parse_integer,
-    parse_value,
-    split_like_java,
-)
+from pykraft.common.java.numbers import parse_integer
+from pykraft.common.java.text import split, trim
+from pykraft.config.values import ConfigType, ConfigValue, ConfigValueError, no_empty_entries, parse_value
 from pykraft.controller.errors import ApiError
 from pykraft.controller.releases import Release
 from pykraft.protocol.errors import ErrorCode
@@ -64,8 +58,8 @@ def check_client_metrics_configs(release: Release, subscription: str, configs: M
             f" {INTERVAL_MS_MAX} (1 hour)",
         )
     for pattern in patterns:
-        parts = pattern.rstrip("=").split("=")
-        if len(parts) != 2 or parts[0].strip() not in _MATCH_PARAMETERS or not _is_pattern(parts[1].strip()):
+        parts = split(pattern, "=")
+        if len(parts) != 2 or trim(parts[0]) not in _MATCH_PARAMETERS or not _is_pattern(trim(parts[1])):
             raise ApiError(ErrorCode.INVALID_CONFIG, f"Illegal client matching pattern: {pattern}")
 
 
@@ -88,7 +82,7 @@ def _untyped(configs: Mapping[str, str]) -> dict[str, ConfigValue]:
         except ValueError as error:
             raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, f"interval.ms: {error}") from error
     if "match" in configs:
-        values["match"] = tuple(split_like_java(configs["match"]))
+        values["match"] = tuple(split(configs["match"]))
     return values
 
 

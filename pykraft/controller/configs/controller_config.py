@@ -15,6 +15,8 @@ import msgspec
 from msgspec.structs import replace
 
 from pykraft.common.address import HostPort
+from pykraft.common.java.numbers import parse_integer
+from pykraft.common.java.text import trim
 from pykraft.config.errors import ConfigError as ConfigError
 from pykraft.config.errors import UnknownValueError
 from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig, parse_boolean, parse_long
@@ -28,7 +30,7 @@ from pykraft.config.listeners import (
     parse_voters,
 )
 from pykraft.config.listeners import ConfiguredVoter as ConfiguredVoter
-from pykraft.config.values import ConfigType, parse_integer, trim
+from pykraft.config.values import ConfigType
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
 from pykraft.controller.configs.kafka_checks import invalid_values, out_of_range, tolerated
 from pykraft.controller.configs.topic_definitions import topic_configs

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from pykraft.common.java.text import trim
 from pykraft.controller.errors import ApiError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ConfigResource, ResourceType
@@ -41,4 +42,4 @@ def check_cordoned_log_dirs(
 
 
 def _directories(text: str | None) -> set[str]:
-    return {part.strip() for part in text.split(",")} if text and text.strip() else set()
+    return {trim(part) for part in text.split(",")} if text and trim(text) else set()

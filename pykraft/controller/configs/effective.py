@@ -11,7 +11,9 @@ from collections.abc import Mapping
 from enum import IntEnum
 from typing import Final, NamedTuple, TypeAlias
 
-from pykraft.config.values import ConfigValueError, parse_integer, parse_value
+from pykraft.common.java.numbers import parse_integer
+from pykraft.common.java.text import trim
+from pykraft.config.values import ConfigValueError, parse_value
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, SYNONYMS, applicable_dynamic_configs
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.configs.release_definitions import ConfigDefinition, Synonym
@@ -92,7 +94,7 @@ def _converted(text: str, synonym: Synonym) -> str:
     if not synonym.unit_ms:
         return text
     try:
-        return str(parse_integer(text.strip(), 32) * synonym.unit_ms)
+        return str(parse_integer(trim(text), 32) * synonym.unit_ms)
     except ValueError:
         return "0"
 
@@ -108,16 +110,22 @@ def unclean_leader_election_enabled(image: MetadataImage, config: ControllerConf
 
 
 def min_insync_replicas(image: MetadataImage, config: ControllerConfig, topic: str) -> int:
-    """How many replicas of a topic have to be in sync for its partitions to be written to with acks=all."""
+    """Return how many replicas of a topic have to be in sync for a write with acks=all.
+
+    A value that Java cannot read, which the copy or an earlier release may have put into the log, counts as unset.
+    """
     definition = topic_configs(config.release)[MIN_INSYNC_REPLICAS]
     layers = _dynamic_and_static(image, config)
-    return int(_effective(definition, image.topic_configs(topic), layers).value)
+    try:
+        return parse_integer(trim(_effective(definition, image.topic_configs(topic), layers).value), 32)
+    except ValueError:
+        return static_min_insync_replicas(config)
 
 
 def static_min_insync_replicas(config: ControllerConfig) -> int:
     """Return the min.insync.replicas of a cluster without dynamic configs."""
     default = topic_configs(config.release)[MIN_INSYNC_REPLICAS].default
-    return int(config.properties.get(MIN_INSYNC_REPLICAS, default or ""))
+    return parse_integer(config.properties.get(MIN_INSYNC_REPLICAS, default or ""), 32)
 
 
 def describe_topic_configs(
@@ -195,7 +203,7 @@ def _default_text(text: str, synonym: Synonym, definition: ConfigDefinition) -> 
 def topic_config_rules(image: MetadataImage, config: ControllerConfig) -> TopicConfigRules:
     """Return the rules that validate topic configs. Only a start-up config can switch tiered storage on."""
     layers = broker_configs(image, config)
-    has_tiered_storage = layers.static.get("remote.log.storage.system.enable", "").strip().lower() == "true"
+    has_tiered_storage = trim(layers.static.get("remote.log.storage.system.enable", "")).lower() == "true"
     return TopicConfigRules(
         topic_defaults(layers, config.release),
         remote_storage_system_enabled=has_tiered_storage,

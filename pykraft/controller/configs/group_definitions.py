@@ -12,6 +12,8 @@ from typing import Final
 
 import msgspec
 
+from pykraft.common.java.numbers import parse_integer
+from pykraft.common.java.text import trim
 from pykraft.config.values import (
     Check,
     ConfigType,
@@ -21,7 +23,6 @@ from pykraft.config.values import (
     invalid_value,
     no_repeated_entries,
     one_of,
-    parse_integer,
     parse_value,
 )
 from pykraft.controller.errors import ApiError
@@ -216,7 +217,7 @@ def check_group_configs(release: Release, static: Mapping[str, str], group: str,
             raise ApiError(ErrorCode.INVALID_CONFIG, f"{name} must be {bound}")
 
     def time_ms(name: str) -> int:
-        return parse_integer(checked.get(name, static.get(f"group.{name}", definitions[name].default)).strip(), 32)
+        return parse_integer(trim(checked.get(name, static.get(f"group.{name}", definitions[name].default))), 32)
 
     for kind in _KINDS:
         session, heartbeat = f"{kind}.session.timeout.ms", f"{kind}.heartbeat.interval.ms"
@@ -229,7 +230,7 @@ def _broken_bound(
 ) -> str | None:
     """Describe the bound that a value violates, in the release's words. Return None for a valid value."""
     bounds = definition.minimum, definition.maximum
-    limits = [None if each is None else parse_integer(static.get(each[0], str(each[1])).strip(), 32) for each in bounds]
+    limits = [None if each is None else parse_integer(trim(static.get(each[0], str(each[1]))), 32) for each in bounds]
     for bound, limit, sign, relation in zip(bounds, limits, (1, -1), ("greater", "less"), strict=True):
         if bound is None or limit is None:
             continue

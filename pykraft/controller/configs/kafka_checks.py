@@ -8,9 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from pykraft.common.java.text import split
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, PROTOCOL_MAP, VOTERS, KafkaConfig
 from pykraft.config.listeners import SecurityProtocol, is_plain_address
-from pykraft.config.values import ConfigType, ConfigValueError, parse_value, split_like_java, split_list
+from pykraft.config.values import ConfigType, ConfigValueError, parse_value, split_list
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
 from pykraft.controller.configs.release_definitions import broker_definitions
 from pykraft.controller.releases import Release
@@ -120,7 +121,7 @@ def _listeners(config: KafkaConfig, release: Release) -> Iterator[str]:
     if not names:
         return
     text = config[CONTROLLER_LISTENERS]
-    if any(name not in names for name in (split_list(text) if release >= (4, 2) else split_like_java(text)) if name):
+    if any(name not in names for name in (split_list(text) if release >= (4, 2) else split(text)) if name):
         yield f"{CONTROLLER_LISTENERS} has blanks or small letters"
     for name in listeners:
         if name not in names:

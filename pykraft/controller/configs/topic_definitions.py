@@ -48,7 +48,8 @@ class TopicConfigRules:
     def check(self, configs: Mapping[str, str], existing: Mapping[str, str]) -> None:
         """LogConfig.validate of a release for a KRaft cluster: names, values, and values against each other.
 
-        `configs` are the topic's own configs as they would be, `existing` as they are. Raises ConfigValueError.
+        `configs` are the topic's own configs as they would be, `existing` as they are. An invalid value that the
+        topic already has, from the copy or from an earlier release, stops no other change. Raises ConfigValueError.
         """
         for name in configs:
             if name not in self._definitions:
@@ -56,7 +57,13 @@ class TopicConfigRules:
         for name, error in self._bad_defaults.items():
             if name not in configs:
                 raise error
-        values = self._defaults | {name: self._definitions[name].parse(configs[name]) for name in sorted(configs)}
+        values = dict(self._defaults)
+        for name in sorted(configs):
+            try:
+                values[name] = self._definitions[name].parse(configs[name])
+            except ConfigValueError:
+                if configs[name] != existing.get(name) or name in self._bad_defaults:
+                    raise
         shortest, longest = _number(values, "min.compaction.lag.ms"), _number(values, "max.compaction.lag.ms")
         if shortest > longest:
             raise ConfigValueError(

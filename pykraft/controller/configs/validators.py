@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from functools import cache, partial
 from typing import Final, NamedTuple
 
+from pykraft.common.java.text import split, trim
 from pykraft.config.values import Check, ConfigValue, at_least, between, invalid_value, one_of
 from pykraft.controller.releases import Release
 
@@ -30,7 +31,7 @@ _UNRELEASED_VERSIONS: Final = {
 
 def _throttled_replicas(name: str, value: ConfigValue) -> None:
     assert isinstance(value, tuple)
-    parts = [part.strip() for part in value]
+    parts = [trim(part) for part in value]
     if not all(_THROTTLED_REPLICA.fullmatch(part) for part in parts) and "".join(parts) != "*":
         reason = (
             f"{name} must be the literal '*' or a list of replicas in the following format:"
@@ -48,8 +49,8 @@ def _version_texts(release: Release) -> frozenset[str]:
 
 def _version(texts: frozenset[str], name: str, value: ConfigValue) -> None:
     text = str(value)
-    segments = 3 if text.startswith("0.") else 2
-    if ".".join(text.split(".")[:segments]) not in texts:
+    segments, significant = split(text, "."), 3 if text.startswith("0.") else 2
+    if (".".join(segments[:significant]) if len(segments) > significant else text) not in texts:
         raise invalid_value(name, value, f"Version {text} is not a valid version. Give one such as 3.0 or 3.0-IV1.")
 
 

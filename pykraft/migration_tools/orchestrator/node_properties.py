@@ -14,11 +14,11 @@ from typing import Final
 import msgspec
 
 from pykraft.common.address import HostPort
+from pykraft.common.java.text import trim
 from pykraft.config.errors import ConfigError, UnknownValueError
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, PROTOCOL_MAP, VOTERS, KafkaConfig
 from pykraft.config.listeners import DEFAULT_PROTOCOL_MAP, SecurityProtocol, parse_names, parse_protocol_map
 from pykraft.config.properties import Properties, properties_text
-from pykraft.config.values import trim
 from pykraft.controller.secrets import HIDDEN
 from pykraft.errors import PykraftError
 from pykraft.migration_tools.logins import CONTROLLER_MECHANISM, KEY_STORE, TRUST_STORE, Connection

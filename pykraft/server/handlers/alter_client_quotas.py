@@ -15,6 +15,7 @@ from typing import Final
 
 import trio
 
+from pykraft.common.java.addresses import parse_address
 from pykraft.controller.authorizer import AclOperation
 from pykraft.controller.quotas import alter_client_quotas, host_names
 from pykraft.protocol.api import ApiKey
@@ -63,8 +64,8 @@ async def _unresolvable(names: Iterable[str]) -> set[str]:
     left = set(names)
 
     async def resolve(name: str) -> None:
-        with suppress(OSError, UnicodeError):
-            await HOST_NAMES.run(partial(socket.getaddrinfo, name, None), abandon_on_cancel=True)
+        with suppress(OSError, ValueError):
+            await HOST_NAMES.run(partial(_look_up, name), abandon_on_cancel=True)
             left.discard(name)
 
     with trio.move_on_after(RESOLVE_MS_MAX / 1000):
@@ -72,3 +73,13 @@ async def _unresolvable(names: Iterable[str]) -> set[str]:
             for name in sorted(left)[:HOST_NAMES_MAX]:
                 nursery.start_soon(resolve, name)
     return left
+
+
+def _look_up(name: str) -> None:
+    """Raise OSError or ValueError unless InetAddress.getByName accepts a name on this host."""
+    literal = parse_address(name)
+    if literal is None:
+        # Python would normalize other text by IDNA, which Java does not.
+        socket.getaddrinfo(name if name.isascii() else name.encode(), None)
+    elif literal.interface is not None:
+        socket.if_nametoindex(literal.interface)

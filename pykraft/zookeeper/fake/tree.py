@@ -3,11 +3,11 @@
 Source: zookeeper-server PrepRequestProcessor (checks and their order), DataTree, PathUtils.
 """
 
-import re
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from pykraft.common.java.znode_paths import is_znode_path
 from pykraft.zookeeper import acls as zk_acls
 from pykraft.zookeeper.acls import ZkAcl, ZkAcls
 from pykraft.zookeeper.errors import ZkCode
@@ -34,7 +34,6 @@ Identities = Collection[tuple[str, str]]
 """(scheme, id) pairs that a connection authenticated as."""
 
 _SYSTEM_PATHS: Final = ("/", "/zookeeper", "/zookeeper/config", "/zookeeper/quota")
-_NOT_IN_PATHS: Final = re.compile("[\x00-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\uffff]")
 
 
 class _Refused(Exception):  # noqa: N818  it never leaves this module
@@ -59,19 +58,6 @@ class Znode:
     def stat(self) -> Stat:
         mzxid = self.mzxid or self.zxid
         return Stat(self.zxid, mzxid, self.mtime_ms, self.version, self.ephemeral_owner, len(self.children))
-
-
-def valid_path(path: str) -> bool:
-    """Whether ZooKeeper accepts `path` as the path of a new znode."""
-    if path == "/":
-        return True
-    elements = path.split("/")
-    return (
-        len(elements) > 1
-        and elements[0] == ""
-        and not any(element in ("", ".", "..") for element in elements[1:])
-        and not _NOT_IN_PATHS.search(path)
-    )
 
 
 class Tree:
@@ -160,7 +146,7 @@ class Tree:
         above = self._node(parent_path)
         _require(above, zk_acls.PERM_CREATE, identities)
         path = f"{op.path}{above.creates:010d}" if op.sequential else op.path
-        if not valid_path(path):
+        if not is_znode_path(path):
             raise _Refused(ZkCode.BAD_ARGUMENTS)
         if path in self.nodes:
             raise _Refused(ZkCode.NODE_EXISTS)

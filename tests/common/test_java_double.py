@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pykraft.protocol.java_double import java_double
+from pykraft.common.java.numbers import java_double
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,19 @@
+"""The paths that ZooKeeper accepts. Source: org.apache.zookeeper.common.PathUtils."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+_FORBIDDEN: Final = re.compile("[\x00-\x1f/\x7f-\x9f\ud800-\uf8ff\ufff0-\U0010ffff]")
+"""Java sees a character above U+FFFF as two surrogates."""
+
+
+def is_znode_name(name: str) -> bool:
+    """Return whether a znode can have this name. `a/b`, for example as a group with ACLs, cannot be one."""
+    return name not in ("", ".", "..") and not _FORBIDDEN.search(name)
+
+
+def is_znode_path(path: str) -> bool:
+    """Return whether a znode can have this path."""
+    return path == "/" or (path.startswith("/") and all(map(is_znode_name, path[1:].split("/"))))
