@@ -118,7 +118,7 @@ async def run_diff(options: argparse.Namespace) -> int:
     """Print the differences and return the exit code."""
     check_security_files(options)
     properties = KafkaConfig.of({}) if options.properties is None else KafkaConfig.read(options.properties)
-    passwords = password_encoder(properties.get("password.encoder.secret", "")) or PlainPasswords()
+    passwords = password_encoder(properties.get("password.encoder.secret", ""), properties.known) or PlainPasswords()
 
     async def read(compare: Compare) -> list[ZkOperation]:
         return compare(await read_image(options))
@@ -134,9 +134,12 @@ async def run_diff(options: argparse.Namespace) -> int:
     for operation in operations:
         writes = [_write(op, held.get(op.path)) for op in operation.ops]
         if options.json:
-            _print_json({"type": operation.type.value, "subject": operation.subject, "writes": writes})
+            problem = {"problem": operation.problem} if operation.problem else {}
+            _print_json({"type": operation.type.value, "subject": operation.subject, "writes": writes, **problem})
             continue
         print(one_line(f"{operation.type.value} {operation.subject}"))
+        if operation.problem:
+            print(f"    {one_line(operation.problem)}")
         for write in writes:
             print(f"    {write['op']} {write['path']}" + (f"  {write['data']}" if write.get("data") else ""))
             if "current" in write:

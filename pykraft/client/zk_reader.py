@@ -6,8 +6,8 @@ Which znodes, and how they are converted: core kafka.zk.ZkMigrationClient and ka
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
-from contextlib import AbstractContextManager, nullcontext, suppress
-from typing import Final, NamedTuple
+from contextlib import contextmanager
+from typing import Final, NamedTuple, TypeAlias
 
 from pykraft.migration.client_entities import SCRAM_CODES
 from pykraft.migration.states import ZkMigrationLeadershipState
@@ -32,6 +32,9 @@ TOPICS_PER_READ_MAX: Final = 500
 
 PARTITIONS_PER_READ_MAX: Final = 1_000
 """Partition states read at once, except where one topic has more; also the size of one step of the copy."""
+
+_Unreadable: TypeAlias = dict[str, ZnodeError] | None
+"""Collects the errors of znodes by path. With None they are raised."""
 
 
 class Assigned(NamedTuple):
@@ -125,18 +128,19 @@ async def read_others(port: ZooKeeperPort, passwords: PasswordEncoder, *, strict
     """Read everything but topics. An unreadable znode raises ZnodeError with `strict`, and is left out without."""
     contents = ZkContents()
     contents.pending_deletions = await children(port, paths.DELETE_TOPICS)
-    contents.broker_configs = await _read_configs(port, await _below(port, paths.CONFIG_BROKERS), strict=strict)
+    unreadable = None if strict else contents.unreadable
+    contents.broker_configs = await _read_configs(port, await _below(port, paths.CONFIG_BROKERS), unreadable)
     for path, configs in list(contents.broker_configs.items()):
         contents.broker_configs[path] = {}
-        with _unreadable_skipped(strict=strict):
+        with _noted_in(unreadable):
             contents.broker_configs[path] = decode_passwords(path, configs, passwords)
-    contents.client_entities = await _read_configs(port, await _client_entity_paths(port), strict=strict)
+    contents.client_entities = await _read_configs(port, await _client_entity_paths(port), unreadable)
     (block,) = await get_data_many(port, [paths.PRODUCER_ID_BLOCK])
-    with _unreadable_skipped(strict=strict):
+    with _noted_in(unreadable):
         found = data_of(paths.PRODUCER_ID_BLOCK, block)
         contents.producer_ids = None if found is None else znodes.decode_producer_id_block(found.data)
-    contents.acls = await _read_acls(port, strict=strict)
-    contents.delegation_tokens = await _read_tokens(port, strict=strict)
+    contents.acls = await _read_acls(port, unreadable)
+    contents.delegation_tokens = await _read_tokens(port, unreadable)
     return contents
 
 
@@ -150,8 +154,14 @@ async def read_contents(port: ZooKeeperPort, passwords: PasswordEncoder, *, stri
     return contents
 
 
-def _unreadable_skipped(*, strict: bool) -> AbstractContextManager[None]:
-    return nullcontext() if strict else suppress(ZnodeError)
+@contextmanager
+def _noted_in(unreadable: _Unreadable) -> Iterator[None]:
+    try:
+        yield
+    except ZnodeError as error:
+        if unreadable is None:
+            raise
+        unreadable[error.path] = error
 
 
 async def _below(port: ZooKeeperPort, path: str) -> list[str]:
@@ -174,11 +184,13 @@ async def _client_entity_paths(port: ZooKeeperPort) -> list[str]:
     ]
 
 
-async def _read_configs(port: ZooKeeperPort, wanted: Sequence[str], *, strict: bool) -> dict[str, dict[str, str]]:
+async def _read_configs(
+    port: ZooKeeperPort, wanted: Sequence[str], unreadable: _Unreadable
+) -> dict[str, dict[str, str]]:
     configs: dict[str, dict[str, str]] = {}
     for path, found in await _read(port, wanted):
         configs[path] = {}
-        with _unreadable_skipped(strict=strict):
+        with _noted_in(unreadable):
             configs[path] = znodes.decode_config(path, found.data)
     return configs
 
@@ -190,13 +202,11 @@ async def _read(port: ZooKeeperPort, wanted: Sequence[str]) -> list[tuple[str, D
     return [(path, data) for path, data in found if data is not None]
 
 
-async def _read_acls(port: ZooKeeperPort, *, strict: bool) -> dict[AclResource, list[acl_znodes.AclEntry]]:
+async def _read_acls(port: ZooKeeperPort, unreadable: _Unreadable) -> dict[AclResource, list[acl_znodes.AclEntry]]:
     resources: dict[str, AclResource] = {}
     for pattern in PatternType:
         for type_ in await children(port, paths.acl_store(pattern)):
-            try:
-                resource_type = acl_znodes.ResourceType.from_name(type_)
-            except ValueError:
+            if (resource_type := acl_znodes.RESOURCE_TYPES.get(type_)) is None:
                 continue  # Kafka skips a resource type that it does not know, too.
             for name in await children(port, paths.acl_resource_type(pattern, type_)):
                 resource = AclResource(resource_type, name, pattern)
@@ -204,16 +214,16 @@ async def _read_acls(port: ZooKeeperPort, *, strict: bool) -> dict[AclResource, 
     acls: dict[AclResource, list[acl_znodes.AclEntry]] = {}
     for path, found in await _read(port, list(resources)):
         acls[resources[path]] = []
-        with _unreadable_skipped(strict=strict):
+        with _noted_in(unreadable):
             acls[resources[path]] = acl_znodes.decode_acl_entries(path, found.data)
     return acls
 
 
-async def _read_tokens(port: ZooKeeperPort, *, strict: bool) -> dict[str, acl_znodes.DelegationToken]:
+async def _read_tokens(port: ZooKeeperPort, unreadable: _Unreadable) -> dict[str, acl_znodes.DelegationToken]:
     tokens = {}
     for path, found in await _read(port, await _below(port, paths.DELEGATION_TOKENS)):
         token_id = path.rpartition("/")[2]
-        with _unreadable_skipped(strict=strict):
+        with _noted_in(unreadable):
             if (token := acl_znodes.decode_delegation_token(token_id, found.data)) is not None:
                 tokens[token_id] = token
     return tokens
@@ -221,7 +231,7 @@ async def _read_tokens(port: ZooKeeperPort, *, strict: bool) -> dict[str, acl_zn
 
 async def scram_users(port: ZooKeeperPort) -> list[str]:
     """The users that have a SCRAM credential."""
-    configs = await _read_configs(port, await _below(port, paths.CONFIG_USERS), strict=False)
+    configs = await _read_configs(port, await _below(port, paths.CONFIG_USERS), {})
     return [
         paths.desanitize(path.rpartition("/")[2]) for path, held in configs.items() if held.keys() & SCRAM_CODES.keys()
     ]

@@ -73,6 +73,12 @@ class Difference(Enum):
         "The address is not escaped.",
         "ZooKeeper-mode brokers cannot resolve the escaped address, and do not apply its quota",
     )
+    OTHER_SPELLING = Entry(
+        "A user or a client id whose znode is spelled otherwise, as in `alice@example.com`, gets a second, escaped"
+        " znode. Changes are written only to that one.",
+        "The entity is moved to the escaped znode.",
+        "a ZooKeeper-mode broker that starts after a change of that entity can use the old password or quota",
+    )
     TOKEN_NOT_ANNOUNCED = Entry(
         "A delegation token is written without a change notification.",
         "The notification is written with the token.",
@@ -89,7 +95,7 @@ class Difference(Enum):
         f"the ACL does not reach ZooKeeper, and after a failover {_STALLED}",
     )
     ACL_WITH_SLASH = Entry(
-        "A new controller fails on an ACL whose resource name has a `/`, which no znode can have.",
+        "A new controller fails on an ACL whose resource name no znode can have, such as one with a `/` or an emoji.",
         "The ACL stays in the log only.",
         _STALLED,
     )
@@ -186,6 +192,19 @@ class Difference(Enum):
         "The migration waits before the claim, and names the znode.",
         "the migration succeeds without the content of that znode",
         is_guard=True,
+    )
+    AMBIGUOUS_ENTITY = Entry(
+        "If two spellings of a user's or a client id's znode have different values, the copy takes either.",
+        "The migration waits before the claim, and names both znodes.",
+        "the migration can succeed with the outdated password or quota",
+        is_guard=True,
+    )
+    UNKNOWN_ACL = Entry(
+        "It copies an ACL whose operation or permission it does not know, such as `DESCRIBE_CONFIGS` for"
+        " `DescribeConfigs`, as UNKNOWN.",
+        "The migration waits before the claim, and names the znode.",
+        "the log gets an ACL that never applies as it was meant",
+        not_reproduced="pykraft's metadata has no unknown operation or permission.",
     )
     UNSUPPORTED_RECORD = Entry(
         "It copies SCRAM credentials and delegation tokens even if metadata.version has no record for them.",

@@ -8,16 +8,17 @@ Sources: core kafka.zk.migration.ZkConfigMigrationClient, server-common QuotaCon
 from __future__ import annotations
 
 import base64
-import binascii
-import math
-import re
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import Final
 
-from pykraft.common.java.numbers import java_double
+from pykraft.common.java.addresses import AddressLiteral, parse_address
+from pykraft.common.java.encodings import decode_base64
+from pykraft.common.java.numbers import java_double, parse_double, parse_integer, to_integer
+from pykraft.common.java.text import split
+from pykraft.common.java.znode_paths import is_znode_name
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import QuotaEntity, ScramCredential, ScramKey
-from pykraft.migration.zk_contents import is_znode_name
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.znodes import ZnodeError
 
@@ -28,20 +29,23 @@ IP: Final = "ip"
 SCRAM_MECHANISMS: Final = {1: "SCRAM-SHA-256", 2: "SCRAM-SHA-512"}
 SCRAM_CODES: Final = {name: code for code, name in SCRAM_MECHANISMS.items()}
 
-INTEGER_QUOTAS: Final = frozenset({"producer_byte_rate", "consumer_byte_rate", "connection_creation_rate"})
-"""Quotas that ZooKeeper holds as integers (LONG and INT); the others are DOUBLE."""
+INTEGER_QUOTA_BITS: Final = {"producer_byte_rate": 64, "consumer_byte_rate": 64, "connection_creation_rate": 32}
+"""Quotas that ZooKeeper holds as integers (LONG and INT)."""
+DOUBLE_QUOTAS: Final = frozenset({"request_percentage", "controller_mutation_rate"})
 
 INTEGER_TOLERANCE: Final = 1e-6
 
-_NUMBER: Final = re.compile(r"[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]+)?[dDfF]?")
+_CREDENTIAL_PARTS: Final = frozenset({"salt", "stored_key", "server_key", "iterations"})
 
 
 def entity_path(entity: QuotaEntity) -> str | None:
-    """The znode of an entity's quotas; None for one that ZooKeeper cannot hold (an empty name, ip and user)."""
+    """Return the znode at which Kafka's tools write an entity, or None if ZooKeeper cannot hold it.
+
+    That is an empty name, an ip with a user, and an ip that a broker cannot read.
+    """
     parts = dict(entity)
-    for kind, name in entity:
-        if name is not None and not is_znode_name(name if kind == IP else paths.sanitize(name)):
-            return None
+    if "" in parts.values():
+        return None
     kinds = frozenset(parts)
     if kinds == {USER}:
         return paths.user_config(parts[USER])
@@ -49,16 +53,58 @@ def entity_path(entity: QuotaEntity) -> str | None:
         return paths.user_client_config(parts[USER], parts[CLIENT_ID])
     if kinds == {CLIENT_ID}:
         return paths.client_config(parts[CLIENT_ID])
-    if kinds == {IP}:
+    if kinds == {IP} and _has_znode(parts[IP]):
         return paths.ip_config(parts[IP])
     return None
+
+
+def _has_znode(ip: str | None) -> bool:
+    if ip is None:
+        return True
+    try:
+        parse_address(ip)
+    except ValueError:
+        return False
+    return is_znode_name(ip) and _ip_name(ip) == ip
+
+
+def _ip_name(element: str) -> str | None:
+    """Return the ip of a znode's name. In an address, a % begins the scope and no escape."""
+    return element if address_at(paths.ip_config(element)) is not None else paths.entity_name(element)
+
+
+def address_at(path: str) -> AddressLiteral | None:
+    """Return the address that a znode in /config/ips is named after; None for a host name and any other znode."""
+    parent, _, element = path.rpartition("/")
+    with suppress(ValueError):
+        return parse_address(element) if parent == paths.CONFIG_IPS else None
+    return None
+
+
+def needs_lookup(path: str) -> bool:
+    """Return whether a znode is named after a host or a network interface, which a starting broker must find."""
+    if paths.parent(path) != paths.CONFIG_IPS or path == paths.ip_config(None):
+        return False
+    literal = address_at(path)
+    return literal is None or literal.interface is not None
+
+
+def shares_address(image: MetadataImage, path: str) -> bool:
+    """Return whether the address of a znode has a quota under another spelling, as `::1` and `0:0:0:0:0:0:0:1` are."""
+    if (literal := address_at(path)) is None:
+        return False
+    others = (paths.ip_config(name) for entity in image.client_quotas for kind, name in entity if kind == IP)
+    return any(
+        other != path and (found := address_at(other)) is not None and found.address == literal.address
+        for other in others
+    )
 
 
 def with_escaped_address(path: str) -> str:
     """The path at which Kafka's controller writes the entity of `path`: it escapes IP addresses too."""
     parent, _, element = path.rpartition("/")
-    name = paths.entity_name(element)
-    return f"{parent}/{paths.sanitize(name)}" if parent == paths.CONFIG_IPS and name is not None else path
+    name = _ip_name(element) if parent == paths.CONFIG_IPS else None
+    return path if name is None else f"{parent}/{paths.sanitize(name)}"
 
 
 def has_lost_last_quota(image: MetadataImage, entity: QuotaEntity) -> bool:
@@ -69,7 +115,9 @@ def has_lost_last_quota(image: MetadataImage, entity: QuotaEntity) -> bool:
 def path_entity(path: str) -> list[tuple[str, str | None]]:
     """The (type, name) pairs of the entity whose znode is at `path`, in Kafka's order: the user first."""
     elements = paths.config_entity_path(path).split("/")
-    kinds = {"users": USER, "clients": CLIENT_ID, "ips": IP}
+    if elements[0] == "ips":
+        return [(IP, _ip_name(elements[1]))]
+    kinds = {"users": USER, "clients": CLIENT_ID}
     return [(kinds[kind], paths.entity_name(name)) for kind, name in zip(elements[::2], elements[1::2], strict=True)]
 
 
@@ -84,34 +132,33 @@ def scram_text(credential: ScramCredential) -> str:
 def scram_credential(path: str, text: str) -> ScramCredential:
     """Read a credential of the user whose znode is at `path`. Raises ZnodeError."""
     try:
-        parts = dict(part.split("=", 1) for part in text.split(","))
-        if parts.keys() != {"salt", "stored_key", "server_key", "iterations"}:
-            raise ValueError(f"its parts are {', '.join(parts)}")
-        salt, stored, server = (
-            base64.b64decode(parts[name], validate=True) for name in ("salt", "stored_key", "server_key")
-        )
-        return ScramCredential(salt, stored, server, int(parts["iterations"]))
-    except (ValueError, binascii.Error) as error:
+        parts = dict(part.split("=", 1) for part in split(text))
+        if parts.keys() != _CREDENTIAL_PARTS:
+            raise ValueError(f"its parts are not {', '.join(sorted(_CREDENTIAL_PARTS))}")
+        salt, stored, server = (decode_base64(parts[name]) for name in ("salt", "stored_key", "server_key"))
+        return ScramCredential(salt, stored, server, parse_integer(parts["iterations"], 32))
+    except ValueError as error:
         raise ZnodeError(
             path, f"has a SCRAM credential that cannot be read ({error})", "set the user's password again"
         ) from None
 
 
 def quota_value(path: str, key: str, text: str) -> float:
-    """Read a quota of the entity whose znode is at `path`. Raises ZnodeError."""
-    value = float(text.strip().rstrip("dDfF")) if _NUMBER.fullmatch(text.strip()) else math.nan
-    if not math.isfinite(value):
+    """Read a quota of the entity whose znode is at `path`, as the copy does. Raises ZnodeError."""
+    try:
+        return parse_double(text)
+    except ValueError:
         raise ZnodeError(
             path,
             f"has a quota {key} of {text!r}, not a number",
             "set it to a number, or remove that key from the znode",
-        )
-    return value
+        ) from None
 
 
 def quota_text(key: str, value: float) -> str:
     """A quota as ZooKeeper holds it: an integer, or as Java prints a double."""
-    return str(int(value + INTEGER_TOLERANCE)) if key in INTEGER_QUOTAS else java_double(value)
+    bits = INTEGER_QUOTA_BITS.get(key)
+    return java_double(value) if bits is None else str(to_integer(value + INTEGER_TOLERANCE, bits))
 
 
 def properties(quotas: Mapping[str, float], credentials: Mapping[int, ScramCredential]) -> dict[str, str]:
@@ -122,21 +169,27 @@ def properties(quotas: Mapping[str, float], credentials: Mapping[int, ScramCrede
     return result
 
 
+def read_by_broker(path: str, config: Mapping[str, str]) -> dict[str, ScramCredential | str]:
+    """Return the credentials and quotas that a broker reads from a config, each quota in one spelling.
+
+    A broker is stricter than the copy: an integer quota must be an integer in range. Raises ValueError.
+    """
+    values: dict[str, ScramCredential | str] = {}
+    for key, text in config.items():
+        if key in SCRAM_CODES:
+            values[key] = scram_credential(path, text)
+        elif key in INTEGER_QUOTA_BITS:
+            values[key] = java_double(float(parse_integer(text, INTEGER_QUOTA_BITS[key])))
+        else:
+            values[key] = java_double(parse_double(text))
+    return values
+
+
 def same_properties(path: str, in_zookeeper: Mapping[str, str], wanted: Mapping[str, str]) -> bool:
-    """Whether two configs of an entity are equal, whatever the format of their numbers."""
-    if in_zookeeper.keys() != wanted.keys():
-        return False
+    """Whether a broker reads the same from two configs of an entity, whatever the format of their numbers."""
     try:
-        return all(
-            value == wanted[key]
-            or (
-                scram_credential(path, value) == scram_credential(path, wanted[key])
-                if key in SCRAM_CODES
-                else quota_value(path, key, value) == quota_value(path, key, wanted[key])
-            )
-            for key, value in in_zookeeper.items()
-        )
-    except ZnodeError:
+        return in_zookeeper == wanted or read_by_broker(path, in_zookeeper) == read_by_broker(path, wanted)
+    except ValueError:
         return False
 
 

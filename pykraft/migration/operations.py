@@ -40,9 +40,18 @@ FENCE_OPERATIONS: Final = 2
 FENCE_BYTES_MAX: Final = 1_024
 """Size of the fence in a request, including the content of `/migration`."""
 
+_ANNOUNCED_BELOW: Final = tuple(
+    f"{parent}/"
+    for parent in (
+        *(paths.CONFIG_TOPICS, paths.CONFIG_BROKERS, paths.CONFIG_USERS, paths.CONFIG_CLIENTS, paths.CONFIG_IPS),
+        *(paths.ACLS_LITERAL, paths.ACLS_PREFIXED, paths.DELEGATION_TOKENS),
+    )
+)
+"""The znodes that brokers read again only after a notification."""
+
 
 class ZkOperationType(StrEnum):
-    """Kafka's names for the types of writes, used to count them."""
+    """Kafka's names for the types of writes, used to count them, and the types of differences that no write repairs."""
 
     CREATE_TOPIC = "CreateTopic"
     UPDATE_TOPIC = "UpdateTopic"
@@ -62,17 +71,21 @@ class ZkOperationType(StrEnum):
     DELETE_ACL = "DeleteAcl"
     UPDATE_DELEGATION_TOKEN = "UpdateDelegationToken"
     DELETE_DELEGATION_TOKEN = "DeleteDelegationToken"
+    UNREADABLE_VALUE = "UnreadableValue"
+    LOG_ONLY_ACL = "LogOnlyAcl"
 
 
 class ZkOperation(msgspec.Struct, frozen=True, gc=False):
     """One change: `subject` names what changes, `ops` are the operations on ZooKeeper, parents before children.
 
-    The ops assume which znodes exist; when ZooKeeper rejects them, `repair` adapts them.
+    The ops assume which znodes exist; when ZooKeeper rejects them, `repair` adapts them. `problem` tells an
+    operator what the ops do not show.
     """
 
     type: ZkOperationType
     subject: str
     ops: tuple[Op, ...]
+    problem: str = ""
 
 
 class UnrepairableError(PykraftError):
@@ -86,19 +99,31 @@ def count_by_type(operations: Iterable[ZkOperation]) -> Counter[str]:
 def split(ops: Iterable[Op], request_bytes_max: int) -> Iterator[list[Op]]:
     """Split ops, in order, into lists that each fit one transaction with its fence.
 
-    An op that is too large by itself gets a list of its own; the port refuses it with its size.
+    The writes of one entity and their notification stay together where they fit, so that an interruption leaves neither
+    two znodes that contradict each other, nor a change of which the brokers are never told. An op that is too large by
+    itself gets a list of its own; the port refuses it with its size.
     """
     batch: list[Op] = []
     size = FENCE_BYTES_MAX
     for op in ops:
         op_bytes = request_bytes((op,))
-        if batch and (size + op_bytes > request_bytes_max or len(batch) >= MULTI_OPERATIONS_MAX):
-            yield batch
-            batch, size = [], FENCE_BYTES_MAX
+        while batch and (size + op_bytes > request_bytes_max or len(batch) >= MULTI_OPERATIONS_MAX):
+            end = _unannounced_from(batch) or len(batch)
+            yield batch[:end]
+            batch = batch[end:]
+            size = FENCE_BYTES_MAX + sum(request_bytes((carried,)) for carried in batch)
         batch.append(op)
         size += op_bytes
     if batch:
         yield batch
+
+
+def _unannounced_from(batch: Sequence[Op]) -> int:
+    """Return the index at which the writes begin whose notification is still to follow."""
+    index = len(batch)
+    while index and batch[index - 1].path.startswith(_ANNOUNCED_BELOW):
+        index -= 1
+    return index
 
 
 def fenced(ops: Sequence[Op], state: ZkMigrationLeadershipState, *, store: bool) -> list[Op]:

@@ -1,91 +1,208 @@
-"""Config secrets as ZooKeeper holds them, encrypted with the brokers' `password.encoder.secret`.
+"""Config secrets as ZooKeeper holds them, encrypted as the brokers' `password.encoder.*` settings say.
 
-Source: server-common org.apache.kafka.security.EncryptingPasswordEncoder (Kafka 3.9). The parameters of an encryption
-are stored with its result and used to decrypt it; new encryptions use Kafka's defaults.
+The parameters of an encryption are stored with its result, and a broker decrypts with those. Only the choice between
+GCM and the other ciphers follows from its own setting, so it cannot read a secret of the other kind.
+Source: server-common org.apache.kafka.security.EncryptingPasswordEncoder (Kafka 3.9).
 """
 
 from __future__ import annotations
 
 import base64
 import hashlib
+from collections.abc import Mapping
+from contextlib import suppress
 from random import Random, SystemRandom
-from typing import Final
+from typing import Final, NamedTuple
 
+from pykraft.common.java.encodings import decode_base64
+from pykraft.common.java.numbers import parse_integer
+from pykraft.common.java.text import length, split, trim
 from pykraft.errors import require_extra
-from pykraft.migration.zk_contents import PasswordEncoder
+from pykraft.migration.zk_contents import SecretFormError, UnsupportedSecretError
 
-KEY_FACTORY_ALGORITHM: Final = "PBKDF2WithHmacSHA512"
-CIPHER_ALGORITHM: Final = "AES/CBC/PKCS5Padding"
+CIPHER_SETTING: Final = "password.encoder.cipher.algorithm"
+KEY_FACTORY_SETTING: Final = "password.encoder.keyfactory.algorithm"
+KEY_LENGTH_SETTING: Final = "password.encoder.key.length"
+ITERATIONS_SETTING: Final = "password.encoder.iterations"
+FORM_SETTINGS: Final = (CIPHER_SETTING, KEY_FACTORY_SETTING, KEY_LENGTH_SETTING, ITERATIONS_SETTING)
+
+CBC_ALGORITHM: Final = "AES/CBC/PKCS5Padding"
 GCM_ALGORITHM: Final = "AES/GCM/NoPadding"
-KEY_LENGTH_BITS: Final = 128
-ITERATIONS: Final = 4096
 SALT_BYTES: Final = 256
 BLOCK_BYTES: Final = 16
+GCM_VECTOR_BYTES: Final = 12
+GCM_TAG_BITS: Final = 128
 
-_KEY_FACTORY_PREFIX: Final = "PBKDF2WithHmac"
-_HASHES: Final = {"SHA1": "sha1", "SHA224": "sha224", "SHA256": "sha256", "SHA384": "sha384", "SHA512": "sha512"}
+_AES_KEY_BYTES: Final = (16, 24, 32)
+_HASHES: Final = {f"PBKDF2WITHHMACSHA{bits}": f"sha{bits}" for bits in (1, 224, 256, 384, 512)}
+"""The hash of each key factory. Java ignores the case of an algorithm's name."""
 
 
-def password_encoder(secret: str) -> PasswordEncoder | None:
-    """The encoder for a `password.encoder.secret`; None when it is empty and secrets are not encrypted.
+class SecretForm(NamedTuple):
+    """The parameters of an encryption. The defaults are Kafka's."""
+
+    cipher: str = CBC_ALGORITHM
+    key_factory: str = "PBKDF2WithHmacSHA512"
+    key_length_bits: int = 128
+    iterations: int = 4096
+
+    @classmethod
+    def of(cls, settings: Mapping[str, str]) -> SecretForm:
+        """Return the form that a node's settings ask for. Other checks report a number that cannot be read."""
+        usual = cls()
+
+        def number(key: str, default: int) -> int:
+            with suppress(KeyError, ValueError):
+                return parse_integer(trim(settings[key]), 32)
+            return default
+
+        return cls(
+            trim(settings.get(CIPHER_SETTING, "")) or usual.cipher,
+            trim(settings.get(KEY_FACTORY_SETTING, "")) or usual.key_factory,
+            number(KEY_LENGTH_SETTING, usual.key_length_bits),
+            number(ITERATIONS_SETTING, usual.iterations),
+        )
+
+    @property
+    def is_gcm(self) -> bool:
+        return self.cipher.startswith("AES/GCM/")
+
+    @property
+    def unsupported(self) -> str | None:
+        """The parameter with which pykraft cannot encrypt or decrypt, if any."""
+        if self.cipher.upper() != (GCM_ALGORITHM if self.is_gcm else CBC_ALGORITHM).upper():
+            return f"cipher {self.cipher} is not supported, only {CBC_ALGORITHM} and {GCM_ALGORITHM}"
+        if self.key_factory.upper() not in _HASHES:
+            return f"key factory {self.key_factory} is not supported, only PBKDF2 with SHA-1 or SHA-2"
+        if self.key_length_bits // 8 not in _AES_KEY_BYTES:
+            return f"key length {self.key_length_bits} is not supported, only 128, 192 and 256"
+        return None
+
+    @property
+    def written(self) -> SecretForm:
+        """The form in which pykraft writes: this one, or else the default one that the same brokers can read."""
+        return self if self.unsupported is None else SecretForm(GCM_ALGORITHM if self.is_gcm else CBC_ALGORITHM)
+
+    @property
+    def consequence(self) -> str:
+        """What it means for a migration that pykraft does not support this form; empty if it does."""
+        if self.unsupported is None:
+            return ""
+        return (
+            f"{self.unsupported}. A secret in this form stops the copy, or is left as it is if the copy is done. A new"
+            f" secret is encrypted with {self.written.cipher} and Kafka's other defaults, which brokers can read too"
+        )
+
+
+_DEFAULT_FORM: Final = SecretForm()
+
+
+def password_encoder(secret: str, settings: Mapping[str, str] | None = None) -> EncryptingPasswordEncoder | None:
+    """The encoder for a `password.encoder.secret` and a node's `settings`; None when secrets are not encrypted.
 
     Raises MissingExtraError when the package that does the encryption is not installed.
     """
     if not secret:
         return None
     require_extra("cryptography", "secrets", "password.encoder.secret")
-    return EncryptingPasswordEncoder(secret, SystemRandom())
+    return EncryptingPasswordEncoder(secret, SystemRandom(), SecretForm.of(settings or {}))
 
 
 class EncryptingPasswordEncoder:
-    """Encrypts and decrypts with one secret; `rng` creates salts and vectors."""
+    """Encrypts and decrypts with one secret, for brokers that are set to `form`; `rng` creates salts and vectors."""
 
-    def __init__(self, secret: str, rng: Random) -> None:
+    def __init__(self, secret: str, rng: Random, form: SecretForm = _DEFAULT_FORM) -> None:
         self._secret = secret.encode()
         self._rng = rng
+        self.form = form
 
     def encode(self, password: str) -> str:
-        salt, vector = self._rng.randbytes(SALT_BYTES), self._rng.randbytes(BLOCK_BYTES)
-        key = self._key(KEY_FACTORY_ALGORITHM, salt, ITERATIONS, KEY_LENGTH_BITS)
+        form = self.form.written
+        salt = self._rng.randbytes(SALT_BYTES)
+        vector = self._rng.randbytes(GCM_VECTOR_BYTES if form.is_gcm else BLOCK_BYTES)
+        encrypt = _encrypt_gcm if form.is_gcm else _encrypt_cbc
         parts = {
-            "keyFactoryAlgorithm": KEY_FACTORY_ALGORITHM,
-            "cipherAlgorithm": CIPHER_ALGORITHM,
-            "keyLength": str(KEY_LENGTH_BITS),
+            "keyFactoryAlgorithm": form.key_factory,
+            "cipherAlgorithm": form.cipher,
+            "keyLength": str(form.key_length_bits),
             "salt": _base64(salt),
-            "iterations": str(ITERATIONS),
-            "encryptedPassword": _base64(_encrypt_cbc(key, vector, password.encode())),
-            "passwordLength": str(_java_length(password)),
+            "iterations": str(form.iterations),
+            "encryptedPassword": _base64(encrypt(self._key(form, salt), vector, password.encode())),
+            "passwordLength": str(length(password)),
             "initializationVector": _base64(vector),
         }
+        if form.is_gcm:
+            parts["authenticationTagLength"] = str(GCM_TAG_BITS)
         return ",".join(f"{name}:{value}" for name, value in parts.items())
 
     def decode(self, encoded: str) -> str:
-        """Raises ValueError for a wrong secret, a value that is not encrypted, a cipher other than CBC or GCM."""
-        parts = {name: value for name, _, value in (part.strip().rpartition(":") for part in encoded.split(","))}
+        """Decrypt as a broker does. Raises ValueError, for example for a wrong secret, or SecretFormError."""
         try:
-            cipher = parts["cipherAlgorithm"]
-            decrypt = {CIPHER_ALGORITHM: _decrypt_cbc, GCM_ALGORITHM: _decrypt_gcm}.get(cipher)
-            if decrypt is None:
-                raise ValueError(f"cipher {cipher} is not supported, only {CIPHER_ALGORITHM} and {GCM_ALGORITHM}")
-            key = self._key(
-                parts["keyFactoryAlgorithm"],
-                base64.b64decode(parts["salt"]),
-                int(parts["iterations"]),
-                int(parts["keyLength"]),
+            parts = _parts(encoded)
+            form = _stored_form(parts)
+            if (error := self._form_error(form)) is not None:
+                raise error
+            if form.is_gcm and parse_integer(parts["authenticationTagLength"], 32) != GCM_TAG_BITS:
+                raise ValueError(f"its authentication tag does not have {GCM_TAG_BITS} bits")
+            salt, vector, encrypted = (
+                decode_base64(parts[name]) for name in ("salt", "initializationVector", "encryptedPassword")
             )
-            vector = base64.b64decode(parts["initializationVector"])
-            password = decrypt(key, vector, base64.b64decode(parts["encryptedPassword"])).decode()
-            if _java_length(password) != int(parts["passwordLength"]):
+            decrypt = _decrypt_gcm if form.is_gcm else _decrypt_cbc
+            password = decrypt(self._key(form, salt), vector, encrypted).decode()
+            if length(password) != parse_integer(parts["passwordLength"], 32):
                 raise ValueError("sanity check of length failed")
         except KeyError as error:
             raise ValueError(f"it has no {error.args[0]}") from None
         return password
 
-    def _key(self, key_factory: str, salt: bytes, iterations: int, key_length_bits: int) -> bytes:
-        name = _HASHES.get(key_factory.removeprefix(_KEY_FACTORY_PREFIX))
-        if name is None:
-            raise ValueError(f"key factory {key_factory} is not supported")
-        return hashlib.pbkdf2_hmac(name, self._secret, salt, iterations, key_length_bits // 8)
+    def reason_to_keep(self, stored: str, encoded: str) -> str | None:
+        """Return why the text `stored` must not be replaced by `encoded`, or None if it may.
+
+        Releases up to 0.7.0 wrote CBC for every broker, so CBC among GCM brokers is replaced. GCM among CBC brokers
+        shows that this controller's setting is not the owner's.
+        """
+        with suppress(KeyError, ValueError):
+            form = _stored_form(_parts(stored))
+            error = self._form_error(form)
+            if error is not None and (form.is_gcm or form.unsupported):
+                return f"{error}: {error.remedy}"
+            if self.form.unsupported and self.decode(stored) == self.decode(encoded):
+                return f"its value is unchanged, and {self.form.unsupported}"
+        return None
+
+    def _form_error(self, stored: SecretForm) -> SecretFormError | None:
+        if stored.unsupported is not None:
+            return UnsupportedSecretError(
+                stored.unsupported,
+                "use Apache Kafka's controllers, or replace the secret by a placeholder of a config provider in the"
+                " broker's file",
+            )
+        if stored.is_gcm != self.form.is_gcm:
+            return SecretFormError(
+                f"it is encrypted with {stored.cipher}, and {CIPHER_SETTING} is {self.form.cipher}",
+                "give the controllers the brokers' password.encoder.* settings, or else set the secret again",
+            )
+        return None
+
+    def _key(self, form: SecretForm, salt: bytes) -> bytes:
+        name = _HASHES[form.key_factory.upper()]
+        return hashlib.pbkdf2_hmac(name, self._secret, salt, form.iterations, form.key_length_bits // 8)
+
+
+def _parts(encoded: str) -> dict[str, str]:
+    """Source: Csv.parseCsvMap."""
+    pairs = (part.rpartition(":") for part in split(encoded))
+    return {trim(name): trim(value) for name, _, value in pairs}
+
+
+def _stored_form(parts: Mapping[str, str]) -> SecretForm:
+    """Raises KeyError, ValueError."""
+    return SecretForm(
+        parts["cipherAlgorithm"],
+        parts.get("keyFactoryAlgorithm", _DEFAULT_FORM.key_factory),
+        parse_integer(parts["keyLength"], 32),
+        parse_integer(parts["iterations"], 32),
+    )
 
 
 def _encrypt_cbc(key: bytes, vector: bytes, clear: bytes) -> bytes:
@@ -106,6 +223,12 @@ def _decrypt_cbc(key: bytes, vector: bytes, encrypted: bytes) -> bytes:
     return unpadder.update(decryptor.update(encrypted) + decryptor.finalize()) + unpadder.finalize()
 
 
+def _encrypt_gcm(key: bytes, vector: bytes, clear: bytes) -> bytes:
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+    return AESGCM(key).encrypt(vector, clear, None)
+
+
 def _decrypt_gcm(key: bytes, vector: bytes, encrypted: bytes) -> bytes:
     from cryptography.exceptions import InvalidTag
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
@@ -118,7 +241,3 @@ def _decrypt_gcm(key: bytes, vector: bytes, encrypted: bytes) -> bytes:
 
 def _base64(data: bytes) -> str:
     return base64.b64encode(data).decode()
-
-
-def _java_length(text: str) -> int:
-    return len(text.encode("utf-16-be")) // 2

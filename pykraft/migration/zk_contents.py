@@ -27,6 +27,10 @@ PASSWORD_CONFIGS: Final = (
     "sasl.jaas.config",
 )
 """Configs whose values ZooKeeper holds encrypted, also with a listener prefix. Source: DynamicBrokerConfig."""
+_OTHER_SECRET_REMEDY: Final = (
+    "give the controllers the password.encoder.secret that encrypted it; if the znode belongs to a broker that no"
+    " longer exists, delete the znode"
+)
 
 
 class PasswordEncoder(Protocol):
@@ -36,6 +40,18 @@ class PasswordEncoder(Protocol):
 
     def decode(self, encoded: str) -> str:
         """Decrypt a config value. Raises ValueError if it was not encoded with the same secret."""
+
+
+class SecretFormError(ValueError):
+    """A secret is encrypted in a form that this controller cannot use. `remedy` says what the operator can do."""
+
+    def __init__(self, reason: str, remedy: str) -> None:
+        super().__init__(reason)
+        self.remedy = remedy
+
+
+class UnsupportedSecretError(SecretFormError):
+    """A secret is encrypted with a cipher or a key factory that Java has and pykraft lacks."""
 
 
 class PlainPasswords:
@@ -62,12 +78,8 @@ def decode_passwords(path: str, configs: dict[str, str], passwords: PasswordEnco
             try:
                 decoded[name] = passwords.decode(value)
             except ValueError as error:
-                raise ZnodeError(
-                    path,
-                    f"has a secret {name} that cannot be decoded ({error})",
-                    "give the controllers the password.encoder.secret that encrypted it; if the znode belongs to a"
-                    " broker that no longer exists, delete the znode",
-                ) from None
+                remedy = error.remedy if isinstance(error, SecretFormError) else _OTHER_SECRET_REMEDY
+                raise ZnodeError(path, f"has a secret {name} that cannot be decoded ({error})", remedy) from error
     return decoded
 
 
@@ -92,7 +104,8 @@ Configs: TypeAlias = Mapping[str, dict[str, str]]
 class ZkContents(msgspec.Struct):
     """Everything that is migrated. Configs and quotas are keyed by the path of their znode; quotas include SCRAM.
 
-    Content that a reconcile cannot read is missing here, so the reconcile writes it again.
+    Content that a reconcile cannot read is missing here, so the reconcile writes it again. `unreadable` has its
+    errors by path.
     """
 
     topics: dict[str, ZkTopic] = {}
@@ -102,6 +115,7 @@ class ZkContents(msgspec.Struct):
     producer_ids: ProducerIdBlock | None = None
     acls: dict[AclResource, list[AclEntry]] = {}
     delegation_tokens: dict[str, DelegationToken] = {}
+    unreadable: dict[str, ZnodeError] = {}
 
 
 def data_of(path: str, result: ReadResult) -> DataResult | None:
@@ -161,8 +175,3 @@ def add_partitions(
             partitions[number] = None
         epochs[number] = result.stat.version
     topic.partitions, topic.partition_epochs = partitions, epochs
-
-
-def is_znode_name(name: str) -> bool:
-    """Whether a name that is not escaped can be a znode's name; `a/b`, for example as a group with ACLs, cannot."""
-    return name not in ("", ".", "..") and "/" not in name and name.isprintable()

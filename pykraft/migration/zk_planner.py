@@ -17,6 +17,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from pykraft.common.java.znode_paths import is_znode_name
 from pykraft.controller.migration_differences import OWN_WAY, Difference, Differences
 from pykraft.image.delta import MetadataDelta, TopicDelta
 from pykraft.image.metadata_image import MetadataImage
@@ -31,6 +32,7 @@ from pykraft.image.model import (
     TopicImage,
 )
 from pykraft.migration import client_entities
+from pykraft.migration.entity_znodes import EntityZnodes, by_entity
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.operations import ZkOperationType as Type
 from pykraft.migration.zk_contents import (
@@ -41,7 +43,6 @@ from pykraft.migration.zk_contents import (
     ZkContents,
     ZkTopic,
     is_password_config,
-    is_znode_name,
 )
 from pykraft.protocol.uuids import Uuid, uuid_to_text
 from pykraft.zookeeper import acl_znodes, paths, znodes
@@ -68,6 +69,8 @@ class ZkPlanner:
     with_versions: bool = True
     """Whether a reconcile writes a state whose content is right and whose version is too low."""
     differences: Differences = OWN_WAY
+    tidies: bool = True
+    """Whether a reconcile also removes znodes that change nothing for a broker: empty ones, and other spellings."""
 
     @property
     def _rewrites(self) -> bool:
@@ -124,13 +127,13 @@ class ZkPlanner:
         for resource in image.configs:
             if resource.type not in (ResourceType.TOPIC, ResourceType.BROKER):
                 self.differences.fail_as_kafka(Difference.CLIENT_METRICS, f"the subscription {resource.name}")
-        for name in sorted({acl.resource_name for acl in image.acls.values() if "/" in acl.resource_name}):
+        for name in sorted({acl.resource_name for acl in image.acls.values() if not is_znode_name(acl.resource_name)}):
             self.differences.fail_as_kafka(Difference.ACL_WITH_SLASH, f"the ACL of {name}")
         return [
-            *self._reconcile_broker_configs(image, contents.broker_configs),
-            *self._reconcile_client_entities(image, contents.client_entities),
+            *self._reconcile_broker_configs(image, contents.broker_configs, contents.unreadable),
+            *self._reconcile_client_entities(image, contents.client_entities, contents.unreadable),
             *self._reconcile_producer_ids(image, contents.producer_ids),
-            *self._reconcile_acls(image, contents.acls),
+            *self._reconcile_acls(image, contents.acls, contents.unreadable),
             *self._reconcile_tokens(image, contents.delegation_tokens),
         ]
 
@@ -262,25 +265,29 @@ class ZkPlanner:
     def _reconcile_topic_config(self, image: MetadataImage, name: str, held: ZkTopic) -> list[ZkOperation]:
         wanted = dict(image.topic_configs(name)) if name in image.topics_by_name else {}
         if wanted == (held.configs or {}):
-            is_orphaned = held.configs is not None and name not in image.topics_by_name
+            is_orphaned = self.tidies and held.configs is not None and name not in image.topics_by_name
             if not is_orphaned or self.differences.as_kafka(Difference.LEFTOVER_CONFIG, f"the config of topic {name}"):
                 return []
         if wanted:
             return [self._write_config(Type.UPDATE_TOPIC_CONFIG, paths.topic_config(name), wanted)]
         return [_delete_config(Type.DELETE_TOPIC_CONFIG, paths.topic_config(name))]
 
-    def _reconcile_broker_configs(self, image: MetadataImage, held: Configs) -> list[ZkOperation]:
+    def _reconcile_broker_configs(
+        self, image: MetadataImage, held: Configs, unreadable: Collection[str]
+    ) -> list[ZkOperation]:
         wanted = {
             _broker_config_path(resource.name): configs
             for resource, configs in image.configs.items()
             if resource.type == ResourceType.BROKER
         }
+        keeps_empty = self._rewrites or not self.tidies
         return [
             self._write_config(Type.UPDATE_BROKER_CONFIG, path, wanted[path])
             if path in wanted
             else _delete_config(Type.DELETE_BROKER_CONFIG, path)
             for path in sorted(wanted.keys() | held.keys())
-            if wanted.get(path, {} if self._rewrites else None) != held.get(path)
+            if wanted.get(path, {} if keeps_empty else None) != held.get(path)
+            or (path in unreadable and not self._rewrites)
         ]
 
     def _configs_delta(self, image: MetadataImage, delta: MetadataDelta) -> list[ZkOperation]:
@@ -307,15 +314,60 @@ class ZkPlanner:
 
     # -- quotas and credentials ----------------------------------------------------------------------------------
 
-    def _reconcile_client_entities(self, image: MetadataImage, held: Configs) -> list[ZkOperation]:
-        wanted = {self._entity_path(path): each for path, each in client_entities.image_properties(image).items()}
-        changed = {
-            self._entity_path(path)
-            for path in wanted.keys() | held.keys()
-            if (self._rewrites and path in wanted)
-            or not client_entities.same_properties(path, held.get(path, {}), wanted.get(path, {}))
-        }
-        return [_set_config(Type.UPDATE_CLIENT_QUOTA, path, wanted.get(path, {})) for path in sorted(changed)]
+    def _reconcile_client_entities(
+        self, image: MetadataImage, held: Configs, unreadable: Collection[str]
+    ) -> list[ZkOperation]:
+        """Leave each entity with one znode, because `delta` writes only that one. A user precedes its clients."""
+        wanted, entities = client_entities.image_properties(image), by_entity(held)
+        with_clients = {path.rsplit("/", 2)[0] for path in held}
+        operations: list[ZkOperation] = []
+        last: list[ZkOperation] = []
+        for path in sorted(wanted.keys() | entities.keys()):
+            entity, config = entities.get(path) or EntityZnodes(path), wanted.get(path, {})
+            if self._is_entity_right(image, entity, config, unreadable):
+                continue
+            others = self._spellings_to_remove(entity)
+            if not others:
+                operations.append(self._write_entity(image, path, config))
+                continue
+            # A znode with children can go only after they have moved. Until then it has the same config.
+            parents = [other for other in others if other in with_clients]
+            written = [path, *parents] if entity.path is not None and (config or path in held) else parents
+            operations.append(_move_entity(entity, written, config, [each for each in others if each not in parents]))
+            if parents:
+                last.append(_move_entity(entity, [], config, parents))
+        return operations + last
+
+    def _is_entity_right(
+        self, image: MetadataImage, entity: EntityZnodes, config: Mapping[str, str], unreadable: Collection[str]
+    ) -> bool:
+        if self._rewrites:
+            return not config and not any(entity.configs.values())
+        if entity.path is None or any(path in unreadable for path in entity.configs):
+            return False
+        if not config and client_entities.shares_address(image, entity.path):
+            return False
+        if not self.tidies:
+            return entity.are_read_as(config)
+        if entity.other_spellings or (not config and client_entities.needs_lookup(entity.path)):
+            return False
+        return client_entities.same_properties(entity.path, entity.configs.get(entity.path, {}), config)
+
+    def _spellings_to_remove(self, entity: EntityZnodes) -> list[str]:
+        others = entity.other_spellings
+        if not others:
+            return []
+        is_spelling = entity.path is not None and paths.parent(entity.path) != paths.CONFIG_IPS
+        subject = f"the znode {others[0]}" if is_spelling else None
+        return [] if self.differences.as_kafka(Difference.OTHER_SPELLING, subject) else others
+
+    def _write_entity(self, image: MetadataImage, path: str, config: Mapping[str, str]) -> ZkOperation:
+        """An entity without config gets an empty znode, unless that would harm a starting broker."""
+        if self.differences.as_kafka(Difference.ESCAPED_ADDRESS):
+            return _set_config(Type.UPDATE_CLIENT_QUOTA, client_entities.with_escaped_address(path), config)
+        if not config and (client_entities.needs_lookup(path) or client_entities.shares_address(image, path)):
+            return _delete_config(Type.UPDATE_CLIENT_QUOTA, path)
+        return _set_config(Type.UPDATE_CLIENT_QUOTA, path, config)
 
     def _client_entities_delta(self, image: MetadataImage, delta: MetadataDelta) -> list[ZkOperation]:
         entities = [
@@ -330,11 +382,7 @@ class ZkPlanner:
             key.user for key, before in delta.scram.items() if self._writes_unchanged or before != image.scram.get(key)
         ]
         touched = client_entities.properties_of(image, entities, users)
-        return [_set_config(Type.UPDATE_CLIENT_QUOTA, self._entity_path(path), each) for path, each in touched.items()]
-
-    def _entity_path(self, path: str) -> str:
-        is_escaped = self.differences.as_kafka(Difference.ESCAPED_ADDRESS)
-        return client_entities.with_escaped_address(path) if is_escaped else path
+        return [self._write_entity(image, path, config) for path, config in touched.items()]
 
     # -- producer ids --------------------------------------------------------------------------------------------
 
@@ -351,12 +399,15 @@ class ZkPlanner:
 
     # -- ACLs ----------------------------------------------------------------------------------------------------
 
-    def _reconcile_acls(self, image: MetadataImage, held: Mapping[AclResource, list[AclEntry]]) -> list[ZkOperation]:
+    def _reconcile_acls(
+        self, image: MetadataImage, held: Mapping[AclResource, list[AclEntry]], unreadable: Collection[str]
+    ) -> list[ZkOperation]:
         wanted = _entries_by_resource(image.acls.values())
         return [
             _write_acls(resource, wanted.get(resource, []))
             for resource in sorted(wanted.keys() | held.keys())
-            if resource not in held or resource not in wanted or set(wanted[resource]) != set(held[resource])
+            if set(wanted.get(resource, ())) != set(held.get(resource, ()))
+            or (resource not in wanted and (self.tidies or resource.path in unreadable))
         ]
 
     def _acls_delta(self, image: MetadataImage, delta: MetadataDelta) -> list[ZkOperation]:
@@ -511,6 +562,18 @@ def _delete_config(type_: Type, path: str) -> ZkOperation:
 def _set_config(type_: Type, path: str, configs: Mapping[str, str]) -> ZkOperation:
     write = SetData(path, znodes.encode_config(configs), ANY_VERSION)
     return ZkOperation(type_, paths.config_entity_path(path), (write, _config_change(path)))
+
+
+def _move_entity(
+    entity: EntityZnodes, written: Iterable[str], config: Mapping[str, str], deleted: Iterable[str]
+) -> ZkOperation:
+    """Write some znodes of an entity and delete others. A notification of a deleted one would erase the entity."""
+    data = znodes.encode_config(config)
+    ops: list[Op] = [SetData(path, data, ANY_VERSION) for path in written]
+    ops += (Delete(path, ANY_VERSION) for path in deleted)
+    if entity.path is not None:
+        ops.append(_config_change(entity.path))
+    return ZkOperation(Type.UPDATE_CLIENT_QUOTA, paths.config_entity_path(entity.path or ops[0].path), tuple(ops))
 
 
 def _write_producer_ids(image: MetadataImage) -> list[ZkOperation]:

@@ -6,12 +6,12 @@ from typing import Final
 
 from pykraft.controller.secrets import HIDDEN, is_secret_config
 from pykraft.image.model import ResourceType
-from pykraft.migration.client_entities import INTEGER_QUOTAS
+from pykraft.migration.client_entities import DOUBLE_QUOTAS, INTEGER_QUOTA_BITS
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.znodes import ZnodeError, decode_config, encode_config
 
 _RESOURCE_TYPES: Final = {paths.CONFIG_TOPICS: ResourceType.TOPIC, paths.CONFIG_BROKERS: ResourceType.BROKER}
-_QUOTAS: Final = INTEGER_QUOTAS | {"request_percentage", "controller_mutation_rate"}
+_QUOTAS: Final = DOUBLE_QUOTAS.union(INTEGER_QUOTA_BITS)
 
 
 def znode_text(path: str, data: bytes) -> str:

@@ -15,7 +15,7 @@ from pykraft.config.kafka_config import KafkaConfig
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, SYNONYMS, applicable_dynamic_configs
 from pykraft.controller.secrets import HIDDEN
 from pykraft.errors import MissingExtraError
-from pykraft.migration.passwords import password_encoder
+from pykraft.migration.passwords import CIPHER_SETTING, password_encoder
 from pykraft.migration.zk_contents import is_password_config
 from pykraft.migration_tools.setting_readers import SECRET, TOPIC_DEFAULTS, TOPICS, group_of, meaning
 
@@ -57,7 +57,11 @@ class EffectiveConfig:
         self.undecoded: list[str] = []
         """The keys of its dynamic secrets that cannot be decrypted with what its file tells."""
         for key, stored in live.of_broker(broker_id).items():
-            value = _decrypted(file.known.get(SECRET, ""), stored) if is_password_config(key) else stored
+            value = (
+                _decrypted(file.known.get(SECRET, ""), file.known.get(CIPHER_SETTING, ""), stored)
+                if is_password_config(key)
+                else stored
+            )
             if value is None:
                 self.undecoded.append(key)
             else:
@@ -109,8 +113,8 @@ def to_carry_over(brokers: Mapping[str, EffectiveConfig]) -> dict[str, KafkaConf
 
 
 @lru_cache(maxsize=4096)  # Deriving a key takes milliseconds, and every poll of a migration asks again.
-def _decrypted(secret: str, stored: str) -> str | None:
+def _decrypted(secret: str, cipher: str, stored: str) -> str | None:
     with suppress(MissingExtraError, ValueError):
-        if secret != HIDDEN and (encoder := password_encoder(secret)) is not None:
+        if secret != HIDDEN and (encoder := password_encoder(secret, {CIPHER_SETTING: cipher})) is not None:
             return encoder.decode(stored)
     return None

@@ -163,7 +163,7 @@ def _passwords(controller: Mapping[str, str] | None, secrets: list[str]) -> tupl
         return PlainPasswords(), []
     try:
         if controller is not None:
-            return password_encoder(controller.get(SECRET, "")) or PlainPasswords(), []
+            return password_encoder(controller.get(SECRET, ""), controller) or PlainPasswords(), []
         reason = "no controller's properties were given"
     except (UnknownValueError, MissingExtraError) as error:
         reason = str(error)

@@ -11,13 +11,14 @@ from random import Random
 from typing import Any
 
 from pykraft.image.model import ResourceType as ConfigType
+from pykraft.migration.entity_znodes import conflicts
 from pykraft.migration.unwritable import require_encodable
 from pykraft.migration.zk_contents import PasswordEncoder, ZkContents, ZkTopic, decode_passwords
 from pykraft.migration.zk_records import Records, config_records, other_records, topic_records
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import Finding, blocker, warning
 from pykraft.zookeeper import paths
-from pykraft.zookeeper.acl_znodes import AclResource, PermissionType, ResourceType
+from pykraft.zookeeper.acl_znodes import RESOURCE_TYPES, AclResource, PermissionType
 from pykraft.zookeeper.dump import TreeDump
 from pykraft.zookeeper.paths import PatternType
 from pykraft.zookeeper.znodes import TopicAssignment, ZnodeError
@@ -39,7 +40,7 @@ def fate(path: str, tree: TreeDump) -> Fate:
         case ["config", "topics", topic]:
             is_read = paths.topic(topic) in tree
         case ["kafka-acl", type_, _] | ["kafka-acl-extended", "prefixed", type_, _]:
-            is_read = _is_resource_type(type_)
+            is_read = type_ in RESOURCE_TYPES
         case ["brokers", "topics", _, "partitions", number, "state"] | ["brokers", "ids", number]:
             is_read = number.isdecimal()
         case ["config", "users", _, "clients", _] | ["brokers" | "config" | "delegation_token" | "admin", _, _]:
@@ -49,15 +50,7 @@ def fate(path: str, tree: TreeDump) -> Fate:
     return Fate.READ if is_read else Fate.LEFT_BEHIND
 
 
-def _is_resource_type(name: str) -> bool:
-    try:
-        ResourceType.from_name(name)
-    except ValueError:
-        return False
-    return True
-
-
-def copy_failures(tree: TreeDump, values: Mapping[str, object], passwords: PasswordEncoder) -> Iterator[ZnodeError]:
+def copy_failures(tree: TreeDump, values: Mapping[str, Any], passwords: PasswordEncoder) -> Iterator[ZnodeError]:
     """Build and encode the records of each znode, and yield the errors. `values` are the decoded znodes that are READ.
 
     Topics without an id are skipped: the preflight reports them together.
@@ -68,6 +61,11 @@ def copy_failures(tree: TreeDump, values: Mapping[str, object], passwords: Passw
                 require_encodable(records)
         except ZnodeError as error:
             yield error
+    yield from conflicts({path: value for path, value in values.items() if _is_client_entity(path, value)})
+
+
+def _is_client_entity(path: str, value: object) -> bool:
+    return isinstance(value, dict) and path.startswith((paths.CONFIG_USERS, paths.CONFIG_CLIENTS, paths.CONFIG_IPS))
 
 
 def _records(
@@ -86,9 +84,9 @@ def _records(
         case ["latest_producer_id_block"]:
             contents.producer_ids = value
         case ["kafka-acl", type_, name]:
-            contents.acls[AclResource(ResourceType.from_name(type_), name, PatternType.LITERAL)] = value
+            contents.acls[AclResource(RESOURCE_TYPES[type_], name, PatternType.LITERAL)] = value
         case ["kafka-acl-extended", "prefixed", type_, name]:
-            contents.acls[AclResource(ResourceType.from_name(type_), name, PatternType.PREFIXED)] = value
+            contents.acls[AclResource(RESOURCE_TYPES[type_], name, PatternType.PREFIXED)] = value
         case ["delegation_token", "tokens", token_id] if value is not None:
             contents.delegation_tokens[token_id] = value
         case _:

@@ -7,19 +7,15 @@ ZkMigrationClient.scala, ZkConfigMigrationClient.scala, ZkData.scala, Delegation
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from pykraft.migration.client_entities import SCRAM_CODES
+from pykraft.common.java.encodings import url_decode
+from pykraft.common.java.numbers import is_integer
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.dump import TreeDump
-from pykraft.zookeeper.znodes import INT32_MAX, ZnodeError
+from pykraft.zookeeper.znodes import INT32_MAX, ZnodeError, first_json_value
 
-_NUMBER: Final = re.compile(r"[+-]?\d{1,20}")
-_BROKEN_ESCAPE: Final = re.compile(r"%(?![0-9a-fA-F]{2}|\+[0-9a-fA-F]|-0)")
-"""A % on which URLDecoder fails."""
-_JAVA_BLANKS: Final = "".join(map(chr, range(ord(" ") + 1)))
 _AS_KAFKA: Final = "write the znode as Kafka does, or restore it from a ZooKeeper backup"
 
 
@@ -33,30 +29,27 @@ def kafka_failures(tree: TreeDump, values: Mapping[str, Any]) -> Iterator[ZnodeE
 def _problem(path: str, data: bytes | None, value: Any) -> tuple[str, str] | None:
     """Return what is wrong with a znode, and the remedy."""
     match path.split("/")[1:]:
-        case ["config", "brokers", name] if name != paths.DEFAULT_ENTITY and not _is_int(name):
+        case ["config", "brokers", name] if name != paths.DEFAULT_ENTITY and not is_integer(name, 32):
             return "has a name that is no broker id", "delete the znode: brokers fail on it too, at their next start"
-        case ["brokers", "ids", name] if not _is_int(name):
+        case ["brokers", "ids", name] if not is_integer(name, 32):
             return "has a name that is no broker id", "delete the znode"
         case ["config", "users" | "clients" | "ips", name] | ["config", "users", _, "clients", name]:
-            if _BROKEN_ESCAPE.search(name):
+            if _has_broken_escape(name):
                 return "has a % in its name that begins no escape", "delete the znode, and set it with kafka-configs"
-            if keys := [key for key, text in (value or {}).items() if not _is_read_alike(key, text)]:
-                return f"has a number in {keys[0]} that Java does not read", "set it again with kafka-configs"
         case ["brokers", "topics", _, "partitions", _, "state"] if value is not None:
             if value.leader_recovery_state & 0xFF > 1 or abs(value.controller_epoch) > INT32_MAX:
                 return "has an invalid leader_recovery_state or controller_epoch", _AS_KAFKA
         case ["latest_producer_id_block"] if value is not None:
-            fields = json.loads(data or b"")
+            fields = _fields(data)
             ends = [fields["block_start"], fields["block_end"]]
-            is_typed = type(fields["broker"]) is int and all(isinstance(e, str) and _NUMBER.fullmatch(e) for e in ends)
+            is_typed = type(fields["broker"]) is int and all(isinstance(e, str) and is_integer(e, 64) for e in ends)
             if not is_typed or value.block_end - value.block_start >= INT32_MAX:
                 return "has no number as broker, or no block between two strings of digits", _AS_KAFKA
         case ["delegation_token", "tokens", _] if value is not None:
-            fields = json.loads(data or b"")
+            fields = _fields(data)
             requester = [fields.get("tokenRequester")] if fields["version"] >= 3 else []
             if any(
-                name is None or _BROKEN_ESCAPE.search(name)
-                for name in (fields["owner"], *fields["renewers"], *requester)
+                name is None or _has_broken_escape(name) for name in (fields["owner"], *fields["renewers"], *requester)
             ):
                 return (
                     "lacks a principal, or has one with a % that begins no escape",
@@ -65,12 +58,13 @@ def _problem(path: str, data: bytes | None, value: Any) -> tuple[str, str] | Non
     return None
 
 
-def _is_int(text: str) -> bool:
-    return _NUMBER.fullmatch(text) is not None and -INT32_MAX - 1 <= int(text) <= INT32_MAX
+def _fields(data: bytes | None) -> Any:
+    return json.loads(first_json_value(data or b"") or b"")
 
 
-def _is_read_alike(key: str, text: str) -> bool:
-    """Python's numbers may have more kinds of blanks than Java's, and underscores."""
-    if key in SCRAM_CODES:
-        return all(_is_int(found) for found in re.findall(r"(?:^|,)iterations=([^,]*)", text))
-    return text.strip() == text.strip(_JAVA_BLANKS)
+def _has_broken_escape(name: str) -> bool:
+    try:
+        url_decode(name)
+    except ValueError:
+        return True
+    return False

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import logging
+import socket
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 from typing import Final, TypeAlias
 
 import trio
+from msgspec.structs import replace
 
 from pykraft.client.quorum import NodeRequestError, connected
 from pykraft.client.zk_reader import children, read_assigned, read_contents, scram_users, state_from
@@ -16,7 +18,8 @@ from pykraft.common.polling import async_poll
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration.operations import ZkOperation
-from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords, ZkContents
+from pykraft.migration.rollback_losses import rollback_losses
+from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords, SecretFormError, ZkContents
 from pykraft.migration.zk_planner import ZkPlanner
 from pykraft.migration.znode_secrets import znode_text
 from pykraft.migration_tools.effective_config import ALL_BROKERS, requested_session_ms
@@ -107,16 +110,22 @@ async def missing_operations(
     passwords: PasswordEncoder,
     settle_s: float,
 ) -> list[ZkOperation]:
-    """Return the writes that would make ZooKeeper equal to the image. `read` applies a function to the current image.
+    """Return how the metadata that a broker would read from ZooKeeper differs from the image.
 
-    A write may be in flight, so both sides are read again for up to `settle_s` while they differ.
-    Raises as `read` does, ZooKeeperError.
+    These are the writes that would repair ZooKeeper, and then the differences that no write repairs. `read` applies a
+    function to the current image. A write may be in flight, so both sides are read again for up to `settle_s` while
+    one is missing. Raises as `read` does, ZooKeeperError.
     """
+    interfaces = [name for _, name in socket.if_nameindex()]
 
     async def compare() -> list[ZkOperation]:
-        return await read(partial(_reconcile, await read_contents(port, passwords, strict=False), passwords))
+        contents = await read_contents(port, passwords, strict=False)
+        return await read(partial(_differences, contents, passwords, interfaces))
 
-    return await async_poll(compare, settle_s, until=lambda missing: not missing, interval_s=SETTLE_PAUSE_S)
+    def lacks_no_write(found: list[ZkOperation]) -> bool:
+        return not any(operation.ops for operation in found)
+
+    return await async_poll(compare, settle_s, until=lacks_no_write, interval_s=SETTLE_PAUSE_S)
 
 
 async def overwritten_values(port: ZooKeeperPort, operations: Iterable[ZkOperation]) -> dict[str, str]:
@@ -130,9 +139,19 @@ async def overwritten_values(port: ZooKeeperPort, operations: Iterable[ZkOperati
     }
 
 
-def _reconcile(contents: ZkContents, passwords: PasswordEncoder, image: MetadataImage) -> list[ZkOperation]:
+def _differences(
+    contents: ZkContents, passwords: PasswordEncoder, interfaces: list[str], image: MetadataImage
+) -> list[ZkOperation]:
     # Not the versions: Kafka's controllers write a state once for all changes that they see at a time.
-    return ZkPlanner(image.epoch, passwords, with_versions=False).reconcile(image, contents)
+    writes = ZkPlanner(image.epoch, passwords, with_versions=False, tidies=False).reconcile(image, contents)
+    return [*(_with_read_error(each, contents) for each in writes), *rollback_losses(image, interfaces)]
+
+
+def _with_read_error(operation: ZkOperation, contents: ZkContents) -> ZkOperation:
+    """Say why a secret cannot be compared, since both values are shown as hidden."""
+    error = contents.unreadable.get(operation.ops[0].path)
+    is_about_form = error is not None and isinstance(error.__cause__, SecretFormError)
+    return replace(operation, problem=str(error)) if is_about_form else operation
 
 
 async def zookeeper_facts(port: ZooKeeperPort, *, before_copy: bool, ask_timeout_s: float) -> ZooKeeperFacts:

@@ -16,7 +16,7 @@ from pykraft.zookeeper.znodes import ZnodeError, decode_json, decode_text, encod
 
 
 class _NamedCode(enum.IntEnum):
-    """A Kafka code with the two spellings that occur in znodes: `TransactionalId` and `TRANSACTIONAL_ID`."""
+    """A Kafka code. Notifications spell it `TRANSACTIONAL_ID`, and all other znodes `TransactionalId`."""
 
     @property
     def znode_name(self) -> str:
@@ -25,10 +25,9 @@ class _NamedCode(enum.IntEnum):
 
     @classmethod
     def from_name(cls, name: str) -> Self:
-        """Read either spelling, in any case. Raises ValueError for an unknown name."""
-        wanted = name.replace("_", "").upper()
+        """Read `znode_name` in any case, as SecurityUtils does. Raises ValueError for an unknown name."""
         for member in cls:
-            if wanted == member.name.replace("_", ""):
+            if name.upper() == member.name.replace("_", ""):
                 return member
         raise ValueError(f"{name!r} is not one of {', '.join(m.znode_name for m in cls)}")
 
@@ -42,6 +41,10 @@ class ResourceType(_NamedCode):
     TRANSACTIONAL_ID = 5
     DELEGATION_TOKEN = 6
     USER = 7
+
+
+RESOURCE_TYPES: Final = {member.znode_name: member for member in ResourceType}
+"""The resource types by the names of their znodes. A broker reads no ACL below a znode with another spelling."""
 
 
 class Operation(_NamedCode):
@@ -78,6 +81,10 @@ class AclEntry(msgspec.Struct, frozen=True):
     permission_type: PermissionType
 
 
+class UnknownAclError(ZnodeError):
+    """An ACL has an operation or a permission that Kafka does not know, so that no broker applies it."""
+
+
 class _Entry(msgspec.Struct, rename="camel"):
     principal: str
     permission_type: str
@@ -107,18 +114,19 @@ def decode_acl_entries(path: str, data: bytes | None) -> list[AclEntry]:
     value = decode_json(_entries, path, data, _ACL_REMEDY)
     if value.version != 1:
         raise ZnodeError(path, f"has version {value.version}, only 1 is known", _ACL_REMEDY)
+    return [_acl_entry(path, entry) for entry in value.acls]
+
+
+def _acl_entry(path: str, entry: _Entry) -> AclEntry:
     try:
-        return [
-            AclEntry(
-                _principal(entry.principal),
-                entry.host,
-                Operation.from_name(entry.operation),
-                PermissionType.from_name(entry.permission_type),
-            )
-            for entry in value.acls
-        ]
+        principal = _principal(entry.principal)
     except ValueError as error:
         raise ZnodeError(path, f"has a rule that cannot be read ({error})", _ACL_REMEDY) from None
+    try:
+        operation, permission = Operation.from_name(entry.operation), PermissionType.from_name(entry.permission_type)
+    except ValueError as error:
+        raise UnknownAclError(path, f"has a rule that cannot be read ({error})", _ACL_REMEDY) from None
+    return AclEntry(principal, entry.host, operation, permission)
 
 
 def encode_acl_entries(entries: Iterable[AclEntry]) -> bytes:
@@ -162,11 +170,11 @@ def decode_acl_change(path: str, data: bytes | None) -> AclResource:
         if path.startswith(paths.ACL_CHANGE_PREFIX_EXTENDED):
             value = decode_json(_acl_change, path, data, _CHANGE_REMEDY)
             pattern = PatternType[value.pattern_type.upper()]
-            return AclResource(ResourceType.from_name(value.resource_type), value.name, pattern)
+            return AclResource(ResourceType.from_name(value.resource_type.replace("_", "")), value.name, pattern)
         resource_type, separator, name = decode_text(path, data).partition(":")
         if not separator:
             raise ZnodeError(path, f"holds {resource_type!r}, not TYPE:name", _CHANGE_REMEDY)
-        return AclResource(ResourceType.from_name(resource_type), name, PatternType.LITERAL)
+        return AclResource(ResourceType.from_name(resource_type.replace("_", "")), name, PatternType.LITERAL)
     except (KeyError, ValueError) as error:
         if isinstance(error, ZnodeError):
             raise
@@ -225,7 +233,7 @@ def decode_delegation_token(token_id: str, data: bytes | None) -> DelegationToke
     value = decode_json(_token, path, data, _TOKEN_REMEDY)
     if not 1 <= value.version <= 3:
         raise ZnodeError(path, f"has version {value.version}, known are 1 to 3", _TOKEN_REMEDY)
-    requester = value.owner if value.token_requester is None else value.token_requester
+    requester = value.owner if value.version < 3 or value.token_requester is None else value.token_requester
     try:
         # A broker that replays a principal of another form exits.
         owner, requester, *renewers = (

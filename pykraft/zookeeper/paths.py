@@ -5,7 +5,9 @@ Source: core kafka.zk.ZkData, clients org.apache.kafka.common.utils.Sanitizer.
 
 import enum
 from typing import Final
-from urllib.parse import quote, unquote_plus
+from urllib.parse import quote
+
+from pykraft.common.java.encodings import url_decode
 
 CONTROLLER: Final = "/controller"
 CONTROLLER_EPOCH: Final = "/controller_epoch"
@@ -82,8 +84,14 @@ def sanitize(name: str) -> str:
 
 
 def desanitize(name: str) -> str:
-    """The inverse of `sanitize`; like Kafka it also reads a `+` as a space."""
-    return unquote_plus(name)
+    """The inverse of `sanitize`; like Kafka it also reads a `+` as a space.
+
+    A name with a `%` that begins no escape, on which Kafka fails, was not escaped at all and is returned as it is.
+    """
+    try:
+        return url_decode(name)
+    except ValueError:
+        return name
 
 
 def broker_id(broker: int) -> str:
@@ -120,6 +128,8 @@ def broker_config(broker: int | None) -> str:
 
 
 def _entity(name: str | None) -> str:
+    if name in (".", ".."):
+        return name.replace(".", "%2E")  # Kafka does not escape a dot, and so cannot write these names.
     return DEFAULT_ENTITY if name is None else sanitize(name)
 
 

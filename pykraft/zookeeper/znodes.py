@@ -6,8 +6,10 @@ Versions are those of the JSON, not of the znode; times are ms since 1970.
 Sources: core kafka.zk.ZkData, server-common ProducerIdsBlock, server AclEntry, core DelegationTokenManagerZk.
 """
 
+import json
 from collections.abc import Mapping
-from typing import Final, TypeVar
+from contextlib import suppress
+from typing import Any, Final, TypeVar
 
 import msgspec
 
@@ -50,9 +52,26 @@ def decode_json(decoder: msgspec.json.Decoder[_T], path: str, data: bytes | None
     try:
         return documents.decode_json(data, decoder.decode)
     except documents.DocumentError as error:
+        if not isinstance(error, documents.DocumentLimitError) and (value := first_json_value(data)) not in (
+            None,
+            data,
+        ):
+            return decode_json(decoder, path, value, remedy)
         shown = "" if path.startswith(paths.CONFIG) else f"; data {data[:_SHOWN_BYTES]!r}"  # Configs have secrets.
         reason = f"does not hold the JSON of its kind ({error}{shown})"
         raise ZnodeError(path, reason, remedy) from None
+
+
+def first_json_value(data: bytes) -> bytes | None:
+    """Return the JSON that Kafka reads from a znode, as UTF-8, or None if there is none.
+
+    Jackson skips a byte order mark, detects UTF-16, and ignores whatever follows the first value.
+    """
+    with suppress(ValueError, RecursionError):
+        text = data.decode(json.detect_encoding(data), errors="surrogateescape").lstrip(" \t\n\r")
+        _, end = json.JSONDecoder(parse_int=str, parse_float=str).raw_decode(text)
+        return text[:end].encode()
+    return None
 
 
 def decode_text(path: str, data: bytes | None) -> str:
@@ -216,7 +235,8 @@ class TopicAssignment(msgspec.Struct, frozen=True, kw_only=True):
     `topic_id` is Kafka's 22-character text, None before version 3 or when none was assigned.
     """
 
-    version: int = 3
+    version: Any = 3
+    """Kafka's reader ignores it."""
     topic_id: str | None = None
     partitions: dict[int, list[int]] = {}
     adding_replicas: dict[int, list[int]] = {}
@@ -277,18 +297,18 @@ def encode_partition_state(value: PartitionState) -> bytes:
 
 
 class _EntityConfig(msgspec.Struct):
-    config: dict[str, str] = {}
+    config: dict[str, str] | None = None
 
 
 _entity_config = msgspec.json.Decoder(_EntityConfig)
 
 
 def decode_config(path: str, data: bytes | None) -> dict[str, str]:
-    """Config of the entity at `path` (under /config); empty for a znode without data.
+    """Config of the entity at `path` (under /config); empty for a znode without data, or with `"config": null`.
 
     Kafka reads broken JSON as no config at all, and would write that back; here it raises ZnodeError.
     """
-    return decode_json(_entity_config, path, data).config if data else {}
+    return (decode_json(_entity_config, path, data).config if data else None) or {}
 
 
 def encode_config(config: Mapping[str, str]) -> bytes:

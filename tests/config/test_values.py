@@ -8,6 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pykraft.common.java.numbers import parse_integer
+from pykraft.common.java.text import split
 from pykraft.config.values import (
     ConfigType,
     ConfigValue,
@@ -15,9 +17,7 @@ from pykraft.config.values import (
     at_least,
     between,
     one_of,
-    parse_integer,
     parse_value,
-    split_like_java,
     value_text,
 )
 
@@ -111,7 +111,7 @@ def test_values_are_shown(value: ConfigValue, text: str) -> None:
     ],
 )
 def test_lists_are_split_as_java_splits_them(text: str, parts: list[str]) -> None:
-    assert split_like_java(text) == parts
+    assert split(text) == parts
 
 
 def test_ranges_hold_both_ends() -> None:

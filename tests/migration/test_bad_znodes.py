@@ -124,7 +124,7 @@ BAD: Final = [
     (CONFIG, config(a=LONG)),
     (CONFIG, config(**{LONG: "x"})),
     (BROKER, config(a=LONG)),
-    *((USER, config(producer_byte_rate=each)) for each in ("nan", "inf", "1e400", "1_0", "٣", "", "ten")),
+    *((USER, config(producer_byte_rate=each)) for each in ("nan", "inf", "1e", "1_0", "٣", "", "ten")),
     (USER, config(**scram(INT32))),
     (USER, config(**{"SCRAM-SHA-256": "salt"})),
     *(

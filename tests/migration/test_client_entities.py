@@ -18,7 +18,8 @@ from pykraft.migration.client_entities import (
     scram_credential,
     scram_text,
 )
-from pykraft.migration.passwords import EncryptingPasswordEncoder, password_encoder
+from pykraft.migration.passwords import GCM_ALGORITHM, EncryptingPasswordEncoder, SecretForm, password_encoder
+from pykraft.migration.zk_contents import SecretFormError
 from pykraft.zookeeper.znodes import ZnodeError
 
 
@@ -50,7 +51,9 @@ def test_a_broken_credential_is_named(text: str) -> None:
 
 
 def test_properties_are_compared_by_what_they_mean() -> None:
-    assert same_properties("/p", {"producer_byte_rate": "5.0"}, {"producer_byte_rate": "5"})
+    assert same_properties("/p", {"producer_byte_rate": "+05"}, {"producer_byte_rate": "5"})
+    assert not same_properties("/p", {"producer_byte_rate": "5.0"}, {"producer_byte_rate": "5"})
+    assert not same_properties("/p", {"producer_byte_rate": str(2**63)}, {"producer_byte_rate": str(2**63 - 1)})
     assert not same_properties("/p", {"producer_byte_rate": "5"}, {"producer_byte_rate": "6"})
     assert not same_properties("/p", {"producer_byte_rate": "5"}, {})
     assert not same_properties("/p", {"producer_byte_rate": "five"}, {"producer_byte_rate": "5"})
@@ -134,15 +137,20 @@ def test_a_secret_in_gcm_is_read():
     encrypted = base64.b64encode(AESGCM(key).encrypt(bytes(12), b"x" * 300, None)).decode()
     encoded = (
         "keyFactoryAlgorithm:PBKDF2WithHmacSHA256,cipherAlgorithm:AES/GCM/NoPadding,keyLength:192,salt:AAAA,"
-        f"iterations:2,passwordLength:300,initializationVector:{'A' * 16},encryptedPassword:{encrypted}"
+        f"iterations:2,passwordLength:300,initializationVector:{'A' * 16},encryptedPassword:{encrypted},"
+        "authenticationTagLength:128"
     )
-    assert encoder().decode(encoded) == "x" * 300
+    assert EncryptingPasswordEncoder("the-secret", Random(1), SecretForm(GCM_ALGORITHM)).decode(encoded) == "x" * 300
+    with pytest.raises(SecretFormError, match=r"password\.encoder\.cipher\.algorithm"):
+        encoder().decode(encoded)
 
 
-def test_a_quota_is_a_finite_number_as_java_reads_it_and_a_rate_is_cut_off():
+def test_a_quota_is_a_number_as_java_reads_it_and_a_rate_is_cut_off():
     assert [quota_value("/p", "k", each) for each in (" 5d ", "-.5e1F", "+7.")] == [5, -5, 7]
     assert quota_text("producer_byte_rate", 5.9) == "5"
-    for each in ("1e999", "NaN", "1_0", ""):
+    assert [quota_text("producer_byte_rate", each) for each in (2.0**63, float("nan"))] == [str(2**63 - 1), "0"]
+    assert [repr(quota_value("/p", "k", each)) for each in ("1e999", "NaN", "0x1p-1")] == ["inf", "nan", "0.5"]
+    for each in ("nan", "1_0", "\xa07", ""):
         with pytest.raises(ZnodeError):
             quota_value("/p", "k", each)
 

@@ -195,7 +195,7 @@ async def test_c53_l6_quotas_of_every_kind_of_entity(sides: Sides, entity: Entit
     assert sides.config_changes() == [path.removeprefix("/config/")] * 3
 
 
-@pytest.mark.parametrize("entity", [{"user": ""}, {"client-id": ".."}, {"ip": "1/2"}, {"ip": "1", "user": "u"}])
+@pytest.mark.parametrize("entity", [{"user": ""}, {"ip": "0x7f.1"}, {"ip": "1/2"}, {"ip": "1", "user": "u"}])
 async def test_c53_what_has_no_place_in_zookeeper_is_left_out(sides: Sides, entity: Entity) -> None:
     assert await sides.both(quota("producer_byte_rate", 1, entity), acl(31, "a/b"), acl(32, "")) == {}
 
@@ -218,7 +218,7 @@ async def test_l8_a_reconcile_writes_only_entities_that_differ(sides: Sides) -> 
     await sides.follow(
         scram("only-scram"), quota("producer_byte_rate", 5, {"user": "same"}), quota("x", 1.5, {"ip": "1.1.1.1"})
     )
-    sides.set("/config/users/same", '{"config":{"producer_byte_rate":"5.0"}}')
+    sides.set("/config/users/same", '{"config":{"producer_byte_rate":"+05"}}')
     make(
         sides.server,
         {"/config/users/unknown": '{"config":{"producer_byte_rate":"1"}}', "/config/clients/empty": '{"config":{}}'},

@@ -217,7 +217,7 @@ def test_old_delegation_tokens_have_their_owner_as_requester() -> None:
         (lambda d: acl_znodes.decode_delegation_token("x", d), "/delegation_token/tokens/x"),
     ],
 )
-@pytest.mark.parametrize("data", [b"{", b"[]", b"\xff\xfe", b'{"version":"x","config":3}', b"null"])
+@pytest.mark.parametrize("data", [b"{", b"[]", b"\xff\xfe", b'{"version":"x","config":3,"partitions":3}', b"null"])
 def test_broken_data_names_the_znode_and_what_to_do(reader: Callable[[bytes], object], path: str, data: bytes) -> None:
     with pytest.raises(ZnodeError) as caught:
         reader(data)

@@ -49,13 +49,6 @@ _WITHOUT_EFFECT: Final = {
     **dict.fromkeys(
         ("metric.reporters", "kafka.metrics.reporters"), "pykraft cannot run a Java class. Use --metrics instead"
     ),
-    **dict.fromkeys(
-        (
-            f"password.encoder.{name}"
-            for name in ("cipher.algorithm", "iterations", "key.length", "keyfactory.algorithm")
-        ),
-        "pykraft encrypts with Kafka's default parameters, which are stored with each secret",
-    ),
     "client.quota.callback.class": "pykraft cannot run a Java class, and applies the quotas in the metadata log",
     "eligible.leader.replicas.enable": "use the feature eligible.leader.replicas.version of release 4.0 or later",
     "password.encoder.old.secret": "pykraft decrypts only with password.encoder.secret",
@@ -69,7 +62,7 @@ log = logging.getLogger(__name__)
 
 def _principals(text: str) -> tuple[str, ...]:
     """Principals between semicolons, since names of certificates hold commas. Raises ConfigError."""
-    principals = tuple(principal.strip() for principal in text.split(";") if principal.strip())
+    principals = tuple(filter(None, map(trim, text.split(";"))))
     for principal in principals:
         if ":" not in principal:
             raise ConfigError(f"{principal!r} is no principal: give it as Type:name, such as User:{principal}")
@@ -199,6 +192,10 @@ class ControllerConfig(msgspec.Struct, frozen=True):
     metadata_max_retention_bytes: int = _key("metadata.max.retention.bytes")
     metadata_max_retention_ms: int = _key("metadata.max.retention.ms")
     password_encoder_secret: str = _key("password.encoder.secret")
+    password_encoder_cipher_algorithm: str = _key("password.encoder.cipher.algorithm")
+    password_encoder_keyfactory_algorithm: str = _key("password.encoder.keyfactory.algorithm")
+    password_encoder_key_length: int = _key("password.encoder.key.length")
+    password_encoder_iterations: int = _key("password.encoder.iterations")
     controller_quorum_voters: tuple[ConfiguredVoter, ...] = _key("controller.quorum.voters")
     controller_quorum_bootstrap_servers: str = _key("controller.quorum.bootstrap.servers")
     # Of release 4.2 and later.

@@ -15,7 +15,7 @@ from pykraft.controller.releases import Release
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.migration.operations import ZkOperation, ZkOperationType
-from pykraft.migration.passwords import password_encoder
+from pykraft.migration.passwords import CIPHER_SETTING, password_encoder
 from pykraft.migration.preconditions import has_metadata
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration.znode_secrets import znode_text
@@ -48,18 +48,26 @@ async def missing_writes(
     controller: KafkaConfig,
     settle_s: float | None = None,
     acceptances: Acceptances | None = None,
+    *,
+    forward: bool = False,
 ) -> tuple[list[ZkOperation], list[str]]:
-    """Return the writes that ZooKeeper lacks and that are not accepted, and warnings about what cannot be compared."""
+    """Return the differences of ZooKeeper that are not accepted, and warnings about what cannot be compared.
+
+    An ACL that only the log can hold does not count on the way `forward`, since KRaft-mode brokers apply it.
+    """
 
     async def read(compare: survey.Compare) -> list[ZkOperation]:
         found = compare(await read_image())
+        if forward:
+            found = [each for each in found if each.type is not ZkOperationType.LOG_ONLY_ACL]
         return found if acceptances is None else _unaccepted(found, acceptances)
 
-    passwords = password_encoder(controller.known.get(SECRET, "")) or PlainPasswords()
+    passwords = password_encoder(controller.known.get(SECRET, ""), controller.known) or PlainPasswords()
     missing = await survey.missing_operations(port, read, passwords, MISSING_SETTLE_S if settle_s is None else settle_s)
     others = [each for each in missing if each.type is not ZkOperationType.UPDATE_BROKER_CONFIG]
-    if SECRET in controller.unknown and others != missing:
-        return others, [f"{SECRET} comes from a config provider: broker configs are not compared with ZooKeeper"]
+    unknown = [key for key in (SECRET, CIPHER_SETTING) if key in controller.unknown]
+    if unknown and others != missing:
+        return others, [f"{unknown[0]} comes from a config provider: broker configs are not compared with ZooKeeper"]
     return missing, []
 
 
@@ -69,6 +77,9 @@ async def both_values(port: ZooKeeperPort, missing: Sequence[ZkOperation]) -> li
     held = await survey.overwritten_values(port, shown)
     lines = []
     for operation in shown:
+        if operation.problem:
+            lines.append(f"{operation.subject}: {operation.problem}")
+            continue
         op = next((op for op in operation.ops if op.path in held), operation.ops[0])
         wanted = znode_text(op.path, op.data) if isinstance(op, Create | SetData) and op.data else None
         lines.append(f"{op.path}: ZooKeeper has {_shortened(held.get(op.path))}, the log has {_shortened(wanted)}")

@@ -266,7 +266,12 @@ class PlannedCluster:
         is_compared = len(modes) == 1 if forward else self._is_rollback_due(nodes, status)
         if port is not None and is_dual_write and is_compared and modes != {Mode.ZOOKEEPER}:
             missing, unchecked = await checks.missing_writes(
-                port, partial(checks.committed_image, self.log), self.controller, None, self.acceptances
+                port,
+                partial(checks.committed_image, self.log),
+                self.controller,
+                None,
+                self.acceptances,
+                forward=forward,
             )
             warnings += [*unchecked, *map(str, self.files.drift() if forward else ())]
         under_replicated = partitions.unaccepted(

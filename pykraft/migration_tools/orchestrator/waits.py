@@ -222,7 +222,7 @@ class Wait(Enum):
     BLOCKED_STAGE = _Row("{stage} {state}: {detail}", "`pykraft migration status` shows the next steps")
     ZOOKEEPER_LACKS = _Row(
         "ZooKeeper lacks {count} changes from the metadata log, which a rollback would lose, or another program has"
-        " written these znodes: {subjects}{values}",
+        " written these znodes, or a broker cannot read them: {subjects}{values}",
         "to keep a value that is in ZooKeeper, first repeat that change through the Admin API. Set missing SCRAM"
         " credentials again in the same way. For what is left, restart the active controller, whose successor writes"
         f" the log's values. {BEFORE_FAILOVER}",

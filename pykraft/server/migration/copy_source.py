@@ -7,10 +7,12 @@ from __future__ import annotations
 
 from pykraft.client.zk_reader import Assigned, read_assigned
 from pykraft.controller.migration_differences import Difference, Differences
-from pykraft.migration.zk_contents import PasswordEncoder
+from pykraft.migration.entity_znodes import AmbiguousEntityError
+from pykraft.migration.zk_contents import PasswordEncoder, UnsupportedSecretError
 from pykraft.server.migration.jobs import check_copy
 from pykraft.server.migration.skipped_znodes import is_skipped_by_kafka, without_znodes
 from pykraft.zookeeper import paths
+from pykraft.zookeeper.acl_znodes import UnknownAclError
 from pykraft.zookeeper.ops import get_data
 from pykraft.zookeeper.port import ZooKeeperPort
 from pykraft.zookeeper.znodes import ZnodeError
@@ -38,8 +40,18 @@ class CopySource:
         try:
             await check_copy(self.port, self._passwords)
         except ZnodeError as error:
-            found = await get_data(self.port, error.path)
-            is_skipped = found is not None and is_skipped_by_kafka(error.path, found.data)
-            problem = Difference.MALFORMED_ZNODE if is_skipped else Difference.FAILED_COPY
-            self._differences.on_avoided(problem, f"the znode {error.path}")
+            if (problem := await self._kafkas_problem(error)) is not None:
+                self._differences.on_avoided(problem, f"the znode {error.path}")
             raise
+
+    async def _kafkas_problem(self, error: ZnodeError) -> Difference | None:
+        """Return what would go wrong under Kafka's controller with a znode that pykraft does not copy."""
+        if isinstance(error.__cause__, UnsupportedSecretError):
+            return None
+        if isinstance(error, AmbiguousEntityError):
+            return Difference.AMBIGUOUS_ENTITY
+        if isinstance(error, UnknownAclError):
+            return Difference.UNKNOWN_ACL
+        found = await get_data(self.port, error.path)
+        is_skipped = found is not None and is_skipped_by_kafka(error.path, found.data)
+        return Difference.MALFORMED_ZNODE if is_skipped else Difference.FAILED_COPY

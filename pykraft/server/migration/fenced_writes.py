@@ -33,7 +33,9 @@ from pykraft.migration.operations import (
     transaction_result,
 )
 from pykraft.migration.states import EMPTY, ZkMigrationLeadershipState
+from pykraft.migration.zk_contents import PasswordEncoder
 from pykraft.server.migration.kafka_imitation import KafkaImitation
+from pykraft.server.migration.stored_secrets import with_stored_secrets
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.errors import RequestFailedError, ZkCode, ZooKeeperError
 from pykraft.zookeeper.ops import ensure_paths, get_children_many, get_data, get_data_many, make_path
@@ -62,7 +64,9 @@ class MigrationZooKeeper:
         differences: Differences = OWN_WAY,
         *,
         set_acl: bool = False,
+        passwords: PasswordEncoder | None = None,
     ) -> None:
+        self._passwords = passwords
         self._repair = partial(repair, differences=differences, set_acl=set_acl)
         self._port = port
         self._now_ms = now_ms
@@ -155,6 +159,7 @@ class MigrationZooKeeper:
         self.imitation.require_version()
         if state.migration_zk_version == UNKNOWN_VERSION:
             state = await self.learn_version(state)
+        ops = await with_stored_secrets(self._port, self._passwords, ops)
         return await self._run(ops, state, store, ATTEMPTS_MAX)
 
     async def _run(

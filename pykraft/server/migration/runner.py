@@ -104,7 +104,9 @@ class MigrationRunner:
         """The subjects of REPLAYED_LOG, which are reported when this controller first compares ZooKeeper."""
         self.avoided = AvoidedProblems(channels.undeleted_replicas)
         self._reported_outage = -1
-        self._zookeeper = MigrationZooKeeper(port, now_ms, self._differences, set_acl=config.zookeeper_set_acl)
+        self._zookeeper = MigrationZooKeeper(
+            port, now_ms, self._differences, set_acl=config.zookeeper_set_acl, passwords=passwords
+        )
         self._writer = writer
         self._channels = channels
         self._rng = rng

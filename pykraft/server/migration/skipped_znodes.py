@@ -5,10 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final, cast
 
-import msgspec
-
 from pykraft.common import documents
-from pykraft.zookeeper import paths
+from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.errors import ZkCode
 from pykraft.zookeeper.port import DataResult, ReadError, ReadRequest, ReadResult, ZooKeeperPort
 
@@ -22,14 +20,18 @@ _SKIPPED_BELOW: Final = (
 
 
 def is_skipped_by_kafka(path: str, data: bytes | None) -> bool:
-    """Kafka takes a config, an ACL, a token or a partition's state for missing if its znode is not JSON."""
+    """Kafka takes a config, an ACL, a token or a partition's state for missing if its znode is not JSON.
+
+    It does the same with a config that is not a JSON object.
+    """
     if not data or not path.startswith(_SKIPPED_BELOW) or paths.parent(path) == paths.BROKER_TOPICS:
         return False
     try:
-        documents.decode_json(data, msgspec.json.decode)
+        value: object = documents.decode_json(znodes.first_json_value(data) or b"")
     except documents.DocumentError:
         return True
-    return False
+    has_object = isinstance(value, dict) and isinstance(value.get("config") or {}, dict)
+    return path.startswith(paths.CONFIG) and not has_object
 
 
 def without_znodes(port: ZooKeeperPort, is_hidden: Callable[[str, bytes | None], bool]) -> ZooKeeperPort:

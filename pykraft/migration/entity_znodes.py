@@ -1,0 +1,99 @@
+"""Groups the znodes of users, client ids and addresses by entity, and says what a starting broker reads from them.
+
+Kafka's tools escape a name in one way, but a broker decodes any spelling: `alice@example.com` and
+`alice%40example.com` are one user. The broker reads all znodes in no fixed order, and each replaces what the one before
+has set for that entity. Quotas are the exception if the *user's* name is spelled otherwise: they never apply, because
+the broker looks them up by the escaped name.
+Sources: core kafka.server.ZkConfigManager.startup, ConfigHandler.scala, ClientQuotaManager.scala (Kafka 3.9).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+from pykraft.common.java.encodings import url_decode
+from pykraft.migration.client_entities import SCRAM_CODES, entity_path, path_entity, read_by_broker, same_properties
+from pykraft.zookeeper import paths
+from pykraft.zookeeper.znodes import ZnodeError
+
+
+class AmbiguousEntityError(ZnodeError):
+    """Two znodes of one entity have different values for one key."""
+
+
+@dataclass(slots=True)
+class EntityZnodes:
+    """The configs of one entity's znodes by path. `path` is where Kafka's tools write it, None if no znode can."""
+
+    path: str | None
+    configs: dict[str, Mapping[str, str]] = field(default_factory=dict)
+
+    @property
+    def other_spellings(self) -> list[str]:
+        """The znodes that are not at `path`."""
+        return sorted(self.configs.keys() - {self.path})
+
+    def are_read_as(self, wanted: Mapping[str, str]) -> bool:
+        """Return whether a broker starts with these znodes, and then has `wanted`, in whichever order it reads them."""
+        if self.path is None:
+            return False
+        applied: set[str] = set()
+        for path, config in self.configs.items():
+            expected = self._in_force(path, wanted)
+            if not self._is_readable(path) or not same_properties(path, self._in_force(path, config), expected):
+                return False
+            applied |= expected.keys()
+        return applied == self._in_force(self.path, wanted).keys()
+
+    def conflict(self) -> AmbiguousEntityError | None:
+        """Return the error for two znodes from which a broker takes different values for one key."""
+        seen: dict[str, tuple[str, str]] = {}
+        for path, config in sorted(self.configs.items()):
+            for key, text in self._in_force(path, config).items():
+                first_path, first_text = seen.setdefault(key, (path, text))
+                if not same_properties(path, {key: first_text}, {key: text}):
+                    return AmbiguousEntityError(
+                        path,
+                        f"and {first_path} belong to the same entity, and differ in {key}",
+                        "a broker uses whichever it reads last: delete the znode whose value is outdated",
+                    )
+        return None
+
+    def _is_readable(self, path: str) -> bool:
+        if path != self.path and paths.parent(path) == paths.CONFIG_IPS:
+            return False  # A broker does not decode an address.
+        with suppress(ValueError):
+            read_by_broker(path, self.configs[path])
+            if path != self.path:
+                url_decode(path)
+            return True
+        return False
+
+    def _in_force(self, path: str, config: Mapping[str, str]) -> dict[str, str]:
+        """Return the part of a config that a broker applies if it finds the config at `path`."""
+        has_credentials = paths.parent(path) == paths.CONFIG_USERS and path != paths.user_config(None)
+        has_quotas = _user_znode(path) == _user_znode(self.path or path)
+        return {key: text for key, text in config.items() if (has_credentials if key in SCRAM_CODES else has_quotas)}
+
+
+def _user_znode(path: str) -> str | None:
+    """Return the name of the user's znode in a path."""
+    return path.split("/")[3] if path.startswith(paths.CONFIG_USERS) else None
+
+
+def by_entity(configs: Mapping[str, Mapping[str, str]]) -> dict[str, EntityZnodes]:
+    """Group configs by `EntityZnodes.path`. A znode whose entity has no such path is a group under its own path."""
+    entities: dict[str, EntityZnodes] = {}
+    for path, config in configs.items():
+        usual = entity_path(tuple(path_entity(path)))
+        entities.setdefault(usual or path, EntityZnodes(usual)).configs[path] = config
+    return entities
+
+
+def conflicts(configs: Mapping[str, Mapping[str, str]]) -> Iterator[AmbiguousEntityError]:
+    """Yield an error for each entity whose znodes contradict each other, so that a copy would lose one value."""
+    for entity in by_entity(configs).values():
+        if len(entity.configs) > 1 and (error := entity.conflict()) is not None:
+            yield error

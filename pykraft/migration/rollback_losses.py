@@ -1,0 +1,96 @@
+"""Finds what the metadata log has and a ZooKeeper-mode broker cannot use, so that no write to ZooKeeper repairs it.
+
+Sources: core kafka.server.ConfigHandler.scala, kafka.log.LogManager.fetchTopicConfigOverrides (Kafka 3.9).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from typing import Final
+
+from pykraft.common.java.numbers import is_integer
+from pykraft.common.java.text import split, trim
+from pykraft.common.java.znode_paths import is_znode_name
+from pykraft.config.values import ConfigValueError
+from pykraft.controller.configs.broker_definitions import REPLICATION_QUOTAS
+from pykraft.controller.configs.topic_definitions import topic_configs
+from pykraft.controller.releases import Release
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import ResourceType
+from pykraft.migration import client_entities
+from pykraft.migration.operations import ZkOperation, ZkOperationType
+from pykraft.zookeeper import acl_znodes, paths
+
+_LAST_WITH_ZOOKEEPER: Final = Release(3, 9)
+_VALUE_CHARACTERS_MAX: Final = 100
+
+
+def rollback_losses(image: MetadataImage, interfaces: Collection[str]) -> list[ZkOperation]:
+    """Return a finding without writes for each such value or entity. `interfaces` are those of this host."""
+    return [*_unreadable_configs(image), *_unknown_interfaces(image, interfaces), *_acls_without_znode(image)]
+
+
+def _unreadable_configs(image: MetadataImage) -> Iterator[ZkOperation]:
+    for resource, configs in sorted(image.configs.items()):
+        if resource.type == ResourceType.TOPIC and resource.name in image.topics_by_name:
+            entity, keys = f"topics/{resource.name}", _unreadable_topic_keys(configs)
+        elif resource.type == ResourceType.BROKER:
+            entity = f"brokers/{resource.name or paths.DEFAULT_ENTITY}"
+            keys = [key for key, text in configs.items() if key in REPLICATION_QUOTAS and not is_integer(text, 64)]
+        else:
+            continue
+        for key in keys:
+            yield ZkOperation(
+                ZkOperationType.UNREADABLE_VALUE,
+                f"{entity}/{key}",
+                (),
+                f"a ZooKeeper-mode broker cannot parse {configs[key][:_VALUE_CHARACTERS_MAX]!r}, which the log has:"
+                " correct or delete the value with kafka-configs",
+            )
+
+
+def _unreadable_topic_keys(configs: Mapping[str, str]) -> list[str]:
+    definitions, keys = topic_configs(_LAST_WITH_ZOOKEEPER), []
+    for key in configs.keys() & definitions.keys():
+        try:
+            definitions[key].parse(configs[key])
+        except ConfigValueError:
+            keys.append(key)
+        else:
+            if key.endswith(".throttled.replicas") and not _is_replica_list(configs[key]):
+                keys.append(key)
+    return sorted(keys)
+
+
+def _is_replica_list(text: str) -> bool:
+    """Return whether TopicConfigHandler reads throttled replicas. It is stricter than their validator."""
+    if trim(text) in ("", "*"):
+        return True
+    replicas = [split(entry, ":") for entry in split(trim(text))]
+    return all(len(numbers) == 2 and all(is_integer(number, 32) for number in numbers) for numbers in replicas)
+
+
+def _unknown_interfaces(image: MetadataImage, interfaces: Collection[str]) -> Iterator[ZkOperation]:
+    for entity in image.client_quotas:
+        path = client_entities.entity_path(entity)
+        literal = None if path is None else client_entities.address_at(path)
+        if path is not None and literal is not None and literal.interface not in (None, *interfaces):
+            yield ZkOperation(
+                ZkOperationType.UNREADABLE_VALUE,
+                paths.config_entity_path(path),
+                (),
+                f"a broker can read this address only if its host has a network interface {literal.interface}, which"
+                " this host lacks: otherwise delete the quota with kafka-configs",
+            )
+
+
+def _acls_without_znode(image: MetadataImage) -> Iterator[ZkOperation]:
+    resources = {(acl.resource_type, acl.resource_name) for acl in image.acls.values()}
+    for resource_type, name in sorted(resource for resource in resources if not is_znode_name(resource[1])):
+        yield ZkOperation(
+            ZkOperationType.LOG_ONLY_ACL,
+            f"{acl_znodes.ResourceType(resource_type).znode_name}:{name}",
+            (),
+            "no znode can have this resource's name, so ZooKeeper-mode brokers do not have its ACLs: replace them with"
+            " ACLs for a prefix of the name",
+        )

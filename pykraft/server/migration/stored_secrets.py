@@ -1,0 +1,52 @@
+"""Secrets in dual write: the controller's encoder, and the stored secrets that a write must leave as they are."""
+
+from __future__ import annotations
+
+import logging
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from pykraft.controller.configs.controller_config import SETTINGS, ControllerConfig
+from pykraft.migration.passwords import FORM_SETTINGS, EncryptingPasswordEncoder, password_encoder
+from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords, is_password_config
+from pykraft.zookeeper import paths, znodes
+from pykraft.zookeeper.ops import get_data
+from pykraft.zookeeper.port import Op, SetData, ZooKeeperPort
+
+log = logging.getLogger(__name__)
+
+
+def controllers_passwords(config: ControllerConfig) -> PasswordEncoder:
+    """Return a controller's encoder, and warn if it cannot write the configured form. Raises MissingExtraError."""
+    settings = {key: str(getattr(config, SETTINGS[key])) for key in FORM_SETTINGS}
+    encoder = password_encoder(config.password_encoder_secret, settings)
+    if encoder is not None and (consequence := encoder.form.consequence):
+        log.warning("pykraft cannot obey password.encoder.*: %s", consequence)
+    return encoder or PlainPasswords()
+
+
+async def with_stored_secrets(port: ZooKeeperPort, passwords: PasswordEncoder | None, ops: list[Op]) -> list[Op]:
+    """Return `ops` with the stored text of each secret that must not be replaced. Raises ZooKeeperError."""
+    if not isinstance(passwords, EncryptingPasswordEncoder):
+        return ops
+    return [
+        await _with_stored(port, passwords, op)
+        if isinstance(op, SetData) and op.path.startswith(paths.CONFIG_BROKERS)
+        else op
+        for op in ops
+    ]
+
+
+async def _with_stored(port: ZooKeeperPort, passwords: EncryptingPasswordEncoder, write: SetData) -> SetData:
+    config = znodes.decode_config(write.path, write.data)
+    secrets = [name for name in config if is_password_config(name)]
+    stored: dict[str, str] = {}
+    if secrets and (found := await get_data(port, write.path)) is not None:
+        with suppress(znodes.ZnodeError):
+            stored = znodes.decode_config(write.path, found.data)
+    for name in secrets:
+        if name in stored and (reason := passwords.reason_to_keep(stored[name], config[name])) is not None:
+            log.warning("The secret %s in %s is left as it is: %s", name, write.path, reason)
+            config[name] = stored[name]
+    return replace(write, data=znodes.encode_config(config))

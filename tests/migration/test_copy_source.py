@@ -1,0 +1,62 @@
+"""The check before the claim says truthfully what Kafka's controller would do with a znode that pykraft refuses."""
+
+import json
+from random import Random
+
+import pytest
+
+from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.controller.migration_differences import Difference, Differences
+from pykraft.migration.passwords import GCM_ALGORITHM, EncryptingPasswordEncoder, SecretForm
+from pykraft.server.migration.copy_source import CopySource
+from pykraft.server.migration.stored_secrets import controllers_passwords
+from pykraft.zookeeper.znodes import ZnodeError
+
+from .migrating_controller import make
+from .zk_sides import Sides
+
+CBC = EncryptingPasswordEncoder("s", Random(0))
+GCM = EncryptingPasswordEncoder("s", Random(0), SecretForm(GCM_ALGORITHM))
+RULE = {"principal": "User:a", "permissionType": "Allow", "operation": "DESCRIBE_CONFIGS", "host": "*"}
+
+
+def secret(stored):
+    return {"/config/brokers/1": {"config": {"ssl.key.password": stored}}}
+
+
+@pytest.mark.parametrize(
+    ("znodes", "named", "problems"),
+    [
+        (
+            {
+                f"/config/clients/{name}": {"config": {"producer_byte_rate": rate}}
+                for name, rate in ("a1", ("%61", "2"))
+            },
+            "/config/clients/%61",
+            [Difference.AMBIGUOUS_ENTITY],
+        ),
+        ({"/kafka-acl/Topic/t": {"version": 1, "acls": [RULE]}}, "DESCRIBE_CONFIGS", [Difference.UNKNOWN_ACL]),
+        ({"/config/users/u": {"config": ["producer_byte_rate=1"]}}, "/config/users/u", [Difference.MALFORMED_ZNODE]),
+        (secret(GCM.encode("x")), "password.encoder.cipher.algorithm", [Difference.FAILED_COPY]),
+        (secret(CBC.encode("x").replace("AES/CBC/PKCS5Padding", "AES/CTR/NoPadding")), "AES/CTR/NoPadding", []),
+    ],
+    ids=["two spellings", "unknown operation", "no object", "other cipher", "unsupported cipher"],
+)
+async def test_the_refusal_names_the_cause_and_kafkas_problem(znodes, named, problems):
+    sides, avoided = Sides(), []
+    make(sides.server, {path: json.dumps(value) for path, value in znodes.items()})
+    source = CopySource(sides.port, CBC, Differences(on_avoided=lambda problem, _: avoided.append(problem)))
+    with pytest.raises(ZnodeError, match=named):
+        await source.check()
+    assert avoided == problems
+
+
+@pytest.mark.parametrize(("cipher", "warns"), [(GCM_ALGORITHM, False), ("AES/CTR/NoPadding", True)])
+def test_a_controller_says_at_its_start_that_it_cannot_write_a_form(cipher, warns, caplog):
+    passwords = controllers_passwords(
+        ControllerConfig(password_encoder_secret="s", password_encoder_cipher_algorithm=cipher)
+    )
+    assert (cipher in caplog.text) is warns
+    stored = passwords.encode("x")
+    assert (passwords.reason_to_keep(stored, passwords.encode("x")) is not None) is warns
+    assert passwords.reason_to_keep(stored, passwords.encode("y")) is None

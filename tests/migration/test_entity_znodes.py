@@ -1,0 +1,147 @@
+"""A user, a client id or an address is one entity, however the name of its znode is spelled."""
+
+import json
+
+import pytest
+
+from pykraft.client.zk_reader import read_contents
+from pykraft.controller.migration_differences import Difference, Differences
+from pykraft.migration.entity_znodes import conflicts
+from pykraft.migration.operations import FENCE_BYTES_MAX, split
+from pykraft.migration.zk_contents import PlainPasswords
+from pykraft.migration.zk_planner import ZkPlanner
+from pykraft.zookeeper.port import request_bytes
+
+from .migrating_controller import children, content, make
+from .zk_sides import EPOCH, WRITER, Sides, acl, quota, scram
+
+RAW, ESCAPED = "/config/users/ann@x", "/config/users/ann%40x"
+CURRENT = {"SCRAM-SHA-256": "salt=cw==,stored_key=aw==,server_key=dg==,iterations=4096"}
+OUTDATED = {"SCRAM-SHA-256": "salt=cw==,stored_key=AAAA,server_key=AAAA,iterations=4096"}
+RATE = {"producer_byte_rate": "5"}
+DIFF = ZkPlanner(EPOCH, with_versions=False, tidies=False)
+
+
+def sides_with(configs, *records):
+    sides = Sides()
+    make(sides.server, {path: json.dumps({"version": 1, "config": config}) for path, config in configs.items()})
+    sides.apply(*records)
+    return sides
+
+
+async def planned(sides, planner):
+    return planner.reconcile(sides.image, await read_contents(sides.port, PlainPasswords(), strict=False))
+
+
+@pytest.mark.parametrize("held", [{RAW: CURRENT}, {RAW: {}, ESCAPED: CURRENT}, {RAW: OUTDATED, ESCAPED: CURRENT}])
+async def test_a_reconcile_leaves_only_the_escaped_znode_and_announces_only_that(held):
+    sides = sides_with(held, scram("ann@x"))
+    assert await sides.reconcile() == {"UpdateClientQuota": 1}
+    assert children(sides.server, "/config/users") == ["ann%40x"]
+    assert content(sides.server, ESCAPED)["config"] == CURRENT
+    assert sides.config_changes() == ["users/ann%40x"]
+    assert await sides.reconcile() == {}
+
+
+async def test_no_transaction_of_a_move_leaves_a_user_with_two_different_znodes():
+    users = [f"{letter}@x" for letter in "abc"]
+    held = {f"/config/users/{user}": OUTDATED for user in users}
+    held |= {f"/config/users/{user}/clients/c": RATE for user in users[:2]}
+    quotas = [quota("producer_byte_rate", 5, {"user": user, "client-id": "c"}) for user in users[:2]]
+    records = [*map(scram, users), *quotas]
+    operations = await planned(sides_with(held, *records), WRITER)
+    ops = [op for operation in operations for op in operation.ops]
+    for slack in range(0, 300, 20):
+        sides = sides_with(held, *records)
+        await sides.run([])
+        limit = FENCE_BYTES_MAX + max(sum(request_bytes([op]) for op in each.ops) for each in operations) + slack
+        for batch in split(ops, limit):
+            await sides.run([type(operations[0])(operations[0].type, "", tuple(batch))])
+            found = (await read_contents(sides.port, PlainPasswords(), strict=True)).client_entities
+            for user in users:
+                spellings = found.keys() & {f"/config/users/{user}", f"/config/users/{user.replace('@', '%40')}"}
+                assert [found[path] for path in spellings] in ([OUTDATED], [CURRENT], [CURRENT, CURRENT])
+        assert children(sides.server, "/config/users") == ["a%40x", "b%40x", "c%40x"]
+        assert await sides.reconcile() == {}
+
+
+@pytest.mark.parametrize(
+    ("held", "is_reported"),
+    [
+        ({RAW: CURRENT, ESCAPED: CURRENT | RATE}, False),
+        ({RAW: CURRENT | {"producer_byte_rate": "6"}, ESCAPED: CURRENT | RATE}, False),
+        ({RAW: CURRENT | {"producer_byte_rate": "5.0"}, ESCAPED: CURRENT | RATE}, True),
+        ({RAW: CURRENT | RATE}, True),
+        ({RAW: {}, ESCAPED: CURRENT | RATE}, True),
+        ({RAW: OUTDATED, ESCAPED: CURRENT | RATE}, True),
+        ({ESCAPED: CURRENT | RATE, "/config/users/100%": {}}, True),
+        ({ESCAPED: CURRENT | RATE, "/config/users/bob": {"producer_byte_rate": 5}}, True),
+        ({ESCAPED: CURRENT | RATE, "/config/ips/%3A%3A1": {}}, True),
+        ({ESCAPED: CURRENT | RATE, "/config/ips/0x7f.1": {}}, True),
+        (
+            {ESCAPED: CURRENT | RATE, "/config/brokers/1": {}, "/config/topics/gone": {}, "/config/clients/a:b": {}},
+            False,
+        ),
+    ],
+)
+async def test_a_diff_reports_what_a_starting_broker_would_notice_and_a_reconcile_repairs_it(held, is_reported):
+    sides = sides_with(held, scram("ann@x"), quota("producer_byte_rate", 5, {"user": "ann@x"}))
+    assert bool(await planned(sides, DIFF)) is is_reported
+    await sides.reconcile()
+    assert await planned(sides, DIFF) == await planned(sides, WRITER) == []
+
+
+@pytest.mark.parametrize(("data", "is_reported"), [('{"version":1,"acls":[]}', False), ('{"version":1}', True)])
+async def test_a_diff_reports_an_acl_znode_without_rules_only_if_a_broker_cannot_read_it(data, is_reported):
+    sides = sides_with({})
+    make(sides.server, {"/kafka-acl/Topic/t": data})
+    assert bool(await planned(sides, DIFF)) is is_reported
+
+
+async def test_an_acl_below_another_spelling_of_its_resource_type_is_not_read():
+    sides = sides_with({})
+    await sides.follow(acl(1, "t"))
+    make(sides.server, {"/kafka-acl/TOPIC/u": json.dumps(content(sides.server, "/kafka-acl/Topic/t"))})
+    contents = await read_contents(sides.port, PlainPasswords(), strict=True)
+    assert [resource.name for resource in contents.acls] == ["t"]
+
+
+@pytest.mark.parametrize("like_kafka", [False, True])
+async def test_kafkas_controller_leaves_the_other_spelling(like_kafka):
+    avoided = []
+    sides = sides_with({RAW: OUTDATED}, scram("ann@x"))
+    differences = Differences(like_kafka, lambda *problem: avoided.append(problem))
+    await sides.run(await planned(sides, ZkPlanner(EPOCH, differences=differences)))
+    assert children(sides.server, "/config/users") == (["ann%40x", "ann@x"] if like_kafka else ["ann%40x"])
+    assert avoided == ([] if like_kafka else [(Difference.OTHER_SPELLING, f"the znode {RAW}")])
+
+
+@pytest.mark.parametrize(
+    ("removed", "is_deleted"), [("192.0.2.1", False), ("kafka.example", True), ("fe80::1%eth0", True), ("::1", True)]
+)
+async def test_an_address_without_quota_keeps_an_empty_znode_unless_that_would_harm_a_broker(removed, is_deleted):
+    sides = sides_with({})
+    await sides.both(*(quota("connection_creation_rate", 5, {"ip": ip}) for ip in (removed, "0:0:0:0:0:0:0:1")))
+    await sides.both(quota("connection_creation_rate", 0, {"ip": removed}, remove=True))
+    assert (removed not in children(sides.server, "/config/ips")) is is_deleted
+
+
+async def test_a_client_id_that_is_a_dot_is_escaped():
+    sides = sides_with({})
+    await sides.both(quota("producer_byte_rate", 5, {"client-id": "."}))
+    assert content(sides.server, "/config/clients/%2E")["config"] == RATE
+
+
+@pytest.mark.parametrize(
+    ("held", "is_ambiguous"),
+    [
+        ({RAW: OUTDATED, ESCAPED: CURRENT}, True),
+        ({RAW: {}, ESCAPED: CURRENT}, False),
+        ({RAW: {"producer_byte_rate": "6"}, ESCAPED: RATE}, False),
+        ({"/config/clients/a:b": {"producer_byte_rate": "6"}, "/config/clients/a%3Ab": RATE}, True),
+        ({"/config/clients/a:b": {"producer_byte_rate": "+5"}, "/config/clients/a%3Ab": RATE}, False),
+    ],
+)
+def test_two_znodes_conflict_if_a_broker_could_take_either_value(held, is_ambiguous):
+    found = [*conflicts(held | {"/config/users/bob": CURRENT})]
+    assert [all(path in str(error) for path in held) for error in found] == [True] * is_ambiguous

@@ -1,0 +1,179 @@
+"""Unusual but legal values through a whole migration, and values that an earlier release has written wrongly."""
+
+import json
+from random import Random
+
+import pytest
+
+from pykraft import testing
+from pykraft.migration.passwords import GCM_ALGORITHM, EncryptingPasswordEncoder, SecretForm
+from pykraft.protocol.api import response_class
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages import alter_client_quotas_request as quotas
+from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
+from pykraft.transport import BlockingConnection
+from tests.waiting import until
+
+pytestmark = pytest.mark.integration
+
+LONG_MAX = str(2**63 - 1)
+CREDENTIAL = {"SCRAM-SHA-256": "salt=c2FsdA==,stored_key=AAAA,server_key=AAAA,iterations=4096"}
+KEY_PASSWORD = "listener.name.tls.ssl.key.password"
+AUTHORIZER = {
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "super.users": "User:ANONYMOUS",
+}
+
+
+def migration(**settings):
+    return pytest.mark.kafka_migration(simulated=True, topics={"orders": 1}, **settings)
+
+
+def config(m, entity):
+    return json.loads(m.zookeeper.get(f"/config/{entity}"))["config"]
+
+
+def write(m, entity, content):
+    parent, _, name = f"/config/{entity}".rpartition("/")
+    change = m.zookeeper.set if name in m.zookeeper.get_children(parent) else m.zookeeper.create
+    change(f"{parent}/{name}", json.dumps({"version": 1, "config": content}))
+
+
+def send(m, request):
+    host, port = m.controller.address.split(":")
+    with BlockingConnection(host, int(port), "admin", 60) as connection:
+        return connection.ask(request, 1, response_class(request.API_KEY))
+
+
+def alter_quota(m, kind, name, key, value):
+    entry = quotas.EntryData([quotas.EntityData(kind, name)], [quotas.OpData(key, value or 0, remove=value is None)])
+    return send(m, quotas.AlterClientQuotasRequestData(entries=[entry])).entries[0].error_code
+
+
+def encrypted(password, cipher):
+    return EncryptingPasswordEncoder("s", Random(0), SecretForm(cipher)).encode(password)
+
+
+def assert_rollback_waits(m, reason):
+    def names_reason():
+        with pytest.raises(testing.WaitTimeoutError) as waiting:
+            m.rollback(timeout_s=1.5)
+        return reason in str(waiting.value)
+
+    until(names_reason, f"the rollback waits because of {reason}", deadline_s=60)
+
+
+def restart_controller(m):
+    m.controller.restart()
+    m.controller.migration.wait("DUAL_WRITE")
+
+
+@migration(controller_settings=AUTHORIZER)
+def test_what_kafka_copies_and_writes_reaches_zookeeper_as_a_broker_reads_it(kafka_migration):
+    m = kafka_migration
+    write(m, "users/alice@example.com", CREDENTIAL)
+    write(m, "users/mirror", {"producer_byte_rate": LONG_MAX, "request_percentage": "Infinity"})
+    write(m, "users/nobody", None)
+    write(m, "clients/app:1", {"producer_byte_rate": "1024"})
+    write(m, "topics/orders", {"min.cleanable.dirty.ratio": "0x1p-1"})
+    m.advance("dual-write")
+    alter_quota(m, "user", "mirror", "consumer_byte_rate", float("nan"))
+    m.controller.alter_configs({"retention.ms": "1000"}, topic="orders")
+    send(m, CreateAclsRequestData(creations=[AclCreation(3, "team\xa0a", 3, "User:a", "*", 3, 3)]))
+    assert m.zk_diff() == []
+    assert sorted(m.zookeeper.get_children("/config/users")) == ["alice%40example.com", "mirror", "nobody"]
+    assert config(m, "users/alice%40example.com") == CREDENTIAL
+    assert config(m, "users/mirror") == {
+        "producer_byte_rate": LONG_MAX,
+        "request_percentage": "Infinity",
+        "consumer_byte_rate": "0",
+    }
+    assert m.zookeeper.get_children("/config/clients") == ["app%3A1"]
+    assert m.zookeeper.get_children("/kafka-acl/Group") == ["team\xa0a"]
+
+
+@migration()
+def test_a_new_value_that_kafka_rejects_is_rejected(kafka_migration):
+    m = kafka_migration
+    m.advance("dual-write")
+    for key, value in {
+        "message.format.version": "3.9.",
+        "leader.replication.throttled.replicas": "*\xa0",
+        "retention.ms": "\U0001d7d1600000",
+    }.items():
+        with pytest.raises(testing.RejectedError, match="INVALID_CONFIG"):
+            m.controller.alter_configs({key: value}, topic="orders")
+    for address, code in {"fe80::2%nosuch0": "INVALID_REQUEST", "0x7f.1": "INVALID_REQUEST", "[::2]": "NONE"}.items():
+        assert alter_quota(m, "ip", address, "connection_creation_rate", 9.0) == ErrorCode[code]
+
+
+@migration()
+def test_a_stored_value_that_no_broker_reads_stops_the_rollback_but_no_other_change(kafka_migration):
+    m = kafka_migration
+    write(m, "topics/orders", {"message.format.version": "3.9.", "min.insync.replicas": "two"})
+    for address in "fe80::2%nosuch0", "0x7f.1":
+        write(m, f"ips/{address}", {"connection_creation_rate": "9"})
+    subjects = ["topics/orders/message.format.version", "topics/orders/min.insync.replicas", "ips/fe80::2%nosuch0"]
+    accept = [f"zookeeper-lacks:{subject.replace('%', '%25')}" for subject in subjects]
+    m.advance("dual-write", accept=["copy-fails", *accept])
+    m.controller.alter_configs({"retention.ms": "1000"}, topic="orders")
+    assert m.zk_diff() == [f"UnreadableValue {subject}" for subject in subjects]
+    assert m.zookeeper.get_children("/config/ips") == ["fe80::2%nosuch0"]
+    assert_rollback_waits(m, "cannot parse '3.9.'")
+    m.controller.alter_configs({"message.format.version": None}, topic="orders")
+    assert alter_quota(m, "ip", "fe80::2%nosuch0", "connection_creation_rate", None) == ErrorCode.NONE
+    assert m.zk_diff() == [f"UnreadableValue {subjects[1]}"]
+    assert m.zookeeper.get_children("/config/ips") == []
+    m.rollback(accept=[accept[1]])
+
+
+@migration(controller_settings=AUTHORIZER)
+def test_an_acl_that_no_znode_can_hold_stops_only_a_rollback(kafka_migration):
+    m = kafka_migration
+    m.advance("dual-write")
+    send(m, CreateAclsRequestData(creations=[AclCreation(3, "\U0001f511", 3, "User:a", "*", 3, 3)]))
+    restart_controller(m)
+    assert m.zk_diff() == ["LogOnlyAcl Group:\U0001f511"]
+    assert_rollback_waits(m, "zookeeper-lacks")
+    m.advance("finalized")
+
+
+@migration(password_encoder_secret="s", password_encoder_cipher_algorithm=GCM_ALGORITHM)
+def test_a_reconcile_repairs_what_0_7_0_has_written(kafka_migration):
+    m = kafka_migration
+    write(m, "users/alice@example.com", CREDENTIAL)
+    write(m, "users/mirror", {"producer_byte_rate": LONG_MAX})
+    write(m, "brokers/1", {KEY_PASSWORD: encrypted("changeit", GCM_ALGORITHM)})
+    m.advance("dual-write")
+    write(m, "users/alice@example.com", {})
+    write(m, "users/mirror", {"producer_byte_rate": str(2**63)})
+    write(m, "brokers/1", {KEY_PASSWORD: encrypted("changeit", "AES/CBC/PKCS5Padding")})
+    assert m.zk_diff(timeout_s=0) == [
+        "UpdateBrokerConfig brokers/1",
+        "UpdateClientQuota users/alice%40example.com",
+        "UpdateClientQuota users/mirror",
+    ]
+    restart_controller(m)
+    assert m.zk_diff() == []
+    assert sorted(m.zookeeper.get_children("/config/users")) == ["alice%40example.com", "mirror"]
+    assert config(m, "users/mirror") == {"producer_byte_rate": LONG_MAX}
+    assert "authenticationTagLength:128" in config(m, "brokers/1")[KEY_PASSWORD]
+
+
+UNSUPPORTED = encrypted("changeit", "AES/CBC/PKCS5Padding").replace("AES/CBC/PKCS5Padding", "AES/CTR/NoPadding")
+
+
+@migration(password_encoder_secret="s")
+@pytest.mark.parametrize("stored", [encrypted("changeit", GCM_ALGORITHM), UNSUPPORTED], ids=["gcm", "ctr"])
+def test_a_secret_in_another_form_stays_and_is_reported_while_dual_write_continues(kafka_migration, stored, caplog):
+    m = kafka_migration
+    m.advance("dual-write")
+    m.controller.alter_configs({KEY_PASSWORD: "changeit"}, broker=1)
+    assert m.zk_diff() == []
+    write(m, "brokers/1", {KEY_PASSWORD: stored})
+    restart_controller(m)
+    m.controller.alter_configs({"num.io.threads": "9"}, broker=1)
+    m.zookeeper.wait(lambda _: "num.io.threads" in config(m, "brokers/1"))
+    assert config(m, "brokers/1")[KEY_PASSWORD] == stored
+    assert m.zk_diff(timeout_s=0) == ["UpdateBrokerConfig brokers/1"]
+    assert f"{KEY_PASSWORD} in /config/brokers/1 is left as it is" in caplog.text
