@@ -6,22 +6,23 @@ Every field of each kind of znode gets each of VALUES in turn, and every kind of
 from __future__ import annotations
 
 import json
-import subprocess
-from pathlib import Path
 
 import pytest
 import trio
 
-from pykraft.lab import jars
 from pykraft.migration_tools import zk_survey
+from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import blockers
 from pykraft.migration_tools.preflight import Survey, check_zookeeper
+from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
+from pykraft.protocol.records.partition_record import PartitionRecord
+from pykraft.server.migration.skipped_znodes import is_skipped_by_kafka
 from pykraft.zookeeper.dump import ZnodeDump
-from tests.jvm import quick_java
+from tests.oracle.copy_oracle import TICK_MS, copy_oracle
 
 pytestmark = pytest.mark.nightly
 
-TICK_MS = 2_000
+CHROOT = "/copied"
 SCRAM = "salt=AA==,stored_key=AA==,server_key=AA==,iterations="
 ACL = {"principal": "User:a", "permissionType": "Allow", "operation": "Read", "host": "*"}
 QUOTA = {"version": 1, "config": {"producer_byte_rate": "1024"}}
@@ -87,55 +88,37 @@ def cases():
     yield from ((f"/brokers/ids/{name}", {"version": 5}) for name in NAMES)
 
 
-class Kafka:
-    def __init__(self, process):
-        self._process = process
-        self.address = f"127.0.0.1:{self._result()}"
-
-    def _result(self):
-        return json.loads(next(line for line in self._process.stdout if line.startswith("result "))[len("result ") :])
-
-    def failure(self, path, value, *, stays=False):
-        self._process.stdin.write(json.dumps({"path": path, "text": json.dumps(value), "stays": stays}) + "\n")
-        self._process.stdin.flush()
-        return self._result()["failure"]
-
-
 @pytest.fixture(scope="module")
 def kafka(tmp_path_factory):
-    command = [
-        *quick_java(),
-        "-Dzookeeper.forceSync=no",
-        "-cp",
-        jars.ensure("3.9.1"),
-        str(Path(__file__).with_name("CopyOracle.java")),
-        str(tmp_path_factory.mktemp("zookeeper")),
-        str(TICK_MS),
-    ]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
-        try:
-            yield Kafka(process)
-        finally:
-            process.kill()
+    with copy_oracle(tmp_path_factory.mktemp("zookeeper")) as started:
+        yield started
 
 
 def blockers_in(znodes):
     tree = {path: ZnodeDump(json.dumps(value).encode(), 0, False) for path, value in znodes.items()}
-    return blockers(check_zookeeper(Survey(tree=tree))[0])
+    found = blockers(check_zookeeper(Survey(tree=tree))[0])
+    return [finding for finding in found if finding.code != Code.BROKER_WITH_REPLICAS_MISSING]
 
 
-def test_a_znode_that_pykraft_can_copy_is_a_blocker_if_and_only_if_kafkas_reader_fails(kafka):
-    for path, value in (HEALTHY | COPIED).items():
-        failure = kafka.failure(path, value, stays=True)
-    assert (failure, blockers_in(HEALTHY | COPIED)) == ("", [])
+def is_unusable(record):
+    """Whether Kafka has copied an ACL with an UNKNOWN part, or a partition without replicas."""
+    if isinstance(record, AccessControlEntryRecord):
+        return not (record.operation and record.permission_type)
+    return isinstance(record, PartitionRecord) and not record.replicas
+
+
+def test_a_znode_is_a_blocker_if_and_only_if_kafkas_copy_fails_or_is_wrong(kafka):
+    kafka.call("load", CHROOT, znodes={path: json.dumps(value).encode() for path, value in (HEALTHY | COPIED).items()})
+    assert (kafka.copy(CHROOT)[1], blockers_in(HEALTHY | COPIED)) == ("", [])
     failed, wrong = 0, []
     for path, value in cases():
         found = blockers_in(HEALTHY | COPIED | {path: value})
-        if all("Apache Kafka" in each.problem for each in found):  # Otherwise pykraft's own reader fails.
-            failure = kafka.failure(path, value)
-            failed += bool(failure)
-            if bool(failure) is not bool(found):
-                wrong.append(f"{path} {json.dumps(value)}: {failure or found[0].problem}")
+        data = json.dumps(value).encode()
+        records, failure = kafka.copy(CHROOT, path=path, data=data)
+        failed += bool(failure)
+        is_harmed = is_skipped_by_kafka(path, data) or any(is_unusable(record) for record, _ in records)
+        if bool(failure or is_harmed) is not bool(found):
+            wrong.append(f"{path} {json.dumps(value)}: {failure or found[0].problem}")
     assert not wrong, "\n".join(wrong)
     assert failed > 30
 
