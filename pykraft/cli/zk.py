@@ -86,7 +86,8 @@ def _add_diff(parser: argparse.ArgumentParser) -> None:
         "Print the writes that would make ZooKeeper match the metadata log. Compares the metadata that a controller"
         " writes in dual-write mode: topics, partitions, configs, quotas, SCRAM credentials, ACLs, delegation tokens"
         " and producer ids. Ignores broker registrations, features, partition epochs and log directories. Secrets are"
-        " compared, and printed as [hidden]."
+        " compared, and printed as [hidden]. Also reports a value that a ZooKeeper-mode broker cannot read, and an ACL"
+        " that no znode can hold."
     )
     parser.epilog = (
         "examples:\n"

@@ -188,7 +188,8 @@ class Difference(Enum):
         is_guard=True,
     )
     MALFORMED_ZNODE = Entry(
-        "The copy skips a config, an ACL, a token or a partition's state whose znode is not JSON.",
+        "The copy skips a config, an ACL, a token or a partition's state whose znode is not JSON. It takes an ACL's"
+        " misspelled operation or permission as UNKNOWN, which `like_kafka` does not reproduce.",
         "The migration waits before the claim, and names the znode.",
         "the migration succeeds without the content of that znode",
         is_guard=True,
@@ -198,13 +199,6 @@ class Difference(Enum):
         "The migration waits before the claim, and names both znodes.",
         "the migration can succeed with the outdated password or quota",
         is_guard=True,
-    )
-    UNKNOWN_ACL = Entry(
-        "It copies an ACL whose operation or permission it does not know, such as `DESCRIBE_CONFIGS` for"
-        " `DescribeConfigs`, as UNKNOWN.",
-        "The migration waits before the claim, and names the znode.",
-        "the log gets an ACL that never applies as it was meant",
-        not_reproduced="pykraft's metadata has no unknown operation or permission.",
     )
     UNSUPPORTED_RECORD = Entry(
         "It copies SCRAM credentials and delegation tokens even if metadata.version has no record for them.",

@@ -29,6 +29,7 @@ from pykraft.image.metadata_version import (
     UnknownMetadataVersionError,
     metadata_version_from_text,
 )
+from pykraft.migration.passwords import SecretForm
 from pykraft.migration.preconditions import contents_without_record
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.controller_settings import BROKER_SESSION_TIMEOUT, BrokerSettings, check_plugins
@@ -473,6 +474,13 @@ def _controller(file: _File) -> Iterator[Finding]:
             name,
             f"has no {SECRET}, and ZooKeeper holds secrets ({some(facts.secrets)}): they would be copied encrypted",
             "copy the brokers' password.encoder.* settings",
+        )
+    if config.is_set(SECRET) and (consequence := SecretForm.of(config.known).consequence):
+        yield warning(
+            Code.PASSWORD_ENCODER,
+            name,
+            f"has password.encoder.* settings that a pykraft controller cannot obey: {consequence}",
+            "migrate with Apache Kafka's controllers if the brokers have dynamic secrets",
         )
     if facts.tokens and not config.is_set(
         config.first_key("delegation.token.secret.key", "delegation.token.master.key")

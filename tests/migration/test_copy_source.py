@@ -35,7 +35,7 @@ def secret(stored):
             "/config/clients/%61",
             [Difference.AMBIGUOUS_ENTITY],
         ),
-        ({"/kafka-acl/Topic/t": {"version": 1, "acls": [RULE]}}, "DESCRIBE_CONFIGS", [Difference.UNKNOWN_ACL]),
+        ({"/kafka-acl/Topic/t": {"version": 1, "acls": [RULE]}}, "DESCRIBE_CONFIGS", [Difference.MALFORMED_ZNODE]),
         ({"/config/users/u": {"config": ["producer_byte_rate=1"]}}, "/config/users/u", [Difference.MALFORMED_ZNODE]),
         (secret(GCM.encode("x")), "password.encoder.cipher.algorithm", [Difference.FAILED_COPY]),
         (secret(CBC.encode("x").replace("AES/CBC/PKCS5Padding", "AES/CTR/NoPadding")), "AES/CTR/NoPadding", []),

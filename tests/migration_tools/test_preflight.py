@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from pykraft.config.kafka_config import KafkaConfig
 from pykraft.migration_tools.findings import Finding, Severity
 from pykraft.migration_tools.preflight import Survey, SurveyedCluster, check_zookeeper
 from pykraft.migration_tools.preflight_properties import check_properties
@@ -304,6 +305,13 @@ def test_secrets_in_zookeeper_need_their_key_on_their_broker_and_the_controllers
     assert [(finding.code, finding.subject) for finding in findings] == [
         ("password-encoder", name) for name in ("b0", "controller")
     ]
+
+
+@pytest.mark.parametrize(("cipher", "warns"), [("AES/GCM/NoPadding", False), ("AES/CTR/NoPadding", True)])
+def test_a_cipher_that_pykraft_lacks_is_a_warning(cipher, warns):
+    encoder = KafkaConfig.of({"password.encoder.secret": "s", "password.encoder.cipher.algorithm": cipher})
+    findings = check_properties({name: file | encoder for name, file in FILES.items()}, facts(), CONNECT)
+    assert [(each.id, each.severity) for each in findings] == [("password-encoder:controller", "warning")] * warns
 
 
 def test_a_broker_that_nobody_named_is_a_warning() -> None:

@@ -65,6 +65,14 @@ async def test_znode_that_the_copy_fails_on_is_a_blocker(path, text, words):
     assert words in str(finding)
 
 
+async def test_two_spellings_of_a_client_id_with_different_quotas_are_a_blocker():
+    znodes = {
+        f"/config/clients/{name}": config(producer_byte_rate=rate) for name, rate in (("a:b", "1"), ("a%3Ab", "2"))
+    }
+    (finding,) = await found(znodes)
+    assert (finding.code, finding.subject, finding.severity) == ("copy-fails", "/config/clients/a:b", "blocker")
+
+
 async def test_secrets_are_decoded_with_the_controllers_secret_or_reported_as_unchecked():
     encrypted = EncryptingPasswordEncoder("old", Random(1)).encode("hunter2")
     znodes = {"/config/brokers/7": config(listener__name__a__ssl__keystore__password=encrypted)}

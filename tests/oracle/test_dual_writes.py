@@ -91,13 +91,18 @@ class Migrations:
         znodes = self.generator.znodes(lambda password: self.oracle.call("encrypt", KAFKA, password=password))
         for chroot in KAFKA, PYKRAFT:
             self.loaded = set(self.oracle.call("load", chroot, znodes=znodes))
-        kafkas_records, failure = self.oracle.copy(KAFKA)
+        copied, failure = self.oracle.copy(KAFKA)
         assert not failure
+        kafkas_records = [record.message for record in copied]
         try:
             await check_copy(self.port, self.passwords)
         except ZnodeError as refusal:
-            return [] if has_two_credentials(kafkas_records) else [f"only pykraft refuses the copy: {refusal}"]
-        found = await self.copy([record.message for record in kafkas_records])
+            if has_two_credentials(kafkas_records):
+                return []
+            found = [f"only pykraft refuses the copy: {refusal}"]
+            await self.commit([METADATA_VERSION_3_9, *kafkas_records], dual=False)
+        else:
+            found = await self.copy(kafkas_records)
         await self.sync()
         found += await self.compare("after the first sync")
         for _ in range(DUAL_WRITES):
@@ -225,7 +230,7 @@ def group(subject):
 
 def has_two_credentials(records):
     """Return whether Kafka's copy has two credentials for one user and mechanism (Difference.AMBIGUOUS_ENTITY)."""
-    credentials = [record for record, _ in records if isinstance(record, UserScramCredentialRecord)]
+    credentials = [record for record in records if isinstance(record, UserScramCredentialRecord)]
     return len({*map(comparable, credentials)}) > len({(record.name, record.mechanism) for record in credentials})
 
 

@@ -51,7 +51,7 @@ class CopySource:
         if isinstance(error, AmbiguousEntityError):
             return Difference.AMBIGUOUS_ENTITY
         if isinstance(error, UnknownAclError):
-            return Difference.UNKNOWN_ACL
+            return Difference.MALFORMED_ZNODE
         found = await get_data(self.port, error.path)
         is_skipped = found is not None and is_skipped_by_kafka(error.path, found.data)
         return Difference.MALFORMED_ZNODE if is_skipped else Difference.FAILED_COPY

@@ -102,6 +102,15 @@ MISTAKES = {
         kafka=WORKS,
         pykraft=Ending("WAIT_FOR_BROKERS", elects=True),
     ),
+    "ambiguous-entity": Mistake(
+        [
+            ["write", "/config/clients/app:1", config({"producer_byte_rate": "1"})],
+            ["write", "/config/clients/app%3A1", config({"producer_byte_rate": "2"})],
+            *MIGRATE,
+        ],
+        kafka=WORKS,
+        pykraft=Ending("WAIT_FOR_BROKERS", elects=True),
+    ),
     "other-cluster": Mistake(
         [START, ["write", paths.CLUSTER_ID, '{"version":"1","id":"other"}'], *MIGRATE],
         kafka=WORKS,
