@@ -26,6 +26,7 @@ INTERNAL = ("codegen", "common", "controller", "image", "log", "oracle", "raft",
 PLUGIN_FILES = (
     "tests/log_level.py",
     "tests/compatibility/moved_helpers.py",
+    "tests/compatibility/moved_names.py",
     "tests/compatibility/skip_listed.py",
     "tests/lab/helpers.py",
     "tests/left_out.py",
@@ -111,7 +112,7 @@ def main():
         command += [f"--ignore=tests/{name}" for name in INTERNAL]
         command += ["-p", "tests.log_level"]
         if options.against is None:
-            command += ["-p", "tests.compatibility.skip_listed"]
+            command += ["-p", "tests.compatibility.skip_listed", "-p", "tests.compatibility.moved_names"]
             if release not in since(LAST_WITH_MOVED_HELPERS)[1:]:
                 command += ["-p", "tests.compatibility.moved_helpers"]
         environment = os.environ | {"PYTHONPATH": directory, "PYKRAFT_JARS": str(jars.cache_folder())}
