@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from enum import Enum, auto
-from typing import Final
+from typing import Final, NamedTuple
 
 from pykraft.chaos import consumers
 from pykraft.chaos.commits import GroupCommits, Lag
@@ -36,6 +36,13 @@ class Phase(Enum):
     """Consumers have to fetch, and groups to commit, what the partitions held when this phase began."""
     DECIDED = auto()
     """Each client has caught up, has stalled, or has run out of time. New output or input leads back to CONSUMERS."""
+
+
+class Conclusion(NamedTuple):
+    """What the clients had shown when the waiting ended."""
+
+    has_caught_up: bool
+    evidence: list[Evidence | Doubt]
 
 
 class CatchUp:
@@ -77,6 +84,7 @@ class CatchUp:
         self._silent: list[str] = []
         self._outputs: int | None = None
         self._output_grown_s = -math.inf
+        self._conclusion: Conclusion | None = None
 
     def on_output(self, now_s: float, inputs_found: int) -> bool:
         """Return whether the output has more inputs than before. Then consumers advance, even without a commit."""
@@ -225,15 +233,38 @@ class CatchUp:
         yield from unread
         for name, stalls in self._uncommitted.items():
             if name not in self._slow and all(each.group != name for each in unread):
-                yield from stalls
+                yield from self._unless_habit(stalls, self._ledger.consumers.commits[name])
         if (tested := self._tested_service) is not None and not self._awaits_output:
-            yield from tested.stalls_in_output()
+            yield from self._unless_habit(list(tested.stalls_in_output()))
+
+    def _unless_habit(
+        self, stalls: Sequence[Evidence | Doubt], group: GroupCommits | None = None
+    ) -> Sequence[Evidence | Doubt]:
+        """Return the stalls, or a doubt in their place if the service has shown before that it works so rarely."""
+        service = self._service
+        if service is None or not stalls:
+            return stalls
+        if service.works_only_at_its_end:
+            return [Doubt(("stalled",), "the application stores its results only when it ends")]
+        if group and not group.failed_s and (pause_s := service.longest_own_pause_s(group)) > self._patience_s:
+            reason = f"has paused for {pause_s:.0f} s without a fault, so its commits are rarer than --catch-up"
+            return [Doubt(("stalled",), f"group {group.name!r} {reason}: raise that")]
+        return stalls
 
     @property
     def has_caught_up(self) -> bool:
         """Whether no client is stalled or on its way."""
         is_behind = self._slow or self._tested_groups or self._awaits_output
         return not is_behind and not any(isinstance(each, Evidence) for each in self._found)
+
+    def conclude(self) -> Conclusion:
+        """Return the verdict as of the first call. Made before the application is ended, that call keeps a flush or a
+        commit at SIGTERM from excusing a stall."""
+        if self._conclusion is None:
+            is_output_complete = self._service is not None and self._service.is_output_complete
+            evidence = list(self.evidence(is_output_complete=is_output_complete))
+            self._conclusion = Conclusion(self.has_caught_up, evidence)
+        return self._conclusion
 
     def evidence(self, *, is_output_complete: bool) -> Iterator[Evidence | Doubt]:
         """Yield the stalls, the open transactions and the doubts. With one group and a complete output, missing

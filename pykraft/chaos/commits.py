@@ -16,6 +16,7 @@ from pykraft.chaos.evidence import Doubt, Evidence
 from pykraft.image.model import TopicPartition
 
 STEPS_KEPT_MAX: Final = 64
+TIMES_KEPT_MAX: Final = 100_000
 STEPS_BEHIND_MAX: Final = 2
 """A group that commits after a number of records may be this many of its usual steps behind: one commit may fail."""
 _ADVICE: Final = "keep polling and committing after errors, and end the process when its consumer thread dies"
@@ -50,6 +51,8 @@ class GroupCommits:
     def __init__(self, name: str, client: str, now_s: float) -> None:
         self.name, self.client = name, client
         self.failed_s: float | None = None
+        self.advanced_s: deque[float] = deque(maxlen=TIMES_KEPT_MAX)
+        """The times of the group's advances."""
         self._moved_s, self._interval_s = now_s, 0.0
         self._partitions: dict[TopicPartition, _Committed] = {}
 
@@ -86,6 +89,7 @@ class GroupCommits:
         elif step > 0:
             known.moved_back_from = None
             known.steps.append(step)
+            self.advanced_s.append(now_s)
             self._interval_s = max(self._interval_s, now_s - self._moved_s)
             self._moved_s, self.failed_s = now_s, None
         return step > 0

@@ -40,6 +40,14 @@ class ReadOutput:
         return [record for record in self.input.acknowledged if self.tally.copies[record.number] >= copies_min]
 
     @property
+    def inputs_by_topic(self) -> dict[str, int]:
+        """How many of the acknowledged inputs each output topic has."""
+        return {
+            topic: sum(record.number in numbers for record in self.input.acknowledged)
+            for topic, numbers in zip(self.topics, self.tally.by_source, strict=False)
+        }
+
+    @property
     def absent(self) -> list[Input]:
         """The acknowledged inputs that the output lacks."""
         return [record for record in self.input.acknowledged if not self.tally.copies[record.number]]

@@ -69,7 +69,8 @@ class Figures(msgspec.Struct, frozen=True):
     is between two acknowledgements at a partition; in the longest stall a consumer got none of the waiting records.
 
     `records_abandoned` were sent and never stored. Of the acknowledged `inputs`, `inputs_found` are in the output, and
-    `inputs_repeated` are there more than once; each is None without an input or an output.
+    `inputs_repeated` are there more than once; each is None without an input or an output. `inputs_by_topic` says how
+    many of them each output topic has. `further_inputs` were written after the healing, and are not among `inputs`.
     """
 
     producers: list[str]
@@ -84,6 +85,8 @@ class Figures(msgspec.Struct, frozen=True):
     inputs: int | None = None
     inputs_found: int | None = None
     inputs_repeated: int | None = None
+    inputs_by_topic: dict[str, int] | None = None
+    further_inputs: int | None = None
 
 
 class ChaosReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -155,7 +158,7 @@ def blind_spots(report: ChaosReport) -> list[str]:
 
 
 def figure_lines(figures: Figures) -> list[str]:
-    """Return a sentence each about the producers, the consumers and the input."""
+    """Return a sentence each about the producers, the consumers and the input, and about several output topics."""
     batches = counted(figures.failed_batches, "batch", "batches")
     produced = (
         f"Producers: {counted(figures.records_acknowledged, 'record')} acknowledged, {batches} failed;"
@@ -172,6 +175,10 @@ def figure_lines(figures: Figures) -> list[str]:
         lines.append(f"Input: {counted(figures.inputs or 0, 'record')}, {found}.")
     elif figures.inputs is not None:
         lines.append(f"Input: {counted(figures.inputs, 'record')}.")
+    if figures.further_inputs:
+        lines.append(f"Further input after the healing: {counted(figures.further_inputs, 'record')}.")
+    if len(by_topic := figures.inputs_by_topic or {}) > 1:
+        lines.append(f"Output: {', '.join(f'{count:,} in {topic}' for topic, count in by_topic.items())}.")
     return lines
 
 

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
 from pykraft.chaos import remedies
-from pykraft.chaos.commits import Lag
+from pykraft.chaos.causes import Cause
+from pykraft.chaos.commits import GroupCommits, Lag
 from pykraft.chaos.evidence import Doubt, Evidence
+from pykraft.chaos.harms import Harm
 from pykraft.chaos.input_and_output import ReadOutput, WrittenInput
 from pykraft.chaos.ledger import Ledger
 from pykraft.chaos.tokens import Input
@@ -17,7 +20,10 @@ from pykraft.chaos.tokens import Input
 class Service:
     """An application with an input. The results follow the ledger and the latest read of the output."""
 
-    def __init__(self, ledger: Ledger, written: WrittenInput, output: ReadOutput | None) -> None:
+    def __init__(
+        self, ledger: Ledger, written: WrittenInput, output: ReadOutput | None, faults: Sequence[Cause] = ()
+    ) -> None:
+        self._faults = [fault for fault in faults if fault.took_effect]
         self._ledger = ledger
         self._input = written
         self._output = output
@@ -68,6 +74,19 @@ class Service:
                 token=self._input.tokens.text(record.number),
             )
 
+    def longest_own_pause_s(self, group: GroupCommits) -> float:
+        """Return the longest time between two commits of a group during which no fault was in effect."""
+        pauses = (pause for pause in pairwise(group.advanced_s) if not _overlaps(self._faults, *pause))
+        return max((until_s - from_s for from_s, until_s in pauses), default=0)
+
+    @property
+    def works_only_at_its_end(self) -> bool:
+        """Whether the service has committed or written, but only while a restart was ending it."""
+        restarts = [fault for fault in self._faults if fault.harms & Harm.ENDS_APPLICATION]
+        times_s = [time_s for group in self._ledger.consumers.commits.values() for time_s in group.advanced_s]
+        times_s += [attempt.arrived_s for writes in self._ledger.writes.values() for attempt in writes.attempts]
+        return bool(times_s) and all(_overlaps(restarts, time_s, time_s) for time_s in times_s)
+
     def left_out_by_groups(self) -> Iterator[Evidence]:
         """Yield the input's partitions that a subscribing group has never fetched."""
         return self._ledger.consumers.left_out(self._input.topic, self._input.initial_partitions)
@@ -103,3 +122,11 @@ class Service:
         inputs_before = sorted(bisect_right(input_times_s, attempt.arrived_s) for attempt in attempts)
         longest_gap = max(later - earlier for earlier, later in pairwise([0, *inputs_before]))
         return len(self._input.further) > longest_gap
+
+
+def _overlaps(faults: Sequence[Cause], from_s: float, until_s: float) -> bool:
+    """Return whether one of the faults was in effect at some time between two times."""
+    return any(
+        fault.began_ms <= until_s * 1000 and from_s * 1000 <= (math.inf if fault.ended_ms is None else fault.ended_ms)
+        for fault in faults
+    )

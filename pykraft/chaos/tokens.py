@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Sequence
 from typing import Final, NamedTuple
 
 from pykraft.image.model import TopicPartition
@@ -34,6 +34,8 @@ class Tally(NamedTuple):
 
     copies: Counter[int]
     may_hide_repeats: bool
+    by_source: Sequence[Collection[int]] = ()
+    """The numbers of the tokens that each source has."""
 
 
 class Tokens:
@@ -64,6 +66,7 @@ class Tokens:
         """Count the tokens in the records or lines of some sources. A token counts in the source that has it most."""
         most_copies = Counter[int]()
         may_hide_repeats = False
+        by_source = []
         for items in sources:
             copies = Counter[int]()
             for item in items:
@@ -71,4 +74,5 @@ class Tokens:
                 copies.update(mentions.keys())
                 may_hide_repeats |= 1 < len(mentions) < mentions.total()
             most_copies |= copies
-        return Tally(most_copies, may_hide_repeats)
+            by_source.append(copies)
+        return Tally(most_copies, may_hide_repeats, by_source)

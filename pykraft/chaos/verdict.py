@@ -47,13 +47,23 @@ def verdict(history: History) -> ChaosReport:
     allowed = [finding for finding in found if finding.kind in history.allowed]
     figures = replace(report.figures, records_abandoned=abandoned)
     if (output := history.output) is not None and output.failure is None:
-        figures = replace(figures, inputs_found=len(output.inputs_with(1)), inputs_repeated=len(output.inputs_with(2)))
+        figures = replace(
+            figures,
+            inputs_found=len(output.inputs_with(1)),
+            inputs_repeated=len(output.inputs_with(2)),
+            inputs_by_topic=output.inputs_by_topic or None,
+        )
     return replace(
         report,
         findings=findings,
         allowed=allowed,
         figures=figures,
-        notes=[*report.notes, *_notes_on_clients(history, evidence), *_notes_on_idle_steps(report.faults)],
+        notes=[
+            *report.notes,
+            *_notes_on_clients(history, evidence),
+            *_notes_on_empty_topics(figures),
+            *_notes_on_idle_steps(report.faults),
+        ],
         checks=checks_of(findings, allowed, doubts),
         no_verdict=next((doubt.reason for doubt in doubts if doubt.voids_run and not findings), None),
     )
@@ -72,6 +82,7 @@ def report_so_far(history: History) -> ChaosReport:
         longest_pause_s=round(ledger.producers.longest_pause_s, 1),
         longest_stall_s=round(ledger.consumers.longest_stall_s, 1),
         inputs=None if history.input is None else len(history.input.acknowledged),
+        further_inputs=None if history.input is None else len(history.input.further),
     )
     return ChaosReport(
         findings=[],
@@ -162,7 +173,7 @@ def _observed(history: History) -> Iterator[Evidence | Doubt]:
     if not (is_output_complete and writes_only_results):
         yield from ledger.producers.possible_drops()
     if history.catch_up is not None:
-        yield from history.catch_up.evidence(is_output_complete=is_output_complete)
+        yield from history.catch_up.conclude().evidence
         if history.input is not None:
             service = Service(ledger, history.input, history.output)
             yield from service.unread_partitions(may_stall="stalled" in history.allowed)
@@ -204,7 +215,7 @@ def _missing(history: History, output: ReadOutput, tracer: Tracer) -> Iterator[E
         reason = f"{len(output.gone):,} input record(s) without an output are gone from the input topic too"
         yield Doubt(("missing",), reason)
     due = [record for record in output.absent if record.number not in output.gone]
-    if history.catch_up is None or not history.catch_up.has_caught_up or output.is_growing:
+    if history.catch_up is None or not history.catch_up.conclude().has_caught_up or output.is_growing:
         reason = "the application had not caught up with its input"
         if history.exited_s is None:
             reason += "; if it is only slow, lower the input rate or raise --catch-up"
@@ -231,6 +242,13 @@ def _notes_on_clients(history: History, evidence: Sequence[Evidence]) -> Iterato
         yield f"Client {client!r} {how} (KIP-368), and brokers closed {closed:,} of its connections."
     for grace_s in {handover.killed_after_s for handover in ledger.handovers} - {None}:
         yield f"The application had not ended {grace_s:g} s after SIGTERM, and was killed: see --grace-period."
+
+
+def _notes_on_empty_topics(figures: Figures) -> Iterator[str]:
+    if figures.inputs_found:
+        for topic, count in (figures.inputs_by_topic or {}).items():
+            if not count:
+                yield f"The output topic {topic} got none of the input's tokens."
 
 
 def _notes_on_idle_steps(faults: Sequence[FaultRow]) -> Iterator[str]:

@@ -66,6 +66,16 @@ def test_a_service_that_pauses_its_changelog_has_not_stalled(tmp_path):
     assert service(tmp_path, Case(0, "confluent", "changelog", "none", "none"), 4).found == set()
 
 
+def test_a_service_that_hangs_and_flushes_at_sigterm_has_stalled(tmp_path):
+    schedule = Schedule("own", "", 3, (Step(0, f.Slow(broker=1, delay_s=0.01, for_s=1)),))
+    options = {"seed": None, "schedule": schedule, "duration_s": None, "catch_up_s": 3}
+    outcome = run(Case(0, "confluent", "flushes", "hangs-late", "none"), tmp_path / "run", [], PATIENT, **options)
+    figures, results = outcome.report.figures, {check.kind: check.result for check in outcome.report.checks}
+    assert results["stalled"] != "passed", str(outcome.report)  # On a loaded machine its commits may be too rare.
+    assert (results["missing"], figures.inputs_found) == ("passed", figures.inputs)
+    assert figures.further_inputs > 0
+
+
 def test_results_behind_the_transaction_of_a_crashed_instance_count(tmp_path):
     outcome = service(tmp_path, Case(0, "confluent", "transactions", "crashes", "none", instances=2), 120)
     committed = [value for event, value in events_in(tmp_path / "run") if event == "acknowledged"]

@@ -1,8 +1,11 @@
 """What further input shows of a service that is behind after the healing, on a clock that the test sets."""
 
+from functools import partial
+
 import pytest
 
 from pykraft.chaos.catch_up import CatchUp, Phase
+from pykraft.chaos.causes import Cause
 from pykraft.chaos.consumers import Fetched
 from pykraft.chaos.history import History
 from pykraft.chaos.input_and_output import ReadOutput, WrittenInput
@@ -51,7 +54,7 @@ class Run(Wire):
         self.ledger.consumers.on_fetch(("orders", 0), bounds, Fetched("c", 1, self.now_s, number, [sent]))
         handle(number)
 
-    def stalled(self, handle, *, has_output=False, allowed=()):
+    def stalled(self, handle, *, has_output=False, allowed=(), faults=(), at_sigterm=lambda: None):
         """Return the result for `stalled`, and the number of further records."""
 
         def is_decided():
@@ -61,7 +64,8 @@ class Run(Wire):
             self.order(self.written.acknowledged, handle)
         output = self.output if has_output else None
         healed_s = self.now_s
-        clients = CatchUp(self.ledger, healed_s, CATCH_UP_S, 0, "orders", Service(self.ledger, self.written, output))
+        service = Service(self.ledger, self.written, output, faults)
+        clients = CatchUp(self.ledger, healed_s, CATCH_UP_S, 0, "orders", service)
         while not is_decided():
             self.now_s += 1
         self.waited_s = self.now_s - healed_s
@@ -69,6 +73,8 @@ class Run(Wire):
         clients.offer_further_input(self.now_s)
         while not is_decided():
             self.order(self.written.further, handle)
+        clients.conclude()
+        at_sigterm()
         self.recorder.close(TOPIC_IDS)
         times = {"begun_s": 1000, "ended_s": self.now_s}
         history = History(
@@ -77,6 +83,19 @@ class Run(Wire):
         history.allowed = set(allowed)
         self.report = verdict(history)
         return next(check.result for check in self.report.checks if check.kind == "stalled"), len(self.written.further)
+
+    def flush(self, *, commits=True):
+        self.store(*(number for number in range(self.end) if not self.output.tally.copies[number]))
+        if commits:
+            self.commit_through(self.end - 1)
+
+    def flushing_at(self, *numbers, commits=True):
+        return lambda number: self.flush(commits=commits) if number in numbers else None
+
+    def fault_at(self, number, name="move_leader"):
+        """Return a fault that lasts for two seconds around the arrival of an order."""
+        began_ms = int(self.now_s + number) * 1000
+        return Cause(1, name, {}, (), name, began_ms, began_ms + 2000, None, None)
 
     def in_batches(self, size, *, hangs_at=10**6, commits=True):
         def handle(number):
@@ -119,6 +138,47 @@ def test_further_records_are_neither_counted_nor_missing(run):
     assert run.stalled(handle, has_output=True) == ("passed", 3)
     figures = run.report.figures
     assert (figures.inputs, figures.inputs_found, figures.inputs_repeated, run.report.findings) == (COUNT, COUNT, 0, [])
+    assert figures.further_inputs == 3
+    assert "Further input after the healing: 3 records." in str(run.report)
+
+
+@pytest.mark.parametrize("commits", [True, False])
+def test_a_flush_at_sigterm_completes_the_output_and_excuses_no_stall(run, commits):
+    handle, flush = run.flushing_at(0, commits=commits), partial(run.flush, commits=commits)
+    assert run.stalled(handle, has_output=True, at_sigterm=flush)[0] == "failed"
+    assert ({finding.kind for finding in run.report.findings}, run.report.figures.inputs_found) == ({"stalled"}, COUNT)
+
+
+@pytest.mark.parametrize("commits", [True, False])
+@pytest.mark.parametrize("restarts_at", [(), (10,)])
+def test_a_service_that_works_only_when_it_ends_is_not_checked(run, commits, restarts_at):
+    faults = [run.fault_at(number, "restart_application") for number in restarts_at]
+    handle, flush = run.flushing_at(*restarts_at, commits=commits), partial(run.flush, commits=commits)
+    assert run.stalled(handle, has_output=True, faults=faults, at_sigterm=flush)[0] == "not_checked"
+    assert (run.report.findings, run.report.no_verdict) == ([], None)
+
+
+@pytest.mark.parametrize(
+    ("pause_s", "fault_at", "expected"), [(25, 35, "not_checked"), (25, 10, "failed"), (15, 35, "failed")]
+)
+def test_an_earlier_pause_without_a_fault_leaves_a_stall_not_checked(run, pause_s, fault_at, expected):
+    handle, faults = run.flushing_at(0, 1, 2, 3, 3 + pause_s), [run.fault_at(fault_at)]
+    assert run.stalled(handle, has_output=True, faults=faults, at_sigterm=run.flush)[0] == expected
+    assert run.report.no_verdict is None
+
+
+def test_the_report_counts_the_tokens_of_each_output_topic_and_names_an_empty_one(run):
+    def handle(number):
+        run.send(TOKENS.text(number))
+        run.commit_through(number)
+        tokens = [TOKENS.text(each).encode() for each in range(number + 1)]
+        run.output.tally = TOKENS.count(tokens[:1], [], tokens[1:] * 2)
+
+    run.output.topics = "t", "audit", "rejected"
+    run.stalled(handle, has_output=True)
+    assert run.report.figures.inputs_by_topic == {"t": 1, "audit": 0, "rejected": LAST}
+    assert f"Output: 1 in t, 0 in audit, {LAST} in rejected." in str(run.report)
+    assert (["audit" in note for note in run.report.notes], run.report.findings) == ([True], [])
 
 
 @pytest.mark.parametrize("has_output", [False, True])

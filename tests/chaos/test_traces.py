@@ -9,6 +9,7 @@ import pytest
 from pykraft.broker.storage.record_batch import encode_batch, stamped
 from pykraft.chaos import faults as f
 from pykraft.chaos import remedies
+from pykraft.chaos.catch_up import Conclusion
 from pykraft.chaos.consumers import Bounds, Fetched
 from pykraft.chaos.findings import merged
 from pykraft.chaos.history import History
@@ -32,10 +33,8 @@ RESTART = f.RestartApplication()
 class CaughtUp:
     """The end of a run in which the requests show no stall."""
 
-    has_caught_up = True
-
-    def evidence(self, **_):
-        return []
+    def conclude(self):
+        return Conclusion(has_caught_up=True, evidence=[])
 
 
 class Service(Wire):

@@ -294,7 +294,8 @@ class ChaosDriver:
             self._wait_until_back(self._restarter)
         self._say("waiting for the application to catch up")
         self._brokers.call(self._follow_direct_writes)
-        service = Service(history.ledger, history.input, history.output) if history.input else None
+        faults = self._brokers.call(self.update_history).faults
+        service = Service(history.ledger, history.input, history.output, faults) if history.input else None
         clients = CatchUp(
             history.ledger, self.recorder.now_s(), patience_s, self._first_fault_s(), self._options.input, service
         )
@@ -308,6 +309,7 @@ class ChaosDriver:
                 if not self._wait_for_clients(clients, OUTPUT_POLL_S):
                     return
             self._wait_for_output(clients, OUTPUT_QUIET_S)
+        self._brokers.call(clients.conclude)
         history.catch_up = clients
 
     def _is_decided(self, clients: CatchUp) -> bool:

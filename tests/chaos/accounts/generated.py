@@ -23,6 +23,8 @@ from typing import NamedTuple
 from confluent_kafka import Producer
 
 from pykraft.chaos import remedies
+from pykraft.chaos.faults import MoveLeader
+from pykraft.chaos.schedule import Schedule, Step
 from pykraft.lab import jars
 from pykraft.lab.jvm import jvm_command
 from pykraft.testing import ChaosReport, cluster
@@ -61,11 +63,23 @@ END_OF_INPUT = (
     ("batches", "none", "no-commits"),
     ("dead-letter", "hangs-late", "none"),
     ("filter", "none", "none"),
+    ("flushes", "hangs-late", "none"),
+    ("flushes", "none", "only-at-end"),
+    ("flushes", "none", "long-pauses"),
 )
 """The same for the applications whose last inputs may get no result or no commit."""
 OUTPUT_TOPICS = {"producer": None, "consumer": None, "filter": None, "dead-letter": ["invoices", "rejected"]}
 UNDECIDABLE = ("commits no offsets", "rarer than --catch-up", "behind a filter")
 """The only reasons for which a service that hangs may get exit code 0."""
+PAUSE_S = 60
+LONG_PAUSES = {
+    "seed": None,
+    "schedule": Schedule("after a pause", "", PAUSE_S + 8, (Step(PAUSE_S + 5, MoveLeader(topic="orders")),)),
+    "duration_s": None,
+    "catch_up_s": PAUSE_S / 4,
+    "restarts": 0,
+}
+"""The options for a service that commits every PAUSE_S: it does so twice before the first fault."""
 RESTART_LOOP = ["sh", "-c", 'until "$@"; do sleep 1; done', "sh"]
 REMEDIES = {
     "acks-1": (remedies.ACKS_ALL, remedies.IDEMPOTENCE),  # Clients have no idempotence without acks=all.
@@ -131,11 +145,13 @@ class Outcome(NamedTuple):
     def mistakes(self):
         """Findings without such harm, false remedies, and harm that passed in a run without a finding."""
         passed = set() if self.found else {each.kind for each in self.report.checks if each.result == "passed"}
+        unseen = passed & {"stalled"} if self.case.oddity in ("only-at-end", "long-pauses") else ()
         false = self.found - self.harm - self.possible
         return [
             *(f"false {kind}" for kind in false),
             *(f"false remedy: {remedy}" for remedy in self.false_remedies),
             *(f"passed {kind}" for kind in self.harm & passed),
+            *(f"passed {kind} without a sign of work" for kind in unseen),
             *(["excused a hang"] if self.excuses_a_hang else []),
         ]
 
@@ -272,6 +288,8 @@ def possible_harm(case, directory, invoices, last_orders):
 def command_of(case, words):
     script = "application.py" if case.shape in FLAWS else "services.py"
     supervisor = RESTART_LOOP if case.oddity == "restart-loop" else []
+    if case.oddity == "long-pauses":
+        supervisor = ["env", f"PAUSE_S={PAUSE_S}"]
     return [*supervisor, sys.executable, str(HERE / script), case.shape, case.flaw, case.oddity, *words]
 
 
@@ -303,6 +321,7 @@ def run(case, directory, words, settings=(), **changes):
             "output": partial(rows, directory) if is_consumer else None,
             "exactly_once": is_consumer or case.flaw == "repeats" or case.shape == "transactions",
             "restarts": (1 + case.seed % 2) * (is_service and case.flaw not in ("dies", "crashes", "hangs-late")),
+            **(LONG_PAUSES if case.oddity == "long-pauses" else {}),
             **changes,
         }
     )

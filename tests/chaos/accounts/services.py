@@ -2,7 +2,8 @@
 
 `changelog` restores its state from a topic after each assignment, `pool` works in several threads, and `transactions`
 commits each invoice together with its offset. `filter` drops every second order, `dead-letter` writes every fifth to
-`rejected`, and `batches` bills and commits only once it has many orders.
+`rejected`, and `batches` bills and commits only once it has many orders. `flushes` bills and commits what it holds
+when it gets SIGTERM.
 """
 
 import os
@@ -32,6 +33,7 @@ CONSUMER = {
 PRODUCER = {"transactional.id": f"billing-{INSTANCE}"} if SHAPE == "transactions" else {"enable.idempotence": True}
 CRASHED = Path("crashed")
 BATCH = 40
+PAUSE_S = float(os.environ.get("PAUSE_S", 0))
 HEALING = Path("healing")
 """The test creates this file shortly before the input ends."""
 HANG_S = 30
@@ -147,6 +149,31 @@ def in_order():
             uncommitted.clear()
 
 
+def flushing():
+    """Also a service that hangs goes on polling here."""
+    held, due_s, hangs = [], 0, False
+
+    def flush():
+        note_all("meant", held)
+        for order in held:
+            producer.produce("invoices", order.value(), partition=order.partition())
+        producer.flush()
+        note_all("acknowledged", held)
+        if held:
+            commit(held)
+        held.clear()
+
+    for orders in polls("orders"):
+        held += orders
+        if FLAW == "hangs-late" and HEALING.exists() and not hangs:
+            note("died", INSTANCE)
+            hangs = True
+        if not hangs and ODDITY != "only-at-end" and time.monotonic() >= due_s:
+            flush()
+            due_s = time.monotonic() + PAUSE_S
+    flush()
+
+
 def in_transactions():
     """Every error ends the process. Instance 1 crashes once, while others commit behind its open transaction."""
     producer.init_transactions()
@@ -173,4 +200,5 @@ signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=stopping.set).s
 note("started", INSTANCE)
 producer = Producer(COMMON | PRODUCER)
 with Consumer(COMMON | CONSUMER) as consumer:
-    {"changelog": with_a_changelog, "pool": with_a_pool, "transactions": in_transactions}.get(SHAPE, in_order)()
+    shapes = {"changelog": with_a_changelog, "pool": with_a_pool, "transactions": in_transactions, "flushes": flushing}
+    shapes.get(SHAPE, in_order)()
