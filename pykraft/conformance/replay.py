@@ -5,26 +5,30 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
-from typing import Any
+from typing import Any, Final
 
 import trio
 
 from pykraft.conformance.case import FailedError
-from pykraft.conformance.controller.target import BROKER_IDS, Controller, Settings
+from pykraft.conformance.controller.target import BROKER_IDS, RETRY_S, Controller, Settings
 from pykraft.conformance.report import Exchange, Report, ReportError
 from pykraft.conformance.wire import Traffic, WireConnection, connected, framed
 from pykraft.journal.compare import comparable, differences
 from pykraft.journal.replay import Substitutes
 from pykraft.journal.request import Request, decode_response_to
-from pykraft.protocol.errors import ProtocolError
+from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.frame import encode_request
 from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData
 from pykraft.protocol.messages.create_topics_request import CreateTopicsRequestData
 from pykraft.protocol.messages.unregister_broker_request import UnregisterBrokerRequestData
+from pykraft.protocol.uuids import Uuid
 from pykraft.security.client import ClientSecurity
 from pykraft.transport import KafkaRequest
 
 log = logging.getLogger(__name__)
+
+IGNORED: Final = ("observers",)
+"""DescribeQuorum lists the observers of the last minutes, and so those of the recorded run."""
 
 
 async def replay_case(
@@ -54,6 +58,34 @@ async def replay_case(
                 target.send_at_end(UnregisterBrokerRequestData(broker_id))
 
 
+def _without_polls(wire: list[Exchange]) -> tuple[list[Exchange], set[Uuid]]:
+    """Leave out the rejected retries of registrations that waited for a session to expire, and return their
+    incarnations. Which retry is the first to be accepted differs from run to run."""
+    last_sent: dict[int, int] = {}
+    rejected, waiting, left_out = set[tuple[Uuid, int]](), set[Uuid](), set[int]()
+    for index, exchange in enumerate(wire):
+        if exchange.to == "target":
+            last_sent[exchange.connection] = index
+        elif (sent := last_sent.pop(exchange.connection, None)) is not None:
+            request = Request(KafkaRequest(bytes.fromhex(wire[sent].hex)[4:], "", is_incoming=True), 0)
+            if _is_duplicate(request, bytes.fromhex(exchange.hex)[4:]):
+                incarnation = request.message.incarnation_id
+                if (incarnation, request.version) in rejected:
+                    waiting.add(incarnation)
+                    left_out |= {sent, index}
+                rejected.add((incarnation, request.version))
+    return [exchange for index, exchange in enumerate(wire) if index not in left_out], waiting
+
+
+def _is_duplicate(request: Request, frame: bytes) -> bool:
+    """Return whether a request is a registration, and the frame rejects it because of an earlier session."""
+    with suppress(ProtocolError):
+        if request.is_readable and isinstance(request.message, BrokerRegistrationRequestData):
+            response: Any = decode_response_to(request.header, frame)
+            return bool(response.error_code == ErrorCode.DUPLICATE_BROKER_REGISTRATION)
+    return False
+
+
 class CaseReplay:
     """Replays a case against a controller, with one connection for each recorded connection.
 
@@ -72,6 +104,8 @@ class CaseReplay:
         self._connections: dict[int, WireConnection] = {}
         self._pending: dict[int, list[Request]] = {}
         """The requests without a response so far, by connection."""
+        self._waiting: set[Uuid] = set()
+        """The incarnations that register once the session of their predecessor has expired."""
         self.broker_ids: set[int] = set()
         """The brokers that the replay has registered."""
         self.topics: set[str] = set()
@@ -80,6 +114,7 @@ class CaseReplay:
     async def run(self, wire: list[Exchange], *, is_cut: bool = False) -> None:
         """Send all requests. Raises OSError when the controller cannot be reached."""
         begun_s = trio.current_time()
+        wire, self._waiting = _without_polls(wire)
         async with AsyncExitStack() as exits:
             for exchange in wire:
                 number, data = exchange.connection, bytes.fromhex(exchange.hex)
@@ -121,10 +156,23 @@ class CaseReplay:
                 self._show(label, [])
                 return
             frame = await connection.frame()
+            if request is not None and not _is_duplicate(request, recorded[4:]):
+                frame = await self._after_the_session(connection, request, frame)
         except FailedError as failure:
             self._show(label, [f"{failure.got} instead of {failure.expected}"])
             return
         self._show(label, self._differences(request, recorded[4:], frame))
+
+    async def _after_the_session(self, connection: WireConnection, request: Request, frame: bytes) -> bytes:
+        """Retry a waiting registration until the response timeout, and return the last frame. Raises FailedError."""
+        deadline_s = trio.current_time() + self._settings.timeout_s
+        while _is_duplicate(request, frame) and request.message.incarnation_id in self._waiting:
+            if trio.current_time() > deadline_s:
+                break
+            await trio.sleep(RETRY_S)
+            await connection.send_bytes(framed(encode_request(request.header, request.message)))
+            frame = await connection.frame()
+        return frame
 
     def _differences(self, request: Request | None, recorded: bytes, received: bytes) -> list[str]:
         if request is None:
@@ -135,7 +183,7 @@ class CaseReplay:
             return [] if recorded == received else [f"a response that cannot be decoded: {error}"]
         self._substitutes.learn(old, new)
         self._note_created(request, received)
-        return list(differences(*(comparable(each, request.version) for each in (old, new))))
+        return list(differences(*(comparable(each, request.version, IGNORED) for each in (old, new))))
 
     def _note_created(self, request: Request, frame: bytes) -> None:
         with suppress(ProtocolError):

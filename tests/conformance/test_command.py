@@ -84,6 +84,16 @@ def test_replay_sends_the_requests_again(
     assert conformance("replay", path, "--case", "C-REG-99") == 2
 
 
+@pytest.mark.integration
+@pytest.mark.expiry
+def test_the_replay_of_a_registration_that_waits_for_an_expiry_is_as_before(tmp_path: Path) -> None:
+    path = str(tmp_path / "report.json")
+    with pykraft.testing.controller(broker_session_timeout_ms=3000) as controller:
+        command_line = "controller", "--bootstrap-controller", controller.address, "--report", path
+        assert conformance(*command_line, "--case", "C-TIM-01") == 0
+        assert conformance("replay", path, "--case", "C-TIM-01") == 0
+
+
 def test_the_replay_of_a_cut_recording_removes_what_it_has_created(
     controller: pykraft.testing.Controller, tmp_path: Path
 ) -> None:
