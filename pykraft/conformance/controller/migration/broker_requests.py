@@ -40,6 +40,8 @@ from pykraft.transport import FrameError
 
 ADDS_PARTITIONS_SINCE: Final = Release(3, 5)
 """Kafka 3.4 cannot write an added partition to ZooKeeper, and then drops each change that touches it (KAFKA-15149)."""
+DELETES_TOPICS_SINCE: Final = Release(3, 5)
+"""Kafka 3.4 leaves a deleted topic in ZooKeeper."""
 
 
 async def expect_sent(
@@ -49,7 +51,10 @@ async def expect_sent(
 
     async def latest(view: BrokerView) -> object:
         state = view.last_state(kind, place.topic, place.partition)
-        return "no request" if state is None else {field: getattr(state, field) for field in wanted}
+        if state is None:
+            return "no request"
+        found = {field: getattr(state, field) for field in wanted}
+        return {field: sorted(value) if field == "isr" else value for field, value in found.items()}
 
     for broker_id in broker_ids:
         if broker_id in migration.views:
@@ -189,8 +194,14 @@ async def create_topics(migration: MigrationRun, mirror: Mirror) -> str:
         assigned_topic(name, [a, b, c], [c, b, a], [b, d, a]),
         assigned_topic(controller.topic_name(), *[[b], [c], [a]] * 4),
     )
-    await mirror.follows(create(controller, assigned_topic(controller.topic_name(), [b, a])))
+    reused = controller.topic_name()
+    await mirror.follows(create(controller, assigned_topic(reused, [b, a])))
     await mirror.follows(create(controller, *several))
+    if controller.release >= DELETES_TOPICS_SINCE and controller.offers(ApiKey.DELETE_TOPICS):
+        with if_possible("a deleted topic"):
+            await mirror.follows(migration.delete(reused))
+        await mirror.excuse()
+        await mirror.follows(create(controller, assigned_topic(reused, [a, c], [c, b])), "a name that is used again")
     for fenced in await migration.kraft_broker(is_fenced=True):
         await mirror.follows(controller.topic([a, fenced, b], [fenced, c, a]), "a fenced replica")
     for other_mode in await migration.kraft_broker():
@@ -343,7 +354,7 @@ async def _expect_higher_epochs(migration: MigrationRun, change: Awaitable[objec
                 LeaderAndIsrRequestData,
                 place,
                 leader_epoch=state.leader_epoch,
-                isr=list(state.isr),
+                isr=sorted(state.isr),
             )
 
 

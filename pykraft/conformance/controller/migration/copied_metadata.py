@@ -25,6 +25,7 @@ from pykraft.conformance.controller.migration.mutants import miscopies
 from pykraft.conformance.controller.migration.run import MigrationRun
 from pykraft.conformance.controller.migration.seeds import (
     AMPLE,
+    LONG_MAX,
     acl_znodes,
     acls_of_each_kind,
     client_entities,
@@ -37,6 +38,7 @@ from pykraft.conformance.controller.migration.seeds import (
 )
 from pykraft.conformance.controller.migration.steps import step
 from pykraft.conformance.controller.migration.takeover import copied_offsets
+from pykraft.conformance.controller.migration.zookeeper_facts import of_zookeeper
 from pykraft.controller.authorizer import PatternType
 from pykraft.image.errors import ReplayError
 from pykraft.image.metadata_image import MetadataImage
@@ -77,6 +79,13 @@ async def _expect_copy(migration: MigrationRun, *aspects: Aspect) -> None:
     wanted = {key: value for key, value in migration.seeded.items() if key[0] in aspects}
     found = differences(wanted, of_log(await _copy(migration), aspects))
     expect_none({key: values for key, values in found.items() if not _is_of_marked_topic(key)}, "the log's")
+
+
+async def _expect_copied_and_kept(migration: MigrationRun, aspect: Aspect) -> None:
+    """Also raises FailedError if the first writes have changed what a broker reads in ZooKeeper."""
+    await _expect_copy(migration, aspect)
+    wanted = {key: value for key, value in migration.seeded.items() if key[0] is aspect}
+    expect_none(differences(wanted, await of_zookeeper(migration.znodes, [aspect])), "ZooKeeper's")
 
 
 @step(
@@ -195,6 +204,10 @@ def _quotas(_: MigrationRun) -> Mapping[str, object]:
     }
     for number, address in enumerate(("192.0.2.1", "192.0.2.9", None), 1):
         quotas[entity_path({"ip": address})] = {"connection_creation_rate": str(AMPLE + 100 + number)}
+    quotas |= {  # As programs other than Kafka's tools spell them.
+        "clients/app:1": {"producer_byte_rate": str(LONG_MAX)},
+        "clients/a+b*~%2f": {"consumer_byte_rate": "+07000", "request_percentage": "1.25e2"},
+    }
     return {f"{paths.CONFIG}/{path}": config_znode(values) for path, values in quotas.items()}
 
 
@@ -203,14 +216,15 @@ def _quotas(_: MigrationRun) -> Mapping[str, object]:
     Level.MUST,
     "quotas are copied, with unescaped names and null for the default entity",
     rule="The copy must have the quotas of users, client ids, their pairs and IP addresses. Names must lose the "
-    "percent-encoding of their znodes, and the name of a default entity must be null.",
+    "percent-encoding of their znodes, and the name of a default entity must be null. Afterwards a broker must "
+    "read the same quotas in ZooKeeper, in any order of the znodes, also where a name is not percent-encoded.",
     source="ZkMigrationClient.migrateClientQuotas; KAFKA-16222; KAFKA-16411",
     since="3.6",
     seed=_quotas,
     mutant=defect("keeps_names_escaped"),
 )
 async def quotas(migration: MigrationRun) -> None:
-    await _expect_copy(migration, Aspect.QUOTA)
+    await _expect_copied_and_kept(migration, Aspect.QUOTA)
 
 
 def _credentials(migration: MigrationRun) -> Mapping[str, object]:
@@ -230,8 +244,9 @@ def _credentials(migration: MigrationRun) -> Mapping[str, object]:
         "tom": credential(256) | {"producer_byte_rate": "7000"} | credential(512),
     }
     if migration.controller.release.migrates_entity_names:
-        users["CN=uma x@y"] = credential(256)
-    return {f"{paths.CONFIG_USERS}/{escaped(name)}": config_znode(values) for name, values in users.items()}
+        users[escaped("CN=uma x@y")] = credential(256)
+        users["alice@example.com"] = credential(512)  # A program other than Kafka's tools may not escape a name.
+    return {f"{paths.CONFIG_USERS}/{name}": config_znode(values) for name, values in users.items()}
 
 
 @step(
@@ -239,14 +254,15 @@ def _credentials(migration: MigrationRun) -> Mapping[str, object]:
     Level.MUST,
     "SCRAM credentials are copied",
     rule="The copy must have the salt, stored key, server key and iterations of each SCRAM credential in "
-    "/config/users.",
+    "/config/users. Afterwards a broker must read the same credentials there, in any order of the znodes, also where "
+    "a name is not percent-encoded.",
     source="ZkMigrationClient.migrateClientQuotas; KAFKA-14859",
     since="3.5",
     seed=_credentials,
     mutant=miscopies("UserScramCredentialRecord", server_key=bytes(32)),
 )
 async def credentials(migration: MigrationRun) -> None:
-    await _expect_copy(migration, Aspect.CREDENTIAL)
+    await _expect_copied_and_kept(migration, Aspect.CREDENTIAL)
 
 
 @step(
@@ -254,14 +270,14 @@ async def credentials(migration: MigrationRun) -> None:
     Level.MUST,
     "literal and prefixed ACLs are copied",
     rule="The copy must have each entry in /kafka-acl and /kafka-acl-extended, with its pattern type, host and "
-    "permission.",
+    "permission. Afterwards a broker must read the same ACLs there, for every name that ZooKeeper allows.",
     source="ZkMigrationClient.migrateAcls; KAFKA-14796",
     since="3.5",
     seed=lambda _: acl_znodes(acls_of_each_kind("secured")),
     mutant=miscopies("AccessControlEntryRecord", pattern_type=PatternType.LITERAL),
 )
 async def acls(migration: MigrationRun) -> None:
-    await _expect_copy(migration, Aspect.ACL)
+    await _expect_copied_and_kept(migration, Aspect.ACL)
 
 
 def _tokens(_: MigrationRun) -> Mapping[str, object]:

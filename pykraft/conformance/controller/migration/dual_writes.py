@@ -16,7 +16,6 @@ from pykraft.conformance.case import (
     expect,
     if_possible,
     on,
-    one_of,
     require,
     setting_up,
 )
@@ -32,6 +31,7 @@ from pykraft.conformance.controller.configs import (
     set_quotas,
 )
 from pykraft.conformance.controller.envelope import PRINCIPAL, forward, inner_response, sent
+from pykraft.conformance.controller.migration.broker_readings import announced_entity, announced_resource, resource_text
 from pykraft.conformance.controller.migration.broker_requests import ADDS_PARTITIONS_SINCE, create_topics, elect_leaders
 from pykraft.conformance.controller.migration.facts import (
     DEFAULT,
@@ -39,16 +39,17 @@ from pykraft.conformance.controller.migration.facts import (
     TOPICS,
     Aspect,
     entity_path,
-    pascal_case,
 )
 from pykraft.conformance.controller.migration.mirror import Mirror
 from pykraft.conformance.controller.migration.mutants import omits
 from pykraft.conformance.controller.migration.run import MigrationRun, Seed
 from pykraft.conformance.controller.migration.seeds import (
     AMPLE,
+    LONG_MAX,
     acl_znodes,
     acls_of_each_kind,
     client_entities,
+    config_znode,
     similar_acls,
     token_znodes,
     topic_znodes,
@@ -59,7 +60,6 @@ from pykraft.conformance.controller.migration.steps import step
 from pykraft.conformance.controller.migration.takeover import copied_offsets
 from pykraft.conformance.controller.target import assigned_topic
 from pykraft.conformance.controller.topics import CONFIGS, add_partitions, config_entries, create
-from pykraft.conformance.rows import matches
 from pykraft.controller.authorizer import AclResourceType, PatternType
 from pykraft.image.model import (
     Acl,
@@ -95,15 +95,16 @@ def _copied(name: str) -> Seed:
 async def _expect_notification(
     migration: MigrationRun, prefix: str, change: Awaitable[object], *wanted: object
 ) -> None:
-    """Make a change, and wait for a new sequential znode with each of the `wanted` contents. Raises FailedError."""
+    """Make a change, and wait for a new sequential znode that names each of `wanted`. Raises FailedError."""
+    read = announced_entity if prefix == paths.CONFIG_CHANGE_PREFIX else announced_resource
     earlier = len(await migration.znodes.notifications(prefix))
     await change
 
     async def new() -> list[Any]:
-        return (await migration.znodes.notifications(prefix))[earlier:]
+        return list(map(read, (await migration.znodes.notifications(prefix))[earlier:]))
 
     def has_all(found: list[Any]) -> bool:
-        return all(any(matches(content, actual) for actual in found) for content in wanted)
+        return all(subject in found for subject in wanted)
 
     await migration.becomes(f"new znodes in {paths.parent(prefix)}", new, list(wanted), has_all)
 
@@ -295,11 +296,13 @@ async def broker_configs(migration: MigrationRun) -> None:
     Level.MUST,
     "quotas are written to ZooKeeper, under escaped names",
     rule="During dual write, the quotas of users, client ids, their pairs, IP addresses and default entities must be "
-    "written below /config, with percent-encoded names and with rates as whole numbers.",
+    "written below /config, with percent-encoded names and with rates as whole numbers that a broker can "
+    "parse, up to Long.MAX_VALUE.",
     sends="AlterClientQuotas",
     source="ZkConfigMigrationClient.writeClientQuotas; KAFKA-16411",
     since="3.6",
     mutant=omits("SetData /config/users/.*/clients/.*"),
+    seed=lambda _: {paths.user_config("exempt"): config_znode({"producer_byte_rate": str(LONG_MAX)})},
 )
 async def quotas(migration: MigrationRun) -> None:
     controller, mirror = migration.controller, await Mirror.from_now(migration, Aspect.QUOTA)
@@ -313,6 +316,8 @@ async def quotas(migration: MigrationRun) -> None:
         await mirror.follows(set_quotas(controller, client_entities("bob", "web"), values))
     small = {"consumer_byte_rate": 1000, "request_percentage": 12.5, "controller_mutation_rate": 0.5}
     await mirror.follows(set_quotas(controller, [{"user": controller.prefix}], small))
+    for values in {"request_percentage": 1e-4}, {"consumer_byte_rate": LONG_MAX}:
+        await mirror.follows(set_quotas(controller, [{"user": "exempt"}], values))
     for rate in AMPLE, 2 * AMPLE:
         await mirror.follows(
             set_quotas(controller, [{"ip": "192.0.2.2"}, {"ip": None}], {"connection_creation_rate": rate})
@@ -323,7 +328,7 @@ async def quotas(migration: MigrationRun) -> None:
     "C-MIG-43",
     Level.MUST,
     "a changed config or quota is announced in /config/changes",
-    rule="During dual write, a change of a config or quota must add a sequential znode with its entity_path to "
+    rule="During dual write, a change of a config or quota must add a sequential znode that names its entity to "
     "/config/changes, because ZooKeeper-mode brokers watch only that.",
     sends="CreateTopics, IncrementalAlterConfigs, AlterClientQuotas",
     source="ZkConfigMigrationClient.writeConfigs",
@@ -334,8 +339,7 @@ async def config_changes(migration: MigrationRun) -> None:
     controller, name = migration.controller, await migration.topic()
 
     async def announces(change: Awaitable[object], entity_paths: Iterable[str]) -> None:
-        wanted = ({"version": 2, "entity_path": path} for path in entity_paths)
-        await _expect_notification(migration, paths.CONFIG_CHANGE_PREFIX, change, *wanted)
+        await _expect_notification(migration, paths.CONFIG_CHANGE_PREFIX, change, *entity_paths)
 
     entities: list[Mapping[str, str | None]] = [{"client-id": name}, {"user": name}]
     broker_names = [str(migration.ids[2])]
@@ -423,12 +427,8 @@ async def delete_acls(migration: MigrationRun, *acls: Acl) -> None:
         expect(result, error_code=ErrorCode.NONE)
 
 
-def _announcement(acl: Acl) -> object:
-    """Return the contents of a notification that a broker understands. Source: ZkAclChangeStore."""
-    kind, name = AclResourceType(acl.resource_type).name, acl.resource_name
-    if acl.pattern_type == PatternType.LITERAL:
-        return one_of(f"{kind}:{name}", f"{pascal_case(AclResourceType, acl.resource_type)}:{name}")
-    return {"version": 1, "resourceType": kind, "name": name, "patternType": "PREFIXED"}
+def _announcement(acl: Acl) -> str:
+    return resource_text(PatternType(acl.pattern_type).name, AclResourceType(acl.resource_type).name, acl.resource_name)
 
 
 @step(

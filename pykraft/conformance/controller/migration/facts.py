@@ -56,8 +56,6 @@ DUAL_WRITTEN: Final = (
 SENT_PARTITIONS: Final = (Aspect.CACHED_STATE, Aspect.LEADERSHIP, Aspect.SENT_ISR)
 SENT: Final = (*SENT_PARTITIONS, Aspect.LIVE_BROKER)
 MECHANISMS: Final = {SCRAM_SHA_256: "SCRAM-SHA-256", SCRAM_SHA_512: "SCRAM-SHA-512"}
-FRACTIONAL_QUOTAS: Final = ("request_percentage", "controller_mutation_rate")
-"""A ZooKeeper-mode broker parses the other quotas as whole numbers."""
 DEFAULT: Final = "<default>"
 ROWS_MAX: Final = 10
 
@@ -174,9 +172,7 @@ def _settings(image: MetadataImage) -> Facts:
             }
     for entity, quotas in image.client_quotas.items():
         for key, rate in quotas.items():
-            facts[Aspect.QUOTA, f"{key} of {entity_path(dict(entity))}"] = (
-                rate if key in FRACTIONAL_QUOTAS else f"{rate:.0f}"
-            )
+            facts[Aspect.QUOTA, f"{key} of {entity_path(dict(entity))}"] = rate
     for (mechanism, user), credential in image.scram.items():
         facts[Aspect.CREDENTIAL, f"{MECHANISMS.get(mechanism)} of users/{escaped(user)}"] = credential_text(credential)
     facts |= {acl_key(acl_path(acl), acl_entry(acl)): "present" for acl in image.acls.values()}

@@ -21,6 +21,9 @@ STATE_VERSIONS: Final = (5, 0, 3, 2, 8, 1, 6)
 AMPLE: Final = 1_000_000_000
 """A rate or limit that no run reaches. Those of a default entity also apply to the suite's own requests."""
 
+LONG_MAX: Final = 2**63 - 1
+"""The usual quota of a user who is exempt from the default. As a double in the metadata log, it is one higher."""
+
 SeededPartition: TypeAlias = tuple[list[int], int, list[int]]
 """The replicas, the leader and the ISR."""
 
@@ -138,6 +141,8 @@ def acls_of_each_kind(name: str) -> list[Acl]:
     )
     for pattern in literal, PatternType.PREFIXED:
         acls += similar_acls(name, pattern)
+        unusual = f"{name}\N{NO-BREAK SPACE}\N{IDEOGRAPHIC SPACE}\N{SOFT HYPHEN}\N{ZERO WIDTH SPACE}ü"
+        acls.append(Acl(AclResourceType.GROUP, unusual, pattern, f"User:{unusual}", "*", AclOperation.READ, allow))
         acls += [Acl(kind, f"{name}:1%20", pattern, "User:*", "*", AclOperation.DESCRIBE, allow) for kind in others]
     return acls
 

@@ -1,12 +1,22 @@
-"""Reads all metadata in ZooKeeper as facts. What is malformed counts as missing, so that it shows as a difference."""
+"""Reads all metadata in ZooKeeper as facts, as a starting broker would. What is malformed shows as a difference."""
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Collection
 from contextlib import suppress
+from itertools import chain
 from typing import Any, Final
 
-from pykraft.conformance.controller.migration.facts import FRACTIONAL_QUOTAS, MECHANISMS, Aspect, Facts, acl_key
+from pykraft.conformance.controller.migration.broker_readings import (
+    acl_entry_of,
+    credential_of,
+    entity_of,
+    name_of,
+    quota_of,
+    unreadable,
+)
+from pykraft.conformance.controller.migration.facts import MECHANISMS, Aspect, Facts, acl_key
 from pykraft.conformance.controller.migration.znodes import Znodes
 from pykraft.zookeeper import paths
 
@@ -87,16 +97,30 @@ async def _configs(znodes: Znodes, aspect: Aspect) -> Facts:
         entities |= await _below(
             znodes, *(f"{path}/clients" for path in entities if path.startswith(paths.CONFIG_USERS))
         )
+    by_entity = defaultdict[str, dict[str, dict[str, object]]](dict)
+    for path, content in entities.items():
+        configs = _object(content.get("config")).items()
+        by_entity[entity_of(path.removeprefix(f"{paths.CONFIG}/"))][path] = {
+            key: _config(aspect, key, value)
+            for key, value in configs
+            if (key in MECHANISMS.values()) == (aspect is Aspect.CREDENTIAL)
+        }
     facts: Facts = {}
-    for path, entity in entities.items():
-        for key, value in _object(entity.get("config")).items():
-            if (key in MECHANISMS.values()) == (aspect is Aspect.CREDENTIAL):
-                subject = f"{key} of {path.removeprefix(f'{paths.CONFIG}/')}"
-                facts[aspect, subject] = "null" if value is None else value
-                if key in FRACTIONAL_QUOTAS:
-                    with suppress(TypeError, ValueError):
-                        facts[aspect, subject] = float(value)
+    for entity, znodes_by_path in by_entity.items():
+        for key in dict.fromkeys(chain.from_iterable(znodes_by_path.values())):
+            # An entity can have znodes whose names are spelled differently. A broker keeps the one that it reads last.
+            values = {path: found.get(key) for path, found in znodes_by_path.items()}
+            first, *others = values.values()
+            facts[aspect, f"{key} of {entity}"] = first if all(other == first for other in others) else values
     return facts
+
+
+def _config(aspect: Aspect, key: str, value: object) -> object:
+    if not isinstance(value, str):
+        return unreadable(value)
+    if aspect is Aspect.QUOTA:
+        return quota_of(key, value)
+    return credential_of(value) if aspect is Aspect.CREDENTIAL else value
 
 
 async def _acls(znodes: Znodes) -> Facts:
@@ -105,14 +129,18 @@ async def _acls(znodes: Znodes) -> Facts:
         await _below(znodes, *await znodes.children(paths.ACLS_LITERAL, paths.ACLS_PREFIXED))
     ).items():
         if isinstance(entries := resource.get("acls"), list):
-            facts |= {acl_key(path, _object(entry)): "present" for entry in entries}
+            facts |= {acl_key(path, acl_entry_of(_object(entry))): "present" for entry in entries}
     return facts
 
 
 async def _tokens(znodes: Znodes) -> Facts:
     facts: Facts = {}
     for path, token in (await _below(znodes, paths.DELEGATION_TOKENS)).items():
-        token.pop("version", None)
-        token.setdefault("tokenRequester", token.get("owner"))  # Before version 3, the owner has requested it.
-        facts[Aspect.TOKEN, path.rpartition("/")[2]] = token | {"renewers": _unordered(token.get("renewers"))}
+        renewers = token.get("renewers")
+        facts[Aspect.TOKEN, path.rpartition("/")[2]] = {
+            **{field: token.get(field) for field in ("tokenId", "issueTimestamp", "maxTimestamp", "expiryTimestamp")},
+            "owner": name_of(token.get("owner")),
+            "tokenRequester": name_of(token.get("tokenRequester", token.get("owner"))),  # Before version 3, the owner.
+            "renewers": _unordered(list(map(name_of, renewers))) if isinstance(renewers, list) else renewers,
+        }
     return facts
