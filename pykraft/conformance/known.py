@@ -21,6 +21,18 @@ HEADER: Final = "# pykraft known failures, format"
 """Begins the line with the format version. It is a comment, so that releases that know no version skip it."""
 
 
+RELAXED: Final = frozenset(
+    """
+    B-BAT-07 B-BAT-08 B-CON-03 B-FET-04 B-FET-08 B-FET-16 B-FWD-01 B-FWD-03 B-LDR-05 B-SNP-03 Z-UMR-01
+    C-CFG-01 C-DIR-01 C-ELE-02 C-ELE-09 C-FET-02 C-FET-17 C-HB-16 C-LOG-07 C-SHD-02 C-SNP-08 C-SNP-09 C-VOT-13
+    C-ISR-03 C-ISR-04 C-ISR-11 C-ISR-12 C-ISR-14 C-ISR-17 C-ISR-18
+    """.split()  # noqa: SIM905 - a table
+)
+"""The cases that accept more than they did in an earlier release. A list from then must not fail a run for them."""
+RELAXED_GROUP: Final = "C-MIG"
+"""Its steps share one reader of ZooKeeper, and one set of quotas, so that holds for all of them."""
+
+
 @dataclass
 class KnownFailures:
     """`listed` has the note of each case id."""
@@ -51,8 +63,12 @@ class KnownFailures:
         if result.verdict is Verdict.FAIL and (is_listed or self.accepts_new_failures):
             result.verdict, result.reason = Verdict.KNOWN, next(filter(None, notes), None)
         elif result.verdict is Verdict.PASS and is_listed and self.is_strict:
-            result.verdict = Verdict.FAIL
-            result.reason = "the case passes, but is a known failure: remove it from the list, or use --rewrite-known"
+            is_relaxed = result.id in RELAXED or result.group == RELAXED_GROUP
+            passes = "passes, maybe because its rule was relaxed" if is_relaxed else "passes"
+            result.verdict = Verdict.WARN if is_relaxed else Verdict.FAIL
+            result.reason = (
+                f"the case {passes}, but is a known failure: remove it from the list, or use --rewrite-known"
+            )
 
     def write(self, path: Path, results: Collection[Result]) -> None:
         """Write the failures of this run, and keep the entries of cases that did not run. Raises OSError.

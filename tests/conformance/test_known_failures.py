@@ -10,7 +10,8 @@ import pytest
 from pykraft.common.formats import FormatVersionError
 from pykraft.common.user_files import UserFileError
 from pykraft.conformance import controller, known
-from pykraft.conformance.known import KnownFailures
+from pykraft.conformance.catalog import all_groups
+from pykraft.conformance.known import RELAXED, KnownFailures
 from pykraft.conformance.report import Verdict, load, result
 from pykraft.conformance.runner import Selection, SelectionError
 from pykraft.conformance.suite import Output, run_suite
@@ -43,6 +44,14 @@ async def test_a_listed_case_that_passes_is_a_failure(tmp_path: Path) -> None:
     code, results = await run_cases(tmp_path, known_failures=path)
     assert (code, results["01"][0], results["02"][0]) == (1, Verdict.FAIL, Verdict.KNOWN)
     assert "remove it from the list" in results["01"][1]
+
+
+@pytest.mark.parametrize("case_id", ["C-ELE-09", "C-MIG-40"])
+def test_a_listed_case_that_passes_since_its_rule_was_relaxed_is_a_warning(case_id: str) -> None:
+    cases = {case.id: case for group in all_groups() for case in group}
+    passed = result(cases[case_id], Verdict.PASS)
+    KnownFailures({case_id: ""}, is_strict=True).apply(passed)
+    assert (passed.verdict, RELAXED - cases.keys()) == (Verdict.WARN, set())
 
 
 async def test_an_unknown_id_in_the_list_is_an_error(tmp_path: Path) -> None:

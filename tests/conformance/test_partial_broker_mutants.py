@@ -71,6 +71,17 @@ def mixes_up_epochs(request):
             partition.partition_epoch = partition.leader_epoch
 
 
+def keeps_first_epochs():
+    first = {}
+
+    def change(request):
+        for topic in request.message.topics:
+            for member in (member for partition in topic.partitions for member in partition.new_isr_with_epochs):
+                member.broker_epoch = first.setdefault(member.broker_id, member.broker_epoch)
+
+    return change
+
+
 def caught_up_if_unfenced(_, response):
     response.is_caught_up |= not response.is_fenced
 
@@ -105,6 +116,7 @@ KRAFT_MODE = [
     ("B-HB-06", on("BrokerHeartbeat", change_request=next_offset), "currentMetadataOffset"),
     ("B-FET-04", on("Fetch", change=one_more_committed), "got 3 UNKNOWN_TOPIC"),
     ("B-ISR-01", on("AlterPartition", change_request=mixes_up_epochs), "partitionEpoch"),
+    ("B-ISR-01", on("AlterPartition", change_request=keeps_first_epochs()), "brokerEpoch of ISR member"),
     ("B-FWD-01", on("Envelope", change_request=anonymous), "requestPrincipal"),
     ("B-PID-02", on("AllocateProducerIds", change={"producer_id_len": 1000}), "ids of the allocated blocks"),
     ("B-SHD-01", on("BrokerHeartbeat", change=shuts_down_after_an_error), "expected BrokerHeartbeat"),

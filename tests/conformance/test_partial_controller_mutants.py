@@ -7,6 +7,8 @@ import pytest
 import pykraft.testing
 from pykraft.conformance.report import Verdict
 from pykraft.conformance.terminal import details
+from pykraft.controller import fencing
+from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from tests.conformance.blame import unrelated_to
 from tests.conformance.controller_runs import CASES, RELEASE, run_case
 
@@ -76,6 +78,25 @@ def test_the_case_of_the_rule_fails(controller, case_id):
     controller.on(api, times=None, **options)
     result = run_case([controller], RELEASE, BY_ID[case_id], attempts=1)
     assert not (problem := unrelated_to({}, result)), "\n".join([problem, *details(result, "")])
+
+
+@pytest.mark.expiry
+def test_a_controller_that_empties_an_isr_when_sessions_expire_fails(monkeypatch):
+    def empties_the_isr(ctx, broker_id):
+        result = end_session(ctx, broker_id)
+        for record, _ in result.records:
+            if isinstance(record, PartitionChangeRecord) and record.leader == -1:
+                record.isr = []
+        return result
+
+    end_session = fencing.end_session
+    monkeypatch.setattr(fencing, "end_session", empties_the_isr)
+    with pykraft.testing.controller(release=str(RELEASE), broker_session_timeout_ms=2000) as controller:
+        result = run_case([controller], RELEASE, BY_ID["C-TIM-07"], attempts=1)
+    if "too late" not in (result.reason or ""):  # On a loaded machine, the third broker may have expired too.
+        assert [(row.field, row.actual) for row in result.rows] == [
+            ("partition in the log", "leader -1, ISR [], ELR []")
+        ]
 
 
 @pytest.mark.parametrize(

@@ -60,7 +60,25 @@ class BrokerCluster:
         self._release = release
         self._exits = exits
         self._peers: dict[int, ClientService] = {}
+        self._running: dict[int, tuple[SimulatedBroker, trio.CancelScope, trio.Event]] = {}
+        """Each peer, the scope that kills it, and the event of its end."""
         self._is_peer_fenced = False
+
+    async def _serve(self, peer: SimulatedBroker, *, task_status: trio.TaskStatus[None]) -> None:
+        _, scope, ended = self._running[peer.broker_id] = peer, trio.CancelScope(), trio.Event()
+        with scope:
+            await peer.serve(task_status=task_status)
+        ended.set()
+
+    async def restart_peer(self) -> None:
+        """Kill the peer, and wait until its next incarnation, which has a new broker epoch, is unfenced."""
+        peer, scope, ended = self._running[PEER_ID]
+        await self.unfence_peer()
+        scope.cancel()
+        await ended.wait()
+        await self._controller.fence(PEER_ID)
+        await self.nursery.start(self._serve, peer)
+        await self.peer()
 
     async def peer(self, peer_id: int = PEER_ID) -> ClientService:
         """Return the client side of another, simulated broker, once it is unfenced, unless a case fences it."""
@@ -74,7 +92,7 @@ class BrokerCluster:
             )
             self._peers[peer_id] = peer.serve_clients(PEER_SETTINGS)
             self._peers[peer_id].listener.gate = Gate(self.peer_journals[peer_id])
-            await self.nursery.start(peer.serve)
+            await self.nursery.start(self._serve, peer)
         if not (peer_id == PEER_ID and self._is_peer_fenced):
             await self._controller.wait(lambda image: peer_id in image.brokers and not image.brokers[peer_id].fenced)
         self._exits.callback(setattr, self._peers[peer_id].replica_fetcher, "is_enabled", True)

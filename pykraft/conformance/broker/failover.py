@@ -183,7 +183,7 @@ async def no_controller(broker: Broker) -> None:
     Level.MUST,
     "the broker follows NodeEndpoints to a leader outside controller.quorum.voters",
     rule="When a Fetch response names a leader that is not in controller.quorum.voters, a broker must fetch from the "
-    "address in NodeEndpoints.",
+    "address in NodeEndpoints. It should then fetch from no other.",
     source="KafkaRaftClient.handleFetchResponse; KIP-853",
     since="3.9",
     mutant=on("Fetch", change=ignores_new_leader),

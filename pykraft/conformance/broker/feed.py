@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from pykraft.conformance.broker.records import batch_like
 from pykraft.conformance.broker.target import IDLE_INTERVAL_MS, Broker
-from pykraft.conformance.broker.topic import Topic
+from pykraft.conformance.broker.topic import FETCH_BYTES, Topic
 from pykraft.conformance.case import require
 from pykraft.journal.request import Request
 from pykraft.log.batch import Batch, BatchHeader, decode_batch, iter_headers
@@ -30,6 +30,13 @@ def partition_of(fetch: Request) -> FetchPartition:
     return partitions[0]
 
 
+def _with_room(fetch: Request) -> None:
+    """Let a response have all new batches, however few bytes the broker asks for: the cases edit them together."""
+    fetch.message.max_bytes = max(fetch.message.max_bytes, FETCH_BYTES)
+    for partition in (partition for topic in fetch.message.topics for partition in topic.partitions):
+        partition.partition_max_bytes = max(partition.partition_max_bytes, FETCH_BYTES)
+
+
 class Feed:
     """Edits the successful responses to the broker's metadata Fetch, until the case ends.
 
@@ -47,7 +54,7 @@ class Feed:
         self._injected: dict[int, bytes] = {}
         self._to_inject: list[tuple[int, bytes]] = []
         """Each record that waits for a NoOpRecord behind an offset."""
-        broker.on("Fetch", change=self._edit, delay_s=RESPONSE_DELAY_S, times=None)
+        broker.on("Fetch", change_request=_with_room, change=self._edit, delay_s=RESPONSE_DELAY_S, times=None)
 
     @classmethod
     async def of_serving(cls, broker: Broker) -> Feed:

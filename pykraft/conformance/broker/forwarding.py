@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 from ipaddress import ip_address
+from operator import attrgetter
 from typing import Any, Final
 from uuid import uuid4
 
@@ -66,9 +67,12 @@ async def expect_forwarded(broker: Broker, connection: WireConnection | None = N
         {topic.name: error for topic, error in zip(topics, errors, strict=True)},
         {name: result.error_code for name, result in results.items()},
     )
-    envelope = broker.requests.sent("Envelope", latest)[-1]
+    envelopes = broker.requests.sent("Envelope", latest)  # The broker may forward requests of its own, too.
+    envelope = max(reversed(envelopes), key=lambda sent: topics[0].name.encode() in bytes(sent.message.request_data))
     header, _, forwarded = decode_request(bytes(envelope.message.request_data))
-    expect(forwarded, topics=topics, validate_only=False)
+    in_order: Any = forwarded
+    in_order.topics.sort(key=attrgetter("name"))
+    expect(in_order, topics=sorted(topics, key=attrgetter("name")), validate_only=False)
     original: Any = decode_frame(envelope.response.response_data, response_to=header)[2]
     for result in original.topics:
         require(results[result.name] == result, "CreateTopicsResponse.topics[]", result, results[result.name])

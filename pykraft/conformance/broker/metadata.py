@@ -84,6 +84,7 @@ async def follower(broker: Broker) -> None:
     for leader_id in (PEER_ID, SECOND_PEER_ID, broker.id, PEER_ID):
         await elect(moved, leader_id)
         if leader_id == broker.id:
+            await broker.cluster.restart_peer()  # The next leader is a new incarnation.
             continue
         for partition in moved:
             await broker.eventually(partial(_expect_fetch, partition, leader_id))

@@ -297,7 +297,7 @@ async def no_response(broker: Broker) -> None:
     Level.MUST,
     "the broker fetches from another voter when CurrentLeader names that voter",
     rule="When a Fetch response has NOT_LEADER_OR_FOLLOWER and names another voter with a higher epoch in "
-    "CurrentLeader, a broker must fetch from that voter.",
+    "CurrentLeader, a broker must fetch from that voter. It should then fetch from no other.",
     source="KafkaRaftClient.maybeHandleCommonResponse",
     mutant=on("Fetch", change=ignores_new_leader),
     symptom="where node 3 leads",

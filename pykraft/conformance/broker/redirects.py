@@ -9,7 +9,7 @@ from typing import Any, Final
 from pykraft.conformance.broker.cluster import OtherVoter
 from pykraft.conformance.broker.feed import RESPONSE_DELAY_S, partition_of
 from pykraft.conformance.broker.target import Broker
-from pykraft.conformance.case import require
+from pykraft.conformance.case import recommended, require
 from pykraft.faults.requests import request_rule
 from pykraft.journal.request import Request
 from pykraft.protocol.errors import ErrorCode
@@ -89,5 +89,6 @@ async def expect_redirects(broker: Broker, *, are_configured: bool) -> None:
     leader = LeaderIdAndEpoch(THIRD_LEADER, epoch + 5)
     await is_followed()
     strays = len(former.requests) - before
-    require(not strays, "Fetch requests to a voter that no response has named", 0, strays)
+    with recommended():
+        require(not strays, "Fetch requests to a voter that no response has named", 0, strays)
     await broker.kill()  # The broker has stored a leader epoch that the controller is not in.

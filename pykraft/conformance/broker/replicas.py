@@ -148,7 +148,7 @@ async def out_of_sync(broker: Broker) -> list[Topic]:
     Level.MUST,
     "the leader sends AlterPartition to add a caught-up follower to the ISR",
     rule="When a follower has caught up, the partition leader must ask to add it to the ISR with an AlterPartition "
-    "that has its BrokerEpoch, the partition's current epochs, and from v3 on the broker epoch of each member.",
+    "that has its BrokerEpoch, the partition's current epochs, and from v3 on the current broker epoch of each member.",
     apis="Metadata v10+, Produce v3-12",
     source="AlterPartitionManagerTest.testBasicWithBrokerEpoch; Partition.maybeExpandIsr",
     mutant=on("AlterPartition", change_request={"broker_epoch": 0}),
@@ -162,6 +162,10 @@ async def joins(broker: Broker) -> None:
     for partition in partitions:
         await partition.reassign(sorted((await partition.state()).replicas))  # The broker is the peer's successor.
     await remove_peer(partitions)
+    await _expect_expansion(partitions)
+
+    await remove_peer(partitions)
+    await broker.cluster.restart_peer()
     await _expect_expansion(partitions)
 
 

@@ -161,9 +161,8 @@ async def gone(broker: Broker) -> None:
     await snapshots.expect_start()
     requests = broker.requests.sent("FetchSnapshot")
     rejected = [request for request in requests if "SNAPSHOT_NOT_FOUND" in request.errors]
-    require(
-        len(rejected) == len(snapshots.gone_from), "FetchSnapshot requests for two missing snapshots", 2, len(rejected)
-    )
+    missing = {_requested(request)[0] for request in rejected}
+    require(missing == snapshots.gone_from.keys(), "missing snapshots that FetchSnapshot has named", 2, len(missing))
     _expect_chunks(broker.requests.sent("FetchSnapshot", rejected[-1]), third)
 
 

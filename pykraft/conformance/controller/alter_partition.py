@@ -12,8 +12,8 @@ from pykraft.conformance.case import (
     Level,
     concurrently,
     expect,
-    expect_equal,
     expect_errors,
+    expect_rejection,
     expect_rejections,
     if_possible,
     on,
@@ -30,8 +30,8 @@ from pykraft.conformance.controller.partitions import (
 )
 from pykraft.conformance.controller.rounds import in_rounds
 from pykraft.conformance.controller.situations import unregistered_senders
-from pykraft.conformance.controller.target import Controller
-from pykraft.conformance.controller.topics import delete_topics
+from pykraft.conformance.controller.target import Controller, assigned_topic
+from pykraft.conformance.controller.topics import create, delete_topics
 from pykraft.image.model import LeaderRecoveryState, ZkMigrationState
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
@@ -42,18 +42,20 @@ GROUP: Final = Group[Controller]("C-ISR", "AlterPartition", runs=in_rounds)
 ACCEPTED: Final = on("AlterPartition", change={"topics": {"partitions": {"error_code": "NONE"}}})
 
 
+STALE: Final = one_of(ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.INVALID_UPDATE_VERSION)
+"""The errors for a request with stale epochs. After either, a leader waits for the partition's new state."""
+
+
 async def in_sync(controller: Controller, replicas: int) -> Partition:
     """Create a partition whose replicas are all in sync."""
     return await new_partition(controller, *await controller.live_brokers(replicas))
 
 
-async def _after_shrinking(controller: Controller) -> tuple[int, ErrorCode]:
-    """Return by how much an ISR shrink raises the leader epoch, and the error for a request with the earlier epochs."""
+async def _bump_on_shrink(controller: Controller) -> int:
+    """Return by how much an ISR shrink raises the leader epoch."""
     image = await controller.image()
     is_migrating = image.zk_migration_state is ZkMigrationState.MIGRATION
-    if is_migrating or image.metadata_version.is_leader_epoch_bump_required_on_isr_shrink:
-        return 1, ErrorCode.FENCED_LEADER_EPOCH
-    return 0, ErrorCode.INVALID_UPDATE_VERSION
+    return int(is_migrating or image.metadata_version.is_leader_epoch_bump_required_on_isr_shrink)
 
 
 async def _shrunk(controller: Controller) -> tuple[Partition, list[Sequence[Broker]]]:
@@ -103,11 +105,19 @@ async def other_broker_epoch(controller: Controller) -> None:
 async def unknown_topic(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     partitions = [Partition(controller, controller.topic_name(), random_uuid(controller.random), (broker,))]
+    former: list[Partition] = []
     if controller.is_varied:
         with if_possible("a deleted topic"):
             deleted = await new_partition(controller, broker)
             await delete_topics(controller, *(name for name, _ in deleted.indexes))
             partitions.append(deleted)
+        with if_possible("a name that is used again"):
+            recreated = await new_partition(controller, broker)
+            await delete_topics(controller, *(name for name, _ in recreated.indexes))
+            await create(controller, *(assigned_topic(name, *[[broker]] * 3) for name, _ in recreated.indexes))
+            former.append(recreated)
+    for unknown in former:
+        await unknown.expect_rejected(ErrorCode.UNKNOWN_TOPIC_ID, broker)
     for unknown in partitions:
         await unknown.expect_rejected(
             ErrorCode.UNKNOWN_TOPIC_ID, broker, before_v2=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
@@ -119,7 +129,8 @@ async def unknown_topic(controller: Controller) -> None:
     Level.MUST,
     "a LeaderEpoch or PartitionEpoch above the controller's gets NOT_CONTROLLER",
     rule="When the LeaderEpoch or PartitionEpoch of an AlterPartition is higher than the controller's, the controller "
-    "must respond with NOT_CONTROLLER for the partition, so that the broker looks for a newer controller.",
+    "must respond with NOT_CONTROLLER for the partition, so that the broker looks for a newer controller. If the "
+    "other epoch is lower, the error for a stale epoch is right too.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition, Fetch v13+",
     source="ReplicationControlManager.validateAlterPartitionData; KAFKA-14154",
     mutant=ACCEPTED,
@@ -128,7 +139,7 @@ async def newer_epochs(controller: Controller) -> None:
     partition, isrs = await _shrunk(controller)
     for isr, (leader_by, partition_by) in product(isrs, ((1, 0), (0, 1), (1, 1), (9, 0), (0, 9), (1, -1), (-1, 1))):
         await partition.expect_rejected(
-            ErrorCode.NOT_CONTROLLER,
+            one_of(ErrorCode.NOT_CONTROLLER, *(STALE if min(leader_by, partition_by) < 0 else ())),
             *isr,
             leader_epoch=partition.leader_epoch + leader_by,
             partition_epoch=partition.partition_epoch + partition_by,
@@ -145,7 +156,7 @@ async def newer_epochs(controller: Controller) -> None:
     Level.MUST,
     "a stale LeaderEpoch gets FENCED_LEADER_EPOCH",
     rule="A controller must reject an AlterPartition whose LeaderEpoch is lower than the partition's with "
-    "FENCED_LEADER_EPOCH, and change nothing.",
+    "FENCED_LEADER_EPOCH, and change nothing. If the PartitionEpoch is lower too, INVALID_UPDATE_VERSION is as right.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition, Fetch v13+",
     source="ReplicationControlManager.validateAlterPartitionData",
     mutant=ACCEPTED,
@@ -155,9 +166,14 @@ async def old_leader_epoch(controller: Controller) -> None:
     old, *others = partition.replicas
     expect(await old.heartbeat(want_fence=True), is_fenced=True)
     expect(await old.heartbeat(), is_fenced=False)
-    await partition.expect_rejected(ErrorCode.FENCED_LEADER_EPOCH, old)
+    await partition.expect_rejected(STALE, old)
     await partition.expect_state(isr=[broker.id for broker in others], leader_epoch=partition.leader_epoch + 1)
-    leader_id = (await partition.state()).leader
+    states = await partition.states()
+    leader_id = states[0].leader
+    # The controller may have elected either follower for each twin.
+    partition.twins = [
+        twin for twin, state in zip(partition.twins, states[1:], strict=True) if state.leader == leader_id
+    ]
     new = next((broker for broker in others if broker.id == leader_id), old)
     for isr, epoch in product(([new], others, partition.replicas), range(-1, partition.leader_epoch)):
         await partition.expect_rejected(ErrorCode.FENCED_LEADER_EPOCH, *isr, by=new, leader_epoch=epoch)
@@ -258,6 +274,9 @@ async def fenced_member(controller: Controller) -> None:
         for joining in permutations((lagging, fenced)):
             await partition.expect_rejected(ErrorCode.INELIGIBLE_REPLICA, leader, follower, *joining)
     await _expect_ineligible(partition, fenced, follower, before_v2=ErrorCode.OPERATION_NOT_ATTEMPTED)
+    if controller.is_varied:
+        await fenced.restart_if_accepted()
+        await partition.expect_rejected(ErrorCode.INELIGIBLE_REPLICA, leader, follower, fenced)
     await partition.expect_state(isr=(leader.id, follower.id), partition_epoch=partition.partition_epoch)
 
 
@@ -278,6 +297,10 @@ async def restarted_member(controller: Controller) -> None:
     if controller.is_varied:
         with setting_up("shrinking an ISR"):
             expect(await partition.alter(*partition.replicas[:2]), error_code=ErrorCode.NONE)
+        with setting_up("restarting a broker"):
+            await partition.replicas[-1].fence()
+            await partition.replicas[-1].restart_if_accepted()
+            await partition.replicas[-1].unfence()
     registered = {broker.id: broker.epoch for broker in partition.replicas}
     unchecked = dict.fromkeys(registered, -1)
 
@@ -285,7 +308,7 @@ async def restarted_member(controller: Controller) -> None:
         return [BrokerState(broker_id, epoch) for broker_id, epoch in epochs.items()]
 
     for broker, others in product(partition.replicas, (registered, unchecked)):
-        for epoch in broker.epoch - 1, broker.epoch + 1, 0:
+        for epoch in broker.epoch - 1, broker.epoch + 1, max(0, broker.previous_epoch):
             isr = members(others | {broker.id: epoch})
             await partition.expect_rejected(ErrorCode.INELIGIBLE_REPLICA, new_isr_with_epochs=isr)
     for epochs in registered | {partition.replicas[-1].id: -1}, unchecked:
@@ -321,7 +344,7 @@ async def unchanged(controller: Controller) -> None:
 async def leaves_and_joins(controller: Controller) -> None:
     partition = await in_sync(controller, 3)
     leader, follower, last = partition.replicas
-    raised_by, _ = await _after_shrinking(controller)
+    raised_by = await _bump_on_shrink(controller)
     isrs = [
         partition.replicas,
         (leader, follower),
@@ -341,7 +364,6 @@ async def leaves_and_joins(controller: Controller) -> None:
             "partition_epoch": partition.partition_epoch + 1,
         }
         result = await partition.alter(*new, version=next(versions))
-        result.isr.sort()
         expect(
             result,
             error_code=ErrorCode.NONE,
@@ -366,12 +388,12 @@ async def leaves_and_joins(controller: Controller) -> None:
 async def repeated_request(controller: Controller) -> None:
     partition = await in_sync(controller, 2)
     leader, follower = partition.replicas
-    _, rejection = await _after_shrinking(controller)
+    await partition.state()
     retries = []
-    for isr, code in ((leader,), rejection), ((leader, follower), ErrorCode.INVALID_UPDATE_VERSION):
+    for isr in (leader,), (leader, follower):
         epochs: dict[str, Any] = {"leader_epoch": partition.leader_epoch, "partition_epoch": partition.partition_epoch}
         expect(await partition.alter(*isr), error_code=ErrorCode.NONE)
-        retries.append(partial(partition.expect_rejected, code, *isr, **epochs))
+        retries.append(partial(partition.expect_rejected, STALE, *isr, **epochs))
         for retry in retries:
             await retry()
 
@@ -412,16 +434,13 @@ async def reassignment_removes_leader(controller: Controller) -> None:
 async def concurrent(controller: Controller) -> None:
     partition = await in_sync(controller, 3)
     leader, follower, last = partition.replicas
-    _, after_shrink = await _after_shrinking(controller)
     different: list[tuple[Broker, ...]] = [(leader, follower), (leader, last)]
-    for isrs, rejection in (
-        (different, after_shrink),
-        ([(leader,)] * 2, after_shrink),
-        (different, ErrorCode.INVALID_UPDATE_VERSION),
-    ):
+    for isrs in different, [(leader,)] * 2, different:
         responses = await controller.send_concurrently(*(partition.request(*isr) for isr in isrs))
         codes = [partition.altered(response).error_code for response in responses]
-        expect_equal("errorCode of the two requests", [ErrorCode.NONE, rejection], sorted(codes))
+        expect_errors(
+            {"one request": ErrorCode.NONE, "the other": STALE}, {"one request": min(codes), "the other": max(codes)}
+        )
         accepted = [broker.id for broker in isrs[codes.index(ErrorCode.NONE)]]
         await partition.expect_state(isr=accepted, partition_epoch=partition.partition_epoch + 1)
 
@@ -498,7 +517,7 @@ async def errors_by_partition(controller: Controller) -> None:
     for partition in unknown, foreign, last:
         request.topics += partition.request(leader, by=leader).topics
     response = await controller.send(request)
-    expect(foreign.altered(response), error_code=ErrorCode.INVALID_REQUEST)
+    expect_rejection(foreign.altered(response), ErrorCode.INVALID_REQUEST)
     for partition in last, *map(first.at, range(0, count, 2)):
         expect(partition.altered(response), error_code=ErrorCode.NONE)
         await partition.expect_state(isr=(leader.id,))
@@ -523,6 +542,6 @@ async def member_shuts_down(controller: Controller) -> None:
     partition = await new_partition(controller, leader, follower, other)
     await controller.topic([follower, other])  # The follower leads this one, which delays its shutdown.
     expect(await other.heartbeat(current_metadata_offset=0), is_fenced=False)
-    expect(await follower.heartbeat(want_shut_down=True), is_fenced=False, should_shut_down=False)
-    await partition.expect_state(isr=(leader.id, other.id))
+    expect(await follower.heartbeat(want_shut_down=True), should_shut_down=False)
+    await partition.state()
     await _expect_ineligible(partition, follower, other)

@@ -91,6 +91,12 @@ class Broker(BrokerIdentity):
         expect(await self.register(incarnation_id=random_uuid(self._random), **fields), error_code=ErrorCode.NONE)
         self.previous_epoch = epoch
 
+    async def restart_if_accepted(self) -> None:
+        """Register another incarnation of a fenced broker. From 4.0 on, Kafka first waits for its session to expire."""
+        epoch = self.epoch
+        if not (await self.register(incarnation_id=random_uuid(self._random))).error_code:
+            self.previous_epoch = epoch
+
     async def serve(self) -> None:
         """Register and get unfenced. Raises FailedError."""
         expect(await self.register(), error_code=ErrorCode.NONE)

@@ -134,10 +134,12 @@ async def replace_configs(
     expect_errors({resource.name: ErrorCode.NONE for resource in resources}, codes)
 
 
-async def _resources(controller: Controller) -> tuple[list[ConfigResource], list[ConfigResource]]:
+async def _resources(
+    controller: Controller, at_creation: Mapping[str, str] | None = None
+) -> tuple[list[ConfigResource], list[ConfigResource]]:
     """Return a new topic, or in a varied round three, and their broker, whose configs are removed after the case."""
     (broker,) = await controller.live_brokers(1)
-    names = await controller.topics(*[[[broker]]] * (3 if controller.is_varied else 1))
+    names = await controller.topics(*[[[broker]]] * (3 if controller.is_varied else 1), configs=at_creation)
     return [ConfigResource(ResourceType.TOPIC, name) for name in names], [broker_resource(controller, broker)]
 
 
@@ -162,14 +164,15 @@ async def _expect_configs(
     Level.MUST,
     "IncrementalAlterConfigs applies SET, APPEND, SUBTRACT and DELETE",
     rule="IncrementalAlterConfigs must SET and DELETE a topic config, APPEND to and SUBTRACT from a list config, and "
-    "write each result to the log.",
+    "write each result to the log. The items of a list may have any order.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, IncrementalAlterConfigs, Fetch v13+",
     source="ConfigurationControlManager.incrementalAlterConfigs",
     mutant=on("IncrementalAlterConfigs", change_request={"validate_only": True}),
 )
 async def altered(controller: Controller) -> None:
-    topics, _ = await _resources(controller)
     policy, retention = "cleanup.policy", "retention.ms"
+    at_creation = {policy: "compact", retention: "9", LIST_KEY: "0:11"} if controller.is_varied else {}
+    topics, _ = await _resources(controller, at_creation)
     changes: list[list[tuple[str, Operation, str | None, str | None]]] = [  # Each with the value afterwards.
         [(policy, Operation.SET, "delete", "delete")],
         [(policy, Operation.APPEND, "compact", "delete,compact"), (LIST_KEY, Operation.APPEND, "0:11", "0:11")],
@@ -183,11 +186,17 @@ async def altered(controller: Controller) -> None:
             (LIST_KEY, Operation.DELETE, None, None),
         ],
     ]
-    values: dict[str, str | None] = {}
+    values: dict[str, str | None] = dict(at_creation)
     for edits in changes:
         expect_all(await edit_configs(controller, topics, *(edit[:3] for edit in edits)), ErrorCode.NONE)
         values |= {key: result for key, _, _, result in edits}
-        await _expect_configs(controller, topics, {key: value for key, value in values.items() if value is not None})
+        for topic in topics:
+            expect_equal("topic config", _as_lists(values), _as_lists(await configs(controller, topic.name)))
+
+
+def _as_lists(values: Mapping[str, str | None]) -> dict[str, str]:
+    """Return configs with their items sorted, and without the empty ones: both mean the same to a broker."""
+    return {key: ",".join(sorted(value.split(","))) for key, value in values.items() if value}
 
 
 @GROUP.case(
@@ -296,7 +305,7 @@ async def unknown_operation(controller: Controller) -> None:
     mutant=on("AlterConfigs", change_request={"validate_only": True}),
 )
 async def replaced(controller: Controller) -> None:
-    topics, brokers = await _resources(controller)
+    topics, brokers = await _resources(controller, {"flush.ms": "7"} if controller.is_varied else None)
     three = {"retention.ms": "12345", "retention.bytes": "12345", "cleanup.policy": "compact"}
     steps = [(topics, wanted) for wanted in (three, {"retention.ms": "12345"}, {"segment.ms": "7000000"}, {})]
     if controller.is_varied and ApiKey.ALTER_CONFIGS in controller.versions:  # A broker takes only its own configs.

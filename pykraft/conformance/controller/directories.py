@@ -80,12 +80,12 @@ async def assign(broker: Broker, *assignments: tuple[Partition, Uuid]) -> list[i
 async def assigned(controller: Controller) -> None:
     (broker, directories), (other,) = await broker_with_dirs(controller), await controller.live_brokers(1)
     led, followed = await new_partition(controller, broker, other), await new_partition(controller, other, broker)
-    of_other = (await led.state()).directory(other.id)
+    of_follower, of_leader = [(await partition.state()).directory(other.id) for partition in (led, followed)]
     for first, second in directories, directories, directories[::-1]:
         codes = await assign(broker, (led, first), (followed, second))
         expect_all(dict(zip(("as leader", "as follower"), codes, strict=True)), ErrorCode.NONE)
-        await led.expect_state(directories=(first, of_other))
-        await followed.expect_state(directories=(of_other, second))
+        await led.expect_state(directories=(first, of_follower))
+        await followed.expect_state(directories=(of_leader, second))
 
 
 @GROUP.case(

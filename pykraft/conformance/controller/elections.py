@@ -18,8 +18,14 @@ from pykraft.conformance.case import (
     one_of,
 )
 from pykraft.conformance.controller.brokers import Broker
-from pykraft.conformance.controller.configs import alter, change
-from pykraft.conformance.controller.partitions import Election, Partition, expect_partition, new_partition
+from pykraft.conformance.controller.configs import Operation, alter, change
+from pykraft.conformance.controller.partitions import (
+    Election,
+    Partition,
+    created_partition,
+    expect_partition,
+    new_partition,
+)
 from pykraft.conformance.controller.rejections import changing_nothing
 from pykraft.conformance.controller.rounds import in_rounds
 from pykraft.conformance.controller.situations import unregister
@@ -80,13 +86,16 @@ async def preferred(controller: Controller) -> None:
     partition = await new_partition(controller, broker, leader, lagging, follower)
     await concurrently(broker.unfence, lagging.unfence)
     await partition.elect(Election.PREFERRED)
-    await partition.expect_state(leader=leader.id)
-    expect(await partition.alter(leader, broker, follower, by=leader), error_code=ErrorCode.NONE)
+    await partition.expect_state(leader=one_of(leader.id, follower.id))
+    for place, state in zip(partition.places, await partition.states(), strict=True):
+        # The controller may have chosen either ISR member for each twin.
+        twin = Partition(controller, place.topic, place.topic_id, partition.replicas, index=place.partition)
+        await twin.state()
+        sender = leader if state.leader == leader.id else follower
+        expect(await twin.alter(leader, broker, follower, by=sender), error_code=ErrorCode.NONE)
     before = await partition.state()
     expect(await partition.elect(Election.PREFERRED), error_code=ErrorCode.NONE)
-    await partition.expect_state(leader=broker.id, leader_epoch=before.leader_epoch + 1)
-    for state in await partition.states():
-        expect_equal("PartitionRecord.isr", before.isr, state.isr)
+    await partition.expect_state(leader=broker.id, leader_epoch=before.leader_epoch + 1, isr=before.isr)
 
 
 @GROUP.case(
@@ -284,7 +293,7 @@ async def reassigned(controller: Controller) -> None:
         result = await partition.alter(*isr)
         expect(result, error_code=ErrorCode.NONE)
     target = _ids(a, *new)
-    expect(result, isr=list(target))
+    expect(result, isr=sorted(target))
     await partition.expect_state(
         replicas=target, isr=target, adding_replicas=(), removing_replicas=(), partition_epoch=epoch + 1
     )
@@ -389,6 +398,13 @@ async def automatic_unclean_election(controller: Controller) -> None:
     partition, broker = await allows_unclean_elections(controller)
     await partition.expect_state(leader=broker.id, isr=(broker.id,))
 
+    leader, successor = await controller.brokers(live=1, fenced=1)
+    name = await controller.topic([leader, successor], configs={UNCLEAN_KEY: "true"})
+    await leader.fence()
+    await successor.unfence()
+    from_the_start = await created_partition(controller, name, controller.topic_ids[name])
+    await from_the_start.expect_state(leader=successor.id, isr=(successor.id,))
+
 
 @GROUP.case(
     "C-ELE-14",
@@ -408,6 +424,8 @@ async def last_member(controller: Controller) -> None:
         with if_possible("topics that set unclean.leader.election.enable"):
             await alter(controller, change(partitions[0].topic, UNCLEAN_KEY, "false"))
             await alter(controller, change(await controller.topic([leader, follower]), UNCLEAN_KEY, "true"))
+            await alter(controller, change(partitions[1].topic, UNCLEAN_KEY, "true"))
+            await alter(controller, change(partitions[1].topic, UNCLEAN_KEY, None, Operation.DELETE))
     await follower.fence()
     await leader.fence()
     for broker, wanted in (follower, NO_LEADER), (never_in_sync, NO_LEADER), (leader, leader.id):

@@ -162,8 +162,10 @@ async def each_version(controller: Controller) -> None:
             found[version] = {
                 header.base_offset: header for header in headers if header.next_offset <= quorum.high_watermark
             }
+        newest = list(found[max(found)].items())
         for version, batches in found.items():
-            expect_equal(f"batch in v{version} at offset", found[max(found)], batches)
+            count = max(1, min(len(newest), len(batches)))  # A response may end after any batch.
+            expect_equal(f"batch in v{version} at offset", dict(newest[:count]), dict(list(batches.items())[:count]))
 
 
 @GROUP.case(

@@ -27,8 +27,10 @@ from pykraft.conformance.controller.brokers import WISHES, Broker
 from pykraft.conformance.controller.partitions import Partition, created_partition, expect_partition, new_partition
 from pykraft.conformance.controller.rejections import error_codes, rejects, responses_to
 from pykraft.conformance.controller.rounds import in_rounds
+from pykraft.conformance.controller.shutdown import wait_for_shutdown
 from pykraft.conformance.controller.situations import (
     expect_fencing_in_log,
+    expect_leaderless,
     expect_left_isrs,
     fenced_brokers,
     last_member_partitions,
@@ -38,7 +40,6 @@ from pykraft.conformance.controller.situations import (
     unregistered_senders,
 )
 from pykraft.conformance.controller.target import Controller, assigned_topic
-from pykraft.image.model import NO_LEADER, PartitionRegistration
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
@@ -55,10 +56,6 @@ MANY_PARTITIONS: Final = 1000
 REPEATED: Final = 20
 NOT_FENCED: Final = on("BrokerHeartbeat", wantFence=True, change_request={"want_fence": False})
 """The mutant that ignores WantFence."""
-
-
-def _leaders(state: PartitionRegistration) -> str:
-    return f"leader {state.leader}, ISR {list(state.isr)}, ELR {list(state.elr)}"
 
 
 @GROUP.case(
@@ -249,11 +246,8 @@ async def leader_is_fenced(controller: Controller) -> None:
 
 async def _expect_leaderless(partition: Partition, *candidates: Broker) -> None:
     """Raises FailedError unless the partition has no leader, and one of the brokers can become its leader."""
-    ids = {broker.id for broker in candidates}
     for state in await partition.states():
-        can_recover = state.leader == NO_LEADER and ids.intersection(state.isr + state.elr)
-        wanted = f"no leader, and {' or '.join(map(str, sorted(ids)))} in the ISR or ELR"
-        require(can_recover, "partition in the log", wanted, _leaders(state))
+        expect_leaderless(state, [broker.id for broker in candidates])
 
 
 @GROUP.case(
@@ -273,6 +267,15 @@ async def last_replica_is_fenced(controller: Controller) -> None:
         for partition in partitions:
             await _expect_leaderless(partition, broker)
         await broker.heartbeat()
+    await broker.heartbeat()  # A shutdown waits for every broker's offset, which Kafka forgets when it unfences one.
+    if controller.is_varied:
+        replicas = {replica.id: replica for partition in partitions for replica in partition.replicas}
+        others = [replica for replica in replicas.values() if replica.is_active and replica is not broker]
+        with if_possible("a controlled shutdown"):
+            await wait_for_shutdown(controller, broker, others=others)
+        if not broker.is_active and (await controller.registration(broker)).fenced:
+            for partition in partitions:
+                await _expect_leaderless(partition, broker)
 
 
 @GROUP.case(
@@ -399,8 +402,8 @@ async def fenced_together(controller: Controller) -> None:
 @GROUP.case(
     "C-HB-16",
     Level.MUST,
-    "CreateTopics concurrent with fencing the first replica makes the second one leader",
-    rule="When a topic is created while its first replica is being fenced, the second replica must end up as the "
+    "CreateTopics concurrent with fencing the first replica makes another one leader",
+    rule="When a topic is created while its first replica is being fenced, another replica must end up as the "
     "leader, whichever request the controller handles first.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ReplicationControlManager.createTopic",
@@ -408,7 +411,7 @@ async def fenced_together(controller: Controller) -> None:
 )
 async def created_meanwhile(controller: Controller) -> None:
     brokers = await controller.live_brokers(3 if controller.is_varied else 2)
-    first, second, *_ = brokers
+    first, *others = brokers
     for order in "concurrent", "fencing first", "creation first", "concurrent":
         name = controller.topic_name()
         creation = CreateTopicsRequestData([assigned_topic(name, brokers, brokers)])
@@ -424,5 +427,5 @@ async def created_meanwhile(controller: Controller) -> None:
         expect(only(created.topics), error_code=ErrorCode.NONE)
         partition = await created_partition(controller, name, created.topics[0].topic_id, *brokers)
         partition.twins = partition.at(1).places
-        await partition.expect_state(leader=second.id)
+        await partition.expect_state(leader=one_of(*(broker.id for broker in others)))
         await first.unfence()

@@ -6,7 +6,7 @@ import base64
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import cache
-from itertools import cycle, pairwise
+from itertools import chain, cycle, pairwise
 from typing import Final
 from weakref import WeakSet
 
@@ -23,6 +23,7 @@ from pykraft.conformance.case import (
     if_possible,
     on,
     one_of,
+    recommended,
     require,
 )
 from pykraft.conformance.controller.metadata_log import AFTER_FIRST_RECORD, LOG, MetadataLog, Record
@@ -276,10 +277,10 @@ def _record_versions(level: MetadataVersion) -> Mapping[str, tuple[int, int]]:
 @GROUP.case(
     "C-LOG-07",
     Level.MUST,
-    "the topics of one CreateTopics are in one batch, each with its partitions in order",
-    rule="The topics of one CreateTopics request must be written in one batch, each with its PartitionRecords in the "
-    "order of their indexes, with both epochs 0, and with every replica in the ISR whose broker is neither fenced nor "
-    "shutting down.",
+    "each topic of a CreateTopics is in one batch with all its partitions",
+    rule="A new topic must be written in one batch, with a PartitionRecord for each partition that has both epochs 0, "
+    "and every replica in the ISR whose broker is neither fenced nor shutting down. The partitions should be in the "
+    "order of their indexes, and all topics of a request should share the batch.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ReplicationControlManager.createTopics",
     mutant=EMPTY,
@@ -304,24 +305,31 @@ async def created_together(controller: Controller) -> None:
     for result in (await create(controller, *topics)).values():
         expect(result, error_code=ErrorCode.NONE)
     found: dict[str, list[int]] = {name: [] for name in wanted}
-    names, offsets = {}, []
+    names, offsets = {}, {name: list[int]() for name in wanted}
     for record in await controller.log.read():
         match message := record.message:
             case TopicRecord() if message.name in wanted:
                 names[message.topic_id] = message.name
+                offsets[message.name].append(record.offset)
             case PartitionRecord() if message.topic_id in names:
                 _expect_initial_state(message, controller.log.image)
                 found[names[message.topic_id]].append(message.partition_id)
+                offsets[names[message.topic_id]].append(record.offset)
             case ConfigRecord() if message.resource_name in wanted:
-                pass
-            case _:
-                continue
-        offsets.append(record.offset)
-    expect_equal("partition indexes of topic", wanted, found)
+                offsets[message.resource_name].append(record.offset)
+    expect_equal("partition indexes of topic", wanted, {name: sorted(indexes) for name, indexes in found.items()})
+    for name in wanted:
+        _expect_one_batch(controller, f"batches of topic {name}", offsets[name])
+    with recommended():
+        expect_equal("partition indexes of topic", wanted, found)
+        _expect_one_batch(controller, "batches of the request", list(chain.from_iterable(offsets.values())))
+
+
+def _expect_one_batch(controller: Controller, field: str, offsets: Sequence[int]) -> None:
     ends = [each.next_offset for each in controller.log.batches if min(offsets) < each.next_offset <= max(offsets)]
     require(
         not ends,
-        "batches of the request",
+        field,
         f"one batch from offset {min(offsets)} to {max(offsets)}",
         f"batches that end at {ends}",
     )

@@ -159,9 +159,11 @@ class Partition:
             for topic in response.topics
             for result in topic.partitions
         }
+        for result in results.values():
+            result.isr.sort()  # A broker keeps the ISR as a set.
         return self.result(results, "leader_id", "leader_epoch", "partition_epoch", "isr")
 
-    async def expect_rejected(self, code: int, *isr: Broker, before_v2: int | None = None, **options: Any) -> None:
+    async def expect_rejected(self, code: object, *isr: Broker, before_v2: int | None = None, **options: Any) -> None:
         """Expect an error of `alter` in each tried version, and no change. Raises FailedError."""
         async with changing_nothing(self.controller):
             for version in self.controller.tried_versions(ApiKey.ALTER_PARTITION):

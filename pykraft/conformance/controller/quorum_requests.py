@@ -117,8 +117,9 @@ def first_batch(partition: PartitionData) -> BatchHeader:
 
 async def expect_leader_endpoint(controller: Controller, node_endpoints: Sequence[Any]) -> None:
     """Raises FailedError unless NodeEndpoints has the leader, at an address that accepts connections."""
-    leader = only(node_endpoints)
-    expect(leader, node_id=controller.quorum.leader_id)
+    by_id, leader_id = {endpoint.node_id: endpoint for endpoint in node_endpoints}, controller.quorum.leader_id
+    require(leader_id in by_id, "nodeEndpoints", f"an entry for node {leader_id}", list(by_id))
+    leader = by_id[leader_id]
     await expect_reachable(controller, leader.host, leader.port)
     if len(controller.quorum.voters) > 1 and controller.offers(ApiKey.DESCRIBE_QUORUM):
         send = await controller.new_sender(str(HostPort(leader.host, leader.port)))

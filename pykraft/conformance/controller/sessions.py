@@ -15,16 +15,20 @@ from pykraft.conformance.case import (
     FailedError,
     SkippedError,
     collected_omissions,
+    concurrently,
     expect,
     if_possible,
     omit,
+    one_of,
     only,
     require,
 )
 from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.effects import NOT_FENCED, effect_of
 from pykraft.conformance.controller.observation import Failures, Observation, Omissions
+from pykraft.conformance.controller.partitions import expect_partition
 from pykraft.conformance.controller.quorum_requests import fetch_at_end
+from pykraft.conformance.controller.situations import States, expect_leaderless, states_with
 from pykraft.conformance.controller.target import Controller
 from pykraft.image.model import ResourceType
 from pykraft.protocol.api import ApiKey
@@ -80,7 +84,7 @@ async def _restarts(controller: Controller, broker: Broker, session: float, **la
     if not _has_session(response):
         return
     responded_s, field = trio.current_time(), "registration of a new incarnation"
-    incarnation = random_uuid(controller.random)
+    incarnation, former_epoch = random_uuid(controller.random), broker.epoch
     while True:
         late_s = trio.current_time() - responded_s  # A rejection can be right although its response is late.
         if not (await broker.register(incarnation_id=incarnation)).error_code:
@@ -94,6 +98,7 @@ async def _restarts(controller: Controller, broker: Broker, session: float, **la
         await trio.sleep(session / PROBES_IN_SESSION)
     early_s = trio.current_time() - sent_s
     require(early_s >= session * EARLY, field, f"rejected for {session:g} s", f"accepted after {early_s:.1f} s")
+    require(broker.epoch > former_epoch, "BrokerEpoch of the new incarnation", f"above {former_epoch}", broker.epoch)
 
 
 async def expect_expiry(
@@ -140,6 +145,40 @@ async def _only_fetches(controller: Controller, broker: Broker, session: float) 
         await expect_expiry(controller, broker, session, sent_s, fetch_as_broker)
 
 
+async def _outage(controller: Controller, first: Broker, session: float) -> None:
+    """Stop the heartbeats of two brokers at once, and resume them. They share partitions, some with a third broker."""
+
+    async def hosted() -> States:
+        states = await states_with(controller, first)
+        return {place: state for place, state in states.items() if first.id in state.replicas}
+
+    second, survivor = await controller.live_brokers(2)
+    with if_possible("partitions"):
+        await controller.topic([first, second], [second, first], [survivor, first], [first, survivor])
+        await controller.topic([first, second, survivor], [second, survivor, first])
+    sent_s, silent = trio.current_time(), [first, second]
+    if not all(map(_has_session, await concurrently(first.heartbeat, second.heartbeat))):
+        return
+    before = await hosted()
+    for broker in silent:
+        await expect_expiry(controller, broker, session, sent_s, survivor.heartbeat)
+    fenced = await hosted()
+    if was_fenced(controller, survivor):
+        omit("the partitions of expired brokers", SkippedError("this machine sent a heartbeat too late"))
+        return
+    for place, state in fenced.items():
+        if survivor.id in before[place].isr:
+            expect_partition(state, leader=survivor.id, isr=[survivor.id])
+        else:
+            expect_leaderless(state, before[place].isr)
+
+    await concurrently(first.unfence, second.unfence, survivor.unfence)
+    since_offset = controller.log.end_offset
+    for place, state in (await hosted()).items():
+        if not any(was_fenced(controller, broker, since_offset) for broker in (*silent, survivor)):
+            expect_partition(state, leader=one_of(*fenced[place].isr, *fenced[place].elr))
+
+
 async def _serves(
     controller: Controller,
     broker: Broker,
@@ -182,7 +221,7 @@ async def _serves(
 Scenario: TypeAlias = Callable[[Controller, Broker, float], Awaitable[None]]
 SCENARIOS: Final[Mapping[str, Sequence[Scenario]]] = {
     "restarts": (_restarts, partial(_restarts, want_shut_down=True)),
-    "stops heartbeats": (_stops, _stops, partial(_stops, want_shut_down=True), _only_fetches),
+    "stops heartbeats": (_stops, _stops, partial(_stops, want_shut_down=True), _only_fetches, _outage),
     "serves": (_serves, partial(_serves, pause=0.6, is_old=True), partial(_serves, want_shut_down=True)),
     "stops fetching": (partial(_serves, is_stuck=True),),
 }

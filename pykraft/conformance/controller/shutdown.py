@@ -198,9 +198,11 @@ async def old_request(controller: Controller) -> None:
 async def _expect_handover(controller: Controller, broker: Broker, others: Sequence[Broker]) -> None:
     before = await states_with(controller, broker)
     response = await broker.heartbeat(want_shut_down=True)
-    expect(response, error_code=ErrorCode.NONE, should_shut_down=False)
-    with recommended():
-        expect(response, is_fenced=False)
+    expect(response, error_code=ErrorCode.NONE)
+    if any(state.leader == broker.id for state in before.values()):  # Unless preferred, it need not be the one elected.
+        expect(response, should_shut_down=False)
+        with recommended():
+            expect(response, is_fenced=False)
     for place, state in (await states_with(controller, broker)).items():
         expect_partition(state, leader=one_of(*(member for member in before[place].isr if member != broker.id)))
     await wait_for_shutdown(controller, broker, others=others)

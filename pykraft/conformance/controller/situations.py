@@ -2,13 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import TypeAlias
 
 from pykraft.conformance.case import expect, expect_equal, if_possible, one_of, require, setting_up
 from pykraft.conformance.controller.brokers import Broker
-from pykraft.conformance.controller.partitions import Partition, Place, expect_partition, new_partition
+from pykraft.conformance.controller.partitions import (
+    Election,
+    Partition,
+    Place,
+    expect_partition,
+    new_partition,
+    partition_with_twins,
+)
 from pykraft.conformance.controller.target import Controller
-from pykraft.image.model import PartitionRegistration
+from pykraft.image.model import NO_LEADER, PartitionRegistration
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.unregister_broker_request import UnregisterBrokerRequestData
 
@@ -95,7 +103,7 @@ async def share_partitions(controller: Controller, broker: Broker, other: Broker
     """Create a partition that `broker` leads and `other` follows. Returns the unfenced brokers besides `broker`.
 
     A varied round adds partitions that the broker leads without being preferred, follows, or is no replica of. Their
-    next replicas are out of sync or fenced.
+    next replicas are out of sync or fenced. The broker has got some of them by a reassignment.
     """
     await (await new_partition(controller, broker, other)).state()
     others = [other]
@@ -112,6 +120,12 @@ async def share_partitions(controller: Controller, broker: Broker, other: Broker
             )
             await lagging.unfence()
             others.append(lagging)
+        with if_possible("a reassigned partition"):
+            moved = await partition_with_twins(controller, other)
+            await moved.reassign(broker, other)
+            await moved.state()
+            expect(await moved.alter(other, broker), error_code=ErrorCode.NONE)
+            await moved.elect(Election.PREFERRED)
     return others
 
 
@@ -128,10 +142,18 @@ async def expect_left_isrs(controller: Controller, broker: Broker, before: State
         expect_partition(after[place], replicas=old.replicas)
 
 
+def expect_leaderless(state: PartitionRegistration, candidates: Collection[int]) -> None:
+    """Raises FailedError unless a partition has no leader, and one of these brokers can become its leader."""
+    can_recover = state.leader == NO_LEADER and set(candidates).intersection(state.isr + state.elr)
+    wanted = f"no leader, and {' or '.join(map(str, sorted(candidates)))} in the ISR or ELR"
+    found = f"leader {state.leader}, ISR {list(state.isr)}, ELR {list(state.elr)}"
+    require(can_recover, "partition in the log", wanted, found)
+
+
 async def last_member_partitions(controller: Controller) -> tuple[Broker, list[Partition]]:
     """Return an unfenced broker, and partitions whose ISR has only that broker.
 
-    In a varied round some have further replicas, which are out of sync or fenced.
+    In a varied round some have further replicas, which are fenced, never were in sync, or have left the ISR.
     """
     if not controller.is_varied:
         (broker,) = await controller.live_brokers(1)
@@ -142,5 +164,10 @@ async def last_member_partitions(controller: Controller) -> tuple[Broker, list[P
         partition = await new_partition(controller, lagging, broker, fenced)
         await lagging.unfence()
         await partition.expect_state(leader=broker.id, isr=[broker.id])
+        partitions.append(partition)
+    with if_possible("an ISR that has shrunk"):
+        partition = await partition_with_twins(controller, broker, lagging)
+        expect(await partition.alter(broker), error_code=ErrorCode.NONE)
+        await partition.expect_state(isr=[broker.id], elr=())
         partitions.append(partition)
     return broker, partitions

@@ -35,7 +35,7 @@ from pykraft.conformance.controller.target import RETRY_S, Controller
 from pykraft.conformance.controller.workload import write_all_kinds
 from pykraft.image.errors import ReplayError
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import BrokerRegistration, ControllerRegistration
+from pykraft.image.model import BrokerRegistration, ControllerRegistration, PartitionRegistration
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.fetch_response import SnapshotId
@@ -275,13 +275,21 @@ def _in_order(node: BrokerRegistration | ControllerRegistration) -> BrokerRegist
     )
 
 
+def _with_sorted_sets(state: PartitionRegistration) -> PartitionRegistration:
+    sets = "isr", "elr", "adding_replicas", "removing_replicas"
+    return replace(state, **{name: tuple(sorted(getattr(state, name))) for name in sets})
+
+
 def _contents(image: MetadataImage) -> dict[str, object]:
     """Return the parts of an image to compare. A snapshot has neither registration offsets nor producer id owners."""
     return {
         "features": image.features,
         "brokers": {key: replace(_in_order(each), registration_offset=0) for key, each in image.brokers.items()},
         "controllers": {key: _in_order(each) for key, each in image.controllers.items()},
-        "topics": image.topics_by_name,
+        "topics": {
+            name: (topic.id, {index: _with_sorted_sets(state) for index, state in topic.partitions.items()})
+            for name, topic in image.topics_by_name.items()
+        },
         "configs": {key: configs for key, configs in image.configs.items() if configs},
         "quotas": image.client_quotas,
         "producer ids": image.producer_ids.next_producer_id,

@@ -51,6 +51,7 @@ from pykraft.protocol.messages.broker_registration_request import Feature
 from pykraft.protocol.messages.create_topics_request import (
     CreatableReplicaAssignment,
     CreatableTopic,
+    CreatableTopicConfig,
     CreateTopicsRequestData,
 )
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
@@ -515,13 +516,17 @@ class Controller:
         """Delete these topics when the case ends, if they exist."""
         self._topics += topics
 
-    async def topic(self, *replicas: Sequence[Broker]) -> str:
+    async def topic(self, *replicas: Sequence[Broker], configs: Mapping[str, str] | None = None) -> str:
         """Create a topic with a partition for each of `replicas`, and return its name. Raises FailedError."""
-        return (await self.topics(replicas))[0]
+        return (await self.topics(replicas, configs=configs))[0]
 
-    async def topics(self, *assignments: Sequence[Sequence[Broker]]) -> list[str]:
+    async def topics(
+        self, *assignments: Sequence[Sequence[Broker]], configs: Mapping[str, str] | None = None
+    ) -> list[str]:
         """Create a topic for each assignment in one request, and return their names. Raises FailedError."""
         topics = [assigned_topic(self.topic_name(), *assignment) for assignment in assignments]
+        for topic in topics:
+            topic.configs = [CreatableTopicConfig(*config) for config in (configs or {}).items()]
         names = [topic.name for topic in topics]
         with setting_up("creating a topic"):
             results = (await self.send(CreateTopicsRequestData(topics), prefers_broker=True)).topics

@@ -52,7 +52,7 @@ TOPICS_BEFORE_RESTART: Final = 50
     Level.MUST,
     "a new incarnation can register only after the session of the previous one has expired",
     rule="A controller must reject a new incarnation of an unfenced broker for broker.session.timeout.ms after the "
-    "last heartbeat of the previous one, and accept it soon after that.",
+    "last heartbeat of the previous one, and accept it soon after that, with a higher BrokerEpoch.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="BrokerHeartbeatManager.hasValidSession",
     mutant=on("BrokerRegistration", change={"error_code": "NONE"}),
@@ -243,7 +243,8 @@ def _durable(controller: Controller, image: MetadataImage | None) -> dict[str, o
     Level.MUST,
     "a broker that stops sending heartbeats is fenced after broker.session.timeout.ms",
     rule="A controller must fence a broker that has sent no heartbeat for broker.session.timeout.ms, and write that to "
-    "the log.",
+    "the log. Its partitions must change as for a broker that asks to be fenced, also when several sessions expire "
+    "together: another ISR member leads, or else one replica stays eligible and is elected when it is unfenced.",
     apis="BrokerRegistration, BrokerHeartbeat, Fetch v13+",
     source="ReplicationControlManagerTest.testFenceMultipleBrokers; BrokerHeartbeatManager.findOneStaleBroker",
     mutant=on("Fetch", change={"responses": {"partitions": {"high_watermark": 0}}}),

@@ -29,6 +29,7 @@ from pykraft.conformance.controller.rounds import in_rounds
 from pykraft.conformance.controller.situations import fenced_brokers
 from pykraft.conformance.controller.target import Controller, assigned_topic, deletion_by_name
 from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import ResourceType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.create_partitions_request import (
@@ -44,6 +45,11 @@ from pykraft.protocol.messages.create_topics_request import (
 )
 from pykraft.protocol.messages.create_topics_response import CreatableTopicResult
 from pykraft.protocol.messages.delete_topics_request import DeleteTopicsRequestData, DeleteTopicState
+from pykraft.protocol.messages.incremental_alter_configs_request import (
+    AlterableConfig,
+    AlterConfigsResource,
+    IncrementalAlterConfigsRequestData,
+)
 from pykraft.protocol.metadata_topic import METADATA_TOPIC
 from pykraft.protocol.uuids import METADATA_TOPIC_ID, ZERO_UUID, Uuid
 
@@ -216,6 +222,10 @@ async def default_numbers(controller: Controller) -> None:
 async def taken(controller: Controller) -> None:
     (broker,) = await controller.live_brokers(1)
     existing = await controller.topics(*[[[broker]]] * 4)
+    if controller.is_varied:
+        with if_possible("a name that is used again"):
+            await delete_topics(controller, existing[0])
+            expect((await create(controller, topic(existing[0])))[existing[0]], error_code=ErrorCode.NONE)
     topics = {
         "existing": topic(existing[0]),
         "with more partitions": topic(existing[1], 3),
@@ -719,6 +729,11 @@ async def own_configs(controller: Controller) -> None:
                 found = returned.get("retention.ms")
                 require(found not in (None, "12345", "23456"), "retention.ms in the response", "the default", found)
             expect_equal("config of the topic in the log:", wanted, dict(image.topic_configs(entry.name)))
+        if controller.is_varied:
+            with if_possible("configs that are set later"):
+                later = [AlterableConfig("flush.ms", value="7")]
+                resources = [AlterConfigsResource(ResourceType.TOPIC, entry.name, later) for entry in topics]
+                await controller.send(IncrementalAlterConfigsRequestData(resources))
         states = [DeleteTopicState(name=entry.name) for entry in topics]
         if (topic_id := results[topics[1].name].topic_id) != ZERO_UUID:
             states[1] = DeleteTopicState(topic_id=topic_id)
