@@ -27,6 +27,8 @@ if TYPE_CHECKING:
     from pykraft.server.node import Node
 
 TIERS = ("fast", "integration", "oracle", "kafka")
+NEED_ALL_PACKAGES = [Path(__file__).parent / each for each in ("ui", "docs/test_site.py")]
+"""These import packages that `tools/setup fast` leaves out, so all their tests are in the tier `integration`."""
 LONG_TIMEOUT_S = 900
 """For tests with real Kafka, and for all tests at night, when they try many more examples."""
 
@@ -74,6 +76,11 @@ def pytest_configure(config: pytest.Config) -> None:
     config.add_cleanup(environment.undo)
 
 
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    is_wanted = "integration" in (config.getoption("--tier") or TIERS)
+    return True if collection_path in NEED_ALL_PACKAGES and not is_wanted else None
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Marks what lies in tests/oracle and tests/kafka; the tiers run one after the other, fast first."""
@@ -82,6 +89,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             if tier in item.path.relative_to(Path(__file__).parent).parts[:-1]:
                 item.add_marker(tier)
         if item.path.parent.name == "frozen":  # Users' tests have none of our marks.
+            item.add_marker("integration")
+        if any(map(item.path.is_relative_to, NEED_ALL_PACKAGES)):
             item.add_marker("integration")
         if (NIGHTLY or tier_of(item) == "kafka") and item.get_closest_marker("timeout") is None:
             item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S))

@@ -62,3 +62,19 @@ def test_root_leaves_no_new_service_and_touches_no_other(run, apt_exit_code):
 
 def test_the_manual_needs_only_some_of_the_development_tools():
     assert set() < {*group_requirements("docs")} < {*group_requirements("dev")}
+
+
+def test_the_quick_tests_need_no_browser_no_node_and_no_theme():
+    fast, dev = {*group_requirements("fast")}, {*group_requirements("dev")}
+    assert fast < dev
+    assert [each for each in fast if each.startswith(("playwright", "pyright", "mkdocs"))] == []
+
+
+@pytest.mark.parametrize(("code", "tiers"), [(0, ["fast", "rest"]), (1, ["fast"])])
+def test_ci_runs_the_quick_tests_first_and_then_only_the_rest(tmp_path, code, tiers):
+    shutil.copytree(TOOLS.parent / ".ci", tmp_path / ".ci")
+    (tmp_path / "tools").mkdir()
+    (tmp_path / "tools/test").write_text(f'#!/bin/sh\necho "$@"\nexit {code}\n')
+    (tmp_path / "tools/test").chmod(0o755)
+    result = subprocess.run([tmp_path / ".ci/run"], capture_output=True, text=True)
+    assert (result.returncode, result.stdout.splitlines()) == (code, tiers)

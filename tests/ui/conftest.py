@@ -7,7 +7,11 @@ from contextlib import ExitStack
 from typing import Any, TypeAlias
 
 import pytest
-from playwright.sync_api import Browser, Page, expect, sync_playwright
+
+try:
+    from playwright.sync_api import Browser, Page, expect, sync_playwright
+except ModuleNotFoundError as error:
+    raise ImportError("`tools/setup fast` leaves out Playwright: run `tools/test integration tests/ui`") from error
 
 from tools.screenshots import browser_path, launched, serving
 
