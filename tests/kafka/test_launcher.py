@@ -78,21 +78,23 @@ def test_the_controller_looks_and_ends_like_kafkas(tmp_path, launcher, agent, ve
         lab.format(node, new_cluster_id(), jars.release(version))
         script = Script(node, agent)
 
-        def run(jar):
+        def run(jar, compared):
+            """Return the class of each metric once the `compared` ones are registered, and the exit code."""
             process = script.start(jar)
             process.wait_log("Kafka Server started", TIMEOUT_S)
             script.wait(ACTIVE, "1")
             script.wait(ROLE, "leader")
             script.wait("yammer/kafka.controller/GlobalTopicCount", "0")
             script.wait("kafka.server:type=app-info,id=3000/Version", version)
+            process.wait_for(lambda: compared <= script.metrics().keys(), f"the metrics {sorted(compared)}", TIMEOUT_S)
             assert process.has_logged(IS_PYKRAFT) is (jar is not None)
             return {name: kind for name, (kind, _) in script.metrics().items()}, process.stop(TIMEOUT_S)
 
-        classes, code = run(launcher)
+        classes, code = run(launcher, set())
         assert node.process.has_logged("INFO Shut down completed (kafka.server.KafkaRaftServer)")
-        kafkas_classes, kafkas_code = run(None)
         if jars.has_no_zookeeper(version):
             classes = {name: kind for name, kind in classes.items() if "Zk" not in name}
+        kafkas_classes, kafkas_code = run(None, classes.keys())
         assert classes == {name: kafkas_classes.get(name) for name in classes}
         assert code == kafkas_code
 
@@ -137,6 +139,7 @@ def test_a_secured_broker_migrates_once_the_fault_plan_is_gone(tmp_path, launche
         node.process.wait_log("to BECOME_CONTROLLER state", TIMEOUT_S)
         script.wait("yammer/kafka.controller/MigratingZkBrokerCount", "1")
         script.wait(MIGRATION_STATE, PRE_MIGRATION)
+        script.wait("yammer/kafka.controller/ZkMigrationState", PRE_MIGRATION)
         node.stop()  # Kafka's shutdown hook removes the MBeans of Yammer's gauges, and the agent may still see that.
         assert script.metrics()["yammer/kafka.controller/ZkMigrationState"] == ("Integer", PRE_MIGRATION)
 

@@ -16,6 +16,7 @@ from pykraft.lab.admin import AdminShell, ToolResult
 from pykraft.lab.cluster import Lab, new_cluster_id
 
 CONTROLLER_ID: Final = 3000
+QUERIES: Final = frozenset({"--describe", "describe", "--list", "list", "list-endpoints"})
 SETTLE_DEADLINE_S: Final = 60.0
 """How long a change may take to reach the brokers, which follow the log."""
 SETTLE_POLL_S: Final = 0.1
@@ -132,8 +133,10 @@ class ToolSides:
 
         `refused`: the controller refuses the command; the reasons may differ but both contain these words, everything
         else is the same. Without `ordered` the order of lines may differ. With `settles` the command changes nothing
-        and is repeated until it prints the expected text.
+        and is repeated until it prints the expected text. That holds for every query that must succeed, because a
+        broker applies a change some time after the controller has acknowledged it.
         """
+        settles = settles or (code == 0 and not refused and not QUERIES.isdisjoint(arguments))
         deadline = time.monotonic() + SETTLE_DEADLINE_S
         while True:
             problem, text = self._compare(
