@@ -105,7 +105,8 @@ def test_the_readmes_examples_pass(environment, tmp_path):
     with serving(f"pykraft controller --listen {address}", **options):
         done = run("bash", "-e", "-c", command, timeout=TIMEOUT_S, **options)
     assert done.returncode == 0, done.stdout
-    assert " passed" in done.stdout
+    [shown] = [block for language, block in found if language == "text"]
+    require_output(command, f"...{shown}", done.stdout)
 
 
 def test_the_example_log_is_the_one_that_the_manual_shows():
