@@ -4,26 +4,29 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import Final
+from typing import Final, TypeVar
 
 import trio
+
+T = TypeVar("T")
 
 POLL_S: Final = 0.1
 
 
 def until(
-    condition: Callable[[], bool],
+    condition: Callable[[], T],
     what: str,
     why: Callable[[], str] = str,
     *,
     deadline_s: float,
     poll_s: float = POLL_S,
-) -> None:
-    """Wait until the condition holds, or fail after `deadline_s`; `why` then tells how things stand instead."""
+) -> T:
+    """Return the first true result of the condition, or fail after `deadline_s`; `why` then tells how things stand."""
     end = time.monotonic() + deadline_s
-    while not condition():
+    while not (found := condition()):
         assert time.monotonic() < end, f"not within {deadline_s:.0f} s: {what}; {why()}".removesuffix("; ")
         time.sleep(poll_s)
+    return found
 
 
 async def async_until(condition: Callable[[], bool], *, deadline_s: float) -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from pykraft.lab import jars
 from pykraft.lab.jvm import jvm_command
+from tests.command import PYKRAFT
 
 HERE = Path(__file__).parent
 
@@ -33,7 +34,7 @@ def findings(*arguments, **options):
 def verdict_of(directory, application, *options, topic="orders:3", **environment):
     """Return the JSON of a run. The values of `environment` that are no texts become JSON."""
     texts = {name: each if isinstance(each, str) else json.dumps(each) for name, each in environment.items()}
-    command = [sys.executable, "-m", "pykraft", "chaos", "--json", "--topic", topic, *map(str, options), "--"]
+    command = [*PYKRAFT, "chaos", "--json", "--topic", topic, *map(str, options), "--"]
     done = subprocess.run(
         [*command, *application], cwd=directory, env=os.environ | texts, capture_output=True, text=True
     )

@@ -15,6 +15,7 @@ from pykraft.testing import FaultError, cluster
 from pykraft.testing.records import partition_of
 from tests.chaos.accounts.generated import HERE, Case, run
 from tests.chaos.wire import PATIENT, until
+from tests.command import PYKRAFT
 
 pytestmark = [pytest.mark.integration, pytest.mark.expiry]
 CLASSIC = {"heartbeat.interval.ms": 200}
@@ -76,7 +77,7 @@ def service(directory, flaw, duration_s, *steps, instances=1, restarts=0, settin
 
 
 def chaos(directory, *words):
-    command = [sys.executable, "-m", "pykraft", "chaos", "--json", "--topic", "orders:3", *map(str, words)]
+    command = [*PYKRAFT, "chaos", "--json", "--topic", "orders:3", *map(str, words)]
     done = subprocess.run(command, cwd=directory, stdout=subprocess.PIPE, text=True)
     return done.returncode, json.loads(done.stdout)["runs"][0]
 

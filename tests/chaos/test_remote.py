@@ -3,7 +3,6 @@
 import json
 import signal
 import subprocess
-import sys
 
 import pytest
 
@@ -11,6 +10,7 @@ from pykraft.chaos.faults import FAULTS
 from pykraft.cli.main import main
 from pykraft.client.control import ControlRequestError, send
 from pykraft.common.address import HostPort
+from tests.command import PYKRAFT
 
 
 def test_the_help_has_every_fault(capsys):
@@ -22,7 +22,7 @@ def test_the_help_has_every_fault(capsys):
 
 @pytest.mark.integration
 def test_a_fault_begins_and_ends_in_the_shell(capsys):
-    command = [sys.executable, "-m", "pykraft", "cluster", "--brokers", "1", "--port", "0", "--control", "127.0.0.1:0"]
+    command = [*PYKRAFT, "cluster", "--brokers", "1", "--port", "0", "--control", "127.0.0.1:0"]
     with subprocess.Popen([*command, "--topic", "7", "--json"], stdout=subprocess.PIPE) as process:
         try:
             control = json.loads(process.stdout.readline())["control"]

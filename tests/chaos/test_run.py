@@ -19,6 +19,7 @@ from pykraft.testing.chaos.input_writer import InputWriter
 from pykraft.testing.chaos.run import ChaosDriver
 from pykraft.testing.chaos.schedule_runner import ScheduleRunner
 from tests.chaos.wire import PATIENT, commit, coordinator, fetch, produce, produce_request_of, send, until
+from tests.command import PYKRAFT
 
 pytestmark = pytest.mark.integration
 CALM = Schedule("calm", "", 0.0, ())
@@ -336,7 +337,7 @@ def chaos(directory, code, *options):
     (directory / "long.toml").write_text("duration_s = 600")
     prelude = f"import os, sys; sys.path[0] = {str(Path(__file__).parents[2])!r}; from tests.chaos.wire import *\n"
     prelude += "a = sys.argv[1]; assert a == os.environ['KAFKA_BOOTSTRAP_SERVERS']\n"
-    command = [sys.executable, "-m", "pykraft", "chaos", "--brokers", "1", "--topic", "t", "--schedule", "long.toml"]
+    command = [*PYKRAFT, "chaos", "--brokers", "1", "--topic", "t", "--schedule", "long.toml"]
     application = [sys.executable, "-c", prelude + code, "{bootstrap_servers}"]
     return subprocess.run([*command, *options, "--", *application], cwd=directory, capture_output=True, text=True)
 

@@ -1,14 +1,12 @@
 """`pykraft cluster` as a process: its output, its options, its control interface, its journal and its page."""
 
-import http.client
 import json
 import re
-import signal
 import socket
 import subprocess
 import sys
 import urllib.request
-from contextlib import closing, contextmanager
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -19,35 +17,14 @@ from pykraft.cli.main import main
 from pykraft.journal.file import read_journal
 from pykraft.testing.http.brokers import BROKERS
 from tests.clients.factories import Clients
-from tests.command import PYKRAFT
+from tests.command import PYKRAFT, send, started
 from tests.log_tools.samples import CONTROLLER_DATA
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
 WAIT_S = 60
-COMMAND = [*PYKRAFT, "cluster", "--port", "0"]
-
-
-@contextmanager
-def started(*arguments, command=COMMAND):
-    """Yield the process; SIGTERM then has to end it with code 0."""
-    pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
-    with subprocess.Popen([*command, *map(str, arguments)], text=True, **pipes) as process:
-        try:
-            yield process
-            process.send_signal(signal.SIGTERM)
-            process.rest = process.communicate(timeout=WAIT_S)
-            assert process.returncode == 0, process.rest
-        finally:
-            process.kill()
-
-
-def call(ready, method, path, body=None):
-    with closing(http.client.HTTPConnection(ready["control"], timeout=2 * WAIT_S)) as connection:
-        connection.request(method, path, body and json.dumps(body), {"Content-Type": "application/json"})
-        response = connection.getresponse()
-        return response.status, json.loads(response.read() or "null")
+CLUSTER = "cluster", "--port", "0"
 
 
 def deliver(producer, topic):
@@ -58,19 +35,19 @@ def deliver(producer, topic):
 
 
 def test_it_says_how_to_connect_and_which_setting_has_no_effect():
-    with started("--topic", "orders", "--override", "log.retention.ms=1") as process:
-        lines = [" ".join(process.stdout.readline().split()) for _ in range(6)]
+    with started(*CLUSTER, "--topic", "orders", "--override", "log.retention.ms=1") as running:
+        lines = [" ".join(running.line().split()) for _ in range(6)]
         assert lines[1].startswith("bootstrap.servers 127.0.0.1:")
         assert (lines[2], lines[5]) == ("broker ids 1, 2, 3", "topics orders")
-    (warning,) = process.rest[1].splitlines()
+    (warning,) = running.stderr.splitlines()
     assert "log.retention.ms has no effect" in warning
 
 
 def test_the_options_reach_the_clients():
     arguments = "--json --broker-ids 5,7 --controllers 3 --racks a,b --topic orders:4:2 --topic plain --authorizer"
     more = "--release 4.0 --advertised-host localhost --override num.partitions=2 --max-stored-bytes 100"
-    with started(*arguments.split(), *more.split()) as process:
-        ready = json.loads(process.stdout.readline())
+    with started(*CLUSTER, *arguments.split(), *more.split()) as running:
+        ready = running.ready
         assert [(each["id"], each["rack"]) for each in ready["brokers"]] == [(5, "a"), (7, "b")]
         assert ready["bootstrap_servers"].startswith("localhost:")
         assert len(ready["voters"].split(",")) == 3
@@ -97,26 +74,26 @@ def test_the_options_reach_the_clients():
 
 
 def test_a_topic_is_cleaned_over_http():
-    with started("--json", "--control", "127.0.0.1:0", "--brokers", "1") as process:
-        ready = json.loads(process.stdout.readline())
-        call(ready, "POST", "/topics", {"name": "t", "configs": {"cleanup.policy": "compact,delete"}})
+    with started(*CLUSTER, "--json", "--control", "127.0.0.1:0", "--brokers", "1") as running:
+        ready = running.ready
+        send(ready, "POST", "/topics", {"name": "t", "configs": {"cleanup.policy": "compact,delete"}})
         with closing(Clients(ready["bootstrap_servers"], "group")) as clients:
             producer = clients.confluent_producer()
             for _ in range(3):
                 producer.produce("t", b"x", b"key")
             assert producer.flush(WAIT_S) == 0
-        assert call(ready, "POST", "/compact", {"topic": "t"}) == (200, {"removed": 2})
-        assert call(ready, "POST", "/apply_retention", {"topic": "t", "after_ms": 10**10}) == (200, {"removed": 1})
-        assert call(ready, "POST", "/compact", {"topic": "other"})[0] == 400
+        assert send(ready, "POST", "/compact", {"topic": "t"}) == (200, {"removed": 2})
+        assert send(ready, "POST", "/apply_retention", {"topic": "t", "after_ms": 10**10}) == (200, {"removed": 1})
+        assert send(ready, "POST", "/compact", {"topic": "other"})[0] == 400
 
 
 def test_brokers_are_hurt_over_http():
     settings = ["--override=replica.lag.time.max.ms=1000", "--override=broker.heartbeat.interval.ms=100"]
-    with started("--json", "--control", "127.0.0.1:0", *settings) as process:
-        ready = json.loads(process.stdout.readline())
+    with started(*CLUSTER, "--json", "--control", "127.0.0.1:0", *settings) as running:
+        ready = running.ready
 
         def post(broker, action):
-            status, state = call(ready, "POST", f"/brokers/{broker}/{action}")
+            status, state = send(ready, "POST", f"/brokers/{broker}/{action}")
             assert status == 200, state
             return state
 
@@ -130,7 +107,7 @@ def test_brokers_are_hurt_over_http():
 
             until(is_reached, f"leader {leader} and ISR {isr}", deadline_s=WAIT_S, poll_s=0.02)
 
-        assert call(ready, "POST", "/topics", {"name": "orders", "assignments": [[1, 2, 3]]})[0] in (200, 201)
+        assert send(ready, "POST", "/topics", {"name": "orders", "assignments": [[1, 2, 3]]})[0] in (200, 201)
         with closing(Clients(ready["bootstrap_servers"], "group")) as clients:
             quick = {"topic.metadata.refresh.interval.ms": 100, "log_level": 0}
             admin, producer = clients.confluent_admin(quick), clients.confluent_producer(quick)
@@ -142,40 +119,40 @@ def test_brokers_are_hurt_over_http():
             assert not post(1, "kill")["running"]
             wait_partition(2, [2, 3])
             assert post(1, "start")["running"]
-            assert call(ready, "POST", "/brokers/1/start")[0] == 409
+            assert send(ready, "POST", "/brokers/1/start")[0] == 409
             wait_partition(2, [1, 2, 3])
             assert not post(2, "shut_down")["running"]
             wait_partition(1, [1, 3])
-            mark = call(ready, "GET", "/mark")[1]["mark"]
+            mark = send(ready, "GET", "/mark")[1]["mark"]
             assert post(3, "cut_off")["cut_off"]
-            assert call(ready, "GET", f"/events?event=broker_fenced&broker=3&since={mark}&wait_s={WAIT_S}")[0] == 200
-            described = call(ready, "GET", "/cluster")[1]
+            assert send(ready, "GET", f"/events?event=broker_fenced&broker=3&since={mark}&wait_s={WAIT_S}")[0] == 200
+            described = send(ready, "GET", "/cluster")[1]
             assert [(each["running"], each["cut_off"]) for each in described["brokers"]] == [
                 (True, False),
                 (False, False),
                 (True, True),
             ]
             assert not post(3, "reconnect")["cut_off"]
-            assert call(ready, "GET", f"/events?event=broker_unfenced&broker=3&since={mark}&wait_s={WAIT_S}")[0] == 200
+            assert send(ready, "GET", f"/events?event=broker_unfenced&broker=3&since={mark}&wait_s={WAIT_S}")[0] == 200
             assert deliver(producer, "orders") == 1
-        assert call(ready, "POST", "/brokers/9/kill")[0] == 404
+        assert send(ready, "POST", "/brokers/9/kill")[0] == 404
         for path in ("/brokers/x/kill", "/brokers/-1/start", f"/brokers/{2**31}/cut_off"):
-            assert call(ready, "POST", path)[0] == 400
-        paths = call(ready, "GET", "/openapi.json")[1]["paths"]
+            assert send(ready, "POST", path)[0] == 400
+        paths = send(ready, "GET", "/openapi.json")[1]["paths"]
         page = (Path(__file__).parents[2] / "docs/reference/cluster.md").read_text()
         assert [each.path for each in BROKERS if each.path not in paths] == []
         routes = {re.sub(r"/inject/\w+", "/inject/NAME", f"{each.method} {each.path}") for each in BROKERS}
         assert [each for each in routes if each not in page] == []
-    assert {"event": "broker_fenced", "broker_id": 1} in map(json.loads, process.rest[0].splitlines())
+    assert {"event": "broker_fenced", "broker_id": 1} in map(json.loads, running.rest.splitlines())
 
 
 def test_the_fault_plan_the_journal_and_the_page_cover_clients(tmp_path):
     plan, journal = tmp_path / "plan.toml", tmp_path / "journal"
     plan.write_text('[[on]]\napi = "Produce"\nerror = "NOT_ENOUGH_REPLICAS"\ntimes = 2\n')
     with started(
-        "--json", "--topic", "orders", "--faults", plan, "--journal", journal, "--ui", "127.0.0.1:0"
-    ) as process:
-        ready = json.loads(process.stdout.readline())
+        *CLUSTER, "--json", "--topic", "orders", "--faults", plan, "--journal", journal, "--ui", "127.0.0.1:0"
+    ) as running:
+        ready = running.ready
         with closing(Clients(ready["bootstrap_servers"], "group")) as clients:
             assert deliver(clients.confluent_producer(), "orders") == 0
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPCookieProcessor())
@@ -204,7 +181,7 @@ def test_a_cluster_that_cannot_start_says_why_in_one_line(arguments, message):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         arguments, message = (each.replace("TAKEN", str(taken.getsockname()[1])) for each in (arguments, message))
         done = subprocess.run(
-            [*COMMAND, *arguments.split()], capture_output=True, text=True, timeout=WAIT_S, check=False
+            [*PYKRAFT, *CLUSTER, *arguments.split()], capture_output=True, text=True, timeout=WAIT_S, check=False
         )
     assert (done.returncode, done.stdout) == (2, "")
     (line,) = done.stderr.splitlines()
@@ -225,10 +202,10 @@ from pykraft.cli.main import main
 threading.Thread(target=lambda: (input(), print(*sys.modules, flush=True)), daemon=True).start()
 main(sys.argv[1:])
 """
-    with started(command=[sys.executable, "-c", code, "cluster", "--port", "0", "--json"]) as process:
-        process.stdout.readline()
-        print(file=process.stdin, flush=True)
-        modules = set(process.stdout.readline().split())
+    with started(*CLUSTER, "--json", program=[sys.executable, "-c", code]) as running:
+        running.line()
+        print(file=running.process.stdin, flush=True)
+        modules = set(running.line().split())
     assert "pykraft.testing.cluster_handle" in modules
     libraries = ["asyncio", "cryptography", "h11", "kazoo", "multiprocessing"]
     packages = ["conformance", "lab", "ui.beside", "server.migration", "testing.chaos.run"]
@@ -236,8 +213,8 @@ main(sys.argv[1:])
 
 
 def test_a_cluster_from_a_log_says_what_differs_and_serves_the_recorded_topics():
-    with started("--from-log", CONTROLLER_DATA, "--until", "-1s", "--json") as process:
-        ready = json.loads(process.stdout.readline())
+    with started(*CLUSTER, "--from-log", CONTROLLER_DATA, "--until", "-1s", "--json") as running:
+        ready = running.ready
         assert [(each["id"], each["rack"]) for each in ready["brokers"]] == [
             (0, "rack-0"),
             (1, "rack-1"),
@@ -258,19 +235,22 @@ def test_a_cluster_from_a_log_says_what_differs_and_serves_the_recorded_topics()
     ],
 )
 def test_options_of_a_log_that_cannot_be_obeyed(arguments):
-    assert subprocess.run([*COMMAND, *arguments], capture_output=True, timeout=WAIT_S, check=False).returncode == 2
+    assert (
+        subprocess.run([*PYKRAFT, *CLUSTER, *arguments], capture_output=True, timeout=WAIT_S, check=False).returncode
+        == 2
+    )
 
 
 def test_records_and_groups_over_http():
     options = "--json --brokers 1 --topic orders:2 --security sasl_plaintext --control 127.0.0.1:0 --kafka-defaults"
-    with started(*options.split(), "--override", "group.initial.rebalance.delay.ms=0") as process:
-        ready = json.loads(process.stdout.readline())
+    with started(*CLUSTER, *options.split(), "--override", "group.initial.rebalance.delay.ms=0") as running:
+        ready = running.ready
         record = {"topic": "orders", "key": "é", "value_base64": "/w==", "headers": [{"name": "a", "value": "b"}]}
-        _, written = call(ready, "POST", "/records", record)
+        _, written = send(ready, "POST", "/records", record)
         assert (written["offset"], written["key"], written["value"]) == (0, "é", None)
-        assert call(ready, "POST", "/records", record | {"value": "other"})[0] == 400
-        assert call(ready, "GET", "/records?topic=orders&wait_s=60") == (200, [written])
-        assert call(ready, "GET", "/records?topic=orders&count=2")[0] == 404
+        assert send(ready, "POST", "/records", record | {"value": "other"})[0] == 400
+        assert send(ready, "GET", "/records?topic=orders&wait_s=60") == (200, [written])
+        assert send(ready, "GET", "/records?topic=orders&count=2")[0] == 404
         with closing(Clients("", "g")) as clients:
             consumer = clients.confluent_consumer(
                 ready["client_settings"]["librdkafka"] | {"enable.auto.commit": False}
@@ -278,11 +258,11 @@ def test_records_and_groups_over_http():
             consumer.subscribe(["orders"])
             message = consumer.poll(WAIT_S)
             assert (message.value(), message.headers()) == (b"\xff", [("a", b"b")])
-            assert [each["partition"] for each in call(ready, "GET", "/groups/assigned?group=g")[1]] == [0, 1]
-            assert call(ready, "GET", "/groups/consumed?group=g")[0] == 404
+            assert [each["partition"] for each in send(ready, "GET", "/groups/assigned?group=g")[1]] == [0, 1]
+            assert send(ready, "GET", "/groups/consumed?group=g")[0] == 404
             consumer.commit(message, asynchronous=False)
-            assert call(ready, "GET", "/groups/consumed?group=g&wait_s=60")[0] == 200
+            assert send(ready, "GET", "/groups/consumed?group=g&wait_s=60")[0] == 200
         for body, left in (None, [written]), ({"data": True}, []):
-            assert call(ready, "POST", "/reset", body)[0] == 200
-            assert call(ready, "GET", "/records?topic=orders") == (200, left)
-        assert call(ready, "POST", "/records", {"topic": "orders", "partition": 1})[0] == 200
+            assert send(ready, "POST", "/reset", body)[0] == 200
+            assert send(ready, "GET", "/records?topic=orders") == (200, left)
+        assert send(ready, "POST", "/records", {"topic": "orders", "partition": 1})[0] == 200

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import errno
 import json
-import signal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -13,20 +12,17 @@ from pathlib import Path
 import pytest
 
 from pykraft.cli import main
-from tests.command import PYKRAFT
+from tests.command import started
 
 
 @pytest.fixture
 def control(tmp_path: Path) -> Iterator[list[str]]:
     """The options for a running controller whose control interface wants a token."""
     options = ["--listen", "127.0.0.1:0", "--data", str(tmp_path / "data"), "--control", "0.0.0.0:0"]
-    with subprocess.Popen([*PYKRAFT, "controller", *options], stdout=subprocess.PIPE) as process:
-        assert process.stdout is not None
-        ready = json.loads(process.stdout.readline())
+    with started("controller", *options) as command:
+        ready = command.ready
         (tmp_path / "token").write_text(ready["control_token"] + "\n")
         yield ["--control", ready["control"], "--control-token", str(tmp_path / "token")]
-        process.send_signal(signal.SIGTERM)
-        assert process.wait(30) == 0
 
 
 @pytest.mark.integration

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import signal
-import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -16,7 +14,7 @@ import pytest
 import pykraft.testing
 from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.cli.main import main
-from tests.command import PYKRAFT
+from tests.command import started
 from tests.log_tools.samples import DATA
 from tests.waiting import until
 
@@ -26,14 +24,8 @@ TIMEOUT_S: Final = 30
 @contextmanager
 def process(*words: str) -> Iterator[dict[str, Any]]:
     """A command that runs until the end of the block; gives its event `ready`."""
-    with subprocess.Popen([*PYKRAFT, *words], stdout=subprocess.PIPE, text=True) as running_process:
-        try:
-            assert running_process.stdout is not None
-            yield json.loads(running_process.stdout.readline())
-        finally:
-            running_process.send_signal(signal.SIGTERM)
-            running_process.communicate(timeout=TIMEOUT_S)
-    assert running_process.returncode == 0
+    with started(*words) as command:
+        yield command.ready
 
 
 def live(controller: pykraft.testing.Controller, address: str) -> None:

@@ -15,6 +15,7 @@ from pykraft.cli.main import main
 from pykraft.cli.progress import Bar
 from pykraft.log_tools.reader import StoredLog
 from pykraft.log_tools.verify import UNFINISHED
+from tests.command import PYKRAFT
 from tests.log_tools.samples import (
     CONTROLLER_DATA,
     CONTROLLER_LOG,
@@ -108,7 +109,7 @@ def test_stdin_and_pipes(path: str) -> None:
         ["explain", "5", path],
         ["explain", path, "5"],
     ):
-        command = [sys.executable, "-m", "pykraft", "log", *arguments]
+        command = [*PYKRAFT, "log", *arguments]
         done = subprocess.run(
             command, input=CONTROLLER_LOG.read_bytes(), capture_output=True, timeout=TIMEOUT_S, check=False
         )
@@ -119,7 +120,7 @@ def test_stdin_and_pipes(path: str) -> None:
 @pytest.mark.integration
 def test_a_closed_pipe_is_quiet(tmp_path: Path) -> None:
     (tmp_path / SEGMENT).write_bytes(partitions_log(20, 1000)[0])
-    command = [sys.executable, "-m", "pykraft", "log", "dump", str(tmp_path / SEGMENT)]
+    command = [*PYKRAFT, "log", "dump", str(tmp_path / SEGMENT)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
         assert process.stdout is not None
         assert process.stderr is not None
@@ -257,7 +258,7 @@ def test_serve_refuses_a_wrong_address_or_pace() -> None:
 @pytest.mark.parametrize("until", [[], ["--until", MIDWAY]])
 def test_serve(until: list[str]) -> None:
     end_offset = StoredLog.at(CONTROLLER_DATA).image(MIDWAY).offset + 1 if until else 155
-    command = [sys.executable, "-m", "pykraft", "log", "serve", str(CONTROLLER_DATA), "--map-id", "0=5", *until]
+    command = [*PYKRAFT, "log", "serve", str(CONTROLLER_DATA), "--map-id", "0=5", *until]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, env=dict(os.environ)) as process:
         assert process.stdout is not None
         ready = json.loads(process.stdout.readline())

@@ -2,48 +2,26 @@
 
 import json
 import shutil
-import subprocess
-import sys
 import urllib.error
 import urllib.request
-from contextlib import contextmanager
 
 import pytest
 
 from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.common.address import HostPort
 from pykraft.journal.file import read_journal
+from tests.command import send, started
 from tests.log_tools.samples import CONTROLLER_DATA, DATA
 
 pytestmark = pytest.mark.integration
 
 WAIT_S = 60
-SERVE = [sys.executable, "-m", "pykraft", "log", "serve", DATA / "incident/follower", "--cluster-id", "A" * 21 + "Q"]
-
-
-@contextmanager
-def serving(*arguments, command=SERVE):
-    """Yield the process and its first event. SIGTERM then has to end it with code 0; `process.err` is its stderr."""
-    with subprocess.Popen([*command, *arguments], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
-        try:
-            yield process, json.loads(process.stdout.readline())
-            process.terminate()
-            process.err = process.communicate(timeout=WAIT_S)[1]
-            assert process.returncode == 0, process.err
-        finally:
-            process.kill()
+SERVE = ["log", "serve", DATA / "incident/follower", "--cluster-id", "A" * 21 + "Q"]
 
 
 def post(ready, path, body):
-    url, headers = f"http://{ready['control']}{path}", {"Content-Type": "application/json"}
-    try:
-        with urllib.request.urlopen(
-            urllib.request.Request(url, json.dumps(body).encode(), headers), timeout=WAIT_S
-        ) as got:
-            return json.load(got)
-    except urllib.error.HTTPError as error:
-        with error:
-            return error.code
+    status, content = send(ready, "POST", path, body)
+    return content if status == 200 else status
 
 
 def broker_of(ready):
@@ -57,37 +35,35 @@ def test_a_log_without_a_readable_cluster_id_is_served_with_a_new_one(tmp_path, 
     shutil.copytree(CONTROLLER_DATA / "__cluster_metadata-0", tmp_path / "__cluster_metadata-0")
     if meta is not None:
         (tmp_path / "meta.properties").write_bytes(meta)
-    with serving("--isolate", command=[*SERVE[:5], tmp_path]) as (process, ready), broker_of(ready):
-        assert len(ready["cluster_id"]) == 22
-    assert "--cluster-id" in process.err
+    with started("log", "serve", tmp_path, "--isolate") as replay, broker_of(replay.ready):
+        assert len(replay.ready["cluster_id"]) == 22
+    assert "--cluster-id" in replay.stderr
 
 
 def test_steps_over_http_with_faults_a_journal_and_a_page(tmp_path):
     (tmp_path / "faults.toml").write_text('[[on]]\napi = "BrokerRegistration"\nerror = "NOT_CONTROLLER"\n')
     files = "--faults", tmp_path / "faults.toml", "--journal", tmp_path / "journal"
-    with serving("--isolate", "--paused", "--control", "127.0.0.1:0", "--ui", "127.0.0.1:0", *files) as (
-        process,
-        ready,
-    ):
+    with started(*SERVE, "--isolate", "--paused", "--control", "127.0.0.1:0", "--ui", "127.0.0.1:0", *files) as replay:
+        ready = replay.ready
         with broker_of(ready):
             assert post(ready, "/replay/advance", {"until": 33, "wait_for": 99})["offset"] == 33
             assert post(ready, "/replay/step", {})["changes"][0]["topic"] == "orders"
             found = post(ready, "/replay/advance", {"until": {"broker": 15, "kind": "broker-fenced"}, "wait_for": [99]})
             assert (found["offset"], found["changes"][-1]["text"]) == (210, "Broker 15 fenced")
-            while json.loads(process.stdout.readline())["event"] != "broker_registered":
+            while json.loads(replay.line())["event"] != "broker_registered":
                 pass
         assert [post(ready, "/replay/advance", {"until": each}) for each in (5, {"topi": "a"})] == [409, 400]
         with urllib.request.urlopen(ready["ui"], timeout=WAIT_S) as page:
             assert page.status == 200
-    assert "--isolate" not in process.err
+    assert "--isolate" not in replay.stderr
     with (tmp_path / "journal").open("rb") as file:
         assert any("NOT_CONTROLLER" in each.errors for each in read_journal(file, "journal"))
 
 
 def test_a_pace_prints_each_change_and_recorded_addresses_get_a_warning():
-    with serving("--from", "230", "--pace", "10000") as (process, ready), broker_of(ready):
+    with started(*SERVE, "--from", "230", "--pace", "10000") as replay, broker_of(replay.ready):
         offsets = []
-        while (event := json.loads(process.stdout.readline()))["event"] != "served":
+        while (event := json.loads(replay.line()))["event"] != "served":
             offsets += [event["offset"]] if event["event"] == "change" else []
     assert offsets == [231, 232, 233, 234, 235, 236, 237, 424, 426, 434]
-    assert "--isolate" in process.err
+    assert "--isolate" in replay.stderr

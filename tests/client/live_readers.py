@@ -2,7 +2,6 @@
 
 import json
 import re
-import sys
 import urllib.request
 from contextlib import suppress
 from functools import partial
@@ -22,6 +21,7 @@ from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAcl
 from pykraft.protocol.messages.create_acls_response import CreateAclsResponseData
 from pykraft.transport import BlockingConnection, FrameError
 from tests import waiting
+from tests.command import PYKRAFT
 
 DEADLINE_S = 120.0
 until = partial(waiting.until, deadline_s=DEADLINE_S, poll_s=0.05)
@@ -73,7 +73,7 @@ class LiveReaders:
     """Both commands, given only `address`. The block's end kills them."""
 
     def __init__(self, address, directory):
-        command = [sys.executable, "-m", "pykraft", "log"]
+        command = [*PYKRAFT, "log"]
         source = "--bootstrap-controller", address
         self.follow = EventProcess("follow", [*command, "follow", *source, "--from", "1", "--json"], directory)
         self.view = EventProcess("view", [*command, "view", *source, "--no-browser"], directory)

@@ -22,7 +22,7 @@ from pykraft.protocol.messages.fetch_request import FetchPartition, FetchRequest
 from pykraft.protocol.messages.metadata_request import MetadataRequestData, MetadataRequestTopic
 from pykraft.testing import cluster
 from pykraft.transport import BlockingConnection
-from tests.clients.relay import relay
+from tests.relays import relay
 from tests.waiting import until
 
 KAFKA_VERSION = "3.9.1"

@@ -1,9 +1,7 @@
 """Real clients on a cluster with TLS or SASL, with exactly the settings that the cluster gives them."""
 
-import json
 import shutil
 import subprocess
-import sys
 from contextlib import ExitStack, closing, contextmanager
 
 import pytest
@@ -16,6 +14,7 @@ from pykraft.testing import cluster
 from tests.clients.authentications import watch_authentications
 from tests.clients.conftest import CLIENTS_WARNINGS
 from tests.clients.factories import Clients
+from tests.command import started
 from tests.jvm import quick_java
 from tests.waiting import until
 
@@ -185,12 +184,9 @@ def test_librdkafka_authenticates_again_on_its_connection(clients):
 
 @contextmanager
 def command(security):
-    words = [sys.executable, "-m", "pykraft", "cluster", "--port", "0", "--brokers", "2", "--topic", "t:1:2", "--json"]
-    with subprocess.Popen([*words, "--security", security], stdout=subprocess.PIPE) as process:
-        try:
-            yield json.loads(process.stdout.readline())
-        finally:
-            process.terminate()
+    words = ["cluster", "--port", "0", "--brokers", "2", "--topic", "t:1:2", "--json"]
+    with started(*words, "--security", security) as cluster:
+        yield cluster.ready
 
 
 def output_of(*words, stdin=""):

@@ -36,6 +36,7 @@ from pykraft.cli import main
 from pykraft.cli.completion import subparsers
 from pykraft.faults.plan import load_plan
 from pykraft.faults.rule import Rules
+from tests.command import PYKRAFT
 
 ROOT: Final = Path(__file__).parents[2]
 DATA: Final = ROOT / "tests/data/log/controller-3.9.1"
@@ -182,9 +183,7 @@ def test_commands_print_what_is_shown(page: str, tmp_path: Path) -> None:
 def require_events(command: str, shown: list[str], folder: Path) -> None:
     """A controller prints these events, with other values, and keeps its data where the command says."""
     _, *arguments = shlex.split(command.replace(":9093", ":0"))
-    process = subprocess.Popen(
-        [sys.executable, "-m", "pykraft", *arguments], cwd=folder, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
-    )
+    process = subprocess.Popen([*PYKRAFT, *arguments], cwd=folder, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
     with process:
         assert process.stdout is not None
         printed = [json.loads(process.stdout.readline()) for _ in shown]
@@ -210,9 +209,7 @@ def test_the_schedule_can_be_loaded(tmp_path: Path) -> None:
 def controlled(folder: Path) -> Iterator[str]:
     """The address of the control interface of a controller with a broker 2."""
     arguments = ["--listen", "127.0.0.1:0", "--control", "127.0.0.1:0", "--data", str(folder)]
-    with subprocess.Popen(
-        [sys.executable, "-m", "pykraft", "controller", *arguments], stdout=subprocess.PIPE
-    ) as process:
+    with subprocess.Popen([*PYKRAFT, "controller", *arguments], stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         ready = json.loads(process.stdout.readline())
         host, _, port = ready["listener"].rpartition(":")

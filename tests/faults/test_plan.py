@@ -24,7 +24,7 @@ from pykraft.protocol.messages.fetch_response import FetchResponseData
 from pykraft.protocol.uuids import METADATA_TOPIC_ID
 from pykraft.testing import Controller
 from pykraft.transport import BlockingConnection
-from tests.command import PYKRAFT
+from tests.command import PYKRAFT, started
 from tests.faults.heartbeats import REFUSED, TIMEOUT_S, USUAL, c, connect, heartbeat
 
 __all__ = ["c"]
@@ -209,26 +209,13 @@ error = "NOT_CONTROLLER"
 api = "Fetch"
 hold = true
 """
-    command = [
-        *PYKRAFT,
-        "controller",
-        "--listen",
-        "127.0.0.1:0",
-        "--data",
-        str(tmp_path / "data"),
-    ]
-    with subprocess.Popen(
-        [*command, "--faults", str(plan(tmp_path, text))], stdout=subprocess.PIPE, stderr=subprocess.PIPE
-    ) as process:
-        assert process.stdout is not None
-        ready = msgspec.json.decode(process.stdout.readline())
+    options = "--listen", "127.0.0.1:0", "--data", tmp_path / "data", "--faults", plan(tmp_path, text)
+    with started("controller", *options) as controller:
+        ready = controller.ready
         host, _, port = ready["listener"].rpartition(":")
         with BlockingConnection(host, int(port), "2", TIMEOUT_S) as connection:
             assert [heartbeat(connection) for _ in range(2)] == [REFUSED, USUAL]
-        process.send_signal(signal.SIGTERM)
-        _, log = process.communicate(timeout=30)
-    assert process.returncode == 0
-    assert b"rules that never fired: <on('Fetch', hold=True): applied to 0 of 0>" in log
+    assert "rules that never fired: <on('Fetch', hold=True): applied to 0 of 0>" in controller.stderr
 
 
 @pytest.mark.integration
@@ -282,10 +269,7 @@ before = true
 def test_a_proxy_with_a_plan(c: Controller, tmp_path: Path) -> None:
     path = plan(tmp_path, "[[on]]\napi = 'BrokerHeartbeat'\nerror = 'NOT_CONTROLLER'")
     options = ["--listen", "127.0.0.1:0", "--to", c.address, "--faults", str(path), "--json"]
-    with subprocess.Popen([*PYKRAFT, "record", *options], stdout=subprocess.PIPE) as process:
-        assert process.stdout is not None
-        host, _, port = msgspec.json.decode(process.stdout.readline())["routes"][0]["listen"].rpartition(":")
+    with started("record", *options) as proxy:
+        host, _, port = proxy.ready["routes"][0]["listen"].rpartition(":")
         with BlockingConnection(host, int(port), "2", TIMEOUT_S) as connection:
             assert [heartbeat(connection) for _ in range(2)] == [REFUSED, USUAL]
-        process.send_signal(signal.SIGTERM)
-        assert process.wait(30) == 0

@@ -21,6 +21,7 @@ from pykraft.protocol.messages.add_raft_voter_response import AddRaftVoterRespon
 from pykraft.protocol.messages.describe_quorum_response import DescribeQuorumResponseData
 from pykraft.raft.requests import add_raft_voter, describe_quorum
 from pykraft.raft.voter_set import ReplicaKey, VoterNode
+from tests.command import PYKRAFT
 from tests.kafka.host_network import HostNetwork, run_isolated
 from tests.waiting import until
 
@@ -96,7 +97,7 @@ class Site:
         return seen
 
     def start(self, host, program, file):
-        command = [sys.executable, "-m", "pykraft", "controller", file, "--release", self.version]
+        command = [*PYKRAFT, "controller", file, "--release", self.version]
         if program == "Kafka":
             options = ("-Dsun.net.inetaddr.negative.ttl=0",)
             command = jvm_command(self.version, self.directory / host, "kafka.Kafka", [file], jvm_options=options)

@@ -1,13 +1,12 @@
 """`pykraft migration agent` migrates real brokers under load, and `pykraft migration finalize` ends the migration."""
 
-import sys
-
 from pykraft.cli.main import main
 from pykraft.lab.facts import read_tree
 from pykraft.lab.process import Process
 from pykraft.migration_tools.orchestrator.node_properties import Mode
 from pykraft.migration_tools.orchestrator.znodes import ROOT
 from pykraft.testing.migration.stages import Stages
+from tests.command import PYKRAFT
 from tests.lab.helpers import require_whole
 
 from .orchestrated_cluster import DEADLINE_S, FIRST_CONTROLLER, orchestrated, until
@@ -16,7 +15,7 @@ NODES = (0, 1, FIRST_CONTROLLER)
 
 
 def start_agent(lab, plan, node_id):
-    command = [sys.executable, "-m", "pykraft", "migration", "agent", str(plan), "--node", str(node_id)]
+    command = [*PYKRAFT, "migration", "agent", str(plan), "--node", str(node_id)]
     agent = Process(f"agent-{node_id}", command, lab.folder)
     lab.own(agent)
     return agent.start()

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 import subprocess
-import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -21,6 +20,7 @@ from pykraft.lab import jars, tools
 from pykraft.lab.clients import Workload
 from pykraft.lab.cluster import Lab, Node, new_cluster_id
 from pykraft.protocol.uuids import uuid_to_text
+from tests.command import PYKRAFT
 from tests.kafka.quorum_cluster import create_topic, facts_when
 from tests.lab.helpers import require_whole
 
@@ -106,9 +106,7 @@ def hand_over(ours: str, first: Node, version: str) -> str:
     own_settings = ("--command-config", str(first.folder / "server.properties"))
     tools.run(tools.METADATA_QUORUM, "--bootstrap-controller", ours, *own_settings, "add-controller", version=version)
     arguments = ["outgrow", "--bootstrap-controller", ours, "--leaving", str(OURS), "--execute", "--json"]
-    done = subprocess.run(
-        [sys.executable, "-m", "pykraft", *arguments], capture_output=True, text=True, timeout=DEADLINE_S, check=False
-    )
+    done = subprocess.run([*PYKRAFT, *arguments], capture_output=True, text=True, timeout=DEADLINE_S, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     (setting,) = json.loads(done.stdout)["commands"]
     return str(setting).removeprefix("controller.quorum.bootstrap.servers=")

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import io
 import shutil
-import sys
 import threading
 from collections import Counter
 from collections.abc import Iterator
@@ -25,9 +24,10 @@ from pykraft.lab.facts import read_tree
 from pykraft.lab.process import Process
 from pykraft.migration_tools.orchestrator.steps import FINALIZED, STAGES
 from pykraft.migration_tools.orchestrator.znodes import LOCK, ROOT
+from tests.command import PYKRAFT
 from tests.lab.helpers import require_whole
+from tests.relays import relayed
 
-from .network import relayed
 from .orchestrated_cluster import DEADLINE_S, FIRST_CONTROLLER, Cluster, orchestrated, until
 
 pytestmark = [
@@ -65,7 +65,7 @@ def cluster(tmp_path: Path, plan: Path, pykraft: bool) -> Iterator[Cluster]:
 
 def command(cluster: Cluster, name: str, *arguments: object) -> Process:
     """`pykraft migration …`, not started yet, with a person who agrees to finalize."""
-    words = [sys.executable, "-m", "pykraft", "migration", *map(str, arguments)]
+    words = [*PYKRAFT, "migration", *map(str, arguments)]
     process = Process(name, ["bash", "-c", f'exec "$@" <<< {FINALIZE_CONFIRMATION}', name, *words], cluster.lab.folder)
     cluster.lab.own(process)
     return process

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import subprocess
-import sys
 from collections import Counter
 from contextlib import suppress
 from pathlib import Path
@@ -15,10 +14,10 @@ from pykraft.journal.request import Request
 from pykraft.lab.admin import AdminError, AdminShell
 from pykraft.lab.cluster import HOST, Lab, free_port, new_cluster_id
 from pykraft.lab.process import Process
+from tests.command import PYKRAFT
 
 CONTROLLER_ID: Final = 3000
 PASSWORD: Final = "correct horse"
-PYKRAFT: Final = (sys.executable, "-m", "pykraft")
 EXPLAINED: Final[dict[str, str]] = {}
 """By API, what pykraft answers differently on purpose."""
 

@@ -17,6 +17,7 @@ from pykraft.lab.configs import properties_text
 from pykraft.lab.errors import LabError
 from pykraft.lab.facts import read_tree, zookeeper_session
 from pykraft.lab.jvm import jvm_command
+from tests.command import PYKRAFT
 from tests.kafka.host_network import HostNetwork, run_isolated
 from tests.waiting import until
 
@@ -67,7 +68,7 @@ def host_commands(directory, cluster_id):
         commands[host] = java(host, "kafka.Kafka", file(host, "PLAINTEXT", 9092, BROKER | {"broker.id": node_id}))
     for node_id, host in CONTROLLERS.items():
         path = file(host, "CONTROLLER", 9093, {"process.roles": "controller", "node.id": node_id})
-        commands[host] = [sys.executable, "-m", "pykraft", "controller", path, f"--cluster-id={cluster_id}"]
+        commands[host] = [*PYKRAFT, "controller", path, f"--cluster-id={cluster_id}"]
     return commands
 
 

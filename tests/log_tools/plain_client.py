@@ -20,15 +20,12 @@ STEADY_QUORUM = {"controller_quorum_election_timeout_ms": 1000, "controller_quor
 
 def eventually(attempt, what):
     """Return the first true result of an attempt, which may fail to connect until then."""
-    found = []
 
-    def succeeds():
+    def result():
         with suppress(OSError):
-            found[:] = [attempt()]
-        return any(found)
+            return attempt()
 
-    until(succeeds, what, deadline_s=DEADLINE_S, poll_s=0.05)
-    return found[0]
+    return until(result, what, deadline_s=DEADLINE_S, poll_s=0.05)
 
 
 class PlainClient:

@@ -3,7 +3,6 @@
 import os
 import pty
 import subprocess
-import sys
 
 import pytest
 
@@ -13,6 +12,7 @@ from pykraft.protocol.records.abort_transaction_record import AbortTransactionRe
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
+from tests.command import PYKRAFT
 from tests.log_tools.logs import NOON_MS, Log, broker, change, config, objects, topic, topic_id
 from tests.log_tools.samples import DATA, RELEASES, recorded
 
@@ -122,7 +122,7 @@ def test_a_terminal_gets_colour_but_no_escape_of_a_name(no_colour, tmp_path):
     log = Log(tmp_path)
     log.add(*topic("a\x1b[2J\nb", [1]), broker(2, fenced=1))
     ours, theirs = pty.openpty()
-    command = [sys.executable, "-m", "pykraft", "log", "history", str(tmp_path), "--from", "3"]
+    command = [*PYKRAFT, "log", "history", str(tmp_path), "--from", "3"]
     with open(ours, "rb", buffering=0) as terminal, open(theirs, "wb") as output:
         subprocess.run(command, stdout=output, env=os.environ | {"NO_COLOR": no_colour, "TERM": "xterm"}, check=True)
         shown = terminal.readline() + terminal.readline()

@@ -4,11 +4,11 @@ what Kafka's own tools said of it."""
 import json
 import re
 import shutil
-import sys
 
 import pytest
 
 from pykraft.lab.process import EventProcess
+from tests.command import PYKRAFT
 from tests.log_tools.logs import INCIDENT, objects
 
 STORY = json.loads((INCIDENT / "story.json").read_text())
@@ -107,7 +107,7 @@ def test_follow_a_controller_through_a_truncation(tmp_path):
     """The old leader's directory becomes what it would be after that node has followed its successor."""
     [segment] = shutil.copytree(INCIDENT / "leader", tmp_path / "node").rglob("*.log")
     [later] = (INCIDENT / "successor").rglob("*.log")
-    command = [sys.executable, "-m", "pykraft", "log", "follow", str(tmp_path / "node"), "--from", "0", "--json"]
+    command = [*PYKRAFT, "log", "follow", str(tmp_path / "node"), "--from", "0", "--json"]
     process = EventProcess("follow", command, tmp_path).start()
     try:
         last = process.wait_event(lambda change: change.get("config") == "retention.ms", "printed the last change")

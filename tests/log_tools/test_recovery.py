@@ -5,7 +5,6 @@ import shlex
 import shutil
 import stat
 import subprocess
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from itertools import pairwise
@@ -25,6 +24,7 @@ from pykraft.protocol.records.begin_transaction_record import BeginTransactionRe
 from pykraft.raft.voter_set import ReplicaKey, VoterNode, VoterSet
 from pykraft.testing import controller
 from tests.client.live_readers import set_quota, until
+from tests.command import PYKRAFT
 from tests.log_tools.logs import INCIDENT, objects
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
@@ -176,7 +176,7 @@ def test_a_rejected_recovery_writes_nothing(words, message, tmp_path, capsys):
 def test_the_directory_of_a_running_node_is_rejected(tmp_path):
     with (tmp_path / "leader/.lock").open("w") as file:
         fcntl.lockf(file, fcntl.LOCK_EX)
-        command = [sys.executable, "-m", "pykraft", "log", "recover", "leader", "--to", "new"]
+        command = [*PYKRAFT, "log", "recover", "leader", "--to", "new"]
         done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
     assert (done.returncode, "stop all controllers and brokers first" in done.stderr) == (2, True)
 

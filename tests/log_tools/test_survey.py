@@ -6,7 +6,6 @@ import json
 import shutil
 import stat
 import subprocess
-import sys
 import zipfile
 from itertools import accumulate, groupby
 from pathlib import Path
@@ -20,6 +19,7 @@ from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.log_tools.recovery.segment_reader import read_segment
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
+from tests.command import PYKRAFT
 from tests.log_tools.disks import write_replica, write_segment
 from tests.log_tools.logs import Log, topic, topic_id
 from tests.log_tools.recovery_operator import log_command, output_of
@@ -145,7 +145,7 @@ def test_a_refused_survey_writes_nothing(words, message, brokers):
 def test_a_running_node_is_not_surveyed(brokers):
     with Path("b1/.lock").open("w") as file:
         fcntl.lockf(file, fcntl.LOCK_EX)
-        command = [sys.executable, "-m", "pykraft", "log", "survey", "b1", "--to=one"]
+        command = [*PYKRAFT, "log", "survey", "b1", "--to=one"]
         done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
     assert (done.returncode, "a running node" in done.stderr) == (2, True)
 

@@ -1,13 +1,13 @@
 """Controller files laid out as four distributions lay them out, and `pykraft controller FILE` running with each."""
 
 import os
-import sys
 from contextlib import contextmanager
 from typing import NamedTuple
 
 from pykraft.config.properties import properties_text
 from pykraft.lab.process import EventProcess
 from pykraft.security.login_contexts import PLAIN_MODULE
+from tests.command import PYKRAFT
 from tests.security.certificates import KEY_PASSWORD, STORE_PASSWORD, STORES
 
 PROVIDER = "org.apache.kafka.common.config.provider"
@@ -188,7 +188,7 @@ def running(shape, folder):
     """Run a controller with only the file as its argument. Yield its process and its `ready` event."""
     path = folder / "controller.properties"
     path.write_text(shape.text)
-    command = [sys.executable, "-m", "pykraft", "controller", str(path)]
+    command = [*PYKRAFT, "controller", str(path)]
     process = EventProcess("controller", command, folder, env={**os.environ, "STORE_PASSWORD": STORE_PASSWORD}).start()
     try:
         ready = process.wait_event(lambda event: event["event"] == "ready", "the listener")

@@ -2,7 +2,6 @@
 
 import signal
 import subprocess
-import sys
 from contextlib import closing, contextmanager, suppress
 from itertools import count
 
@@ -17,6 +16,7 @@ from pykraft.conformance.endpoint.discovery import discover, new_prefix
 from pykraft.conformance.endpoint.messages import message
 from pykraft.protocol.api import ApiKey as K
 from pykraft.testing import cluster
+from tests.command import PYKRAFT
 from tests.profile import NIGHTLY
 from tests.waiting import until
 from tests.wire.sides import DEADLINE_S, Side
@@ -80,7 +80,7 @@ def application(target):
 def command(target, *arguments):
     words = ["conformance", "endpoint", "--bootstrap-server", target.bootstrap_servers, "--strict", "--timeout", "60"]
     before = signal.signal(signal.SIGINT, signal.default_int_handler)  # A child would inherit that it is ignored.
-    with subprocess.Popen([sys.executable, "-m", "pykraft", *words, *arguments]) as process:
+    with subprocess.Popen([*PYKRAFT, *words, *arguments]) as process:
         signal.signal(signal.SIGINT, before)
         try:
             yield process

@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-import json
-import signal
-import subprocess
 from contextlib import contextmanager
-from http.client import HTTPConnection
 
 from pykraft.broker.broker import SimulatedBroker, running
 from pykraft.common.address import HostPort
-from tests.command import PYKRAFT
+from tests.command import send, started
 
 TIMEOUT_S = 60
 
@@ -18,19 +14,12 @@ TIMEOUT_S = 60
 class Remote:
     """A client of the control interface. `ready` is the first line of stdout."""
 
-    def __init__(self, process):
-        self.process = process
-        self.ready = json.loads(process.stdout.readline())
+    def __init__(self, command):
+        self.process, self.ready = command.process, command.ready
 
     def send(self, method, path, body=None):
         """Return the status and the decoded response."""
-        connection = HTTPConnection(self.ready["control"], timeout=2 * TIMEOUT_S)
-        try:
-            connection.request(method, path, None if body is None else json.dumps(body))
-            response = connection.getresponse()
-            return response.status, json.loads(response.read())
-        finally:
-            connection.close()
+        return send(self.ready, method, path, body)
 
     def get(self, path):
         return self.succeed("GET", path)
@@ -60,10 +49,5 @@ class Remote:
 def remote(directory, *options, exit_code=0):
     """Run the command until the end of the block."""
     words = ["controller", "--listen", "127.0.0.1:0", "--control", "127.0.0.1:0", "--data", str(directory), *options]
-    with subprocess.Popen([*PYKRAFT, *words], stdout=subprocess.PIPE) as process:
-        try:
-            yield Remote(process)
-        finally:
-            process.send_signal(signal.SIGTERM)
-            process.communicate(timeout=TIMEOUT_S)
-    assert process.returncode == exit_code
+    with started(*words, exit_code=exit_code) as command:
+        yield Remote(command)

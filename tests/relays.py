@@ -1,0 +1,78 @@
+"""TCP relays to one port, which give real brokers and ZooKeeper's clients network faults."""
+
+import re
+import select
+import socket
+import threading
+from contextlib import contextmanager, suppress
+from itertools import chain
+from socketserver import BaseRequestHandler, ThreadingTCPServer
+
+from pykraft.lab.ports import HOST
+from pykraft.protocol.errors import ProtocolError
+from pykraft.protocol.frame import decode_request_header
+
+READ_BYTES = 65_536
+
+
+def relay(port, blocked):
+    """Yield an address that leads to `port`, and closes the connections of the brokers whose ids are in `blocked`.
+
+    The first number in the client id of a broker's connection is its id: `2`, `raft-client-2`, `broker-2-fetcher-0`.
+    """
+
+    def serve(client, onward):
+        size = client.recv(4, socket.MSG_WAITALL)
+        frame = client.recv(int.from_bytes(size), socket.MSG_WAITALL)
+        number = re.search(r"\d+", decode_request_header(frame)[0].client_id or "")
+        broker_id = number and int(number[0])
+        for target, data in chain([(onward, size + frame)], _traffic(client, onward)):
+            if broker_id in blocked:
+                return
+            target.sendall(data)
+
+    return _listening(port, serve)
+
+
+def relayed(port, is_cut):
+    """Yield an address that leads to `port`. A connection that is used while `is_cut` is set falls silent for ever."""
+
+    def serve(client, onward):
+        traffic = _traffic(client, onward)
+        while not is_cut.is_set():
+            target, data = next(traffic, (None, None))
+            if target is None:
+                return
+            target.sendall(data)
+        while client.recv(READ_BYTES):
+            pass
+
+    return _listening(port, serve)
+
+
+def _traffic(client, onward):
+    """Yield the bytes that arrive from either side, with the socket that they are for, until one side closes."""
+    other = {client: onward, onward: client}
+    while True:
+        source = select.select(list(other), [], [])[0][0]
+        if not (data := source.recv(READ_BYTES)):
+            return
+        yield other[source], data
+
+
+@contextmanager
+def _listening(port, serve):
+    class Handler(BaseRequestHandler):
+        def handle(self):
+            with suppress(OSError, ProtocolError), socket.create_connection((HOST, port)) as onward:
+                for each in (self.request, onward):
+                    each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                serve(self.request, onward)
+
+    with ThreadingTCPServer((HOST, 0), Handler) as server:
+        server.daemon_threads = True
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            yield f"{HOST}:{server.server_address[1]}"
+        finally:
+            server.shutdown()
