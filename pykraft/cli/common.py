@@ -163,7 +163,8 @@ class Parser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
         """Exit with the usage, `message` and advice. An unknown flag is named whichever error it caused."""
         message = usage_advice.about_unknown_option(self, self.words) or message
-        super().error("\n".join([message, *usage_advice.reference(self, message)]))
+        self.print_usage(sys.stderr)
+        self.exit(CANNOT_RUN, "".join(f"{line}\n" for line in usage_advice.error_lines(self, message)))
 
     def _get_value(self, action: argparse.Action, arg_string: str) -> Any:
         self.values.append((action, arg_string))

@@ -202,10 +202,14 @@ def about_surplus(parser: argparse.ArgumentParser, words: Sequence[str], surplus
     return message
 
 
-def reference(parser: argparse.ArgumentParser, message: str) -> list[str]:
-    """Return the help of the arguments that an error is about, and an example. An error with a remedy needs neither."""
+def error_lines(parser: argparse.ArgumentParser, message: str) -> list[str]:
+    """Return the help of the arguments that an error is about, and last the error with an example.
+
+    An error that says what was meant needs neither help nor an example.
+    """
+    error = f"{parser.prog}: error: {message}"
     if re.search(r"did you mean|choose from|repeat the option", message):
-        return []
+        return [error]
     named = re.match(r"argument (\S+):|the following arguments are required: (.*)", message)
     names = re.split(r", |/", named[1] or named[2]) if named else []
     formatter = parser._get_formatter()
@@ -213,5 +217,4 @@ def reference(parser: argparse.ArgumentParser, message: str) -> list[str]:
     lines = [f"{formatter._format_action_invocation(a)}: {formatter._expand_help(a)}" for a in about if a.help]
     examples = re.findall(r"^(?:example: |  )(.*pykraft .*)", parser.epilog or "", re.MULTILINE)
     fitting = [each for each in examples if set(names).intersection(each.split())]
-    lines += [f"example: {each}" for each in (fitting or examples)[:1]]
-    return [*lines, f"`{parser.prog} --help` describes all arguments."]
+    return [*lines, "; example: ".join([error, *(fitting or examples)[:1]])]

@@ -143,7 +143,7 @@ def test_a_bare_group_lists_its_commands(name: str, capsys) -> None:
     ],
 )
 def test_a_slip_gets_a_suggestion(words: str, message: str, capsys) -> None:
-    assert f"{message}\n" in error_of(words, capsys)
+    assert error_of(words, capsys).splitlines()[-1].partition("; example: ")[0].endswith(message)
 
 
 def test_the_help_groups_the_commands_by_task() -> None:
