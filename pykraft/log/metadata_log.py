@@ -173,6 +173,15 @@ class MetadataLog:
         with self._state_guard:
             return self._epochs.entries()
 
+    def epoch_timestamps_ms(self) -> dict[int, int]:
+        """The timestamp of the first batch of each leader epoch. Blocks. Raises `LogClosedError`."""
+        with self._state_guard:
+            return {
+                epoch: read_header(self._segment_of(offset).read(offset, 1)[1]).max_timestamp_ms
+                for epoch, offset in self._epochs.entries()
+                if self._start_offset <= offset < self._end_offset
+            }
+
     @property
     def snapshots(self) -> list[OffsetAndEpoch]:
         """The finished checkpoints in the directory, oldest first."""

@@ -9,6 +9,7 @@ are entries of the table in `differences`:
   epoch, and a ZooKeeper controller elected after a rollback refuses to elect leaders of partitions whose state has a
   higher epoch than its own.
 * A migration that was rolled back is not claimed again: see `refuse_if_rolled_back`.
+* Once the operator has accepted a loss, a restored log replaces the claim of the lost one, whatever its epoch.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from pykraft.controller.migration_differences import OWN_WAY, Difference, Differ
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.errors import RequestFailedError, ZkCode
-from pykraft.zookeeper.port import Create, DataResult, Delete, Op, OpResult, SetData, failed_index
+from pykraft.zookeeper.port import Check, Create, DataResult, Delete, Op, OpResult, SetData, failed_index
 
 
 class ClaimRefusal(msgspec.Struct, frozen=True):
@@ -50,11 +51,13 @@ def plan_claim(
     state: ZkMigrationLeadershipState,
     now_ms: int,
     differences: Differences = OWN_WAY,
+    accepted_version: int | None = None,
 ) -> ClaimAttempt | AlreadyClaimed | ClaimRefusal:
     """Decide how to claim, given `/controller_epoch`, `/controller` and `/controller_epoch` again, read in this order.
 
     Reading the epoch before and after shows whether it belongs to the content of `/controller`. Raises ZnodeError
-    for content that cannot be read.
+    for content that cannot be read. `accepted_version` is the version of a `/migration` in which the operator has
+    accepted a loss. The claim then replaces a later epoch, there and in `/controller`.
     """
     if epoch_before is None or epoch_after is None:
         return ClaimRefusal(
@@ -71,7 +74,7 @@ def plan_claim(
             if epoch_after.stat.version == version:
                 return AlreadyClaimed(state.with_zk_controller(epoch, version))
             return ClaimRefusal("/controller_epoch changed while it was read: trying again")
-        if kraft_epoch >= state.kraft_controller_epoch:
+        if kraft_epoch >= state.kraft_controller_epoch and accepted_version is None:
             return ClaimRefusal(
                 f"/controller is held by KRaft controller {holder.broker_id} of epoch {kraft_epoch}, and this"
                 f" controller, {state.kraft_controller_id}, is only in epoch {state.kraft_controller_epoch}: two"
@@ -86,7 +89,25 @@ def plan_claim(
         broker_id=state.kraft_controller_id, timestamp_ms=now_ms, kraft_controller_epoch=state.kraft_controller_epoch
     )
     ops.append(Create(paths.CONTROLLER, znodes.encode_controller(claim)))
+    if accepted_version is not None:
+        ops.append(SetData(paths.MIGRATION, state.encode(), accepted_version))
     return ClaimAttempt(ops, new_epoch)
+
+
+def plan_renewal(controller: DataResult, state: ZkMigrationLeadershipState, started_ms: int, now_ms: int) -> list[Op]:
+    """Return the transaction that dates a recognised claim anew, if it is older than this process.
+
+    Such a claim was made from a log that is lost, by the same node in the same epoch. Its timestamp would tell the next
+    leader that the present log is a backup.
+    """
+    holder = znodes.decode_controller(controller.data)
+    if not 0 < holder.timestamp_ms < started_ms:
+        return []
+    renewed = znodes.encode_controller(msgspec.structs.replace(holder, timestamp_ms=now_ms))
+    return [
+        Check(paths.CONTROLLER_EPOCH, state.controller_epoch_zk_version),
+        SetData(paths.CONTROLLER, renewed, controller.stat.version),
+    ]
 
 
 def _claimed_epoch(zk_epoch: int, kraft_epoch: int, holders_kraft_epoch: int, differences: Differences) -> int:

@@ -12,6 +12,7 @@ from typing import TypeAlias
 
 from pykraft.image.delta import MetadataDelta
 from pykraft.migration.operations import ZkOperation
+from pykraft.migration.refused_logs import RefusedLogs
 from pykraft.migration.states import EMPTY, MigrationDriverState, ZkMigrationLeadershipState
 
 
@@ -21,6 +22,22 @@ class ReadMigrationState:
 
     job: int
     initial: ZkMigrationLeadershipState = EMPTY
+
+
+@dataclass(frozen=True, slots=True)
+class StoreRefusal:
+    """Commit a record, which a deposed leader cannot do, and then write the znode of refused logs: RefusalStored."""
+
+    job: int
+    refused_logs: RefusedLogs
+
+
+@dataclass(frozen=True, slots=True)
+class ReviseRefusal:
+    """Write the znode of refused logs after a claim, or delete it if there is no content: RefusalStored."""
+
+    job: int
+    refused_logs: RefusedLogs | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +88,17 @@ class WriteZk:
     operations: Sequence[ZkOperation]
 
 
-Job: TypeAlias = ReadMigrationState | ReadBrokerIds | ReadAssignedBrokers | Claim | CopyMetadata | Reconcile | WriteZk
+Job: TypeAlias = (
+    ReadMigrationState
+    | StoreRefusal
+    | ReviseRefusal
+    | ReadBrokerIds
+    | ReadAssignedBrokers
+    | Claim
+    | CopyMetadata
+    | Reconcile
+    | WriteZk
+)
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum
 from typing import TypeAlias
 
 from pykraft.image.delta import MetadataDelta
+from pykraft.migration.refused_logs import Stored
 from pykraft.migration.states import MigrationDriverState, ZkMigrationLeadershipState
+from pykraft.zookeeper import znodes
 
 
 class ZkFailure(Enum):
@@ -32,11 +34,12 @@ class Poll:
 @dataclass(frozen=True, slots=True)
 class LeaderChanged:
     """The KRaft leader of a new epoch; None when there is none. `log_epochs` has each epoch of this node's log with
-    its first offset."""
+    its first offset, and `epoch_timestamps_ms` the timestamp of that record."""
 
     leader_id: int | None
     epoch: int
     log_epochs: Sequence[tuple[int, int]] = ()
+    epoch_timestamps_ms: Mapping[int, int] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,10 +60,20 @@ class HeldBefore:
 
 @dataclass(frozen=True, slots=True)
 class MigrationStateRead:
-    """`/migration` was read, or created."""
+    """`/migration` was read, or created. `last_claim` is the content of `/controller`."""
 
     job: int
     state: ZkMigrationLeadershipState
+    last_claim: znodes.Controller | None = None
+    refused_logs: Stored = None
+
+
+@dataclass(frozen=True, slots=True)
+class RefusalStored:
+    """The znode of refused logs has this content now."""
+
+    job: int
+    refused_logs: Stored
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,6 +147,7 @@ Event: TypeAlias = (
     | MetadataChanged
     | HeldBefore
     | MigrationStateRead
+    | RefusalStored
     | BrokerIdsRead
     | AssignedBrokersRead
     | Claimed

@@ -13,13 +13,17 @@ from pykraft.controller.log_lines import LogLine
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import MetadataVersion
 from pykraft.image.model import ZkMigrationState
+from pykraft.migration import refused_logs
+from pykraft.migration.refused_logs import EpochStart
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.security.settings import SecurityProtocol
+from pykraft.zookeeper import znodes
 
 _OLDER_LOG_ADVICE: Final = (
     "this data directory is older than ZooKeeper, and continuing would undo the later changes, new topics included."
-    " Start with the newest data directory, or roll back. To continue anyway, set kraft_metadata_epoch to 0 in"
-    " /migration"
+    " Roll back, or start with the newest data directory. Before you start that one, stop all voters that have this log"
+    " and set their data directories aside: they gain epochs, and could overwrite it. To continue anyway, set"
+    " kraft_metadata_epoch to 0 in /migration"
 )
 
 
@@ -234,17 +238,52 @@ def log_lacks_last_claim(
     An interrupted sync leaves changes in ZooKeeper that are newer than the offset in `/migration` (`stored`). But a
     leader stores its epoch there before any change, and only after it has committed a record of that epoch.
     """
-    is_loss_accepted = stored.kraft_metadata_epoch == 0
-    if not log_epochs or not stored.initial_migration_complete or is_loss_accepted:
+    if not log_epochs or not stored.guards_against_older_logs:
         return None
     claimed_epoch = stored.kraft_controller_epoch
     epochs = [epoch for epoch, _ in log_epochs]
     is_before_log_start = claimed_epoch < min(epochs)
     if claimed_epoch < leader_epoch and (claimed_epoch in epochs or is_before_log_start):
         return None
+    return _lacks_last_leader(stored)
+
+
+def log_repeats_claimed_epoch(
+    log: Sequence[EpochStart], stored: ZkMigrationLeadershipState, claim: znodes.Controller | None
+) -> str | None:
+    """A leader begins its epoch before it claims ZooKeeper. A backup that has reached that epoch itself began it later.
+
+    Both timestamps are from the clock of that leader, if the log is the one that was written to ZooKeeper. `claim` is
+    the content of `/controller`. The log's first epoch may have lost its beginning, and so proves nothing.
+    """
+    epoch = stored.kraft_controller_epoch
+    if claim is None or claim.kraft_controller_epoch != epoch or not stored.guards_against_older_logs:
+        return None
+    is_repeated = any(start.epoch == epoch and 0 < claim.timestamp_ms < start.timestamp_ms for start in log[1:])
+    return _lacks_last_leader(stored) if is_repeated else None
+
+
+def log_refused_before(
+    log: Sequence[EpochStart], stored: ZkMigrationLeadershipState, refusal: refused_logs.Stored
+) -> str | None:
+    """A log that a leader has refused stays refused, whatever it has written since."""
+    if refusal is None or not stored.guards_against_older_logs:
+        return None
+    if isinstance(refusal, refused_logs.Unreadable):
+        return (
+            f"a metadata log was refused as older than ZooKeeper, and znode {refused_logs.PATH}, which says which one,"
+            f" cannot be read ({refusal.reason}). Delete that znode only if this is the newest data directory."
+            f" Otherwise {_OLDER_LOG_ADVICE}"
+        )
+    if refused_logs.is_refused(log, refusal, stored):
+        return f"this metadata log was refused before, as znode {refused_logs.PATH} says: {_OLDER_LOG_ADVICE}"
+    return None
+
+
+def _lacks_last_leader(stored: ZkMigrationLeadershipState) -> str:
     return (
-        f"ZooKeeper was last written by controller {stored.kraft_controller_id} in epoch {claimed_epoch}, and the"
-        f" metadata log lacks the records of that leader: {_OLDER_LOG_ADVICE}"
+        f"ZooKeeper was last written by controller {stored.kraft_controller_id} in epoch"
+        f" {stored.kraft_controller_epoch}, and the metadata log lacks the records of that leader: {_OLDER_LOG_ADVICE}"
     )
 
 

@@ -133,6 +133,15 @@ class ZkMigrationLeadershipState(msgspec.Struct, frozen=True, kw_only=True):
     def initial_migration_complete(self) -> bool:
         return self.kraft_metadata_offset > 0
 
+    @property
+    def is_loss_accepted(self) -> bool:
+        """Whether the operator lets an older log overwrite ZooKeeper. No record has epoch 0."""
+        return self.kraft_metadata_epoch == 0
+
+    @property
+    def guards_against_older_logs(self) -> bool:
+        return self.initial_migration_complete and not self.is_loss_accepted
+
     def with_leader(self, node_id: int, epoch: int) -> ZkMigrationLeadershipState:
         """The same migration under another KRaft controller, which has claimed nothing yet."""
         return msgspec.structs.replace(

@@ -242,7 +242,8 @@ class Node:
 
     def _on_leader_change(self, leader_id: int | None, epoch: int) -> None:
         if self.migration is not None:
-            self.migration.runner.leader_changed(leader_id, epoch, self.log.epochs)
+            timestamps_ms = self.log.epoch_timestamps_ms() if leader_id == self.services.config.node_id else {}
+            self.migration.runner.leader_changed(leader_id, epoch, self.log.epochs, timestamps_ms)
 
     def _load(self, delta_from: int | None = None, end_offset: int | None = None) -> MetadataImage:
         image = replay(self.log, delta_from, end_offset=end_offset)

@@ -83,16 +83,14 @@ class SimulatedLog:
             first_offsets.setdefault(self._disk.records[offset].epoch, offset)
         return list(first_offsets.items())
 
+    def epoch_timestamps_ms(self) -> dict[int, int]:
+        """The timestamp of the first batch of each leader epoch."""
+        return {epoch: next(self.iter_batches(offset)).header.max_timestamp_ms for epoch, offset in self.epochs}
+
     def iter_batches(self, position: int = 0, *, progress: object = None, skip_no_ops: bool = False) -> Iterator[Batch]:
         """The whole batches from an offset on."""
         for offset in range(position, self.end_offset):
-            record = self._disk.records[offset]
-            if record.value not in self._batches:
-                control = encode_control_batch(
-                    [(LEADER_CHANGE, b"\0")], base_offset=offset, leader_epoch=record.epoch, timestamp_ms=0
-                )
-                self._batches[record.value] = decode_batch(control)
-            batch = self._batches[record.value]
+            batch = self._batches[self._disk.records[offset].value]
             if batch is not None:
                 yield batch
 
@@ -221,6 +219,17 @@ class Controller(Process):
                 self._around.batches[record.value] = batch if offset + 1 == batch.header.next_offset else None
                 records.append(record)
         return (yield from self._append(records))
+
+    def _append(self, records: Sequence[Record]) -> Waits:
+        """A record without a batch is a control record that this node writes as the leader."""
+        for offset, record in enumerate(records, self.disk.end_offset):
+            if record.value not in self._around.batches:
+                now_ms = self._around.wall_ms()
+                control = encode_control_batch(
+                    [(LEADER_CHANGE, b"\0")], base_offset=offset, leader_epoch=record.epoch, timestamp_ms=now_ms
+                )
+                self._around.batches[record.value] = decode_batch(control)
+        return super()._append(records)
 
     def _say(self, effect: Effect) -> None:
         super()._say(effect)

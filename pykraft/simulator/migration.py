@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from typing import Any, Final
 
@@ -23,13 +23,14 @@ from pykraft.migration.states import MigrationDriverState
 from pykraft.protocol.messages.controller_registration_response import ControllerRegistrationResponseData
 from pykraft.protocol.record_frame import decode_record
 from pykraft.protocol.records.topic_record import TopicRecord
+from pykraft.protocol.uuids import uuid_to_text
 from pykraft.server.quorum.voter_connections import VoterUnreachableError
 from pykraft.simulator.brokers import SILENCE_S_MAX, MigratingBroker, TopicClient
 from pykraft.simulator.change_client import make_changes
 from pykraft.simulator.controllers import Controller
 from pykraft.simulator.invariants import InvariantError
 from pykraft.simulator.process import Process
-from pykraft.simulator.simulation import Faults, Node, Simulation
+from pykraft.simulator.simulation import QUORUM_SIZES, Faults, Node, Simulation
 from pykraft.simulator.zookeeper import Session
 from pykraft.simulator.zookeeper_facts import first_difference
 from pykraft.zookeeper.fake.server import Fault, FaultKind
@@ -52,8 +53,8 @@ ZOOKEEPER_FAULTS: Final = (FaultKind.LOSE_BEFORE_APPLY, FaultKind.LOSE_AFTER_APP
 class MigrationSimulation(Simulation):
     """`run` plays one seed to its end."""
 
-    def __init__(self, seed: int) -> None:
-        super().__init__(seed)
+    def __init__(self, seed: int, sizes: Sequence[int] = QUORUM_SIZES) -> None:
+        super().__init__(seed, sizes)
         self._faults = _drawn(self._random)
         self.batches: dict[int, Batch | None] = {}
         self._zookeeper = small_zookeeper()
@@ -66,8 +67,9 @@ class MigrationSimulation(Simulation):
         self._brokers = [MigratingBroker(each, random.Random(self.new_value())) for each in BROKERS]
         self._client = TopicClient(random.Random(self.new_value()))
         self._topics = set(TOPICS)
+        self._topic_ids: set[str] = set()
         self._read = 0
-        """How many committed records `_topics` is from."""
+        """How many committed records `_topics` and `_topic_ids` are from."""
         self._nursery: trio.Nursery | None = None
 
     def _play_all(self) -> None:
@@ -85,15 +87,19 @@ class MigrationSimulation(Simulation):
                 self._begin()
                 for broker in self._brokers:
                     self._nursery.start_soon(broker.run, self)
-                self._after(FAULTS_MS, self._heal)
-                with trio.move_on_at((FAULTS_MS + CALM_MS) / 1000):
-                    async with trio.open_nursery() as clients:
-                        clients.start_soon(self._client.run, self)
-                        clients.start_soon(make_changes, self, random.Random(self.seed))
+                await self._run_clients()
                 await self._finish()
                 self._nursery.cancel_scope.cancel()
         finally:
             self._due.clear()  # Trio still has something to do.
+
+    async def _run_clients(self) -> None:
+        """Make changes during the faults, and for a while after them."""
+        self._after(FAULTS_MS, self._heal)
+        with trio.move_on_at((FAULTS_MS + CALM_MS) / 1000):
+            async with trio.open_nursery() as clients:
+                clients.start_soon(self._client.run, self)
+                clients.start_soon(make_changes, self, random.Random(self.seed))
 
     def _begin(self) -> None:
         super()._begin()
@@ -235,13 +241,28 @@ class MigrationSimulation(Simulation):
     @property
     def committed_topics(self) -> set[str]:
         """The names of all topics that were ever created."""
+        self._read_committed()
+        return self._topics
+
+    def is_from_lost_log(self, zk_epoch: int) -> bool:
+        """No log is lost here."""
+        return False
+
+    def on_topic_replaced(self, node_id: int, name: str, topic_id: str) -> None:
+        """Only a log that has had a topic may remove it from ZooKeeper."""
+        self._read_committed()
+        if topic_id not in self._topic_ids:
+            raise InvariantError(f"controller {node_id} deletes topic {name} from ZooKeeper, which its log never had")
+
+    def _read_committed(self) -> None:
         for record in self._invariants.committed[self._read :]:
             self._read += 1
             batch = self.batches.get(record.value)
             if batch is not None and not batch.header.is_control:
                 messages = [decode_record(value).message for value in batch.values]
-                self._topics.update(each.name for each in messages if isinstance(each, TopicRecord))
-        return self._topics
+                topics = [each for each in messages if isinstance(each, TopicRecord)]
+                self._topics.update(each.name for each in topics)
+                self._topic_ids.update(uuid_to_text(each.topic_id) for each in topics)
 
     # -- the end -------------------------------------------------------------------------------------------------
 

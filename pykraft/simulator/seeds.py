@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from pykraft.simulator.transactions.simulation import TransactionSimulation
 
 SEEDS_AT_ONCE: Final = 8
-SCENARIOS: Final = ("quorum", "migration", "replication", "transactions")
+SCENARIOS: Final = ("quorum", "migration", "replication", "transactions", "backups")
 
 
 class Outcome(NamedTuple):
@@ -41,6 +41,10 @@ def simulation(scenario: str, seed: int) -> Simulation | ReplicationSimulation |
         from pykraft.simulator.transactions.simulation import TransactionSimulation
 
         return TransactionSimulation(seed)
+    if scenario == "backups":
+        from pykraft.simulator.backups import BackupSimulation
+
+        return BackupSimulation(seed)
     from pykraft.simulator.migration import MigrationSimulation  # it takes much of a server
 
     return MigrationSimulation(seed)

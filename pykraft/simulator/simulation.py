@@ -6,7 +6,7 @@ import heapq
 import itertools
 import random
 from collections import deque
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -30,6 +30,7 @@ NOTES_MAX: Final = 5_000
 STEPS_AT_ONCE_MAX: Final = 1_000
 """More steps in one ms are a loop that never ends."""
 FIRST_NODE: Final = 3000
+QUORUM_SIZES: Final = (1, 2, 3, 3, 3, 5)
 
 
 class Note(NamedTuple):
@@ -101,7 +102,7 @@ class Node:
 class Simulation:
     """`run` plays one seed to its end."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, sizes: Sequence[int] = QUORUM_SIZES) -> None:
         self.seed = seed
         self.now_ms = 0
         self.notes: deque[Note] = deque(maxlen=NOTES_MAX)
@@ -111,7 +112,7 @@ class Simulation:
         new_releases = self._random.choice((0, 0.5, 1))
         self._nodes = {
             FIRST_NODE + at: Node(FIRST_NODE + at, pre_votes=self._random.random() < new_releases)
-            for at in range(self._random.choice((1, 2, 3, 3, 3, 5)))
+            for at in range(self._random.choice(sizes))
         }
         self._invariants = Invariants({node.id: node.disk for node in self._nodes.values()})
         self._due: list[tuple[int, int, Callable[[], None]]] = []

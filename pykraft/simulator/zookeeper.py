@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Awaitable, Callable, Container, Sequence
 from typing import Any, Final, Protocol
 
 import trio
 
+from pykraft.migration import refused_logs
 from pykraft.simulator.invariants import InvariantError
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.fake.server import FakeZooKeeper, FakeZooKeeperPort, On
@@ -34,6 +36,12 @@ class Network(Protocol):
     def committed_topics(self) -> Container[str]:
         """The names of all topics that were ever created."""
 
+    def is_from_lost_log(self, zk_epoch: int) -> bool:
+        """Return whether this claim was made from a log that the operator has since replaced."""
+
+    def on_topic_replaced(self, node_id: int, name: str, topic_id: str) -> None:
+        """A controller has deleted a topic from ZooKeeper, or given it another id. Raises InvariantError."""
+
     async def carry(self, node_id: int, request: Callable[[], Awaitable[Any]], *, is_write: bool) -> Any:
         """Send a request once the node runs, and return the response; it arrives even if the node then crashes."""
 
@@ -57,26 +65,37 @@ class Session(FakeZooKeeperPort):
 
     def _apply(self, ops: Sequence[Op], refused: tuple[str, ...]) -> list[OpResult]:
         before = _Claim(self._server.tree)
+        topic_ids = self._topic_ids(ops)
         results = super()._apply(ops, refused)
         if failed_index(results) is None:
             self._check(ops, before)
+            for name, topic_id in sorted(topic_ids.items() - self._topic_ids(ops).items()):
+                self._network.on_topic_replaced(self._node_id, name, topic_id)
         return results
+
+    def _topic_ids(self, ops: Sequence[Op]) -> dict[str, str]:
+        """Return the id that ZooKeeper has for each topic whose znode the operations name."""
+        nodes = self._server.tree.nodes
+        topics = [op.path for op in ops if op.path.rpartition("/")[0] == paths.BROKER_TOPICS and op.path in nodes]
+        return {path.rpartition("/")[2]: json.loads(nodes[path].data or b"")["topic_id"] for path in topics}
 
     def _check(self, ops: Sequence[Op], before: _Claim) -> None:
         who = f"controller {self._node_id}"
         if any(isinstance(op, Create) and op.path == paths.CONTROLLER for op in ops):
             now = _Claim(self._server.tree)
-            if now.kraft_epoch <= before.kraft_epoch or now.zk_epoch <= before.zk_epoch:
+            is_later = now.kraft_epoch > before.kraft_epoch or self._network.is_from_lost_log(before.zk_epoch)
+            if not is_later or now.zk_epoch <= before.zk_epoch:
                 raise InvariantError(f"{who} claims ZooKeeper with {now}, after {before}")
             return
-        if all(isinstance(op, Check) or _is_preparation(op) for op in ops):
+        if all(isinstance(op, Check) or _is_preparation(op) or op.path == refused_logs.PATH for op in ops):
             return
         if before.node_id != self._node_id:
             raise InvariantError(f"{who} writes {ops[-1].path} to ZooKeeper, which is held by {before}")
         for op in ops:
             if isinstance(op, SetData) and op.path == paths.MIGRATION:
-                offset = znodes.decode_migration(op.data).kraft_metadata_offset
-                if offset > self._network.committed_offset:
+                stored = znodes.decode_migration(op.data)
+                offset, is_loss_accepted = stored.kraft_metadata_offset, stored.kraft_metadata_epoch == 0
+                if offset > self._network.committed_offset and not is_loss_accepted:
                     raise InvariantError(f"{who} writes to ZooKeeper up to offset {offset}, which is not committed")
             topic = op.path.removeprefix(f"{paths.BROKER_TOPICS}/")
             if isinstance(op, Create) and "/" not in topic and topic not in self._network.committed_topics:

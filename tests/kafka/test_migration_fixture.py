@@ -15,7 +15,7 @@ from pykraft.testing import ControllerError, small_zookeeper
 from pykraft.testing.zookeeper_access import copy_tree
 from tests.lab.helpers import require_whole
 from tests.profile import chosen
-from tests.testing.migration import procedures, twins
+from tests.testing.migration import backups, procedures, twins
 
 
 def start_clients(m):
@@ -113,6 +113,11 @@ def test_brokers_are_added_replaced_and_upgraded(tmp_path):
         assert twins.reaches(m, "orders", [1, 2])
         registered = m.controller.read(lambda image: image.brokers[2])
         assert (registered.rack, len(registered.directories), leftover.exists()) == ("moved", 2, False)
+
+
+@pytest.mark.kafka_migration(topics={"orders": 1}, brokers=1)
+def test_a_restored_backup_stays_refused_after_a_restart(kafka_migration, tmp_path):
+    backups.refuse_then_bring_the_newest_directories(kafka_migration, tmp_path)
 
 
 def test_more_znodes_are_loaded_than_fit_into_a_transaction(lab):

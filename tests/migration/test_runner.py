@@ -7,6 +7,7 @@ import trio
 
 from pykraft.controller.errors import ApiError
 from pykraft.controller.migration_differences import Difference, ReproducedError
+from pykraft.migration import refused_logs
 from pykraft.migration.events import LeaderChanged
 from pykraft.migration.operations import UnrepairableError
 from pykraft.protocol.errors import ErrorCode
@@ -20,6 +21,8 @@ from pykraft.server.migration.jobs import read_ahead
 from pykraft.zookeeper import errors, paths
 from pykraft.zookeeper.errors import RequestFailedError, ZkCode
 from pykraft.zookeeper.fake.server import Fault, FaultKind, On
+from pykraft.zookeeper.ops import set_data
+from pykraft.zookeeper.port import ANY_VERSION
 from pykraft.zookeeper.znodes import ZnodeError
 from tests.migration.migrating_controller import NODE_ID, make, migrating_controller
 from tests.migration.small_tree import GROWN, OLD, zookeeper
@@ -243,3 +246,15 @@ async def test_a_new_controller_reports_what_kafkas_sync_would_get_wrong(
         await second.until_written()
     assert emitted(second, "kafka_problem_avoided", "problem") == [problem]
     assert emitted(second, "kafka_problem_avoided", "subject") == [subject]
+
+
+@pytest.mark.parametrize("can_commit", [True, False], ids=["restored", "deposed"])
+async def test_only_a_leader_that_can_still_commit_stores_a_refusal(c, server, can_commit, autojump_clock):
+    """A deposed leader finds a later epoch in /migration too, and has the log of its successor."""
+    epoch = c.runner.driver.leadership.kraft_controller_epoch
+    successor = c.runner.driver.leadership.with_leader(NODE_ID + 1, epoch + 2)
+    await set_data(c.port, paths.MIGRATION, successor.encode(), ANY_VERSION)
+    c.log.commit_s = 0 if can_commit else 3600
+    c.runner.leader_changed(NODE_ID, epoch + 1, [(epoch, 0), (epoch + 1, 1000)], {epoch: 1, epoch + 1: 2})
+    await trio.sleep(60)
+    assert (refused_logs.PATH in server.tree.nodes) == can_commit

@@ -10,7 +10,17 @@ import pytest
 
 from pykraft.controller import activation
 from pykraft.image.delta import MetadataDelta
-from pykraft.migration import claim, driver, merged_changes, operations, propagator, states, zk_planner
+from pykraft.migration import (
+    claim,
+    driver,
+    merged_changes,
+    operations,
+    preconditions,
+    propagator,
+    refused_logs,
+    states,
+    zk_planner,
+)
 from pykraft.migration.claim import AlreadyClaimed, ClaimAttempt, ClaimRefusal
 from pykraft.migration.driver import MigrationDriver
 from pykraft.migration.events import JobFailed, MetadataChanged
@@ -184,3 +194,14 @@ def no_token_is_written(patch: pytest.MonkeyPatch) -> None:
 @mutant(1, violation="not sent everything")
 def no_replica_is_stopped(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(propagator, "_stop", lambda *_: None)
+
+
+@mutant(21, scenario="backups", violation="which its log never had")
+def a_restart_forgets_that_a_backup_was_refused(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(preconditions, "log_refused_before", lambda *arguments: None)
+    patch.setattr(preconditions, "log_repeats_claimed_epoch", lambda *arguments: None)
+
+
+@mutant(2, scenario="backups", violation="still writes in WAIT_FOR_CONTROLLER_QUORUM")
+def a_refusal_binds_the_newest_log_too(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(refused_logs, "is_refused", lambda *arguments: True)

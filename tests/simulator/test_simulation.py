@@ -12,7 +12,7 @@ from tests.simulator import replication_mutants as replication_mutants
 from tests.simulator import transaction_mutants as transaction_mutants
 from tests.simulator.mutants import MUTANTS
 
-CI_SEEDS = {"quorum": 300, "migration": 10, "replication": 300, "transactions": 40}
+CI_SEEDS = {"quorum": 300, "migration": 10, "replication": 300, "transactions": 40, "backups": 10}
 SEARCHED_SEEDS = 300
 PARTS = 100 if NIGHTLY else 10
 CAUGHT_DEFECTS = {"a_half_done_copy_is_left_open": pytest.mark.defect("a transaction is open")}

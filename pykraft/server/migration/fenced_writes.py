@@ -11,14 +11,21 @@ gets the version of `/migration` again. Source: core kafka.zk.KafkaZkClient, kaf
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from itertools import chain
 from typing import Final
 
 from pykraft.client.zk_reader import state_from
 from pykraft.controller.migration_differences import OWN_WAY, Differences
-from pykraft.migration.claim import AlreadyClaimed, ClaimRefusal, claim_result, plan_claim, refuse_if_rolled_back
+from pykraft.migration.claim import (
+    AlreadyClaimed,
+    ClaimRefusal,
+    claim_result,
+    plan_claim,
+    plan_renewal,
+    refuse_if_rolled_back,
+)
 from pykraft.migration.operations import (
     Applied,
     LostClaim,
@@ -38,8 +45,8 @@ from pykraft.server.migration.kafka_imitation import KafkaImitation
 from pykraft.server.migration.stored_secrets import with_stored_secrets
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.errors import RequestFailedError, ZkCode, ZooKeeperError
-from pykraft.zookeeper.ops import ensure_paths, get_children_many, get_data, get_data_many, make_path
-from pykraft.zookeeper.port import UNKNOWN_VERSION, ChildrenResult, Create, DataResult, Op, ZooKeeperPort
+from pykraft.zookeeper.ops import ensure_paths, get_children_many, get_data, get_data_many, make_path, require_applied
+from pykraft.zookeeper.port import UNKNOWN_VERSION, ChildrenResult, Create, DataResult, Op, ReadError, ZooKeeperPort
 from pykraft.zookeeper.znodes import ZnodeError
 
 ATTEMPTS_MAX: Final = 10
@@ -70,16 +77,26 @@ class MigrationZooKeeper:
         self._repair = partial(repair, differences=differences, set_acl=set_acl)
         self._port = port
         self._now_ms = now_ms
+        self._started_ms = now_ms()
         self._differences = differences
         self.imitation = KafkaImitation(differences)
 
     async def read_migration_state(self, initial: ZkMigrationLeadershipState = EMPTY) -> ZkMigrationLeadershipState:
         """The content of `/migration`; it and the top-level paths are created when missing. Raises ZnodeError."""
+        state, _ = await self.read_migration_state_with((), initial)
+        return state
+
+    async def read_migration_state_with(
+        self, others: Sequence[str], initial: ZkMigrationLeadershipState
+    ) -> tuple[ZkMigrationLeadershipState, list[DataResult | ReadError]]:
+        """As `read_migration_state`, and the results of reading the `others` in the same round trip."""
         await ensure_paths(self._port, paths.PERSISTENT_PATHS)
         for _attempt in range(ATTEMPTS_MAX):
-            found = await get_data(self._port, paths.MIGRATION)
-            if found is not None:
-                return state_from(found)
+            found, *results = await get_data_many(self._port, [paths.MIGRATION, *others])
+            if isinstance(found, DataResult):
+                return state_from(found), results
+            if found.code is not ZkCode.NO_NODE:
+                raise RequestFailedError(found.code, "reading", paths.MIGRATION)
             try:
                 await make_path(self._port, paths.MIGRATION, initial.encode())
             except RequestFailedError as error:
@@ -87,10 +104,14 @@ class MigrationZooKeeper:
                     raise
         raise RequestFailedError(ZkCode.NODE_EXISTS, "creating", paths.MIGRATION)
 
-    async def claim(self, state: ZkMigrationLeadershipState) -> ZkMigrationLeadershipState | ClaimRefusal:
+    async def claim(
+        self, state: ZkMigrationLeadershipState, confirm_leadership: Callable[[], Awaitable[None]] | None = None
+    ) -> ZkMigrationLeadershipState | ClaimRefusal:
         """Become ZooKeeper's controller, then store `state` in `/migration` to get its version.
 
         After a lost connection call it again: a claim that was made is recognised. Raises ZooKeeperError, ZnodeError.
+        If a loss is accepted, the claim of a later epoch is replaced, unless `confirm_leadership` raises: then it may
+        be that of this node's successor.
         """
         port = self._port
         epoch_before, controller, epoch_after, migration = [
@@ -100,12 +121,21 @@ class MigrationZooKeeper:
         refusal = refuse_if_rolled_back(epoch_before, controller, migration, state)
         if refusal and not self.imitation.ignores_rollback():
             return refusal
-        plan = plan_claim(epoch_before, controller, epoch_after, state, self._now_ms(), self._differences)
+        accepted_version = None
+        if confirm_leadership and migration and state.is_loss_accepted and state_from(migration).is_loss_accepted:
+            await confirm_leadership()
+            accepted_version = migration.stat.version
+        plan = plan_claim(
+            epoch_before, controller, epoch_after, state, self._now_ms(), self._differences, accepted_version
+        )
         if isinstance(plan, ClaimRefusal):
             return plan
         if isinstance(plan, AlreadyClaimed):
             self.imitation.on_claim_found(state.kraft_controller_epoch)
             claimed = plan.state
+            assert controller is not None
+            if renewal := plan_renewal(controller, claimed, self._started_ms, self._now_ms()):
+                require_applied("claiming", renewal, await port.multi(renewal))
         else:
             self.imitation.on_claim_sent(state.kraft_controller_epoch)
             outcome = claim_result(plan, await port.multi(plan.ops), state)

@@ -7,7 +7,7 @@ image. One job runs at a time. Only the newest leader change and the last timer 
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from random import Random
@@ -24,7 +24,7 @@ from pykraft.gate import Gate
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
-from pykraft.migration import effects, events
+from pykraft.migration import effects, events, refused_logs
 from pykraft.migration.avoided_problems import AvoidedProblems, named_topics, recreated_at_once
 from pykraft.migration.claim import ClaimRefusal
 from pykraft.migration.driver import REJECTIONS, MigrationDriver
@@ -39,6 +39,7 @@ from pykraft.server.migration.broker_channels import BrokerChannels
 from pykraft.server.migration.copy_source import CopySource
 from pykraft.server.migration.fenced_writes import FencedError, MigrationZooKeeper
 from pykraft.server.migration.jobs import copy_metadata, reconcile
+from pykraft.server.migration.refusals import confirm_leadership, last_claim, replace_refusal, stored_refusal
 from pykraft.server.problem_reports import reporting_differences
 from pykraft.server.scheduler import Scheduling
 from pykraft.server.services import MetadataWriter
@@ -160,9 +161,15 @@ class MigrationRunner:
                     self._report_avoided(*each)
                 self._check_outage(image, delta)
 
-    def leader_changed(self, leader_id: int | None, epoch: int, log_epochs: Sequence[tuple[int, int]] = ()) -> None:
-        """Set the leader of the quorum (None: there is none), with the log's epochs and their first offsets."""
-        self._leader = events.LeaderChanged(leader_id, epoch, log_epochs)
+    def leader_changed(
+        self,
+        leader_id: int | None,
+        epoch: int,
+        log_epochs: Sequence[tuple[int, int]] = (),
+        epoch_timestamps_ms: Mapping[int, int] | None = None,
+    ) -> None:
+        """Set the leader of the quorum (None: there is none), with the facts of `events.LeaderChanged`."""
+        self._leader = events.LeaderChanged(leader_id, epoch, log_epochs, epoch_timestamps_ms or {})
         self._leader_set.set()
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -347,13 +354,24 @@ class MigrationRunner:
     async def _job_result(self, job: effects.Job) -> events.Event:
         match job:
             case effects.ReadMigrationState():
-                return events.MigrationStateRead(job.job, await self._zookeeper.read_migration_state(job.initial))
+                others = paths.CONTROLLER, refused_logs.PATH
+                state, (claim, refusal) = await self._zookeeper.read_migration_state_with(others, job.initial)
+                return events.MigrationStateRead(job.job, state, last_claim(claim), stored_refusal(refusal))
+            case effects.StoreRefusal():
+                await confirm_leadership(self._writer)
+                await replace_refusal(self._port, job.refused_logs)
+                return events.RefusalStored(job.job, job.refused_logs)
+            case effects.ReviseRefusal():
+                await replace_refusal(self._port, job.refused_logs)
+                return events.RefusalStored(job.job, job.refused_logs)
             case effects.ReadBrokerIds():
                 return events.BrokerIdsRead(job.job, await broker_addresses(self._port))
             case effects.ReadAssignedBrokers():
                 return await self._assigned_brokers(job)
             case effects.Claim():
-                outcome = await self._zookeeper.claim(job.state)
+                is_guarded = not self._differences.as_kafka(Difference.OLDER_LOG)
+                confirm = partial(confirm_leadership, self._writer) if is_guarded else None
+                outcome = await self._zookeeper.claim(job.state, confirm)
                 if isinstance(outcome, ClaimRefusal):
                     return events.ClaimRefused(job.job, outcome.reason)
                 log.info("Claimed ZK controller leadership: epoch %d", outcome.zk_controller_epoch)

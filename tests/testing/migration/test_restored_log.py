@@ -7,23 +7,18 @@ import pytest
 
 from pykraft.log.batch import encode_batch
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
+from pykraft.migration import refused_logs
 from tests.log_tools.disks import write_replica
 from tests.log_tools.recovery_operator import output_of
+from tests.testing.migration.backups import (
+    accept_the_loss,
+    create_and_store_topic,
+    grow_past_the_stored_offset,
+    refuse_then_bring_the_newest_directories,
+    restore_a_backup,
+    start_and_see_the_refusal,
+)
 from tests.testing.migration.twins import TIMEOUT_S
-from tests.waiting import until
-
-
-def create_and_store_topic(m, name):
-    """Wait for the topic's offset in /migration, which a sync stores later than the topic's znodes."""
-    m.controller.migration.wait("DUAL_WRITE", TIMEOUT_S)
-    offset_before = m.controller.read(lambda image: image.offset)
-    m.controller.create_topic(name)
-    assert m.zk_diff(timeout_s=TIMEOUT_S) == []
-    until(
-        lambda: json.loads(m.zookeeper.get("/migration"))["kraft_metadata_offset"] > offset_before,
-        "the topic's offset is in /migration",
-        deadline_s=TIMEOUT_S,
-    )
 
 
 @pytest.mark.integration
@@ -124,3 +119,50 @@ def test_only_the_newest_log_continues_an_interrupted_sync(kafka_migration, tmp_
         m.zookeeper.set("/migration", json.dumps(written | {"kraft_metadata_epoch": 0}))
     c.migration.wait("DUAL_WRITE", TIMEOUT_S)
     assert ("recent" in m.zookeeper.get_children("/brokers/topics")) != is_restored
+
+
+@pytest.mark.integration
+@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
+def test_a_refusal_outlasts_restarts_and_ends_with_the_newest_directory(kafka_migration, tmp_path):
+    refuse_then_bring_the_newest_directories(kafka_migration, tmp_path)
+
+
+@pytest.mark.integration
+@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
+def test_an_unreadable_refusal_holds_until_the_loss_is_accepted(kafka_migration, tmp_path):
+    m = kafka_migration
+    restore_a_backup(m, tmp_path)
+    start_and_see_the_refusal(m)
+    m.controllers.stop()
+    m.zookeeper.set(refused_logs.PATH, "{")
+    start_and_see_the_refusal(m)
+
+    accept_the_loss(m)
+    assert m.zookeeper.get_children("/brokers/topics") == ["orders"]
+    assert refused_logs.PATH[1:] not in m.zookeeper.get_children("/")
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("elections", [1, 4], ids=["in-the-epoch-of-the-claim", "in-an-earlier-epoch"])
+@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
+def test_an_accepted_backup_replaces_the_lost_claim_and_survives_a_restart(kafka_migration, tmp_path, elections):
+    m = kafka_migration
+    restore_a_backup(m, tmp_path, elections)
+    start_and_see_the_refusal(m)
+    accept_the_loss(m)
+    m.controllers.restart()
+    m.controller.migration.wait("DUAL_WRITE", TIMEOUT_S)
+    assert m.zookeeper.get_children("/brokers/topics") == ["orders"]
+
+
+@pytest.mark.integration
+@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
+def test_a_backup_is_refused_after_a_restart_before_its_first_look_at_zookeeper(kafka_migration, tmp_path):
+    m, c = kafka_migration, kafka_migration.controller
+    restore_a_backup(m, tmp_path)
+    c.migration.hold(before="WAIT_FOR_CONTROLLER_QUORUM")
+    m.controllers.start()
+    grow_past_the_stored_offset(m)
+    m.controllers.stop()
+    c.migration.go()
+    start_and_see_the_refusal(m)

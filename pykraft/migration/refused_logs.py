@@ -1,0 +1,127 @@
+"""The znode that remembers which metadata logs were refused as older than ZooKeeper. Pure.
+
+A restored log writes epochs and offsets of its own, and may come to have those that `/migration` names. So the first
+leader that refuses it stores the first record of its own epoch. That record is committed: every later leader of this
+log has it, and no other log does. Its timestamp tells it from another log's record with the same offset and epoch.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple, TypeAlias
+
+import msgspec
+
+from pykraft.common.documents import DocumentError, decode_json
+from pykraft.common.formats import FormatVersionError, check_format_version
+from pykraft.migration.states import ZkMigrationLeadershipState
+
+PATH: Final = "/pykraft-refused-logs"
+FORMAT_VERSION: Final = 1
+LOGS_MAX: Final = 100
+"""A further refusal replaces the oldest one."""
+
+
+class EpochStart(msgspec.Struct, frozen=True):
+    """The first record that a log has of a leader epoch."""
+
+    epoch: int
+    offset: int
+    timestamp_ms: int
+
+
+def epoch_starts(epochs: Sequence[tuple[int, int]], timestamps_ms: Mapping[int, int]) -> list[EpochStart]:
+    """Combine each epoch and its first offset with the timestamp of that record, where that is known."""
+    return [EpochStart(epoch, offset, timestamps_ms[epoch]) for epoch, offset in epochs if epoch in timestamps_ms]
+
+
+class RefusedLogs(msgspec.Struct, frozen=True):
+    """The content of the znode. `logs` has a record of each refused log.
+
+    `migration` has the four numbers of `/migration` at the refusal. Other numbers end the refusal: the operator, or a
+    controller that does not know this znode, has written them. None means that the leader of a newer log has claimed
+    ZooKeeper since. The refusal then holds whatever that leader writes, because a refused voter may still return.
+    """
+
+    logs: tuple[EpochStart, ...]
+    migration: tuple[int, int, int, int] | None
+    format: int = FORMAT_VERSION
+
+    def encode(self) -> bytes:
+        return msgspec.json.encode(self)
+
+
+class Unreadable(NamedTuple):
+    """The znode exists, and does not tell which logs were refused."""
+
+    reason: str
+
+
+Stored: TypeAlias = RefusedLogs | Unreadable | None
+
+
+class _Versioned(msgspec.Struct):
+    format: object = None
+
+
+def decode(data: bytes | None) -> RefusedLogs | Unreadable:
+    """Return the content of the znode."""
+
+    def decode_known_version(text: bytes) -> RefusedLogs:
+        check_format_version(msgspec.json.decode(text, type=_Versioned).format, FORMAT_VERSION, "it")
+        return msgspec.json.decode(text, type=RefusedLogs)
+
+    try:
+        return decode_json(data or b"", decode_known_version)
+    except (DocumentError, FormatVersionError) as error:
+        return Unreadable(str(error))
+
+
+def is_refused(log: Sequence[EpochStart], stored: RefusedLogs, migration: ZkMigrationLeadershipState) -> bool:
+    """Return whether a stored refusal binds a leader's log, given the present content of `/migration`."""
+    is_unchanged = stored.migration == _numbers(migration)
+    return any(
+        record in log or (is_unchanged and _begins_after(log, record)) for record in _in_force(stored, migration)
+    )
+
+
+def with_refusal(record: EpochStart, stored: Stored, migration: ZkMigrationLeadershipState) -> RefusedLogs:
+    """Return the content of the znode that also refuses the log with this record."""
+    return RefusedLogs((*_in_force(stored, migration), record)[-LOGS_MAX:], _numbers(migration))
+
+
+def after_claim(log: Sequence[EpochStart], stored: Stored, migration: ZkMigrationLeadershipState) -> RefusedLogs | None:
+    """Return the content of the znode once the leader of this log has claimed ZooKeeper, or None to delete it.
+
+    `migration` is the content of `/migration` before the claim.
+    """
+    if not isinstance(stored, RefusedLogs) or is_refused(log, stored, migration):
+        return None
+    records = _in_force(stored, migration)
+    return RefusedLogs(records, None) if records else None
+
+
+def _in_force(stored: Stored, migration: ZkMigrationLeadershipState) -> tuple[EpochStart, ...]:
+    if not isinstance(stored, RefusedLogs) or not migration.guards_against_older_logs:
+        return ()
+    return stored.logs if stored.migration in (None, _numbers(migration)) else ()
+
+
+def _begins_after(log: Sequence[EpochStart], record: EpochStart) -> bool:
+    """Return whether the log may have had the record, and has deleted that part.
+
+    The newest log may begin at a later offset and epoch too, but with a record from before the refusal.
+    """
+    if not log:
+        return False
+    first = log[0]
+    return first.offset > record.offset and first.epoch >= record.epoch and first.timestamp_ms >= record.timestamp_ms
+
+
+def _numbers(state: ZkMigrationLeadershipState) -> tuple[int, int, int, int]:
+    return (
+        state.kraft_controller_id,
+        state.kraft_controller_epoch,
+        state.kraft_metadata_offset,
+        state.kraft_metadata_epoch,
+    )

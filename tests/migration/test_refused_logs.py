@@ -1,0 +1,97 @@
+"""A stored refusal binds the refused log and no other, and only a leader that can still commit stores it."""
+
+import json
+
+import pytest
+from msgspec.structs import replace
+
+from pykraft.image.model import ZkMigrationState
+from pykraft.migration import effects, events, preconditions, refused_logs
+from pykraft.migration.refused_logs import EpochStart, RefusedLogs, Unreadable
+from pykraft.migration.states import EMPTY
+from pykraft.zookeeper.znodes import Controller
+from tests.migration.driver_harness import NODE, DriverHarness
+
+MIGRATION = EMPTY.with_leader(NODE, 5).with_offset(900, 5)
+SHARED = EpochStart(1, 0, 1_000)
+OWN = EpochStart(2, 40, 9_000)
+REFUSAL = refused_logs.with_refusal(OWN, None, MIGRATION)
+REFUSED_LOG = [SHARED, OWN, EpochStart(5, 70, 9_500), EpochStart(6, 2_000, 9_900)]
+NEWEST_LOG = [SHARED, EpochStart(2, 40, 2_000), EpochStart(5, 70, 3_000), EpochStart(6, 2_000, 9_900)]
+
+
+@pytest.mark.parametrize(
+    ("log", "is_refused"),
+    [
+        (REFUSED_LOG, True),
+        (NEWEST_LOG, False),
+        ([EpochStart(5, 800, 9_600), REFUSED_LOG[-1]], True),
+        ([EpochStart(5, 800, 4_000), NEWEST_LOG[-1]], False),
+    ],
+    ids=["refused", "newest", "refused-without-its-beginning", "newest-without-its-beginning"],
+)
+def test_a_refusal_binds_only_the_refused_log(log, is_refused):
+    assert bool(preconditions.log_refused_before(log, MIGRATION, REFUSAL)) == is_refused
+
+
+@pytest.mark.parametrize("stored", [REFUSAL, Unreadable("cut short")])
+@pytest.mark.parametrize("migration", [MIGRATION.with_offset(900, 0), EMPTY], ids=["accepted", "rolled-back"])
+def test_an_acceptance_or_a_rollback_ends_a_refusal(stored, migration):
+    assert preconditions.log_refused_before(REFUSED_LOG, MIGRATION, stored)
+    assert preconditions.log_refused_before(REFUSED_LOG, migration, stored) is None
+    assert refused_logs.after_claim(REFUSED_LOG, stored, migration) is None
+
+
+def test_the_refused_log_cannot_return_after_the_newest_has_led():
+    stored, later = refused_logs.after_claim(NEWEST_LOG, REFUSAL, MIGRATION), MIGRATION.with_offset(2_001, 6)
+    assert refused_logs.is_refused(REFUSED_LOG, stored, later)
+    assert not refused_logs.is_refused([EpochStart(6, 2_000, 9_900)], stored, later)
+
+
+def test_a_refusal_ends_when_a_controller_that_ignores_it_has_written_zookeeper():
+    assert not refused_logs.is_refused(REFUSED_LOG, REFUSAL, MIGRATION.with_leader(NODE, 6))
+
+
+def test_two_backups_are_both_refused():
+    other = EpochStart(2, 40, 12_000)
+    stored = refused_logs.with_refusal(other, REFUSAL, MIGRATION)
+    assert all(refused_logs.is_refused(log, stored, MIGRATION) for log in (REFUSED_LOG, [SHARED, other]))
+
+
+def test_the_znode_keeps_its_format():
+    content = {"format": 1, "migration": [NODE, 5, 900, 5], "logs": [{"epoch": 2, "offset": 40, "timestamp_ms": 9_000}]}
+    assert json.loads(REFUSAL.encode()) == content
+    assert refused_logs.decode(json.dumps(content | {"later": 1}).encode()) == REFUSAL
+    for data in (None, b"{", b"{}", b"\xff", replace(REFUSAL, format=2).encode()):
+        assert isinstance(refused_logs.decode(data), Unreadable)
+
+
+@pytest.mark.parametrize(
+    ("log", "claimed_epoch", "is_repeated"),
+    [(REFUSED_LOG, 5, True), (NEWEST_LOG, 5, False), (REFUSED_LOG, 6, False), (REFUSED_LOG[2:], 5, False)],
+)
+def test_an_epoch_that_began_after_its_claim_is_not_the_claimed_one(log, claimed_epoch, is_repeated):
+    claim = Controller(broker_id=NODE, timestamp_ms=3_000, kraft_controller_epoch=claimed_epoch)
+    assert bool(preconditions.log_repeats_claimed_epoch(log, MIGRATION, claim)) == is_repeated
+
+
+def elected(log, migration):
+    """Return a driver whose node leads the last epoch of a log, and the effects of its first read of ZooKeeper."""
+    harness = DriverHarness()
+    harness.start(zk_migration_state=ZkMigrationState.MIGRATION)
+    epochs, times = [(each.epoch, each.offset) for each in log], {each.epoch: each.timestamp_ms for each in log}
+    (read,) = harness.step(events.LeaderChanged(NODE, log[-1].epoch, epochs, times))
+    return harness, harness.step(events.MigrationStateRead(read.job, migration))
+
+
+def test_a_refusal_is_stored_first_and_is_reported_even_if_that_fails():
+    harness, (*_, store) = elected([SHARED, OWN], MIGRATION)
+    assert store == effects.StoreRefusal(store.job, RefusedLogs((OWN,), (NODE, 5, 900, 5)))
+    harness.step(events.JobFailed(store.job, events.ZkFailure.AUTH, "no permission"))
+    report, _ = harness.wait()
+    assert "set their data directories aside" in report.reason
+
+
+def test_a_mere_lag_is_not_stored():
+    _, (*_, report, _) = elected(NEWEST_LOG, MIGRATION)
+    assert "has not reached that" in report.reason
