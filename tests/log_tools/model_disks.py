@@ -3,7 +3,8 @@
 import re
 import shutil
 import time
-from functools import cache
+from functools import cache, partial
+from pathlib import Path
 
 from pykraft.log.batch import encode_batch
 from pykraft.protocol.uuids import uuid_from_text
@@ -106,10 +107,96 @@ def compact(directory, before, is_superseded):
             kept = [batch for batch in batches if batch[0] == first_dirty - 1 or not is_superseded(batch[0])]
             write_segment(directory, int(file.stem), [batch_of(*batch) for batch in kept])
             file.with_suffix(".index").write_bytes(b"")  # So few bytes get no entry.
+    _checkpoint_cleaning(directory, first_dirty)
+
+
+def _checkpoint_cleaning(directory, first_dirty):
     checkpoint = directory.parent / "cleaner-offset-checkpoint"
     rows = map(str.split, checkpoint.read_text().splitlines()[2:]) if checkpoint.exists() else []
     offsets = {(topic, number): offset for topic, number, offset in rows}
     write_offsets(checkpoint, offsets | {tuple(directory.name.split("-")): first_dirty})
+
+
+def _renames(directory, base, old, new):
+    """Return the steps that rename a segment's files, in Kafka's order."""
+    files = [directory / f"{base:020}.{kind}" for kind in ("log", "index", "timeindex")]
+    return [partial(_rename, Path(f"{file}{old}"), Path(f"{file}{new}")) for file in files]
+
+
+def _rename(file, target):
+    if file.exists():
+        file.rename(target)
+
+
+def _write_cleaned(directory, base, data):
+    (directory / f"{base:020}.log.cleaned").write_bytes(data)
+    (directory / f"{base:020}.index.cleaned").write_bytes(b"")
+
+
+def _take_some(draw, steps, *, may_crash):
+    for step in steps[: draw.randint(0, len(steps))] if may_crash else steps:
+        step()
+
+
+def compact_in_groups(draw, directory, before, is_superseded, *, may_crash):
+    """Merge the segments that end before an offset, step by step as the cleaner does. A crash may stop it anywhere."""
+    first_dirty = int(_segment_with(directory, before).stem)
+    files = [file for file in sorted(directory.glob("*.log")) if int(file.stem) < first_dirty]
+    steps = []
+    while files:
+        size = draw.choice((1, 1, 2))
+        group, files = files[:size], files[size:]
+        batches = [batch for file in group for batch in _intact(file.read_bytes())]
+        kept = b"".join(batch_of(*each) for each in batches if each[0] == first_dirty - 1 or not is_superseded(each[0]))
+        base = int(group[0].stem)
+        steps += [partial(_write_cleaned, directory, base, data) for data in (kept[:30], kept)]
+        steps += _renames(directory, base, ".cleaned", ".swap")
+        steps += [step for file in group for step in _renames(directory, int(file.stem), "", ".deleted")]
+        steps += _renames(directory, base, ".swap", "")
+    _take_some(draw, [*steps, partial(_checkpoint_cleaning, directory, first_dirty)], may_crash=may_crash)
+    if not may_crash:
+        _remove_renamed(directory)
+
+
+def expire_in_steps(draw, directory, before, *, may_crash):
+    """Remove the segments that end before an offset, step by step as retention does. A crash may stop it anywhere."""
+    start = int(_segment_with(directory, before).stem)
+    bases = [int(file.stem) for file in sorted(directory.glob("*.log")) if int(file.stem) < start]
+    steps = [step for base in bases for step in _renames(directory, base, "", ".deleted")]
+    steps += [partial(_trim_epochs, directory, start), partial(_remove_renamed, directory)]
+    _take_some(draw, steps, may_crash=may_crash)
+
+
+def _remove_renamed(directory):
+    for file in directory.glob("*.deleted"):
+        file.unlink()
+
+
+def damage_visibly(draw, directory):
+    """Do what neither Kafka nor a crash does, and leave its trace. Return the kind, or None if none is possible."""
+    *closed, _ = sorted(directory.glob("*.log"))
+    is_clean = (directory.parent / ".kafka_cleanshutdown").exists()
+    unflushed = max(int(file.stem) for file in directory.glob("*.log") if int(file.stem) <= _recovery_point(directory))
+    filled = [file for file in closed if file.stat().st_size and (is_clean or int(file.stem) < unflushed)]
+    if not filled or any(file.suffix in (".swap", ".cleaned", ".deleted") for file in directory.iterdir()):
+        return None
+    file = draw.choice(filled)
+    kind = draw.choice(("cut", "removed", "no epochs"))
+    if kind == "cut":
+        batches = [batch_of(*each) for each in _intact(file.read_bytes())]
+        at = draw.randrange(len(batches))
+        file.write_bytes(b"".join(batches[:at]) + batches[at][: draw.randrange(1, len(batches[at]))])
+    elif kind == "removed":
+        file.unlink()
+    else:
+        _remove_segments_before(file.with_stem(f"{int(file.stem) + 1:020}"))
+        (directory / "leader-epoch-checkpoint").unlink()
+    return kind
+
+
+def _recovery_point(directory):
+    """Kafka raises it to the first segment when it removes earlier ones."""
+    return max(_checkpoint(directory, "recovery-point"), int(min(directory.glob("*.log")).stem))
 
 
 def partial_copy(draw, data, target):
@@ -147,10 +234,20 @@ def key_of(directory):
     return (uuid_from_text(found[1]), int(directory.name[2])) if found else None
 
 
+def _with_swaps_completed(directory):
+    """Return the segments by base offset. A `.swap` file replaces those that it covers, unless a `.cleaned` is left."""
+    segments = {int(file.stem): file for file in directory.glob("*.log")}
+    for swap in [] if any(directory.glob("*.cleaned")) else directory.glob("*.log.swap"):
+        base = int(swap.name[:20])
+        end = max([base, *(offset + 1 for offset, _, _ in _intact(swap.read_bytes()))])
+        segments = {other: file for other, file in segments.items() if not base <= other < end} | {base: swap}
+    return dict(sorted(segments.items()))
+
+
 def load(directory):
     """Return the replica that Kafka makes of a directory. None stands for each missing message."""
     is_clean = (directory.parent / ".kafka_cleanshutdown").exists()
-    segments = {int(file.stem): file for file in sorted(directory.glob("*.log"))}
+    segments = _with_swaps_completed(directory)
     unflushed = max((base for base in segments if base <= _checkpoint(directory, "recovery-point")), default=0)
     messages = []
     for base, file in segments.items():

@@ -9,6 +9,7 @@ then load what is on the disks. Afterwards:
 - If the copies of a partition have not diverged, and one has all acknowledged messages, these are readable.
 - Retention never hides the newest messages, and costs no broker its replica if the survey had the broker's own file.
 - If Kafka alone has removed messages, in any way and under any former settings, the newest ones are readable.
+- That holds too if a crash has interrupted it. But visible damage is not taken for Kafka's work, under any policy.
 
 The operator knows which brokers are lost, and says so only when the command tells them to. A seed fixes the whole run;
 with -s the test prints how often the command refused.
@@ -39,8 +40,11 @@ from tests.log_tools.model_disks import (
     apply_retention,
     batch_of,
     compact,
+    compact_in_groups,
     damage,
+    damage_visibly,
     delete_records,
+    expire_in_steps,
     hides_who_removed_its_beginning,
     key_of,
     load,
@@ -541,6 +545,84 @@ class RemovalStory(RetentionStory):
         return (Story.to_be_readable(self, key, image) - self.removed) | (self.newest[key] & held)
 
 
+class DamageStory(RemovalStory):
+    """Kafka cleans under a policy that may have changed since, and a crash may interrupt it.
+
+    In half of the partitions, one replica then gets damage that Kafka never causes.
+    """
+
+    LATEST_CONFIGS = (
+        RemovalStory.KEEPS_ALL,
+        (("retention.ms", "-1"), ("cleanup.policy", "compact")),
+        (("retention.ms", "-1"), ("cleanup.policy", "compact,delete")),
+        (("cleanup.policy", "compact,delete"), ("retention.ms", "86400000")),
+        (),
+    )
+    TIERED_TOPIC = "none"
+
+    def __init__(self, seed, path):
+        super().__init__(seed, path)
+        self.c.is_last_week = False
+        self.victims = {}  # The damaged directory, by partition.
+        self.situations = Counter()
+
+    def act(self, key, node):
+        super().act(key, node)
+        self.c.replicate()
+
+    def save_replica(self, data, key, replica, may_tear, suffix=""):
+        """Brokers flush each segment that they close, so a crash mostly finds only the last one unflushed."""
+        flushed = super().save_replica(data, key, replica, may_tear=False)
+        last = max((data / f"{replica.topic}-{key[1]}").glob("*.log"))
+        if may_tear and self.draw.random() < 0.5:
+            last.write_bytes(last.read_bytes() + batch_of(len(replica.messages), 0, 0)[:40])
+        return self.draw.choice((flushed, int(last.stem), int(last.stem)))
+
+    def clean_as_kafka(self, directory, key, policy):
+        draw, replica = self.draw, load(directory)
+        committed = {None, *self.c.acknowledged[key]} - self.newest[key]
+        limit = len([*takewhile(committed.__contains__, replica.messages)])
+        may_crash = not (directory.parent / ".kafka_cleanshutdown").exists()
+        if "delete" in policy and draw.random() < 0.4:
+            expire_in_steps(draw, directory, draw.randint(0, limit), may_crash=may_crash and "compact" not in policy)
+        expired = replica.readable - load(directory).readable
+        if "compact" in policy and draw.random() < 0.8:
+            crashes = may_crash and draw.random() < 0.7
+            compact_in_groups(draw, directory, limit, lambda offset: offset % 3 != 1, may_crash=crashes)
+        self.removed |= (removed := replica.readable - load(directory).readable)
+        self.superseded |= removed - expired
+        self.situations.update({file.suffix for file in directory.iterdir()} & {".cleaned", ".swap", ".deleted"})
+
+    def damage_the_disks(self):
+        draw = self.draw
+        policies = {topic: draw.choice(("delete", "compact", "compact", "compact,delete")) for topic in self.configs}
+        for (node, name), key in self.keys.items():
+            self.clean_as_kafka(self.path / str(node) / name, key, policies[name[0]])
+        for key, state in self.c.partitions().items():
+            directories = self.directories(key, self.named & {state.leader}) or self.directories(key, self.named)
+            if directories and draw.random() < 0.5 and (kind := damage_visibly(draw, directories[0])):
+                self.victims[key] = directories[0]
+                self.damaged.add(key)
+                self.situations[kind] += 1
+
+    def to_be_readable(self, key, image):
+        if key not in self.victims:
+            return super().to_be_readable(key, image)
+        directories = self.directories(key, self.named)
+        copies = {directory: load(directory).readable for directory in directories}
+        if image.partition(*key) is None or not set().union(*copies.values()) <= self.c.history[key]:
+            return set()
+        wanted = self.c.acknowledged[key] - self.removed
+        has_whole_copy = any(wanted <= copy for directory, copy in copies.items() if directory != self.victims[key])
+        self.situations["a whole copy beside a damaged one"] += (
+            has_whole_copy and not wanted <= copies[self.victims[key]]
+        )
+        return wanted if has_whole_copy else set()
+
+    def check(self):
+        return super().check() + self.situations
+
+
 def run(seed, path, kind=Story, **options):
     story = kind(seed, path)
     story.live()
@@ -583,6 +665,14 @@ def test_the_newest_messages_are_readable_with_any_retention_and_properties_file
 def test_the_newest_messages_are_readable_whatever_kafka_itself_has_removed(tmp_path):
     counts = run_all(seeds(50, nightly=500), tmp_path, partial(run, kind=RemovalStory))
     assert counts["readable"] > 500
+
+
+@pytest.mark.integration
+@pytest.mark.timeout(1800)
+def test_damage_costs_a_replica_its_lead_and_the_remains_of_a_crash_do_not(tmp_path):
+    counts = run_all(seeds(15, nightly=500), tmp_path, partial(run, kind=DamageStory))
+    situations = "cut", "removed", "no epochs", ".cleaned", ".swap", ".deleted", "a whole copy beside a damaged one"
+    assert all(counts[each] for each in situations)
 
 
 def spoil(draw, placement):

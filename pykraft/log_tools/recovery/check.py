@@ -62,7 +62,7 @@ class _Partition:
         # Nothing changes between two of these offsets, so the first message stands for all up to the next.
         edges: set[int] = set()
         for copy in copies:
-            edges |= {copy.log_start_offset, copy.cleaner_offset}
+            edges |= {copy.log_start_offset, copy.cleaner_offset, *(start for _, start in copy.checkpointed_epochs)}
             for segment in copy.segments:
                 edges.update([segment.base_offset], *((run.first, run.end) for run in segment.runs))
         self._edges = sorted(edges)
@@ -105,7 +105,7 @@ class _Partition:
                     continue
                 if offset >= follower.end_offset:
                     is_safe = not may_lead
-                elif _epoch_at(follower, offset) is not None:
+                elif _epoch_at(follower, offset) is not None or _had_later_epoch(follower, offset, epoch):
                     is_safe = can_truncate
                 else:  # Between cleaned segments, a lost file looks like the cleaner's work.
                     was_cleaned = follower.start_offset <= offset < follower.cleaner_offset and not follower.is_damaged
@@ -140,7 +140,8 @@ class _Partition:
         is_up_to_date = replica.leader_epoch >= holder.last_epoch  # Else its offsets may be of another history.
         if offset >= replica.start_offset:
             around = replica.loaded[bisect_right(replica.loaded, offset, key=lambda own: own.base_offset) - 1]
-            return not (is_up_to_date and retention.is_compacted and offset < around.end_offset)
+            is_compacted_away = is_up_to_date and retention.is_compacted and offset < around.end_offset
+            return not is_compacted_away or _had_later_epoch(replica, offset, epoch)
 
         def is_expired(timestamp_ms: int | None) -> bool:
             limit_ms = retention.expired_before_ms
@@ -158,6 +159,13 @@ class _Partition:
         if retention.covers_unknown_ages and (segment.max_timestamp_ms is None or reaches_into_replica):
             is_too_old |= is_expired(segment.first_timestamp_ms or 0)
         return not (is_too_old or (is_up_to_date and (is_deleted or is_full)))
+
+
+def _had_later_epoch(replica: Replica, offset: int, epoch: int) -> bool:
+    """Return whether a gap inside a replica's segment was left by a message of a later epoch."""
+    is_inside = any(own.base_offset <= offset < own.end_offset for own in replica.loaded)
+    began_earlier = any(later > epoch and start <= offset for later, start in replica.checkpointed_epochs)
+    return is_inside and began_earlier and replica.has_true_epochs
 
 
 def _epoch_at(replica: Replica, offset: int) -> int | None:

@@ -36,6 +36,7 @@ from pykraft.protocol.uuids import Uuid, uuid_from_text
 _OFFSET_LINE: Final = re.compile(r"(\S+)\s+([0-9]{1,10})\s+(-?[0-9]{1,19})")
 _SEGMENT_NAME: Final = re.compile(r"[0-9]{20}\.log(\.swap)?")
 _DELETED_SEGMENT_NAME: Final = re.compile(r"[0-9]{20}\.log\.deleted")
+_BASE_OFFSET: Final = re.compile(r"[0-9]{20}")
 _RECOVERY_POINTS: Final = "recovery-point-offset-checkpoint"
 
 
@@ -128,7 +129,10 @@ def _read_disk(data: Path, meta: MetaProperties, node_id: int, meter: _Meter) ->
     high_watermarks = _offsets(data / "replication-offset-checkpoint")
     replicas = []
     for directory, key in _partition_directories(data):
-        segments, is_damaged = _read_segments(directory, None if is_clean else recovery_points.get(key, 0), meter)
+        names = set(os.listdir(directory))
+        recovery_point = None if is_clean else recovery_points.get(key, 0)
+        segments = _read_segments(directory, names, recovery_point, meter)
+        orphans = sorted(_base_offsets(names, ".index") - _base_offsets(names, ".log"))
         replica = Replica(
             broker=node_id,
             log_dir=shown,
@@ -142,7 +146,10 @@ def _read_disk(data: Path, meta: MetaProperties, node_id: int, meter: _Meter) ->
             log_start_offset=log_start_offsets.get(key, 0),
             cleaner_offset=cleaner_offsets.get(key, 0),
             high_watermark=high_watermarks.get(key),
-            is_damaged=is_damaged,
+            is_damaged=bool(orphans) or any(segment.is_torn or segment.has_wrong_index for segment in segments),
+            removed_segments=_removed_segments(orphans, names, segments),
+            lacks_epoch_file=EPOCHS not in names and _has_epochs(segments),
+            cleaning_before=_cleaning_before(names),
         )
         replicas.append(replace(replica, renamed_before=_renamed_before(directory, replica)))
     return Disk(
@@ -161,18 +168,16 @@ def _read_disk(data: Path, meta: MetaProperties, node_id: int, meter: _Meter) ->
     )
 
 
-def _read_segments(directory: Path, recovery_point: int | None, meter: _Meter) -> tuple[list[Segment], bool]:
-    """Return the segments of a replica, and whether it is damaged. `recovery_point` is None after a clean shutdown.
+def _read_segments(directory: Path, names: set[str], recovery_point: int | None, meter: _Meter) -> list[Segment]:
+    """Return the segments among the files of a replica. `recovery_point` is None after a clean shutdown.
 
     Kafka first validates each segment that has no index, and cuts only that segment at an invalid batch. After a crash
     it then validates from the segment of the recovery point on, and there an invalid batch ends the whole log.
     """
-    names = set(os.listdir(directory))
     base_offsets = {name: int(name[:20]) for name in sorted(names) if _SEGMENT_NAME.fullmatch(name)}
     first_unflushed = None
     if recovery_point is not None:
         first_unflushed = max((base for base in base_offsets.values() if base <= recovery_point), default=0)
-    is_damaged = any(name.endswith(".index") and f"{name[:20]}.log" not in names for name in names if name[0] != ".")
     has_ended = False
     segments = []
     for name, base_offset in base_offsets.items():
@@ -181,10 +186,42 @@ def _read_segments(directory: Path, recovery_point: int | None, meter: _Meter) -
         is_flushed = first_unflushed is None or base_offset < first_unflushed
         segment, is_torn = read_segment(directory / name, meter.on_position, is_trusted=is_flushed and has_index)
         meter.on_segment(segment)
-        segments.append(replace(segment, is_loaded=not has_ended and not is_swap))
+        is_cut = is_torn and is_flushed and not is_swap
+        segments.append(replace(segment, is_loaded=not has_ended and not is_swap, is_torn=is_torn, is_cut=is_cut))
         has_ended |= is_torn and has_index and not is_flushed
-        is_damaged |= is_torn or segment.has_wrong_index
-    return segments, is_damaged
+    return segments
+
+
+def _base_offsets(names: set[str], suffix: str) -> set[int]:
+    return {int(name[:20]) for name in names if name[20:] == suffix and _BASE_OFFSET.match(name)}
+
+
+def _removed_segments(orphans: list[int], names: set[str], segments: list[Segment]) -> tuple[int, ...]:
+    """Return those base offsets of indexes without a segment that no crash explains.
+
+    Kafka renames a segment before its index, and at its start deletes the files that a `.swap` segment replaces in any
+    order. Source: LogSegment.changeFileSuffixes, LogLoader.load.
+    """
+    renamed = _base_offsets(names, ".log.deleted") | _base_offsets(names, ".log.swap")
+    swapped = [range(each.base_offset, each.end_offset) for each in segments if each.is_swap]
+    return tuple(base for base in orphans if base not in renamed and not any(base in each for each in swapped))
+
+
+def _has_epochs(segments: list[Segment]) -> bool:
+    """Return whether the last batch has a leader epoch. With older messages, Kafka deletes the file of epochs."""
+    return next((segment.runs[-1].epoch >= 0 for segment in reversed(segments) if segment.runs), False)
+
+
+def _cleaning_before(names: set[str]) -> int:
+    """Return the offset before which the cleaner has replaced segments, as far as the names of files show that.
+
+    It works through groups of segments in order. It writes a `.cleaned` file, renames that to `.swap`, renames the
+    group to `.deleted`, and gives the new file the name of the first. Source: LocalLog.replaceSegments.
+    """
+    live = _base_offsets(names, ".log")
+    replaced = _base_offsets(names, ".log.swap") | (live & _base_offsets(names, ".log.deleted"))
+    ends = [min((base for base in live if base > last), default=0) for last in sorted(replaced)[-1:]]
+    return max([0, *ends, *_base_offsets(names, ".log.cleaned")])
 
 
 def _renamed_before(directory: Path, replica: Replica) -> int:
@@ -195,9 +232,8 @@ def _renamed_before(directory: Path, replica: Replica) -> int:
     """
     if replica.trimmed_before == replica.start_offset:
         return 0
-    first_kept = replica.segments[0].base_offset if replica.segments else 0
     names = [name for name in os.listdir(directory) if _DELETED_SEGMENT_NAME.fullmatch(name)]
-    last = max((name for name in names if int(name[:20]) < first_kept), default=None)
+    last = max((name for name in names if int(name[:20]) < replica.first_base_offset), default=None)
     if last is None:
         return 0
     segment, _ = read_segment(directory / last, lambda _: None, is_trusted=False)

@@ -104,7 +104,11 @@ def _compare(
     may_be_compacted = retention.is_compacted and not is_outdated
     next_segment = bisect_right(other.loaded, offset, key=lambda own: own.base_offset)
     if following is not None and offset < other.loaded[next_segment - 1].end_offset:
-        return following.first, None if may_be_compacted else Lack.HOLE
+        later_epochs = [start for epoch, start in other.checkpointed_epochs if epoch > run.epoch]
+        epoch_end = min([following.first, *(later_epochs if other.has_true_epochs else ())])
+        if offset >= epoch_end:  # The message that the cleaner has removed here was one of another epoch.
+            return following.first, Lack.DIVERGED
+        return epoch_end, None if may_be_compacted else Lack.HOLE
     end = other.loaded[next_segment].base_offset
     if may_be_compacted and retention.has_benefit_of_doubt and not other.is_damaged:
         return end, Lack.PERHAPS_COMPACTED  # The cleaner writes its checkpoint only after the last segment.

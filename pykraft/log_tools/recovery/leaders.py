@@ -8,6 +8,7 @@ the chosen copy lacks is saved.
 3. The tip may lack its beginning or a part of its middle. If Kafka itself may have removed that, it does not count: the
    tip's newest messages may be acknowledged, whatever a checkpointed high watermark says. Today's settings can explain
    a removal, and so can the checkpoints, which also tell of DeleteRecords and of settings that have changed since.
+   But a gap counts where the disk shows damage that neither Kafka nor a crash causes.
 4. Otherwise a copy that has these parts leads, unless it ends before messages that are known to be acknowledged.
 5. Among copies with equal ends, the most complete one leads, whatever the checkpoints explain.
 """
@@ -16,31 +17,47 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
+from msgspec.structs import replace
+
 from pykraft.image.model import LeaderRecoveryState, PartitionRegistration
 from pykraft.log_tools.recovery.differences import Lack, joined, served_differences
 from pykraft.log_tools.recovery.retention import Retention, Retentions
-from pykraft.log_tools.recovery.survey import Replica
+from pykraft.log_tools.recovery.survey import Replica, Segment
 
 
 def choose_leader(
     state: PartitionRegistration, copies: Sequence[Replica], retentions: Mapping[Replica, Retentions]
 ) -> Replica:
     """Return the copy that is to lead. Among equal ones, that is one which the log already allows to lead."""
+    originals = {copy.with_swaps_completed: copy for copy in copies}
+    return originals[_choose(state, [*originals], {each: retentions[copy] for each, copy in originals.items()})]
+
+
+def _choose(
+    state: PartitionRegistration, copies: Sequence[Replica], retentions: Mapping[Replica, Retentions]
+) -> Replica:
     # The winner of an unclean election may never have led. If it has, its own epochs show that.
     brokers = () if state.leader_recovery_state == LeaderRecoveryState.RECOVERING else (*state.isr, *state.elr)
     in_sync = {copy for copy in copies if copy.broker in brokers and not copy.is_stray}
     tip = _tip(state, copies, in_sync)
     shared = {copy: min(_shared_end(copy, tip), tip.end_offset) for copy in copies} | {tip: tip.end_offset}
 
-    def lacked(copy: Replica, retention: Retention) -> list[tuple[int, int]]:
+    def lacked(copy: Replica, retention: Retention, *, as_if_undamaged: bool = False) -> list[tuple[int, int]]:
         """Return the offsets of the tip's history that only other copies have."""
+        compared = replace(copy, is_damaged=False) if as_if_undamaged else copy
         return joined(
             (run.first, min(run.end, shared[holder]))
             for holder in copies
             if holder is not copy
-            for _, run, lack in served_differences(holder, copy, retention)
+            for _, run, lack in served_differences(holder, compared, retention)
             if lack is not Lack.PERHAPS_COMPACTED
         )
+
+    def lacked_by_damage(copy: Replica) -> list[tuple[int, int]]:
+        """Return the lacked offsets at the places of damage, except those that Kafka would now remove as expired."""
+        if not (places := _damaged_places(copy, is_tiered=retentions[copy].possible.is_tiered)):
+            return []
+        return _within(lacked(copy, retentions[copy].likely._replace(is_compacted=False)), places)
 
     def lacked_by_accident(copy: Replica) -> list[tuple[int, int]]:
         """Return those of the `lacked` offsets that neither a setting nor a checkpoint explains."""
@@ -49,9 +66,15 @@ def choose_leader(
             retention = retention._replace(is_compacted=True, has_benefit_of_doubt=False)
         # Tiered storage removes local segments without a trace in the leader-epoch-checkpoint.
         trimmed_before = copy.start_offset if retention.is_tiered else copy.trimmed_before
-        cleaned_before = max(other.cleaner_offset for other in copies)  # A follower fetches its leader's gaps.
-        untrimmed = _outside(lacked(copy, retention), 0, trimmed_before)
-        return joined(_outside(untrimmed, copy.start_offset, max(copy.start_offset, cleaned_before)))
+        # A follower fetches its leader's gaps.
+        cleaned_before = max(max(other.cleaner_offset, other.cleaning_before) for other in copies)
+        holes = lacked(copy, retention)
+        if copy.locates_damage:
+            suspect = _gaps_after(copy, (each for each in copy.loaded if each.is_torn or each.has_wrong_index))
+            holes = [*lacked(copy, retention, as_if_undamaged=True), *_within(holes, suspect)]
+        untrimmed = _outside(holes, 0, trimmed_before)
+        uncleaned = _outside(untrimmed, copy.start_offset, max(copy.start_offset, cleaned_before))
+        return joined([*uncleaned, *by_damage[copy]])
 
     def rank(copy: Replica, holes: Mapping[Replica, list[tuple[int, int]]]) -> tuple[int, ...]:
         needed_end = max([shared[copy], *(end for _, end in holes[tip])])
@@ -72,7 +95,11 @@ def choose_leader(
     candidates = [copy for copy in copies if shared[copy] >= acknowledged_end]
     if tip.high_watermark is None or tip.is_stray:  # Then only the ISR suggests that a shorter copy has enough.
         candidates = [copy for copy in candidates if shared[copy] == tip.end_offset or copy in in_sync]
+    by_damage = {copy: lacked_by_damage(copy) for copy in copies}
     by_settings = {copy: lacked(copy, retentions[copy].possible) for copy in copies}
+    if any(by_damage.values()):  # Gaps that Kafka may have made then only break a tie.
+        by_accident = {copy: lacked_by_accident(copy) for copy in copies}
+        return max(candidates, key=lambda copy: (rank(copy, by_accident)[:2], rank(copy, by_settings)))
     leader = max(candidates, key=lambda copy: rank(copy, by_settings))
     if newer := [copy for copy in candidates if shared[copy] > shared[leader]]:
         by_checkpoints = {copy: lacked_by_accident(copy) for copy in copies}
@@ -80,6 +107,25 @@ def choose_leader(
         equally_new = [copy for copy in candidates if shared[copy] == shared[best]]
         leader = max(equally_new, key=lambda copy: rank(copy, by_settings))
     return leader
+
+
+def _damaged_places(copy: Replica, *, is_tiered: bool) -> list[tuple[int, int]]:
+    """Return the gaps at which a copy shows damage that neither Kafka nor a crash causes."""
+    places = _gaps_after(copy, (segment for segment in copy.loaded if segment.is_cut))
+    moved_start = min((start for _, start in copy.checkpointed_epochs), default=0)
+    places += [copy.gap_after(base, max(base, moved_start)) for base in copy.removed_segments or ()]
+    if copy.lacks_epoch_file and not is_tiered:
+        places.append((copy.renamed_before, copy.first_base_offset))
+    return joined(places)
+
+
+def _gaps_after(copy: Replica, segments: Iterable[Segment]) -> list[tuple[int, int]]:
+    return [copy.gap_after(segment.base_offset, segment.end_offset) for segment in segments]
+
+
+def _within(ranges: Sequence[tuple[int, int]], places: Sequence[tuple[int, int]]) -> list[tuple[int, int]]:
+    """Return the parts of the ranges that lie in one of the places."""
+    return joined((max(first, low), min(end, high)) for first, end in ranges for low, high in places)
 
 
 def _outside(ranges: Iterable[tuple[int, int]], first: int, end: int) -> Iterator[tuple[int, int]]:

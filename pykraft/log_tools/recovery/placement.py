@@ -39,7 +39,11 @@ def place(
     for copy in sorted(copies, key=lambda copy: (-min(copy.end_offset, leader.end_offset), not copy.is_current)):
         if copy.broker in kept or copy.broker not in assigned:
             continue
-        lacks = {difference.lack for difference in served_differences(leader, copy, retentions[copy].likely)}
+        lacks = {
+            difference.lack
+            for holder in {leader, leader.with_swaps_completed}
+            for difference in served_differences(holder, copy, retentions[copy].likely)
+        }
         must_truncate = Lack.DIVERGED in lacks or copy.end_offset > leader.end_offset
         can_truncate = copy.has_true_epochs and leader.has_true_epochs
         if Lack.HOLE in lacks or (must_truncate and not can_truncate):

@@ -54,10 +54,19 @@ class Segment(msgspec.Struct, frozen=True, omit_defaults=True):
     """The segment is damaged, and Kafka would trust it. `runs` has what Kafka loads once the index is gone."""
     is_loaded: bool = True
     """False if Kafka may remove the file at its start, as it does with the segments that follow a torn one."""
+    is_torn: bool = False
+    """The file goes on after its valid batches, if only with zeros."""
+    is_cut: bool = False
+    """It is torn although Kafka had flushed it, so no crash has done that."""
 
     @property
     def end_offset(self) -> int:
         return self.runs[-1].end if self.runs else self.base_offset
+
+    @property
+    def is_swap(self) -> bool:
+        """Whether the cleaner has written this segment, and was interrupted before it had replaced the old ones."""
+        return self.name.endswith(".swap")
 
 
 class Replica(msgspec.Struct, frozen=True, eq=False, dict=True):
@@ -80,9 +89,16 @@ class Replica(msgspec.Struct, frozen=True, eq=False, dict=True):
     cleaner_offset: int
     high_watermark: int | None
     is_damaged: bool
-    """A segment is torn, or an index shows that a segment was cut or removed."""
+    """A segment is torn, or has an index that does not fit it or that is left without it. A crash can do that too."""
     renamed_before: int = 0
     """The end of the `.deleted` segments at the log's start, if the leader-epoch-checkpoint does not show it yet."""
+    removed_segments: tuple[int, ...] | None = None
+    """The base offset of each index whose segment Kafka has not renamed. None in a survey of 0.7.0 or earlier, which
+    also lacks the following fields, `is_torn` and `is_cut`."""
+    lacks_epoch_file: bool = False
+    """The batches have leader epochs, and there is no leader-epoch-checkpoint. Kafka never removes that file."""
+    cleaning_before: int = 0
+    """The offset that the cleaner's temporary files show it to have reached. It writes its checkpoint only later."""
 
     @property
     def directory(self) -> str:
@@ -159,7 +175,40 @@ class Replica(msgspec.Struct, frozen=True, eq=False, dict=True):
         Kafka trims the leader-epoch-checkpoint whenever it raises the log start offset, after DeleteRecords also to the
         middle of a segment. Source: UnifiedLog.maybeIncrementLogStartOffset.
         """
-        return min([self.start_offset, *(max(start, self.renamed_before) for _, start in self.checkpointed_epochs)])
+        starts = [0] if self.lacks_epoch_file else [start for _, start in self.checkpointed_epochs]
+        return min([self.start_offset, *(max(start, self.renamed_before) for start in starts)])
+
+    @cached_property
+    def with_swaps_completed(self) -> Replica:
+        """The replica after Kafka has renamed each `.swap` segment whose predecessor is gone. Source: LogLoader.load.
+
+        Nothing that is saved may rely on this, but it shows what a crash of the cleaner has not taken away.
+        """
+        live = {segment.base_offset for segment in self.segments if not segment.is_swap}
+        swaps = [segment for segment in self.segments if segment.is_swap and segment.base_offset not in live]
+        if not swaps or not self.locates_damage:
+            return self
+        kept = [
+            msgspec.structs.replace(segment, is_loaded=True) if segment in swaps else segment
+            for segment in self.segments
+            if not any(swap.base_offset < segment.base_offset < swap.end_offset for swap in swaps)
+        ]
+        return msgspec.structs.replace(self, segments=tuple(kept))
+
+    @property
+    def locates_damage(self) -> bool:
+        """Whether the survey tells where the damage is, and tells it from what a crash leaves."""
+        return self.removed_segments is not None
+
+    @property
+    def first_base_offset(self) -> int:
+        """That of the first segment, which may be a `.swap` file of the cleaner."""
+        return self.segments[0].base_offset if self.segments else 0
+
+    def gap_after(self, base_offset: int, first: int) -> tuple[int, int]:
+        """Return the offsets from `first` to the segment that follows a base offset. The last segment has no gap."""
+        at = bisect_right(self.segments, base_offset, key=lambda segment: segment.base_offset)
+        return first, self.segments[at].base_offset if at < len(self.segments) else first
 
     @cached_property
     def has_true_epochs(self) -> bool:
