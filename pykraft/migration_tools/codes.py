@@ -54,6 +54,7 @@ class Code(StrEnum):
     CLUSTER_ID = "cluster-id"
     CLUSTER_WIDE_CONFIG = "cluster-wide-config"
     COMBINED_NODE = "combined-node"
+    CONFLUENT_SERVER = "confluent-server"
     CONTROL_PLANE_LISTENER = "control-plane-listener"
     CONTROL_PLANE_NAME = "control-plane-name"
     CONTROLLER_LISTENER_NAMES = "controller-listener-names"

@@ -32,6 +32,7 @@ from pykraft.image.metadata_version import (
 from pykraft.migration.passwords import SecretForm
 from pykraft.migration.preconditions import contents_without_record
 from pykraft.migration_tools.codes import Code
+from pykraft.migration_tools.confluent_server import check_confluent_server
 from pykraft.migration_tools.controller_settings import BROKER_SESSION_TIMEOUT, BrokerSettings, check_plugins
 from pykraft.migration_tools.effective_config import EffectiveConfig, to_carry_over
 from pykraft.migration_tools.findings import Finding, Severity, blocker, warning
@@ -93,6 +94,7 @@ def check_properties(
             )
         found += _check_file(_File(name, configs[name], facts, connect))
     found += _together(configs, layers, facts, client)
+    found += check_confluent_server([*configs.items()], has_begun=facts.is_migrated)
     return [
         msgspec.structs.replace(each, severity=Severity.WARNING) if _is_harmless(each, configs, facts) else each
         for each in found
@@ -180,6 +182,11 @@ def node_id_of(config: KafkaConfig) -> int | None:
         return None
 
 
+def _written_id(config: KafkaConfig) -> int | None:
+    """Return the id, or None if the file has none or an empty one. Raises ConfigError for a value that is no number."""
+    return config.node_id if config.is_set(config.first_key("node.id", "broker.id")) else None
+
+
 def _chroot(file: _File) -> Iterator[Finding]:
     if file.connect is None:
         return
@@ -244,7 +251,7 @@ def _zk_broker(file: _File) -> Iterator[Finding]:
 
 def _broker_id(file: _File) -> Iterator[Finding]:
     name, config, _, _ = file
-    number = node_id_of(config)
+    number = _written_id(config)
     if number is None or number < 0:
         yield blocker(
             Code.GENERATED_BROKER_ID,
@@ -448,7 +455,7 @@ def _kraft_broker(file: _File) -> Iterator[Finding]:
 
 
 def _node_id(file: _File) -> Iterator[Finding]:
-    if node_id_of(file.config) is None:
+    if _written_id(file.config) is None:
         wanted = "the former broker.id" if _role(file.config) == "broker" else "an id that no broker has"
         yield blocker(Code.NODE_ID, file.name, "has no node.id", f"set it to {wanted}")
 

@@ -38,6 +38,16 @@ UNCLEAN_ELECTION: Final = "unclean.leader.election.enable"
 ACL_AUTHORIZER: Final = "kafka.security.authorizer.AclAuthorizer"
 STANDARD_AUTHORIZER: Final = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 RESERVED_BROKER_MAX_ID: Final = 1000
+CONFLUENT_LINK_TOPIC: Final = "confluent.cluster.link.metadata.topic.enable"
+CONFLUENT_RULE_PROVIDERS: Final = "confluent.authorizer.access.rule.providers"
+_BESIDE_APACHE_KAFKA: Final = (
+    "confluent.support.",
+    "confluent.ansible.",
+    "confluent.metrics.reporter.",
+    "confluent.monitoring.",
+    "confluent.telemetry.",
+)
+"""Confluent's keys that its community edition has too, or plugins that run in any broker."""
 
 _OUTSIDE_KAFKA_CONFIG: Final = (SUPER_USERS, ALLOW_EVERYONE)
 _LISTENER_PREFIX: Final = re.compile(r"listener\.name\.[^.]+\.(?:[^.]+\.(?=sasl\.|connections\.))?")
@@ -288,6 +298,11 @@ def is_plugin_setting(key: str) -> bool:
     return is_key and group_of(key) is None and not any(fnmatchcase(key, each) for each in _NOT_FOR_PLUGINS)
 
 
+def is_confluent_server_setting(key: str) -> bool:
+    """Whether a key shows that its file is that of Confluent Server."""
+    return key.startswith("confluent.") and not key.startswith(_BESIDE_APACHE_KAFKA) and is_plugin_setting(key)
+
+
 def needed_keys(config: KafkaConfig) -> list[str]:
     """Return the keys of a node's file that an orchestrator reads."""
     has_plugin = bool(plugin_keys(config))
@@ -296,6 +311,8 @@ def needed_keys(config: KafkaConfig) -> list[str]:
         group = group_of(without_listener(key))
         if group is not None:
             return group.carry is not Carry.NOTHING or group in _PUBLISHED
+        if is_confluent_server_setting(key):
+            return True
         return key.startswith(("config.providers", "authorizer.zookeeper.")) or (has_plugin and is_plugin_setting(key))
 
     return list(filter(is_needed, config))
@@ -306,6 +323,7 @@ def is_secret(key: str, value: str) -> bool:
     if is_placeholder(value):
         return False
     is_open = key in _OUTSIDE_KAFKA_CONFIG or _PROVIDER_NAMES.fullmatch(key) is not None
+    is_open |= key in (CONFLUENT_LINK_TOPIC, CONFLUENT_RULE_PROVIDERS)
     return _EMBEDDED_SECRET.search(value) is not None or (not is_open and is_secret_config(ResourceType.BROKER, key))
 
 

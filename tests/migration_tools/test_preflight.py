@@ -438,3 +438,16 @@ def test_encrypted_configs_get_one_warning_that_kraft_stores_them_in_the_clear()
         put(tree, f"/config/brokers/{broker_id}", SECRET)
     found = [finding for finding in check_zookeeper(Survey(tree=tree))[0] if finding.code == "secrets-in-log"]
     assert [finding.severity for finding in found] == [Severity.WARNING]
+
+
+@pytest.mark.parametrize("value", ["0 # the first broker", '"0"'])
+def test_an_unreadable_id_is_invalid_and_not_missing(value: str) -> None:
+    found = check_properties(changed_file("b0", {"broker.id": value}), facts(), CONNECT)
+    assert codes(found) == ["invalid-setting"]
+    assert value in found[0].problem
+
+
+def test_the_finding_about_confluent_server_names_its_two_settings() -> None:
+    (found,) = check_properties(changed_file("b0", {"confluent.balancer.enable": "true"}), facts(), CONNECT)
+    assert "confluent.cluster.link.metadata.topic.enable=true" in found.remedy
+    assert "KRAFT_ACL" in found.remedy

@@ -19,6 +19,7 @@ from pykraft.controller.secrets import HIDDEN
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import MetadataVersion
 from pykraft.migration_tools.codes import Code
+from pykraft.migration_tools.confluent_server import check_confluent_server
 from pykraft.migration_tools.controller_settings import BrokerSettings
 from pykraft.migration_tools.effective_config import ONLY_FILES, EffectiveConfig, LiveSettings, to_carry_over
 from pykraft.migration_tools.findings import Finding, Severity, blocker, blockers, warning
@@ -135,7 +136,11 @@ class ClusterFiles:
         later = check_properties({**in_kraft, **controllers}, msgspec.structs.replace(facts, is_migrated=True))
         later += [*self._wrong_files(facts), *self._format_command(facts), *self._pykraft_controller(controllers)]
         seen = {(finding.code, finding.problem) for finding in found}
-        return found + [finding for finding in later if (finding.code, finding.problem) not in seen]
+        found += [finding for finding in later if (finding.code, finding.problem) not in seen]
+        # Confluent Server gets one finding for the files of all stages.
+        has_begun = facts.is_migrated or any(self._has_left_zookeeper_mode(node_id) for node_id in self._nodes)
+        confluent = check_confluent_server([*migrating.items(), *in_kraft.items()], has_begun=has_begun)
+        return [*(finding for finding in found if finding.code is not Code.CONFLUENT_SERVER), *confluent]
 
     def in_migration_mode(self) -> dict[str, KafkaConfig]:
         """Return the settings that the nodes have at the copy, by file name, except those that cannot be written."""
@@ -188,8 +193,10 @@ class ClusterFiles:
         return f"{kind} {node_id}" if self._plan.agents else self._plan.of(kind).path(node_id)
 
     def _is_started(self, node_id: int) -> bool:
-        node = self._nodes[node_id]
-        return node.kind is Kind.CONTROLLER and node.mode(runs=self._runs.get(node_id, False)) is not Mode.ZOOKEEPER
+        return self._nodes[node_id].kind is Kind.CONTROLLER and self._has_left_zookeeper_mode(node_id)
+
+    def _has_left_zookeeper_mode(self, node_id: int) -> bool:
+        return self._nodes[node_id].mode(runs=self._runs.get(node_id, False)) is not Mode.ZOOKEEPER
 
     @cached_property
     def _originals(self) -> dict[int, KafkaConfig]:

@@ -287,3 +287,39 @@ def test_the_notes_name_every_key_with_the_principal_of_one_broker():
     borrowed = [key for key, value in Properties(files.texts[3000]).items() if "kafka/b1001" in value]
     assert len(borrowed) == 2
     assert all(key in " ".join(files.notes) for key in borrowed)
+
+
+LINK_TOPIC = "confluent.cluster.link.metadata.topic.enable=true\n"
+BALANCER = "confluent.balancer.enable=true\n"
+ZK_ACL = "confluent.authorizer.access.rule.providers=CONFLUENT, ZK_ACL\n"
+
+
+def confluent_findings(cluster):
+    return [(each.id, each.severity) for each in cluster.findings() if each.code == "confluent-server"]
+
+
+@pytest.mark.parametrize("has_agents", [False, True])
+@pytest.mark.parametrize(
+    ("broker", "controller", "severity"),
+    [
+        (BALANCER, "", "blocker"),
+        (LINK_TOPIC, "", "blocker"),
+        (LINK_TOPIC + ZK_ACL, LINK_TOPIC, "blocker"),
+        ("authorizer.class.name=io.confluent.kafka.security.authorizer.ConfluentServerAuthorizer\n", "", "blocker"),
+        (LINK_TOPIC + BALANCER, LINK_TOPIC, "warning"),
+        ("confluent.support.customer.id=anonymous\n", "", None),
+    ],
+)
+def test_confluent_server_blocks_only_where_a_setting_would_be_wrong(broker, controller, severity, has_agents):
+    cluster = by_hand(broker, controller)
+    if has_agents:
+        cluster.nodes.update({node_id: node.without_secrets() for node_id, node in cluster.nodes.items()})
+    assert confluent_findings(cluster) == ([("confluent-server", severity)] if severity else [])
+
+
+@pytest.mark.parametrize("node_id", [3000, 1001])
+def test_confluent_server_does_not_block_a_migration_that_has_begun(node_id):
+    cluster = by_hand(BALANCER + ZK_ACL)
+    node = cluster.nodes[node_id]
+    cluster.nodes[node_id] = NodeProperties(node.kind, cluster.files.text_for(node_id, Mode.MIGRATION), node.text)
+    assert confluent_findings(cluster) == [("confluent-server", "warning")]

@@ -1,0 +1,71 @@
+"""Recognises the files of Confluent Server, whose migration needs two settings that Apache Kafka lacks. Pure.
+
+The requirements are those of the vendor's published procedure. No test runs that distribution.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from pykraft.common.wording import some
+from pykraft.config.kafka_config import KafkaConfig
+from pykraft.controller.secrets import HIDDEN
+from pykraft.migration_tools.codes import Code
+from pykraft.migration_tools.findings import Finding, blocker, warning
+from pykraft.migration_tools.setting_readers import (
+    AUTHORIZER,
+    CONFLUENT_LINK_TOPIC,
+    CONFLUENT_RULE_PROVIDERS,
+    MIGRATION_FLAG,
+    is_confluent_server_setting,
+)
+
+_AUTHORIZER_PACKAGE: Final = "io.confluent.kafka.security.authorizer."
+_PROCEDURE: Final = (
+    f"follow Confluent's procedure: brokers and controllers need {CONFLUENT_LINK_TOPIC}=true during the migration, and"
+    f" ZK_ACL in {CONFLUENT_RULE_PROVIDERS} must become KRAFT_ACL on controllers and when a broker moves to KRaft mode"
+)
+
+
+def check_confluent_server(files: Sequence[tuple[str, KafkaConfig]], *, has_begun: bool) -> Iterator[Finding]:
+    """Yield one finding if any file is Confluent Server's. `files` may have a name once for each of its node's modes.
+
+    It is a blocker if a file has one of the two settings wrong, unless the migration `has_begun`.
+    """
+    names = sorted({name for name, config in files if _is_confluent_server(config)})
+    if not names:
+        return
+    problem = f"{'looks' if len(names) == 1 else 'look'} like Confluent Server's, with which pykraft is not tested"
+    faults = {
+        f"{CONFLUENT_LINK_TOPIC} is not true in migration mode": _lacks_link_topic,
+        f"{CONFLUENT_RULE_PROVIDERS} has ZK_ACL in KRaft mode": _keeps_zk_acl,
+    }
+    wrong = [
+        f"{text} in {some(affected)}"
+        for text, has_fault in faults.items()
+        if (affected := sorted({name for name, config in files if has_fault(config)}))
+    ]
+    remedy = f"{_PROCEDURE}. pykraft changes neither setting" if wrong else _PROCEDURE
+    report = blocker if wrong and not has_begun else warning
+    finding = report(Code.CONFLUENT_SERVER, names, "; ".join([problem, *wrong]), remedy)
+    yield replace(finding, id=Code.CONFLUENT_SERVER.value)
+
+
+def _is_confluent_server(config: KafkaConfig) -> bool:
+    has_its_authorizer = config.known.get(AUTHORIZER, "").startswith(_AUTHORIZER_PACKAGE)
+    return has_its_authorizer or any(map(is_confluent_server_setting, config))
+
+
+def _lacks_link_topic(config: KafkaConfig) -> bool:
+    """A value from a config provider, or one that an agent has masked, is not known to be wrong."""
+    is_migrating = config.known.get(MIGRATION_FLAG, "").lower() == "true"
+    value = config.known.get(CONFLUENT_LINK_TOPIC, "")
+    return is_migrating and CONFLUENT_LINK_TOPIC not in config.unknown and value != HIDDEN and value.lower() != "true"
+
+
+def _keeps_zk_acl(config: KafkaConfig) -> bool:
+    providers = config.known.get(CONFLUENT_RULE_PROVIDERS, "").split(",")
+    return bool(config.known.get("process.roles")) and "ZK_ACL" in map(str.strip, providers)
