@@ -20,7 +20,7 @@ from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateR
 from pykraft.testing import quorum
 from tests.log_tools.logs import VERSIONS, Log, broker, change, config, objects, register, topic
 from tests.log_tools.plain_client import STEADY_QUORUM
-from tests.log_tools.samples import DATA
+from tests.log_tools.samples import DATA, dump_text
 from tests.waiting import until
 
 KAFKAS = DATA / "diagnosis"
@@ -190,6 +190,24 @@ def test_a_controller_that_was_removed_holds_the_version_back(log, diagnosed):
     log.add(FeatureLevelRecord("metadata.version", 19), controller(100), controller(57, 19))
     found = diagnosed(log.path, 0)["stale-controller"]
     assert (found["controller"], found["level"], "back at 3.7-IV4" in found["text"]) == (57, "risk", True)
+
+
+@pytest.mark.parametrize("as_text", [False, True])
+def test_no_upgrade_is_advised_that_a_registered_controller_would_block(as_text, log, diagnosed, tmp_path):
+    log.elect(100, voters=[100])
+    log.add(FeatureLevelRecord("metadata.version", 20), register(1, **release(21)), controller(100), controller(5, 20))
+    (tmp_path / "dump.txt").write_text(dump_text(next(log.path.rglob("*.log")), "3.9"))
+    found = diagnosed(tmp_path / "dump.txt" if as_text else log.path, 0)
+    assert [each["controller"] for each in found.values()] == [5]
+    assert not any("kafka-features" in each["repair"] for each in found.values())
+    assert any("voter" in each["text"] for each in found.values()) != as_text
+
+
+def test_no_upgrade_is_advised_before_every_voter_has_registered(log, diagnosed):
+    log.elect(100, voters=[100, 101, 102])
+    log.add(FeatureLevelRecord("metadata.version", 20), controller(100), controller(101))
+    repair = diagnosed(log.path, 0)["unfinalized-upgrade"]["repair"]
+    assert ("102" in repair, "kafka-features" in repair) == (True, False)
 
 
 @pytest.mark.integration

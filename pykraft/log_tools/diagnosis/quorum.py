@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from pykraft.common.wording import counted, inflected, listed
+from pykraft.image.metadata_image import MetadataImage
 from pykraft.log.errors import LogStateError
 from pykraft.log.meta_properties import MetaProperties, read_meta_properties
 from pykraft.log.quorum_state import read_quorum_state
@@ -93,13 +94,25 @@ def quorum_problems(moment: Moment, view: QuorumView) -> Iterator[Problem]:
         yield Explanation("loopback-address", "{is} not reachable for the other voters", cause, repair).of(
             *(Subject(moment.undated, controller=key) for key in local)
         )
-    voters = moment.health.quorum.voters or [
-        each.voter_id for each in (view.state or QuorumStateData()).current_voters or ()
-    ]
+    if voters := known_voters(moment, view):
+        yield from _of_registrations(moment, voters)
+
+
+def known_voters(moment: Moment, view: QuorumView) -> set[int]:
+    """Return the voters, or none if nothing names them, as in the text of a static quorum's log before Kafka 4.1."""
     if view.described is not None:
-        voters = [each.replica_id for each in view.described.current_voters]
-    if voters:
-        yield from _of_registrations(moment, {*voters})
+        return {each.replica_id for each in view.described.current_voters}
+    in_state_file = (view.state or QuorumStateData()).current_voters or ()
+    return {*moment.health.quorum.voters} or {each.voter_id for each in in_state_file}
+
+
+def former_controller_repair(image: MetadataImage) -> str:
+    """Return what to do about the registration of a controller that may have been removed."""
+    if image.metadata_version.is_controller_unregistration_supported:
+        return "If it is gone for good, unregister it."
+    return (
+        "If it is gone for good, start a controller of the new release with that id once, so that it registers again."
+    )
 
 
 def _of_node(moment: Moment, view: QuorumView) -> Iterator[Problem]:
@@ -167,12 +180,7 @@ def _of_registrations(moment: Moment, voters: set[int]) -> Iterator[Problem]:
         )
         if own is not None and supported is not None and own < supported:
             cause = f"it holds metadata.version back at {own.text}, although the other nodes support {supported.text}"
-        repair = (
-            "If it is gone for good, start a controller of the new release with that id once, so that it"
-            " registers again."
-        )
-        if image.metadata_version.is_controller_unregistration_supported:
-            repair = "If it is gone for good, unregister it."
+        repair = former_controller_repair(image)
         yield Explanation("stale-controller", "is registered, but is no voter", cause, repair).of(
             Subject(moment.undated, controller=key)
         )

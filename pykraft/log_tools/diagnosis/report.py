@@ -13,7 +13,7 @@ from pykraft.log_tools.diagnosis.health import HealthTracker, Moment
 from pykraft.log_tools.diagnosis.partitions import assumption, partition_problems
 from pykraft.log_tools.diagnosis.problems import KINDS, PROBLEM, Explanation, Finding, Problem
 from pykraft.log_tools.diagnosis.proven import proven_outages, proven_problems
-from pykraft.log_tools.diagnosis.quorum import QuorumView, quorum_problems
+from pykraft.log_tools.diagnosis.quorum import QuorumView, known_voters, quorum_problems
 from pykraft.log_tools.diagnosis.risks import broker_risks, cluster_risks, open_transaction, topic_risks
 from pykraft.log_tools.diagnosis.silences import Silences, quorum_outages
 from pykraft.log_tools.history import unknown_topic
@@ -192,7 +192,7 @@ def diagnosis_of(
     moment = Moment(health, image, now_ms, topics, brokers)
     found = [*partition_problems(moment), *broker_problems(moment), *broker_risks(moment), *topic_risks(moment)]
     found += [each for each in quorum_problems(moment, view) if is_chosen is None or each.kind.level == PROBLEM]
-    found += cluster_risks(moment) if is_chosen is None else ()
+    found += cluster_risks(moment, known_voters(moment, view)) if is_chosen is None else ()
     settings = (health.partitions.min_isr.configured(name, NO_LEADER, image) for name in topics)
     beside = [
         name for name, each in (("quorum-state", view.state), ("DescribeQuorum", view.described)) if each is not None

@@ -8,13 +8,13 @@ from typing import Final
 
 from pykraft.common.wording import inflected, listed
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.metadata_version import FEATURE_NAME
 from pykraft.image.model import ConfigResource, ResourceType, ZkMigrationState
 from pykraft.log_tools.changes import broker_of
 from pykraft.log_tools.diagnosis.addresses import is_loopback
 from pykraft.log_tools.diagnosis.health import Moment
-from pykraft.log_tools.diagnosis.min_isr import MIN_ISR, highest_level
+from pykraft.log_tools.diagnosis.min_isr import MIN_ISR
 from pykraft.log_tools.diagnosis.problems import Explanation, Mark, Problem, Subject
+from pykraft.log_tools.diagnosis.releases import release_risks
 from pykraft.log_tools.formatting import brokers_text
 
 THROTTLE_RATES: Final = "leader.replication.throttled.rate", "follower.replication.throttled.rate"
@@ -38,8 +38,8 @@ def open_transaction(offset: int, name: str | None) -> Problem:
     return Explanation("open-transaction", predicate, cause, repair).of(Subject(Mark(offset, 0)))
 
 
-def cluster_risks(moment: Moment) -> Iterator[Problem]:
-    """Yield the risks that concern no topic in particular."""
+def cluster_risks(moment: Moment, voters: set[int]) -> Iterator[Problem]:
+    """Yield the risks that concern no topic in particular. `voters` is empty if they are not known."""
     image = moment.image
     if not image.brokers and not image.topics_by_id and image.zk_migration_state is ZkMigrationState.NONE:
         cause = "it is new, or its controllers were formatted again"
@@ -50,7 +50,7 @@ def cluster_risks(moment: Moment) -> Iterator[Problem]:
     if image.zk_migration_state in (ZkMigrationState.PRE_MIGRATION, ZkMigrationState.MIGRATION):
         yield _migration(image).of(Subject(moment.health.migration_since))
     else:
-        yield from _releases(moment)
+        yield from release_risks(moment, voters)
     gone = {key for key in map(broker_of, image.configs) if key is not None} - image.brokers.keys()
     if gone and image.brokers:
         cause, repair = "a new broker with such an id would get them", "Delete them with `kafka-configs`."
@@ -84,38 +84,6 @@ def _migration(image: MetadataImage) -> Explanation:
         cause,
         repair,
     )
-
-
-def _releases(moment: Moment) -> Iterator[Problem]:
-    image, voters = moment.image, moment.health.quorum.voters
-    subjects = {
-        moment.broker(key): highest_level(each)
-        for key, each in image.brokers.items()
-        if not each.is_migrating_zk_broker
-    }
-    subjects |= {
-        Subject(moment.undated, controller=key): highest_level(each)
-        for key, each in image.controllers.items()
-        if key in voters
-    }
-    levels = {subject: level for subject, level in subjects.items() if level is not None}
-    if not levels or FEATURE_NAME not in image.features:
-        return
-    oldest, newest = min(levels.values()), max(levels.values())
-    if oldest.release != newest.release:
-        cause = f"other nodes run {newest.release}, and metadata.version cannot go beyond {oldest.text}"
-        explanation = Explanation(
-            "mixed-releases", f"{{is}} on Kafka {oldest.release}", cause, "Finish the rolling upgrade."
-        )
-        for noun in ("broker", "controller"):
-            if old := [each for each, level in levels.items() if level.release == oldest.release and each.noun == noun]:
-                yield explanation.of(*old)
-    elif image.metadata_version < oldest and image.metadata_version.release != oldest.release:
-        cause = f"the brokers and voters support {oldest.text}"
-        repair = f"Once you will not downgrade, run `kafka-features upgrade --metadata {oldest.release}`."
-        yield Explanation(
-            "unfinalized-upgrade", f"still has metadata.version {image.metadata_version.text}", cause, repair
-        ).of(Subject(moment.undated))
 
 
 def broker_risks(moment: Moment) -> Iterator[Problem]:

@@ -1,0 +1,34 @@
+"""`diagnose` claims nothing from Kafka's text of a log that the binary log does not bear out."""
+
+import re
+
+import pytest
+
+from pykraft import open_log
+from pykraft.log_tools.diagnosis.report import diagnose
+from pykraft.log_tools.points import Window
+from tests.log_tools.samples import DATA, dump_text
+
+SEGMENTS = sorted(path for top in ("diagnosis", "incident", "log", "replay") for path in (DATA / top).rglob("*.log"))
+TOOL_COMMAND = re.compile(r"`kafka-[^`]*`")
+
+
+def findings(path):
+    return diagnose(open_log(path).reader, Window(), None, 1).findings(with_risks=True)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("segment", SEGMENTS, ids=lambda path: "-".join(path.relative_to(DATA).parts[:2]))
+def test_what_the_text_of_a_log_says_is_true_of_the_log(segment, tmp_path):
+    release = segment.parent.name[:3] if segment.parent.name.startswith("4.") else "3.9"
+    (tmp_path / "dump.txt").write_text(dump_text(segment, release))
+    of_log, of_text = findings(segment), findings(tmp_path / "dump.txt")
+    held_back = {each.controller for each in of_log if each.kind in ("mixed-releases", "stale-controller")} - {None}
+    for each in of_text:
+        if each.kind == "mixed-releases" and each.controller is not None:  # The text does not say whether it votes.
+            assert each.controller in held_back
+            assert "voter" not in each.text
+        else:
+            assert each.text in [other.text for other in of_log]
+        assert {*TOOL_COMMAND.findall(each.repair)} <= {*TOOL_COMMAND.findall(" ".join(one.repair for one in of_log))}
+    assert held_back <= {each.controller for each in of_text}
