@@ -163,7 +163,7 @@ def next_step(facts: ClusterFacts, leaving: Collection[int], wanted: int) -> Ste
 
 def _add(facts: ClusterFacts, joining: Sequence[int], missing: int) -> Step:
     if not joining:
-        options = f"--cluster-id {facts.cluster_id} --no-initial-controllers --config controller.properties"
+        options = f"--cluster-id={facts.cluster_id} --no-initial-controllers --config controller.properties"
         return Step(
             Turn.YOURS,
             f"Start {missing} more of Kafka's controllers. Each needs a configuration with process.roles=controller, a"

@@ -44,7 +44,7 @@ def test_a_cluster_is_handed_over(monkeypatch: pytest.MonkeyPatch, capsys: pytes
         assert main([*command, "--apply"]) == 1
         said = capsys.readouterr().out
         assert "Start 2 more of Kafka's controllers" in said
-        assert f"--cluster-id {CLUSTER_ID} --no-initial-controllers" in said
+        assert f"--cluster-id={CLUSTER_ID} --no-initial-controllers" in said
         with join(2, first) as second, join(3, first) as third:
             first.wait(lambda image: {2, 3} <= image.controllers.keys())
             assert main(command) == 1
