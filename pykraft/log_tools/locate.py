@@ -18,6 +18,7 @@ from pykraft.log_tools.archives import HEAD_BYTES, Wanted, is_archive, unpacked
 from pykraft.log_tools.errors import NotALogError, warn_once
 from pykraft.log_tools.origins import is_copy, shown_path
 from pykraft.log_tools.text.source import converted, is_text
+from pykraft.log_tools.topic_segments import has_messages
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.uuids import METADATA_TOPIC_ID, uuid_to_text
 
@@ -70,9 +71,12 @@ def log_files(path: Path) -> LogFiles:
     """Return the files of the one log at `path`. Raises NotALogError, OSError."""
     root = log_root(path)
     if root.is_dir():
-        return _of_directory(root)
+        files = _of_directory(root)
+        _refuse_topic(files.segments, shown_path(root))
+        return files
     checkpoint = checkpoint_of(root)
     if checkpoint is None:
+        _refuse_topic((root,), shown_path(root))
         base_offset(root)
         return LogFiles(root, (root,), ())
     if root.name != BOOTSTRAP_NAME and not _SNAPSHOT_ID.search(root.name):
@@ -81,6 +85,18 @@ def log_files(path: Path) -> LogFiles:
             " the offset is shown as -1"
         )
     return LogFiles(root, (), (checkpoint,))
+
+
+def _refuse_topic(segments: tuple[Path, ...], shown: Path) -> None:
+    """Raise NotALogError for the segments of an ordinary topic, which would otherwise seem to be corrupt."""
+    first = next((each for each in segments if each.stat().st_size), None)
+    if first is None or (directory := first.absolute().parent).name == METADATA_DIRECTORY:
+        return
+    if has_messages(first, is_named_as_topic=PARTITION_DIRECTORY.fullmatch(directory.name) is not None):
+        raise NotALogError(
+            f"{shown} has the messages of an ordinary topic, and is no metadata log: name the {METADATA_DIRECTORY} of"
+            " a controller or broker. For a topic's messages, use kafka-dump-log"
+        )
 
 
 def log_root(path: Path) -> Path:
