@@ -16,14 +16,17 @@ from pykraft.common.wording import counted
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log.errors import LogError
 from pykraft.log.meta_properties import read_meta_properties
+from pykraft.log.no_ops import NO_OP_VALUE
 from pykraft.log_tools.errors import NotALogError, RecordError
 from pykraft.log_tools.points import End, end_of
 from pykraft.log_tools.reader import Progress, StoredLog
-from pykraft.log_tools.text.source import coverage_of
+from pykraft.log_tools.text.source import coverage_of, is_from_text
 
 _WITHIN_ONE_EPOCH: Final = (
     " within one epoch, so it is of another cluster or was edited, or two controllers led in that epoch (a split brain)"
 )
+
+_ASSUMED: Final = "its missing records are NoOpRecords or elections, as their sizes or times suggest"
 
 
 class Copy(msgspec.Struct, frozen=True):
@@ -49,6 +52,8 @@ class Copy(msgspec.Struct, frozen=True):
     conflict: bool = False
     diverges_within_epoch: bool = False
     """An epoch has one leader, so copies of one log never differ within it."""
+    assumed: str | None = None
+    """What the state of a text with gaps rests on."""
 
 
 class _Run(NamedTuple):
@@ -82,7 +87,7 @@ def compare_with_images(
         _require_no_gap(log, name)
     copies, images = _ranked(logs, names, progress), [_image(log, progress) for log in logs]
     for at, (log, image) in enumerate(zip(logs, images, strict=True)):
-        copies[at] = replace(copies[at], cluster_id=_cluster_id(log))
+        copies[at] = replace(copies[at], cluster_id=_cluster_id(log), assumed=_ASSUMED if _has_idle_gaps(log) else None)
         if image is not None:
             copies[at] = replace(copies[at], topics=len(image.topics_by_id), partitions=image.partition_count)
     leading = [at for at, each in enumerate(copies) if each.most_advanced]
@@ -100,13 +105,25 @@ def compare_with_images(
 
 
 def _require_no_gap(log: StoredLog, name: str) -> None:
-    """Raise NotALogError for a filtered text, which tells neither where its log ends nor what it has in between."""
+    """Raise NotALogError for a text that may lack changes: it tells neither its end nor what it has in between."""
     coverage = coverage_of(log.root)
-    if coverage is not None and (not coverage.is_exact or any(gap.start > 0 for gap in coverage.gaps)):
+    if coverage is None or coverage.seems_idle:
+        return
+    if not coverage.is_exact or any(gap.start > 0 for gap in coverage.gaps):
         raise NotALogError(
             f"{name} lacks records or offsets, so it would only seem to be behind or to diverge: compare unfiltered"
             " dumps, or the nodes' data directories"
         )
+
+
+def _has_idle_gaps(log: StoredLog) -> bool:
+    coverage = coverage_of(log.root)
+    return coverage is not None and coverage.seems_idle and bool(coverage.gaps)
+
+
+def _may_lack_changes(log: StoredLog) -> bool:
+    coverage = coverage_of(log.root)
+    return coverage is not None and not coverage.seems_idle
 
 
 def log_directory(log: StoredLog) -> Path:
@@ -123,7 +140,7 @@ def _cluster_id(log: StoredLog) -> str | None:
 
 
 def _image(log: StoredLog, progress: Progress | None) -> MetadataImage | None:
-    if log.is_excerpt:
+    if _may_lack_changes(log):
         return None
     with suppress(LogError):  # Such as segments without their snapshot, whose records can still be compared.
         return log.image(progress=progress)
@@ -147,7 +164,7 @@ def _lack_of_committed(
     A snapshot holds only committed records. A broker is unfenced only after its registration is committed.
     """
     split = copy.diverges_at
-    if log.is_excerpt or best_log.is_excerpt:
+    if _may_lack_changes(log) or _may_lack_changes(best_log):
         return None
     if log.checkpoints and (end := log.checkpoints[-1].end.offset):
         if best.last_offset < end - 1:
@@ -231,12 +248,16 @@ def _runs(log: StoredLog, progress: Progress | None) -> Iterator[_Run]:
     """Yield the records of the segments, and the last offsets of the snapshots before and after them."""
     snapshots = [_Run(end.offset - 1, end.offset, end.epoch, ()) for end, _ in log.checkpoints if end.offset]
     end = log.start_offset
-    if not log.is_excerpt:  # Its snapshot has only stand-ins.
+    if not _may_lack_changes(log):  # Otherwise its snapshot has only stand-ins.
         yield from (each for each in snapshots if each.end <= end)
+    has_idle_gaps, epoch = _has_idle_gaps(log), None
     for logged in log.excerpt_batches() if log.is_excerpt else log.batches(progress, no_ops="last"):
         header = logged.batch.header
-        end = header.next_offset
-        yield _Run(header.base_offset - logged.skipped, end, header.leader_epoch, logged.batch.values)
+        if has_idle_gaps and end < header.base_offset and epoch == header.leader_epoch:  # Else it has an election.
+            yield _Run(end, header.base_offset, epoch, [NO_OP_VALUE])
+        end, epoch = header.next_offset, header.leader_epoch
+        is_stand_in = header.is_control and is_from_text(log.root)  # Before Kafka 4.1, a text omits their content.
+        yield _Run(header.base_offset - logged.skipped, end, epoch, () if is_stand_in else logged.batch.values)
     yield from (each for each in snapshots if each.end > end)
 
 

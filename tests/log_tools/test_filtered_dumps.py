@@ -7,6 +7,7 @@ from functools import cache
 import pytest
 
 from pykraft import LogError, open_log
+from pykraft.cli.main import main
 from pykraft.log_tools.copies import compare
 from pykraft.log_tools.export import export_parquet
 from pykraft.log_tools.points import Window
@@ -95,3 +96,34 @@ def test_a_broker_that_the_text_fences_stays_down(grep):
     fenced = {key for key, broker in open_log(INCIDENT).image().brokers.items() if broker.fenced}
     with cluster(from_log=grep("BROKER")) as c:
         assert {key for key, broker in c.brokers.items() if not broker.running} == fenced != set()
+
+
+def without_no_ops(name, tmp_path):
+    text = dump_text(open_log(DATA / "incident" / name).reader.segments[0], "3.9")
+    (tmp_path / name).write_text("".join(line for line in text.splitlines(True) if "NO_OP_RECORD" not in line))
+    return open_log(tmp_path / name).reader
+
+
+def test_dumps_without_no_op_records_are_compared_and_that_assumption_is_named(tmp_path, capsys):
+    names = ["behind", "successor"]
+    whole = compare([open_log(DATA / "incident" / name).reader for name in names], names)
+    found = compare([without_no_ops(name, tmp_path) for name in names], names)
+    assert [(each.state, each.topics, each.partitions) for each in found] == [
+        (each.state, each.topics, each.partitions) for each in whole
+    ]
+    assert [bool(each.assumed) for each in (*whole, *found)] == [False, False, True, True]
+    main(["log", "compare", str(tmp_path / "behind"), str(tmp_path / "successor")])
+    assert "NoOpRecords" in capsys.readouterr().out
+
+
+def test_a_dump_without_no_op_records_does_not_diverge_from_its_log(tmp_path):
+    _, text = compare([open_log(INCIDENT).reader, without_no_ops("follower", tmp_path)], ["whole", "text"])
+    assert text.state in ("behind", "most-advanced")
+
+
+def test_a_whole_dump_without_record_metadata_has_its_counts(tmp_path):
+    binary = open_log(DATA / "incident/successor").reader
+    (tmp_path / "dump.txt").write_text(dump_text(binary.segments[0], "3.9", skip_record_metadata=True))
+    whole, text = compare([binary, open_log(tmp_path / "dump.txt").reader], ["whole", "text"])
+    assert (text.state, text.topics, text.partitions) == ("most-advanced", whole.topics, whole.partitions)
+    assert whole.topics

@@ -76,3 +76,6 @@ def print_copies(copies: Sequence[Copy]) -> None:
     paint = Painter()
     for line, tone in zip(lines, ("title", *(_TONES[each.state] for each in copies)), strict=True):
         paint.line((line, tone))
+    for each in copies:
+        if each.assumed:
+            paint.line((f"Assumed for {each.log}: {each.assumed}. Its log may go on with such records.", ""))

@@ -50,9 +50,14 @@ def _converted(path: Path, shown: Path, _identity: tuple[int, ...]) -> Path:
     return directory
 
 
+def is_from_text(root: Path) -> bool:
+    """Return whether the log at `root` was made from a text."""
+    return root in _conversions
+
+
 def require_binary(root: Path, needed_by: str) -> None:
     """Raise NotALogError if the log at `root` was made from a text, which lacks CRCs and may lack records."""
-    if root in _conversions:
+    if is_from_text(root):
         raise NotALogError(
             f"{root.name} is the text of a log, and for {needed_by} the binary file is needed: name the data directory"
             " of a controller or broker"
