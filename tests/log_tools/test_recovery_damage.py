@@ -57,6 +57,12 @@ def cut(directory):
     file(directory, 10).write_bytes(file(directory, 10).read_bytes()[:100])
 
 
+def cut_without_a_recovery_point(directory):
+    cut(directory)
+    file(directory, 10, ".index").unlink()
+    write_offsets(directory.parent / "recovery-point-offset-checkpoint", {})
+
+
 def remove_segment(directory):
     file(directory, 10).unlink()
 
@@ -95,6 +101,7 @@ def clean_and_tear_the_end(directory):
     ("change", "leader"),
     [
         (cut, WHOLE),
+        (cut_without_a_recovery_point, WHOLE),
         (remove_segment, WHOLE),
         (remove_beginning_and_epochs, WHOLE),
         (empty_epochs_and_remove_beginning, NEWEST),

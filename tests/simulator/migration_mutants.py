@@ -202,6 +202,6 @@ def a_restart_forgets_that_a_backup_was_refused(patch: pytest.MonkeyPatch) -> No
     patch.setattr(preconditions, "log_repeats_claimed_epoch", lambda *arguments: None)
 
 
-@mutant(2, scenario="backups", violation="still writes in WAIT_FOR_CONTROLLER_QUORUM")
+@mutant(3, scenario="backups", violation="still writes in WAIT_FOR_CONTROLLER_QUORUM")
 def a_refusal_binds_the_newest_log_too(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(refused_logs, "is_refused", lambda *arguments: True)

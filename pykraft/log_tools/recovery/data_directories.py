@@ -131,7 +131,7 @@ def _read_disk(data: Path, meta: MetaProperties, node_id: int, meter: _Meter) ->
     for directory, key in _partition_directories(data):
         names = set(os.listdir(directory))
         recovery_point = None if is_clean else recovery_points.get(key, 0)
-        segments = _read_segments(directory, names, recovery_point, meter)
+        segments = _read_segments(directory, names, recovery_point, cleaner_offsets.get(key, 0), meter)
         orphans = sorted(_base_offsets(names, ".index") - _base_offsets(names, ".log"))
         replica = Replica(
             broker=node_id,
@@ -168,7 +168,9 @@ def _read_disk(data: Path, meta: MetaProperties, node_id: int, meter: _Meter) ->
     )
 
 
-def _read_segments(directory: Path, names: set[str], recovery_point: int | None, meter: _Meter) -> list[Segment]:
+def _read_segments(
+    directory: Path, names: set[str], recovery_point: int | None, cleaner_offset: int, meter: _Meter
+) -> list[Segment]:
     """Return the segments among the files of a replica. `recovery_point` is None after a clean shutdown.
 
     Kafka first validates each segment that has no index, and cuts only that segment at an invalid batch. After a crash
@@ -186,7 +188,8 @@ def _read_segments(directory: Path, names: set[str], recovery_point: int | None,
         is_flushed = first_unflushed is None or base_offset < first_unflushed
         segment, is_torn = read_segment(directory / name, meter.on_position, is_trusted=is_flushed and has_index)
         meter.on_segment(segment)
-        is_cut = is_torn and is_flushed and not is_swap
+        is_cleaned = base_offset < cleaner_offset  # The cleaner flushes its segments, whatever the recovery point is.
+        is_cut = is_torn and (is_flushed or is_cleaned) and not is_swap
         segments.append(replace(segment, is_loaded=not has_ended and not is_swap, is_torn=is_torn, is_cut=is_cut))
         has_ended |= is_torn and has_index and not is_flushed
     return segments
