@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
-from pykraft.common.java.numbers import is_integer
+from pykraft.common.java.numbers import is_integer, parse_integer
 from pykraft.common.java.text import split, trim
 from pykraft.common.java.znode_paths import is_znode_name
 from pykraft.config.values import ConfigValueError
@@ -33,7 +33,7 @@ def rollback_losses(image: MetadataImage, interfaces: Collection[str]) -> list[Z
 def _unreadable_configs(image: MetadataImage) -> Iterator[ZkOperation]:
     for resource, configs in sorted(image.configs.items()):
         if resource.type == ResourceType.TOPIC and resource.name in image.topics_by_name:
-            entity, keys = f"topics/{resource.name}", _unreadable_topic_keys(configs)
+            entity, keys = f"topics/{resource.name}", _unreadable_topic_keys(configs, image.brokers)
         elif resource.type == ResourceType.BROKER:
             entity = f"brokers/{resource.name or paths.DEFAULT_ENTITY}"
             keys = [key for key, text in configs.items() if key in REPLICATION_QUOTAS and not is_integer(text, 64)]
@@ -49,7 +49,7 @@ def _unreadable_configs(image: MetadataImage) -> Iterator[ZkOperation]:
             )
 
 
-def _unreadable_topic_keys(configs: Mapping[str, str]) -> list[str]:
+def _unreadable_topic_keys(configs: Mapping[str, str], brokers: Collection[int]) -> list[str]:
     definitions, keys = topic_configs(_LAST_WITH_ZOOKEEPER), []
     for key in configs.keys() & definitions.keys():
         try:
@@ -57,17 +57,22 @@ def _unreadable_topic_keys(configs: Mapping[str, str]) -> list[str]:
         except ConfigValueError:
             keys.append(key)
         else:
-            if key.endswith(".throttled.replicas") and not _is_replica_list(configs[key]):
+            if key.endswith(".throttled.replicas") and not _is_replica_list(configs[key], brokers):
                 keys.append(key)
     return sorted(keys)
 
 
-def _is_replica_list(text: str) -> bool:
-    """Return whether TopicConfigHandler reads throttled replicas. It is stricter than their validator."""
+def _is_replica_list(text: str, brokers: Collection[int]) -> bool:
+    """Return whether the brokers read throttled replicas. Each reads all broker ids, and only its own partitions."""
     if trim(text) in ("", "*"):
         return True
-    replicas = [split(entry, ":") for entry in split(trim(text))]
-    return all(len(numbers) == 2 and all(is_integer(number, 32) for number in numbers) for numbers in replicas)
+    try:
+        for partition, broker in (split(entry, ":") for entry in split(trim(text))):
+            if parse_integer(broker, 32) in brokers:
+                parse_integer(partition, 32)
+    except ValueError:
+        return False
+    return True
 
 
 def _unknown_interfaces(image: MetadataImage, interfaces: Collection[str]) -> Iterator[ZkOperation]:

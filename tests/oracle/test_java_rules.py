@@ -23,6 +23,7 @@ from pykraft.controller.releases import Release
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.lab import jars
 from pykraft.migration.rollback_losses import rollback_losses
+from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 from pykraft.zookeeper import paths, znodes
 from tests.jvm import quick_java
 from tests.migration.zk_sides import TOPIC, config, topic
@@ -44,7 +45,7 @@ ADDRESSES = [
 TOPIC_VALUES = {
     "message.format.version": ["3.9", "0.10.2", "2.8.1", "3.0-IV1"],
     "cleanup.policy": ["compact,delete"],
-    "leader.replication.throttled.replicas": ["*", "0:1,1:1"],
+    "leader.replication.throttled.replicas": ["*", "0:1,1:1", "0:1,1:2"],
     "min.cleanable.dirty.ratio": ["0.5", "0x1p-1"],
 }
 CONFIG_ZNODES = ['{"version":1,"config":{"a":"1","b":"\\u00e4"}}', '{"config":null}', '{"config":{"a":"1","a":"2"}} x']
@@ -57,7 +58,7 @@ def address(text):
 
 def is_read_at_start(key, text):
     image = MetadataImage()
-    for offset, record in enumerate([*topic(1, "t"), config(TOPIC, "t", key, text)]):
+    for offset, record in enumerate([RegisterBrokerRecord(broker_id=1), *topic(1, "t"), config(TOPIC, "t", key, text)]):
         image.apply(record, offset, 1)
     return not rollback_losses(image, ()) or None
 
@@ -132,13 +133,6 @@ def is_plainly_escaped(text):
     return all(part[:2].isascii() and not part.startswith(("+", "-")) for part in text.split("%")[1:])
 
 
-def is_stricter_on_purpose(question, javas):
-    """Kafka takes a config znode that is not JSON for empty, and reads only its own broker's throttled replicas."""
-    if question[0] == "config znode":
-        return javas == {}
-    return question[0].endswith("start") and question[1].endswith("replicas") and not question[2].endswith(":1,1:1")
-
-
 @pytest.mark.parametrize("seed", seeds(1, nightly=5))
 def test_each_rule_gives_javas_result(seed):
     asked = list(dict.fromkeys(questions(Random(seed))))
@@ -154,7 +148,8 @@ def test_each_rule_gives_javas_result(seed):
             ours = None
         if ours is not None:
             accepted.add(question[0])
-        if ours != javas and not (ours is None and is_stricter_on_purpose(question, javas)):
+        is_skipped_by_kafka = question[0] == "config znode" and (ours, javas) == (None, {})  # It is not JSON.
+        if ours != javas and not is_skipped_by_kafka:
             different[question[0]].append(ascii((*question[1:], "pykraft", ours, "Java", javas)))
     assert not different, "\n".join(f"{rule}: {len(found)}: {found[:5]}" for rule, found in different.items())
     assert accepted == OURS.keys()
