@@ -41,6 +41,23 @@ class FollowsImage(Protocol):
     def update(self, image: MetadataImage, delta: MetadataDelta) -> None: ...
 
 
+class Load(Protocol):
+    """Replays the log into a new image."""
+
+    def __call__(self, *, end_offset: int | None = None) -> MetadataImage: ...
+
+
+def load_followers(followers: Sequence[FollowsImage], image: MetadataImage, load: Load) -> None:
+    """Load the followers with an image, without the records of an open transaction.
+
+    These are published at the end of the transaction. An abort publishes nothing, so a follower would keep them.
+    """
+    if image.in_transaction:
+        image = load(end_offset=image.transaction_start_offset)
+    for follower in followers:
+        follower.load(image)
+
+
 class LeadershipTask:
     """Loads the image and activates when this node becomes leader; stops the writer when it no longer is.
 
@@ -57,7 +74,7 @@ class LeadershipTask:
         endpoints: Sequence[Endpoint],
         data_directory: Path,
         opened: MetadataLog,
-        load: Callable[[], MetadataImage],
+        load: Load,
         writer: Writer,
         followers: Sequence[FollowsImage],
         report_ready: Callable[[], None],
@@ -127,9 +144,8 @@ class LeadershipTask:
         log.info("%s, next write offset %d.", LogLine.BECOMING_ACTIVE.text(epoch=epoch), end_offset)
         if image.zk_migration_state is not ZkMigrationState.NONE:
             log.info("The migration state in the log is %s.", image.zk_migration_state.name)
-        for follower in self._followers:
-            follower.load(image)
         await self._writer.lead(image, epoch, end_offset)
+        load_followers(self._followers, image, self._load)  # Until now the standby could publish changes to them.
         await self._writer.write(
             lambda ctx: activate(ctx, self._data_directory),
             name="completeActivation",

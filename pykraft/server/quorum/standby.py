@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
-from typing import Final, Protocol
+from typing import Final
 
 import trio
 from msgspec.structs import replace
@@ -20,7 +20,7 @@ from pykraft.protocol.errors import error_name
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages import controller_registration_request
 from pykraft.server.quorum.driver import QuorumDriver
-from pykraft.server.quorum.leadership import FollowsImage
+from pykraft.server.quorum.leadership import FollowsImage, Load, load_followers
 from pykraft.server.quorum.voter_connections import VoterUnreachableError
 from pykraft.server.storage import apply_batch
 from pykraft.server.writer import Writer
@@ -32,12 +32,6 @@ ANNOUNCEMENT_INTERVAL_S: Final = 1.0
 LAST_REGISTRATION_TIMEOUT_S: Final = 5.0
 """How long a removed voter delays its shutdown for its last registration. It may have to wait for an election."""
 LAST_REGISTRATION_BACKOFF_S: Final = 0.1
-
-
-class Load(Protocol):
-    """Replays the log into a new image."""
-
-    def __call__(self, *, end_offset: int) -> MetadataImage: ...
 
 
 class Standby:
@@ -112,8 +106,7 @@ class Standby:
         if image is not self._followed or image.offset + 1 < self._log.start_offset:
             # What this node wrote as the leader may not have been committed.
             image = self._load(end_offset=committed)
-            for follower in self._followers:
-                follower.load(image)
+            load_followers(self._followers, image, self._load)
         elif image.offset + 1 < committed:
             for batch in self._log.iter_batches(image.offset + 1):
                 if batch.header.next_offset > committed:

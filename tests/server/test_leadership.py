@@ -1,0 +1,143 @@
+"""After a change of leader, the authorizer has exactly the ACLs that are in effect in the log."""
+
+from random import Random
+
+import pytest
+import trio
+import trio.testing
+
+from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, Authorizer, PatternType
+from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER, ControllerConfig
+from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
+from pykraft.image.model import Endpoint
+from pykraft.log.batch import decode_batch, encode_batch
+from pykraft.protocol.record_frame import encode_record
+from pykraft.protocol.records.abort_transaction_record import AbortTransactionRecord
+from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
+from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
+from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
+from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
+from pykraft.protocol.records.remove_access_control_entry_record import RemoveAccessControlEntryRecord
+from pykraft.raft.events import LeaderChanged
+from pykraft.server.quorum.leadership import LeadershipTask
+from pykraft.server.quorum.standby import Standby
+from pykraft.server.storage import replay
+from pykraft.server.writer import Writer
+
+NODE_ID = 1
+CONFIG = ControllerConfig(node_id=NODE_ID, authorizer_class_name=STANDARD_AUTHORIZER)
+GRANT = AccessControlEntryRecord(
+    id=bytes(range(16)),
+    resource_type=AclResourceType.TOPIC,
+    resource_name="orders",
+    pattern_type=PatternType.LITERAL,
+    principal="User:app",
+    host="*",
+    operation=AclOperation.DELETE,
+    permission_type=AclPermission.ALLOW,
+)
+
+
+class Voter:
+    """The writer, the standby and the leadership task of a node. It is also their log and their quorum."""
+
+    kraft_version = start_offset = end_offset = high_watermark = 0
+    latest_snapshot = None
+    voter_ids = (NODE_ID,)
+
+    def __init__(self, directory):
+        self.batches, self.progress, self.authorizer = [], trio.Event(), Authorizer(CONFIG)
+        self.writer = Writer(
+            config=CONFIG, cluster_id="cluster", rng=Random(1), log=self, reload=self.load, now_ms=lambda: 1
+        )
+        self.writer.subscribe(self.authorizer.update)
+        shared = {"opened": self, "writer": self.writer, "load": self.load, "followers": [self.authorizer]}
+        self.standby = Standby(quorum=self, missing_registration=lambda _: None, **shared)
+        self.leadership = LeadershipTask(
+            node_id=NODE_ID,
+            incarnation_id=bytes(16),
+            endpoints=[Endpoint("CONTROLLER", "localhost", 1, 0)],
+            data_directory=directory,
+            report_ready=lambda: None,
+            on_change=lambda *_: None,
+            emit=lambda *_, **__: None,
+            **shared,
+        )
+        self.fetch(FeatureLevelRecord(name=FEATURE_NAME, feature_level=MetadataVersion.IBP_3_9_IV0.value))
+
+    def load(self, delta_from=None, end_offset=None):
+        return replay(self, delta_from, end_offset=end_offset)
+
+    def iter_batches(self, offset, **_):
+        return [batch for batch in self.batches if batch.header.next_offset > offset]
+
+    def announcement(self):
+        return None
+
+    async def wait_progress(self):
+        await self.progress.wait()
+
+    async def append(self, batches):
+        self.commit(batches)
+
+    def fetch(self, *records):
+        for record in records:
+            values = [encode_record(record, 0)]
+            self.commit([encode_batch(values, base_offset=self.end_offset, leader_epoch=1, timestamp_ms=1)])
+
+    def commit(self, batches):
+        self.batches += map(decode_batch, batches)
+        self.end_offset = self.high_watermark = self.batches[-1].header.next_offset
+        self.progress.set()
+        self.progress = trio.Event()
+
+    async def follow(self, nursery):
+        await nursery.start(self.writer.run)
+        nursery.start_soon(self.standby.run)
+        await trio.testing.wait_all_tasks_blocked()
+
+    async def lead(self):
+        send, changes = trio.open_memory_channel(1)
+        with send:
+            send.send_nowait(LeaderChanged(NODE_ID, 2))
+        await self.leadership.run(changes)
+
+    @property
+    def is_granted(self):
+        return self.authorizer.authorize("User:app", "127.0.0.1", AclOperation.DELETE, AclResourceType.TOPIC, "orders")
+
+
+async def test_a_new_leader_forgets_the_acls_of_the_transaction_that_it_aborts(tmp_path, nursery):
+    voter = Voter(tmp_path)
+    await voter.follow(nursery)
+    voter.fetch(BeginTransactionRecord(), GRANT)
+    await voter.lead()
+    assert not voter.load().acls
+    assert not voter.is_granted
+
+
+@pytest.mark.parametrize("end", [AbortTransactionRecord, EndTransactionRecord])
+async def test_a_standby_that_starts_during_a_transaction_gets_its_acls_only_at_its_end(tmp_path, nursery, end):
+    voter = Voter(tmp_path)
+    voter.fetch(BeginTransactionRecord(), GRANT)
+    await voter.follow(nursery)
+    voter.fetch(end())
+    await trio.testing.wait_all_tasks_blocked()
+    assert voter.is_granted == (end is EndTransactionRecord)
+
+
+async def test_a_standby_that_catches_up_while_it_becomes_the_leader_removes_an_acl_once(tmp_path, nursery, caplog):
+    voter = Voter(tmp_path)
+    voter.fetch(GRANT)
+    await voter.follow(nursery)
+    assert voter.is_granted
+    # Hold the writer, so that the standby and then the new leader wait for it.
+    async with voter.writer._lock:
+        voter.fetch(RemoveAccessControlEntryRecord(id=GRANT.id))
+        await trio.testing.wait_all_tasks_blocked()
+        nursery.start_soon(voter.lead)
+        await trio.testing.wait_all_tasks_blocked()
+    await trio.testing.wait_all_tasks_blocked()
+    assert voter.writer.is_active
+    assert not voter.is_granted
+    assert "failed" not in caplog.text
