@@ -67,7 +67,7 @@ class Refusals:
                 node,
                 host,
                 f"it belongs to cluster {request.cluster_id}, this controller to {self._cluster_id}; format its"
-                f" directory with --cluster-id {self._cluster_id}, or correct the controller's address there",
+                f" directory with --cluster-id={self._cluster_id}, or correct the controller's address there",
             )
         elif node == self._node_id:
             self.report(node, host, f"{node} is the node.id of this controller; give the broker another one")

@@ -161,6 +161,7 @@ async def test_another_cluster_id(nursery: trio.Nursery, caplog: pytest.LogCaptu
     assert (
         caplog.text.count("Broker 7 at 127.0.0.1 cannot join: it belongs to cluster another, this controller to") == 1
     )
+    assert f"format its directory with --cluster-id={node.cluster_id}," in caplog.text
 
 
 def test_a_test_that_waits_is_told_the_reason() -> None:
