@@ -335,9 +335,11 @@ def _check(
 ) -> None:
     """Check first the new configs, then whether the resource exists. Raises ApiError."""
     if resource.type == ResourceType.CLIENT_METRICS:
-        check_client_metrics_configs(ctx.config.release, resource.name, configs)
+        # Each is checked by itself, so an invalid one that an earlier release has accepted stops no other change.
+        changed = {name: value for name, value in configs.items() if value != existing.get(name)}
+        check_client_metrics_configs(ctx.config.release, resource.name, changed)
     elif resource.type == ResourceType.GROUP:
-        check_group_configs(ctx.config.release, static_configs(ctx.config), resource.name, configs)
+        check_group_configs(ctx.config.release, static_configs(ctx.config), resource.name, configs, existing)
     elif resource.type == ResourceType.BROKER:
         _check_broker(ctx, resource.name)
     else:

@@ -350,3 +350,21 @@ def test_an_unknown_config_is_secret_but_a_log_level_is_not() -> None:
     assert is_secret_config(ResourceType.TOPIC, "custom")
     assert not is_secret_config(ResourceType.TOPIC, "retention.ms")
     assert not is_secret_config(ResourceType.BROKER_LOGGER, "custom")
+
+
+@pytest.mark.parametrize(
+    ("resource", "stored", "other"),
+    [
+        ((TOPIC, "t"), ("vendor.tier.enable", "true"), "retention.ms"),
+        ((CLIENT_METRICS, "m"), ("match", "client_id\xa0=x"), "interval.ms"),
+        ((GROUP, "g"), ("consumer.session.timeout.ms", "\U0001d7d30000"), "consumer.heartbeat.interval.ms"),
+    ],
+)
+def test_an_invalid_config_in_the_log_stops_no_other_change(cluster, resource, stored, other):
+    cluster.stand_for("4.1")
+    key, value = stored
+    assert incremental(cluster, (*resource, [(key, SET, value)]))[0][2] == BAD_CONFIG
+    cluster.apply([ApiMessageAndVersion(ConfigRecord(*resource, key, value), 0)])
+    assert incremental(cluster, (*resource, [(other, SET, "6000")]))[0][2] == NONE
+    assert configs(cluster, *resource) == {key: value, other: "6000"}
+    assert incremental(cluster, (*resource, [(key, SET, f"{value}=0")]))[0][2] == BAD_CONFIG

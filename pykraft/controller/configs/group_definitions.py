@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from types import MappingProxyType
 from typing import Final
 
 import msgspec
@@ -194,9 +195,16 @@ def group_config_definitions(release: Release) -> tuple[GroupConfigDefinition, .
     return tuple(definition for definition in _DEFINITIONS if definition.since <= release)
 
 
-def check_group_configs(release: Release, static: Mapping[str, str], group: str, configs: Mapping[str, str]) -> None:
+def check_group_configs(
+    release: Release,
+    static: Mapping[str, str],
+    group: str,
+    configs: Mapping[str, str],
+    existing: Mapping[str, str] = MappingProxyType({}),
+) -> None:
     """Check the configs that a group would have; `static` are the controller's own, which bound them.
 
+    An `existing` value that cannot be parsed, which an earlier release may have accepted, counts as unset.
     Raises ApiError: INVALID_REQUEST for the name, INVALID_CONFIG for a config.
     """
     if not group:
@@ -205,6 +213,9 @@ def check_group_configs(release: Release, static: Mapping[str, str], group: str,
     for name in configs:
         if name not in definitions:
             raise ApiError(ErrorCode.INVALID_CONFIG, f"Unknown group config name: {name}")
+    configs = {
+        name: text for name, text in configs.items() if text != existing.get(name) or _is_valid(definitions[name], text)
+    }
     checked = {each.name: each.default for each in definitions.values()} | dict(configs)
     if release.checks_only_given_group_configs:
         checked = {name: configs[name] for name in definitions if name in configs}
@@ -223,6 +234,14 @@ def check_group_configs(release: Release, static: Mapping[str, str], group: str,
         session, heartbeat = f"{kind}.session.timeout.ms", f"{kind}.heartbeat.interval.ms"
         if (session in checked or heartbeat in checked) and time_ms(session) <= time_ms(heartbeat):
             raise ApiError(ErrorCode.INVALID_CONFIG, f"{session} must be greater than {heartbeat}")
+
+
+def _is_valid(definition: GroupConfigDefinition, text: str) -> bool:
+    try:
+        definition.parse(text)
+    except ConfigValueError:
+        return False
+    return True
 
 
 def _broken_bound(

@@ -48,17 +48,17 @@ class TopicConfigRules:
     def check(self, configs: Mapping[str, str], existing: Mapping[str, str]) -> None:
         """LogConfig.validate of a release for a KRaft cluster: names, values, and values against each other.
 
-        `configs` are the topic's own configs as they would be, `existing` as they are. An invalid value that the
-        topic already has, from the copy or from an earlier release, stops no other change. Raises ConfigValueError.
+        `configs` are the topic's own configs as they would be, `existing` as they are. An invalid name or value
+        that the topic already has, from the copy or an earlier release, stops no other change. Raises ConfigValueError.
         """
         for name in configs:
-            if name not in self._definitions:
+            if name not in self._definitions and configs[name] != existing.get(name):
                 raise ConfigValueError(f"Unknown topic config name: {name}")
         for name, error in self._bad_defaults.items():
             if name not in configs:
                 raise error
         values = dict(self._defaults)
-        for name in sorted(configs):
+        for name in sorted(configs.keys() & self._definitions.keys()):
             try:
                 values[name] = self._definitions[name].parse(configs[name])
             except ConfigValueError:
