@@ -17,6 +17,7 @@ from pykraft.broker.context import BrokerServices, ClientContext
 from pykraft.broker.rate import Rate
 from pykraft.broker.settings import number
 from pykraft.common import real_time
+from pykraft.common.java.numbers import to_integer
 from pykraft.controller.mutation_quotas import quota_entities
 from pykraft.controller.quotas import CLIENT_ID, USER
 from pykraft.controller.result import Requester
@@ -75,7 +76,7 @@ class ClientQuotas:
     def fetch_bytes_max(self, requester: Requester) -> int:
         """Return the size of the largest response that a consumer's quota can ever allow."""
         quota = self._quota(FETCHED, requester)
-        return _THROTTLE_MS_MAX if quota is None else int(quota[1] * (self._windows - 1) * self._window_s)
+        return _THROTTLE_MS_MAX if quota is None else to_integer(quota[1] * (self._windows - 1) * self._window_s, 32)
 
     def throttle_fetch_ms(self, requester: Requester, size: int) -> int:
         """Count a response to a consumer and return 0, or return the throttle time of an empty one in its place."""

@@ -16,7 +16,7 @@ from pykraft.security.scram import scram_client
 from pykraft.testing import cluster
 from pykraft.transport import BlockingConnection
 from tests.clients.authentications import watch_authentications
-from tests.clients.raw_records import batch
+from tests.clients.raw_records import batch, fetch_request, values
 from tests.security import bearer_cases
 from tests.waiting import until
 
@@ -180,6 +180,15 @@ def test_the_quota_of_a_user_throttles_only_that_user():
         user.log_in()
         assert plain.produce("t").throttle_time_ms == 0
         assert user.produce("t").throttle_time_ms > 0
+
+
+def test_a_consumer_whose_quota_is_not_a_number_still_gets_a_batch():
+    with cluster(1, **BOTH) as c, Client(c, "PLAINTEXT") as client:
+        c.create_topic("t")
+        client.produce("t")
+        client.set_quota("client-id", "case", "consumer_byte_rate", float("nan"))
+        response = client.ask(fetch_request("t"), 12, response_class(ApiKey.FETCH))
+        assert values(response.responses[0].partitions[0]) == [b"v" * 1000]
 
 
 def test_connections_above_the_rate_of_their_address_are_closed_but_not_those_of_brokers():

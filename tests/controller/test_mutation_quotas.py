@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import Any
 
 import pytest
@@ -343,3 +344,11 @@ def test_a_client_that_no_quota_of_several_levels_names_is_not_throttled(harness
     harness.set(RATE, {"client-id": "limited"})
     assert harness.draw(10 * BURST, "User:bob", "free", strict=False) is None
     assert harness.draw(10 * BURST, "User:bob", "limited", strict=False) is not None
+
+
+@pytest.mark.parametrize(
+    ("rate", "wait_ms"), [(math.nan, None), (math.inf, None), (-math.inf, None), (0.0, 2**31 - 1), (1e-300, 2**31 - 1)]
+)
+def test_any_rate_that_the_copy_takes_gives_a_throttle_time_that_fits_a_response(harness, rate, wait_ms):
+    harness.set(rate, {"user": "alice"})
+    assert harness.draw(1, strict=False) == wait_ms
