@@ -9,8 +9,8 @@ core/.../kafka/zk/migration/ (Kafka 3.4, 3.5).
 from __future__ import annotations
 
 from typing import Final
-from urllib.parse import unquote_plus
 
+from pykraft.common.java.encodings import url_decode
 from pykraft.controller.producer_ids import PRODUCER_IDS_PER_BLOCK
 from pykraft.controller.releases import Release
 from pykraft.image.metadata_image import MetadataImage
@@ -61,7 +61,10 @@ def _quotas(image: MetadataImage) -> list[ApiMessageAndVersion]:
 def _name(kind: str, name: str | None) -> str | None:
     if kind not in _TYPES or name is None:
         return name
-    return None if name == _DEFAULT else unquote_plus(name)
+    try:
+        return None if name == _DEFAULT else url_decode(name)
+    except ValueError:
+        return name  # It was not escaped.
 
 
 def _record(entity: QuotaEntity, key: str, value: float | None) -> ApiMessageAndVersion:

@@ -241,3 +241,9 @@ def test_the_repair_of_a_quota_keeps_the_names_that_are_right() -> None:
     cluster = controller(V.IBP_3_4_IV0, True, level(V.IBP_3_4_IV0), state(Z.MIGRATION), *copied)
     activate(cluster)
     assert set(cluster.image.client_quotas) == {(("user", None),), (("client-id", "c%40d"), ("user", "a@b"))}
+
+
+def test_the_repair_of_a_quota_does_not_decode_a_name_that_was_not_escaped() -> None:
+    cluster = controller(V.IBP_3_4_IV0, True, level(V.IBP_3_4_IV0), state(Z.MIGRATION), quota(1.0, ("users", "a+b%")))
+    activate(cluster)
+    assert set(cluster.image.client_quotas) == {(("user", "a+b%"),)}
