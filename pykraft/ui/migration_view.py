@@ -14,6 +14,7 @@ from pykraft.ui.tracks import Election
 
 DATA_MAX: Final = 400
 """Characters of a znode that are shown."""
+EXPLANATION_MAX: Final = 1_000
 CHART_WIDTH: Final = 600
 CHART_HEIGHT: Final = 60
 _VERDICTS: Final = {
@@ -98,13 +99,16 @@ def _compared(view: ZooKeeperView) -> Iterator[Node]:
     if view.problem:
         yield e("p", view.problem, class_="bad")
         return
-    if not view.znodes:
+    if not view.differences:
         yield e("p", "No differences.", class_="quiet")
         return
-    head = e("thead", e("tr", *(e("th", title, scope="col") for title in ("Znode", "In ZooKeeper", "In the log"))))
-    rows = [e("tr", _cell(each.path), _cell(each.stored), _cell(each.wanted)) for each in view.znodes]
-    yield e("div", e("table", head, e("tbody", *rows), class_="list znodes"), class_="wide")
-    if view.differences > len(view.znodes):
+    for explanation in view.explanations:
+        yield e("p", e("bdi", shortened(explanation, EXPLANATION_MAX)), class_="bad")
+    if view.znodes:
+        head = e("thead", e("tr", *(e("th", title, scope="col") for title in ("Znode", "In ZooKeeper", "In the log"))))
+        rows = [e("tr", _cell(each.path), _cell(each.stored), _cell(each.wanted)) for each in view.znodes]
+        yield e("div", e("table", head, e("tbody", *rows), class_="list znodes"), class_="wide")
+    if view.differences > len(view.znodes) + len(view.explanations):
         yield e("p", "Only the first differences are shown; `pykraft zk diff` prints all.", class_="more")
 
 

@@ -49,12 +49,17 @@ class Znode(NamedTuple):
 
 
 class ZooKeeperView(NamedTuple):
-    """ZooKeeper compared with the log. `differences` counts what must be written, `znodes` has the first of them."""
+    """ZooKeeper compared with the log.
+
+    `differences` counts them all. `znodes` has the first that must be written, and `explanations` the first that the
+    znodes do not show, such as a value of the log that a broker cannot parse.
+    """
 
     facts: ZooKeeperFacts | None = None
     differences: int = 0
     znodes: Sequence[Znode] = ()
     problem: str = ""
+    explanations: Sequence[str] = ()
 
 
 class Lag(NamedTuple):
@@ -170,7 +175,8 @@ async def _compared(node: Node, migration: Migration) -> ZooKeeperView:
         Znode(path, _text(path, each.data) if isinstance(each, DataResult) else None, text)
         for (path, text), each in zip(wanted.items(), stored, strict=True)
     ]
-    return ZooKeeperView(facts, len(found), znodes)
+    explanations = [f"{each.subject}: {each.problem}" for each in found if each.problem]
+    return ZooKeeperView(facts, len(found), znodes, explanations=explanations[:COMPARED_MAX])
 
 
 def _wanted(operations: Sequence[ZkOperation]) -> dict[str, str | None]:

@@ -2,6 +2,7 @@
 
 import json
 from random import Random
+from urllib.request import urlopen
 
 import pytest
 
@@ -177,3 +178,18 @@ def test_a_secret_in_another_form_stays_and_is_reported_while_dual_write_continu
     assert config(m, "brokers/1")[KEY_PASSWORD] == stored
     assert m.zk_diff(timeout_s=0) == ["UpdateBrokerConfig brokers/1"]
     assert f"{KEY_PASSWORD} in /config/brokers/1 is left as it is" in caplog.text
+
+
+@migration(controller_settings=AUTHORIZER)
+def test_the_controllers_page_shows_a_difference_that_no_write_repairs(kafka_migration):
+    m = kafka_migration
+    m.advance("dual-write")
+    send(m, CreateAclsRequestData(creations=[AclCreation(3, "a/b", 3, "User:a", "*", 3, 3)]))
+    link = m.controller.ui()
+
+    def shows_it():
+        with urlopen(f"{link}view?tab=migration", timeout=60) as response:
+            page = response.read().decode()
+        return "Group:a/b: no znode can have" in page and "No differences" not in page
+
+    until(shows_it, "the page names the ACL", deadline_s=20)
