@@ -180,7 +180,8 @@ class EncryptingPasswordEncoder:
         if stored.is_gcm != self.form.is_gcm:
             return SecretFormError(
                 f"it is encrypted with {stored.cipher}, and {CIPHER_SETTING} is {self.form.cipher}",
-                "give the controllers the brokers' password.encoder.* settings, or else set the secret again",
+                "give the controllers the brokers' password.encoder.* settings. If they have them, delete the secret"
+                " and set it again",
             )
         return None
 

@@ -334,7 +334,7 @@ class ZkPlanner:
             parents = [other for other in others if other in with_clients]
             written = [path, *parents] if entity.path is not None and (config or path in held) else parents
             operations.append(_move_entity(entity, written, config, [each for each in others if each not in parents]))
-            if parents:
+            if parents and self.tidies:
                 last.append(_move_entity(entity, [], config, parents))
         return operations + last
 

@@ -116,7 +116,9 @@ async def missing_operations(
     function to the current image. A write may be in flight, so both sides are read again for up to `settle_s` while
     one is missing. Raises as `read` does, ZooKeeperError.
     """
-    interfaces = [name for _, name in socket.if_nameindex()]
+    interfaces: list[str] = []
+    with suppress(OSError):  # A service without netlink sockets cannot list them.
+        interfaces = [name for _, name in socket.if_nameindex()]
 
     async def compare() -> list[ZkOperation]:
         contents = await read_contents(port, passwords, strict=False)

@@ -1,6 +1,7 @@
 """A user, a client id or an address is one entity, however the name of its znode is spelled."""
 
 import json
+from unittest.mock import Mock
 
 import pytest
 
@@ -10,6 +11,8 @@ from pykraft.migration.entity_znodes import conflicts
 from pykraft.migration.operations import FENCE_BYTES_MAX, split
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration.zk_planner import ZkPlanner
+from pykraft.migration_tools.orchestrator.checks import both_values
+from pykraft.migration_tools.zk_survey import missing_operations
 from pykraft.zookeeper.port import request_bytes
 
 from .migrating_controller import children, content, make
@@ -145,3 +148,23 @@ async def test_a_client_id_that_is_a_dot_is_escaped():
 def test_two_znodes_conflict_if_a_broker_could_take_either_value(held, is_ambiguous):
     found = [*conflicts(held | {"/config/users/bob": CURRENT})]
     assert [all(path in str(error) for path in held) for error in found] == [True] * is_ambiguous
+
+
+@pytest.mark.parametrize("others", [{}, {ESCAPED: RATE}, {f"{RAW}/clients/c": {}}])
+async def test_the_message_before_a_rollback_shows_the_other_spelling_beside_the_value_of_the_log(others):
+    sides = sides_with({RAW: {}, **others}, scram("ann@x"), quota("producer_byte_rate", 5, {"user": "ann@x"}))
+    lines = await both_values(sides.port, await planned(sides, DIFF))
+    (line,) = [line for line in lines if line.startswith(f"{RAW}: ")]
+    assert 'ZooKeeper has {"version":1,"config":{}}' in line.replace(": ", ":").replace(", ", ",")
+    assert "producer_byte_rate" in line.partition("the log has")[2]
+
+
+async def test_a_diff_works_where_the_network_interfaces_cannot_be_listed(monkeypatch):
+    sides = sides_with({}, scram("ann@x"))
+    monkeypatch.setattr("socket.if_nameindex", Mock(side_effect=OSError("Address family not supported")))
+
+    async def read(compare):
+        return compare(sides.image)
+
+    found = await missing_operations(sides.port, read, PlainPasswords(), 0)
+    assert [each.subject for each in found] == ["users/ann%40x"]

@@ -72,7 +72,7 @@ async def missing_writes(
 
 
 async def both_values(port: ZooKeeperPort, missing: Sequence[ZkOperation]) -> list[str]:
-    """Return a line for each of the first missing writes, with ZooKeeper's value and the log's."""
+    """Return lines about the first differences, with ZooKeeper's value and the log's."""
     shown = missing[:VALUES_SHOWN_MAX]
     held = await survey.overwritten_values(port, shown)
     lines = []
@@ -80,9 +80,15 @@ async def both_values(port: ZooKeeperPort, missing: Sequence[ZkOperation]) -> li
         if operation.problem:
             lines.append(f"{operation.subject}: {operation.problem}")
             continue
-        op = next((op for op in operation.ops if op.path in held), operation.ops[0])
+        existing = [op for op in operation.ops if op.path in held] or [operation.ops[0]]
+        # The log's value of an entity is that of all its znodes, also of a spelling that is to be deleted.
+        is_entity = operation.type is ZkOperationType.UPDATE_CLIENT_QUOTA
+        op, znodes = (operation.ops[0], existing) if is_entity else (existing[0], existing[:1])
         wanted = znode_text(op.path, op.data) if isinstance(op, Create | SetData) and op.data else None
-        lines.append(f"{op.path}: ZooKeeper has {_shortened(held.get(op.path))}, the log has {_shortened(wanted)}")
+        lines += (
+            f"{each.path}: ZooKeeper has {_shortened(held.get(each.path))}, the log has {_shortened(wanted)}"
+            for each in znodes
+        )
     return lines
 
 
