@@ -74,6 +74,7 @@ async def test_no_transaction_of_a_move_leaves_a_user_with_two_different_znodes(
         ({RAW: CURRENT, ESCAPED: CURRENT | RATE}, False),
         ({RAW: CURRENT | {"producer_byte_rate": "6"}, ESCAPED: CURRENT | RATE}, False),
         ({RAW: CURRENT | {"producer_byte_rate": "5.0"}, ESCAPED: CURRENT | RATE}, True),
+        ({ESCAPED: CURRENT | RATE, "/config/users/<default>": CURRENT}, False),
         ({RAW: CURRENT | RATE}, True),
         ({RAW: {}, ESCAPED: CURRENT | RATE}, True),
         ({RAW: OUTDATED, ESCAPED: CURRENT | RATE}, True),
