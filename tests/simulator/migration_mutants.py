@@ -121,17 +121,10 @@ def a_write_that_failed_is_not_made_up_for(patch: pytest.MonkeyPatch) -> None:
     patch.setitem(driver._HANDLERS, JobFailed, on_failed)
 
 
-@mutant(10)
+@mutant(10, violation="ZooKeeper lacks")
 def a_successor_compares_nothing(patch: pytest.MonkeyPatch) -> None:
     moves = states.TRANSITIONS[MigrationDriverState.BECOME_CONTROLLER]
     patch.setitem(moves, Trigger.CLAIMED_AGAIN, MigrationDriverState.KRAFT_CONTROLLER_TO_BROKER_COMM)
-    usual = MigrationDriver._poll_full_rpcs
-
-    def poll_full_rpcs(self: Any, image: Any) -> None:
-        self._pending = self._pending or MetadataDelta()
-        usual(self, image)
-
-    patch.setitem(driver._POLLS, MigrationDriverState.KRAFT_CONTROLLER_TO_BROKER_COMM, poll_full_rpcs)
 
 
 @mutant(1)
