@@ -225,7 +225,8 @@ class Wait(Enum):
         " written these znodes, or a broker cannot read them: {subjects}{values}",
         "to keep a value that is in ZooKeeper, first repeat that change through the Admin API. Set missing SCRAM"
         " credentials again in the same way. For what is left, restart the active controller, whose successor writes"
-        f" the log's values. {BEFORE_FAILOVER}",
+        " the log's values, unless it reports `older-log`: ZooKeeper is then newer than the log, so accept this finding"
+        f" to keep ZooKeeper's values. {BEFORE_FAILOVER}",
         code=Code.ZOOKEEPER_LACKS,
     )
     LOG_UNREADABLE = _Row(

@@ -129,6 +129,21 @@ def test_a_refusal_outlasts_restarts_and_ends_with_the_newest_directory(kafka_mi
 
 @pytest.mark.integration
 @pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
+def test_a_rollback_keeps_the_newer_topic_and_ends_the_refusal(kafka_migration, tmp_path):
+    m = kafka_migration
+    restore_a_backup(m, tmp_path)
+    start_and_see_the_refusal(m)
+    assert refused_logs.PATH[1:] in m.zookeeper.get_children("/")
+
+    for broker in m.brokers:
+        broker.start()
+    m.rollback(accept=["zookeeper-lacks"], timeout_s=TIMEOUT_S)
+    assert m.zookeeper.get_children("/brokers/topics") == ["orders", "recent"]
+    assert refused_logs.PATH[1:] not in m.zookeeper.get_children("/")
+
+
+@pytest.mark.integration
+@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
 def test_an_unreadable_refusal_holds_until_the_loss_is_accepted(kafka_migration, tmp_path):
     m = kafka_migration
     restore_a_backup(m, tmp_path)
