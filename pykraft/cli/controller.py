@@ -228,7 +228,7 @@ def run(options: argparse.Namespace, configure: Configure | None = None) -> int:
         os.kill(os.getpid(), signal.SIGKILL)  # The parent process must see the crash that the rule injects.
     except* Exception as errors:
         failed = True
-        _report(errors)
+        _report(errors, getattr(options, "describe_error", str))
     finally:
         emit.close()
     return CANNOT_RUN if failed else DONE
@@ -322,7 +322,7 @@ def read_token(path: Path | None) -> str | None:
     return token
 
 
-def _report(errors: BaseExceptionGroup[BaseException]) -> None:
+def _report(errors: BaseExceptionGroup[BaseException], describe: Callable[[BaseException], str]) -> None:
     """Log one line for each error that stopped the controller, with a traceback if it was not expected."""
     for error in root_causes(errors):
-        log.critical("%s", str(error) or type(error).__name__, exc_info=None if is_expected(error) else error)
+        log.critical("%s", describe(error) or type(error).__name__, exc_info=None if is_expected(error) else error)

@@ -61,6 +61,14 @@ _COMMANDS_ELSEWHERE: Final = {
     "--version": "version",
 }
 """For a command, the words that other programs have for it."""
+_KAFKA_TOOLS: Final = {
+    "did you mean 'log dump'?": "dump-log",
+    "did you mean 'log image'?": "metadata-shell",
+    "did you mean 'controller'? It formats an empty data directory itself": "server-start storage format",
+    "use Kafka's own kafka-{tool}.sh, with the address that `pykraft cluster` prints": "topics configs acls features"
+    " consumer-groups console-producer console-consumer reassign-partitions leader-election metadata-quorum",
+}
+"""What to run instead of Kafka's scripts, which are named without `kafka-` and `.sh`."""
 _SINGLE: Final = ("ID", "NAME", "TOPIC", "KEY", "CASE", "RELEASE")
 """The values that never contain a comma."""
 _SECONDS_IN: Final = {"ms": 0.001, "s": 1, "sec": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400}
@@ -137,6 +145,12 @@ def about_choice(action: argparse.Action, value: str) -> str:
         meant = _command_meant(value, [*choices, "--help", *(["--version"] if "cluster" in choices else [])])
     hint = f"did you mean {meant!r}?" if meant else about_commas(action, value) or f"choose from {', '.join(choices)}"
     return f"invalid choice: {value!r}; {hint}"
+
+
+def about_kafka_tool(word: str) -> str | None:
+    """Return what to run, if the name of one of Kafka's scripts was given as the command."""
+    tool = word.removeprefix("kafka-").removesuffix(".sh")
+    return next((advice.format(tool=tool) for advice, tools in _KAFKA_TOOLS.items() if tool in tools.split()), None)
 
 
 def _command_meant(word: str, known: Collection[str]) -> str | None:

@@ -30,7 +30,8 @@ def send(address: tuple[str, int], method: str, path: str, body: object = None, 
         content = decode_json(response.read(), json.loads)
     except (OSError, http.client.HTTPException, ValueError) as error:
         raise ControlRequestError(
-            f"no control interface at {HostPort(host, port)}: {error}; start the controller with --control"
+            f"no control interface at {HostPort(host, port)}: {error}; start the controller with --control,"
+            " and give that address, not the one of a Kafka listener"
         ) from error
     finally:
         connection.close()

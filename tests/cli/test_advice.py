@@ -3,14 +3,17 @@
 import argparse
 import re
 import shlex
+import subprocess
 import tarfile
 
 import pytest
 
 from pykraft.cli import file_kinds, main, usage_advice
 from pykraft.cli.completion import load_all, subparsers
+from pykraft.cli.error_advice import advised
 from pykraft.faults.errors import FaultError
 from pykraft.faults.requests import error_named
+from tests.command import DEADLINE_S, PYKRAFT
 from tests.log_tools.samples import DATA
 
 SAMPLES = DATA / "released/46ecef48"
@@ -24,7 +27,7 @@ def error_of(tmp_path, monkeypatch, capsys):
     (tmp_path / "server.properties").write_text("broker.id=1\nlog.dirs=/var/lib/kafka\n")
     (tmp_path / "faults.yaml").write_text("on:\n  - api: Fetch\n")
     (tmp_path / "slip.toml").write_text("[brokers]\nrestart = \n")
-    for name in ("faults.toml", "controller.journal", "report.json"):
+    for name in ("faults.toml", "controller.journal", "report.json", "plan.toml"):
         (tmp_path / name).symlink_to(SAMPLES / name)
     (tmp_path / "copy").symlink_to(LOG)
 
@@ -82,6 +85,12 @@ def error_of(tmp_path, monkeypatch, capsys):
         ("migration run faults.toml --dry-run", "this file is a fault plan; `pykraft migration plan`"),
         ("migration run absent.toml --dry-run", "check the path; `pykraft migration plan`"),
         ("log serve copy --faults faults.yaml", "a fault plan is a TOML file"),
+        ("log serve copy --faults plan.toml", "this file is a migration plan"),
+        ("topics --list", "use Kafka's own kafka-topics.sh"),
+        ("kafka-dump-log.sh --files x", "did you mean 'log dump'?"),
+        ("storage format", "formats an empty data directory itself"),
+        ("log dump server.properties", "name the data directory"),
+        ("record --listen 127.0.0.1:0 --to 127.0.0.1:0 --journal copy", "give the name of a file"),
     ],
 )
 def test_the_error_says_what_to_write(error_of, line, advice):
@@ -101,6 +110,30 @@ def test_the_error_says_what_to_write(error_of, line, advice):
 )
 def test_no_advice_without_evidence(error_of, line, guess):
     assert guess not in error_of(line)
+
+
+@pytest.mark.parametrize(
+    ("line", "error", "advice"),
+    [
+        ("migration status --bootstrap-controller 1@c1:9093", "1@c1:9093 cannot be reached", "without 1@"),
+        ("cluster --topic a:1:3", "The target replication factor of 3 cannot be reached", "no more replicas than"),
+    ],
+)
+def test_an_error_of_a_running_command_gets_advice(line, error, advice):
+    parser, _ = main._parsed(line.split())
+    assert advice in advised(parser, error)
+    assert advised(parser, "the disk is full") == "the disk is full"
+
+
+def test_the_error_that_a_controller_logs_gets_advice(tmp_path):
+    arguments = ["controller", "--listen", "127.0.0.1:0", "--data", "data", "--faults", SAMPLES / "report.json"]
+    done = subprocess.run([*PYKRAFT, *arguments], cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_S)
+    assert done.returncode == 2
+    assert "this file is a conformance report" in done.stderr
+
+
+def test_a_kafka_listener_is_no_control_interface(error_of, kraft_controller):
+    assert "not the one of a Kafka listener" in error_of(f"faults list --control {kraft_controller.address}")
 
 
 @pytest.mark.parametrize(

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from pykraft.cli.common import CHECK_FAILED, DONE, alias, json_option, say
+from pykraft.cli.file_kinds import LOG
 from pykraft.cli.log.common import LOG_HELP, log_path, paths, quorum_options
 from pykraft.cli.progress import Bar
 from pykraft.common.terminal import unguarded
@@ -84,7 +85,7 @@ def run_dump(options: argparse.Namespace) -> int:
     for path, lines in gaps.items():
         say("\n".join([f"Non-consecutive offsets in {path}", *lines]))
     if code is None:
-        raise NotALogError("no file is a segment or a snapshot of a metadata log")
+        raise NotALogError(f"no file is a segment or a snapshot of a metadata log: {LOG.origin}")
     return code
 
 
