@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import argparse
+import os
 import re
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
+
+from pykraft.cli.common import Parser
 
 HEAD_BYTES: Final = 1 << 16
 """How much of a file is read to recognise it."""
@@ -93,12 +97,25 @@ def expected_by(parser: argparse.ArgumentParser, action: argparse.Action) -> Fil
     return _EXPECTED.get(action.option_strings[-1] if action.option_strings else str(action.metavar))
 
 
-def kind_of(path: Path) -> FileKind | None:
-    """Return the kind of a regular file, or None if it is of no known kind or cannot be read."""
+def about_mistaken_properties(parser: Parser) -> Iterator[str]:
+    """Yield a warning for each file of another kind that the command will read as properties, which any text is."""
+    for action, text in parser.values:
+        can_be_read_twice = os.path.isfile(text) and not text.startswith("/dev/")
+        if expected_by(parser, action) is PROPERTIES and can_be_read_twice:
+            found = kind_of(Path(text), likeliest=PROPERTIES)
+            if found is not None and found is not PROPERTIES:
+                yield f"{text} is {found.name}, but is read as {PROPERTIES.name}; {PROPERTIES.origin}"
+
+
+def kind_of(path: Path, likeliest: FileKind = LOG) -> FileKind | None:
+    """Return the kind of a regular file, or None if it is of no known kind or cannot be read.
+
+    A text with the marks of several kinds is of the kind `likeliest`, if that is among them.
+    """
     try:
         with path.open("rb") as file:
             head = file.read(HEAD_BYTES)
     except OSError:
         return None
-    kinds = [LOG] if b"\0" in head else _KINDS  # An archive can contain a text of any kind.
+    kinds = [LOG] if b"\0" in head else [likeliest, *_KINDS]  # An archive can contain a text of any kind.
     return next((kind for kind in kinds if re.search(kind.mark, head)), None)

@@ -136,6 +136,20 @@ def test_a_kafka_listener_is_no_control_interface(error_of, kraft_controller):
     assert "not the one of a Kafka listener" in error_of(f"faults list --control {kraft_controller.address}")
 
 
+def test_a_plan_that_is_read_as_properties_is_named(capsys):
+    assert main.main(["migration", "preflight", "--properties", str(SAMPLES / "plan.toml")]) == 1
+    assert "plan.toml is a migration plan, but is read as a properties file" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("text", "warnings"), [("[brokers]\nrestart = 'true'\n", 1), ("[brokers]\nnode.id=1\n", 0), ("", 0)]
+)
+def test_a_controller_is_warned_only_of_a_file_without_settings(tmp_path, text, warnings):
+    (tmp_path / "file").write_text(text)
+    parser, _ = main._parsed(["controller", str(tmp_path / "file")])
+    assert len(list(file_kinds.about_mistaken_properties(parser))) == warnings
+
+
 @pytest.mark.parametrize(
     ("name", "present"),
     [
