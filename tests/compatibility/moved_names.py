@@ -1,4 +1,4 @@
-"""A pytest plugin for the tests of 0.7.0 and earlier, which import Java's rules from the modules that had them."""
+"""A pytest plugin for the tests of 0.7.0 and earlier, which import some internal names from the modules that had them."""
 
 import sys
 
@@ -6,8 +6,10 @@ import sys
 def pytest_sessionstart():
     from pykraft.common.java import numbers, text, znode_paths
     from pykraft.config import values
+    from pykraft.migration import passwords
     from pykraft.zookeeper.fake import tree
 
     sys.modules["pykraft.protocol.java_double"] = numbers
     values.split_like_java = text.split
     tree.valid_path = znode_paths.is_znode_path
+    passwords.CIPHER_ALGORITHM, _, passwords.KEY_LENGTH_BITS, passwords.ITERATIONS = passwords.SecretForm()

@@ -162,8 +162,8 @@ def test_a_default_that_kafka_derives(key, given, expected):
 
 def test_secrets_are_encrypted_with_kafkas_defaults():
     own = {
-        "cipher.algorithm": passwords.CIPHER_ALGORITHM,
-        "iterations": str(passwords.ITERATIONS),
-        "key.length": str(passwords.KEY_LENGTH_BITS),
+        "cipher.algorithm": passwords.SecretForm().cipher,
+        "iterations": str(passwords.SecretForm().iterations),
+        "key.length": str(passwords.SecretForm().key_length_bits),
     }
     assert own == {name: BROKER_CONFIGS[f"password.encoder.{name}"].default for name in own}
