@@ -1,4 +1,4 @@
-"""A pytest plugin for the tests of 0.7.0 and earlier, which import some internal names from the modules that had them."""
+"""A pytest plugin for the tests of 0.7.0 and earlier, which expect some internal names at their former places."""
 
 import sys
 
