@@ -241,15 +241,19 @@ class CatchUp:
         self, stalls: Sequence[Evidence | Doubt], group: GroupCommits | None = None
     ) -> Sequence[Evidence | Doubt]:
         """Return the stalls, or a doubt in their place if the service has shown before that it works so rarely."""
+        return (self._habits(group) or stalls) if stalls else stalls
+
+    def _habits(self, group: GroupCommits | None) -> list[Doubt]:
+        """Return the reason, if there is one, for which the service would be silent for so long without any fault."""
         service = self._service
-        if service is None or not stalls:
-            return stalls
+        if service is None:
+            return []
         if service.works_only_at_its_end:
             return [Doubt(("stalled",), "the application stores its results only when it ends")]
-        if group and not group.failed_s and (pause_s := service.longest_own_pause_s(group)) > self._patience_s:
+        if group and (pause_s := service.longest_own_pause_s(group)) > self._patience_s:
             reason = f"has paused for {pause_s:.0f} s without a fault, so its commits are rarer than --catch-up"
             return [Doubt(("stalled",), f"group {group.name!r} {reason}: raise that")]
-        return stalls
+        return []
 
     @property
     def has_caught_up(self) -> bool:
@@ -273,6 +277,9 @@ class CatchUp:
         if is_output_complete and self._has_one_consumer:
             has_failed = any(each.failed_s for each in commits.values())
             yield from (e for e in self._found if isinstance(e, Evidence) and (has_failed or e.api != "OffsetCommit"))
+            if has_failed:
+                for name in self._uncommitted:
+                    yield from self._habits(commits[name])
             return
         yield from self._found
         for each in sorted("a reader without a group" if name is None else f"group {name!r}" for name in self._slow):

@@ -81,11 +81,22 @@ class Service:
 
     @property
     def works_only_at_its_end(self) -> bool:
-        """Whether the service has committed or written, but only while a restart was ending it."""
-        restarts = [fault for fault in self._faults if fault.harms & Harm.ENDS_APPLICATION]
+        """Whether the service has committed or written, but only while a restart was ending it with SIGTERM.
+
+        No request shows when a result outside Kafka was stored: any such restart after its input may have done it.
+        """
+        restarts = [
+            fault
+            for fault in self._faults
+            if fault.harms & Harm.ENDS_APPLICATION and fault.options.get("signal") != "SIGKILL"
+        ]
         times_s = [time_s for group in self._ledger.consumers.commits.values() for time_s in group.advanced_s]
         times_s += [attempt.arrived_s for writes in self._ledger.writes.values() for attempt in writes.attempts]
-        return bool(times_s) and all(_overlaps(restarts, time_s, time_s) for time_s in times_s)
+        periods = [(time_s, time_s) for time_s in times_s]
+        if self._output is not None and not self._output.topics:
+            inputs = (*self._input.acknowledged, *self._input.further)
+            periods += [(record.time_s, math.inf) for record in inputs if self._output.tally.copies[record.number]]
+        return bool(periods) and all(_overlaps(restarts, *period) for period in periods)
 
     def left_out_by_groups(self) -> Iterator[Evidence]:
         """Yield the input's partitions that a subscribing group has never fetched."""

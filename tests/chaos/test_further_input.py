@@ -1,5 +1,6 @@
 """What further input shows of a service that is behind after the healing, on a clock that the test sets."""
 
+from dataclasses import replace
 from functools import partial
 
 import pytest
@@ -165,6 +166,47 @@ def test_an_earlier_pause_without_a_fault_leaves_a_stall_not_checked(run, pause_
     handle, faults = run.flushing_at(0, 1, 2, 3, 3 + pause_s), [run.fault_at(fault_at)]
     assert run.stalled(handle, has_output=True, faults=faults, at_sigterm=run.flush)[0] == expected
     assert run.report.no_verdict is None
+
+
+@pytest.mark.parametrize(
+    ("signal", "flushes_at", "commits", "expected"),
+    [
+        ("SIGTERM", (10,), False, "not_checked"),
+        ("SIGTERM", (10,), True, "not_checked"),
+        ("SIGKILL", (10,), False, "failed"),
+        ("SIGTERM", (10, 20), False, "failed"),
+        ("SIGTERM", (10, 20), True, "failed"),
+    ],
+)
+def test_a_database_that_is_written_only_at_sigterm_shows_no_stall(run, signal, flushes_at, commits, expected):
+    """No request shows when the service stores a result. If it commits, it does so only when it ends."""
+
+    def store_all():
+        run.output.tally.copies.update(set(range(run.end)) - set(run.output.tally.copies))
+
+    def handle(number):
+        if number in flushes_at:
+            store_all()
+        if number == 10 and commits:
+            run.commit_through(number)
+
+    run.output.topics, run.ledger.first_use_s = (), run.now_s
+    restart = replace(run.fault_at(10, "restart_application"), options={"signal": signal})
+    assert run.stalled(handle, has_output=True, faults=[restart], at_sigterm=store_all)[0] == expected
+    assert run.report.no_verdict is None
+
+
+@pytest.mark.parametrize("stores_at_once", [False, True])
+def test_a_service_with_rare_commits_has_not_stalled_when_one_of_them_fails(run, stores_at_once):
+    def handle(number):
+        if stores_at_once:
+            run.flush(commits=False)
+        run.flushing_at(0, 1, 2, 3, 28)(number)
+        if number == 35:
+            run.ledger.consumers.commits["g"].failed_s = run.now_s
+
+    assert run.stalled(handle, has_output=True, faults=[run.fault_at(35)], at_sigterm=run.flush)[0] == "not_checked"
+    assert (run.report.findings, run.report.no_verdict) == ([], None)
 
 
 def test_the_report_counts_the_tokens_of_each_output_topic_and_names_an_empty_one(run):
