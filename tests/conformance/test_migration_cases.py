@@ -196,6 +196,20 @@ def test_a_case_passes_alone_without_its_mutant(case: Case[Controller]) -> None:
     assert result.verdict is Verdict.PASS, "\n".join(details(result, ""))
 
 
+@pytest.mark.parametrize("error", [None, "UNKNOWN_SERVER_ERROR"])
+def test_the_acls_of_the_cluster_are_deleted_at_the_end_or_the_user_is_warned(error, caplog):
+    zookeeper = FakeZooKeeper()
+    chosen = [each for each in steps.STEPS if each.case.id in ("C-MIG-01", "C-MIG-06", "C-MIG-21", "C-MIG-45")]
+    with patch.object(steps, "STEPS", chosen), migrating(zookeeper, RELEASE) as c:
+        if error:
+            c.on("DeleteAcls", error=error, times=None)
+        (result,) = run_cases(c, zookeeper, RELEASE, ["C-MIG-45"], RESPONSE_TIMEOUT_S)
+        left = c.read(lambda image: {a.principal for a in image.acls.values() if a.resource_name == "kafka-cluster"})
+    assert result.verdict is Verdict.PASS
+    assert left == ({"User:*", "User:secured", "User:granted"} if error else set())
+    assert ("allows User:* all operations" in caplog.text) == bool(error)
+
+
 def test_no_election_is_forced_for_a_case_that_is_not_selected():
     zookeeper = FakeZooKeeper()
     with migrating(zookeeper, RELEASE) as c:

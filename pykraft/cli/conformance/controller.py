@@ -62,7 +62,8 @@ def add_controller(parser: argparse.ArgumentParser) -> None:
         "--zookeeper",
         metavar="HOST:PORT",
         help="the empty ZooKeeper that the controller (3.4 to 3.9) is configured to migrate from; adds the"
-        " migration cases, which write to it (use with --case C-MIG and --disruptive)",
+        " migration cases, which write to it and allow every user all operations on the cluster while they run"
+        " (use with --case C-MIG and --disruptive)",
     )
     add_run_options(parser, "C-REG", RESPONSE_TIMEOUT_S, QUIET_PERIOD_S)
     parser.set_defaults(func=in_trio(_test_controller))

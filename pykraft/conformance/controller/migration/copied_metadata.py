@@ -10,6 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from pykraft.conformance.case import Level, SkippedError, defect, expect_equal, require
+from pykraft.conformance.controller.migration.acl_requests import COPIED
 from pykraft.conformance.controller.migration.facts import (
     TOPICS,
     Aspect,
@@ -273,7 +274,7 @@ async def credentials(migration: MigrationRun) -> None:
     "permission. Afterwards a broker must read the same ACLs there, for every name that ZooKeeper allows.",
     source="ZkMigrationClient.migrateAcls; KAFKA-14796",
     since="3.5",
-    seed=lambda _: acl_znodes(acls_of_each_kind("secured")),
+    seed=lambda _: acl_znodes(acls_of_each_kind(COPIED)),
     mutant=miscopies("AccessControlEntryRecord", pattern_type=PatternType.LITERAL),
 )
 async def acls(migration: MigrationRun) -> None:

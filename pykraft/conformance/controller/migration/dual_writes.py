@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
-from msgspec.structs import astuple, replace
+from msgspec.structs import replace
 
 from pykraft.conformance.case import (
     Level,
@@ -31,6 +31,7 @@ from pykraft.conformance.controller.configs import (
     set_quotas,
 )
 from pykraft.conformance.controller.envelope import PRINCIPAL, forward, inner_response, sent
+from pykraft.conformance.controller.migration.acl_requests import WRITTEN, create_acls, delete_acls
 from pykraft.conformance.controller.migration.broker_readings import announced_entity, announced_resource, resource_text
 from pykraft.conformance.controller.migration.broker_requests import ADDS_PARTITIONS_SINCE, create_topics, elect_leaders
 from pykraft.conformance.controller.migration.facts import (
@@ -74,13 +75,11 @@ from pykraft.protocol.messages.alter_user_scram_credentials_request import (
     ScramCredentialDeletion,
     ScramCredentialUpsertion,
 )
-from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
 from pykraft.protocol.messages.create_delegation_token_request import (
     CreatableRenewers,
     CreateDelegationTokenRequestData,
 )
 from pykraft.protocol.messages.default_principal_data import DefaultPrincipalData
-from pykraft.protocol.messages.delete_acls_request import DeleteAclsFilter, DeleteAclsRequestData
 from pykraft.zookeeper import paths
 
 TOKEN_OWNER_SINCE_VERSION: Final = 3
@@ -411,22 +410,6 @@ async def credentials(migration: MigrationRun) -> None:
         await mirror.follows(set_credentials(migration, users, mechanism, iterations))
 
 
-async def create_acls(migration: MigrationRun, *acls: Acl) -> None:
-    """Create ACLs in one request. Raises FailedError, and SkippedError without an authorizer."""
-    request = CreateAclsRequestData([AclCreation(*astuple(acl)) for acl in acls])
-    for result in (await migration.controller.send(request)).results:
-        if result.error_code == ErrorCode.SECURITY_DISABLED:
-            raise SkippedError("this controller has no authorizer")
-        expect(result, error_code=ErrorCode.NONE)
-
-
-async def delete_acls(migration: MigrationRun, *acls: Acl) -> None:
-    """Delete ACLs in one request. Raises FailedError."""
-    request = DeleteAclsRequestData([DeleteAclsFilter(*astuple(acl)) for acl in acls])
-    for result in (await migration.controller.send(request)).filter_results:
-        expect(result, error_code=ErrorCode.NONE)
-
-
 def _announcement(acl: Acl) -> str:
     return resource_text(PatternType(acl.pattern_type).name, AclResourceType(acl.resource_type).name, acl.resource_name)
 
@@ -449,9 +432,9 @@ async def acls(migration: MigrationRun) -> None:
         (PatternType.LITERAL, paths.ACL_CHANGE_PREFIX_LITERAL),
         (PatternType.PREFIXED, paths.ACL_CHANGE_PREFIX_EXTENDED),
     ):
-        first = similar_acls("granted", pattern)[0]
+        first = similar_acls(WRITTEN, pattern)[0]
         present = {first, *(await migration.controller.image()).acls.values()}
-        others = [acl for acl in acls_of_each_kind("granted") if acl.pattern_type == pattern and acl not in present]
+        others = [acl for acl in acls_of_each_kind(WRITTEN) if acl.pattern_type == pattern and acl not in present]
         for new in [first], others:
             await _expect_notification(
                 migration, prefix, mirror.follows(create_acls(migration, *new)), *map(_announcement, new)

@@ -20,12 +20,11 @@ from pykraft.conformance.case import (
     setting_up,
 )
 from pykraft.conformance.controller.configs import SCRAM_ITERATIONS, SCRAM_SHA_512, set_quotas
+from pykraft.conformance.controller.migration.acl_requests import create_acls, delete_acls
 from pykraft.conformance.controller.migration.dual_writes import (
     allocate_producer_ids,
     configured_topic,
-    create_acls,
     create_token,
-    delete_acls,
     set_credentials,
 )
 from pykraft.conformance.controller.migration.facts import (

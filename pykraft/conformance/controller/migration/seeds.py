@@ -20,6 +20,10 @@ STATE_VERSIONS: Final = (5, 0, 3, 2, 8, 1, 6)
 """The versions that the state znodes get in turn. They are the partition epochs."""
 AMPLE: Final = 1_000_000_000
 """A rate or limit that no run reaches. Those of a default entity also apply to the suite's own requests."""
+OPEN_CLUSTER: Final = Acl(
+    AclResourceType.CLUSTER, "kafka-cluster", PatternType.LITERAL, "User:*", "*", AclOperation.ALL, AclPermission.ALLOW
+)
+"""Any ACL of the cluster ends allow.everyone.if.no.acl.found for it, so this one lets the suite's requests pass."""
 
 LONG_MAX: Final = 2**63 - 1
 """The usual quota of a user who is exempt from the default. As a double in the metadata log, it is one higher."""
@@ -120,17 +124,17 @@ def similar_acls(name: str, pattern: PatternType) -> list[Acl]:
     ]
 
 
-def acls_of_each_kind(name: str) -> list[Acl]:
-    """Return `similar_acls` and an ACL of each other resource type in both pattern types, and those with wildcards.
+def cluster_acl(name: str) -> Acl:
+    """Return an ACL of the cluster for one user."""
+    return replace(OPEN_CLUSTER, principal=f"User:{name}", operation=AclOperation.IDEMPOTENT_WRITE)
 
-    Any ACL of the cluster ends allow.everyone.if.no.acl.found for it, so one of them lets the suite's requests pass.
-    """
+
+def acls_of_each_kind(name: str) -> list[Acl]:
+    """Return `similar_acls` and an ACL of each other resource type in both pattern types, and those with wildcards."""
     literal, allow = PatternType.LITERAL, AclPermission.ALLOW
     acls = [
-        Acl(
-            AclResourceType.CLUSTER, "kafka-cluster", literal, f"User:{name}", "*", AclOperation.IDEMPOTENT_WRITE, allow
-        ),
-        Acl(AclResourceType.CLUSTER, "kafka-cluster", literal, "User:*", "*", AclOperation.ALL, allow),
+        cluster_acl(name),
+        OPEN_CLUSTER,
         Acl(AclResourceType.GROUP, "*", literal, f"Group:{name}", "2001:db8::1", AclOperation.ALL, allow),
     ]
     others = (

@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 import trio
 
 from pykraft.conformance.case import Case, FailedError, Group, Level, Option, SkippedError, collected_omissions
+from pykraft.conformance.controller.migration.acl_requests import delete_cluster_acls
 from pykraft.conformance.controller.migration.mirror import note_reported
 from pykraft.conformance.controller.migration.run import MigrationRun, Seed, StuckError
 from pykraft.conformance.controller.observation import Failures, Observation, Omissions
@@ -60,6 +61,7 @@ async def migrate(controller: Controller, omissions: Omissions) -> Failures:
                     await note_reported(migration)
                 if isinstance(failure, SkippedError) and failure.cause and not migration.brokers:
                     end = failure  # Without the cluster id, no broker can start.
+        await delete_cluster_acls(migration)
         nursery.cancel_scope.cancel()
     return failures
 
