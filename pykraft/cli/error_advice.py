@@ -11,7 +11,7 @@ from pathlib import Path
 
 from pykraft.cli.common import Parser
 from pykraft.cli.file_kinds import FAULT_PLAN, LOG, MIGRATION_PLAN, SCHEDULE, FileKind, expected_by, kind_of
-from pykraft.cli.usage_advice import about_abbreviation, about_commas
+from pykraft.cli.usage_advice import about_abbreviation, about_commas, about_timestamp
 
 
 def advised(parser: Parser, message: str) -> str:
@@ -34,6 +34,8 @@ def _advice(parser: Parser, action: argparse.Action, text: str, message: str) ->
         yield f"give the address without {prefix[0]}"
     if "--topic" in action.option_strings and "The target replication factor" in message:
         yield "give a topic no more replicas than there are brokers"
+    if (advice := about_timestamp(action, text)) and text.rpartition("@")[2] in message:
+        yield advice
     if not text or not re.search(rf"(?<![\w./-]){re.escape(text.rstrip('/'))}(?![\w/-]|\.\w)", message):
         return
     if action.nargs in ("+", "*") and action.metavar == "COMMAND" and " " in text and "cannot be run" in message:

@@ -6,6 +6,7 @@ import argparse
 import re
 import shlex
 from collections.abc import Collection, Iterator, Sequence
+from datetime import UTC, datetime
 from itertools import takewhile
 from typing import Final
 
@@ -163,6 +164,7 @@ def about_value(action: argparse.Action, text: str, error: argparse.ArgumentErro
     if message.startswith("invalid "):  # argparse names only the Python function, as in "invalid int value".
         message = f"{text!r} is not a {'whole ' if action.type is int else ''}number"
     advice = about_commas(action, text) or _about_unit(action, text) or _about_port(action, text)
+    advice = advice or about_timestamp(action, text)
     return f"{message}; {advice}" if advice else message
 
 
@@ -195,6 +197,19 @@ def _about_unit(action: argparse.Action, text: str) -> str | None:
     if flag.endswith("-bytes") and (size := _BYTES_IN.get(unit.removesuffix("b").removesuffix("i"))):
         return f"give the bytes without a unit: {flag} {int(number * size)}"
     return None
+
+
+def about_timestamp(action: argparse.Action, text: str) -> str | None:
+    """Return how to write a time, if the argument takes one and `text` can be seconds or milliseconds since 1970."""
+    found = re.fullmatch(r"(.+@)?([12][0-9]{9})([0-9]{3})?", text)
+    if found is None:
+        return None
+    log, seconds, milliseconds = found.groups("")
+    takes_time = action.metavar in ("LEFT", "RIGHT") if log else str(action.metavar).endswith("TIME")
+    if not takes_time:
+        return None
+    moment = f"{datetime.fromtimestamp(int(seconds), UTC):%Y-%m-%dT%H:%M:%S}{milliseconds and '.'}{milliseconds}Z"
+    return f"if that is a timestamp, write it as {moment}"
 
 
 def _about_port(action: argparse.Action, text: str) -> str | None:

@@ -184,10 +184,23 @@ def _check_node(config: ControllerConfig) -> None:
             " process.roles=controller; run brokers by themselves, or use `pykraft cluster` for tests with clients"
         )
     if config.node_id not in config.voter_ids:
-        raise ConfigError(
-            f"{properties.shown(VOTERS)}: node {config.node_id} is not among them; add the node, or give its --node-id"
-        )
+        remedy = _about_zk_broker(config) or "add the node, or give its --node-id"
+        raise ConfigError(f"{properties.shown(VOTERS)}: node {config.node_id} is not among them; {remedy}")
     if properties.listeners and listener not in properties.listeners:
+        remedy = _about_zk_broker(config) or "add it"
         raise ConfigError(
-            f"{properties.shown('listeners')} has no {listener}, the first of controller.listener.names: add it"
+            f"{properties.shown('listeners')} has no {listener}, the first of controller.listener.names: {remedy}"
         )
+
+
+def _about_zk_broker(config: ControllerConfig) -> str | None:
+    """Return advice if the properties are a ZooKeeper-mode broker's. Completing them would give a controller the
+    broker's id and directories."""
+    properties = config.properties
+    has_broker_keys = "broker.id" in properties and "zookeeper.connect" in properties
+    if not has_broker_keys or "process.roles" in properties or "node.id" in properties:
+        return None
+    return (
+        "these are the settings of a ZooKeeper-mode broker (broker.id and zookeeper.connect, no process.roles). Give"
+        " the controller a file of its own, or only --zookeeper, --listen, --data and a --node-id that no broker has"
+    )

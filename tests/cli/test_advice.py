@@ -77,6 +77,10 @@ def error_of(tmp_path, monkeypatch, capsys):
         ("conformance broker --case B-REG-01,B-REG-02 -- true", "--case B-REG-01 --case B-REG-02"),
         ("migration preflight --properties a,b", "--properties a b"),
         ("log history copy --to 100", "--to is short for --topic here: did you mean --until?"),
+        ("log image copy --until 1795255079037", "write it as 2026-11-21T09:57:59.037Z"),
+        ("log history copy --from 1795255079", "write it as 2026-11-21T09:57:59Z"),
+        ("log diff copy@10 copy@1795255079037", "write it as 2026-11-21T09:57:59.037Z"),
+        ("journal show x --from 1795255079037", "write it as 2026-11-21T09:57:59.037Z"),
         ("log diagnose c1:9093", "--bootstrap-controller c1:9093"),
         ("log diagnose controller.journal", "this file is a journal"),
         ("journal show report.json", "this file is a conformance report"),
@@ -103,6 +107,9 @@ def test_the_error_says_what_to_write(error_of, line, advice):
         ("conformance broker --case heartbeat -- true", "did you mean"),
         ("conformance broker --case B-REG-01,B-REG-02 -- true", "did you mean"),
         ("log history x --replicas 3", "did you mean"),
+        ("log image copy --until 9999", "timestamp"),
+        ("log image absent --until 1795255079037", "timestamp"),
+        ("log explain copy 1795255079037", "timestamp"),
         ("migration run slip.toml --dry-run", "pykraft migration plan"),
         ("log edit absent new --map-id 1=2 --drop 1,2", "check the path"),
         ("migration status --bootstrap-controller a:1,b", "only one"),
@@ -130,6 +137,23 @@ def test_the_error_that_a_controller_logs_gets_advice(tmp_path):
     done = subprocess.run([*PYKRAFT, *arguments], cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_S)
     assert done.returncode == 2
     assert "this file is a conformance report" in done.stderr
+
+
+@pytest.mark.parametrize("mismatch", ["listeners=PLAINTEXT://127.0.0.1:0", "controller.quorum.voters=3000@c1:9093"])
+@pytest.mark.parametrize(
+    ("identity", "is_brokers"),
+    [
+        ("broker.id=1", True),
+        ("broker.id=2", True),
+        ("node.id=1", False),
+        ("broker.id=1\nnode.id=1", False),
+    ],
+)
+def test_a_brokers_file_is_not_to_be_completed_for_a_controller(tmp_path, caplog, mismatch, identity, is_brokers):
+    (tmp_path / "file").write_text(f"{identity}\nzookeeper.connect=zk:2181\nlog.dirs={tmp_path}/data\n{mismatch}\n")
+    assert main.main(["controller", str(tmp_path / "file"), "--listen", "127.0.0.1:0"]) == 2
+    assert ("a file of its own" in caplog.text) == is_brokers
+    assert bool(re.search("add (it|the node)", caplog.text)) != is_brokers
 
 
 def test_a_kafka_listener_is_no_control_interface(error_of, kraft_controller):
