@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 ROOT: Final = Path(__file__).parents[2]
-COPIED: Final = ("codegen", "pykraft", "schemas", "tests", "pyproject.toml")
+COPIED: Final = ("codegen", "docs", "pykraft", "schemas", "tests", "tools", "pyproject.toml")
 _BLOCK: Final = re.compile(r"(?:^`([\w./-]+)`\n\n)?^```(\w+)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 
 
@@ -80,7 +80,8 @@ class Checkout:
 
     def run(self, command: str) -> str:
         """Run a command of a page, `python` being this one; gives what it printed. It has to end with 0."""
-        program, *arguments = shlex.split(command)
+        # The script would first build a .venv in the copy.
+        program, *arguments = shlex.split(command.replace("tools/generate", "python -m tools.generators"))
         assert program == "python"
         environment = {**os.environ, "PYTHONPATH": str(self.folder), "PYTHONDONTWRITEBYTECODE": "1"}
         done = subprocess.run(

@@ -24,7 +24,7 @@ def test_the_steps_of_the_page_add_a_record(tmp_path: Path) -> None:
             checkout.add_to_release("4.1.2", "records", block.text)
         else:
             printed.append(checkout.run(block.text))
-    assert printed[0] == "3 files changed\n"
+    assert printed[0].count("pykraft/protocol/") == 3
     assert "passed" in printed[1]
     checkout.run("python -m ruff check pykraft tests/image")
     checkout.run("python -m ruff format --check pykraft tests/image")

@@ -19,6 +19,6 @@ def test_the_steps_of_the_page_add_an_api(tmp_path: Path) -> None:
         elif block.language == "json":
             checkout.add_to_release("3.9.1", "apis", block.text)
         else:
-            assert "4 files changed" in checkout.run(block.text)
+            assert checkout.run(block.text).count("pykraft/protocol/") == 4
     printed = checkout.run("python -m pytest -q -p no:cacheprovider tests/server/test_clear_topic_configs.py")
     assert "1 passed" in printed

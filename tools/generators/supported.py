@@ -66,11 +66,17 @@ def by_release(versions: Callable[[Release], tuple[int, int] | None]) -> str:
     return "; ".join(parts)
 
 
+def _note(key: ApiKey) -> str:
+    try:
+        found = handler(key)
+    except ModuleNotFoundError:  # A new API gets its message classes first, and then its handler.
+        return "not served"
+    return "not served" if found.handle.__module__.endswith(".not_handled") else "forwardable" * found.forwardable
+
+
 def apis() -> str:
     def row(key: ApiKey) -> tuple[str, ...]:
-        found = handler(key)
-        note = "not served" if found.handle.__module__.endswith(".not_handled") else "forwardable" * found.forwardable
-        return str(int(key)), APIS[key][0], by_release(lambda release: release.apis.get(key)), note
+        return str(int(key)), APIS[key][0], by_release(lambda release: release.apis.get(key)), _note(key)
 
     keys = sorted({key for release in RELEASES for key in release.apis})
     return table("key | API | release: **versions** | notes", map(row, keys))
