@@ -28,7 +28,7 @@ from pykraft.conformance.case import (
 )
 from pykraft.conformance.controller.metadata_log import MetadataLog
 from pykraft.conformance.controller.quorum_requests import describe, vote
-from pykraft.conformance.controller.sessions import SESSION, expect_expiry, session_s, was_fenced
+from pykraft.conformance.controller.sessions import SCENARIOS, SESSION, expect_expiry, session_s, was_fenced
 from pykraft.conformance.controller.situations import begin_shutdown
 from pykraft.conformance.controller.target import BROKER_IDS, Controller
 from pykraft.conformance.controller.topics import create, topic
@@ -83,7 +83,8 @@ async def heartbeats(controller: Controller) -> None:
     "no longer advances.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="BrokerHeartbeatManager.touch",
-    mutant=on("BrokerHeartbeat", nth=11, change={"is_fenced": True}),
+    # The first heartbeat of each scenario's broker belongs to the set-up.
+    mutant=on("BrokerHeartbeat", nth=sum(map(len, SCENARIOS.values())) + 1, change={"is_fenced": True}),
 )
 async def behind(controller: Controller) -> None:
     await SESSION.check(controller, "stops fetching")
