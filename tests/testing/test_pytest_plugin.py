@@ -114,7 +114,7 @@ def test_loading_the_plugin_imports_nothing_of_the_server() -> None:
     code = "import sys, pykraft.testing.pytest_plugin; print(*(name for name in sys.modules if 'pykraft' in name))"
     done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True)
     loaded = {name.removeprefix("pykraft.") for name in done.stdout.split()}
-    small = {"errors", "common", "common.host", "common.terminal", "testing.avoided_problems"}
+    small = {"errors", "common", "common.host", "common.terminal", "common.wording", "testing.avoided_problems"}
     assert loaded - small == {"pykraft", "testing", "testing.pytest_plugin", "testing.plain_imports"}
 
 
