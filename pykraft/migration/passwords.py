@@ -24,7 +24,6 @@ CIPHER_SETTING: Final = "password.encoder.cipher.algorithm"
 KEY_FACTORY_SETTING: Final = "password.encoder.keyfactory.algorithm"
 KEY_LENGTH_SETTING: Final = "password.encoder.key.length"
 ITERATIONS_SETTING: Final = "password.encoder.iterations"
-FORM_SETTINGS: Final = (CIPHER_SETTING, KEY_FACTORY_SETTING, KEY_LENGTH_SETTING, ITERATIONS_SETTING)
 
 CBC_ALGORITHM: Final = "AES/CBC/PKCS5Padding"
 GCM_ALGORITHM: Final = "AES/GCM/NoPadding"

@@ -54,7 +54,7 @@ async def test_the_refusal_names_the_cause_and_kafkas_problem(znodes, named, pro
 @pytest.mark.parametrize(("cipher", "warns"), [(GCM_ALGORITHM, False), ("AES/CTR/NoPadding", True)])
 def test_a_controller_says_at_its_start_that_it_cannot_write_a_form(cipher, warns, caplog):
     passwords = controllers_passwords(
-        ControllerConfig(password_encoder_secret="s", password_encoder_cipher_algorithm=cipher)
+        ControllerConfig.from_properties({"password.encoder.secret": "s", "password.encoder.cipher.algorithm": cipher})
     )
     assert (cipher in caplog.text) is warns
     stored = passwords.encode("x")

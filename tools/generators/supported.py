@@ -31,6 +31,7 @@ ROOT: Final = Path(__file__).parents[2]
 PAGE: Final = ROOT / "docs" / "reference/supported.md"
 
 READERS: Final = (
+    "migration/passwords.py",
     "server/**/*.py",
     "config/*.py",
     "controller/*.py",

@@ -192,10 +192,6 @@ class ControllerConfig(msgspec.Struct, frozen=True):
     metadata_max_retention_bytes: int = _key("metadata.max.retention.bytes")
     metadata_max_retention_ms: int = _key("metadata.max.retention.ms")
     password_encoder_secret: str = _key("password.encoder.secret")
-    password_encoder_cipher_algorithm: str = _key("password.encoder.cipher.algorithm")
-    password_encoder_keyfactory_algorithm: str = _key("password.encoder.keyfactory.algorithm")
-    password_encoder_key_length: int = _key("password.encoder.key.length")
-    password_encoder_iterations: int = _key("password.encoder.iterations")
     controller_quorum_voters: tuple[ConfiguredVoter, ...] = _key("controller.quorum.voters")
     controller_quorum_bootstrap_servers: str = _key("controller.quorum.bootstrap.servers")
     # Of release 4.2 and later.

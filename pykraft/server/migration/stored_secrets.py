@@ -7,8 +7,8 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from pykraft.controller.configs.controller_config import SETTINGS, ControllerConfig
-from pykraft.migration.passwords import FORM_SETTINGS, EncryptingPasswordEncoder, password_encoder
+from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.migration.passwords import EncryptingPasswordEncoder, password_encoder
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords, is_password_config
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.ops import get_data
@@ -19,8 +19,7 @@ log = logging.getLogger(__name__)
 
 def controllers_passwords(config: ControllerConfig) -> PasswordEncoder:
     """Return a controller's encoder, and warn if it cannot write the configured form. Raises MissingExtraError."""
-    settings = {key: str(getattr(config, SETTINGS[key])) for key in FORM_SETTINGS}
-    encoder = password_encoder(config.password_encoder_secret, settings)
+    encoder = password_encoder(config.password_encoder_secret, config.properties.known)
     if encoder is not None and (consequence := encoder.form.consequence):
         log.warning("pykraft cannot obey password.encoder.*: %s", consequence)
     return encoder or PlainPasswords()
