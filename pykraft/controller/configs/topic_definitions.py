@@ -35,6 +35,8 @@ class TopicConfigRules:
     ) -> None:
         """`defaults` holds what applies where a topic has no value of its own, by topic config name."""
         self._definitions = topic_configs(release)
+        self._removed = set() if release.has_zookeeper else topic_configs(Release(3, 9)).keys() - self._definitions
+        """A topic that still has one of these can get no other change, as in Kafka."""
         self._remote_storage_system_enabled = remote_storage_system_enabled
         self._defaults: dict[str, ConfigValue] = {}
         self._bad_defaults: dict[str, ConfigValueError] = {}
@@ -52,7 +54,8 @@ class TopicConfigRules:
         that the topic already has, from the copy or an earlier release, stops no other change. Raises ConfigValueError.
         """
         for name in configs:
-            if name not in self._definitions and configs[name] != existing.get(name):
+            is_new = configs[name] != existing.get(name)
+            if name not in self._definitions and (is_new or name in self._removed):
                 raise ConfigValueError(f"Unknown topic config name: {name}")
         for name, error in self._bad_defaults.items():
             if name not in configs:
