@@ -88,7 +88,7 @@ class Service:
         restarts = [
             fault
             for fault in self._faults
-            if fault.harms & Harm.ENDS_APPLICATION and fault.options.get("signal") != "SIGKILL"
+            if fault.harms & Harm.ENDS_APPLICATION and fault.options.get("signal") == "SIGTERM"
         ]
         times_s = [time_s for group in self._ledger.consumers.commits.values() for time_s in group.advanced_s]
         times_s += [attempt.arrived_s for writes in self._ledger.writes.values() for attempt in writes.attempts]

@@ -8,6 +8,7 @@ import pytest
 from pykraft.chaos.catch_up import CatchUp, Phase
 from pykraft.chaos.causes import Cause
 from pykraft.chaos.consumers import Fetched
+from pykraft.chaos.faults import RestartApplication
 from pykraft.chaos.history import History
 from pykraft.chaos.input_and_output import ReadOutput, WrittenInput
 from pykraft.chaos.service import Service
@@ -98,6 +99,11 @@ class Run(Wire):
         began_ms = int(self.now_s + number) * 1000
         return Cause(1, name, {}, (), name, began_ms, began_ms + 2000, None, None)
 
+    def restart_at(self, number, signal):
+        return replace(
+            self.fault_at(number, RestartApplication.name), options=RestartApplication(signal=signal).options
+        )
+
     def in_batches(self, size, *, hangs_at=10**6, commits=True):
         def handle(number):
             if number < hangs_at and number % size == size - 1:
@@ -153,7 +159,7 @@ def test_a_flush_at_sigterm_completes_the_output_and_excuses_no_stall(run, commi
 @pytest.mark.parametrize("commits", [True, False])
 @pytest.mark.parametrize("restarts_at", [(), (10,)])
 def test_a_service_that_works_only_when_it_ends_is_not_checked(run, commits, restarts_at):
-    faults = [run.fault_at(number, "restart_application") for number in restarts_at]
+    faults = [run.restart_at(number, "SIGTERM") for number in restarts_at]
     handle, flush = run.flushing_at(*restarts_at, commits=commits), partial(run.flush, commits=commits)
     assert run.stalled(handle, has_output=True, faults=faults, at_sigterm=flush)[0] == "not_checked"
     assert (run.report.findings, run.report.no_verdict) == ([], None)
@@ -191,7 +197,7 @@ def test_a_database_that_is_written_only_at_sigterm_shows_no_stall(run, signal, 
             run.commit_through(number)
 
     run.output.topics, run.ledger.first_use_s = (), run.now_s
-    restart = replace(run.fault_at(10, "restart_application"), options={"signal": signal})
+    restart = run.restart_at(10, signal)
     assert run.stalled(handle, has_output=True, faults=[restart], at_sigterm=store_all)[0] == expected
     assert run.report.no_verdict is None
 
