@@ -47,12 +47,13 @@ class SecretForm(NamedTuple):
 
     @classmethod
     def of(cls, settings: Mapping[str, str]) -> SecretForm:
-        """Return the form that a node's settings ask for. Other checks report a number that cannot be read."""
+        """Return the form that a node's settings ask for. Other checks report a number that cannot be used."""
         usual = cls()
 
         def number(key: str, default: int) -> int:
             with suppress(KeyError, ValueError):
-                return parse_integer(trim(settings[key]), 32)
+                if (given := parse_integer(trim(settings[key]), 32)) > 0:
+                    return given
             return default
 
         return cls(

@@ -60,3 +60,11 @@ def test_a_controller_says_at_its_start_that_it_cannot_write_a_form(cipher, warn
     stored = passwords.encode("x")
     assert (passwords.reason_to_keep(stored, passwords.encode("x")) is not None) is warns
     assert passwords.reason_to_keep(stored, passwords.encode("y")) is None
+
+
+@pytest.mark.parametrize(("setting", "used"), [("0", 4096), ("-1", 4096), ("many", 4096), ("1", 1)])
+def test_an_impossible_number_of_iterations_gives_way_to_the_default(setting, used):
+    settings = {"password.encoder.secret": "s", "password.encoder.iterations": setting}
+    stored = controllers_passwords(ControllerConfig.from_properties(settings)).encode("x")
+    assert f",iterations:{used}," in stored
+    assert CBC.decode(stored) == "x"
