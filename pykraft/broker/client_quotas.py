@@ -92,7 +92,7 @@ class ClientQuotas:
         (rate, bound), now_s = quota, trio.current_time()
         rate.record(value, now_s)
         excess_s = min(rate.excess_s(bound, now_s), self._window_s if name == REQUEST_TIME else math.inf)
-        return min(round(excess_s * 1000), _THROTTLE_MS_MAX)
+        return round(min(excess_s * 1000, _THROTTLE_MS_MAX))
 
     def _quota(self, name: str, requester: Requester) -> tuple[Rate, float] | None:
         """Return the rate that a client shares with others, and the bound of its most specific quota."""

@@ -191,6 +191,13 @@ def test_a_consumer_whose_quota_is_not_a_number_still_gets_a_batch():
         assert values(response.responses[0].partitions[0]) == [b"v" * 1000]
 
 
+def test_a_producer_whose_quota_is_almost_zero_gets_the_longest_throttle_time():
+    with cluster(1, **BOTH) as c, Client(c, "PLAINTEXT") as client:
+        c.create_topic("t")
+        client.set_quota("client-id", "case", "producer_byte_rate", 1e-305)
+        assert client.produce("t").throttle_time_ms == 2**31 - 1
+
+
 def test_connections_above_the_rate_of_their_address_are_closed_but_not_those_of_brokers():
     def is_served():
         with Client(c, "PLAINTEXT") as client:
