@@ -80,7 +80,12 @@ def main(arguments: list[str] | None = None) -> int:
     shown = commands.add_parser("show", help="print the straight-line code of one version")
     shown.add_argument("name")
     shown.add_argument("version", type=int)
-    given = parser.parse_args(arguments)
+    words = sys.argv[1:] if arguments is None else arguments
+    if words in ([], ["write"]):
+        parser.error("to write the generated files, run `tools/generate`")
+    if words == ["check"]:
+        parser.error("to list the stale generated files, run `tools/generate --check`")
+    given = parser.parse_args(words)
     try:
         print(show(given.name, given.version), end="")
     except SchemaError as error:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from codegen.__main__ import ROOT, generate, show
+from codegen.__main__ import ROOT, generate, main, show
 from codegen.names import attribute, snake
 from codegen.schema import SchemaError
 from tools.generators.__main__ import outputs
@@ -82,3 +82,13 @@ def test_names(name: str, expected: str) -> None:
 def test_names_that_python_or_the_code_needs_itself(name: str) -> None:
     with pytest.raises(ValueError, match="cannot be an attribute"):
         attribute(name)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "instead"),
+    [([], "tools/generate"), (["write"], "tools/generate"), (["check"], "tools/generate --check")],
+)
+def test_a_former_command_names_its_replacement(arguments, instead, capsys):
+    with pytest.raises(SystemExit, match="2"):
+        main(arguments)
+    assert f"run `{instead}`" in capsys.readouterr().err
