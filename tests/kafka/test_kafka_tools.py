@@ -347,7 +347,7 @@ def test_reassignments(sides: ToolSides) -> None:
     sides.same(*tool, "--list", without=["mover"], settles=True)
     sides.same(*tool, "--execute", *away, "--throttle", "100000000", contains=["Successfully started"])
     sides.same(*tool, "--list", contains=["No partition reassignments found"], settles=True)
-    sides.same(*tool, "--verify", *away, "--preserve-throttles", contains=["mover-0 is completed"])
+    sides.same(*tool, "--verify", *away, "--preserve-throttles", contains=["mover-0 is completed"], settles=True)
     sides.same(*tool, "--verify", *away, contains=["Clearing topic-level throttles"])
     sides.same("configs", *B, "--describe", "--entity-type", "brokers", without=["throttled"], settles=True)
     sides.same(*tool, "--cancel", *away)

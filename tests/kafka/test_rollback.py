@@ -409,8 +409,13 @@ def test_status_works_with_apache_kafkas_own_controller(lab: Lab, capsys: pytest
     cluster_id = read_tree(zookeeper.address, "/cluster")["/cluster/id"].json()["id"]
     controller = lab.kraft_controller(CONTROLLER_ID, cluster_id, zookeeper=zookeeper.address)
     nodes = ["--bootstrap-controller", controller.address, "--zookeeper", zookeeper.address]
-    assert main.main(["migration", "status", *nodes]) == 1
-    assert "brokers        BLOCKED  broker 0 is running without" in capsys.readouterr().out
+
+    def is_blocked() -> bool:
+        code = main.main(["migration", "status", *nodes])
+        printed = capsys.readouterr().out
+        return code == 1 and "brokers        BLOCKED  broker 0 is running without" in printed
+
+    until(is_blocked, "the controller is active and waits for the broker")  # It listens before it is active.
     lab.zk_broker(0, zookeeper.address, controllers=f"{CONTROLLER_ID}@{controller.address}")
     assert main.main(["migration", "wait", "--stage", "dual-write", "--timeout", str(DEADLINE_S), *nodes]) == 0
     with AdminShell(lab.folder, lab.nodes["broker-0"].address) as shell:

@@ -21,6 +21,7 @@ from tests.security.certificates import key_file, pkcs12_file, trust_file
 from tests.security.identity_provider import IdentityProvider
 from tests.security.sasl_listeners import PLAIN, SCRAM
 from tests.security.tls_listeners import AUTHORIZER
+from tests.waiting import until
 
 PASSWORD: Final = "secret-of-broker"
 CONTROLLER_ID: Final = 1
@@ -212,4 +213,5 @@ def test_a_migration_where_all_is_encrypted(lab: Lab, tmp_path: Path) -> None:
         tools.run(tools.TOPICS, *own, "--create", "--topic", "orders")
         # The broker knows who leads the partition from the controller's requests.
         c.wait_request("LeaderAndIsr", timeout_s=30)
-        assert "Leader: 1" in tools.run(tools.TOPICS, *own, "--describe", "--topic", "orders")
+        describe = (tools.TOPICS, *own, "--describe", "--topic", "orders")
+        until(lambda: "Leader: 1" in tools.run(*describe, check=False), "the broker knows the leader", deadline_s=60)
