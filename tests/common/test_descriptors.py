@@ -1,6 +1,5 @@
 """The controller and simulated brokers under `ulimit -n 256`, the default of a terminal on macOS."""
 
-import json
 import socket
 import subprocess
 import sys
@@ -16,6 +15,7 @@ from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseD
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 from pykraft.protocol.messages.create_topics_response import CreateTopicsResponseData
 from pykraft.transport import BlockingConnection
+from tests.command import started
 
 pytestmark = pytest.mark.integration
 
@@ -49,12 +49,8 @@ def test_silent_connections_take_nothing_from_established_clients(tmp_path):
     any_port = "127.0.0.1:0"
     arguments = ("controller", "--data", tmp_path / "data", "--listen", any_port, "--metrics", any_port)
     with ExitStack() as stack:
-        log = stack.enter_context((tmp_path / "log").open("w"))
-        process = stack.enter_context(
-            subprocess.Popen(limited("-n", "-m", "pykraft", *arguments), stdout=subprocess.PIPE, stderr=log)
-        )
-        stack.callback(process.kill)
-        ready = json.loads(process.stdout.readline())
+        controller = stack.enter_context(started(*arguments, program=limited("-n", "-m", "pykraft")))
+        ready = controller.ready
 
         def client():
             connection = stack.enter_context(BlockingConnection(*HostPort.parse(ready["listener"]), "test", TIMEOUT_S))
@@ -70,7 +66,7 @@ def test_silent_connections_take_nothing_from_established_clients(tmp_path):
         request = CreateTopicsRequestData(topics=[CreatableTopic("t", 1, 1)], timeout_ms=10_000)
         for connection in (client(), established):
             assert connection.ask(request, 7, CreateTopicsResponseData).topics[0].name == "t"
-    text = (tmp_path / "log").read_text()
+    text = controller.stderr
     assert "RLIMIT_NOFILE" in text
     assert "Traceback" not in text
     assert "Too many open files" not in text

@@ -17,7 +17,6 @@ import os
 import re
 import shlex
 import shutil
-import signal
 import subprocess
 import sys
 import tomllib
@@ -36,7 +35,7 @@ from pykraft.cli import main
 from pykraft.cli.completion import subparsers
 from pykraft.faults.plan import load_plan
 from pykraft.faults.rule import Rules
-from tests.command import PYKRAFT
+from tests.command import started
 
 ROOT: Final = Path(__file__).parents[2]
 DATA: Final = ROOT / "tests/data/log/controller-3.9.1"
@@ -183,12 +182,8 @@ def test_commands_print_what_is_shown(page: str, tmp_path: Path) -> None:
 def require_events(command: str, shown: list[str], folder: Path) -> None:
     """A controller prints these events, with other values, and keeps its data where the command says."""
     _, *arguments = shlex.split(command.replace(":9093", ":0"))
-    process = subprocess.Popen([*PYKRAFT, *arguments], cwd=folder, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
-    with process:
-        assert process.stdout is not None
-        printed = [json.loads(process.stdout.readline()) for _ in shown]
-        process.send_signal(signal.SIGTERM)
-        assert process.wait(30) == 0
+    with started(*arguments, cwd=folder) as controller:
+        printed = [json.loads(controller.line()) for _ in shown]
     assert [(e["event"], e.keys()) for e in printed] == [(e["event"], e.keys()) for e in map(json.loads, shown)]
     assert (folder / arguments[arguments.index("--data") + 1] / "meta.properties").exists()
 
@@ -209,13 +204,11 @@ def test_the_schedule_can_be_loaded(tmp_path: Path) -> None:
 def controlled(folder: Path) -> Iterator[str]:
     """The address of the control interface of a controller with a broker 2."""
     arguments = ["--listen", "127.0.0.1:0", "--control", "127.0.0.1:0", "--data", str(folder)]
-    with subprocess.Popen([*PYKRAFT, "controller", *arguments], stdout=subprocess.PIPE) as process:
-        assert process.stdout is not None
-        ready = json.loads(process.stdout.readline())
+    with started("controller", *arguments) as controller:
+        ready = controller.ready
         host, _, port = ready["listener"].rpartition(":")
         with running([SimulatedBroker(2, ready["cluster_id"], (host, int(port)))]):
             yield ready["control"]
-        process.send_signal(signal.SIGTERM)
 
 
 def run_with_control(control: str, folder: Path, command: list[str]) -> None:

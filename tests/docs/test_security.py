@@ -15,8 +15,8 @@ from pykraft.protocol.messages.create_topics_request import CreatableTopic, Crea
 from pykraft.protocol.messages.create_topics_response import CreateTopicsResponseData
 from pykraft.security.client import ClientSecurity
 from pykraft.transport import connect
+from tests.command import started
 from tests.security.certificates import HOST, key_file, trust_file
-from tests.server.process import ControllerProcess
 
 PAGE: Final = Path(__file__).parents[2] / "docs/security.md"
 
@@ -30,13 +30,12 @@ async def test_the_shown_settings(tmp_path: Path) -> None:
     controller, broker = re.findall(r"^```properties\n(.*?)^```$", text, re.DOTALL | re.MULTILINE)
     path = tmp_path / "controller.properties"
     path.write_text(controller)
-    with ControllerProcess(tmp_path, str(path)) as process:
-        await process.ready()
+    with started("controller", "--data", tmp_path / "data", path, cwd=tmp_path) as process:
         config = ControllerConfig.from_properties(Properties(broker))
         security = ClientSecurity.of_node(
             config.properties, "CONTROLLER", config.controller_protocol, "sasl.mechanism.controller.protocol"
         )
-        port = int(process.address.rpartition(":")[2])
+        port = int(process.ready["listener"].rpartition(":")[2])
         async with connect(HOST, port, "2", security=security) as connection:
             request = CreateTopicsRequestData(topics=[CreatableTopic("t", 1, 1)])
             answer = await connection.ask(request, 7, CreateTopicsResponseData)

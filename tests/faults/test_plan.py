@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import inspect
 import signal
-import subprocess
 from contextlib import suppress
 from pathlib import Path
 
-import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -24,7 +22,7 @@ from pykraft.protocol.messages.fetch_response import FetchResponseData
 from pykraft.protocol.uuids import METADATA_TOPIC_ID
 from pykraft.testing import Controller
 from pykraft.transport import BlockingConnection
-from tests.command import PYKRAFT, started
+from tests.command import started
 from tests.faults.heartbeats import REFUSED, TIMEOUT_S, USUAL, c, connect, heartbeat
 
 __all__ = ["c"]
@@ -226,16 +224,12 @@ at = "reply"
 api = "BrokerHeartbeat"
 before = true
 """
-    command = [*PYKRAFT, "controller", "--listen", "127.0.0.1:0", "--data", str(tmp_path / "d")]
-    with subprocess.Popen(
-        [*command, "--faults", str(plan(tmp_path, text))], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
-    ) as process:
-        assert process.stdout is not None
-        ready = msgspec.json.decode(process.stdout.readline())
-        host, _, port = ready["listener"].rpartition(":")
+    words = ["controller", "--listen", "127.0.0.1:0", "--data", tmp_path / "d", "--faults", plan(tmp_path, text)]
+    with started(*words, exit_code=-signal.SIGKILL) as controller:
+        host, _, port = controller.ready["listener"].rpartition(":")
         with BlockingConnection(host, int(port), "2", TIMEOUT_S) as connection, pytest.raises(ConnectionError):
             heartbeat(connection)
-        assert process.wait(timeout=30) == -signal.SIGKILL
+        assert controller.process.wait(timeout=30) == -signal.SIGKILL
 
 
 def test_faults_below_the_wire_have_the_same_words(tmp_path: Path) -> None:

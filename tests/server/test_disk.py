@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import subprocess
 import sys
@@ -11,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from pykraft.log.metadata_log import MetadataLog
-from tests.command import PYKRAFT
+from tests.command import PYKRAFT, started
 
 FILE_BYTES_MAX = 16_384
 DEADLINE_S = 30
@@ -50,11 +49,8 @@ def test_a_full_disk_stops_the_controller_cleanly_and_loses_nothing(tmp_path: Pa
         kept, end_offset = log.read(0, FILE_BYTES_MAX), log.end_offset
         assert log.recovery.torn_tail is None
         assert len(kept) > FILE_BYTES_MAX - 200
-    with subprocess.Popen(command(tmp_path), stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as again:
-        assert again.stdout is not None
-        assert json.loads(again.stdout.readline())["event"] == "ready"
-        again.terminate()
-        assert again.wait(DEADLINE_S) == 0
+    with started(program=command(tmp_path)) as again:
+        assert again.ready["event"] == "ready"
     with MetadataLog.open(tmp_path) as log:
         assert log.end_offset > end_offset
         assert log.read(0, FILE_BYTES_MAX * 100).startswith(kept)

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 import resource
+import signal
 import socket
 import subprocess
 import sys
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import cast
 
 import pytest
 import trio
@@ -23,25 +24,28 @@ from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRe
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
 from pykraft.server.node import Node
 from pykraft.server.storage import replay
-from tests.command import PYKRAFT
+from tests.command import DEADLINE_S, PYKRAFT, Running, started
 from tests.server.client import Client, connected, fetch, registration
-from tests.server.process import ControllerProcess
 
 LISTEN = ("--listen", "127.0.0.1:0")
 DESCRIPTORS_MAX = 160
 PIPE_BYTES = 65_536
 
 
-def as_node(process: ControllerProcess) -> Node:
+def controller(directory, *arguments, exit_code=0):
+    return started("controller", "--data", directory / "data", *LISTEN, *arguments, exit_code=exit_code)
+
+
+def as_node(running: Running) -> Node:
     """The attributes of a node that the client's helpers need."""
-    return cast("Node", SimpleNamespace(cluster_id=process.cluster_id))
+    return cast("Node", SimpleNamespace(cluster_id=running.ready["cluster_id"]))
 
 
-async def create_until_gone(process: ControllerProcess, prefix: str, acknowledged: list[str], kill_at: int) -> None:
+async def create_until_gone(running: Running, prefix: str, acknowledged: list[str], kill_at: int) -> None:
     """Create topics one after the other until the controller is gone; kill it when `kill_at` are acknowledged."""
     number = 0
     try:
-        async with connected(process.address) as client:
+        async with connected(running.ready["listener"]) as client:
             while True:
                 name = f"{prefix}-{number}"
                 topic = CreatableTopic(name=name, num_partitions=1, replication_factor=1)
@@ -49,14 +53,14 @@ async def create_until_gone(process: ControllerProcess, prefix: str, acknowledge
                 assert response.topics[0].error_code == 0
                 acknowledged.append(name)
                 if len(acknowledged) == kill_at:
-                    process.kill()
+                    running.process.kill()
                 number += 1
     except (EOFError, trio.BrokenResourceError):
         return
 
 
-async def register_and_unfence(process: ControllerProcess, client: Client) -> None:
-    response = await client.ask(registration(as_node(process)))
+async def register_and_unfence(running: Running, client: Client) -> None:
+    response = await client.ask(registration(as_node(running)))
     assert response.error_code == 0
     beat = BrokerHeartbeatRequestData(broker_id=1, broker_epoch=response.broker_epoch, current_metadata_offset=2**40)
     assert not (await client.ask(beat)).is_fenced
@@ -67,23 +71,18 @@ async def test_kill_loses_nothing_acknowledged(tmp_path: Path) -> None:
     acknowledged: list[str] = []
     for life, more in enumerate((1, 30)):
         goal = len(acknowledged) + more
-        with ControllerProcess(tmp_path, *LISTEN) as process:
-            await process.ready()
-            async with connected(process.address) as client:
-                await register_and_unfence(process, client)
+        with controller(tmp_path, exit_code=-signal.SIGKILL) as running:
+            async with connected(running.ready["listener"]) as client:
+                await register_and_unfence(running, client)
             async with trio.open_nursery() as nursery:
                 for writer in range(3):
-                    nursery.start_soon(create_until_gone, process, f"topic-{life}-{writer}", acknowledged, goal)
+                    nursery.start_soon(create_until_gone, running, f"topic-{life}-{writer}", acknowledged, goal)
         assert len(acknowledged) >= goal
-    with ControllerProcess(tmp_path, *LISTEN) as process:
-        ready = await process.ready()
-        async with connected(process.address) as client:
-            node = as_node(process)
+    with controller(tmp_path) as running:
+        async with connected(running.ready["listener"]) as client:
+            node = as_node(running)
             partition = (await client.ask(fetch(node, 0, epoch=3))).responses[0].partitions[0]
             assert partition.current_leader.leader_epoch == 3
-            assert ready["cluster_id"] == process.cluster_id
-        process.terminate()
-        assert await process.ended() == 0
     with MetadataLog.open(tmp_path / "data") as log:
         image = replay(log)
     assert set(acknowledged) <= set(image.topics_by_name)
@@ -91,10 +90,9 @@ async def test_kill_loses_nothing_acknowledged(tmp_path: Path) -> None:
 
 @pytest.mark.integration
 async def test_sigterm_ends_it_in_order_and_answers_what_waits(tmp_path: Path) -> None:
-    with ControllerProcess(tmp_path, *LISTEN, "--override", "metadata.max.idle.interval.ms=0") as process:
-        await process.ready()
-        async with connected(process.address) as client:
-            node = as_node(process)
+    with controller(tmp_path, "--override", "metadata.max.idle.interval.ms=0") as running:
+        async with connected(running.ready["listener"]) as client:
+            node = as_node(running)
             end = (await client.ask(fetch(node, 0))).responses[0].partitions[0].high_watermark
 
             async def wait() -> None:
@@ -106,34 +104,32 @@ async def test_sigterm_ends_it_in_order_and_answers_what_waits(tmp_path: Path) -
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(wait)
                 await trio.sleep(0.05)
-                process.terminate()
-        assert await process.ended() == 0
-        assert "SIGTERM: shutting down" in process.log
-        assert "Traceback" not in process.log
+                running.process.terminate()
+        assert running.process.wait(DEADLINE_S) == 0
+        assert "SIGTERM: shutting down" in running.stderr
+        assert "Traceback" not in running.stderr
 
 
 @pytest.mark.integration
 @pytest.mark.skipif(sys.platform != "linux", reason="needs prlimit")
 async def test_connections_leave_descriptors_for_the_log(tmp_path: Path) -> None:
     """Each change begins a segment here, and the handlers are imported with their first request."""
-    with ControllerProcess(tmp_path, *LISTEN, "--override", "metadata.log.segment.ms=1") as process:
-        await process.ready()
-        resource.prlimit(process.process.pid, resource.RLIMIT_NOFILE, (DESCRIPTORS_MAX, DESCRIPTORS_MAX))
+    with controller(tmp_path, "--override", "metadata.log.segment.ms=1") as running:
+        address = running.ready["listener"]
+        resource.prlimit(running.process.pid, resource.RLIMIT_NOFILE, (DESCRIPTORS_MAX, DESCRIPTORS_MAX))
         async with AsyncExitStack() as stack:
             accepted = []
             for _ in range(DESCRIPTORS_MAX):
-                client = await stack.enter_async_context(connected(process.address))
+                client = await stack.enter_async_context(connected(address))
                 with suppress(EOFError, trio.BrokenResourceError):
                     await client.ask(ApiVersionsRequestData(), 0)
                     accepted.append(client)
             assert DESCRIPTORS_MAX // 4 < len(accepted) < DESCRIPTORS_MAX
-            await register_and_unfence(process, accepted[0])
+            await register_and_unfence(running, accepted[0])
             topic = CreatableTopic(name="t", num_partitions=1, replication_factor=1)
             response = await accepted[1].ask(CreateTopicsRequestData(topics=[topic], timeout_ms=10_000))
             assert response.topics[0].error_code == 0
-        process.terminate()
-        assert await process.ended() == 0
-    assert "(RLIMIT_NOFILE, see ulimit -n)" in process.log
+    assert "(RLIMIT_NOFILE, see ulimit -n)" in running.stderr
     assert len(list((tmp_path / "data/__cluster_metadata-0").glob("*.log"))) > 2
 
 
@@ -199,20 +195,21 @@ def test_a_damaged_log_is_not_started_on(tmp_path: Path, caplog: pytest.LogCaptu
 
 
 @pytest.mark.integration
-async def test_a_damaged_last_record_is_left_out_only_if_asked(tmp_path: Path) -> None:
-    with ControllerProcess(tmp_path, *LISTEN) as process:
-        await process.ready()
+def test_a_damaged_last_record_is_left_out_only_if_asked(tmp_path: Path) -> None:
+    with controller(tmp_path, exit_code=-signal.SIGKILL) as running:
+        assert running.ready["event"] == "ready"
+        running.process.kill()
     (segment,) = (tmp_path / "data/__cluster_metadata-0").glob("*.log")
     content = bytearray(segment.read_bytes())
     content[-5] ^= 1
     segment.write_bytes(content)
-    with ControllerProcess(tmp_path, *LISTEN) as process:
-        assert await process.ended() == 2
-    assert f"{segment} is corrupt at byte" in process.log
-    assert "--truncate-damaged" in process.log
-    with ControllerProcess(tmp_path, *LISTEN, "--truncate-damaged") as process:
-        await process.ready()
-    assert "left out everything from offset" in process.log
+    with controller(tmp_path, exit_code=2) as running:
+        running.process.wait(DEADLINE_S)
+    assert f"{segment} is corrupt at byte" in running.stderr
+    assert "--truncate-damaged" in running.stderr
+    with controller(tmp_path, "--truncate-damaged") as running:
+        assert running.ready["event"] == "ready"
+    assert "left out everything from offset" in running.stderr
     (kept,) = segment.parent.glob("*.log.damaged")
     assert content.endswith(kept.read_bytes())
 
@@ -259,13 +256,7 @@ def test_a_properties_file(tmp_path: Path) -> None:
         f"process.roles=controller\nnode.id=42\nlisteners=CONTROLLER://127.0.0.1:0\nlog.dirs={tmp_path}/kafka\n"
         "controller.listener.names=CONTROLLER\nnum.partitions=4\nadvertised.listeners=CONTROLLER://kafka-1:19093\n"
     )
-    with subprocess.Popen(
-        [*PYKRAFT, "controller", str(properties)],
-        stdout=subprocess.PIPE,
-        stderr=subprocess.DEVNULL,
-    ) as process:
-        assert process.stdout is not None
-        ready: dict[str, Any] = json.loads(process.stdout.readline())
-        process.terminate()
+    with started("controller", properties) as running:
+        ready = running.ready
     assert (ready["event"], ready["node_id"], ready["listener"]) == ("ready", 42, "kafka-1:19093")
     assert (tmp_path / "kafka" / "meta.properties").exists()

@@ -19,6 +19,7 @@ from pykraft.cli.main import main, parse
 from pykraft.client.control import ControlRequestError, send
 from pykraft.common.address import HostPort
 from pykraft.server.container import environment, volumes
+from tests.command import started
 
 pytestmark = pytest.mark.integration
 
@@ -65,17 +66,11 @@ def container(root: Path, variables: dict[str, str], *command: str) -> Iterator[
     assert entry[0] == "pykraft"
     words = [sys.executable, "-m", *entry, "--metrics", "127.0.0.1:0", *command]
     inherited = {name: value for name, value in os.environ.items() if not name.startswith("KAFKA_")}
-    with subprocess.Popen(
-        words, stdout=subprocess.PIPE, env=inherited | variables | {environment.ROOT: str(root)}
-    ) as run:
-        try:
-            assert run.stdout is not None
-            ready = json.loads(run.stdout.readline())
-            check = health[-1].replace("9404", ready["metrics"].rpartition(":")[2])
-            subprocess.run([sys.executable, "-c", check], timeout=TIMEOUT_S, check=True)
-            yield ready
-        finally:
-            run.terminate()
+    with started(program=words, env=inherited | variables | {environment.ROOT: str(root)}) as controller:
+        ready = controller.ready
+        check = health[-1].replace("9404", ready["metrics"].rpartition(":")[2])
+        subprocess.run([sys.executable, "-c", check], timeout=TIMEOUT_S, check=True)
+        yield ready
 
 
 @pytest.mark.integration

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import signal
 import subprocess
 import sys
@@ -20,7 +19,7 @@ from pykraft.testing import Quorum
 from pykraft.ui import beside
 from pykraft.ui.cluster_page import ClusterPage
 from pykraft.ui.live import LivePages
-from tests.command import PYKRAFT
+from tests.command import started
 from tests.ui.conftest import Open
 from tests.waiting import until
 
@@ -122,21 +121,16 @@ def test_a_page_that_hangs_does_not_hold_the_controller(monkeypatch: pytest.Monk
 @pytest.mark.parametrize(("host", "has_token"), [("127.0.0.1", False), ("0.0.0.0", True)])
 def test_others_need_the_token(host: str, has_token: bool, tmp_path: Path) -> None:
     words = ("controller", "--listen", "127.0.0.1:0", "--data", str(tmp_path), "--ui", f"{host}:0")
-    with subprocess.Popen([*PYKRAFT, *words], stdout=subprocess.PIPE) as process:
-        assert process.stdout is not None
-        try:
-            link = json.loads(process.stdout.readline())["ui"].replace("0.0.0.0", "127.0.0.1")
-            with urllib.request.urlopen(link) as answer:
-                assert "script-src 'self'" in answer.headers["Content-Security-Policy"]
-            root, _, token = link.removesuffix("/").rpartition("/")
-            assert (len(token) > 40) == has_token
-            if has_token:
-                with pytest.raises(urllib.error.HTTPError, match="401") as refused:
-                    urllib.request.urlopen(root)
-                refused.value.close()
-        finally:
-            process.send_signal(signal.SIGTERM)
-    assert process.returncode == 0
+    with started(*words) as controller:
+        link = controller.ready["ui"].replace("0.0.0.0", "127.0.0.1")
+        with urllib.request.urlopen(link) as answer:
+            assert "script-src 'self'" in answer.headers["Content-Security-Policy"]
+        root, _, token = link.removesuffix("/").rpartition("/")
+        assert (len(token) > 40) == has_token
+        if has_token:
+            with pytest.raises(urllib.error.HTTPError, match="401") as refused:
+                urllib.request.urlopen(root)
+            refused.value.close()
 
 
 def test_a_view_has_the_version_from_before_it_was_built(tmp_path, monkeypatch):

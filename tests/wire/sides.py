@@ -1,7 +1,6 @@
 """The two clusters that get the same requests: a controller and brokers 1 and 2, of which the first gets them all."""
 
 import select
-import socket
 from contextlib import contextmanager
 from itertools import count
 
@@ -15,9 +14,9 @@ from pykraft.lab.ports import HOST, free_port
 from pykraft.lab.readiness import STARTED
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
 from pykraft.protocol.api import ApiKey
-from pykraft.protocol.frame import decode_response, encode_request
-from pykraft.protocol.messages.request_header import RequestHeaderData
+from pykraft.protocol.frame import decode_response
 from pykraft.testing import cluster
+from pykraft.transport import BlockingConnection
 from tests.waiting import until
 
 CLUSTER_ID = "d2lyZS1jbHVzdGVyLWlkcw"
@@ -50,36 +49,26 @@ class Connection:
     """A connection that is opened again after the broker has closed it."""
 
     def __init__(self, address):
-        self._address, self._socket, self._ids = address, None, count(1)
+        self._address, self._open = address, None
 
     def close(self):
-        if self._socket is not None:
-            self._socket.close()
-        self._socket = None
+        if self._open is not None:
+            self._open.close()
+        self._open = None
 
     def send(self, request, version):
-        if self._socket is None:
-            self._socket = socket.create_connection(HostPort.parse(self._address), DEADLINE_S)
-            self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if self._open is None:
+            self._open = BlockingConnection(*HostPort.parse(self._address), "wire", DEADLINE_S)
         self._request, self._sent = request, (request.API_KEY, version)
-        frame = encode_request(RequestHeaderData(*self._sent, next(self._ids), "wire"), request)
-        self._socket.sendall(len(frame).to_bytes(4) + frame)
+        self._open.send(request, version)
 
     @property
     def is_readable(self):
-        return bool(select.select([self._socket], [], [], 0)[0])
-
-    def _read(self, size):
-        data = b""
-        while len(data) < size:
-            if not (more := self._socket.recv(size - len(data))):
-                raise ConnectionResetError
-            data += more
-        return data
+        return bool(select.select([self._open._socket], [], [], 0)[0])
 
     def receive(self):
         try:
-            return decode_response(self._read(int.from_bytes(self._read(4))), *self._sent).body
+            return decode_response(self._open.receive(), *self._sent).body
         except ConnectionError:
             self.close()
             return CLOSED
