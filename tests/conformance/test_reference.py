@@ -34,6 +34,7 @@ def test_the_column_is_of_the_same_kind_of_target(tmp_path, capsys, kind):
     assert all(each["mine"] == each["kafka-3.9.1"] for each in rows.values())
 
 
+@pytest.mark.integration
 def test_the_differences_of_the_page_are_the_reports_own_below_the_legend(tmp_path):
     report = reference.load_reference("controllers", "kafka-3.9.1")
     for each in report.cases:

@@ -113,6 +113,7 @@ def effects(config):
             yield SecurityError
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("release", "exceptions"),
     [
