@@ -13,7 +13,7 @@ import msgspec
 from pykraft.chaos.checks import Check
 from pykraft.chaos.evidence import KINDS, Kind
 from pykraft.chaos.findings import Finding, context_lines, merged
-from pykraft.common.wording import counted
+from pykraft.common.wording import and_more, counted
 
 SHOWN_OF_A_KIND_MAX: Final = 3
 _ABOUT_TOKENS: Final = " (ids in these input records: search your log for them)"
@@ -205,8 +205,8 @@ def report_lines(report: ChaosReport) -> Iterator[Line]:
                 yield [("  remedy   ", "quiet"), (each.advice, "")]
         if more := found[SHOWN_OF_A_KIND_MAX:]:
             records = sum(each.records for each in more)
-            with_records = f", with {records:,} record(s)" if records else ""
-            yield [(f"{'':<11}and {len(more)} more of this kind{with_records}", "warn")]
+            with_records = f", with {counted(records, 'record')}" if records else ""
+            yield [(f"{'':<11}{and_more(len(more))} of this kind{with_records}", "warn")]
     yield []
     for result, text in check_rows(report):
         yield [(f"{result:<13}", "good" if result == "passed" else "warn"), (text, "")]

@@ -10,7 +10,7 @@ from typing import Any, Final, TextIO, TypeAlias
 
 from pykraft.common import real_time
 from pykraft.common.terminal import one_line, show_status
-from pykraft.common.wording import counted
+from pykraft.common.wording import counted, inflected
 from pykraft.conformance.abilities import heading_of, without_combined
 from pykraft.conformance.case import Case, Group, Level
 from pykraft.conformance.causes import MISSING, WARNINGS, WRONG, advice, by_urgency, missing_apis
@@ -181,7 +181,7 @@ def _next(report: Report) -> Iterator[Line]:
         more = len(causes) - NEXT_MAX[heading]
         yield [(heading, "title"), (f" ({more} more below)" if more > 0 else "", "quiet")]
         for cause in causes[: NEXT_MAX[heading]]:
-            count = f"  {len(cause.cases):>3} {'cases' if len(cause.cases) > 1 else 'case '}  "
+            count = f"  {len(cause.cases):>3} {inflected(len(cause.cases), 'case'):<5}  "
             hint = advice(cause, report.command)
             title = cause.title + (f": {hint}" if hint else "")
             yield [(count, "warn" if heading == WARNINGS else "bad"), (title, "")]

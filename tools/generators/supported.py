@@ -70,8 +70,10 @@ def by_release(versions: Callable[[Release], tuple[int, int] | None]) -> str:
 def _note(key: ApiKey) -> str:
     try:
         found = handler(key)
-    except ModuleNotFoundError:  # A new API gets its message classes first, and then its handler.
-        return "not served"
+    except ModuleNotFoundError as error:
+        if error.name != f"pykraft.server.handlers.{key.name.lower()}":
+            raise
+        return "not served"  # A new API gets its message classes first, and then its handler.
     return "not served" if found.handle.__module__.endswith(".not_handled") else "forwardable" * found.forwardable
 
 

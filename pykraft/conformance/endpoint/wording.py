@@ -7,6 +7,7 @@ from itertools import groupby
 from typing import Any, Final
 
 from pykraft.broker.storage.record_batch import decode_records
+from pykraft.common.wording import counted
 from pykraft.conformance.endpoint.comparison import TOO_MANY
 from pykraft.conformance.endpoint.findings import camel_case
 from pykraft.conformance.endpoint.generator.batches import CODECS
@@ -170,7 +171,7 @@ def _batch(batch: bytes) -> str:
     first_ms = header.base_timestamp_ms
     deltas = [record.timestamp_ms - first_ms for record in records]
     facts = {
-        f"{len(records)} record{'s' if len(records) > 1 else ''}": True,
+        counted(len(records), "record"): True,
         list(CODECS)[header.attributes & COMPRESSION_MASK]: header.attributes & COMPRESSION_MASK,
         f"{len(batch)} bytes": True,
         f"partitionLeaderEpoch {header.leader_epoch}": header.leader_epoch != -1,
