@@ -150,7 +150,7 @@ def about_choice(action: argparse.Action, value: str) -> str:
 
 def about_kafka_tool(word: str) -> str | None:
     """Return what to run, if the name of one of Kafka's scripts was given as the command."""
-    tool = word.removeprefix("kafka-").removesuffix(".sh")
+    tool = word.rpartition("/")[2].removeprefix("kafka-").removesuffix(".sh")
     return next((advice.format(tool=tool) for advice, tools in _KAFKA_TOOLS.items() if tool in tools.split()), None)
 
 
@@ -237,7 +237,7 @@ def error_lines(parser: argparse.ArgumentParser, message: str) -> list[str]:
     An error that says what was meant needs neither help nor an example.
     """
     error = f"{parser.prog}: error: {message}"
-    if re.search(r"did you mean|choose from|repeat the option", message):
+    if re.search(r"did you mean|choose from|repeat the option|use Kafka's own", message):
         return [error]
     named = re.match(r"argument (\S+):|the following arguments are required: (.*)", message)
     names = re.split(r", |/", named[1] or named[2]) if named else []

@@ -91,6 +91,7 @@ def error_of(tmp_path, monkeypatch, capsys):
         ("log serve copy --faults faults.yaml", "a fault plan is a TOML file"),
         ("log serve copy --faults plan.toml", "this file is a migration plan"),
         ("topics --list", "use Kafka's own kafka-topics.sh"),
+        ("bin/kafka-topics.sh --list", "kafka-topics.sh, with the address that `pykraft cluster` prints\n"),
         ("kafka-dump-log.sh --files x", "did you mean 'log dump'?"),
         ("storage format", "formats an empty data directory itself"),
         ("log dump server.properties", "name the data directory"),
