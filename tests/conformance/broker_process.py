@@ -1,31 +1,49 @@
-"""A simulated broker as a process of its own: `broker_process.py SERVER_PROPERTIES`."""
+"""A simulated broker as a process of its own: `broker_process.py SERVER_PROPERTIES`.
+
+It keeps nothing on disk, so it fails the cases about what survives a restart: B-FET-15, B-SHD-05 and B-SHD-06.
+"""
 
 from __future__ import annotations
 
 import signal
 import sys
 from pathlib import Path
+from random import Random
 
 import trio
 
 from pykraft.broker.broker import SimulatedBroker
+from pykraft.common.address import HostPort
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.log.meta_properties import read_meta_properties
+from pykraft.protocol.uuids import random_uuid
+
+OBEYED = ("broker.heartbeat.interval.ms", "replica.lag.time.max.ms")
+
+
+def configured(properties: KafkaConfig) -> SimulatedBroker:
+    voters = {}
+    for voter in properties["controller.quorum.voters"].split(","):
+        node_id, _, address = voter.partition("@")
+        voters[int(node_id)] = HostPort.parse(address)
+    first, *others = map(Path, properties["log.dirs"].split(","))
+    broker = SimulatedBroker(
+        int(properties["node.id"]),
+        read_meta_properties(first).cluster_id,
+        next(iter(voters.values())),
+        controllers=list(voters.values()),
+        port=int(properties["listeners"].rpartition(":")[2]),
+    )
+    has_sasl = "sasl.enabled.mechanisms" in properties
+    prefixes = (*OBEYED, "listener", "sasl.") if has_sasl else OBEYED
+    clients = broker.serve_clients({key: properties[key] for key in properties if key.startswith(prefixes)})
+    clients.metadata_fetcher.voters = voters
+    clients.lifecycle.more_directories = {random_uuid(Random(str(each))): each for each in others}
+    return broker
 
 
 async def main() -> None:
-    properties = KafkaConfig.read(Path(sys.argv[1]))
-    host, _, port = properties["controller.quorum.voters"].partition("@")[2].rpartition(":")
-    directory = read_meta_properties(Path(properties["log.dirs"]))
-    assert directory is not None
-    assert directory.cluster_id is not None
-    broker = SimulatedBroker(
-        int(properties["node.id"]),
-        directory.cluster_id,
-        (host, int(port)),
-        port=int(properties["listeners"].rpartition(":")[2]),
-    )
-    broker.serve_clients()
+    broker = configured(KafkaConfig.read(Path(sys.argv[1])))
 
     async def shut_down_when_asked() -> None:
         with trio.open_signal_receiver(signal.SIGTERM) as signals:

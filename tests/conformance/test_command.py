@@ -148,6 +148,12 @@ def test_a_broker_is_started_as_a_process(capsys: pytest.CaptureFixture[str]) ->
 
 
 @pytest.mark.integration
+def test_a_simulated_broker_that_tries_another_controller_keeps_the_leader_epoch() -> None:
+    program = str(Path(__file__).with_name("broker_process.py"))
+    assert conformance("broker", "--case", "B-LDR-02", "--", sys.executable, program, "{properties}") == 0
+
+
+@pytest.mark.integration
 def test_a_broker_that_does_not_start(capsys: pytest.CaptureFixture[str]) -> None:
     assert conformance("broker", "--", sys.executable, "-c", "raise SystemExit('no {properties}')") == 2
     message = capsys.readouterr().err

@@ -34,6 +34,8 @@ class MetadataFetcher:
         self.voters: dict[int, tuple[str, int]] | None = None
         self._broker, self._channel, self._lifecycle = broker, channel, lifecycle
         self._followed_epoch = -1
+        self._elected_epoch = -1
+        """The highest epoch for which a response has named a leader. The log can still lack that epoch."""
         self._resumed = Wakeup()
 
     def pause(self, *, is_paused: bool) -> None:
@@ -43,12 +45,13 @@ class MetadataFetcher:
 
     async def run(self) -> None:
         """Fetch until cancelled."""
+        self._elected_epoch = -1
         await self._channel.keep_connected(self._fetch, f"raft-client-{self._broker.broker_id}")
 
     async def _fetch(self, connection: Connection) -> None:
         broker, log = self._broker, self._broker.metadata_log
         # A controller rejects a request whose leader epoch is below its last fetched epoch as invalid.
-        leader_epoch, version = log.last_epoch, self._channel.version(ApiKey.FETCH)
+        leader_epoch, version = max(self._elected_epoch, log.last_epoch), self._channel.version(ApiKey.FETCH)
         wait_ms = min(metadata_log.FETCH_WAIT_MS, int(self._channel.request_timeout_s * 1000) // WAITS_IN_TIMEOUT)
         wait_ms += self.extra_wait_ms
         while True:
@@ -67,6 +70,8 @@ class MetadataFetcher:
             while broker.is_metadata_stale:
                 await self._resumed.wait()
             partition = metadata_log.fetched_partition(response)
+            if partition.current_leader.leader_id >= 0:  # A candidate that is cut off can be ahead of the leader.
+                self._elected_epoch = max(self._elected_epoch, partition.current_leader.leader_epoch)
             self._follow_leader(response, partition)
             self._channel.require_leader(partition.error_code)
             sent_epoch, leader_epoch = leader_epoch, max(leader_epoch, partition.current_leader.leader_epoch)
