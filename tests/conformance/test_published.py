@@ -15,8 +15,7 @@ def test_every_published_case_keeps_its_id_and_level():
     cases = {case.id: case for group in all_groups() for case in group}
     reports = published().values()
     assert len(reports) == sum(len(table.columns) for table in TABLES.values())
-    # The results are renewed before a release. Until then, the page names the version of the suite that they are of.
-    assert {int(SUITE) - int(report.suite) for report in reports} <= {0, 1}
+    assert {report.suite for report in reports} == {SUITE}
     for result in (each for report in reports for each in report.cases):
         assert cases[result.id].level == result.level, result.id
 
