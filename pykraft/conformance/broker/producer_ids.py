@@ -37,7 +37,8 @@ class Producers:
         self.ids: list[int] = []
         self._broker, self._overlaps = broker, list(overlaps)
         self._valid: list[range] = []
-        self._spoiled: list[range] = []
+        self._spoiled: list[tuple[range, range]] = []
+        """Each spoiled block, with the valid one that it overlaps."""
         broker.on("AllocateProducerIds", change=self._shorten, times=None)
 
     def _allocated(self) -> list[range]:
@@ -51,7 +52,22 @@ class Producers:
         overlap = self._overlaps.pop(0) if self._overlaps else None
         start = response.producer_id_start + BLOCK if overlap is None else self._valid[-1].start + overlap
         response.producer_id_start, response.producer_id_len = start, BLOCK
-        (self._valid if overlap is None else self._spoiled).append(range(start, start + BLOCK))
+        block = range(start, start + BLOCK)
+        if overlap is None:
+            self._valid.append(block)
+        else:
+            self._spoiled.append((block, self._valid[-1]))
+
+    def _overlapping(self) -> list[range]:
+        """Return the spoiled blocks that overlap one that the broker has used.
+
+        A broker with two requests in flight can read the spoiled block first, and then rightly refuses the valid one.
+        """
+        return [
+            spoiled
+            for spoiled, valid in self._spoiled
+            if any(given in valid and given not in spoiled for given in self.ids)
+        ]
 
     async def use_blocks(self, count: int, *tolerated: ErrorCode) -> None:
         """Request ids until the broker has got `count` more valid blocks, and uses the last. Raises FailedError."""
@@ -85,7 +101,9 @@ class Producers:
         twice = len(self.ids) - len(set(self.ids))
         require(not twice, FIELD, "unique producer ids", f"{twice} duplicates")
         # A request may have been under way when the case began, so the earlier blocks are looked up each time.
-        blocks = [*self._valid, *(block for block in self._allocated() if block not in self._spoiled)]
+        allocated = [*self._valid, *(spoiled for spoiled, _ in self._spoiled), *self._allocated()]
+        overlapping = self._overlapping()
+        blocks = [block for block in allocated if block not in overlapping]
         if self._broker.MODE == "zk":
             blocks.append(FROM_ZOOKEEPER)
         foreign = [given for given in ids if not any(given in valid for valid in blocks)]
@@ -137,8 +155,8 @@ async def unique(broker: Broker) -> None:
     "B-PID-03",
     Level.MUST,
     "InitProducerId returns no id twice when a block overlaps the previous one",
-    rule="When the controller allocates a block that overlaps the previous one, a broker must not use it, and must ask "
-    "for another block.",
+    rule="When the controller allocates a block that overlaps one that the broker has used, the broker must not use "
+    "it, and must ask for another block.",
     apis="InitProducerId",
     source="ProducerIdManager.handleAllocateProducerIdsResponse",
     mutant=defect("uses_any_block"),
