@@ -6,6 +6,7 @@ import gc
 import json
 import sys
 from collections.abc import Generator, Iterator
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -47,6 +48,15 @@ def tier_of(item: pytest.Item) -> str:
     return next((tier for tier in reversed(TIERS[1:]) if item.get_closest_marker(tier)), "fast")
 
 
+@cache
+def tier_of_file(path: Path) -> str | None:
+    """The marker that all tests of a file get from its place, if any."""
+    directories = path.relative_to(Path(__file__).parent).parts[:-1]
+    is_frozen = path.parent.name == "frozen"  # Users' tests have none of our marks.
+    by_directory = next((tier for tier in ("kafka", "oracle") if tier in directories), None)
+    return by_directory or ("integration" if is_frozen or any(map(path.is_relative_to, NEED_ALL_PACKAGES)) else None)
+
+
 def sequence_of(item: pytest.Item) -> str:
     """Return the file of a test that shares real nodes with the other tests there, and so may depend on them."""
     scopes = {each.scope for fixtures in item._fixtureinfo.name2fixturedefs.values() for each in fixtures}
@@ -76,6 +86,18 @@ def pytest_configure(config: pytest.Config) -> None:
     config.add_cleanup(environment.undo)
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Collecting makes millions of objects that stay, and the garbage collector would look at them again and again."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.collect()
+        gc.freeze()
+        gc.enable()
+
+
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     is_wanted = "integration" in (config.getoption("--tier") or TIERS)
     return True if collection_path in NEED_ALL_PACKAGES and not is_wanted else None
@@ -84,27 +106,24 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Marks what lies in tests/oracle and tests/kafka; the tiers run one after the other, fast first."""
+    tier_by_item = {}
     for item in items:
-        for tier in ("oracle", "kafka"):
-            if tier in item.path.relative_to(Path(__file__).parent).parts[:-1]:
-                item.add_marker(tier)
-        if item.path.parent.name == "frozen":  # Users' tests have none of our marks.
-            item.add_marker("integration")
-        if any(map(item.path.is_relative_to, NEED_ALL_PACKAGES)):
-            item.add_marker("integration")
-        if (NIGHTLY or tier_of(item) == "kafka") and item.get_closest_marker("timeout") is None:
+        if tier := tier_of_file(item.path):
+            item.add_marker(tier)
+        tier = tier_by_item[item] = tier_of(item)
+        if (NIGHTLY or tier == "kafka") and item.get_closest_marker("timeout") is None:
             item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S))
         if item.get_closest_marker("nightly") and not NIGHTLY:
             item.add_marker(pytest.mark.skip(reason=NIGHTLY_REASON))
-        item.user_properties.append(("tier", tier_of(item)))
-        if sequence := sequence_of(item):
+        item.user_properties.append(("tier", tier))
+        if tier == "kafka" and (sequence := sequence_of(item)):
             item.user_properties.append(("sequence", sequence))
     tiers, selection = config.getoption("--tier") or TIERS, config.getoption("--selection")
     names = set(json.loads(selection.read_text()) if selection else (item.nodeid for item in items))
-    wanted = dict.fromkeys(item for item in items if tier_of(item) in tiers and item.nodeid in names)
+    wanted = dict.fromkeys(item for item in items if tier_by_item[item] in tiers and item.nodeid in names)
     if left_out := [item for item in items if item not in wanted]:
         config.hook.pytest_deselected(items=left_out)
-    items[:] = sorted(wanted, key=lambda item: TIERS.index(tier_of(item)))
+    items[:] = sorted(wanted, key=lambda item: TIERS.index(tier_by_item[item]))
 
 
 @pytest.hookimpl(wrapper=True)
@@ -118,9 +137,6 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
 def pytest_collection_finish(session: pytest.Session) -> None:
     if path := session.config.getoption("--listing"):
         path.write_text(json.dumps([(tier_of(item), item.nodeid, sequence_of(item)) for item in session.items]))
-    # What collecting has made stays until the end: the garbage collector need not look at it again and again.
-    gc.collect()
-    gc.freeze()
 
 
 def pytest_make_parametrize_id(val: object, argname: str) -> str | None:

@@ -10,7 +10,14 @@ SMALL = Machine(2, 8 * GIB)
 
 @pytest.mark.parametrize(
     ("cores", "memory_gib", "expected"),
-    [(2, 7, (4, 2)), (2, 64, (4, 3)), (8, 32, (16, 8)), (8, 4, (4, 1)), (1, 0.5, (1, 1)), (64, 256, (16, 16))],
+    [
+        (2, 7, (2, 4, 2)),
+        (2, 64, (2, 4, 3)),
+        (8, 32, (8, 16, 8)),
+        (8, 4, (4, 4, 1)),
+        (1, 0.5, (1, 1, 1)),
+        (64, 256, (16, 16, 16)),
+    ],
 )
 def test_the_scarcer_of_cores_and_memory_decides(cores, memory_gib, expected):
     assert workers(Machine(cores, int(memory_gib * GIB))) == expected

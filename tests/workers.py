@@ -1,4 +1,4 @@
-"""`python -m tests.workers`: prints how many tests `tools/test` runs at a time, without a JVM and with one."""
+"""`python -m tests.workers`: prints how many tests `tools/test` runs at a time: quick, without a JVM and with one."""
 
 import math
 import os
@@ -20,12 +20,12 @@ class Machine(NamedTuple):
 
 
 def workers(machine):
-    """Return the number of processes for the tests without a JVM, and for those with one."""
-    # Many tests wait for a timeout, so two share a core.
+    """Return the number of processes for the quick tests, for all tests without a JVM, and for those with one."""
+    # Many heavy tests wait for a timeout, so two share a core. The quick tests do not.
     without_jvm = min(machine.cores * 2, machine.memory_bytes // WORKER_BYTES, WORKERS_MAX)
     # A cluster of JVMs needs two cores while it starts. It then mostly waits, so two cores are enough for three.
     with_jvm = min(machine.cores * 3 // 2, math.ceil(machine.memory_bytes / JVM_WORKER_BYTES), WORKERS_MAX)
-    return max(without_jvm, 1), with_jvm
+    return max(min(machine.cores, without_jvm), 1), max(without_jvm, 1), with_jvm
 
 
 def host():
