@@ -34,6 +34,7 @@ def controllers() -> Iterator[Controllers]:
         yield chosen
 
 
+@pytest.mark.integration
 @each_case
 def test_pykraft_passes(controllers: Controllers, case: Case[Controller], release: Release) -> None:
     result = run_case(controllers(release, case), release, case)
