@@ -13,6 +13,7 @@ from pykraft.broker.wakeup import Wakeup
 from pykraft.client import metadata_log
 from pykraft.common import real_time
 from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.fetch_response import FetchResponseData, PartitionData, SnapshotId
 from pykraft.protocol.messages.fetch_snapshot_response import PartitionSnapshot
 from pykraft.transport import Connection
@@ -76,6 +77,10 @@ class MetadataFetcher:
             self._channel.require_leader(partition.error_code)
             sent_epoch, leader_epoch = leader_epoch, max(leader_epoch, partition.current_leader.leader_epoch)
             if 0 <= partition.current_leader.leader_epoch < sent_epoch:
+                if partition.error_code == ErrorCode.UNKNOWN_LEADER_EPOCH:
+                    # This voter has missed an election, or no controller has the epoch any more, as after a restore.
+                    self._elected_epoch = -1
+                    raise ConnectionError(f"the controller has not reached leader epoch {sent_epoch}")
                 continue  # The response of a former leader.
             if not partition.error_code:
                 await self._append(connection, partition, leader_epoch)
