@@ -21,6 +21,7 @@ RELEASES: Final = (
     Release("0.5.0", "41ff6d33"),
     Release("0.6.0", "237abe30"),
     Release("0.7.0", "46ecef48"),
+    Release("0.8.0", "fb7e5ba6"),
 )
 """Oldest first."""
 

@@ -10,7 +10,8 @@ import pytest
 
 import pykraft.testing
 from pykraft.cli.main import parse
-from tools.surface.samples import started
+from pykraft.protocol.messages.create_acls_request import AclCreation, CreateAclsRequestData
+from tools.surface.samples import RECORDED_LOG, TREE, in_memory_zookeeper, run, send_request, started
 
 pytestmark = pytest.mark.integration
 
@@ -101,3 +102,29 @@ def test_lab_up_takes_control_as_an_abbreviation_and_as_a_flag():
     assert (options.controllers, options.control) == (("kafka",), None)
     options = parse(["lab", "up", "--control", "127.0.0.1:7"])
     assert (options.controllers, str(options.control)) == (("pykraft",), "127.0.0.1:7")
+
+
+def test_an_acl_without_a_znode_has_its_type_its_problem_and_its_id():
+    authorizer = {
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users": "User:ANONYMOUS",
+    }
+    with pykraft.testing.kafka_migration(simulated=True, controller_settings=authorizer) as m:
+        m.advance("dual-write")
+        acl = AclCreation(3, "a/b", 3, "User:a", "*", 3, 3)
+        send_request(m.controller.address, CreateAclsRequestData(creations=[acl]), 2)
+        assert m.zk_diff() == ["LogOnlyAcl Group:a/b"]
+        m.controllers.stop()
+        with in_memory_zookeeper(TREE) as (_, zookeeper):
+            source = ("--data", m.controllers.log_dirs[0], "--timeout", 0)
+            lines = run("zk", "diff", "--zookeeper", zookeeper, *source, "--json").documents()
+        assert [(line["type"], line["subject"]) for line in lines if line.get("problem")] == [
+            ("LogOnlyAcl", "Group:a/b")
+        ]
+        m.controllers.start()
+        m.rollback(accept=["zookeeper-lacks:Group:a/b"])
+
+
+def test_a_log_without_a_cluster_id_is_served():
+    with started("log", "serve", RECORDED_LOG / "__cluster_metadata-0", "--listen", "127.0.0.1:0") as events:
+        assert next(event for event in events if event["event"] == "ready")["cluster_id"]

@@ -20,16 +20,20 @@ from pykraft.config.kafka_config import KafkaConfig
 from pykraft.conformance import report
 from pykraft.journal.file import read_journal
 from pykraft.lab.guard import start_time
+from pykraft.log.metadata_log import MetadataLog
 from pykraft.log_tools.recovery.survey_file import read_survey, unpack
+from pykraft.migration import refused_logs
+from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.migration_tools.behaviour.baseline import read_baseline
 from pykraft.migration_tools.orchestrator import znodes
 from pykraft.migration_tools.orchestrator.node_files import NodeFile
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.migration_tools.orchestrator.plan import read_plan
-from pykraft.testing import controller, quorum
+from pykraft.testing import controller, kafka_migration, quorum
 from pykraft.testing.fake_zookeeper import FakeZooKeeper
 from pykraft.zookeeper.port import Create
 from tools import releases
+from tools.surface.dual_write import GCM, KEY_PASSWORD
 from tools.surface.endpoint import failing_run
 from tools.surface.samples import (
     CLUSTER_ID,
@@ -385,9 +389,49 @@ def test_a_survey_with_a_renamed_segment(stored):
 
 
 @since("0.7.0")
-def test_a_report_with_the_note_of_a_passed_case(stored):
+def test_a_report_with_the_note_of_a_passed_case(stored, request):
+    suite = {"46ecef48": "3", "fb7e5ba6": "4"}[request.node.callspec.id]
     path = stored / "report-note.json.gz"
     written = json.loads(gzip.decompress(path.read_bytes()))
     (case,) = written["cases"]
-    assert (written["suite"], case["verdict"], bool(case["reason"])) == ("3", "pass", True)
+    assert (written["suite"], case["verdict"], bool(case["reason"])) == (suite, "pass", True)
     assert includes(json.loads(msgspec.json.encode(report.load(path))), written)
+
+
+@since("0.8.0")
+def test_a_survey_of_a_damaged_disk(stored):
+    (disk,) = read_survey(unpack(stored / "damaged.survey")).disks
+    damaged, cleaned = disk.replicas
+    assert (damaged.removed_segments, damaged.lacks_epoch_file, damaged.cleaning_before) == ((3,), True, 0)
+    assert [(each.is_torn, each.is_cut) for each in damaged.segments] == [(False, False), (True, True)]
+    assert (cleaned.removed_segments, cleaned.lacks_epoch_file, cleaned.cleaning_before) == ((), False, 5)
+
+
+@pytest.mark.integration
+@since("0.8.0")
+def test_a_secret_in_gcm_and_client_ids_of_dots_are_copied(stored):
+    contents = json.loads((stored / "unusual-configs.json").read_text())
+    assert {"/config/clients/%2E", "/config/clients/%2E%2E"} < contents.keys()
+    with kafka_migration(simulated=True, **GCM) as m:
+        for path, text in contents.items():
+            m.zookeeper.create(path, text)
+        m.advance("dual-write")
+        quotas, configs = m.controller.read(lambda image: (dict(image.client_quotas), list(image.configs.values())))
+    assert quotas == {(("client-id", name),): {"producer_byte_rate": 1024} for name in (".", "..")}
+    assert {KEY_PASSWORD: "changeit"} in configs
+
+
+@since("0.8.0")
+@pytest.mark.parametrize(("name", "has_numbers"), [("refusal", True), ("refusal-after-claim", False)])
+def test_a_refusal_binds_the_refused_log_only(stored, name, has_numbers):
+    contents = json.loads((stored / f"{name}.json").read_text())
+    refusal = refused_logs.decode(contents[refused_logs.PATH].encode())
+    migration = msgspec.json.decode(contents["/migration"], type=ZkMigrationLeadershipState)
+
+    def is_refused(directory):
+        with MetadataLog.open(stored / directory) as log:
+            starts = refused_logs.epoch_starts(log.epochs, log.epoch_timestamps_ms())
+        return refused_logs.is_refused(starts, refusal, migration)
+
+    assert (refusal.migration is not None) == has_numbers
+    assert (is_refused("refused-log"), is_refused("newest-log")) == (True, False)

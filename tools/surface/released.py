@@ -22,7 +22,7 @@ def listing_of(commit: str, part: str) -> Listing:
 def store(commit: str, part: str, listing: Listing) -> None:
     """Store how the whole listing of a part of a release differs from that of the previous release."""
     previous = _merged(_before(commit), part)
-    changed = {name: details for name, details in listing.items() if previous.get(name) != details}
+    changed = {name: details for name, details in listing.items() if previous.get(name) != details.rstrip()}
     write(LISTINGS / commit / f"{part}.txt", changed | dict.fromkeys(previous.keys() - listing.keys(), REMOVED))
 
 

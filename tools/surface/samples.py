@@ -101,6 +101,18 @@ def send(address: str, method: str, path: str, body: object = None) -> tuple[int
         connection.close()
 
 
+def send_request(address: str, request: Any, version: int) -> Any:
+    """Send a Kafka request of a flexible version, and return its response."""
+    from pykraft.protocol.api import response_class
+    from pykraft.protocol.messages.request_header import RequestHeaderData
+
+    host, _, port = address.rpartition(":")
+    frame = RequestHeaderData(request.API_KEY, version, 1, "sample").encode(2) + request.encode(version)
+    with socket.create_connection((host, int(port)), TIMEOUT_S) as connection, connection.makefile("rb") as stream:
+        connection.sendall(len(frame).to_bytes(4) + frame)
+        return response_class(request.API_KEY).decode(stream.read(int.from_bytes(stream.read(4)))[5:], version)
+
+
 @contextmanager
 def in_memory_zookeeper(dump: Path) -> Iterator[tuple[Any, str]]:
     """Load a raw dump into a FakeZooKeeper, to which every ZooKeeper client of this process connects in the block.

@@ -8,7 +8,6 @@ from __future__ import annotations
 import gzip
 import json
 import os
-import socket
 import time
 from contextlib import chdir
 from pathlib import Path
@@ -19,7 +18,7 @@ from unittest.mock import patch
 
 import trio
 
-from tools.surface import checkout_arguments, commands
+from tools.surface import checkout_arguments, commands, dual_write
 from tools.surface.endpoint import failing_run, names_stopped_clients, run_that_stops_a_client
 from tools.surface.members import find
 from tools.surface.samples import (
@@ -31,6 +30,7 @@ from tools.surface.samples import (
     broker_disk,
     in_memory_zookeeper,
     run,
+    send_request,
     started,
 )
 
@@ -119,6 +119,10 @@ def main() -> None:
         if find("pykraft.conformance.case:if_possible") is not None:
             _report_with_a_note()
             _survey_with_a_renamed_segment()
+        if find("pykraft.migration.refused_logs") is not None:
+            _survey_of_a_damaged_disk()
+            dual_write.store_unusual_configs()
+            dual_write.store_refusals()
         for lock in Path().rglob(".lock"):
             lock.unlink()
 
@@ -162,22 +166,13 @@ def create_topic(address: str) -> None:
     broker = registration.BrokerRegistrationRequestData(
         7, CLUSTER_ID, b"i" * 16, [registration.Listener("PLAINTEXT", "broker", 9092)], features, log_dirs=[b"d" * 16]
     )
-    epoch = _send(address, broker, 4).broker_epoch
-    _send(address, BrokerHeartbeatRequestData(7, epoch, epoch), 1)
+    epoch = send_request(address, broker, 4).broker_epoch
+    send_request(address, BrokerHeartbeatRequestData(7, epoch, epoch), 1)
     topic = topics.CreatableTopic("orders", 2, 1, configs=[topics.CreatableTopicConfig("retention.ms", "1000")])
     create = topics.CreateTopicsRequestData([topic], 10_000)
-    assert any(_send(address, create, 7).topics[0].error_code == 0 for _ in range(2))  # The fault plan rejects one.
-
-
-def _send(address: str, request: Any, version: int) -> Any:
-    from pykraft.protocol.api import response_class
-    from pykraft.protocol.messages.request_header import RequestHeaderData
-
-    host, _, port = address.rpartition(":")
-    frame = RequestHeaderData(request.API_KEY, version, 1, "sample").encode(2) + request.encode(version)
-    with socket.create_connection((host, int(port)), TIMEOUT_S) as connection, connection.makefile("rb") as stream:
-        connection.sendall(len(frame).to_bytes(4) + frame)
-        return response_class(request.API_KEY).decode(stream.read(int.from_bytes(stream.read(4)))[5:], version)
+    assert any(
+        send_request(address, create, 7).topics[0].error_code == 0 for _ in range(2)
+    )  # The fault plan rejects one.
 
 
 def _lab() -> None:
@@ -273,6 +268,22 @@ def _survey_with_a_renamed_segment() -> None:
         first.rename(f"{first}.deleted")
         first.with_name(f"{1:020}.log").write_bytes(encode_batch([b"y"], base_offset=1, leader_epoch=0, timestamp_ms=2))
         _must("log", "survey", disk, "--to", "renamed.survey")
+
+
+def _survey_of_a_damaged_disk() -> None:
+    """Store the survey of a disk where orders-0 has a cut segment and lacks files, and orders-1 is being cleaned."""
+    from pykraft.log.batch import encode_batch
+
+    with TemporaryDirectory() as name, patch("socket.gethostname", return_value="host"):
+        disk = broker_disk(Path("data"), Path(name, "broker"))
+        (disk / ".kafka_cleanshutdown").touch()
+        batch = encode_batch([b"y"], base_offset=5, leader_epoch=0, timestamp_ms=2)
+        (disk / "orders-0" / f"{3:020}.index").touch()
+        (disk / "orders-0" / f"{5:020}.log").write_bytes(batch[:-3])
+        (disk / "orders-0" / "leader-epoch-checkpoint").unlink()
+        (disk / "orders-1" / f"{5:020}.log").write_bytes(batch)
+        (disk / "orders-1" / f"{5:020}.log.cleaned").touch()
+        _must("log", "survey", disk, "--to", "damaged.survey")
 
 
 def _report_with_a_note() -> None:

@@ -20,6 +20,7 @@ def listing() -> Listing:
         "avoided problem": _avoided_problems(),
         "preflight code": _accept_codes(),
         "compared aspect": find("pykraft.migration_tools.behaviour.observation:Aspect") or (),
+        "zk diff type": find("pykraft.migration.operations:ZkOperationType") or (),
         "connection case": [case.id for case in find("pykraft.conformance.endpoint.connection_cases:CASES") or ()],
     }
     return {f"{kind} {word}": "" for kind, each in words.items() for word in each}

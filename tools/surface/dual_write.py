@@ -1,0 +1,72 @@
+"""Has a checkout write the samples of the znodes that only a controller in dual write makes."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import time
+from collections.abc import Callable
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, Final
+
+from tools.surface.samples import TIMEOUT_S, send_request
+
+GCM: Final[dict[str, Any]] = {"password_encoder_secret": "s", "password_encoder_cipher_algorithm": "AES/GCM/NoPadding"}
+KEY_PASSWORD: Final = "listener.name.tls.ssl.key.password"
+REFUSED_LOGS: Final = "/pykraft-refused-logs"
+
+
+def store_unusual_configs() -> None:
+    """Store the znodes of a secret in GCM, and of the quotas of the client ids `.` and `..`."""
+    from pykraft.protocol.messages import alter_client_quotas_request as quotas
+    from pykraft.testing import kafka_migration
+
+    rate = [quotas.OpData("producer_byte_rate", 1024.0)]
+    entries = [quotas.EntryData([quotas.EntityData("client-id", name)], rate) for name in (".", "..")]
+    with kafka_migration(simulated=True, **GCM) as m:
+        m.advance("dual-write")
+        send_request(m.controller.address, quotas.AlterClientQuotasRequestData(entries=entries), 1)
+        m.controller.alter_configs({KEY_PASSWORD: "changeit"}, broker=1)
+        assert m.zk_diff(timeout_s=TIMEOUT_S) == []
+        clients = [f"/config/clients/{name}" for name in m.zookeeper.get_children("/config/clients")]
+        _store_znodes(m, "unusual-configs.json", "/config/brokers/1", *clients)
+
+
+def store_refusals() -> None:
+    """Store a refused log, the newest one, and the znodes after the refusal and after the newest log has returned."""
+    from pykraft.testing import kafka_migration
+
+    with kafka_migration(simulated=True) as m, TemporaryDirectory() as name:
+        (directory,) = m.controllers.log_dirs
+
+        def restart(*, saved_as: Path, source: Path) -> None:
+            m.controllers.stop()
+            shutil.move(directory, saved_as)
+            shutil.copytree(source, directory)
+            m.controllers.start()
+
+        m.advance("dual-write")
+        backup, newest = Path(name, "backup"), Path("newest-log")
+        restart(saved_as=backup, source=backup)
+        m.controller.migration.wait("DUAL_WRITE", TIMEOUT_S)
+        for broker in m.brokers:
+            broker.kill()
+        restart(saved_as=newest, source=backup)
+        _until(lambda: REFUSED_LOGS[1:] in m.zookeeper.get_children("/"))
+        _store_znodes(m, "refusal.json", "/migration", REFUSED_LOGS)
+        restart(saved_as=Path("refused-log"), source=newest)
+        m.controller.migration.wait("DUAL_WRITE", TIMEOUT_S)
+        _store_znodes(m, "refusal-after-claim.json", "/migration", REFUSED_LOGS)
+
+
+def _store_znodes(migration: Any, name: str, *paths: str) -> None:
+    texts = {path: migration.zookeeper.get(path).decode() for path in paths}
+    Path(name).write_text(json.dumps(texts, indent=1) + "\n")
+
+
+def _until(condition: Callable[[], bool]) -> None:
+    deadline_s = time.monotonic() + TIMEOUT_S
+    while not condition():
+        assert time.monotonic() < deadline_s, "the controller stores no refusal"
+        time.sleep(0.05)
