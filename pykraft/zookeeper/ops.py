@@ -21,7 +21,7 @@ from pykraft.zookeeper.port import (
 )
 
 MAKE_PATH_ATTEMPTS_MAX: Final = 5
-"""Attempts to create a path while other clients create or delete its ancestors."""
+"""Attempts to create paths that may fail, while other clients delete what has been created."""
 
 
 async def get_data_many(port: ZooKeeperPort, wanted: Sequence[str]) -> list[DataResult | ReadError]:
@@ -76,7 +76,8 @@ async def set_data(port: ZooKeeperPort, path: str, data: bytes | None, version: 
 async def ensure_paths(port: ZooKeeperPort, wanted: Iterable[str]) -> None:
     """Create those of these paths and their ancestors that are missing, without data. Raises RequestFailedError."""
     all_paths = sorted({part for path in wanted for part in (*paths.ancestors(path), path)})
-    for _attempt in range(MAKE_PATH_ATTEMPTS_MAX):
+    failures, fewest_missing = 0, len(all_paths) + 1
+    while failures < MAKE_PATH_ATTEMPTS_MAX:
         results = await get_data_many(port, all_paths)
         missing: list[Op] = [
             Create(path)
@@ -91,6 +92,9 @@ async def ensure_paths(port: ZooKeeperPort, wanted: Iterable[str]) -> None:
             return
         if outcome[index].code not in (ZkCode.NODE_EXISTS, ZkCode.NO_NODE):
             break
+        # A starting broker creates the same paths one by one, and so can cause one failure for each.
+        failures = 1 if len(missing) < fewest_missing else failures + 1
+        fewest_missing = min(fewest_missing, len(missing))
     require_applied("creating", missing, outcome)
 
 

@@ -43,3 +43,15 @@ async def test_waiting_for_a_closed_session_ends(port):
     assert [status.state async for status in port.session.changes()] == [SessionState.CLOSED]
     with pytest.raises(ZooKeeperError, match="closed"):
         await port.session.wait_connected()
+
+
+async def test_paths_are_created_although_another_client_is_faster_for_each_of_them(port):
+    wanted, multi = [f"/{n}" for n in range(2 * MAKE_PATH_ATTEMPTS_MAX)], port.multi
+
+    async def after_another_client(ops):
+        await multi(ops[:1])
+        return await multi(ops)
+
+    port.multi = after_another_client
+    await ensure_paths(port, wanted)
+    assert {f"/{name}" for name in await get_children(port, "/")} >= {*wanted}
