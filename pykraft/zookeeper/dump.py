@@ -192,7 +192,7 @@ async def load_tree(
     Raises RequestFailedError naming the first znode that could not be created.
     """
     batch: list[list[Op]] = []
-    for ops in _packed(_load_ops(tree, ephemerals), port.request_bytes_max):
+    for ops in _packed(_load_ops(tree, ephemerals), port.request_bytes_max, port.session.chroot):
         batch.append(ops)
         if len(batch) == MULTIS_PER_BATCH_MAX:
             await _apply(port, batch)
@@ -207,12 +207,12 @@ async def _apply(port: ZooKeeperPort, multis: list[list[Op]]) -> None:
         require_applied("loading", ops, outcome)
 
 
-def _packed(ops: Iterable[Op], request_bytes_max: int) -> Iterator[list[Op]]:
+def _packed(ops: Iterable[Op], request_bytes_max: int, chroot: str) -> Iterator[list[Op]]:
     """Split a stream of operations into transactions of limited length and size."""
     packed: list[Op] = []
     size = 0
     for op in ops:
-        op_bytes = request_bytes([op])
+        op_bytes = request_bytes([op], chroot)
         if packed and (len(packed) == OPS_PER_MULTI_MAX or size + op_bytes > request_bytes_max):
             yield packed
             packed, size = [], 0

@@ -144,14 +144,13 @@ class KazooPort:
     """A ZooKeeperPort on a real ZooKeeper. Created by `open_zookeeper`."""
 
     def __init__(self, config: ZooKeeperConfig) -> None:
-        self.session = Session()
+        servers, root = parse_connect(config.connect)
+        self.session = Session(root)
         self.request_bytes_max = config.request_bytes_max
         self._config = config
-        servers, root = parse_connect(config.connect)
         self._hosts = ",".join(map(str, servers))
         self._outage = OutageLog(log, self._hosts)
         self._chroot = jute.Chroot("")
-        self._wanted_chroot = root
         self._must_create_chroot = bool(root) and config.create_chroot
         self._multi_read = True
         self._token = trio.lowlevel.current_trio_token()
@@ -197,7 +196,7 @@ class KazooPort:
                 try:
                     await self._probe_multi_read(status.connections)
                     if self._must_create_chroot:
-                        await ensure_paths(self, [self._wanted_chroot])
+                        await ensure_paths(self, [self.session.chroot])
                         self._must_create_chroot = False  # A later call would create it again, inside itself.
                     break
                 except (ConnectionLossError, NotConnectedError, SessionExpiredError):
@@ -217,7 +216,7 @@ class KazooPort:
                 f"({self._outage.reason or 'no response'}): check zookeeper.connect, that ZooKeeper runs, and whether"
                 " that port needs zookeeper.ssl.client.enable"
             )
-        self._chroot = jute.Chroot(self._wanted_chroot)
+        self._chroot = jute.Chroot(self.session.chroot)
 
     async def granted_session_ms(self, requested_ms: int) -> int:
         """Return the timeout that ZooKeeper grants to a new session that requests this one. Raises ZooKeeperError."""
@@ -462,7 +461,7 @@ def _new_client(hosts: str, config: ZooKeeperConfig, outage: OutageLog, on_login
     tls, login = config.security.tls, config.security.login
     client = KazooClient(
         ",".join(servers),
-        handler=_handler(tls),
+        handler=_handler(tls, len(servers)),
         timeout=config.session_timeout_ms / 1000,
         auth_data=set(config.credentials),
         sasl_options={"mechanism": "DIGEST-MD5", **login._asdict()} if isinstance(login, ZooKeeperLogin) else None,
@@ -490,12 +489,16 @@ def _report_refused_logins(connection: Any) -> None:
     connection._authenticate_with_sasl = authenticate
 
 
-def _handler(context: ssl.SSLContext | None) -> Any:
-    """kazoo's handler, with connections inside of TLS if there is a context: kazoo's own TLS takes only PEM files."""
+def _handler(context: ssl.SSLContext | None, servers: int) -> Any:
+    """kazoo's handler, with connections inside of TLS if there is a context: kazoo's own TLS takes only PEM files.
+
+    kazoo would wait the whole session timeout for a host that is switched off. As in ZooKeeper's ClientCnxn, each of
+    the `servers` gets its share of that time.
+    """
 
     class Handler(SequentialThreadingHandler):  # type: ignore[misc]  # kazoo has no types
-        def create_connection(self, *args: Any, **kwargs: Any) -> Any:
-            connection = super().create_connection(*args, **kwargs)
+        def create_connection(self, *args: Any, timeout: float, **kwargs: Any) -> Any:
+            connection = super().create_connection(*args, timeout=timeout / servers, **kwargs)
             if context is not None:
                 connection = context.wrap_socket(connection, server_hostname=kwargs["hostname"])
             return not_inherited(connection)

@@ -172,7 +172,9 @@ class SessionStatus(NamedTuple):
 class Session:
     """State of a port's session: to be read, awaited, or iterated over. Any thread may update it."""
 
-    def __init__(self) -> None:
+    def __init__(self, chroot: str = "") -> None:
+        self.chroot = chroot
+        """The path that precedes every path of a request; empty if there is none."""
         self._status = SessionStatus(SessionState.CONNECTING, 0, 0)
         self._new_session = True
         self._waiters = trio.lowlevel.ParkingLot()
@@ -300,9 +302,9 @@ _OP_FIXED_BYTES: Final = 32
 """Upper bound of an operation's size without path, data and access list."""
 
 
-def request_bytes(ops: Sequence[ReadRequest | Op]) -> int:
-    """Upper bound in bytes of a request with `ops`; keep it under `request_bytes_max`."""
-    total = _OP_FIXED_BYTES
+def request_bytes(ops: Sequence[ReadRequest | Op], chroot: str = "") -> int:
+    """Upper bound in bytes of a request with `ops` in a session with `chroot`; keep it under `request_bytes_max`."""
+    total = _OP_FIXED_BYTES + len(ops) * len(chroot.encode())
     for op in ops:
         path = op.path
         total += _OP_FIXED_BYTES + (len(path) if path.isascii() else len(path.encode()))

@@ -1,6 +1,7 @@
 """What the contract tests do not cover of the adapter to a real ZooKeeper: connecting, old servers, refusals."""
 
 import signal
+import socket
 from collections import deque
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -49,6 +50,21 @@ async def test_no_answer_within_the_timeout_is_an_error(nursery: trio.Nursery) -
     with trio.fail_after(DEADLINE_S), pytest.raises(ConnectTimeoutError, match=r"within 300 ms .*zookeeper\.connect"):
         async with open_zookeeper(config):
             pass
+
+
+@pytest.mark.integration
+async def test_a_host_that_is_switched_off_gets_only_its_share_of_the_timeout(stub: StubServer, monkeypatch) -> None:
+    connect, timeouts_s = socket.create_connection, []
+
+    def first_is_off(address, timeout):
+        timeouts_s.append(timeout)
+        if len(timeouts_s) == 1:
+            raise TimeoutError("timed out")
+        return connect(address, timeout)
+
+    monkeypatch.setattr(socket, "create_connection", first_is_off)
+    async with open_zookeeper(ZooKeeperConfig(connect=",".join([stub.address] * 5), session_timeout_ms=50_000)):
+        assert timeouts_s[0] == pytest.approx(10, abs=4)
 
 
 @pytest.mark.parametrize("connect", ["", "/chroot", "host:2181/a//b"])

@@ -128,7 +128,8 @@ async def _raise(port: ZooKeeperPort, behind: dict[str, range], on_written: Call
         for path, found in held.items()
         for version in range(found.stat.version, behind[path].stop)
     )
-    largest = max((request_bytes([SetData(path, found.data, 0)]) for path, found in held.items()), default=1)
+    chroot = port.session.chroot
+    largest = max((request_bytes([SetData(path, found.data, 0)], chroot) for path, found in held.items()), default=1)
     size = max(1, min(WRITES_PER_MULTI_MAX, port.request_bytes_max // largest))
     while multi := list[Op](islice(ops, size)):
         if failed_index(await port.multi(multi)) is not None:
