@@ -55,7 +55,8 @@ class Difference(Enum):
     )
     ZOOKEEPER_FIRST = Entry(
         "Each change is written to ZooKeeper by itself, and is sent to the brokers only afterwards.",
-        "Brokers get a change at once. Changes that wait for ZooKeeper are merged.",
+        "Brokers get a change at once. Changes that wait for ZooKeeper are merged. A new topic's config is written and"
+        " announced with the topic, even if it is empty.",
         "ZooKeeper-mode brokers learn of no new leader or topic until ZooKeeper is back",
     )
     LOST_WRITE = Entry(
@@ -76,8 +77,9 @@ class Difference(Enum):
     OTHER_SPELLING = Entry(
         "A user or a client id whose znode is spelled otherwise, as in `alice@example.com`, gets a second, escaped"
         " znode. Changes are written only to that one.",
-        "The entity is moved to the escaped znode.",
-        "a ZooKeeper-mode broker that starts after a change of that entity can use the old password or quota",
+        "A change is written to every spelling, and to the escaped znode.",
+        "a ZooKeeper-mode broker that starts after a change of that entity can use the old password or quota. This also"
+        " holds after a rollback or a handover from pykraft, since Kafka's tools change only the escaped znode",
     )
     TOKEN_NOT_ANNOUNCED = Entry(
         "A delegation token is written without a change notification.",

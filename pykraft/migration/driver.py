@@ -6,7 +6,7 @@ event. Deliberate differences from Kafka, most of which `like_kafka` undoes (see
 
 * In DUAL_WRITE brokers are sent changes at once, not after ZooKeeper was written: however long ZooKeeper is away,
   partitions get their leaders. A broker that reads a topic's config from ZooKeeper before it is there is corrected by
-  the change notification that comes with it.
+  the change notification that comes with it, which a new topic has even if its config is empty.
 * What changes while a write runs is kept as one merged delta, and a write that failed, for whatever reason, is
   followed by a reconcile of everything: nothing is lost, and what has to be remembered does not grow.
 * A claim that another controller took away ends the term: INACTIVE until the next KRaft leader change.
@@ -28,6 +28,7 @@ from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration import effects, events, preconditions, refused_logs
+from pykraft.migration.entity_znodes import Spellings
 from pykraft.migration.merged_changes import MergedChanges, MergedWrite
 from pykraft.migration.operations import ZkOperationType
 from pykraft.migration.states import EMPTY, MigrationDriverState, Trigger, next_state
@@ -93,6 +94,8 @@ class MigrationDriver:
         self._held_before: frozenset[MigrationDriverState] = frozenset()
         self._merged = MergedChanges()
         self._queue = WriteQueue()
+        self._spellings: Spellings = {}
+        """As the last reconcile has found them. Each term has a reconcile before its first dual write."""
         self._effects: list[effects.Effect] = []
         self._now_ms = 0
 
@@ -224,6 +227,8 @@ class MigrationDriver:
         self.leadership = event.state
         self._polls = 0
         self._waiting = None
+        if event.spellings is not None:
+            self._spellings = event.spellings
         if self._queue.has_started(event.job):
             self._effects.append(self._queue.on_written())
         self._effects.append(
@@ -265,7 +270,9 @@ class MigrationDriver:
     def _note_change_before_dual_write(self, delta: MetadataDelta | None) -> None:
         if delta is None or delta.brokers or delta.controllers or delta.features:
             self._poll_now = True
-        if delta is not None:
+        if delta is None:
+            self._merged.needs_reconcile = True  # A running one may have passed the znodes of these changes.
+        else:
             self._merged.add(delta)
 
     def _send_and_compare_everything(self) -> None:
@@ -429,7 +436,7 @@ class MigrationDriver:
 
     def _planner(self, *, reconciled: bool = False) -> ZkPlanner:
         epoch = self.leadership.kraft_controller_epoch
-        return ZkPlanner(epoch, self._passwords, reconciled, differences=self._differences)
+        return ZkPlanner(epoch, self._passwords, reconciled, differences=self._differences, spellings=self._spellings)
 
     def _start_reconcile(self, image: MetadataImage) -> None:
         self._merged.on_reconcile_started()

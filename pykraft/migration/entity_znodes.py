@@ -9,14 +9,21 @@ Sources: core kafka.server.ZkConfigManager.startup, ConfigHandler.scala, ClientQ
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from typing import Final, TypeAlias
 
 from pykraft.common.java.encodings import url_decode
 from pykraft.migration.client_entities import SCRAM_CODES, entity_path, path_entity, read_by_broker, same_properties
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.znodes import ZnodeError
+
+Spellings: TypeAlias = Mapping[str, Sequence[str]]
+"""The paths of an entity's other znodes, by the path at which Kafka's tools write that entity."""
+
+_USER_OR_CLIENT: Final = re.compile(f"{paths.CONFIG_USERS}/[^/]+(/clients/[^/]+)?|{paths.CONFIG_CLIENTS}/[^/]+")
 
 
 class AmbiguousEntityError(ZnodeError):
@@ -29,11 +36,6 @@ class EntityZnodes:
 
     path: str | None
     configs: dict[str, Mapping[str, str]] = field(default_factory=dict)
-
-    @property
-    def other_spellings(self) -> list[str]:
-        """The znodes that are not at `path`."""
-        return sorted(self.configs.keys() - {self.path})
 
     def are_read_as(self, wanted: Mapping[str, str]) -> bool:
         """Return whether a broker starts with these znodes, and then has `wanted`, in whichever order it reads them."""
@@ -62,12 +64,10 @@ class EntityZnodes:
         return None
 
     def _is_readable(self, path: str) -> bool:
-        if path != self.path and paths.parent(path) == paths.CONFIG_IPS:
-            return False  # A broker does not decode an address.
+        if path != self.path and not is_other_spelling(path):
+            return False
         with suppress(ValueError):
             read_by_broker(path, self.configs[path])
-            if path != self.path:
-                url_decode(path)
             return True
         return False
 
@@ -83,11 +83,38 @@ def _user_znode(path: str) -> str | None:
     return path.split("/")[3] if path.startswith(paths.CONFIG_USERS) else None
 
 
+def _escaped(path: str) -> str | None:
+    """Return the path at which Kafka's tools write the entity of a znode, None if no znode can hold that entity."""
+    return entity_path(tuple(path_entity(path)))
+
+
+def is_other_spelling(path: str) -> bool:
+    """Return whether a path is that of a user or a client id, in a spelling that only a broker accepts.
+
+    Kafka's tools never write such a znode. A name that a broker cannot decode is none, and neither is an address, which
+    a broker does not decode at all.
+    """
+    if not _USER_OR_CLIENT.fullmatch(path):
+        return False
+    with suppress(ValueError):
+        url_decode(path)
+        return path != _escaped(path)
+    return False
+
+
+def other_spellings(held: Iterable[str]) -> Spellings:
+    """Return the other spellings among the paths of znodes."""
+    found: dict[str, list[str]] = {}
+    for path in sorted(filter(is_other_spelling, held)):
+        found.setdefault(_escaped(path) or path, []).append(path)
+    return found
+
+
 def by_entity(configs: Mapping[str, Mapping[str, str]]) -> dict[str, EntityZnodes]:
     """Group configs by `EntityZnodes.path`. A znode whose entity has no such path is a group under its own path."""
     entities: dict[str, EntityZnodes] = {}
     for path, config in configs.items():
-        usual = entity_path(tuple(path_entity(path)))
+        usual = _escaped(path)
         entities.setdefault(usual or path, EntityZnodes(usual)).configs[path] = config
     return entities
 

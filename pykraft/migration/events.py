@@ -8,6 +8,7 @@ from enum import Enum
 from typing import TypeAlias
 
 from pykraft.image.delta import MetadataDelta
+from pykraft.migration.entity_znodes import Spellings
 from pykraft.migration.refused_logs import Stored
 from pykraft.migration.states import MigrationDriverState, ZkMigrationLeadershipState
 from pykraft.zookeeper import znodes
@@ -125,11 +126,15 @@ class Copied:
 
 @dataclass(frozen=True, slots=True)
 class Written:
-    """All of a Reconcile or WriteZk is in ZooKeeper. `operations` counts them by type."""
+    """All of a Reconcile or WriteZk is in ZooKeeper. `operations` counts them by type.
+
+    Only a Reconcile has `spellings`.
+    """
 
     job: int
     state: ZkMigrationLeadershipState
     operations: Mapping[str, int]
+    spellings: Spellings | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,7 @@ Source: KRaftMigrationZkWriter.java (operation names), core kafka.zk.KafkaZkClie
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from enum import StrEnum
 from typing import Final
 
@@ -15,8 +15,9 @@ import msgspec
 
 from pykraft.controller.migration_differences import OWN_WAY, Difference, Differences
 from pykraft.errors import PykraftError
+from pykraft.migration.entity_znodes import is_other_spelling
 from pykraft.migration.states import ZkMigrationLeadershipState
-from pykraft.zookeeper import paths
+from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.acls import CREATOR_ALL_WORLD_READ
 from pykraft.zookeeper.errors import ZkCode
 from pykraft.zookeeper.port import (
@@ -38,7 +39,7 @@ FENCE_OPERATIONS: Final = 2
 """Operations that the fence puts before those of a transaction."""
 
 FENCE_BYTES_MAX: Final = 1_024
-"""Size of the fence in a request, including the content of `/migration`."""
+"""Size of the fence in a request, including the content of `/migration` but not the chroot."""
 
 _ANNOUNCED_BELOW: Final = tuple(
     f"{parent}/"
@@ -96,7 +97,7 @@ def count_by_type(operations: Iterable[ZkOperation]) -> Counter[str]:
     return Counter(operation.type.value for operation in operations)
 
 
-def split(ops: Iterable[Op], request_bytes_max: int) -> Iterator[list[Op]]:
+def split(ops: Iterable[Op], request_bytes_max: int, chroot: str = "") -> Iterator[list[Op]]:
     """Split ops, in order, into lists that each fit one transaction with its fence.
 
     The writes of one entity and their notification stay together where they fit, so that an interruption leaves neither
@@ -104,14 +105,14 @@ def split(ops: Iterable[Op], request_bytes_max: int) -> Iterator[list[Op]]:
     itself gets a list of its own; the port refuses it with its size.
     """
     batch: list[Op] = []
-    size = FENCE_BYTES_MAX
+    size = fence_bytes = FENCE_BYTES_MAX + FENCE_OPERATIONS * len(chroot.encode())
     for op in ops:
-        op_bytes = request_bytes((op,))
+        op_bytes = request_bytes((op,), chroot)
         while batch and (size + op_bytes > request_bytes_max or len(batch) >= MULTI_OPERATIONS_MAX):
             end = _unannounced_from(batch) or len(batch)
             yield batch[:end]
             batch = batch[end:]
-            size = FENCE_BYTES_MAX + sum(request_bytes((carried,)) for carried in batch)
+            size = fence_bytes + sum(request_bytes((carried,), chroot) for carried in batch)
         batch.append(op)
         size += op_bytes
     if batch:
@@ -194,8 +195,9 @@ def repair(
     """The ops adapted to the znodes that exist (of `paths_to_check`), with the same result.
 
     A create of an existing znode becomes a setData, a setData of a missing znode becomes a create, missing ancestors
-    are created, a delete of a missing znode is dropped. Raises UnrepairableError where a topic's own znode is missing,
-    and ReproducedError. `set_acl` is zookeeper.set.acl.
+    are created, a delete of a missing znode is dropped. So is the write of an entity's other spelling that the operator
+    has deleted. Raises UnrepairableError where a topic's own znode is missing, and ReproducedError. `set_acl` is
+    zookeeper.set.acl.
     """
     there = set(existing)
     repaired: list[Op] = []
@@ -205,6 +207,8 @@ def repair(
             if path in there:
                 there.discard(path)
                 repaired.append(op)
+            continue
+        if path not in there and is_other_spelling(path):
             continue
         for ancestor in paths.ancestors(path):
             if ancestor not in there:
@@ -251,6 +255,24 @@ def _create_instead(op: SetData, differences: Differences, *, set_acl: bool) -> 
     if is_secret and differences.as_kafka(Difference.READABLE_SECRET, f"the znode {op.path}"):
         return Create(op.path, op.data, acls=CREATOR_ALL_WORLD_READ)
     return Create(op.path, op.data)
+
+
+def repair_deletes(ops: Sequence[Op], descendants: Mapping[str, Sequence[str]]) -> list[Op]:
+    """The ops adapted to the `descendants` of the znodes that they delete.
+
+    The descendants are deleted too. Only an entity's other spelling is emptied instead, since its children are the
+    znodes of other entities, or the data of the program that has written it.
+    """
+    repaired: list[Op] = []
+    for op in ops:
+        below = descendants.get(op.path, ()) if isinstance(op, Delete) else ()
+        if below and is_other_spelling(op.path):
+            repaired.append(SetData(op.path, znodes.encode_config({}), ANY_VERSION))
+        elif below:
+            repaired = delete_descendants([*repaired, op], len(repaired), below)
+        else:
+            repaired.append(op)
+    return repaired
 
 
 def delete_descendants(ops: Sequence[Op], index: int, descendants: Sequence[str]) -> list[Op]:

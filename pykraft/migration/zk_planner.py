@@ -31,8 +31,9 @@ from pykraft.image.model import (
     ResourceType,
     TopicImage,
 )
-from pykraft.migration import client_entities
-from pykraft.migration.entity_znodes import EntityZnodes, by_entity
+from pykraft.migration.config_operations import config_change, delete_config, set_config
+from pykraft.migration.entity_planner import EntityPlanner
+from pykraft.migration.entity_znodes import Spellings
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.operations import ZkOperationType as Type
 from pykraft.migration.zk_contents import (
@@ -70,11 +71,22 @@ class ZkPlanner:
     """Whether a reconcile writes a state whose content is right and whose version is too low."""
     differences: Differences = OWN_WAY
     tidies: bool = True
-    """Whether a reconcile also removes znodes that change nothing for a broker: empty ones, and other spellings."""
+    """False for a mere comparison, which omits what changes nothing for a starting broker, such as empty znodes."""
+    spellings: Spellings = field(default_factory=dict)
+    """The other spellings that the last reconcile has found. A delta is written to them too."""
 
     @property
     def _rewrites(self) -> bool:
         return self.differences.as_kafka(Difference.REWRITES)
+
+    @property
+    def _announces_new_topics(self) -> bool:
+        """Whether a topic is created with its config, and that is announced even if it is empty.
+
+        Unlike under Kafka, a broker may have created the topic's logs by then: without a config, or with that of a
+        deleted topic of the same name. A mere comparison names the missing config as a difference of its own.
+        """
+        return self.tidies and not self.differences.as_kafka(Difference.ZOOKEEPER_FIRST)
 
     @property
     def _writes_unchanged(self) -> bool:
@@ -108,15 +120,16 @@ class ZkPlanner:
             topic, held = image.topics_by_name.get(name), topics.get(name, absent)
             if held.exists and (held.assignment is None or held.assignment.topic_id is None):
                 self.differences.fail_as_kafka(Difference.TOPIC_WITHOUT_ID, f"topic {name}")
-            if held.exists and (topic is None or _is_another(topic, held)):
-                operations.append(_delete_topic(name, _known_partitions(held)))
+            is_deleted = held.exists and (topic is None or _is_another(topic, held))
+            if is_deleted:
+                operations.append(self._delete_topic(name, _known_partitions(held), is_replaced=topic is not None))
                 held = absent
                 if topic is not None and self.differences.as_kafka(Difference.TOPIC_LOST_IN_SYNC, f"topic {name}"):
                     topic = None
             if topic is not None:
                 if not held.exists:
-                    operations.append(self._create_topic(topic))
-                    held = ZkTopic(configs={})
+                    operations.append(self._create_topic(image, topic, replaces=is_deleted))
+                    held = ZkTopic(configs=dict(image.topic_configs(name)) if self._announces_new_topics else {})
                 else:
                     operations += self._reconcile_topic(topic, held)
             operations += self._reconcile_topic_config(image, name, held)
@@ -129,9 +142,10 @@ class ZkPlanner:
                 self.differences.fail_as_kafka(Difference.CLIENT_METRICS, f"the subscription {resource.name}")
         for name in sorted({acl.resource_name for acl in image.acls.values() if not is_znode_name(acl.resource_name)}):
             self.differences.fail_as_kafka(Difference.ACL_WITH_SLASH, f"the ACL of {name}")
+        entities = EntityPlanner(image, self.differences)
         return [
             *self._reconcile_broker_configs(image, contents.broker_configs, contents.unreadable),
-            *self._reconcile_client_entities(image, contents.client_entities, contents.unreadable),
+            *entities.reconcile(contents.client_entities, contents.unreadable, tidies=self.tidies),
             *self._reconcile_producer_ids(image, contents.producer_ids),
             *self._reconcile_acls(image, contents.acls, contents.unreadable),
             *self._reconcile_tokens(image, contents.delegation_tokens),
@@ -139,10 +153,11 @@ class ZkPlanner:
 
     def delta(self, image: MetadataImage, delta: MetadataDelta) -> list[ZkOperation]:
         """Writes the current state of every key that `delta` changed."""
+        entities = EntityPlanner(image, self.differences)
         return [
             *self._topics_delta(image, delta),
             *self._configs_delta(image, delta),
-            *self._client_entities_delta(image, delta),
+            *entities.delta(delta, self.spellings, writes_unchanged=self._writes_unchanged),
             *(_write_producer_ids(image) if delta.producer_ids not in (None, image.producer_ids) else ()),
             *self._acls_delta(image, delta),
             *self._tokens_delta(image, delta),
@@ -151,17 +166,18 @@ class ZkPlanner:
     # -- topics --------------------------------------------------------------------------------------------------
 
     def _topics_delta(self, image: MetadataImage, delta: MetadataDelta) -> list[ZkOperation]:
+        removed = [change for change in delta.topics.values() if change.removed is not None]
+        replaced = {change.name for change in removed if change.name in image.topics_by_name}
         operations = [
-            _delete_topic(change.name, change.partitions_before())
-            for change in delta.topics.values()
-            if change.removed is not None
+            self._delete_topic(change.name, change.partitions_before(), is_replaced=change.name in replaced)
+            for change in removed
         ]
         for topic_id, change in delta.topics.items():
             if change.removed is not None:
                 continue
             topic = image.topics_by_id[topic_id]
             if not change.existed:
-                operations.append(self._create_topic(topic))
+                operations.append(self._create_topic(image, topic, replaces=topic.name in replaced))
             else:
                 operations += self._topic_delta(topic, change)
         return operations
@@ -215,12 +231,31 @@ class ZkPlanner:
             operations.append(ZkOperation(Type.DELETE_PARTITION, topic.name, ops))
         return operations
 
-    def _create_topic(self, topic: TopicImage) -> ZkOperation:
-        ops: list[Op] = [
+    def _delete_topic(self, name: str, partitions: Iterable[int], *, is_replaced: bool) -> ZkOperation:
+        """Delete a topic's znodes. If a new topic replaces it, the config is left for `_create_topic`.
+
+        A broker must not find the config missing between the two: it may have the new topic's logs already.
+        """
+        ops: list[Op] = [op for number in sorted(partitions) for op in _delete_partition(name, number)]
+        ops.append(Delete(paths.topic_partitions(name), ANY_VERSION))
+        if not (is_replaced and self._announces_new_topics):
+            ops.append(Delete(paths.topic_config(name), ANY_VERSION))
+        return ZkOperation(Type.DELETE_TOPIC, name, (*ops, Delete(paths.topic(name), ANY_VERSION)))
+
+    def _create_topic(self, image: MetadataImage, topic: TopicImage, *, replaces: bool) -> ZkOperation:
+        """The announced config comes first, so that a topic whose creation is interrupted never lacks it."""
+        assignment, config_path = (
             Create(paths.topic(topic.name), _encode_assignment(topic)),
-            Create(paths.topic_config(topic.name), znodes.encode_config({})),
-            Create(paths.topic_partitions(topic.name)),
-        ]
+            paths.topic_config(topic.name),
+        )
+        ops: list[Op]
+        if self._announces_new_topics:
+            config = znodes.encode_config(self._with_encoded_secrets(image.topic_configs(topic.name)))
+            ops = [Delete(config_path, ANY_VERSION)] if replaces else []
+            ops += Create(config_path, config), config_change(config_path), assignment
+        else:
+            ops = [assignment, Create(config_path, znodes.encode_config({}))]
+        ops.append(Create(paths.topic_partitions(topic.name)))
         for number in sorted(topic.partitions):
             ops += self._create_partition(topic, number)
         return ZkOperation(Type.CREATE_TOPIC, topic.name, tuple(ops))
@@ -270,7 +305,7 @@ class ZkPlanner:
                 return []
         if wanted:
             return [self._write_config(Type.UPDATE_TOPIC_CONFIG, paths.topic_config(name), wanted)]
-        return [_delete_config(Type.DELETE_TOPIC_CONFIG, paths.topic_config(name))]
+        return [delete_config(Type.DELETE_TOPIC_CONFIG, paths.topic_config(name))]
 
     def _reconcile_broker_configs(
         self, image: MetadataImage, held: Configs, unreadable: Collection[str]
@@ -284,7 +319,7 @@ class ZkPlanner:
         return [
             self._write_config(Type.UPDATE_BROKER_CONFIG, path, wanted[path])
             if path in wanted
-            else _delete_config(Type.DELETE_BROKER_CONFIG, path)
+            else delete_config(Type.DELETE_BROKER_CONFIG, path)
             for path in sorted(wanted.keys() | held.keys())
             if wanted.get(path, {} if keeps_empty else None) != held.get(path)
             or (path in unreadable and not self._rewrites)
@@ -297,92 +332,24 @@ class ZkPlanner:
             path = _config_path(image, resource)
             now = image.configs.get(resource, {})
             if resource.type == ResourceType.TOPIC and resource.name in created:
-                before = {}  # CreateTopic starts with an empty config, whatever an older topic of that name had.
+                if self._announces_new_topics:
+                    continue
+                before = {}  # Kafka's CreateTopic writes an empty config, whatever an older topic of that name had.
             if path is None or (now == before and not self._writes_unchanged):
                 continue
             if now:
                 operations.append(self._write_config(Type.UPDATE_CONFIG, path, now))
             else:
-                operations.append(_delete_config(Type.DELETE_CONFIG, path))
+                operations.append(delete_config(Type.DELETE_CONFIG, path))
         return operations
 
     def _write_config(self, type_: Type, path: str, configs: Mapping[str, str]) -> ZkOperation:
-        encoded = {
+        return set_config(type_, path, self._with_encoded_secrets(configs))
+
+    def _with_encoded_secrets(self, configs: Mapping[str, str]) -> dict[str, str]:
+        return {
             name: self.passwords.encode(value) if is_password_config(name) else value for name, value in configs.items()
         }
-        return _set_config(type_, path, encoded)
-
-    # -- quotas and credentials ----------------------------------------------------------------------------------
-
-    def _reconcile_client_entities(
-        self, image: MetadataImage, held: Configs, unreadable: Collection[str]
-    ) -> list[ZkOperation]:
-        """Leave each entity with one znode, because `delta` writes only that one. A user precedes its clients."""
-        wanted, entities = client_entities.image_properties(image), by_entity(held)
-        with_clients = {path.rsplit("/", 2)[0] for path in held}
-        operations: list[ZkOperation] = []
-        last: list[ZkOperation] = []
-        for path in sorted(wanted.keys() | entities.keys()):
-            entity, config = entities.get(path) or EntityZnodes(path), wanted.get(path, {})
-            if self._is_entity_right(image, entity, config, unreadable):
-                continue
-            others = self._spellings_to_remove(entity)
-            if not others:
-                operations.append(self._write_entity(image, path, config))
-                continue
-            # A znode with children can go only after they have moved. Until then it has the same config.
-            parents = [other for other in others if other in with_clients]
-            written = [path, *parents] if entity.path is not None and (config or path in held) else parents
-            operations.append(_move_entity(entity, written, config, [each for each in others if each not in parents]))
-            if parents and self.tidies:
-                last.append(_move_entity(entity, [], config, parents))
-        return operations + last
-
-    def _is_entity_right(
-        self, image: MetadataImage, entity: EntityZnodes, config: Mapping[str, str], unreadable: Collection[str]
-    ) -> bool:
-        if self._rewrites:
-            return not config and not any(entity.configs.values())
-        if entity.path is None or any(path in unreadable for path in entity.configs):
-            return False
-        if not config and client_entities.shares_address(image, entity.path):
-            return False
-        if not self.tidies:
-            return entity.are_read_as(config)
-        if entity.other_spellings or (not config and client_entities.needs_lookup(entity.path)):
-            return False
-        return client_entities.same_properties(entity.path, entity.configs.get(entity.path, {}), config)
-
-    def _spellings_to_remove(self, entity: EntityZnodes) -> list[str]:
-        others = entity.other_spellings
-        if not others:
-            return []
-        is_spelling = entity.path is not None and paths.parent(entity.path) != paths.CONFIG_IPS
-        subject = f"the znode {others[0]}" if is_spelling else None
-        return [] if self.differences.as_kafka(Difference.OTHER_SPELLING, subject) else others
-
-    def _write_entity(self, image: MetadataImage, path: str, config: Mapping[str, str]) -> ZkOperation:
-        """An entity without config gets an empty znode, unless that would harm a starting broker."""
-        if self.differences.as_kafka(Difference.ESCAPED_ADDRESS):
-            return _set_config(Type.UPDATE_CLIENT_QUOTA, client_entities.with_escaped_address(path), config)
-        if not config and (client_entities.needs_lookup(path) or client_entities.shares_address(image, path)):
-            return _delete_config(Type.UPDATE_CLIENT_QUOTA, path)
-        return _set_config(Type.UPDATE_CLIENT_QUOTA, path, config)
-
-    def _client_entities_delta(self, image: MetadataImage, delta: MetadataDelta) -> list[ZkOperation]:
-        entities = [
-            entity
-            for entity, before in delta.client_quotas.items()
-            if self._writes_unchanged or before != image.client_quotas.get(entity, {})
-        ]
-        is_emptied = any(client_entities.has_lost_last_quota(image, entity) for entity in entities)
-        if is_emptied and self.differences.as_kafka(Difference.LAST_QUOTA):
-            return []
-        users = [
-            key.user for key, before in delta.scram.items() if self._writes_unchanged or before != image.scram.get(key)
-        ]
-        touched = client_entities.properties_of(image, entities, users)
-        return [self._write_entity(image, path, config) for path, config in touched.items()]
 
     # -- producer ids --------------------------------------------------------------------------------------------
 
@@ -522,17 +489,6 @@ def _delete_partition(name: str, number: int) -> tuple[Op, Op]:
     )
 
 
-def _delete_topic(name: str, partitions: Iterable[int]) -> ZkOperation:
-    ops: list[Op] = []
-    for number in sorted(partitions):
-        ops += _delete_partition(name, number)
-    ops += (
-        Delete(path, ANY_VERSION)
-        for path in (paths.topic_partitions(name), paths.topic_config(name), paths.topic(name))
-    )
-    return ZkOperation(Type.DELETE_TOPIC, name, tuple(ops))
-
-
 # -- configs -----------------------------------------------------------------------------------------------------
 
 
@@ -547,33 +503,6 @@ def _config_path(image: MetadataImage, resource: ConfigResource) -> str | None:
     if resource.type == ResourceType.TOPIC and resource.name in image.topics_by_name:
         return paths.topic_config(resource.name)
     return None
-
-
-def _config_change(path: str) -> Op:
-    """Tells brokers to read the config at `path` again."""
-    data = znodes.encode_config_change(paths.config_entity_path(path))
-    return Create(paths.CONFIG_CHANGE_PREFIX, data, sequential=True)
-
-
-def _delete_config(type_: Type, path: str) -> ZkOperation:
-    return ZkOperation(type_, paths.config_entity_path(path), (Delete(path, ANY_VERSION), _config_change(path)))
-
-
-def _set_config(type_: Type, path: str, configs: Mapping[str, str]) -> ZkOperation:
-    write = SetData(path, znodes.encode_config(configs), ANY_VERSION)
-    return ZkOperation(type_, paths.config_entity_path(path), (write, _config_change(path)))
-
-
-def _move_entity(
-    entity: EntityZnodes, written: Iterable[str], config: Mapping[str, str], deleted: Iterable[str]
-) -> ZkOperation:
-    """Write some znodes of an entity and delete others. A notification of a deleted one would erase the entity."""
-    data = znodes.encode_config(config)
-    ops: list[Op] = [SetData(path, data, ANY_VERSION) for path in written]
-    ops += (Delete(path, ANY_VERSION) for path in deleted)
-    if entity.path is not None:
-        ops.append(_config_change(entity.path))
-    return ZkOperation(Type.UPDATE_CLIENT_QUOTA, paths.config_entity_path(entity.path or ops[0].path), tuple(ops))
 
 
 def _write_producer_ids(image: MetadataImage) -> list[ZkOperation]:

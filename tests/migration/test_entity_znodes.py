@@ -13,6 +13,7 @@ from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration.zk_planner import ZkPlanner
 from pykraft.migration_tools.orchestrator.checks import both_values
 from pykraft.migration_tools.zk_survey import missing_operations
+from pykraft.protocol.records.remove_user_scram_credential_record import RemoveUserScramCredentialRecord
 from pykraft.zookeeper.port import request_bytes
 
 from .migrating_controller import children, content, make
@@ -36,19 +37,31 @@ async def planned(sides, planner):
     return planner.reconcile(sides.image, await read_contents(sides.port, PlainPasswords(), strict=False))
 
 
-@pytest.mark.parametrize("held", [{RAW: CURRENT}, {RAW: {}, ESCAPED: CURRENT}, {RAW: OUTDATED, ESCAPED: CURRENT}])
-async def test_a_reconcile_leaves_only_the_escaped_znode_and_announces_only_that(held):
+async def configs_of(sides):
+    return (await read_contents(sides.port, PlainPasswords(), strict=True)).client_entities
+
+
+@pytest.mark.parametrize("held", [{RAW: CURRENT}, {ESCAPED: CURRENT}, {RAW: CURRENT, ESCAPED: CURRENT}])
+async def test_a_reconcile_leaves_a_user_alone_whom_a_broker_reads_right(held):
+    sides = sides_with(held, scram("ann@x"))
+    assert await sides.reconcile() == {}
+
+
+@pytest.mark.parametrize(
+    "held",
+    [{RAW: OUTDATED}, {RAW: {}, ESCAPED: CURRENT}, {RAW: CURRENT, ESCAPED: {}}, {RAW: OUTDATED, ESCAPED: CURRENT}],
+)
+async def test_a_reconcile_repairs_every_spelling_and_announces_only_the_escaped_one(held):
     sides = sides_with(held, scram("ann@x"))
     assert await sides.reconcile() == {"UpdateClientQuota": 1}
-    assert children(sides.server, "/config/users") == ["ann%40x"]
-    assert content(sides.server, ESCAPED)["config"] == CURRENT
+    assert await configs_of(sides) == {RAW: CURRENT, ESCAPED: CURRENT}
     assert sides.config_changes() == ["users/ann%40x"]
     assert await sides.reconcile() == {}
 
 
-async def test_no_transaction_of_a_move_leaves_a_user_with_two_different_znodes():
+async def test_no_transaction_leaves_a_user_with_two_different_znodes():
     users = [f"{letter}@x" for letter in "abc"]
-    held = {f"/config/users/{user}": OUTDATED for user in users}
+    held = {f"/config/users/{user}": OUTDATED if user == "b@x" else CURRENT for user in users}
     held |= {f"/config/users/{user}/clients/c": RATE for user in users[:2]}
     quotas = [quota("producer_byte_rate", 5, {"user": user, "client-id": "c"}) for user in users[:2]]
     records = [*map(scram, users), *quotas]
@@ -60,12 +73,58 @@ async def test_no_transaction_of_a_move_leaves_a_user_with_two_different_znodes(
         limit = FENCE_BYTES_MAX + max(sum(request_bytes([op]) for op in each.ops) for each in operations) + slack
         for batch in split(ops, limit):
             await sides.run([type(operations[0])(operations[0].type, "", tuple(batch))])
-            found = (await read_contents(sides.port, PlainPasswords(), strict=True)).client_entities
+            found = await configs_of(sides)
             for user in users:
                 spellings = found.keys() & {f"/config/users/{user}", f"/config/users/{user.replace('@', '%40')}"}
                 assert [found[path] for path in spellings] in ([OUTDATED], [CURRENT], [CURRENT, CURRENT])
-        assert children(sides.server, "/config/users") == ["a%40x", "b%40x", "c%40x"]
+        assert children(sides.server, "/config/users") == ["a%40x", "a@x", "b%40x", "b@x", "c@x"]
         assert await sides.reconcile() == {}
+
+
+async def synced_with(configs, *records):
+    sides = sides_with(configs, *records)
+    sides.image.take_delta()
+    await sides.reconcile()
+    return sides
+
+
+async def test_the_first_quota_of_a_users_client_creates_no_empty_znode_of_that_user():
+    sides = await synced_with({RAW: CURRENT}, scram("ann@x"))
+    await sides.both(quota("producer_byte_rate", 5, {"user": "ann@x", "client-id": "c"}))
+    assert await configs_of(sides) == {RAW: CURRENT, ESCAPED: CURRENT, f"{ESCAPED}/clients/c": RATE}
+
+
+async def test_a_spelling_that_the_operator_has_deleted_is_not_created_again():
+    sides = await synced_with({RAW: CURRENT, f"{RAW}/clients/c": {}}, scram("ann@x"))
+    sides.server.delete(RAW, recursive=True)
+    await sides.both(quota("producer_byte_rate", 5, {"user": "ann@x", "client-id": "c"}))
+    assert await configs_of(sides) == {ESCAPED: CURRENT, f"{ESCAPED}/clients/c": RATE}
+
+
+@pytest.mark.parametrize("has_child", [False, True])
+@pytest.mark.parametrize("is_missed", [False, True], ids=["dual write", "reconcile"])
+async def test_the_spelling_of_a_removed_user_is_deleted_unless_it_has_children(has_child, is_missed):
+    sides = await synced_with({RAW: CURRENT}, scram("ann@x"))
+    if has_child:
+        sides.server.create(f"{RAW}/owner", "payments")
+    if is_missed:
+        sides.apply(RemoveUserScramCredentialRecord("ann@x", 1))
+        await sides.reconcile()
+    else:
+        await sides.both(RemoveUserScramCredentialRecord("ann@x", 1))
+    assert await configs_of(sides) == ({RAW: {}, ESCAPED: {}} if has_child else {ESCAPED: {}})
+    assert children(sides.server, RAW) == ["owner"] * has_child
+
+
+async def test_a_removed_quota_is_deleted_from_a_spelling_in_which_no_broker_applies_it():
+    sides = await synced_with({RAW: RATE})
+    assert await configs_of(sides) == {ESCAPED: {}}
+
+
+async def test_a_name_with_which_no_broker_can_start_is_moved_with_its_clients():
+    held = {"/config/users/100%": CURRENT, "/config/users/100%/clients/c": RATE}
+    sides = await synced_with(held, scram("100%"), quota("producer_byte_rate", 5, {"user": "100%", "client-id": "c"}))
+    assert await configs_of(sides) == {"/config/users/100%25": CURRENT, "/config/users/100%25/clients/c": RATE}
 
 
 @pytest.mark.parametrize(
@@ -111,12 +170,13 @@ async def test_an_acl_below_another_spelling_of_its_resource_type_is_not_read():
 
 
 @pytest.mark.parametrize("like_kafka", [False, True])
-async def test_kafkas_controller_leaves_the_other_spelling(like_kafka):
+@pytest.mark.parametrize("held", [OUTDATED, CURRENT])
+async def test_kafkas_controller_does_not_write_the_other_spelling(like_kafka, held):
     avoided = []
-    sides = sides_with({RAW: OUTDATED}, scram("ann@x"))
+    sides = sides_with({RAW: held}, scram("ann@x"))
     differences = Differences(like_kafka, lambda *problem: avoided.append(problem))
     await sides.run(await planned(sides, ZkPlanner(EPOCH, differences=differences)))
-    assert children(sides.server, "/config/users") == (["ann%40x", "ann@x"] if like_kafka else ["ann%40x"])
+    assert content(sides.server, RAW)["config"] == (held if like_kafka else CURRENT)
     assert avoided == ([] if like_kafka else [(Difference.OTHER_SPELLING, f"the znode {RAW}")])
 
 

@@ -173,7 +173,7 @@ async def test_the_undisturbed_migration(autojump_clock: trio.testing.MockClock)
     assert sorted(
         json.loads(nodes[f"{paths.CONFIG_CHANGES}/{name}"].data or b"")["entity_path"]
         for name in nodes[paths.CONFIG_CHANGES].children
-    ) == ["brokers/0", "clients/c%20d", "topics/new"]
+    ) == ["brokers/0", "clients/c%20d", "topics/new", "topics/old"]
 
 
 @pytest.mark.integration

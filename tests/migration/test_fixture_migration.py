@@ -8,6 +8,7 @@ from itertools import groupby
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from pykraft.controller.alter_configs import incremental_alter_configs
 from pykraft.controller.partitions import create_partitions
@@ -168,6 +169,13 @@ def meaning(tree: TreeDump, *, versions: bool) -> dict[str, Any]:
     }
 
 
+def recorded_dual_writes() -> TreeDump:
+    """What Kafka's controller left, except that the config of the new topic is written once and not twice."""
+    tree, path = recorded_tree("after-dual-writes"), paths.topic_config("during-dual-write")
+    assert tree[path].version == 1
+    return tree | {path: replace(tree[path], version=0)}
+
+
 def _parsed(data: bytes | None) -> Any:
     try:
         return None if data is None else json.loads(data)
@@ -206,7 +214,7 @@ async def test_dual_writes_leave_what_kafka_left(harness: Harness, merged: bool)
             await h.until_written()
             assert await h.differences() == []
         after = await dump_tree(port)
-    expected = recorded_tree("after-dual-writes")
+    expected = recorded_dual_writes()
     if merged:
         for dump in (after, expected):
             for path in [path for path in dump if path.startswith(paths.CONFIG_CHANGE_PREFIX)]:
@@ -282,7 +290,7 @@ async def test_the_specifications_dual_writes_through_the_controller(harness: Ha
                 await h.until_written()
         after = await dump_tree(port)
     created = paths.topic("during-dual-write")
-    found, expected = (meaning(dump, versions=True) for dump in (after, recorded_tree("after-dual-writes")))
+    found, expected = (meaning(dump, versions=True) for dump in (after, recorded_dual_writes()))
     for tree in (found, expected):
         del tree[created][0]["topic_id"]  # Drawn at random.
     assert found == expected

@@ -32,7 +32,7 @@ async def test_a_topic_is_created_as_kafka_writes_it(sides: Sides) -> None:
         "controller_epoch": EPOCH,
         "isr": [0, 1],
     }
-    assert sides.config_changes() == []
+    assert sides.config_changes() == ["topics/t"]
 
 
 async def test_c24_growing_changing_and_reassigning(sides: Sides) -> None:

@@ -6,6 +6,7 @@ from typing import Any
 
 from pykraft.client.zk_reader import read_contents
 from pykraft.image.metadata_image import MetadataImage
+from pykraft.migration.entity_znodes import other_spellings
 from pykraft.migration.operations import ZkOperation, count_by_type
 from pykraft.migration.states import EMPTY, ZkMigrationLeadershipState
 from pykraft.migration.zk_contents import PlainPasswords
@@ -93,6 +94,7 @@ class Sides:
         self.port = self.server.connect()
         self.zookeeper = MigrationZooKeeper(self.port, lambda: 1)
         self.state = EMPTY.with_leader(3000, EPOCH)
+        self.spellings = {}
 
     def apply(self, *records: Any) -> None:
         for record in records:
@@ -111,10 +113,11 @@ class Sides:
         self.apply(*records)
         delta = self.image.take_delta()
         assert delta is not None
-        return await self.run(WRITER.delta(self.image, delta))
+        return await self.run(ZkPlanner(EPOCH, spellings=self.spellings).delta(self.image, delta))
 
     async def reconcile(self) -> dict[str, int]:
         contents = await read_contents(self.port, PlainPasswords(), strict=False)
+        self.spellings = other_spellings(contents.client_entities)
         return await self.run(WRITER.reconcile(self.image, contents))
 
     async def both(self, *records: Any) -> dict[str, int]:

@@ -11,6 +11,7 @@ gets the version of `/migration` again. Source: core kafka.zk.KafkaZkClient, kaf
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from itertools import chain
@@ -32,10 +33,10 @@ from pykraft.migration.operations import (
     MigrationChanged,
     Rejected,
     ZkOperation,
-    delete_descendants,
     fenced,
     paths_to_check,
     repair,
+    repair_deletes,
     split,
     transaction_result,
 )
@@ -46,11 +47,21 @@ from pykraft.server.migration.stored_secrets import with_stored_secrets
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.errors import RequestFailedError, ZkCode, ZooKeeperError
 from pykraft.zookeeper.ops import ensure_paths, get_children_many, get_data, get_data_many, make_path, require_applied
-from pykraft.zookeeper.port import UNKNOWN_VERSION, ChildrenResult, Create, DataResult, Op, ReadError, ZooKeeperPort
+from pykraft.zookeeper.port import (
+    UNKNOWN_VERSION,
+    ChildrenResult,
+    Create,
+    DataResult,
+    Delete,
+    Op,
+    ReadError,
+    ZooKeeperPort,
+)
 from pykraft.zookeeper.znodes import ZnodeError
 
 ATTEMPTS_MAX: Final = 10
-"""Attempts to repair a transaction, or to get a version, before the job fails until the next poll."""
+"""Repairs of a transaction, or attempts to get a version, that may fail in a row. The next poll then tries again."""
+_REPAIRABLE: Final = (ZkCode.NODE_EXISTS, ZkCode.NO_NODE, ZkCode.NOT_EMPTY)
 
 
 class FencedError(ZooKeeperError):
@@ -193,17 +204,33 @@ class MigrationZooKeeper:
         return await self._run(ops, state, store, ATTEMPTS_MAX)
 
     async def _run(
-        self, ops: Sequence[Op], state: ZkMigrationLeadershipState, store: bool, attempts: int
+        self, ops: Sequence[Op], state: ZkMigrationLeadershipState, store: bool, repairs_max: int
     ) -> ZkMigrationLeadershipState:
-        batches = list(split(ops, self._port.request_bytes_max)) or ([[]] if store else [])
-        for number, batch in enumerate(batches, 1):
-            state = await self._run_batch(batch, state, store and number == len(batches), attempts)
+        """Run ops in transactions. One that does not fit the znodes is repaired, up to `repairs_max` times."""
+        pending = deque(self._split(ops, stores=store))
+        repairs = 0
+        while pending:
+            batch = pending.popleft()
+            stores = store and not pending
+            outcome = await self._send(batch, state, store=stores)
+            if isinstance(outcome, ZkMigrationLeadershipState):
+                state, repairs = outcome, 0
+                continue
+            if repairs == repairs_max or outcome.code not in _REPAIRABLE:
+                raise RequestFailedError(outcome.code, "writing", batch[outcome.index].path)
+            repairs += 1
+            repaired = await self._repaired(batch, outcome.code, state)
+            pending.extendleft(reversed(self._split(repaired, stores=stores)))
         return state
 
-    async def _run_batch(
-        self, ops: Sequence[Op], state: ZkMigrationLeadershipState, store: bool, attempts: int
-    ) -> ZkMigrationLeadershipState:
-        """Run one transaction; if it fails because of znodes that exist or are missing, repair it and run it again."""
+    def _split(self, ops: Sequence[Op], *, stores: bool) -> list[list[Op]]:
+        """Return the ops of each transaction. Storing the state needs a transaction even if there are no ops."""
+        return list(split(ops, self._port.request_bytes_max, self._port.session.chroot)) or ([[]] if stores else [])
+
+    async def _send(
+        self, ops: Sequence[Op], state: ZkMigrationLeadershipState, *, store: bool
+    ) -> ZkMigrationLeadershipState | Rejected:
+        """Run one transaction, and return the new state or the rejection of one of `ops`. Raises if the fence fails."""
         self.imitation.on_transaction_sent(state.migration_zk_version, store=store)
         outcome = transaction_result(await self._port.multi(fenced(ops, state, store=store)))
         self.imitation.on_response()
@@ -215,35 +242,38 @@ class MigrationZooKeeper:
         if isinstance(outcome, MigrationChanged):
             self.imitation.on_migration_changed()
             raise MigrationChangedError("/migration was written by another controller: getting its version again")
-        index, code = outcome.index, outcome.code
-        if index < 0:
-            raise RequestFailedError(code, "checking the claim", paths.CONTROLLER_EPOCH)
-        if attempts == 0 or code not in (ZkCode.NODE_EXISTS, ZkCode.NO_NODE, ZkCode.NOT_EMPTY):
-            raise RequestFailedError(code, "writing", ops[index].path)
+        if outcome.index < 0:
+            raise RequestFailedError(outcome.code, "checking the claim", paths.CONTROLLER_EPOCH)
+        return outcome
+
+    async def _repaired(self, ops: Sequence[Op], code: ZkCode, state: ZkMigrationLeadershipState) -> list[Op]:
+        """Repair every op that could fail with `code`, since ZooKeeper names only the first one that fails."""
         if code is ZkCode.NOT_EMPTY:
-            repaired = delete_descendants(ops, index, await self._descendants(ops[index].path))
-        else:
-            existing = await self._existing(paths_to_check(ops))
-            await self.imitation.before_repair(ops, existing, partial(self._run, state=state, store=False, attempts=0))
-            repaired = self._repair(ops, existing)
-        return await self._run(repaired, state, store, attempts - 1)
+            return repair_deletes(ops, await self._descendants([op.path for op in ops if isinstance(op, Delete)]))
+        existing = await self._existing(paths_to_check(ops))
+        await self.imitation.before_repair(ops, existing, partial(self._run, state=state, store=False, repairs_max=0))
+        return self._repair(ops, existing)
 
     async def _existing(self, wanted: Sequence[str]) -> set[str]:
         results = await get_data_many(self._port, wanted)
         return {path for path, result in zip(wanted, results, strict=True) if isinstance(result, DataResult)}
 
-    async def _descendants(self, path: str) -> list[str]:
-        found: list[str] = []
-        level = [path]
+    async def _descendants(self, roots: Sequence[str]) -> dict[str, list[str]]:
+        """Return the paths below each of `roots`, which may be below each other."""
+        found: dict[str, list[str]] = {root: [] for root in roots}
+        level = list(found)
         while level:
             results = await get_children_many(self._port, level)
-            level = [
+            children = [
                 f"{parent}/{name}"
                 for parent, result in zip(level, results, strict=True)
                 if isinstance(result, ChildrenResult)
                 for name in result.children
             ]
-            found += level
+            for child in children:
+                for root in found.keys() & paths.ancestors(child):
+                    found[root].append(child)
+            level = [child for child in children if child not in found]
         return found
 
     async def _fenced(self) -> FencedError:

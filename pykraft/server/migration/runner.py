@@ -384,8 +384,7 @@ class MigrationRunner:
                     self._report_avoided(Difference.REPLAYED_LOG, self.at_risk.pop(0))
                 # Kafka reconciles only on its way to dual write.
                 way = OWN_WAY if self.driver.state is MigrationDriverState.DUAL_WRITE else self._differences
-                state, counts = await reconcile(self._port, self._zookeeper, self._writer, self._passwords, job, way)
-                return events.Written(job.job, state, counts)
+                return await reconcile(self._port, self._zookeeper, self._writer, self._passwords, job, way)
             case effects.WriteZk():
                 self._zookeeper.imitation.require_version()
                 state = await self._zookeeper.write(job.operations, job.state, store=True)

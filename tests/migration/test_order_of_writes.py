@@ -1,0 +1,99 @@
+"""What a broker can read between the transactions of a write, and writes that exceed a limit of one transaction."""
+
+import json
+
+import pytest
+
+from pykraft.migration.operations import MULTI_OPERATIONS_MAX, ZkOperation, ZkOperationType, fenced, split
+from pykraft.migration.states import EMPTY
+from pykraft.migration.zk_planner import ZkPlanner
+from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
+from pykraft.server.migration.fenced_writes import ATTEMPTS_MAX
+from pykraft.zookeeper import jute, paths
+from pykraft.zookeeper.acls import CREATOR_ALL_WORLD_READ
+from pykraft.zookeeper.errors import RequestFailedError
+from pykraft.zookeeper.port import ANY_VERSION, Create, Delete
+
+from .migrating_controller import children, content, make
+from .zk_sides import EPOCH, TOPIC, config, topic, topic_id
+
+COMPACT = {"cleanup.policy": "compact"}
+MANY = range(1, ATTEMPTS_MAX + 3)
+
+
+def seen_after_each_transaction(sides, observe):
+    """Return a list that gets the result of `observe()` after each transaction that is sent."""
+    seen, multi = [], sides.port.multi
+
+    async def observed(ops):
+        results = await multi(ops)
+        seen.append(observe())
+        return results
+
+    sides.port.multi = observed
+    return seen
+
+
+@pytest.mark.parametrize("new", [{}, COMPACT])
+@pytest.mark.parametrize("is_missed", [False, True], ids=["dual write", "reconcile"])
+async def test_the_config_of_a_recreated_topic_replaces_the_old_one_and_is_announced_with_it(sides, new, is_missed):
+    await sides.both(*topic(1, "t", MULTI_OPERATIONS_MAX // 2 - 1), config(TOPIC, "t", "retention.ms", "1"))
+    seen = seen_after_each_transaction(
+        sides, lambda: (content(sides.server, paths.topic_config("t"))["config"], len(sides.config_changes()))
+    )
+    records = [RemoveTopicRecord(topic_id(1)), *topic(2, "t"), *(config(TOPIC, "t", *each) for each in new.items())]
+    if is_missed:
+        sides.apply(*records)
+    assert await (sides.reconcile() if is_missed else sides.follow(*records)) == {"DeleteTopic": 1, "CreateTopic": 1}
+    assert seen == [({"retention.ms": "1"}, 1), (new, 2)]
+
+
+async def test_the_deletion_of_a_topic_is_not_announced(sides):
+    await sides.both(*topic(1, "t"), config(TOPIC, "t", "retention.ms", "1"))
+    await sides.both(RemoveTopicRecord(topic_id(1)))
+    assert (children(sides.server, paths.CONFIG_TOPICS), sides.config_changes()) == ([], ["topics/t"])
+
+
+async def test_a_comparison_names_the_config_of_a_missing_topic(sides):
+    sides.apply(*topic(1, "t"), config(TOPIC, "t", "retention.ms", "1"))
+    found = ZkPlanner(EPOCH, tidies=False).reconcile_topics(sides.image, ["t"], {})
+    assert [f"{each.type} {each.subject}" for each in found] == ["CreateTopic t", "UpdateTopicConfig topics/t"]
+
+
+async def test_many_topics_with_children_of_another_program_are_deleted_at_once(sides):
+    await sides.both(*(record for n in MANY for record in topic(n, f"t{n}")))
+    make(sides.server, {f"{paths.topic(f't{n}')}/owner/team": "payments" for n in MANY})
+    await sides.both(*(RemoveTopicRecord(topic_id(n)) for n in MANY))
+    assert children(sides.server, paths.BROKER_TOPICS) == []
+
+
+async def test_a_reconcile_deletes_many_acls_whose_names_have_a_slash(sides):
+    make(sides.server, {f"/kafka-acl/Group/team{n}/app": json.dumps({"version": 1, "acls": []}) for n in MANY})
+    assert await sides.reconcile() == {"DeleteAcl": len(MANY)}
+    assert children(sides.server, "/kafka-acl/Group") == []
+
+
+async def test_a_write_fails_if_another_client_undoes_each_repair(sides):
+    await sides.run([])
+    make(sides.server, {"/a/first": None})
+    sent = seen_after_each_transaction(sides, lambda: None)
+    read_many = sides.port.read_many
+
+    async def then_add_a_child(requests):
+        results = await read_many(requests)
+        make(sides.server, {f"/a/{len(sides.server.tree.nodes)}": None})
+        return results
+
+    sides.port.read_many = then_add_a_child
+    with pytest.raises(RequestFailedError, match="NOT_EMPTY"):
+        await sides.run([ZkOperation(ZkOperationType.DELETE_TOPIC, "a", (Delete("/a", ANY_VERSION),))])
+    assert len(sent) == 1 + ATTEMPTS_MAX
+
+
+@pytest.mark.parametrize("chroot", ["", "/kafka", "/\u00e4" * 400])
+def test_a_transaction_fits_the_limit_with_its_chroot(chroot):
+    for batch in split([Create(f"/{n}", bytes(10)) for n in range(100)], 8_000, chroot):
+        body = jute.encode_multi(
+            fenced(batch, EMPTY, store=True), jute.Chroot(chroot), lambda _: CREATOR_ALL_WORLD_READ
+        )
+        assert len(body) <= 8_000
