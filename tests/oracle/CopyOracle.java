@@ -17,10 +17,17 @@ import java.util.List;
 import java.util.Map;
 import java.util.Properties;
 import java.util.TreeMap;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
+import kafka.log.LogManager;
+import kafka.log.UnifiedLog;
 import kafka.network.ConnectionQuotas;
 import kafka.security.authorizer.AclAuthorizer;
 import kafka.server.BrokerConfigHandler;
+import kafka.server.BrokerTopicStats;
 import kafka.server.ClientIdConfigHandler;
 import kafka.server.ClientQuotaManager;
 import kafka.server.ConfigHandler;
@@ -29,10 +36,13 @@ import kafka.server.KafkaConfig;
 import kafka.server.QuotaFactory;
 import kafka.server.TopicConfigHandler;
 import kafka.server.UserConfigHandler;
+import kafka.server.ZkConfigManager;
+import kafka.server.metadata.ZkConfigRepository;
 import kafka.zk.AdminZkClient;
 import kafka.zk.KafkaZkClient;
 import kafka.zk.ZkMigrationClient;
 import kafka.zk.ZkVersion;
+import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.config.types.Password;
 import org.apache.kafka.common.metrics.Metrics;
 import org.apache.kafka.common.metrics.Quota;
@@ -54,7 +64,9 @@ import org.apache.kafka.metadata.migration.ZkMigrationLeadershipState;
 import org.apache.kafka.security.CredentialProvider;
 import org.apache.kafka.security.PasswordEncoder;
 import org.apache.kafka.server.common.ApiMessageAndVersion;
+import org.apache.kafka.server.util.KafkaScheduler;
 import org.apache.kafka.storage.internals.log.LogConfig;
+import org.apache.kafka.storage.internals.log.LogDirFailureChannel;
 import org.apache.zookeeper.client.ZKClientConfig;
 import org.apache.zookeeper.common.PathUtils;
 import org.apache.zookeeper.server.NIOServerCnxnFactory;
@@ -100,6 +112,7 @@ public class CopyOracle {
         PasswordEncoder passwords = PasswordEncoder.NOOP;
         MetadataImage image;
         ZkMigrationLeadershipState leadership;
+        ReadingBroker reading;
 
         Cluster(String connect) {
             client = KafkaZkClient.apply(connect, false, 60_000, 60_000, 10, Time.SYSTEM, "oracle",
@@ -232,6 +245,109 @@ public class CopyOracle {
                 starts.add(broker.facts(client, request.get("users")));
             }
             return starts;
+        }
+
+        /** Begins the start of a broker whose log directory is "directory", and returns its first step. */
+        Object beginStart(JsonNode request) throws Exception {
+            reading = new ReadingBroker(client, request.get("directory").asText());
+            return reading.steps.take();
+        }
+
+        /** Lets that start take its step, and returns the next one. It is empty if the start is complete. */
+        Object step(JsonNode request) throws Exception {
+            reading.permits.release();
+            return reading.steps.take();
+        }
+
+        /** Waits until that broker has followed "count" notifications in all. */
+        Object follow(JsonNode request) throws Exception {
+            while (reading.followed < request.get("count").asInt()) {
+                if (!reading.notifications.tryAcquire(60, TimeUnit.SECONDS)) throw new IllegalStateException("no notification");
+                reading.followed++;
+            }
+            return null;
+        }
+
+        /** Creates the log of "topic" as Partition.createLog does, with the config in ZooKeeper. */
+        Object createLog(JsonNode request) {
+            var partition = new TopicPartition(request.get("topic").asText(), 0);
+            reading.logs.initializingLog(partition);
+            var log = reading.logs.getOrCreateLog(partition, true, false, Option.empty(), Option.empty());
+            reading.logs.finishedInitializingLog(partition, Option.apply(log));
+            return null;
+        }
+
+        /** Stops that broker, and returns its facts. */
+        Object endBroker(JsonNode request) throws Exception {
+            reading.manager.shutdown();
+            for (UnifiedLog log : CollectionConverters.asJava(reading.logs.allLogs())) {
+                log.config().overriddenConfigs.forEach(
+                    key -> reading.broker.note(List.of("topics", log.topicPartition().topic()), key, log.config().originals().get(key)));
+                log.close();
+            }
+            reading.scheduler.shutdown();
+            return reading.broker.facts(client, request.get("users"));
+        }
+    }
+
+    /** Kafka's ZkConfigManager and LogManager. The thread of the start waits for a permit before each step. */
+    static class ReadingBroker {
+        final BlockingQueue<List<String>> steps = new LinkedBlockingQueue<>();
+        final Semaphore permits = new Semaphore(0), notifications = new Semaphore(0);
+        final KafkaScheduler scheduler = new KafkaScheduler(1);
+        final Thread start = new Thread(this::start);
+        final StartingBroker broker;
+        final LogManager logs;
+        final ZkConfigManager manager;
+        int followed;
+
+        ReadingBroker(KafkaZkClient client, String directory) throws Exception {
+            var settings = Map.of("broker.id", "1", "zookeeper.connect", "unused", "log.dirs", directory, "log.cleaner.enable", "false");
+            broker = new StartingBroker(new KafkaConfig(settings, false));
+            scheduler.startup();
+            logs = LogManager.apply(broker.config, CollectionConverters.asScala(List.<String>of()).toSeq(), ZkConfigRepository.apply(client),
+                scheduler, Time.SYSTEM, new BrokerTopicStats(false), new LogDirFailureChannel(1), true);
+            var handlers = new HashMap<String, ConfigHandler>();
+            broker.handlers.keySet().forEach(type -> handlers.put(type, (name, properties) -> apply(type, name, properties)));
+            var stepping = new KafkaZkClient(field(KafkaZkClient.class, client, "kafka$zk$KafkaZkClient$$zooKeeperClient"), false, Time.SYSTEM, false) {
+                @Override
+                public scala.collection.Seq<String> getAllEntitiesWithConfig(String type) {
+                    await("list", type);
+                    return super.getAllEntitiesWithConfig(type);
+                }
+
+                @Override
+                public Properties getEntityConfigs(String type, String name) {
+                    await("read", type + "/" + name);
+                    return super.getEntityConfigs(type, name);
+                }
+            };
+            manager = new ZkConfigManager(stepping, CollectionConverters.asScala(handlers));
+            start.start();
+        }
+
+        void start() {
+            try {
+                manager.startup();
+            } finally {
+                steps.add(List.of());
+            }
+        }
+
+        void await(String action, String name) {
+            if (Thread.currentThread() != start) return;
+            steps.add(List.of(action, name));
+            permits.acquireUninterruptibly();
+        }
+
+        void apply(String type, String name, Properties properties) {
+            await("apply", type + "/" + name);
+            if (type.equals("topics")) {
+                logs.updateTopicConfig(name, properties, false, false, true);
+            } else {
+                broker.read(type + "/" + name, properties);
+            }
+            if (Thread.currentThread() != start) notifications.release();
         }
     }
 

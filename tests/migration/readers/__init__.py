@@ -1,0 +1,1 @@
+"""ZooKeeper-mode brokers that read ZooKeeper while the controller writes it."""

@@ -1,0 +1,39 @@
+"""A ZooKeeper-mode broker ends with the metadata of the log, although it reads while the controller writes."""
+
+from random import Random
+
+import pytest
+import trio
+import trio.testing
+
+from pykraft.migration import merged_changes
+from pykraft.server.migration import runner
+from tests.migration.readers.story import Story
+from tests.profile import seeds
+
+pytestmark = pytest.mark.integration
+
+
+def findings(seed, monkeypatch):
+    with monkeypatch.context() as patch:
+        if seed % 4 == 3:  # More changes wait for ZooKeeper than the controller remembers.
+            patch.setattr(merged_changes, "PENDING_KEYS_MAX", 5)
+            patch.setattr(runner, "CHANGES_MAX", 1)
+        patch.setattr(trio._core._run, "_ALLOW_DETERMINISTIC_SCHEDULING", True)
+        patch.setattr(trio._core._run, "_r", Random(seed))
+        story = Story(seed)
+        trio.run(story.run, clock=trio.testing.MockClock(autojump_threshold=0))
+    return story.findings
+
+
+@pytest.mark.reaches(
+    "the controller writes during a broker's start",
+    "a write fails",
+    "a new leader finds ZooKeeper behind",
+    "a transaction is full",
+    "a spelling is deleted",
+    "the operator deletes a spelling",
+)
+def test_a_broker_that_reads_during_the_writes_ends_with_the_metadata_of_the_log(monkeypatch):
+    found = {seed: lines[:3] for seed in seeds(60, nightly=300) if (lines := findings(seed, monkeypatch))}
+    assert not found, "\n".join(f"seed {seed}: {line}" for seed, lines in found.items() for line in lines)
