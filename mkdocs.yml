@@ -170,6 +170,7 @@ nav:
       - Codec: internals/codec.md
       - Internal limits: internals/limits.md
       - KIP-866 fixes: internals/kip-866.md
+      - Restored logs: internals/restored-logs.md
       - Add an API to the controller: internals/adding-an-api.md
       - Add a broker's API or a fault: internals/adding-a-broker-feature.md
       - Add a record: internals/adding-a-record.md

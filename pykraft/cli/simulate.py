@@ -22,7 +22,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         " ZooKeeper and the brokers must end up consistent with the metadata log. With --scenario replication,"
         " brokers replicate under faults, and no acknowledged message may be lost without an unclean election."
         " With --scenario transactions, no aborted record may be read, and no transaction may be partial or hang."
-        " With --scenario backups, migrating controllers are restored from backups, and ZooKeeper may lose no topic."
+        " With --scenario backups, migrating controllers get the disks of backups and of earlier attempts, and"
+        " ZooKeeper may lose no topic."
     )
     parser.epilog = (
         "example: pykraft simulate --scenario migration --seeds 1..100\n"

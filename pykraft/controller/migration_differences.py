@@ -148,8 +148,8 @@ class Difference(Enum):
     )
     OLDER_LOG = Entry(
         "With a log that is older than `/migration`, as from a backup, it claims ZooKeeper and then waits for the log.",
-        "The migration waits before the claim if the log lacks the record or the epoch that `/migration` names. The"
-        " refusal outlasts restarts and elections.",
+        "The migration waits before the claim if the log lacks the record or the epoch that `/migration` names, or if"
+        " another log has claimed ZooKeeper. The refusal outlasts restarts and elections.",
         f"{_NO_CONTROLLER} until the log passes the epoch and offset in /migration, and then the newer changes are"
         " undone in ZooKeeper",
         is_guard=True,

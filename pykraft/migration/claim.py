@@ -10,6 +10,7 @@ are entries of the table in `differences`:
   higher epoch than its own.
 * A migration that was rolled back is not claimed again: see `refuse_if_rolled_back`.
 * Once the operator has accepted a loss, a restored log replaces the claim of the lost one, whatever its epoch.
+* The transaction also records which log has made the claim: see `claim_record`.
 """
 
 from __future__ import annotations
@@ -19,10 +20,12 @@ from collections.abc import Sequence
 import msgspec
 
 from pykraft.controller.migration_differences import OWN_WAY, Difference, Differences
+from pykraft.migration import claim_record
+from pykraft.migration.claim_record import Claimant, ClaimRecord
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.errors import RequestFailedError, ZkCode
-from pykraft.zookeeper.port import Check, Create, DataResult, Delete, Op, OpResult, SetData, failed_index
+from pykraft.zookeeper.port import ANY_VERSION, Check, Create, DataResult, Delete, Op, OpResult, SetData, failed_index
 
 
 class ClaimRefusal(msgspec.Struct, frozen=True):
@@ -35,6 +38,20 @@ class AlreadyClaimed(msgspec.Struct, frozen=True):
     """`/controller` already names this controller and its epoch; `state` has ZooKeeper's epoch and version."""
 
     state: ZkMigrationLeadershipState
+
+
+class Recording(msgspec.Struct, frozen=True):
+    """How a claim records its log. `previous` is as in `ClaimRecord`, and `stored` is what the znode has now."""
+
+    claimant: Claimant
+    previous: Claimant | None
+    stored: claim_record.Stored
+
+    def ops(self, timestamp_ms: int, zk_controller_epoch: int) -> list[Op]:
+        """Replace the znode as `/controller` is replaced, which needs no permission on another controller's znode."""
+        content = ClaimRecord(self.claimant, timestamp_ms, zk_controller_epoch, self.previous).encode()
+        deletion = [] if self.stored is None else [Delete(claim_record.PATH, ANY_VERSION)]
+        return [*deletion, Create(claim_record.PATH, content)]
 
 
 class ClaimAttempt(msgspec.Struct, frozen=True):
@@ -52,6 +69,7 @@ def plan_claim(
     now_ms: int,
     differences: Differences = OWN_WAY,
     accepted_version: int | None = None,
+    recording: Recording | None = None,
 ) -> ClaimAttempt | AlreadyClaimed | ClaimRefusal:
     """Decide how to claim, given `/controller_epoch`, `/controller` and `/controller_epoch` again, read in this order.
 
@@ -91,23 +109,59 @@ def plan_claim(
     ops.append(Create(paths.CONTROLLER, znodes.encode_controller(claim)))
     if accepted_version is not None:
         ops.append(SetData(paths.MIGRATION, state.encode(), accepted_version))
+    if recording is not None:
+        ops += recording.ops(now_ms, new_epoch)
     return ClaimAttempt(ops, new_epoch)
 
 
-def plan_renewal(controller: DataResult, state: ZkMigrationLeadershipState, started_ms: int, now_ms: int) -> list[Op]:
-    """Return the transaction that dates a recognised claim anew, if it is older than this process.
+def plan_renewal(
+    controller: DataResult,
+    state: ZkMigrationLeadershipState,
+    started_ms: int,
+    now_ms: int,
+    recording: Recording | None = None,
+) -> list[Op]:
+    """Return the transaction that makes a recognised claim anew, if this process has not made it.
 
-    Such a claim was made from a log that is lost, by the same node in the same epoch. Its timestamp would tell the next
-    leader that the present log is a backup.
+    Such a claim was made from a log that is lost, by the same node in the same epoch. Its timestamp and its record
+    would tell the next leader that the present log is a backup.
     """
     holder = znodes.decode_controller(controller.data)
-    if not 0 < holder.timestamp_ms < started_ms:
+    if recording is None:
+        is_own = not 0 < holder.timestamp_ms < started_ms
+    else:
+        record = recording.stored
+        is_own = (
+            isinstance(record, ClaimRecord)
+            and record.claimant == recording.claimant
+            and record.is_of_last_claim(holder, state.zk_controller_epoch)
+        )
+    if is_own:
         return []
     renewed = znodes.encode_controller(msgspec.structs.replace(holder, timestamp_ms=now_ms))
     return [
         Check(paths.CONTROLLER_EPOCH, state.controller_epoch_zk_version),
         SetData(paths.CONTROLLER, renewed, controller.stat.version),
+        *(recording.ops(now_ms, state.zk_controller_epoch) if recording else ()),
     ]
+
+
+def plan_recording(
+    claimant: Claimant,
+    stored: claim_record.Stored,
+    epoch: DataResult | None,
+    controller: DataResult | None,
+    migration: ZkMigrationLeadershipState,
+) -> Recording:
+    """Decide what a claim records, given the record, `/controller_epoch`, `/controller` and `/migration` before it.
+
+    Raises ZnodeError.
+    """
+    holder = None if controller is None else znodes.decode_controller(controller.data)
+    zk_epoch = None if epoch is None else znodes.decode_controller_epoch(epoch.data)
+    if isinstance(stored, ClaimRecord) and stored.is_of_last_claim(holder, zk_epoch):
+        return Recording(claimant, stored.claimant_of(migration), stored)
+    return Recording(claimant, None, stored)
 
 
 def _claimed_epoch(zk_epoch: int, kraft_epoch: int, holders_kraft_epoch: int, differences: Differences) -> int:

@@ -19,7 +19,7 @@ outside DUAL_WRITE, and always without `like_kafka`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from random import Random
 from typing import Any, Final
 
@@ -27,8 +27,9 @@ from pykraft.controller.migration_differences import OWN_WAY, Difference, Differ
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
-from pykraft.migration import effects, events, preconditions, refused_logs
+from pykraft.migration import effects, events, preconditions
 from pykraft.migration.entity_znodes import Spellings
+from pykraft.migration.log_guard import LogGuard
 from pykraft.migration.merged_changes import MergedChanges, MergedWrite
 from pykraft.migration.operations import ZkOperationType
 from pykraft.migration.states import EMPTY, MigrationDriverState, Trigger, next_state
@@ -36,7 +37,6 @@ from pykraft.migration.write_queue import WriteQueue
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords
 from pykraft.migration.zk_planner import ZkPlanner
 from pykraft.security.settings import SecurityProtocol
-from pykraft.zookeeper import znodes
 from pykraft.zookeeper.port import UNKNOWN_VERSION
 
 POLL_BACKOFF_INITIAL_MS: Final = 100
@@ -74,12 +74,7 @@ class MigrationDriver:
         self._protocol = protocol
         self._leader_id: int | None = None
         self._leader_epoch = -1
-        self._log_epochs: Sequence[tuple[int, int]] = ()
-        self._epoch_starts: Sequence[refused_logs.EpochStart] = ()
-        self._last_claim: znodes.Controller | None = None
-        self._refused_logs: refused_logs.Stored = None
-        self._may_store_refusal = False
-        """Each read of ZooKeeper allows one attempt, so that a refusal is reported even if it cannot be stored."""
+        self._log_guard = LogGuard()
         self._may_lead = False
         self._polls = 0
         self._poll_now = False
@@ -138,8 +133,7 @@ class MigrationDriver:
     def _on_leader(self, event: events.LeaderChanged, image: MetadataImage) -> None:
         """The old term ends here whatever comes next: its job, its claim, its pending changes."""
         self._leader_id, self._leader_epoch = event.leader_id, event.epoch
-        self._log_epochs = event.log_epochs
-        self._epoch_starts = refused_logs.epoch_starts(event.log_epochs, event.epoch_timestamps_ms)
+        self._log_guard.on_leader_changed(event)
         self._may_lead = event.leader_id == self._node_id
         self.leadership = self.leadership.with_leader(-1 if event.leader_id is None else event.leader_id, event.epoch)
         if self.state is S.UNINITIALIZED:
@@ -164,8 +158,8 @@ class MigrationDriver:
         self._poll_now = True
 
     def _on_state_read(self, event: events.MigrationStateRead, image: MetadataImage) -> None:
-        self._stored, self._last_claim, self._refused_logs = event.state, event.last_claim, event.refused_logs
-        self._may_store_refusal = True
+        self._stored = event.state
+        self._log_guard.on_read(event)
         self.leadership = event.state.with_leader(
             -1 if self._leader_id is None else self._leader_id, self._leader_epoch
         )
@@ -180,7 +174,7 @@ class MigrationDriver:
         self._poll_now = True
 
     def _on_refusal_stored(self, event: events.RefusalStored, image: MetadataImage) -> None:
-        self._refused_logs = event.refused_logs
+        self._log_guard.on_refusals_stored(event.refused_logs)
         self._poll_now = True
 
     def _on_broker_ids(self, event: events.BrokerIdsRead, image: MetadataImage) -> None:
@@ -325,17 +319,10 @@ class MigrationDriver:
 
     def _resume(self, image: MetadataImage, other_attempt: str | None) -> None:
         """Continue from the copy in the log. `other_attempt` is the reason why `/migration` does not belong to it."""
-        older = (
-            preconditions.log_diverged_from_zookeeper(self._log_epochs, self.leadership)
-            or preconditions.log_lacks_last_claim(self._log_epochs, self._stored, self._leader_epoch)
-            or preconditions.log_repeats_claimed_epoch(self._epoch_starts, self._stored, self._last_claim)
-        )
-        refused = preconditions.log_refused_before(self._epoch_starts, self._stored, self._refused_logs)
-        behind = older or refused or preconditions.log_behind_zookeeper(image, self.leadership)
+        behind = self._log_guard.objection() or preconditions.log_behind_zookeeper(image, self.leadership)
         if other_attempt and self._differences.as_kafka(Difference.DELETED_MIGRATION):
             self._give_up(other_attempt)
-        elif older and not refused and (refusal := self._refusal_to_store()):
-            self._may_store_refusal = False
+        elif self._guards_the_log and (refusal := self._log_guard.take_refusal_to_store()):
             self._start(effects.StoreRefusal(self._next_job(), refusal))
         elif reason := other_attempt or self._guard(Difference.OLDER_LOG, "an outdated metadata log", behind):
             self._wait_for_another_migration_znode(reason)
@@ -344,13 +331,6 @@ class MigrationDriver:
                 self._differences.on_avoided(Difference.INTERRUPTED_WRITE, "a failover at the end of the copy")
             self._adopt_offset_of_the_log(image)
             self._follow(Trigger.COPY_FOUND)
-
-    def _refusal_to_store(self) -> refused_logs.RefusedLogs | None:
-        """Return the content of the znode that refuses this log, unless none is to be written now."""
-        own = next((start for start in self._epoch_starts if start.epoch == self._leader_epoch), None)
-        if own is None or not self._may_store_refusal or self._differences.as_kafka(Difference.OLDER_LOG):
-            return None
-        return refused_logs.with_refusal(own, self._refused_logs, self._stored)
 
     def _wait_for_another_migration_znode(self, reason: str) -> None:
         """Every other poll reads `/migration` again: the operator may have fixed it."""
@@ -364,7 +344,8 @@ class MigrationDriver:
         self._start(effects.ReadBrokerIds(self._next_job()))
 
     def _poll_claim(self, image: MetadataImage) -> None:
-        self._start(effects.Claim(self._next_job(), self.leadership))
+        first_record = self._log_guard.first_record if self._guards_the_log else None
+        self._start(effects.Claim(self._next_job(), self.leadership, first_record))
 
     def _poll_copy(self, image: MetadataImage) -> None:
         """Copy, unless that is committed and only its result was lost."""
@@ -377,11 +358,10 @@ class MigrationDriver:
     def _poll_sync(self, image: MetadataImage) -> None:
         """The refusals are revised first: the sync overwrites the sign in `/migration` that a loss is accepted."""
         reason = preconditions.log_behind_zookeeper(image, self.leadership)
-        revised = refused_logs.after_claim(self._epoch_starts, self._refused_logs, self._stored)
         if reason is not None:
             self._wait(reason)
-        elif revised != self._refused_logs:
-            self._start(effects.ReviseRefusal(self._next_job(), revised))
+        elif self._log_guard.must_revise_refusals:
+            self._start(effects.ReviseRefusal(self._next_job(), self._log_guard.refusals_after_claim))
         else:
             self._start_reconcile(image)
 
@@ -423,6 +403,10 @@ class MigrationDriver:
             self.leadership = self.leadership.with_offset(image.offset, image.epoch)
 
     # -- helpers -------------------------------------------------------------------------------------------------
+
+    @property
+    def _guards_the_log(self) -> bool:
+        return not self._differences.as_kafka(Difference.OLDER_LOG)
 
     def _guard(self, difference: Difference, subject: str, reason: str | None) -> str | None:
         """Return the `reason` of a precondition that Kafka lacks, unless this controller takes Kafka's way."""

@@ -12,7 +12,7 @@ from typing import TypeAlias
 
 from pykraft.image.delta import MetadataDelta
 from pykraft.migration.operations import ZkOperation
-from pykraft.migration.refused_logs import RefusedLogs
+from pykraft.migration.refused_logs import EpochStart, RefusedLogs
 from pykraft.migration.states import EMPTY, MigrationDriverState, ZkMigrationLeadershipState
 
 
@@ -56,10 +56,14 @@ class ReadAssignedBrokers:
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """Become ZooKeeper's controller, and write `/migration` to get its version: Claimed or ClaimRefused."""
+    """Become ZooKeeper's controller, and write `/migration` to get its version: Claimed or ClaimRefused.
+
+    With `first_record`, the first record of this leader's epoch, the claim also records which log has made it.
+    """
 
     job: int
     state: ZkMigrationLeadershipState
+    first_record: EpochStart | None = None
 
 
 @dataclass(frozen=True, slots=True)

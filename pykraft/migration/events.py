@@ -8,6 +8,7 @@ from enum import Enum
 from typing import TypeAlias
 
 from pykraft.image.delta import MetadataDelta
+from pykraft.migration.claim_record import Stored as StoredClaimRecord
 from pykraft.migration.entity_znodes import Spellings
 from pykraft.migration.refused_logs import Stored
 from pykraft.migration.states import MigrationDriverState, ZkMigrationLeadershipState
@@ -61,12 +62,18 @@ class HeldBefore:
 
 @dataclass(frozen=True, slots=True)
 class MigrationStateRead:
-    """`/migration` was read, or created. `last_claim` is the content of `/controller`."""
+    """`/migration` was read, or created. `last_claim` is the content of `/controller`.
+
+    `claim_record` is None if a later claim has made it void. `written_after_claim_ms` is the time from the last write
+    of `/controller` to that of `/migration`, by ZooKeeper's clock.
+    """
 
     job: int
     state: ZkMigrationLeadershipState
     last_claim: znodes.Controller | None = None
     refused_logs: Stored = None
+    claim_record: StoredClaimRecord = None
+    written_after_claim_ms: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,7 @@ from pykraft.controller.log_lines import LogLine
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import MetadataVersion
 from pykraft.image.model import ZkMigrationState
-from pykraft.migration import refused_logs
+from pykraft.migration import claim_record, refused_logs
 from pykraft.migration.refused_logs import EpochStart
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.security.settings import SecurityProtocol
@@ -21,9 +21,10 @@ from pykraft.zookeeper import znodes
 
 _OLDER_LOG_ADVICE: Final = (
     "this data directory is older than ZooKeeper, and continuing would undo the later changes, new topics included."
-    " Roll back, or start with the newest data directory. Before you start that one, stop all voters that have this log"
-    " and set their data directories aside: they gain epochs, and could overwrite it. To continue anyway, set"
-    " kraft_metadata_epoch to 0 in /migration"
+    " Roll back, or continue from the newest data directory. For that, stop all voters and keep a copy of the newest"
+    " directory. On every other voter, set __cluster_metadata-0 aside and put a copy of the newest one in its place."
+    " Start no voter until all have that copy: voters with this log or with an empty one can elect each other, and"
+    " overwrite the newest log. To continue from this directory anyway, set kraft_metadata_epoch to 0 in /migration"
 )
 
 
@@ -248,19 +249,49 @@ def log_lacks_last_claim(
     return _lacks_last_leader(stored)
 
 
-def log_repeats_claimed_epoch(
-    log: Sequence[EpochStart], stored: ZkMigrationLeadershipState, claim: znodes.Controller | None
+def log_did_not_claim(
+    log: Sequence[EpochStart], stored: ZkMigrationLeadershipState, claimant: claim_record.Claimant
 ) -> str | None:
-    """A leader begins its epoch before it claims ZooKeeper. A backup that has reached that epoch itself began it later.
+    """Only the log of `claimant`, whose claim `/migration` has, may go on writing ZooKeeper."""
+    if stored.is_loss_accepted or claim_record.may_have_had(log, claimant.first_record):
+        return None
+    return (
+        f"controller {claimant.controller_id} has claimed ZooKeeper in epoch {claimant.first_record.epoch} with another"
+        f" metadata log, as znode {claim_record.PATH} says. This log is from a backup, from an earlier attempt, or from"
+        f" before an accepted loss: {_OLDER_LOG_ADVICE}"
+    )
 
-    Both timestamps are from the clock of that leader, if the log is the one that was written to ZooKeeper. `claim` is
-    the content of `/controller`. The log's first epoch may have lost its beginning, and so proves nothing.
+
+def claim_record_unreadable(stored: ZkMigrationLeadershipState, record: claim_record.Stored) -> str | None:
+    """A record that cannot be read may name another log."""
+    if not isinstance(record, refused_logs.Unreadable) or stored.is_loss_accepted:
+        return None
+    return (
+        f"znode {claim_record.PATH}, which says which metadata log has claimed ZooKeeper, cannot be read"
+        f" ({record.reason}). Delete that znode only if this is the newest data directory. Otherwise"
+        f" {_OLDER_LOG_ADVICE}"
+    )
+
+
+def log_repeats_claimed_epoch(
+    log: Sequence[EpochStart],
+    stored: ZkMigrationLeadershipState,
+    claim: znodes.Controller | None,
+    written_after_claim_ms: int = 0,
+) -> str | None:
+    """A leader begins its epoch before it writes ZooKeeper. A backup that has reached that epoch itself began it later.
+
+    `claim` is the content of `/controller`. Its timestamp is from the clock of that leader, and with the time that
+    passed until `/migration` was last written, it dates that write. The claim alone would not do: after an accepted
+    loss, release 0.7.0 went on writing under the claim of the lost log. The log's first epoch may have lost its
+    beginning, and so proves nothing.
     """
     epoch = stored.kraft_controller_epoch
     if claim is None or claim.kraft_controller_epoch != epoch or not stored.guards_against_older_logs:
         return None
-    is_repeated = any(start.epoch == epoch and 0 < claim.timestamp_ms < start.timestamp_ms for start in log[1:])
-    return _lacks_last_leader(stored) if is_repeated else None
+    written_ms = claim.timestamp_ms + max(0, written_after_claim_ms)
+    is_repeated = any(start.epoch == epoch and written_ms < start.timestamp_ms for start in log[1:])
+    return _lacks_last_leader(stored) if is_repeated and claim.timestamp_ms > 0 else None
 
 
 def log_refused_before(

@@ -8,7 +8,7 @@ log has it, and no other log does. Its timestamp tells it from another log's rec
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple, TypeAlias, TypeVar
 
 import msgspec
 
@@ -20,6 +20,8 @@ PATH: Final = "/pykraft-refused-logs"
 FORMAT_VERSION: Final = 1
 LOGS_MAX: Final = 100
 """A further refusal replaces the oldest one."""
+
+T = TypeVar("T")
 
 
 class EpochStart(msgspec.Struct, frozen=True):
@@ -52,7 +54,7 @@ class RefusedLogs(msgspec.Struct, frozen=True):
 
 
 class Unreadable(NamedTuple):
-    """The znode exists, and does not tell which logs were refused."""
+    """A znode of the guard exists, and its content cannot be read."""
 
     reason: str
 
@@ -66,10 +68,15 @@ class _Versioned(msgspec.Struct):
 
 def decode(data: bytes | None) -> RefusedLogs | Unreadable:
     """Return the content of the znode."""
+    return decode_versioned(data, RefusedLogs, FORMAT_VERSION)
 
-    def decode_known_version(text: bytes) -> RefusedLogs:
-        check_format_version(msgspec.json.decode(text, type=_Versioned).format, FORMAT_VERSION, "it")
-        return msgspec.json.decode(text, type=RefusedLogs)
+
+def decode_versioned(data: bytes | None, content: type[T], newest_version: int) -> T | Unreadable:
+    """Return the content of a znode of the guard, which has its version in the key `format`."""
+
+    def decode_known_version(text: bytes) -> T:
+        check_format_version(msgspec.json.decode(text, type=_Versioned).format, newest_version, "it")
+        return msgspec.json.decode(text, type=content)
 
     try:
         return decode_json(data or b"", decode_known_version)

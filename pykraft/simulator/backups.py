@@ -1,26 +1,28 @@
-"""Migrations whose controllers are restored from a backup, and then restarted again and again.
+"""Migrations whose controllers get the disks of another history, and are then restarted again and again.
 
-ZooKeeper loses no topic until the operator accepts the loss, and the quorum writes ZooKeeper again once the operator
-has done so, or has brought the newest disks back. Each log has its own committed records, so `Invariants` is
-backed up with the disks.
+Those disks are a backup, those of an earlier attempt, or the lost ones after their loss was accepted. ZooKeeper loses
+no topic until the operator accepts the loss, and the quorum writes ZooKeeper again once the operator has done so, or
+has brought the newest disks back. Each log has its own committed records, so `Invariants` is backed up with the disks.
 """
 
 from __future__ import annotations
 
 import copy
+import random
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, NamedTuple
 
 import msgspec
 import trio
 
-from pykraft.migration import refused_logs
+from pykraft.simulator.brokers import MigratingBroker
 from pykraft.simulator.disk import Disk, Record
 from pykraft.simulator.invariants import Invariants
 from pykraft.simulator.migration import MigrationSimulation
 from pykraft.simulator.simulation import Node
 from pykraft.simulator.zookeeper_facts import first_difference
 from pykraft.zookeeper import paths, znodes
+from pykraft.zookeeper.fake.small_cluster import BROKERS
 
 SIZES: Final = (1, 3)
 COPY_S_MAX: Final = 60.0
@@ -28,7 +30,11 @@ COPY_S_MAX: Final = 60.0
 CHECK_S: Final = 0.1
 RUN_S_MAX: Final = (0.05, 1.0, 3.0)
 """Between two restarts. The shortest run ends before a leader has read ZooKeeper."""
-RESTARTS_MAX: Final = 4
+RUNS_MAX: Final = (1, 4)
+"""Between two actions of the operator. With few restarts, two histories often have the same epochs."""
+LONG_RUN_S: Final = 4.0
+"""Makes the log that is lost or rolled back longer than the one that replaces it."""
+EARLIER_ATTEMPT_SHARE: Final = 0.3
 
 
 class Backup(NamedTuple):
@@ -44,6 +50,7 @@ class BackupSimulation(MigrationSimulation):
     def __init__(self, seed: int) -> None:
         super().__init__(seed, SIZES)
         self.story: set[str] = set()
+        self._runs_max = self._random.choice(RUNS_MAX)
         self._is_stopped = False
         self._requests_under_way = 0
         self._may_lose_topics = False
@@ -60,49 +67,102 @@ class BackupSimulation(MigrationSimulation):
     # -- the operator --------------------------------------------------------------------------------------------
 
     async def _operate(self) -> None:
-        with trio.move_on_after(COPY_S_MAX) as waiting:
-            await self._until(self._has_copy)
-        if waiting.cancelled_caught:
+        if not await self._migrate_for_a_while():
             return
-        await self._run_for_a_while()
-        backup = self._back_up()
-        await self._run_for_a_while()
-        await self._stop_all()
-        newest = self._back_up()
-        await self._run_from(backup, "restores a backup", may_pass=self._is_in_a_window(backup))
-        if self._has_claimed():
-            self._tell("the backup has passed")
-        elif self._random.random() < 0.5:
-            self._accept_the_loss()
-            self._start_all()
+        if self._random.random() < EARLIER_ATTEMPT_SHARE:
+            await trio.sleep(LONG_RUN_S)
+            await self._stop_all()
+            earlier = self._back_up()
+            self._begin_another_attempt()
+            if not await self._migrate_for_a_while():
+                return
+            await self._stop_all()
+            newest = self._back_up()
+            await self._run_from(earlier, "brings the disks of the earlier attempt")
+        else:
+            backup = self._back_up()
+            if self._random.random() < 0.5:
+                self._crash_all()
+                self._start_all()
+                await trio.sleep(LONG_RUN_S)
             await self._run_for_a_while()
             await self._stop_all()
+            newest = self._back_up()
+            await self._run_from(backup, "restores a backup", may_pass=self._has_stored_offset_and_epoch(backup))
+        if self._has_claimed():
+            self._tell("the older disks have passed")
+        elif self._random.random() < 0.5:
+            await self._go_on_without(newest)
         else:
-            refused = self._back_up()
-            is_stored = refused_logs.PATH in self._zookeeper.tree.nodes
-            await self._run_from(newest, "brings the newest disks")
-            if is_stored and self._random.random() < 0.5:
-                newest = self._back_up()
-                await self._run_from(refused, "brings the refused disks again")
-                if not self._has_claimed():
-                    await self._run_from(newest, "brings the newest disks")
+            await self._go_back_to(newest)
         self._start_all()
+
+    async def _migrate_for_a_while(self) -> bool:
+        """Return whether the quorum has copied ZooKeeper."""
+        with trio.move_on_after(COPY_S_MAX) as waiting:
+            await self._until(self._has_copy)
+        if not waiting.cancelled_caught:
+            await self._run_for_a_while()
+        return not waiting.cancelled_caught
+
+    def _begin_another_attempt(self) -> None:
+        """Roll back by hand, which leaves pykraft's own znodes, and start the voters with empty disks."""
+        self._tell("rolls back, and migrates again")
+        elected = znodes.Controller(broker_id=BROKERS[0], timestamp_ms=self.wall_ms(), kraft_controller_epoch=-1)
+        self._zookeeper.delete(paths.MIGRATION)
+        self._zookeeper.set(paths.CONTROLLER, znodes.encode_controller(elected))
+        self._zookeeper.set(paths.CONTROLLER_EPOCH, znodes.encode_controller_epoch(self._zk_epoch() + 1))
+        assert self._nursery is not None
+        for broker in self._brokers:
+            broker.is_silent = True
+        self._brokers = [MigratingBroker(each, random.Random(self.new_value())) for each in BROKERS]
+        for broker in self._brokers:
+            self._nursery.start_soon(broker.run, self)
+        disks = {node_id: Disk() for node_id in self._nodes}
+        self._insert(Backup(disks, Invariants(disks)))
+        self._start_all()
+
+    async def _go_on_without(self, lost: Backup) -> None:
+        """Accept the loss. At times the lost disks are then found again."""
+        self._accept_the_loss()
+        self._start_all()
+        await self._run_for_a_while()
+        await self._stop_all()
+        is_acceptance_used_up = self._migration().kraft_metadata_epoch != 0
+        if is_acceptance_used_up and self._random.random() < 0.7:
+            await self._try_wrong_disks(lost, "brings the lost disks after the acceptance")
+
+    async def _go_back_to(self, newest: Backup) -> None:
+        """Bring the newest disks. At times the refused ones are then started once more."""
+        refused = self._back_up()
+        await self._run_from(newest, "brings the newest disks")
+        if self._random.random() < 0.5:
+            await self._try_wrong_disks(refused, "brings the refused disks again")
+
+    async def _try_wrong_disks(self, wrong: Backup, action: str) -> None:
+        newest = self._back_up()
+        await self._run_from(wrong, action)
+        if not self._has_claimed():
+            await self._run_from(newest, "brings the newest disks")
 
     async def _run_from(self, backup: Backup, action: str, *, may_pass: bool = False) -> None:
         """Give the stopped voters these disks, let them run, and stop them. With `may_pass` they may lose topics."""
         self._tell(action)
-        disks, self._invariants = _copied(backup)
-        for node in self._nodes.values():
-            node.disk = disks[node.id]
-        self._topic_ids, self._read = set(), 0
+        self._insert(backup)
         self._zk_epoch_at_restore, self._migration_at_restore = self._zk_epoch(), self._migration()
         self._may_lose_topics = may_pass
         self._start_all()
         await self._run_for_a_while()
         await self._stop_all()
 
+    def _insert(self, backup: Backup) -> None:
+        disks, self._invariants = _copied(backup)
+        for node in self._nodes.values():
+            node.disk = disks[node.id]
+        self._topic_ids, self._read = set(), 0
+
     async def _run_for_a_while(self) -> None:
-        for restart in range(self._random.randint(1, RESTARTS_MAX)):
+        for restart in range(self._random.randint(1, self._runs_max)):
             if restart:
                 self._crash_all()
                 self._start_all()
@@ -174,21 +234,16 @@ class BackupSimulation(MigrationSimulation):
         """A log that reaches the epoch of the lost log's last claim continues it, in the same ZooKeeper epoch."""
         return self._zk_epoch() != self._zk_epoch_at_restore or self._migration() != self._migration_at_restore
 
-    def _is_in_a_window(self, backup: Backup) -> bool:
-        """Return whether the manual says that a backup may pass although ZooKeeper has later changes."""
+    def _has_stored_offset_and_epoch(self, backup: Backup) -> bool:
+        """Return whether a backup of the newest log is in the window that the manual names."""
         stored = self._migration()
-        claim = znodes.decode_controller(self._zookeeper.tree.nodes[paths.CONTROLLER].data)
-        has_stored_offset_and_epoch = any(
+        is_in_window = any(
             disk.end_offset > stored.kraft_metadata_offset and disk.last_epoch >= stored.kraft_controller_epoch
             for disk in backup.disks.values()
         )
-        if has_stored_offset_and_epoch:
+        if is_in_window:
             self._tell("window: the backup has the stored epoch and offset")
-        elif claim.kraft_controller_epoch != stored.kraft_controller_epoch:
-            self._tell("window: /controller has another claim than /migration")
-        else:
-            return False
-        return True
+        return is_in_window
 
     def is_from_lost_log(self, zk_epoch: int) -> bool:
         """As `Network.is_from_lost_log`."""

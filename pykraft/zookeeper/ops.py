@@ -39,6 +39,11 @@ async def get_children_many(port: ZooKeeperPort, wanted: Sequence[str]) -> list[
 async def get_data(port: ZooKeeperPort, path: str) -> DataResult | None:
     """Data of a znode, None when there is no such znode. Raises RequestFailedError for other responses."""
     (result,) = await get_data_many(port, [path])
+    return data_or_none(result, path)
+
+
+def data_or_none(result: DataResult | ReadError, path: str) -> DataResult | None:
+    """One result of `get_data_many` as `get_data` returns it. Raises RequestFailedError."""
     if isinstance(result, DataResult):
         return result
     if result.code is ZkCode.NO_NODE:

@@ -7,6 +7,7 @@ in tests/compatibility/left_out/.
 
 import argparse
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -23,6 +24,8 @@ FROZEN = Path("tests/compatibility/frozen")
 LEFT_OUT = Path("tests/compatibility/left_out")
 INTERNAL = ("codegen", "common", "controller", "image", "log", "oracle", "raft", "simulator", "suite", "tools")
 """The directories in tests/ with unit tests of internal modules, or of the project's own tools."""
+WHOLE_TREE = re.compile(r"tree = await dump_tree\(self\.\w+\)$", re.MULTILINE)
+WITHOUT_CLAIM_RECORD = r'\g<0>; tree.pop("/pykraft-claiming-log", None)'
 PLUGIN_FILES = (
     "tests/log_level.py",
     "tests/compatibility/moved_helpers.py",
@@ -62,6 +65,9 @@ def assemble(directory, release, package_commit):
     # Up to 0.6.0 this set-up times out if Kafka is slow to create __consumer_offsets. The step does not use pykraft.
     if (questions := directory / "tests/kafka/operators_questions.py").exists():
         questions.write_text(questions.read_text().replace(COMMIT_AS_ADMIN, COMMIT_AS_CONSUMER))
+    # Up to 0.8.0 the comparisons with Kafka's controller do not expect the znode in which a claim records its log.
+    for reader in directory.glob("tests/migration/*/cluster.py"):
+        reader.write_text(WHOLE_TREE.sub(WITHOUT_CLAIM_RECORD, reader.read_text()))
 
 
 def count_tests(report):

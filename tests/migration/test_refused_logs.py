@@ -89,7 +89,7 @@ def test_a_refusal_is_stored_first_and_is_reported_even_if_that_fails():
     assert store == effects.StoreRefusal(store.job, RefusedLogs((OWN,), (NODE, 5, 900, 5)))
     harness.step(events.JobFailed(store.job, events.ZkFailure.AUTH, "no permission"))
     report, _ = harness.wait()
-    assert "set their data directories aside" in report.reason
+    assert "keep a copy of the newest directory" in report.reason
 
 
 def test_a_mere_lag_is_not_stored():

@@ -15,7 +15,7 @@ from pykraft.client.quorum import NodeRequestError
 from pykraft.client.zk_reader import PARTITIONS_PER_READ_MAX, read_topics
 from pykraft.common.polling import async_poll
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.migration import refused_logs
+from pykraft.migration import claim_record, refused_logs
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration_tools.next_steps import BEFORE_BROKER_RESTART
 from pykraft.migration_tools.orchestrator.progress import Reporter
@@ -142,10 +142,10 @@ async def release(port: ZooKeeperPort) -> None:
 
     A ZooKeeper-mode controller elects no leader for a partition whose state has a later controller epoch than its own,
     and KRaft controllers write their own epochs there (KAFKA-20488), so /controller_epoch gets the higher of the two.
-    /migration is deleted too, or the next migration would skip the copy (KAFKA-17146), and so is the znode of
-    refused logs. Raises ZooKeeperError, ZnodeError.
+    /migration is deleted too, or the next migration would skip the copy (KAFKA-17146), and so are the znodes of
+    the guard against older logs. Raises ZooKeeperError, ZnodeError.
     """
-    found = {path: await get_data(port, path) for path in (paths.MIGRATION, refused_logs.PATH)}
+    found = {path: await get_data(port, path) for path in (paths.MIGRATION, refused_logs.PATH, claim_record.PATH)}
     ops: list[Op] = [Delete(path, znode.stat.version) for path, znode in found.items() if znode is not None]
     held = await get_data(port, paths.CONTROLLER)
     if held is not None and (holder := znodes.decode_controller(held.data)).is_kraft:

@@ -19,11 +19,13 @@ from typing import Final
 
 from pykraft.client.zk_reader import state_from
 from pykraft.controller.migration_differences import OWN_WAY, Differences
+from pykraft.migration import claim_record
 from pykraft.migration.claim import (
     AlreadyClaimed,
     ClaimRefusal,
     claim_result,
     plan_claim,
+    plan_recording,
     plan_renewal,
     refuse_if_rolled_back,
 )
@@ -43,10 +45,19 @@ from pykraft.migration.operations import (
 from pykraft.migration.states import EMPTY, ZkMigrationLeadershipState
 from pykraft.migration.zk_contents import PasswordEncoder
 from pykraft.server.migration.kafka_imitation import KafkaImitation
+from pykraft.server.migration.refusals import stored_claim_record
 from pykraft.server.migration.stored_secrets import with_stored_secrets
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.errors import RequestFailedError, ZkCode, ZooKeeperError
-from pykraft.zookeeper.ops import ensure_paths, get_children_many, get_data, get_data_many, make_path, require_applied
+from pykraft.zookeeper.ops import (
+    data_or_none,
+    ensure_paths,
+    get_children_many,
+    get_data,
+    get_data_many,
+    make_path,
+    require_applied,
+)
 from pykraft.zookeeper.port import (
     UNKNOWN_VERSION,
     ChildrenResult,
@@ -116,19 +127,23 @@ class MigrationZooKeeper:
         raise RequestFailedError(ZkCode.NODE_EXISTS, "creating", paths.MIGRATION)
 
     async def claim(
-        self, state: ZkMigrationLeadershipState, confirm_leadership: Callable[[], Awaitable[None]] | None = None
+        self,
+        state: ZkMigrationLeadershipState,
+        confirm_leadership: Callable[[], Awaitable[None]] | None = None,
+        claimant: claim_record.Claimant | None = None,
     ) -> ZkMigrationLeadershipState | ClaimRefusal:
         """Become ZooKeeper's controller, then store `state` in `/migration` to get its version.
 
         After a lost connection call it again: a claim that was made is recognised. Raises ZooKeeperError, ZnodeError.
         If a loss is accepted, the claim of a later epoch is replaced, unless `confirm_leadership` raises: then it may
-        be that of this node's successor.
+        be that of this node's successor. With `claimant`, the claim records which log has made it.
         """
         port = self._port
-        epoch_before, controller, epoch_after, migration = [
-            await get_data(port, path)
-            for path in (paths.CONTROLLER_EPOCH, paths.CONTROLLER, paths.CONTROLLER_EPOCH, paths.MIGRATION)
+        epoch_before, controller, epoch_after = [
+            await get_data(port, path) for path in (paths.CONTROLLER_EPOCH, paths.CONTROLLER, paths.CONTROLLER_EPOCH)
         ]
+        found, record = await get_data_many(port, [paths.MIGRATION, claim_record.PATH])
+        migration = data_or_none(found, paths.MIGRATION)
         refusal = refuse_if_rolled_back(epoch_before, controller, migration, state)
         if refusal and not self.imitation.ignores_rollback():
             return refusal
@@ -136,8 +151,12 @@ class MigrationZooKeeper:
         if confirm_leadership and migration and state.is_loss_accepted and state_from(migration).is_loss_accepted:
             await confirm_leadership()
             accepted_version = migration.stat.version
+        recording = None
+        if claimant is not None:
+            stored = state_from(migration) if migration else EMPTY
+            recording = plan_recording(claimant, stored_claim_record(record), epoch_before, controller, stored)
         plan = plan_claim(
-            epoch_before, controller, epoch_after, state, self._now_ms(), self._differences, accepted_version
+            epoch_before, controller, epoch_after, state, self._now_ms(), self._differences, accepted_version, recording
         )
         if isinstance(plan, ClaimRefusal):
             return plan
@@ -145,7 +164,7 @@ class MigrationZooKeeper:
             self.imitation.on_claim_found(state.kraft_controller_epoch)
             claimed = plan.state
             assert controller is not None
-            if renewal := plan_renewal(controller, claimed, self._started_ms, self._now_ms()):
+            if renewal := plan_renewal(controller, claimed, self._started_ms, self._now_ms(), recording):
                 require_applied("claiming", renewal, await port.multi(renewal))
         else:
             self.imitation.on_claim_sent(state.kraft_controller_epoch)

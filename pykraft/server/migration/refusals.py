@@ -2,31 +2,65 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from typing import Final, TypeVar
 
 from pykraft.controller.activation import no_op_record
-from pykraft.migration import refused_logs
-from pykraft.migration.refused_logs import RefusedLogs, Stored, Unreadable
+from pykraft.migration import claim_record, events, refused_logs
+from pykraft.migration.refused_logs import RefusedLogs, Unreadable
+from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.server.services import MetadataWriter
-from pykraft.zookeeper import znodes
+from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.errors import ZkCode
-from pykraft.zookeeper.ops import require_applied
+from pykraft.zookeeper.ops import get_data, require_applied
 from pykraft.zookeeper.port import ANY_VERSION, Create, DataResult, Delete, Op, ReadError, SetData, ZooKeeperPort
 
+GUARD_PATHS: Final = (paths.CONTROLLER, refused_logs.PATH, claim_record.PATH)
+"""The znodes that are read together with `/migration`."""
 
-def stored_refusal(found: DataResult | ReadError) -> Stored:
+T = TypeVar("T")
+
+
+async def first_read(
+    port: ZooKeeperPort, job: int, migration: ZkMigrationLeadershipState, found: Sequence[DataResult | ReadError]
+) -> events.MigrationStateRead:
+    """Return the event for `/migration` and for the results of reading GUARD_PATHS.
+
+    Raises ZooKeeperError, ZnodeError.
+    """
+    controller, refusals, recorded = found
+    holder, written_after_claim_ms = None, 0
+    if isinstance(controller, DataResult):
+        with suppress(znodes.ZnodeError):  # The claim reports a problem with that znode.
+            holder = znodes.decode_controller(controller.data)
+        written_after_claim_ms = migration.last_updated_time_ms - controller.stat.mtime_ms
+    record = stored_claim_record(recorded)
+    if isinstance(record, claim_record.ClaimRecord):
+        zk_epoch = await _zk_controller_epoch(port) if holder is None else None
+        record = record if record.is_of_last_claim(holder, zk_epoch) else None
+    return events.MigrationStateRead(job, migration, holder, stored_refusal(refusals), record, written_after_claim_ms)
+
+
+def stored_refusal(found: DataResult | ReadError) -> refused_logs.Stored:
     """Return the content of the znode of refused logs, given the result of reading it."""
+    return _content(found, refused_logs.decode)
+
+
+def stored_claim_record(found: DataResult | ReadError) -> claim_record.Stored:
+    """Return the content of the znode in which a claim records its log, given the result of reading it."""
+    return _content(found, claim_record.decode)
+
+
+def _content(found: DataResult | ReadError, decode: Callable[[bytes | None], T]) -> T | Unreadable | None:
     if isinstance(found, DataResult):
-        return refused_logs.decode(found.data)
+        return decode(found.data)
     return None if found.code is ZkCode.NO_NODE else Unreadable(f"ZooKeeper responds with {found.code.name}")
 
 
-def last_claim(found: DataResult | ReadError) -> znodes.Controller | None:
-    """Return the content of `/controller`, if it can be read. The claim reports a problem with that znode."""
-    if isinstance(found, DataResult):
-        with suppress(znodes.ZnodeError):
-            return znodes.decode_controller(found.data)
-    return None
+async def _zk_controller_epoch(port: ZooKeeperPort) -> int | None:
+    found = await get_data(port, paths.CONTROLLER_EPOCH)
+    return None if found is None else znodes.decode_controller_epoch(found.data)
 
 
 async def confirm_leadership(writer: MetadataWriter) -> None:

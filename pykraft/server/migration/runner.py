@@ -24,9 +24,10 @@ from pykraft.gate import Gate
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
-from pykraft.migration import effects, events, refused_logs
+from pykraft.migration import effects, events
 from pykraft.migration.avoided_problems import AvoidedProblems, named_topics, recreated_at_once
 from pykraft.migration.claim import ClaimRefusal
+from pykraft.migration.claim_record import Claimant
 from pykraft.migration.driver import REJECTIONS, MigrationDriver
 from pykraft.migration.operations import UnrepairableError, count_by_type
 from pykraft.migration.preconditions import kafkas_line_for_missing_brokers
@@ -39,7 +40,7 @@ from pykraft.server.migration.broker_channels import BrokerChannels
 from pykraft.server.migration.copy_source import CopySource
 from pykraft.server.migration.fenced_writes import FencedError, MigrationZooKeeper
 from pykraft.server.migration.jobs import copy_metadata, reconcile
-from pykraft.server.migration.refusals import confirm_leadership, last_claim, replace_refusal, stored_refusal
+from pykraft.server.migration.refusals import GUARD_PATHS, confirm_leadership, first_read, replace_refusal
 from pykraft.server.problem_reports import reporting_differences
 from pykraft.server.scheduler import Scheduling
 from pykraft.server.services import MetadataWriter
@@ -354,9 +355,8 @@ class MigrationRunner:
     async def _job_result(self, job: effects.Job) -> events.Event:
         match job:
             case effects.ReadMigrationState():
-                others = paths.CONTROLLER, refused_logs.PATH
-                state, (claim, refusal) = await self._zookeeper.read_migration_state_with(others, job.initial)
-                return events.MigrationStateRead(job.job, state, last_claim(claim), stored_refusal(refusal))
+                state, found = await self._zookeeper.read_migration_state_with(GUARD_PATHS, job.initial)
+                return await first_read(self._port, job.job, state, found)
             case effects.StoreRefusal():
                 await confirm_leadership(self._writer)
                 await replace_refusal(self._port, job.refused_logs)
@@ -371,7 +371,8 @@ class MigrationRunner:
             case effects.Claim():
                 is_guarded = not self._differences.as_kafka(Difference.OLDER_LOG)
                 confirm = partial(confirm_leadership, self._writer) if is_guarded else None
-                outcome = await self._zookeeper.claim(job.state, confirm)
+                claimant = None if job.first_record is None else Claimant(self._node_id, job.first_record)
+                outcome = await self._zookeeper.claim(job.state, confirm, claimant)
                 if isinstance(outcome, ClaimRefusal):
                     return events.ClaimRefused(job.job, outcome.reason)
                 log.info("Claimed ZK controller leadership: epoch %d", outcome.zk_controller_epoch)

@@ -37,7 +37,7 @@ from tests.migration.stories.controllers import NODE_ID
 STEP_TIMEOUT_S = 60
 PROBE_STATE = paths.topic_partition_state(PROBE, 0)
 _UNEQUAL_BETWEEN_RUNS = ("timestamp", "topic_id")
-_NOT_METADATA = ("/zookeeper", "/config/changes", paths.MIGRATION, paths.BROKER_IDS)
+_NOT_METADATA = ("/zookeeper", "/config/changes", "/pykraft-claiming-log", paths.MIGRATION, paths.BROKER_IDS)
 
 
 async def run_story(story, version, start_node, directory, zookeeper, on_outcome):

@@ -19,6 +19,7 @@ from pykraft.client.metadata_log import LogReader
 from pykraft.client.quorum import NodeRequestError, connected_to_leader
 from pykraft.controller.releases import Release
 from pykraft.controller.tokens import token_hmac
+from pykraft.migration import claim_record
 from pykraft.migration.passwords import password_encoder
 from pykraft.protocol.api import ApiKey, api_name, request_class, response_class
 from pykraft.protocol.frame import decode_request, decode_response, encode_request, encode_response
@@ -276,6 +277,7 @@ class Cluster:
     async def _changed_znodes(self):
         """Return the znodes that were written, with None for a deleted one, and take the new notifications."""
         tree = await dump_tree(self._port)
+        tree.pop(claim_record.PATH, None)  # Only pykraft's controllers read it.
         notified = [path for path in tree if paths.parent(path) in SEQUENTIAL_PARENTS]
         notifications = [[path[:-10], self._content(tree.pop(path).data)] for path in notified]
         if notified:

@@ -5,20 +5,27 @@ import shutil
 
 import pytest
 
+from pykraft import open_log
 from pykraft.log.batch import encode_batch
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
-from pykraft.migration import refused_logs
+from pykraft.log.metadata_log import MetadataLog
+from pykraft.migration import claim_record, refused_logs
 from tests.log_tools.disks import write_replica
 from tests.log_tools.recovery_operator import output_of
 from tests.testing.migration.backups import (
     accept_the_loss,
+    copy_directories,
     create_and_store_topic,
     grow_past_the_stored_offset,
     refuse_then_bring_the_newest_directories,
+    replace_directories,
     restore_a_backup,
     start_and_see_the_refusal,
 )
 from tests.testing.migration.twins import TIMEOUT_S
+from tests.waiting import until
+
+FREQUENT_SNAPSHOTS = {"metadata.log.max.record.bytes.between.snapshots": "1000"}
 
 
 @pytest.mark.integration
@@ -139,7 +146,7 @@ def test_a_rollback_keeps_the_newer_topic_and_ends_the_refusal(kafka_migration, 
         broker.start()
     m.rollback(accept=["zookeeper-lacks"], timeout_s=TIMEOUT_S)
     assert m.zookeeper.get_children("/brokers/topics") == ["orders", "recent"]
-    assert refused_logs.PATH[1:] not in m.zookeeper.get_children("/")
+    assert {refused_logs.PATH[1:], claim_record.PATH[1:]}.isdisjoint(m.zookeeper.get_children("/"))
 
 
 @pytest.mark.integration
@@ -181,3 +188,85 @@ def test_a_backup_is_refused_after_a_restart_before_its_first_look_at_zookeeper(
     m.controllers.stop()
     c.migration.go()
     start_and_see_the_refusal(m)
+
+
+def grow(m):
+    """Give the log more records than a migration of the same cluster has written."""
+    for number in range(100):
+        m.controller.alter_configs({"retention.ms": 1000 + number}, topic="orders")
+    assert m.zk_diff(timeout_s=TIMEOUT_S) == []
+
+
+@pytest.mark.integration
+@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
+def test_the_directory_of_an_earlier_attempt_is_refused(kafka_migration, tmp_path):
+    m = kafka_migration
+    m.advance("dual-write")
+    grow(m)
+    m.rollback()
+    copy_directories(m, tmp_path / "earlier")
+    m.advance("dual-write")
+    create_and_store_topic(m, "recent")
+    m.controllers.stop()
+    replace_directories(m, tmp_path / "earlier")
+    start_and_see_the_refusal(m)
+
+
+@pytest.mark.integration
+@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})
+def test_the_lost_directory_is_refused_once_its_loss_is_accepted(kafka_migration, tmp_path):
+    m = kafka_migration
+    m.advance("dual-write")
+    m.controllers.stop()
+    copy_directories(m, tmp_path / "backup")
+    m.controllers.start()
+    grow(m)
+    m.controllers.stop()
+    for broker in m.brokers:
+        broker.kill()
+    copy_directories(m, tmp_path / "lost")
+    replace_directories(m, tmp_path / "backup")
+    m.controllers.start()
+    m.controller.wait_event("kafka_problem_avoided", problem="older-log", timeout_s=TIMEOUT_S)
+    accept_the_loss(m)
+    create_and_store_topic(m, "recent")
+    m.controllers.stop()
+    replace_directories(m, tmp_path / "lost")
+    start_and_see_the_refusal(m)
+
+
+@pytest.mark.integration
+@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1}, controller_settings=FREQUENT_SNAPSHOTS)
+def test_the_newest_log_goes_on_after_it_has_deleted_its_beginning(kafka_migration):
+    m = kafka_migration
+    m.advance("dual-write")
+    (directory,) = m.controllers.log_dirs
+    grow(m)
+    until(lambda: len(list(directory.glob("*/*.checkpoint"))) > 2, "there are snapshots", deadline_s=TIMEOUT_S)
+    m.controllers.stop()
+    with MetadataLog.open(directory) as log:
+        log.clean(retention_bytes=0, retention_ms=-1, now_ms=0)
+        assert log.start_offset > 0
+    m.controllers.start()
+    m.controller.migration.wait("DUAL_WRITE", TIMEOUT_S)
+
+
+@pytest.mark.integration
+@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1}, controllers=3)
+def test_the_advice_keeps_the_newest_log_even_if_its_voter_starts_last(kafka_migration, tmp_path):
+    m = kafka_migration
+    restore_a_backup(m, tmp_path)
+    start_and_see_the_refusal(m)
+    m.controllers.stop()
+    newest = max((tmp_path / "newest").iterdir(), key=lambda each: sum(1 for _ in open_log(each)))
+    for number, directory in enumerate(m.controllers.log_dirs):
+        shutil.move(directory / "__cluster_metadata-0", tmp_path / f"aside-{number}")
+        shutil.copytree(newest / "__cluster_metadata-0", directory / "__cluster_metadata-0")
+    voters = list(m.controllers)
+    last = voters.pop(int(newest.name))
+    for voter in voters:
+        voter.start()
+    m.controller.migration.wait("DUAL_WRITE", TIMEOUT_S)
+    last.start()
+    assert m.zk_diff(timeout_s=TIMEOUT_S) == []
+    assert "recent" in m.zookeeper.get_children("/brokers/topics")

@@ -1,0 +1,86 @@
+"""The znode that says which metadata log has claimed ZooKeeper. Pure.
+
+Offsets and epochs do not identify a log: every attempt to migrate begins with epoch 1, and a restored log writes epochs
+of its own. So a claim stores the first record of its leader's epoch. That record is committed: every later leader of
+this log has it, and no other log has one with the same offset, epoch and timestamp.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, TypeAlias
+
+import msgspec
+
+from pykraft.migration.refused_logs import EpochStart, Unreadable, decode_versioned
+from pykraft.migration.states import ZkMigrationLeadershipState
+from pykraft.zookeeper import znodes
+
+PATH: Final = "/pykraft-claiming-log"
+FORMAT_VERSION: Final = 1
+CLOCK_DIFFERENCE_MS_MAX: Final = 24 * 3_600_000
+"""How far the clock of a later leader may be behind that of the leader that has claimed ZooKeeper."""
+
+
+class Claimant(msgspec.Struct, frozen=True):
+    """A leader that has claimed ZooKeeper, and the first record of its epoch."""
+
+    controller_id: int
+    first_record: EpochStart
+
+    def is_named_by(self, migration: ZkMigrationLeadershipState) -> bool:
+        """Return whether `/migration` has the claim of this leader."""
+        named = migration.kraft_controller_id, migration.kraft_controller_epoch
+        return named == (self.controller_id, self.first_record.epoch)
+
+
+class ClaimRecord(msgspec.Struct, frozen=True):
+    """The content of the znode.
+
+    `timestamp_ms` and `zk_controller_epoch` are what the claim of `claimant` wrote to `/controller` and
+    `/controller_epoch`. Other values there show a later claim that did not write this znode. A leader writes
+    `/migration` only after its claim, so `previous` has the leader that `/migration` named until then.
+    """
+
+    claimant: Claimant
+    timestamp_ms: int
+    zk_controller_epoch: int
+    previous: Claimant | None = None
+    format: int = FORMAT_VERSION
+
+    def encode(self) -> bytes:
+        return msgspec.json.encode(self)
+
+    def is_of_last_claim(self, holder: znodes.Controller | None, zk_controller_epoch: int | None) -> bool:
+        """Return whether no controller has claimed ZooKeeper since. The epoch is needed only without a `holder`."""
+        if holder is None:
+            return zk_controller_epoch == self.zk_controller_epoch
+        own = self.claimant.controller_id, self.claimant.first_record.epoch, self.timestamp_ms
+        return own == (holder.broker_id, holder.kraft_controller_epoch, holder.timestamp_ms)
+
+    def claimant_of(self, migration: ZkMigrationLeadershipState) -> Claimant | None:
+        """Return the leader whose claim `/migration` has, if this record knows that leader."""
+        known = filter(None, (self.claimant, self.previous))
+        return next((claimant for claimant in known if claimant.is_named_by(migration)), None)
+
+
+Stored: TypeAlias = ClaimRecord | Unreadable | None
+
+
+def decode(data: bytes | None) -> ClaimRecord | Unreadable:
+    """Return the content of the znode."""
+    return decode_versioned(data, ClaimRecord, FORMAT_VERSION)
+
+
+def may_have_had(log: Sequence[EpochStart], record: EpochStart) -> bool:
+    """Return whether the log has the record, or may have deleted it with its old segments.
+
+    The rest of such a log is not older than the record. Within an epoch, timestamps never go back.
+    """
+    if not log or record in log:
+        return True
+    first = log[0]
+    if first.offset <= record.offset or first.epoch < record.epoch:
+        return False
+    allowance_ms = 0 if first.epoch == record.epoch else CLOCK_DIFFERENCE_MS_MAX
+    return first.timestamp_ms + allowance_ms >= record.timestamp_ms

@@ -1,0 +1,98 @@
+"""The guard `older-log`: decides whether a leader's metadata log may go on writing ZooKeeper. Pure.
+
+Invariants:
+
+* The guard knows the log as it was at the last leader change, and ZooKeeper as it was at the last read before the
+  claim. Only the stored refusals are kept current after that.
+* Offsets, epochs and stored refusals are checked after every claim. The identity of the log is checked by the record
+  of the claim that `/migration` has, and by the timestamp in `/controller` only if there is no such record.
+* An accepted loss passes every check.
+* A refusal is stored only on evidence that the log is another one, never because a znode cannot be read.
+* Each read of ZooKeeper allows one attempt to store a refusal, so a refusal is reported even if it cannot be stored.
+
+docs/internals/restored-logs.md has the reasons, and the cases that the guard cannot see.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pykraft.migration import events, preconditions, refused_logs
+from pykraft.migration.claim_record import ClaimRecord
+from pykraft.migration.refused_logs import EpochStart, RefusedLogs
+from pykraft.migration.states import EMPTY
+
+
+class LogGuard:
+    """What one node knows of its own log and of the log that ZooKeeper was written from."""
+
+    def __init__(self) -> None:
+        self._leader_epoch = -1
+        self._log_epochs: Sequence[tuple[int, int]] = ()
+        self._epoch_starts: Sequence[EpochStart] = ()
+        self._read = events.MigrationStateRead(0, EMPTY)
+        self._refusals: refused_logs.Stored = None
+        self._may_store_refusal = False
+
+    def on_leader_changed(self, event: events.LeaderChanged) -> None:
+        self._leader_epoch, self._log_epochs = event.epoch, event.log_epochs
+        self._epoch_starts = refused_logs.epoch_starts(event.log_epochs, event.epoch_timestamps_ms)
+
+    def on_read(self, event: events.MigrationStateRead) -> None:
+        self._read, self._refusals = event, event.refused_logs
+        self._may_store_refusal = True
+
+    def on_refusals_stored(self, refusals: refused_logs.Stored) -> None:
+        self._refusals = refusals
+
+    @property
+    def first_record(self) -> EpochStart | None:
+        """The first record of the leader's epoch, by which a claim or a refusal names this log."""
+        return next((start for start in self._epoch_starts if start.epoch == self._leader_epoch), None)
+
+    def objection(self) -> str | None:
+        """Return why this log must not write ZooKeeper, with the advice; None if it may."""
+        return (
+            self._evidence_of_another_log()
+            or self._earlier_refusal()
+            or preconditions.claim_record_unreadable(self._read.state, self._read.claim_record)
+        )
+
+    def take_refusal_to_store(self) -> RefusedLogs | None:
+        """Return the content of the znode that refuses this log, unless none is to be written now."""
+        own, migration = self.first_record, self._read.state
+        can_store = self._may_store_refusal and migration.guards_against_older_logs
+        if own is None or not can_store or not self._evidence_of_another_log() or self._earlier_refusal():
+            return None
+        self._may_store_refusal = False
+        return refused_logs.with_refusal(own, self._refusals, migration)
+
+    @property
+    def refusals_after_claim(self) -> RefusedLogs | None:
+        """The content that the znode of refused logs must have once this log has claimed ZooKeeper."""
+        return refused_logs.after_claim(self._epoch_starts, self._refusals, self._read.state)
+
+    @property
+    def must_revise_refusals(self) -> bool:
+        return self.refusals_after_claim != self._refusals
+
+    def _earlier_refusal(self) -> str | None:
+        return preconditions.log_refused_before(self._epoch_starts, self._read.state, self._refusals)
+
+    def _evidence_of_another_log(self) -> str | None:
+        migration = self._read.state
+        as_leader = migration.with_leader(migration.kraft_controller_id, self._leader_epoch)
+        return (
+            preconditions.log_diverged_from_zookeeper(self._log_epochs, as_leader)
+            or preconditions.log_lacks_last_claim(self._log_epochs, migration, self._leader_epoch)
+            or self._other_identity()
+        )
+
+    def _other_identity(self) -> str | None:
+        read, record = self._read, self._read.claim_record
+        claimant = record.claimant_of(read.state) if isinstance(record, ClaimRecord) else None
+        if claimant is not None:
+            return preconditions.log_did_not_claim(self._epoch_starts, read.state, claimant)
+        return preconditions.log_repeats_claimed_epoch(
+            self._epoch_starts, read.state, read.last_claim, read.written_after_claim_ms
+        )

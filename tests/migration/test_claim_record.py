@@ -1,0 +1,159 @@
+"""A claim records its log, and that record binds only as long as ZooKeeper has the claim."""
+
+import json
+
+import pytest
+from msgspec.structs import replace
+
+from pykraft.migration import claim_record, events, preconditions
+from pykraft.migration.claim_record import CLOCK_DIFFERENCE_MS_MAX, Claimant, ClaimRecord
+from pykraft.migration.log_guard import LogGuard
+from pykraft.migration.refused_logs import EpochStart, Unreadable
+from pykraft.migration.states import EMPTY
+from pykraft.server.migration.fenced_writes import MigrationZooKeeper
+from pykraft.server.migration.refusals import GUARD_PATHS, first_read
+from pykraft.zookeeper import paths, znodes
+from pykraft.zookeeper.fake.small_cluster import small_zookeeper
+
+NODE = 3000
+NOW_MS = 1_700_000_000_000
+FIRST = EpochStart(1, 0, NOW_MS)
+CLAIMED = EpochStart(2, 40, NOW_MS + 1_000)
+NEXT = EpochStart(3, 900, NOW_MS + 9_000)
+OWN_LOG = [FIRST, CLAIMED, NEXT]
+EARLIER_ATTEMPT = [EpochStart(1, 0, NOW_MS - 9_000), EpochStart(2, 40, NOW_MS - 8_000), NEXT]
+MIGRATION = EMPTY.with_leader(NODE, 2).with_offset(50, 2)
+
+
+class Site:
+    """A ZooKeeper that the leader of CLAIMED has claimed."""
+
+    def __init__(self):
+        self.server = small_zookeeper()
+        self.port = self.server.connect()
+        self.now_ms = NOW_MS + 2_000
+
+    async def claim(self, first_record, state=MIGRATION):
+        """Claim from a new process. Without `first_record`, claim as Kafka's controller and release 0.8.0 do."""
+        self.now_ms += 1
+        claimant = first_record and Claimant(NODE, first_record)
+        await MigrationZooKeeper(self.port, lambda: self.now_ms).claim(state, None, claimant)
+
+    async def guard(self, log):
+        state, found = await MigrationZooKeeper(self.port, lambda: 0).read_migration_state_with(GUARD_PATHS, EMPTY)
+        guard = LogGuard()
+        epochs, times = [(each.epoch, each.offset) for each in log], {each.epoch: each.timestamp_ms for each in log}
+        guard.on_leader_changed(events.LeaderChanged(NODE, log[-1].epoch, epochs, times))
+        guard.on_read(await first_read(self.port, 1, state, found))
+        return guard
+
+    async def refused(self):
+        """Return whether OWN_LOG is refused, and whether EARLIER_ATTEMPT is."""
+        return [bool((await self.guard(log)).objection()) for log in (OWN_LOG, EARLIER_ATTEMPT)]
+
+    def roll_back_by_hand(self):
+        self.server.delete(paths.MIGRATION)
+        self.server.delete(paths.CONTROLLER)
+
+
+@pytest.fixture
+async def site():
+    site = Site()
+    await site.claim(CLAIMED)
+    return site
+
+
+async def test_the_znode_keeps_its_format(site):
+    first_record = {"epoch": 2, "offset": 40, "timestamp_ms": NOW_MS + 1_000}
+    assert json.loads(site.server.get(claim_record.PATH)) == {
+        "format": 1,
+        "claimant": {"controller_id": NODE, "first_record": first_record},
+        "timestamp_ms": NOW_MS + 2_001,
+        "zk_controller_epoch": 5,
+        "previous": None,
+    }
+
+
+async def test_another_log_with_the_same_epochs_and_offsets_is_refused_for_good(site):
+    assert await site.refused() == [False, True]
+    assert (await site.guard(EARLIER_ATTEMPT)).take_refusal_to_store().logs == (NEXT,)
+
+
+async def test_the_record_binds_before_the_first_sync(site):
+    site.server.set(paths.MIGRATION, MIGRATION.with_offset(-1, -1).encode())
+    assert await site.refused() == [False, True]
+
+
+async def test_the_record_binds_after_controller_is_deleted(site):
+    site.server.delete(paths.CONTROLLER)
+    assert await site.refused() == [False, True]
+
+
+async def test_the_record_binds_while_later_claims_have_not_reached_migration(site):
+    for epoch in 3, 4:
+        await site.claim(EpochStart(epoch, 300 * epoch, site.now_ms), MIGRATION.with_leader(NODE, epoch))
+        site.server.set(paths.MIGRATION, MIGRATION.encode())
+        assert await site.refused() == [False, True]
+
+
+async def test_an_accepted_loss_overrides_the_record(site):
+    site.server.set(paths.MIGRATION, MIGRATION.with_offset(50, 0).encode())
+    assert await site.refused() == [False, False]
+
+
+@pytest.mark.parametrize("is_controller_deleted", [False, True])
+async def test_a_later_claim_without_a_record_voids_it_even_with_the_same_id_and_epoch(site, is_controller_deleted):
+    site.roll_back_by_hand()
+    await site.claim(None)
+    if is_controller_deleted:
+        site.server.delete(paths.CONTROLLER)
+    assert await site.refused() == [False, False]
+
+
+async def test_a_claim_that_takes_over_that_of_a_lost_log_replaces_the_record(site):
+    await site.claim(EARLIER_ATTEMPT[1])
+    assert await site.refused() == [True, False]
+
+
+async def test_a_claim_that_is_found_again_writes_nothing(site):
+    before = site.server.get(claim_record.PATH), site.server.get(paths.CONTROLLER)
+    await site.claim(CLAIMED)
+    assert (site.server.get(claim_record.PATH), site.server.get(paths.CONTROLLER)) == before
+
+
+async def test_an_unreadable_record_holds_every_log_back_but_refuses_none_for_good(site):
+    site.server.set(claim_record.PATH, b"{")
+    assert await site.refused() == [True, True]
+    assert (await site.guard(OWN_LOG)).take_refusal_to_store() is None
+    site.server.delete(claim_record.PATH)
+    assert not (await site.guard(OWN_LOG)).objection()
+
+
+def test_a_later_format_is_unreadable():
+    record = ClaimRecord(Claimant(NODE, CLAIMED), NOW_MS, 5)
+    assert claim_record.decode(record.encode()) == record
+    assert isinstance(claim_record.decode(replace(record, format=2).encode()), Unreadable)
+
+
+@pytest.mark.parametrize(
+    ("first", "may_have_had"),
+    [
+        (EpochStart(2, 41, CLAIMED.timestamp_ms), True),
+        (EpochStart(2, 41, CLAIMED.timestamp_ms - 1), False),
+        (EpochStart(2, 40, CLAIMED.timestamp_ms + 1), False),
+        (EpochStart(1, 41, CLAIMED.timestamp_ms + 1), False),
+        (EpochStart(3, 41, CLAIMED.timestamp_ms - CLOCK_DIFFERENCE_MS_MAX), True),
+        (EpochStart(3, 41, CLAIMED.timestamp_ms - CLOCK_DIFFERENCE_MS_MAX - 1), False),
+    ],
+)
+def test_a_log_that_has_deleted_its_beginning_passes_unless_its_rest_is_older(first, may_have_had):
+    assert claim_record.may_have_had([first, EpochStart(4, 900, NOW_MS + 9_000)], CLAIMED) == may_have_had
+
+
+@pytest.mark.parametrize(("written_after_claim_ms", "is_refused"), [(-5_000, True), (999, True), (1_000, False)])
+def test_a_log_that_has_written_under_the_claim_of_a_lost_one_is_no_backup(written_after_claim_ms, is_refused):
+    """Release 0.7.0 keeps the lost claim after an accepted loss."""
+    claim = znodes.Controller(broker_id=NODE, timestamp_ms=NOW_MS, kraft_controller_epoch=2)
+    assert (
+        bool(preconditions.log_repeats_claimed_epoch(OWN_LOG, MIGRATION, claim, written_after_claim_ms)) == is_refused
+    )
