@@ -46,8 +46,9 @@ CONNECT_S_MAX: Final = 30.0
 LOGIN_CLIENT_ID: Final = "pykraft"
 SESSION_PART_USED: Final = 0.85
 """A client authenticates again after this part of its SASL session, as Kafka's clients do."""
+NODE_ID_MAX: Final = 2**31 - 1
 
-_BROKER_CLIENT_ID: Final = re.compile(r"(?:raft-client-)?([0-9]{1,9})")
+_BROKER_CLIENT_ID: Final = re.compile(r"(?:raft-client-)?([0-9]{1,10})")
 _LENGTH: Final = struct.Struct(">i")
 
 ResponseT = TypeVar("ResponseT", bound=Message)
@@ -96,7 +97,7 @@ def broker_of(client_id: str | None) -> int | None:
     Source: NodeToControllerChannelManager.scala, KafkaRaftManager.scala.
     """
     found = _BROKER_CLIENT_ID.fullmatch(client_id or "")
-    return None if found is None else int(found[1])
+    return None if found is None or int(found[1]) > NODE_ID_MAX else int(found[1])
 
 
 class FrameStream:

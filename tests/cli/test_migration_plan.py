@@ -6,7 +6,7 @@ import json
 import re
 import shlex
 import socket
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager, closing, suppress
 
 import pytest
 
@@ -15,6 +15,7 @@ from pykraft.config.kafka_config import KafkaConfig
 from pykraft.migration_tools import zk_survey
 from pykraft.migration_tools.orchestrator.first_plan import first_plan
 from pykraft.migration_tools.orchestrator.plan import parse_plan
+from pykraft.transport import broker_of
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.fake.small_cluster import small_zookeeper
 from pykraft.zookeeper.port import ANY_VERSION, SetData
@@ -259,3 +260,12 @@ def test_a_dry_run_shows_each_command_and_marks_the_irreversible_ones(zookeeper,
     assert commands[1][1]["text"] == "test 3000 -lt 3000"
     marked = [(stage, each["name"]) for stage, each in commands if each["irreversible"]]
     assert marked == [*[("quorum", "format")] * bool(format_command), ("finalized", "restart")]
+
+
+def test_a_controller_may_have_any_id_that_kafka_takes(zookeeper, tmp_path):
+    with suppress(SystemExit):
+        plan(*FILES, voters="2147483648@c1")
+    assert not (tmp_path / "PLAN.toml").exists()
+    assert plan(*FILES, voters="2147483647@c1") == 0
+    assert list(parse_plan((tmp_path / "PLAN.toml").read_text()).controllers.hosts) == [2147483647]
+    assert list(map(broker_of, ["raft-client-2147483647", "2147483648"])) == [2147483647, None]

@@ -8,7 +8,6 @@ import re
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
-from typing import Final
 
 from pykraft.cli.common import DONE, UsageError, json_option, say
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
@@ -17,8 +16,7 @@ from pykraft.common.address import HostPort
 from pykraft.log.files import open_private
 from pykraft.log_tools.anonymise import Names
 from pykraft.log_tools.edit import Edits, edit
-
-NODE_ID_MAX: Final = 2**31 - 1
+from pykraft.transport import NODE_ID_MAX
 
 
 def add_edit(parser: argparse.ArgumentParser) -> None:

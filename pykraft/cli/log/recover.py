@@ -12,7 +12,6 @@ from pykraft.cli.colour import Painter
 from pykraft.cli.common import DONE, UsageError, host_port, json_option
 from pykraft.cli.log.common import log_path, opened, skip_unknown_option
 from pykraft.cli.log.compare import print_copies
-from pykraft.cli.log.edit import NODE_ID_MAX
 from pykraft.cli.progress import Bar
 from pykraft.errors import PykraftError
 from pykraft.log_tools.origins import shown_text
@@ -21,6 +20,7 @@ from pykraft.log_tools.recovery.errors import RecoveryError
 from pykraft.log_tools.recovery.inputs import Inputs
 from pykraft.log_tools.recovery.new_log import ConflictError, Identity, Recovery, recover
 from pykraft.protocol.uuids import uuid_from_text
+from pykraft.transport import NODE_ID_MAX
 
 
 def add_recover(parser: argparse.ArgumentParser) -> None:

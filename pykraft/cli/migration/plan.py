@@ -17,9 +17,10 @@ from pykraft.migration_tools.orchestrator.format_command import LAST_RELEASE
 from pykraft.migration_tools.orchestrator.new_plan import PlanRequest, existing_copies, write_plan
 from pykraft.migration_tools.preflight import SurveyedCluster
 from pykraft.migration_tools.zk_survey import dynamic_configs, granted_sessions, read_cluster_id, registered_brokers
+from pykraft.transport import NODE_ID_MAX
 
 CONTROLLER_PORT: Final = 9093
-_VOTER: Final = re.compile(r"(\d{1,9})@((?:[\w.-]+@)?([\w.-]+|\[[0-9a-fA-F:.]+\]))(?::(\d{1,5}))?", re.ASCII)
+_VOTER: Final = re.compile(r"(\d{1,10})@((?:[\w.-]+@)?([\w.-]+|\[[0-9a-fA-F:.]+\]))(?::(\d{1,5}))?", re.ASCII)
 
 
 class _Voter(NamedTuple):
@@ -88,6 +89,8 @@ def _voters(text: str) -> dict[int, _Voter]:
         port = 0 if found is None else int(found[4] or CONTROLLER_PORT)
         if found is None or not 0 < port <= PORT_MAX:
             raise argparse.ArgumentTypeError(f"{text!r} is not ID@HOST[:PORT],…, such as 3000@c1,3001@c2,3002@c3")
+        if int(found[1]) > NODE_ID_MAX:
+            raise argparse.ArgumentTypeError(f"{text!r} has the id {found[1]}: the highest node.id is {NODE_ID_MAX}")
         if int(found[1]) in voters:
             raise argparse.ArgumentTypeError(f"{text!r} has {found[1]} twice: each controller needs its own id")
         voters[int(found[1])] = _Voter(found[2], HostPort(found[3].strip("[]"), port))
