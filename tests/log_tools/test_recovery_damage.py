@@ -5,6 +5,7 @@ Broker 2 has all 30 acknowledged messages. Broker 1 has one more, and the gap.
 
 import json
 import shutil
+import struct
 import zipfile
 
 import pytest
@@ -113,6 +114,22 @@ def clean_and_tear_the_end(directory):
 )
 def test_only_damage_at_a_gap_costs_the_lead(change, leader, policy, tmp_path):
     change(write_nodes(tmp_path, policy, cleaner_offset=20))
+    assert recover(tmp_path)[0] == leader
+
+
+@pytest.mark.parametrize(
+    ("batches_left", "indexed", "flushed_before", "leader"),
+    [(0, 7, 20, WHOLE), (1, 7, 20, WHOLE), (7, 7, 20, WHOLE), (1, 0.5, 20, NEWEST), (1, 7, 0, NEWEST)],
+)
+def test_an_index_that_points_beyond_a_flushed_segment_is_damage(
+    batches_left, indexed, flushed_before, leader, tmp_path
+):
+    directory = write_nodes(tmp_path, "compact", cleaner_offset=flushed_before)
+    write_offsets(directory.parent / "recovery-point-offset-checkpoint", {("a", 0): flushed_before})
+    write_offsets(tmp_path / "b2/cleaner-offset-checkpoint", {("a", 0): 20})
+    whole = batches(range(10, 20))
+    file(directory, 10).write_bytes(b"".join(whole[:batches_left]))
+    file(directory, 10, ".index").write_bytes(struct.pack(">II", 7, int(indexed * len(whole[0]))))
     assert recover(tmp_path)[0] == leader
 
 

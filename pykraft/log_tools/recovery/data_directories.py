@@ -28,7 +28,7 @@ from pykraft.log_tools.origins import shown_path
 from pykraft.log_tools.reader import Progress
 from pykraft.log_tools.recovery.errors import RecoveryError
 from pykraft.log_tools.recovery.report import NAMES_SHOWN_MAX
-from pykraft.log_tools.recovery.segment_reader import read_segment
+from pykraft.log_tools.recovery.segment_reader import is_shorter_than_index, read_segment
 from pykraft.log_tools.recovery.survey import Disk, Replica, Segment, ends_checksum
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.uuids import Uuid, uuid_from_text
@@ -146,7 +146,7 @@ def _read_disk(data: Path, meta: MetaProperties, node_id: int, meter: _Meter) ->
             log_start_offset=log_start_offsets.get(key, 0),
             cleaner_offset=cleaner_offsets.get(key, 0),
             high_watermark=high_watermarks.get(key),
-            is_damaged=bool(orphans) or any(segment.is_torn or segment.has_wrong_index for segment in segments),
+            is_damaged=bool(orphans) or any(each.is_torn or each.is_cut or each.has_wrong_index for each in segments),
             removed_segments=_removed_segments(orphans, names, segments),
             lacks_epoch_file=EPOCHS not in names and _has_epochs(segments),
             cleaning_before=_cleaning_before(names),
@@ -189,7 +189,8 @@ def _read_segments(
         segment, is_torn = read_segment(directory / name, meter.on_position, is_trusted=is_flushed and has_index)
         meter.on_segment(segment)
         is_cleaned = base_offset < cleaner_offset  # The cleaner flushes its segments, whatever the recovery point is.
-        is_cut = is_torn and (is_flushed or is_cleaned) and not is_swap
+        is_durable = (is_flushed or is_cleaned) and not is_swap  # LogSegment.flush writes the index too.
+        is_cut = is_durable and (is_torn or (has_index and is_shorter_than_index(directory / name)))
         segments.append(replace(segment, is_loaded=not has_ended and not is_swap, is_torn=is_torn, is_cut=is_cut))
         has_ended |= is_torn and has_index and not is_flushed
     return segments

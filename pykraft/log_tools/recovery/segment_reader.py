@@ -11,6 +11,7 @@ import struct
 import zlib
 from bisect import bisect_left
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
@@ -49,6 +50,19 @@ def read_segment(path: Path, on_position: Callable[[int], None], *, is_trusted: 
     return replace(segment, has_wrong_index=is_trusted), is_torn
 
 
+def is_shorter_than_index(path: Path) -> bool:
+    """Return whether the last entry of a segment's offset index points beyond the segment. Raises OSError."""
+    with path.with_suffix(".index").open("rb", 0) as index:
+        entries = os.fstat(index.fileno()).st_size // _INDEX_ENTRY.size
+        position = _indexed_position(index, entries - 1) if entries else 0
+    return position > 0 and position >= path.stat().st_size
+
+
+def _indexed_position(index: BinaryIO, entry: int) -> int:
+    data = os.pread(index.fileno(), _INDEX_ENTRY.size, entry * _INDEX_ENTRY.size)
+    return int(_INDEX_ENTRY.unpack(data)[1])
+
+
 class _Reader:
     """One pass over a segment."""
 
@@ -72,10 +86,7 @@ class _Reader:
 
     def skim(self, index: BinaryIO) -> Segment | None:
         """Return the segment, or None if the headers or the index show damage."""
-
-        def position_of(entry: int) -> int:
-            data = os.pread(index.fileno(), _INDEX_ENTRY.size, entry * _INDEX_ENTRY.size)
-            return int(_INDEX_ENTRY.unpack(data)[1])
+        position_of = partial(_indexed_position, index)
 
         def is_past_the_epoch(entry: int) -> bool:
             position = position_of(entry)

@@ -57,7 +57,7 @@ class Segment(msgspec.Struct, frozen=True, omit_defaults=True):
     is_torn: bool = False
     """The file goes on after its valid batches, if only with zeros."""
     is_cut: bool = False
-    """It is torn although Kafka had flushed it, so no crash has done that."""
+    """It is torn or shorter than its index although Kafka had flushed it, so no crash has done that."""
 
     @property
     def end_offset(self) -> int:
