@@ -144,6 +144,8 @@ def _brokers(delta: MetadataDelta, image: MetadataImage) -> Iterator[Change]:
                 text, tone = f"{text}, {'with new log directories' if is_all else _without(lost)}", BAD
         elif old != new:
             kind, text, tone = new.replace(" ", "-"), new if " " not in new else f"in {new}", TONES.get(new, "")
+        elif before.directories == after.directories and before.cordoned_directories == after.cordoned_directories:
+            continue  # Kafka 4.0 fences a fenced broker again.
         else:
             kind, text, tone = "directories", "changed its log directories", ""
             if lost := {*before.directories} - {*after.directories}:

@@ -13,6 +13,7 @@ from pykraft.log_tools.formatting import BAD, WARN
 from pykraft.log_tools.keyframes import History
 from pykraft.log_tools.reader import StoredLog
 from pykraft.ui.tracks import STARTING, Tracks
+from tests.log_tools.logs import Log, broker
 from tests.log_tools.samples import CONTROLLER_DATA, DATA, RELEASES
 
 
@@ -67,3 +68,10 @@ def test_the_time_line_of_a_broker() -> None:
     assert [span.text for span in tracks.brokers[2]] == [STARTING, "unfenced"]
     assert tracks.states(7) == {0: "unfenced", 1: "unfenced", 2: STARTING}
     assert [span.text for span in tracks.migration] == ["PRE_MIGRATION", "MIGRATION"]
+
+
+def test_a_second_fencing_is_no_change(tmp_path):
+    log = Log(tmp_path)
+    first, second = (log.add(broker(1, fenced=1)) for _ in range(2))
+    found = texts(tmp_path)
+    assert (found[first], found.get(second, [])) == ([("Broker 1 fenced", BAD)], [])

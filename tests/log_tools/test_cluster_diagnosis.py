@@ -8,6 +8,10 @@ from pykraft.cli.main import main
 from pykraft.client import live_log
 from pykraft.log.quorum_state import write_quorum_state
 from pykraft.log_tools.diagnosis.problems import KINDS, RISK
+from pykraft.log_tools.diagnosis.report import diagnose
+from pykraft.log_tools.points import Window
+from pykraft.log_tools.reader import StoredLog
+from pykraft.protocol.messages.describe_quorum_response import PartitionData, ReplicaState
 from pykraft.protocol.messages.quorum_state_data import QuorumStateData
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
 from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord
@@ -190,6 +194,32 @@ def test_a_controller_that_was_removed_holds_the_version_back(log, diagnosed):
     log.add(FeatureLevelRecord("metadata.version", 19), controller(100), controller(57, 19))
     found = diagnosed(log.path, 0)["stale-controller"]
     assert (found["controller"], found["level"], "back at 3.7-IV4" in found["text"]) == (57, "risk", True)
+
+
+def test_a_controller_that_is_no_voter_may_have_to_be_added(log, diagnosed):
+    log.elect(100, voters=[100])
+    log.add(FeatureLevelRecord("metadata.version", 21), controller(100), controller(57), controller(58))
+    assert "add-controller" in diagnosed(log.path, 0)["stale-controller"]["repair"]
+
+    def fetching(key, time_ms):
+        return ReplicaState(key, log_end_offset=1, last_fetch_timestamp=time_ms, last_caught_up_timestamp=time_ms)
+
+    observers = [fetching(57, 60_000), fetching(58, 1_000)]
+    described = PartitionData(current_voters=[fetching(100, 60_000)], observers=observers)
+    found = diagnose(StoredLog.at(log.path), Window(), None, 1, described=described).findings(with_risks=True)
+    assert [(each.controller, "metadata.version" in each.text, "gone" in each.repair) for each in found] == [
+        (57, False, False),
+        (58, True, True),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("fenced", "kind", "code"), [(False, "zookeeper-mode-broker", 1), (True, "leftover-broker", 0)]
+)
+def test_a_zookeeper_mode_broker_after_finalizing(fenced, kind, code, log, diagnosed):
+    log.add(ZkMigrationStateRecord(1), register(3, fenced=fenced, is_migrating_zk_broker=True))
+    log.add(ZkMigrationStateRecord(3))
+    assert [(each["kind"], each["broker"]) for each in diagnosed(log.path, code).values()] == [(kind, 3)]
 
 
 @pytest.mark.parametrize("as_text", [False, True])

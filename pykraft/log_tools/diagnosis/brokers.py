@@ -36,7 +36,9 @@ def broker_problems(moment: Moment) -> Iterator[Problem]:
     together = _fenced_together(moment)
     yield from _common_causes(moment, together)
     for broker in moment.registrations():
-        if broker.fenced and broker.id not in together:
+        if broker.is_migrating_zk_broker and moment.image.zk_migration_state is ZkMigrationState.POST_MIGRATION:
+            yield _left_in_zookeeper_mode(broker).of(Subject(moment.undated, broker=broker.id))
+        elif broker.fenced and broker.id not in together:
             explanation = Explanation("fenced-broker", "{has} been fenced since {when}", *_why_fenced(moment, broker))
             yield explanation.of(Subject(health[broker.id].since, broker=broker.id))
         yield from _failed_directories(moment, broker, offline[broker.id])
@@ -46,6 +48,25 @@ def broker_problems(moment: Moment) -> Iterator[Problem]:
                 continue  # It is not over, and its partitions tell the cause.
             if repeats is not None and (past := _past(moment, broker, event, repeats)) is not None:
                 yield past.of(Subject(repeats.first, broker=broker.id))
+
+
+def _left_in_zookeeper_mode(broker: BrokerRegistration) -> Explanation:
+    """Describe a ZooKeeper-mode broker of a finalized migration. Its heartbeats keep it unfenced."""
+    if broker.fenced:
+        return Explanation(
+            "leftover-broker",
+            "{is} fenced, and still registered in ZooKeeper mode",
+            "the migration is finalized, so it can only return in KRaft mode",
+            "Start it in KRaft mode. If it is gone for good, reassign its replicas and remove it with"
+            f" `kafka-cluster unregister --id {broker.id}`.",
+        )
+    return Explanation(
+        "zookeeper-mode-broker",
+        "{is} still in ZooKeeper mode",
+        "the migration is finalized, so it gets no metadata, and partitions of which it becomes the leader take no"
+        " writes",
+        "Restart it in KRaft mode.",
+    )
 
 
 def _fenced_together(moment: Moment) -> frozenset[int]:
@@ -107,11 +128,6 @@ def _why_fenced(moment: Moment, broker: BrokerRegistration) -> tuple[str, str]:
         return (
             "it has registered, but has not finished starting",
             "Wait for its log recovery, and check that it can fetch the metadata log.",
-        )
-    if broker.is_migrating_zk_broker and image.zk_migration_state is ZkMigrationState.POST_MIGRATION:
-        return (
-            "it was in ZooKeeper mode, and the migration is finalized",
-            f"Start it in KRaft mode, or remove it with {unregister}.",
         )
     cause, repair = {
         Stop.UNPLANNED: (

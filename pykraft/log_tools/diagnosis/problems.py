@@ -35,6 +35,7 @@ KINDS: Final = {
     "under-min-isr": Kind(PROBLEM, BAD, "under min ISR"),
     "failed-directory": Kind(PROBLEM, BAD, "with a failed directory"),
     "fenced-broker": Kind(PROBLEM, BAD, "fenced"),
+    "zookeeper-mode-broker": Kind(PROBLEM, BAD, "in ZooKeeper mode"),
     "lost-voter": Kind(PROBLEM, BAD, "lost"),
     "election-storm": Kind(PROBLEM, WARN, "election storm"),
     "mass-fencing": Kind(PROBLEM, WARN, "all brokers fenced repeatedly"),
@@ -45,7 +46,7 @@ KINDS: Final = {
         (
             "empty-cluster", "outdated-copy", "open-transaction", "unfinished-migration", "stale-controller",
             "unregistered-voter", "two-voters", "shared-voter-address",
-            "stuck-shutdown", "listener-mismatch", "loopback-address",
+            "leftover-broker", "stuck-shutdown", "listener-mismatch", "loopback-address",
             "mixed-releases", "unfinalized-upgrade", "cordoned-broker", "missing-rack", "single-rack",
             "no-spare-replica", "unclean-election-enabled", "leftover-throttle", "leftover-config",
         ),

@@ -95,7 +95,7 @@ def quorum_problems(moment: Moment, view: QuorumView) -> Iterator[Problem]:
             *(Subject(moment.undated, controller=key) for key in local)
         )
     if voters := known_voters(moment, view):
-        yield from _of_registrations(moment, voters)
+        yield from _of_registrations(moment, voters, view.described)
 
 
 def known_voters(moment: Moment, view: QuorumView) -> set[int]:
@@ -169,21 +169,36 @@ def _lost_voters(moment: Moment, described: PartitionData) -> Iterator[Problem]:
         yield explanation.of(Subject(since, controller=key))
 
 
-def _of_registrations(moment: Moment, voters: set[int]) -> Iterator[Problem]:
+def _non_voters(moment: Moment, voters: set[int], described: PartitionData | None) -> Iterator[Problem]:
+    """Yield the registered controllers that were removed from the voters, or never added."""
     image = moment.image
     levels = [*map(highest_level, image.brokers.values()), *map(highest_level, map(image.controllers.get, voters))]
     supported = min(filter(None, levels), default=None)
+    running = set() if described is None else _fetching_observers(described)
+    may_grow = moment.health.quorum.voter_set is not None
     for key in sorted(image.controllers.keys() - voters):
-        cause, own = (
-            "it will hold metadata.version back once the other nodes are upgraded",
-            highest_level(image.controllers[key]),
-        )
+        cause, own = "it cannot take over from the active controller", highest_level(image.controllers[key])
+        if key not in running:
+            cause += ", and if it no longer runs, it will hold metadata.version back once the other nodes are upgraded"
         if own is not None and supported is not None and own < supported:
             cause = f"it holds metadata.version back at {own.text}, although the other nodes support {supported.text}"
-        repair = former_controller_repair(image)
+        repair = "If it is meant to vote, add it with `kafka-metadata-quorum add-controller`"
+        repair += "." if may_grow else ", which needs a dynamic quorum."
+        if key not in running:
+            repair += f" {former_controller_repair(image)}"
         yield Explanation("stale-controller", "is registered, but is no voter", cause, repair).of(
             Subject(moment.undated, controller=key)
         )
+
+
+def _fetching_observers(described: PartitionData) -> set[int]:
+    now_ms = max(each.last_fetch_timestamp for each in described.current_voters)
+    return {each.replica_id for each in described.observers if now_ms - each.last_fetch_timestamp <= VOTER_SILENCE_MS}
+
+
+def _of_registrations(moment: Moment, voters: set[int], described: PartitionData | None) -> Iterator[Problem]:
+    image = moment.image
+    yield from _non_voters(moment, voters, described)
     is_due = moment.now_ms - moment.health.quorum.changed_ms > REGISTRATION_MS
     if (
         is_due
