@@ -18,7 +18,7 @@ from pykraft.errors import PykraftError
 from pykraft.image.errors import ReplayError
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.replay import apply_values
-from pykraft.log.batch import Batch, iter_batches, whole_batches
+from pykraft.log.batch import Batch, BatchHeader, iter_batches, whole_batches
 from pykraft.log.checkpoint import checkpoint_name, iter_checkpoint, verify_checkpoint
 from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.errors import LogError, LogWriteError
@@ -210,6 +210,8 @@ class LogReader:
         self.next_offset, self._epoch = 0, 0
         self.epoch_start_offset = 0
         """The first offset of the latest leader epoch, or the end of the snapshot if that is later."""
+        self.first_batches: list[BatchHeader] = []
+        """The header of the first batch that was read of each leader epoch."""
 
     async def read(self, node: NodeClient, facts: QuorumFacts) -> MetadataImage:
         """Return the image at the high watermark of `facts`; a later read may change it. Raises NodeRequestError."""
@@ -243,6 +245,8 @@ class LogReader:
             header = batch.header
             if header.leader_epoch != self._epoch:
                 self.epoch_start_offset = header.base_offset
+            if not self.first_batches or self.first_batches[-1].leader_epoch != header.leader_epoch:
+                self.first_batches.append(header)
             for offset, value in enumerate(batch.values, header.base_offset):
                 if offset >= high_watermark or offset < self.next_offset:
                     continue

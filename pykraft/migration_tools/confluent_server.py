@@ -33,7 +33,8 @@ _PROCEDURE: Final = (
 def check_confluent_server(files: Sequence[tuple[str, KafkaConfig]], *, has_begun: bool) -> Iterator[Finding]:
     """Yield one finding if any file is Confluent Server's. `files` may have a name once for each of its node's modes.
 
-    It is a blocker if a file has one of the two settings wrong, unless the migration `has_begun`.
+    It is a blocker if a file has one of the two settings wrong, unless the migration `has_begun`, or the files may
+    be those of Apache Kafka with keys that it ignores.
     """
     names = sorted({name for name, config in files if _is_confluent_server(config)})
     if not names:
@@ -49,14 +50,20 @@ def check_confluent_server(files: Sequence[tuple[str, KafkaConfig]], *, has_begu
         if (affected := sorted({name for name, config in files if has_fault(config)}))
     ]
     remedy = f"{_PROCEDURE}. pykraft changes neither setting" if wrong else _PROCEDURE
-    report = blocker if wrong and not has_begun else warning
+    is_certain = any(_needs_confluent_server(config) for _, config in files)
+    if not is_certain:
+        remedy = f"Apache Kafka ignores confluent.* keys. If the nodes do run Confluent Server, {remedy}"
+    report = blocker if wrong and is_certain and not has_begun else warning
     finding = report(Code.CONFLUENT_SERVER, names, "; ".join([problem, *wrong]), remedy)
     yield replace(finding, id=Code.CONFLUENT_SERVER.value)
 
 
 def _is_confluent_server(config: KafkaConfig) -> bool:
-    has_its_authorizer = config.known.get(AUTHORIZER, "").startswith(_AUTHORIZER_PACKAGE)
-    return has_its_authorizer or any(map(is_confluent_server_setting, config))
+    return _needs_confluent_server(config) or any(map(is_confluent_server_setting, config))
+
+
+def _needs_confluent_server(config: KafkaConfig) -> bool:
+    return config.known.get(AUTHORIZER, "").startswith(_AUTHORIZER_PACKAGE) or CONFLUENT_RULE_PROVIDERS in config
 
 
 def _lacks_link_topic(config: KafkaConfig) -> bool:

@@ -18,7 +18,8 @@ from pykraft.image.model import ZkMigrationState
 from pykraft.log.meta_properties import read_meta_properties
 from pykraft.log.quorum_state import read_quorum_state
 from pykraft.log_tools.reader import StoredLog
-from pykraft.migration_tools.status import finalize_gates
+from pykraft.migration.preconditions import log_behind_zookeeper
+from pykraft.migration_tools.status import StatusFacts, ZooKeeperFacts, finalize_gates, has_older_log
 from pykraft.migration_tools.tasks import background_tasks
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.server.node import run_node
@@ -47,18 +48,33 @@ class FinalizeResult(NamedTuple):
         return self.state is ZkMigrationState.POST_MIGRATION
 
 
-async def finalize(image: MetadataImage, directory: Path | None, *, force: bool = False) -> FinalizeResult:
+async def finalize(
+    image: MetadataImage, directory: Path | None, *, force: bool = False, zookeeper: ZooKeeperFacts | None = None
+) -> FinalizeResult:
     """Check the preconditions in `image`, then finalize in the data `directory` that has this image, if one is given.
 
-    `force` ignores unmet preconditions in the state MIGRATION. Raises FinalizeError and the errors of `run_node`.
+    `force` ignores unmet preconditions in the state MIGRATION. `zookeeper` must have been read before the image.
+    Raises FinalizeError and the errors of `run_node`.
     """
     state = image.zk_migration_state
     gates = [] if state is ZkMigrationState.POST_MIGRATION else finalize_gates(image)
+    if zookeeper is not None and _is_older(image, zookeeper):
+        gates.append(
+            "older-log: the metadata log is older than ZooKeeper, and finalizing would lose the later changes, new"
+            " topics included: see `pykraft migration status`"
+        )
     is_allowed = not gates or (force and state is ZkMigrationState.MIGRATION)
     if is_allowed and directory is not None and state is ZkMigrationState.MIGRATION:
         await _activate_once(directory, force)
         state = StoredLog.at(directory).image().zk_migration_state
     return FinalizeResult(state, gates, is_allowed)
+
+
+def _is_older(image: MetadataImage, zookeeper: ZooKeeperFacts) -> bool:
+    is_behind = zookeeper.migration is not None and log_behind_zookeeper(image, zookeeper.migration) is not None
+    return has_older_log(
+        StatusFacts(image=image, leader_id=-1, voters={}, zookeeper=zookeeper, is_log_behind=is_behind)
+    )
 
 
 async def _activate_once(directory: Path, force: bool) -> None:

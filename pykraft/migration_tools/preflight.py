@@ -27,13 +27,14 @@ from pykraft.migration_tools.effective_config import LiveSettings
 from pykraft.migration_tools.findings import Finding, blocker, warning
 from pykraft.migration_tools.preflight_copy import Fate, copy_failures, fate, left_behind
 from pykraft.migration_tools.preflight_kafka_reader import kafka_failures
+from pykraft.migration_tools.preflight_znode_acls import check_znode_acls
 from pykraft.migration_tools.setting_readers import SECRET, UNCLEAN_ELECTION, meaning
 from pykraft.protocol.metadata_topic import METADATA_TOPIC
 from pykraft.protocol.uuids import ZERO_UUID, uuid_from_text
 from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.acl_znodes import AclEntry
-from pykraft.zookeeper.acls import PERM_CREATE, PERM_DELETE, PERM_WRITE, ZkAcls
+from pykraft.zookeeper.acls import ZkAcls
 from pykraft.zookeeper.dump import TreeDump, subtrees
 from pykraft.zookeeper.errors import ZkCode
 from pykraft.zookeeper.port import JUTE_MAXBUFFER_BYTES
@@ -47,20 +48,6 @@ from pykraft.zookeeper.znodes import (
     ZnodeError,
 )
 
-WRITTEN_PATHS: Final = (
-    paths.CONTROLLER,
-    paths.CONTROLLER_EPOCH,
-    paths.MIGRATION,
-    paths.BROKER_TOPICS,
-    paths.CONFIG_TOPICS,
-    paths.CONFIG_BROKERS,
-    paths.CONFIG_USERS,
-    paths.CONFIG_CHANGES,
-    paths.DELETE_TOPICS,
-    paths.PRODUCER_ID_BLOCK,
-)
-"""Znodes that a controller writes; their ACLs show whether a controller is allowed to."""
-
 MIN_ISR: Final = "min.insync.replicas"
 LARGE_ZNODE_BYTES: Final = JUTE_MAXBUFFER_BYTES * 9 // 10
 """A larger znode is close to the default limit of a request, or above it."""
@@ -70,8 +57,8 @@ _BROKEN_MAX: Final = 50
 
 
 class Survey(msgspec.Struct, frozen=True, kw_only=True):
-    """The contents of ZooKeeper. `refused` has the znodes that could not be read, `acls` the ACLs of the existing
-    WRITTEN_PATHS, `security` the credentials of the reader, and `consumer_groups` the children of /consumers."""
+    """The contents of ZooKeeper. `refused` has the znodes that could not be read, `acls` the ACLs of those that a
+    controller writes, `security` the credentials of the reader, and `consumer_groups` the children of /consumers."""
 
     tree: TreeDump
     refused: Mapping[str, ZkCode] = {}
@@ -262,21 +249,7 @@ def _access(survey: Survey) -> Iterator[Finding]:
             "give the controllers the brokers' ZooKeeper credentials, or remove the znode's ACL"
             " (zookeeper-security-migration --zookeeper.acl unsecure)",
         )
-    needed = PERM_WRITE | PERM_CREATE | PERM_DELETE
-    closed = [
-        path
-        for path, acls in survey.acls.items()
-        if not any(survey.security.is_named(acl.scheme, acl.id) and acl.perms & needed == needed for acl in acls)
-    ]
-    if closed:
-        yield blocker(
-            Code.ZOOKEEPER_ACL,
-            sorted(closed),
-            "can be changed only by an authenticated ZooKeeper client",
-            "give the brokers' java.security.auth.login.config and zookeeper.set.acl to the controllers, and to this"
-            " check with --zk-tls-config-file; or remove the ACLs for the migration"
-            " (zookeeper-security-migration --zookeeper.acl unsecure)",
-        )
+    yield from check_znode_acls(survey.tree, survey.acls, survey.security)
 
 
 def _znode_errors(code: Code, errors: list[ZnodeError]) -> Iterator[Finding]:

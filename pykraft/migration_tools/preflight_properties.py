@@ -44,6 +44,7 @@ from pykraft.migration_tools.setting_readers import (
     ACL_AUTHORIZER,
     IBP,
     MIGRATION_FLAG,
+    OLD_SECRET,
     RESERVED_BROKER_MAX_ID,
     SECRET,
     STANDARD_AUTHORIZER,
@@ -109,7 +110,7 @@ def _is_harmless(finding: Finding, files: Mapping[str, KafkaConfig], facts: Surv
         users = {name: config for name, config in files.items() if _secrets_for(config, facts)}
         return len(set(_each(users, _secret).values())) <= 1
     if finding.subject.startswith("password.encoder."):
-        return not facts.secrets
+        return not facts.secrets or finding.subject == OLD_SECRET  # No controller reads the old secret.
     return finding.subject in facts.live.cluster_wide
 
 
@@ -223,6 +224,16 @@ def _zk_broker(file: _File) -> Iterator[Finding]:
             name,
             f"has no {SECRET}, and ZooKeeper holds secrets ({some(secrets)})",
             "set it to the secret that encrypted those values",
+        )
+    if secrets and OLD_SECRET in config:  # DynamicBrokerConfig.maybeReEncodePasswords, KAFKA-16539
+        yield blocker(
+            Code.PASSWORD_ENCODER,
+            name,
+            f"has {OLD_SECRET}, with which the broker rewrites its secrets in ZooKeeper ({some(secrets)}) at every"
+            " start. That fails under a KRaft controller: the broker could not restart in dual write or in a rollback",
+            "remove the setting, which is no longer needed once the broker has started with it. If it has not yet,"
+            " restart it first",
+            about=OLD_SECRET,
         )
     if config.is_set("control.plane.listener.name"):
         yield warning(

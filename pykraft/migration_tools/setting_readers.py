@@ -28,6 +28,7 @@ MIGRATION_FLAG: Final = "zookeeper.metadata.migration.enable"
 ZOOKEEPER_CONNECT: Final = "zookeeper.connect"
 IBP: Final = "inter.broker.protocol.version"
 SECRET: Final = "password.encoder.secret"
+OLD_SECRET: Final = "password.encoder.old.secret"
 INTER_BROKER_LISTENER: Final = "inter.broker.listener.name"
 CONTROL_PLANE_LISTENER: Final = "control.plane.listener.name"
 AUTHORIZER: Final = "authorizer.class.name"
@@ -299,7 +300,7 @@ def is_plugin_setting(key: str) -> bool:
 
 
 def is_confluent_server_setting(key: str) -> bool:
-    """Whether a key shows that its file is that of Confluent Server."""
+    """Whether a key suggests that its file is that of Confluent Server."""
     return key.startswith("confluent.") and not key.startswith(_BESIDE_APACHE_KAFKA) and is_plugin_setting(key)
 
 

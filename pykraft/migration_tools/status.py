@@ -6,6 +6,7 @@ Apache Kafka's controllers. Source: docs/ops.html (kraft_zk_migration), KRaftMig
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from functools import partial
@@ -16,7 +17,7 @@ import msgspec
 from pykraft.common.wording import some
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER_CHANGE, ResourceType, ZkMigrationState
-from pykraft.migration import preconditions
+from pykraft.migration import preconditions, refused_logs
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.migration_tools import next_steps
 from pykraft.migration_tools.leader_history import LeaderHistory
@@ -43,6 +44,17 @@ QUORUM_LAG_MAX: Final = 100
 DUAL_WRITE_LAG_MAX: Final = 1_000
 """Records that ZooKeeper may lag behind the log before dual writes count as blocked."""
 
+UNKNOWN_EPOCH: Final = -1
+_AFTER_EVERY_RECORD: Final = refused_logs.EpochStart(sys.maxsize, sys.maxsize, sys.maxsize)
+
+_OLDER_LOG: Final = (
+    "It writes nothing to ZooKeeper, and sends nothing to ZooKeeper-mode brokers. Move no broker to KRaft mode, and do"
+    " not finalize: that would lose the later changes, new topics included. Either roll back"
+    " (`pykraft migration rollback`), which keeps what ZooKeeper has, or return to the newest data directory. For that,"
+    " stop all voters, and then save a copy of that directory. Start none until each has a copy of its"
+    " __cluster_metadata-0. Either way, note beforehand what `pykraft zk diff` finds only in this log, and repeat the"
+    " changes that you still need"
+)
 _NEEDS_ELECTION: Final = (
     "if the active controller logs 'Missing apiVersion from nodes' instead, trigger a controller election while all"
     " controllers run, as `pykraft migration run` does"
@@ -107,8 +119,8 @@ _blocked, _unknown = partial(_Result, StageState.BLOCKED), partial(_Result, Stag
 class ZooKeeperFacts(msgspec.Struct, frozen=True, kw_only=True):
     """The state of ZooKeeper. `brokers` maps registered brokers to their addresses. `not_ready` lists brokers whose
     ApiVersions response lacks ZkMigrationReady, `silent` the unreachable brokers with the reason. `replicas` names one
-    partition for each broker that has replicas. Only `brokers`, `controller` and `migration` are read after the copy.
-    `migration` is None if that znode does not exist."""
+    partition for each broker that has replicas. Nothing about topics and users is read after the copy.
+    `migration` and `cluster_id` are None if their znodes do not exist. `refusal` names the logs that were refused."""
 
     brokers: Mapping[int, str] = {}
     not_ready: Sequence[int] = ()
@@ -120,13 +132,22 @@ class ZooKeeperFacts(msgspec.Struct, frozen=True, kw_only=True):
     reassigning: Sequence[str] = ()
     controller: Controller | None = None
     migration: ZkMigrationLeadershipState | None = None
+    cluster_id: str | None = None
+    refusal: refused_logs.Stored = None
+    written_after_claim_ms: int = 0
+    """The time from the last write of /controller to that of /migration."""
 
 
 class StatusFacts(msgspec.Struct, frozen=True, kw_only=True):
     """The input of a status. `voters` has each voter's lag in records; `unwritten` counts the records after the offset
     in `/migration` that are still to be written to ZooKeeper; `expected` are broker ids that the operator expects.
     `formatted` has the ids of each broker's log directories that were formatted for KRaft, and `maybe_formatted` the
-    brokers of which that is not known. `observers` are the brokers that fetch the log from the leader."""
+    brokers of which that is not known. `observers` are the brokers that fetch the log from the leader.
+
+    `other_cluster_id` is the quorum's id if that is not ZooKeeper's, and empty if the quorum only rejects ZooKeeper's.
+    `is_log_behind` says that ZooKeeper names an epoch or a record which the log lacked when it was read afterwards.
+    `epoch_starts` has the first record that was read of each epoch. `copy_failure` says why a copy that is due fails.
+    """
 
     image: MetadataImage
     leader_id: int
@@ -137,15 +158,72 @@ class StatusFacts(msgspec.Struct, frozen=True, kw_only=True):
     lag_max: int = DUAL_WRITE_LAG_MAX
     formatted: Mapping[int, Sequence[str]] = {}
     maybe_formatted: Sequence[int] = ()
-    leader_epoch: int = -1
+    leader_epoch: int = UNKNOWN_EPOCH
     observers: frozenset[int] = frozenset()
     history: LeaderHistory = msgspec.field(default_factory=LeaderHistory)
+    other_cluster_id: str | None = None
+    is_log_behind: bool = False
+    epoch_starts: Sequence[refused_logs.EpochStart] = ()
+    copy_failure: str | None = None
 
 
 def has_claimed_zookeeper(facts: StatusFacts) -> bool:
     """Whether the active controller has written /controller since its election."""
     holder = None if facts.zookeeper is None else facts.zookeeper.controller
     return holder is not None and holder.is_kraft and (holder.kraft_controller_epoch or 0) >= facts.leader_epoch
+
+
+def is_ahead_of_log(zookeeper: ZooKeeperFacts, image: MetadataImage, leader_id: int, leader_epoch: int) -> bool:
+    """Whether ZooKeeper has the claim of a later or another leader, or was written up to a later record."""
+    holder, stored = zookeeper.controller, zookeeper.migration
+    if holder is not None and holder.is_kraft:
+        claimed_epoch = holder.kraft_controller_epoch or 0
+        if claimed_epoch > leader_epoch or (claimed_epoch == leader_epoch and holder.broker_id != leader_id):
+            return True
+    is_copied = image.zk_migration_state is ZkMigrationState.MIGRATION
+    return is_copied and stored is not None and preconditions.log_behind_zookeeper(image, stored) is not None
+
+
+def is_claim_before_epoch(
+    zookeeper: ZooKeeperFacts, image: MetadataImage, log: Sequence[refused_logs.EpochStart]
+) -> bool:
+    """Whether ZooKeeper was claimed before the log began the epoch of that claim, and so from another log.
+
+    Both timestamps are from the leader's clock. A snapshot may hide the beginning of the first epoch that was read.
+    """
+    holder, stored = zookeeper.controller, zookeeper.migration
+    if image.zk_migration_state is ZkMigrationState.MIGRATION and stored is not None:
+        return bool(preconditions.log_repeats_claimed_epoch(log, stored, holder, zookeeper.written_after_claim_ms))
+    beginnings = log if log and log[0].offset == 0 else log[1:]
+    return holder is not None and any(
+        each.epoch == holder.kraft_controller_epoch and 0 < holder.timestamp_ms < each.timestamp_ms
+        for each in beginnings
+    )
+
+
+def is_of_other_cluster(facts: StatusFacts) -> bool:
+    """Whether the quorum rejects the brokers of this ZooKeeper."""
+    return facts.other_cluster_id is not None
+
+
+def has_older_log(facts: StatusFacts) -> bool:
+    """Whether the quorum's log lacks changes that the log of dual write has made in ZooKeeper."""
+    image, zookeeper = facts.image, facts.zookeeper
+    if zookeeper is None or zookeeper.migration is None or image.zk_migration_state is not ZkMigrationState.MIGRATION:
+        return False
+    stored, refusal = zookeeper.migration, zookeeper.refusal
+    if facts.is_log_behind and stored.guards_against_older_logs:
+        return True
+    # Without any record after a snapshot, only the numbers in /migration tell whether the refusal still holds.
+    log = facts.epoch_starts or [_AFTER_EVERY_RECORD]
+    return isinstance(refusal, refused_logs.RefusedLogs) and refused_logs.is_refused(log, refusal, stored)
+
+
+def is_copy_due(facts: StatusFacts) -> bool:
+    """Whether nothing is known that keeps the active controller from claiming ZooKeeper for the copy."""
+    first = next((each for each in stages(facts) if each.state is not StageState.DONE), None)
+    is_next = first is not None and (first.stage, first.state) == (StageName.COPY, StageState.WAITING)
+    return is_next and not has_claimed_zookeeper(facts)
 
 
 def contradicts(image: MetadataImage, zookeeper: ZooKeeperFacts) -> bool:
@@ -168,18 +246,29 @@ def is_written_to_zookeeper(record: Message) -> bool:
 
 
 def stages(facts: StatusFacts, if_unknown: str = "") -> list[StageStatus]:
-    """Return every stage, in order. `if_unknown` is appended to the detail of a stage whose state is unknown."""
+    """Return every stage, in order. `if_unknown` is appended to the detail of a stage whose state is unknown.
+
+    A stage that follows a blocked one has no steps: they would lead on from a state that does not work.
+    """
     checks = (_quorum, _controllers, _brokers, _reassignments, _copy, _dual_write, _kraft_brokers, _finalized)
-    return [
-        StageStatus(name, state, detail + if_unknown if state is StageState.UNKNOWN else detail, steps)
-        for name, (state, detail, steps) in zip(StageName, (check(facts) for check in checks), strict=True)
-    ]
+    found: list[StageStatus] = []
+    for name, check in zip(StageName, checks, strict=True):
+        state, detail, steps = check(facts)
+        if state is StageState.UNKNOWN:
+            detail += if_unknown
+        follows_blocked = any(each.state is StageState.BLOCKED for each in found)
+        found.append(StageStatus(name, state, detail, () if follows_blocked else steps))
+    return found
 
 
 def verdict(found: Sequence[StageStatus]) -> str:
-    """`complete`, `blocked`, `unknown` or `on track`: the first of them that applies."""
+    """`complete`, `blocked`, `unknown` or `on track`: the first of them that applies.
+
+    After finalizing, only a broker that still runs in ZooKeeper mode is a matter of the migration.
+    """
     states = {stage.state for stage in found}
-    if found[-1].state is StageState.DONE:
+    done = {stage.stage for stage in found if stage.state is StageState.DONE}
+    if done >= {StageName.KRAFT_BROKERS, StageName.FINALIZED}:
         return "complete"
     if StageState.BLOCKED in states:
         return "blocked"
@@ -234,6 +323,12 @@ def _quorum(facts: StatusFacts) -> _Result:
 def _controllers(facts: StatusFacts) -> _Result:
     image = facts.image
     in_zookeeper = {} if facts.zookeeper is None else facts.zookeeper.brokers
+    if facts.zookeeper is not None and is_of_other_cluster(facts):
+        own = f"the cluster id {facts.other_cluster_id}" if facts.other_cluster_id else "another cluster id"
+        return _blocked(
+            f"the controllers have {own}, and reject the brokers of this ZooKeeper, whose /cluster/id is"
+            f" {facts.zookeeper.cluster_id}: {_other_cluster_remedy(facts.image, facts.zookeeper)}"
+        )
     if clash := sorted(facts.voters.keys() & (image.brokers.keys() | in_zookeeper.keys())):
         return _blocked(
             f"{_listed(clash)} is the id of a controller and of a broker: give the controller an id that no broker has,"
@@ -249,8 +344,22 @@ def _controllers(facts: StatusFacts) -> _Result:
     return _done(f"controllers {_listed(facts.voters)} are ready to migrate")
 
 
+def _other_cluster_remedy(image: MetadataImage, zookeeper: ZooKeeperFacts) -> str:
+    check = "check the addresses of the controllers and of ZooKeeper, with its chroot"
+    if image.brokers or image.topics_by_name:
+        return f"{check}. These controllers serve another cluster, so keep their data directories"
+    return (
+        f"{check}. If they are right, stop the controllers, and format an empty data directory for each with"
+        f" --cluster-id={zookeeper.cluster_id}"
+    )
+
+
 def _brokers(facts: StatusFacts) -> _Result:
     image, zookeeper = facts.image, facts.zookeeper
+    if is_of_other_cluster(facts):
+        return _waiting("comes after controllers: restart no broker until then")
+    if _other_attempt(facts) is not None:
+        return _waiting("restart no broker while copy is blocked: Kafka's controller would take over without a copy")
     missing = sorted(facts.expected - image.brokers.keys())
     if missing:
         return _blocked(
@@ -325,16 +434,39 @@ def _copy(facts: StatusFacts) -> _Result:
         )
     zookeeper = facts.zookeeper
     if zookeeper is not None:
-        stored = zookeeper.migration
         reason = (
-            (None if stored is None else preconditions.left_from_another_attempt(image, stored))
+            _other_attempt(facts)
             or preconditions.topics_without_id(zookeeper.topics_without_id)
             or preconditions.contents_without_record(image.metadata_version, zookeeper.scram_users, zookeeper.tokens)
+            or facts.copy_failure
         )
         if reason is not None:
             return _blocked(reason)
     advice = _NEEDS_ELECTION if may_miss_a_voter(facts) else "nothing to do"
+    if image.brokers:
+        advice += (
+            ". If it has not begun a minute after them, the active controller's log says why, and"
+            " `pykraft migration preflight` checks the znodes against the controllers' settings"
+        )
     return _waiting(f"starts automatically after the earlier stages: {advice}")
+
+
+def _other_attempt(facts: StatusFacts) -> str | None:
+    """Why the znodes of another attempt are in the way of the copy. Kafka reads /migration only at its start."""
+    if facts.zookeeper is None or facts.image.zk_migration_state is not ZkMigrationState.PRE_MIGRATION:
+        return None
+    holder, stored = facts.zookeeper.controller, facts.zookeeper.migration
+    if stored is not None and (reason := preconditions.left_from_another_attempt(facts.image, stored)):
+        return f"{reason}. Stop the controllers before you delete the znode: Kafka's remember it, and skip the copy"
+    if holder is not None and facts.is_log_behind:
+        return (
+            f"/controller has the claim of KRaft controller {holder.broker_id} in epoch"
+            f" {holder.kraft_controller_epoch}, which is not from this metadata log: return to the data directories of"
+            " that migration. Only if they are lost or rolled back, and no broker is in KRaft mode, delete /controller"
+        )
+    if stored is None and has_claimed_zookeeper(facts):
+        return "/migration was deleted while the controllers ran: stop them all, and start them again"
+    return None
 
 
 def may_miss_a_voter(facts: StatusFacts) -> bool:
@@ -361,13 +493,28 @@ def _dual_write(facts: StatusFacts) -> _Result:
         who = "nobody" if holder is None else f"ZooKeeper-mode broker {holder.broker_id}"
         return _blocked(
             f"{who} is in /controller, not a KRaft controller: was the migration rolled back? If so, and no broker"
-            " is in KRaft mode, stop the controllers and start again with /migration deleted and an empty data"
-            " directory; otherwise check the leader's log"
+            " is in KRaft mode, note what `pykraft zk diff` finds only in the log, and stop the controllers. Then start"
+            " again with /migration deleted and an empty data directory, and repeat those changes. Otherwise check the"
+            " leader's log"
         )
-    if stored is None or not stored.initial_migration_complete:
+    if has_older_log(facts):
+        return _blocked(f"older-log: controller {facts.leader_id} has a log that is older than ZooKeeper. {_OLDER_LOG}")
+    if stored is None or (stored.kraft_controller_epoch < 0 and not stored.initial_migration_complete):
+        return _blocked(
+            "/migration was deleted after the copy, and no newly elected controller resumes dual write without it. If"
+            " the next change does not restore the znode, roll back (`pykraft migration rollback`), which names the"
+            " changes that ZooKeeper lacks, and then start with an empty data directory"
+        )
+    if not stored.initial_migration_complete:
         return _blocked(
             "/migration has no offset although the copy is committed: if that lasts, restart the active controller, or"
             f" after a completed rollback start with an empty data directory. {next_steps.BEFORE_FAILOVER}"
+        )
+    if not has_claimed_zookeeper(facts) or facts.is_log_behind:
+        return _blocked(
+            f"controller {facts.leader_id} has not taken over in ZooKeeper since its election in epoch"
+            f" {facts.leader_epoch}. That is normal for a moment after a failover. If it lasts, read the controller's"
+            f" log, and {Link.CONTROLLER_TO_ZOOKEEPER.advice}"
         )
     if facts.unwritten > facts.lag_max:
         return _blocked(
@@ -381,15 +528,20 @@ def _kraft_brokers(facts: StatusFacts) -> _Result:
     image = facts.image
     zk, kraft = broker_ids(image, zk=True), broker_ids(image, zk=False)
     if image.zk_migration_state is ZkMigrationState.POST_MIGRATION:
-        if not zk:
-            return _done(f"{_named(kraft)} in KRaft mode")
-        return _blocked(f"{_named(zk)} in ZooKeeper mode after the migration was finalized: restart each in KRaft mode")
+        return _brokers_after_finalizing(image, zk, kraft)
     if image.zk_migration_state is not ZkMigrationState.MIGRATION:
         return _waiting("comes after dual-write: leave all brokers in ZooKeeper mode until then")
+    in_zookeeper = {} if facts.zookeeper is None else facts.zookeeper.brokers
+    if outside := sorted(in_zookeeper.keys() - image.brokers.keys()):
+        return _blocked(
+            f"{_named(outside)} registered only in ZooKeeper, and gets no metadata: unless it is still starting,"
+            f" {preconditions.RESTART_BROKERS}"
+        )
     if fenced := sorted(id_ for id_, broker in image.brokers.items() if broker.fenced):
         return _blocked(
-            f"{_named(fenced)} fenced: start it; if it is running, the controller's log says why it was rejected, such"
-            " as a wrong node.id or a wrong cluster.id in meta.properties. If it was removed for good, reassign its"
+            f"{_named(fenced)} fenced: start it. If it is running, check that it is in migration mode or in KRaft mode;"
+            " the controller's log says why it was rejected, such as a wrong node.id or a wrong cluster.id in"
+            " meta.properties. If it was removed for good, reassign its"
             f" replicas and unregister it (kafka-cluster unregister --id {fenced[0]}), as `pykraft migration run` does"
             " for a broker that is not in the plan"
         )
@@ -397,6 +549,17 @@ def _kraft_brokers(facts: StatusFacts) -> _Result:
         detail = f"{_named(zk)} in ZooKeeper mode, {_named(kraft)} in KRaft mode"
         return _waiting(detail, next_steps.into_kraft_mode(zk) if zk else ())
     return _done(f"{_named(kraft)} in KRaft mode, none in ZooKeeper mode")
+
+
+def _brokers_after_finalizing(image: MetadataImage, zk: Sequence[int], kraft: Sequence[int]) -> _Result:
+    """A ZooKeeper-mode broker's heartbeats keep it unfenced, so it gets leaderships that it never learns of."""
+    if running := [id_ for id_ in zk if not image.brokers[id_].fenced]:
+        return _blocked(
+            f"{_named(running)} in ZooKeeper mode after the migration was finalized, and gets no metadata: restart each"
+            " in KRaft mode"
+        )
+    note = f"; {_named(zk)} fenced, and can only return in KRaft mode" if zk else ""
+    return _done(f"{_named(kraft)} in KRaft mode{note}")
 
 
 def _finalized(facts: StatusFacts) -> _Result:

@@ -3,34 +3,45 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
 import trio
+from msgspec.structs import replace
 
-from pykraft.client.metadata_log import LogReader
-from pykraft.client.quorum import QuorumFacts, connected_to_leader
+from pykraft.client.metadata_log import FetchError, LogReader, fetch
+from pykraft.client.quorum import QuorumFacts, connected_to_leader, describe_controllers
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
+from pykraft.migration.refused_logs import EpochStart
+from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration_tools.directory_history import DirectoryHistory
 from pykraft.migration_tools.leader_history import LeaderHistory
 from pykraft.migration_tools.past_registrations import whole_history
 from pykraft.migration_tools.status import (
     DUAL_WRITE_LAG_MAX,
     StatusFacts,
-    ZooKeeperFacts,
     contradicts,
+    has_claimed_zookeeper,
+    is_ahead_of_log,
+    is_claim_before_epoch,
+    is_copy_due,
     is_written_to_zookeeper,
 )
 from pykraft.migration_tools.zk_survey import zookeeper_facts
+from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
 from pykraft.security.client import ClientSecurity
+from pykraft.server.migration.jobs import check_copy
+from pykraft.zookeeper.errors import RequestFailedError
 from pykraft.zookeeper.port import ZooKeeperPort
+from pykraft.zookeeper.znodes import ZnodeError
 
 CONTROLLER_TIMEOUT_S: Final = 60.0
 """The limit for all reads from one controller, including its log."""
 BROKER_TIMEOUT_S: Final = 5.0
 READ_AGAIN_AFTER_S: Final = 0.5
-"""The time that a controller gets to record in /migration a copy that it has just committed."""
+"""The time that a controller gets to claim ZooKeeper after its election, or to record a copy in /migration."""
 
 
 class LeadersLog:
@@ -42,6 +53,9 @@ class LeadersLog:
         self._for_zookeeper: list[int] = []
         self.directories = DirectoryHistory()
         self.leaders = LeaderHistory()
+        self.epoch_starts: list[EpochStart] = []
+        self._accepted_id: tuple[str, int] | None = None
+        """A cluster id, and the epoch whose leader has accepted it."""
 
     async def read(self) -> tuple[QuorumFacts, MetadataImage]:
         """Return the quorum's state and the committed image, which later reads update. Raises NodeRequestError."""
@@ -51,11 +65,33 @@ class LeadersLog:
                 self._for_zookeeper.clear()
                 self.directories = DirectoryHistory()
                 self.leaders = LeaderHistory()
+                self._accepted_id = None
                 reader = LogReader(self._remember)
             image = await reader.read(node, quorum)
         self._reader = reader
         self.leaders.epoch_start_offset = reader.epoch_start_offset
+        self.epoch_starts = [
+            EpochStart(each.leader_epoch, each.base_offset, each.max_timestamp_ms) for each in reader.first_batches
+        ]
         return quorum, image
+
+    async def other_cluster_id(self, cluster_id: str, quorum: QuorumFacts) -> str | None:
+        """Return None if the quorum has this cluster id, and otherwise its own. Raises NodeRequestError.
+
+        Every release checks the id of a Fetch first. The result is empty if the controllers do not describe their
+        cluster, as before 3.7.
+        """
+        if self._accepted_id == (cluster_id, quorum.leader_epoch):
+            return None
+        async with connected_to_leader(self._controllers, CONTROLLER_TIMEOUT_S, self._security) as (node, now):
+            try:
+                await fetch(node, now.leader_epoch, now.high_watermark, now.leader_epoch, 0, cluster_id)
+            except FetchError as error:
+                if error.error_code == ErrorCode.INCONSISTENT_CLUSTER_ID:
+                    described = await describe_controllers(node)
+                    return "" if described is None or described.error_code else described.cluster_id
+        self._accepted_id = cluster_id, quorum.leader_epoch
+        return None
 
     async def read_history(self, image: MetadataImage) -> None:
         """Complete `directories` up to the last image, if a snapshot has hidden records. Raises NodeRequestError."""
@@ -95,32 +131,60 @@ async def status_facts(
     searched for formatted directories. Raises NodeRequestError, ZnodeError, ZooKeeperError.
     """
 
-    async def read_both() -> tuple[QuorumFacts, MetadataImage, ZooKeeperFacts | None]:
-        quorum, image = await log.read()
-        if with_history:
-            await log.read_history(image)
-        if port is None:
-            return quorum, image, None
-        before_copy = image.zk_migration_state is ZkMigrationState.PRE_MIGRATION
-        return quorum, image, await zookeeper_facts(port, before_copy=before_copy, ask_timeout_s=BROKER_TIMEOUT_S)
+    async def read() -> StatusFacts:
+        return replace(await _read_once(log, port, with_history=with_history), expected=expected, lag_max=lag_max)
 
-    quorum, image, facts = await read_both()
-    if facts is not None and contradicts(image, facts):  # The migration may have gone on between the two reads.
-        await trio.sleep(READ_AGAIN_AFTER_S)
-        quorum, image, facts = await read_both()
+    facts = await read()
+    if facts.zookeeper is None:
+        return facts
+    is_failing_over = facts.image.zk_migration_state is ZkMigrationState.MIGRATION and not has_claimed_zookeeper(facts)
+    if is_failing_over or facts.is_log_behind or contradicts(facts.image, facts.zookeeper):
+        await trio.sleep(READ_AGAIN_AFTER_S)  # The migration may have gone on meanwhile.
+        facts = await read()
+    return facts
+
+
+async def with_copy_checked(facts: StatusFacts, port: ZooKeeperPort) -> StatusFacts:
+    """Add the znode on which the copy fails, if the copy is due. That reads all metadata. Raises ZooKeeperError."""
+    if is_copy_due(facts):
+        try:
+            with suppress(RequestFailedError):  # The controller may have other rights.
+                await check_copy(port, PlainPasswords())
+        except ZnodeError as error:
+            return replace(facts, copy_failure=str(error))
+    return facts
+
+
+async def _read_once(log: LeadersLog, port: ZooKeeperPort | None, *, with_history: bool) -> StatusFacts:
+    quorum, image = await log.read()
+    zookeeper, other_cluster_id, is_log_behind = None, None, False
+    if port is not None:
+        before_copy = image.zk_migration_state is ZkMigrationState.PRE_MIGRATION
+        zookeeper = await zookeeper_facts(port, before_copy=before_copy, ask_timeout_s=BROKER_TIMEOUT_S)
     # ZooKeeper was written while the log was read: what counts is the offset that it has afterwards.
-    stored = -1 if facts is None or facts.migration is None else facts.migration.kraft_metadata_offset
+    stored = None if zookeeper is None else zookeeper.migration
+    unwritten = log.unwritten(-1 if stored is None else stored.kraft_metadata_offset)
+    if zookeeper is not None and image.zk_migration_state is not ZkMigrationState.POST_MIGRATION:
+        if zookeeper.cluster_id is not None:
+            other_cluster_id = await log.other_cluster_id(zookeeper.cluster_id, quorum)
+        if is_ahead_of_log(zookeeper, image, quorum.leader_id, quorum.leader_epoch):
+            quorum, image = await log.read()
+            is_log_behind = is_ahead_of_log(zookeeper, image, quorum.leader_id, quorum.leader_epoch)
+        is_log_behind |= is_claim_before_epoch(zookeeper, image, log.epoch_starts)
+    if with_history:
+        await log.read_history(image)
     return StatusFacts(
         image=image,
         leader_id=quorum.leader_id,
         voters={voter: max(0, quorum.high_watermark - end) for voter, end in quorum.voters.items()},
-        zookeeper=facts,
-        expected=expected,
-        unwritten=log.unwritten(stored),
-        lag_max=lag_max,
+        zookeeper=zookeeper,
+        unwritten=unwritten,
         formatted=log.directories.formatted(image),
         maybe_formatted=log.directories.unknown(image),
         leader_epoch=quorum.leader_epoch,
         observers=frozenset(quorum.observers),
         history=log.leaders,
+        other_cluster_id=other_cluster_id,
+        is_log_behind=is_log_behind,
+        epoch_starts=log.epoch_starts,
     )

@@ -17,20 +17,24 @@ from pykraft.client.zk_reader import children, read_assigned, read_contents, scr
 from pykraft.common.polling import async_poll
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.image.metadata_image import MetadataImage
+from pykraft.migration import refused_logs
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.rollback_losses import rollback_losses
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords, SecretFormError, ZkContents
 from pykraft.migration.zk_planner import ZkPlanner
 from pykraft.migration.znode_secrets import znode_text
 from pykraft.migration_tools.effective_config import ALL_BROKERS, requested_session_ms
-from pykraft.migration_tools.preflight import WRITTEN_PATHS, Survey
+from pykraft.migration_tools.preflight import Survey
+from pykraft.migration_tools.preflight_znode_acls import FIXED_PATHS, closed_paths, needed_permissions, with_equal_acls
 from pykraft.migration_tools.status import ZooKeeperFacts
 from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity
+from pykraft.server.migration.refusals import stored_refusal
 from pykraft.zookeeper import kazoo_port, paths, znodes
+from pykraft.zookeeper.acls import ZkAcls
 from pykraft.zookeeper.dump import dump_tree
 from pykraft.zookeeper.errors import ZkCode
 from pykraft.zookeeper.ops import get_children_many, get_data, get_data_many
-from pykraft.zookeeper.port import DataResult, ReadError, ZooKeeperPort
+from pykraft.zookeeper.port import DataResult, ReadError, Stat, ZooKeeperPort
 from pykraft.zookeeper.znodes import BrokerRegistration
 
 ZOOKEEPER_TIMEOUT_MS: Final = 15_000
@@ -58,18 +62,30 @@ def zookeeper(
     return kazoo_port.open_zookeeper(config, on_slow)
 
 
-async def survey(port: ZooKeeperPort, security: ZooKeeperSecurity = IN_PLAINTEXT) -> Survey:
-    """Read Kafka's znodes, and the ACLs of the znodes that a controller writes. `security` is that of `port`."""
+async def survey(
+    port: ZooKeeperPort, security: ZooKeeperSecurity = IN_PLAINTEXT, earlier_acls: Mapping[str, ZkAcls] | None = None
+) -> Survey:
+    """Read Kafka's znodes, and the ACLs of the znodes that a controller writes. `security` is that of `port`.
+
+    Each ACL takes a request, so those of topics and entities that are open in `earlier_acls` are not read again.
+    """
     refused: dict[str, ZkCode] = {}
-    tree = await dump_tree(port, paths.METADATA_ROOTS, refused=refused)
-    acls = dict(zip(WRITTEN_PATHS, await port.read_acls(WRITTEN_PATHS), strict=True))
+    stats: dict[str, Stat] = {}
+    tree = await dump_tree(port, paths.METADATA_ROOTS, refused=refused, stats=stats)
+    needed, earlier = needed_permissions(tree), earlier_acls or {}
+    outdated = closed_paths(needed, earlier, security) | FIXED_PATHS.keys()
+    acls = {path: entries for path, entries in earlier.items() if path in needed and path not in outdated}
+    unread = with_equal_acls([path for path in needed if path not in acls], stats)
+    for group, entries in zip(unread, await port.read_acls([group[0] for group in unread]), strict=True):
+        if not isinstance(entries, ReadError):
+            acls.update(dict.fromkeys(group, entries))
     (groups,) = await get_children_many(port, [paths.CONSUMERS])
     return Survey(
         tree=tree,
         refused=refused,
         security=security,
         consumer_groups=[] if isinstance(groups, ReadError) else sorted(groups.children),
-        acls={path: acl for path, acl in acls.items() if not isinstance(acl, ReadError)},
+        acls=acls,
     )
 
 
@@ -164,12 +180,17 @@ async def zookeeper_facts(port: ZooKeeperPort, *, before_copy: bool, ask_timeout
     holder = None if controller is None else znodes.decode_controller(controller.data)
     brokers = await registered_brokers(port)
     texts = {id_: ", ".join(broker.endpoints) for id_, broker in brokers.items()}
+    facts = ZooKeeperFacts(brokers=texts, controller=holder, migration=migration, refusal=await _refusal(port))
+    if controller is not None and stored is not None:
+        facts = replace(facts, written_after_claim_ms=stored.stat.mtime_ms - controller.stat.mtime_ms)
+    with suppress(znodes.ZnodeError):  # The preflight reports a missing id.
+        facts = replace(facts, cluster_id=await read_cluster_id(port))
     if not before_copy:
-        return ZooKeeperFacts(brokers=texts, controller=holder, migration=migration)
+        return facts
     not_ready, silent = await _query_brokers(brokers, ask_timeout_s)
     assigned = await read_assigned(port, PlainPasswords())
-    return ZooKeeperFacts(
-        brokers=texts,
+    return replace(
+        facts,
         not_ready=not_ready,
         silent=silent,
         replicas=assigned.replicas,
@@ -177,9 +198,12 @@ async def zookeeper_facts(port: ZooKeeperPort, *, before_copy: bool, ask_timeout
         scram_users=await scram_users(port),
         tokens=await children(port, paths.DELEGATION_TOKENS),
         reassigning=assigned.reassigning,
-        controller=holder,
-        migration=migration,
     )
+
+
+async def _refusal(port: ZooKeeperPort) -> refused_logs.Stored:
+    (found,) = await get_data_many(port, [refused_logs.PATH])
+    return stored_refusal(found)
 
 
 async def registration_facts(port: ZooKeeperPort, broker_id: int, query_timeout_s: float | None) -> ZooKeeperFacts:

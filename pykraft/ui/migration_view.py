@@ -50,7 +50,12 @@ def _stages(image: MetadataImage, elections: Sequence[Election], present: Presen
         unwritten = present.lags[-1].records if present is not None and present.lags else 0
         return stages(
             StatusFacts(
-                image=image, leader_id=quorum.leader_id, voters=voters, zookeeper=zookeeper, unwritten=unwritten
+                image=image,
+                leader_id=quorum.leader_id,
+                leader_epoch=quorum.leader_epoch,
+                voters=voters,
+                zookeeper=zookeeper,
+                unwritten=unwritten,
             )
         )
     # A log says who voted, not how far they were.

@@ -26,6 +26,7 @@ from pykraft.zookeeper.port import (
     Op,
     ReadError,
     SetData,
+    Stat,
     ZooKeeperPort,
     request_bytes,
 )
@@ -84,11 +85,12 @@ async def dump_tree(
     *,
     with_acls: bool = False,
     refused: dict[str, ZkCode] | None = None,
+    stats: dict[str, Stat] | None = None,
 ) -> TreeDump:
     """Read the znodes at and below `roots`. A znode that is deleted meanwhile is left out, with those below it.
 
     Raises RequestFailedError with the path of a znode that may not be read; with `refused`, the path and its code are
-    put there instead and the znode is left out.
+    put there instead and the znode is left out. `stats` gets the stat of each znode.
     """
     tree: TreeDump = {}
     level = await _children(port, ["/"], refused) if "/" in roots else list(roots)
@@ -100,6 +102,8 @@ async def dump_tree(
                 _require_gone(path, result, refused)
                 continue
             tree[path] = _znode(result, acl)
+            if stats is not None:
+                stats[path] = result.stat
             if result.stat.num_children:
                 parents.append(path)
         level = await _children(port, parents, refused) if parents else []

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -248,6 +249,10 @@ def test_status_of_every_stage(run: Run, zookeeper: FakeZooKeeper, tmp_path: Pat
         code, printed = run(*status, "--zookeeper", "zk", "--json")
         assert (code, stages(printed)["dual-write"]) == (1, "blocked")
         make(zookeeper, {"/migration": migration_znode(2)})
+        code, printed = run(*status, "--zookeeper", "zk", "--json")
+        assert (code, stages(printed)["dual-write"]) == (1, "blocked"), "the claim is that of an earlier leader"
+        claim = json.loads(controller_znode(NODE_ID, controller.read(lambda image: image.epoch)))
+        zookeeper.set("/controller", json.dumps(claim | {"timestamp": str(time.time_ns() // 1_000_000)}))
         code, printed = run(*status, "--zookeeper", "zk", "--json")
         found = json.loads(printed)
         assert (code, found["verdict"]) == (0, "on track")

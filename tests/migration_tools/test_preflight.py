@@ -451,3 +451,21 @@ def test_the_finding_about_confluent_server_names_its_two_settings() -> None:
     (found,) = check_properties(changed_file("b0", {"confluent.balancer.enable": "true"}), facts(), CONNECT)
     assert "confluent.cluster.link.metadata.topic.enable=true" in found.remedy
     assert "KRAFT_ACL" in found.remedy
+
+
+def test_a_key_that_apache_kafka_ignores_is_a_warning():
+    files = changed_file("b0", {"confluent.license.topic.replication.factor": "1"})
+    assert [(each.id, each.severity) for each in check_properties(files)] == [("confluent-server", "warning")]
+
+
+@pytest.mark.parametrize(
+    ("owners", "blocked"), [(["b0"], ["b0"]), (list(FILES), ["b0"]), (["b1"], []), (["controller"], [])]
+)
+def test_an_old_encoder_secret_blocks_only_a_broker_with_a_dynamic_secret(owners, blocked):
+    old = "password.encoder.old.secret"
+    files = {name: {**file, "password.encoder.secret": "new"} for name, file in FILES.items()}
+    files |= {name: files[name] | {old: "old"} for name in owners}
+    found = check_properties(files, facts(secrets=["/config/brokers/0: ssl.key.password"]), CONNECT)
+    assert [each.id for each in found if each.severity is Severity.BLOCKER] == [
+        f"password-encoder:{name}:{old}" for name in blocked
+    ]

@@ -8,7 +8,16 @@ import pytest
 
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
-from pykraft.migration_tools.status import StageName, StageState, StageStatus, StatusFacts, ZooKeeperFacts, stages
+from pykraft.migration.states import ZkMigrationLeadershipState
+from pykraft.migration_tools.status import (
+    StageName,
+    StageState,
+    StageStatus,
+    StatusFacts,
+    ZooKeeperFacts,
+    stages,
+    verdict,
+)
 from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 from pykraft.zookeeper.znodes import Controller
@@ -34,6 +43,12 @@ def test_a_broker_of_3_4_that_sends_heartbeats_in_migration_mode_is_ready(
         assert "broker 0 is running without zookeeper.metadata.migration.enable=true" in brokers.detail
 
 
+CLAIMED = {
+    "controller": Controller(broker_id=1, kraft_controller_epoch=1),
+    "migration": ZkMigrationLeadershipState(kraft_metadata_offset=1, kraft_metadata_epoch=1, kraft_controller_epoch=1),
+}
+
+
 def stage_of(name: StageName, image: MetadataImage, **zookeeper: Any) -> StageStatus:
     facts = StatusFacts(image=image, leader_id=1, voters={1: 0, 2: 0}, zookeeper=ZooKeeperFacts(**zookeeper))
     return next(stage for stage in stages(facts) if stage.stage is name)
@@ -56,19 +71,20 @@ def test_what_to_do_for_migration_mode() -> None:
 
 def test_what_to_do_for_kraft_mode() -> None:
     image = image_of(ZkMigrationState.MIGRATION, broker(10, zk=True), broker(11, zk=False))
-    found = stage_of(StageName.KRAFT_BROKERS, image)
+    found = stage_of(StageName.KRAFT_BROKERS, image, **CLAIMED)
     assert found.state is StageState.WAITING
     assert found.steps[:3] == (
         "change the server.properties of broker 10, and restart it:",
         "  process.roles=broker",
         "  node.id=10",
     )
-    assert stage_of(StageName.FINALIZED, image).steps == ()
+    assert stage_of(StageName.FINALIZED, image, **CLAIMED).steps == ()
+    assert stage_of(StageName.KRAFT_BROKERS, image).steps == (), "dual write is blocked"
 
 
 def test_what_to_do_to_finalize() -> None:
     """The leader is restarted last: who follows it has no zookeeper.metadata.migration.enable any more."""
-    found = stage_of(StageName.FINALIZED, image_of(ZkMigrationState.MIGRATION, broker(10, zk=False)))
+    found = stage_of(StageName.FINALIZED, image_of(ZkMigrationState.MIGRATION, broker(10, zk=False)), **CLAIMED)
     assert (
         "remove zookeeper.* from the server.properties of controllers 2 and 1, and do a rolling restart"
         in found.steps[1]
@@ -92,3 +108,10 @@ def test_a_broker_with_the_id_of_a_controller() -> None:
     found = stage_of(StageName.CONTROLLERS, image_of(ZkMigrationState.PRE_MIGRATION), brokers={2: "b"})
     assert found.state is StageState.BLOCKED
     assert found.detail.startswith("2 is the id of a controller and of a broker")
+
+
+@pytest.mark.parametrize(("fenced", "expected"), [(True, "complete"), (False, "blocked")])
+def test_only_an_unfenced_zookeeper_mode_broker_blocks_a_finalized_migration(fenced, expected):
+    image = image_of(ZkMigrationState.POST_MIGRATION, broker(10, zk=False), broker(11, zk=True, fenced=fenced))
+    facts = StatusFacts(image=image, leader_id=1, voters={1: 0, 2: 5_000})
+    assert verdict(stages(facts)) == expected

@@ -8,12 +8,14 @@ import json
 from pykraft.cli.cluster_common import check_security_files, image_options, read_image, zookeeper, zookeeper_option
 from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, in_trio, json_option
 from pykraft.migration_tools.finalize import delete_controller_znode, finalize
+from pykraft.migration_tools.zk_survey import zookeeper_facts
 
 
 def add_finalize(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Finalize a migration. This cannot be rolled back, so the command first checks that the metadata copy is"
-        " complete, that no broker is registered in ZooKeeper mode and that no partition is being reassigned.\n"
+        " complete, that no broker is registered in ZooKeeper mode and that no partition is being reassigned. With"
+        " --zookeeper it also checks that the log is not older than ZooKeeper.\n"
         "With --data, the data directory of a stopped pykraft controller, the command then finalizes: it runs the"
         " controller on a private port, without zookeeper.metadata.migration.enable, until POST_MIGRATION is in the"
         " log.\n"
@@ -37,7 +39,11 @@ async def _finalize(options: argparse.Namespace) -> int:
     if options.delete_controller and options.zookeeper is None:
         raise UsageError("--delete-controller needs --zookeeper")
     check_security_files(options)
-    result, deleted = await finalize(await read_image(options), options.data, force=options.force), None
+    facts, deleted = None, None
+    if options.zookeeper is not None:
+        async with zookeeper(options) as port:
+            facts = await zookeeper_facts(port, before_copy=False, ask_timeout_s=0)
+    result = await finalize(await read_image(options), options.data, force=options.force, zookeeper=facts)
     if result.is_finalized and options.delete_controller:
         async with zookeeper(options) as port:
             deleted = await delete_controller_znode(port)

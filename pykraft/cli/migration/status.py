@@ -21,7 +21,7 @@ from pykraft.migration_tools.status import (
     stages,
     verdict,
 )
-from pykraft.migration_tools.status_facts import LeadersLog, status_facts
+from pykraft.migration_tools.status_facts import LeadersLog, status_facts, with_copy_checked
 from pykraft.migration_tools.waiting import wait_for_stage
 
 WAIT_TIMEOUT_S: Final = 600.0
@@ -49,11 +49,13 @@ def _add_shared(parser: argparse.ArgumentParser) -> None:
 def add_status(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         f"Show the state of every stage of a migration, with the reason. The stages are {', '.join(STAGES)}.\n"
-        "A stage is done, waiting (for an earlier stage or for you), blocked (something must be fixed) or unknown."
+        "A stage is done, waiting (for an earlier stage or for you), blocked (something must be fixed) or unknown.\n"
+        "The migration is blocked if any stage is. Once it is finalized, only an unfenced broker in ZooKeeper mode"
+        " blocks it: it stays complete with a fenced broker, a lagging voter or a reassignment."
     )
     parser.epilog = (
         "example: pykraft migration status --bootstrap-controller localhost:9093 --zookeeper localhost:2181 --json\n"
-        "Exit code: 0 on track or complete, 1 a stage is blocked, 2 a stage is unknown, or an error."
+        "Exit code: 0 on track or complete, 1 blocked, 2 a stage is unknown, or an error."
     )
     _add_shared(parser)
     parser.set_defaults(func=in_trio(_status))
@@ -106,7 +108,8 @@ async def _wait(options: argparse.Namespace) -> int:
 async def _read(options: argparse.Namespace) -> StatusFacts:
     log = LeadersLog(options.bootstrap_controller, client_security(options))
     async with nullcontext() if options.zookeeper is None else zookeeper(options) as port:
-        return await status_facts(log, port, expected=options.broker_list, lag_max=options.max_lag)
+        facts = await status_facts(log, port, expected=options.broker_list, lag_max=options.max_lag)
+        return facts if port is None else await with_copy_checked(facts, port)
 
 
 def _json(facts: StatusFacts) -> str:

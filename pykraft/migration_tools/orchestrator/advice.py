@@ -46,7 +46,7 @@ def _suspect_links(state: ClusterState) -> Iterator[tuple[Link, str]]:
 
 
 def _sends_no_heartbeats(state: ClusterState, node: NodeState) -> bool:
-    """A broker that cannot register ends after initial.broker.registration.timeout.ms."""
+    """A broker that cannot register keeps trying in migration mode, and ends after a minute in KRaft mode."""
     if state.status is None or node.kind is not Kind.BROKER or node.mode is Mode.ZOOKEEPER:
         return False
     registration = state.status.image.brokers.get(node.node_id)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -51,6 +51,7 @@ from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S, LeadersLog, s
 from pykraft.migration_tools.tasks import background_tasks
 from pykraft.security.client import ClientSecurity
 from pykraft.security.zookeeper import ZooKeeperSecurity
+from pykraft.zookeeper.acls import ZkAcls
 from pykraft.zookeeper.errors import ZooKeeperError
 from pykraft.zookeeper.port import ZooKeeperPort
 
@@ -83,6 +84,7 @@ class PlannedCluster:
         self.settings: dict[int, NodeProperties] = {}
         self._runs: dict[int, bool] = {}
         self._live = ONLY_FILES
+        self._znode_acls: Mapping[str, ZkAcls] = {}
         self._client = _from_file(plan, directory, "command_config", lambda config: config)
         self.security = _from_file(plan, directory, "command_config", ClientSecurity.of_client)
         self._zookeeper_security = zookeeper_security(plan, directory)
@@ -348,7 +350,9 @@ class PlannedCluster:
 
     async def _preflight(self, port: ZooKeeperPort, status: StatusFacts | None) -> tuple[list[str], list[str]]:
         """Return the blockers and the warnings for the settings that the nodes will have."""
-        findings, facts = check_zookeeper(await survey.survey(port, self._zookeeper_security), self._copying_controller)
+        found = await survey.survey(port, self._zookeeper_security, self._znode_acls)
+        self._znode_acls = found.acls
+        findings, facts = check_zookeeper(found, self._copying_controller)
         image = None if status is None else status.image
         facts.granted_ms = self._live.granted_ms
         facts.certificates = await checks.controllers_certificates(self.files, self.security)

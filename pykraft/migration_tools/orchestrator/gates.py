@@ -15,7 +15,8 @@ from pykraft.migration_tools.findings import finding_id
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.migration_tools.orchestrator.partitions import acceptance_id, under_replicated_id
 from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, is_down, not_registered
-from pykraft.migration_tools.orchestrator.waits import Reason, Wait
+from pykraft.migration_tools.orchestrator.waits import ROLLBACK_OF_OLDER_LOG, Reason, Wait
+from pykraft.migration_tools.status import StageName, has_older_log, is_of_other_cluster, stages
 
 SMALL_QUORUM_MAX: Final = 2
 """A quorum of at most this many controllers has no majority while one of them restarts."""
@@ -68,7 +69,7 @@ def spare_replica_problems(state: ClusterState, brokers: Collection[int]) -> tup
     )
 
 
-def missing_problems(state: ClusterState) -> tuple[Reason, ...]:
+def missing_problems(state: ClusterState, *, forward: bool = False) -> tuple[Reason, ...]:
     """Return the reason why ZooKeeper cannot take the place of the metadata log."""
     if state.is_log_unread and not state.accepts(code := Code.LOG_UNREADABLE):
         return (Wait.LOG_UNREADABLE(error=state.no_leader, id_=code),)
@@ -76,7 +77,20 @@ def missing_problems(state: ClusterState) -> tuple[Reason, ...]:
         return ()
     subjects, id_ = some([one_line(each) for each in state.missing]), missing_id(state.missing)
     values = "".join(f"\n    {one_line(line)}" for line in state.missing_values)
-    return (Wait.ZOOKEEPER_LACKS(count=len(state.missing), subjects=subjects, values=values, id_=id_),)
+    if_older = "" if forward else ROLLBACK_OF_OLDER_LOG
+    return (
+        Wait.ZOOKEEPER_LACKS(count=len(state.missing), subjects=subjects, values=values, if_older=if_older, id_=id_),
+    )
+
+
+def wrong_log_problems(state: ClusterState) -> tuple[Reason, ...]:
+    """Return the reason why no node may go forward with this quorum. No id accepts it."""
+    status = state.status
+    if status is None or not (is_of_other_cluster(status) or has_older_log(status)):
+        return ()
+    name = StageName.CONTROLLERS if is_of_other_cluster(status) else StageName.DUAL_WRITE
+    stage = next(each for each in stages(status) if each.stage is name)
+    return (Wait.WRONG_LOG(stage=name, state=stage.state, detail=stage.detail),)
 
 
 def missing_id(subjects: Iterable[str]) -> str:

@@ -23,11 +23,12 @@ from pykraft.migration_tools.orchestrator.gates import (
     missing_problems,
     spare_replica_problems,
     stop_problems,
+    wrong_log_problems,
 )
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, died, is_down, without_effect
 from pykraft.migration_tools.orchestrator.waits import Reason, Wait
-from pykraft.migration_tools.status import StageName, StageState, may_miss_a_voter, reassigning, stages
+from pykraft.migration_tools.status import UNKNOWN_EPOCH, StageName, StageState, may_miss_a_voter, reassigning, stages
 
 
 class Phase(NamedTuple):
@@ -167,6 +168,9 @@ def next_step(state: ClusterState, phases: Sequence[Phase]) -> Step:
         return Step(Action.WAIT, phases[0].name, reasons=(Wait.LOCKED(owner=state.lock_owner),))
     if phases is ROLLBACK and state.is_final:
         return Step(Action.REFUSE, phases[0].name, reasons=(Wait.FINALIZED(),))
+    if phases is not ROLLBACK and (reasons := wrong_log_problems(state)):
+        phase = next((phase for phase, _ in changes_left(state, phases)), phases[-1])
+        return Step(Action.WAIT, phase.name, reasons=reasons)
     if (unfinished := _unfinished_change(state, phases)) is not None:
         return _with_advice(state, _resume(state, phases, *unfinished))
     step = _for_other_nodes(state, phases) or _next_in_order(state, phases)
@@ -367,11 +371,13 @@ def _unfinished_stages(state: ClusterState, phase: Phase) -> tuple[Reason, ...]:
     wanted = {*phase.done}
     if (moving := reassigning(state.status)) and state.accepts(finding_id(Code.REASSIGNMENT, *moving)):
         wanted.discard(StageName.REASSIGNMENTS)
+    # `lag_problems` reports a leader that has not claimed ZooKeeper, with an id.
+    status = msgspec.structs.replace(state.status, leader_epoch=UNKNOWN_EPOCH)
     reasons = [
         (Wait.STAGE if stage.state is StageState.WAITING else Wait.BLOCKED_STAGE)(**msgspec.structs.asdict(stage))
-        for stage in stages(state.status)
+        for stage in stages(status)
         if stage.stage in wanted and stage.state is not StageState.DONE
     ]
     if StageName.DUAL_WRITE in phase.done:
-        reasons += [*missing_problems(state), *lag_problems(state)]
+        reasons += [*missing_problems(state, forward=True), *lag_problems(state)]
     return tuple(reasons)

@@ -22,6 +22,12 @@ _REPAIR_OR_ROLL_BACK: Final = (
     "    4. Set the values from step 2 that you still need again, through the Admin API"
 )
 
+ROLLBACK_OF_OLDER_LOG: Final = (
+    ", unless it reports `older-log`: ZooKeeper is then newer than the log, so accept this finding to keep ZooKeeper's"
+    " values"
+)
+"""Only a rollback keeps them. On the way forward the brokers would get the older log."""
+
 
 def listed(node_ids: Iterable[int]) -> str:
     """Return the first of these node ids, in order, for a message."""
@@ -220,13 +226,13 @@ class Wait(Enum):
         "{sign}, but `check` finds no controller", "stop every controller by hand, or correct `stop` and `check`"
     )
     BLOCKED_STAGE = _Row("{stage} {state}: {detail}", "`pykraft migration status` shows the next steps")
+    WRONG_LOG = _Row("{stage} {state}: {detail}", "no node is changed until that is resolved")
     ZOOKEEPER_LACKS = _Row(
         "ZooKeeper lacks {count} changes from the metadata log, which a rollback would lose, or another program has"
         " written these znodes, or a broker cannot read them: {subjects}{values}",
         "to keep a value that is in ZooKeeper, first repeat that change through the Admin API. Set missing SCRAM"
         " credentials again in the same way. For what is left, restart the active controller, whose successor writes"
-        " the log's values, unless it reports `older-log`: ZooKeeper is then newer than the log, so accept this finding"
-        f" to keep ZooKeeper's values. {BEFORE_FAILOVER}",
+        f" the log's values{{if_older}}. {BEFORE_FAILOVER}",
         code=Code.ZOOKEEPER_LACKS,
     )
     LOG_UNREADABLE = _Row(

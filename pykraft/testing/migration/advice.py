@@ -35,8 +35,7 @@ _REMEDIES: Final = {
     Wait.ZOOKEEPER_LACKS: (
         "let a controller run without holds and rules until zk_diff() is empty. To keep a value that the test has"
         " written to ZooKeeper, repeat that change through the Admin API. For what is left, restart the active"
-        " controller, whose successor writes the log's values. If it reports `older-log`, ZooKeeper is newer than the"
-        " log: accept this finding to keep ZooKeeper's values"
+        " controller, whose successor writes the log's values{if_older}"
     ),
     Wait.FINALIZED: 'complete it with advance("finalized")',
     Wait.FORMATTED_FOR_KRAFT: Wait.FORMATTED_FOR_KRAFT.value.remedy,

@@ -57,7 +57,7 @@ class Znode:
 
     def stat(self) -> Stat:
         mzxid = self.mzxid or self.zxid
-        return Stat(self.zxid, mzxid, self.mtime_ms, self.version, self.ephemeral_owner, len(self.children))
+        return Stat(self.zxid, mzxid, self.mtime_ms, self.version, 0, self.ephemeral_owner, len(self.children))
 
 
 class Tree:

@@ -6,7 +6,7 @@ controller epoch gets no leader.
 """
 
 import json
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from random import Random
 
@@ -40,51 +40,64 @@ _UNEQUAL_BETWEEN_RUNS = ("timestamp", "topic_id")
 _NOT_METADATA = ("/zookeeper", "/config/changes", "/pykraft-claiming-log", paths.MIGRATION, paths.BROKER_IDS)
 
 
-async def run_story(story, version, start_node, directory, zookeeper, on_outcome):
-    """Call `on_outcome` after each step, until it returns False."""
+@asynccontextmanager
+async def started_cluster(story, version, start_node, directory, zookeeper):
     quorum = Quorum(story, start_node, directory, zookeeper)
     try:
         async with connected(zookeeper) as port, trio.open_nursery() as nursery:
             cluster = Cluster(quorum, port, version)
             await cluster.start(nursery)
-            for number, step in enumerate(story["steps"]):
-                with trio.move_on_after(STEP_TIMEOUT_S) as deadline:
-                    outcome = await cluster.take(*step)
-                assert not deadline.cancelled_caught, f"step {number}, {step}: {quorum.states}, {quorum.facts}"
-                if on_outcome(outcome) is False:
-                    break
+            yield cluster
             nursery.cancel_scope.cancel()
     finally:
         await quorum.stop()
 
 
+async def run_story(story, version, start_node, directory, zookeeper, on_outcome):
+    """Call `on_outcome` after each step, until it returns False."""
+    async with started_cluster(story, version, start_node, directory, zookeeper) as cluster:
+        for step in story["steps"]:
+            if on_outcome(await cluster.take(*step)) is False:
+                break
+
+
 class Cluster:
+    """`modes` has the mode of each running broker, and `told_topics` the topics of its UpdateMetadata requests."""
+
     def __init__(self, quorum, zookeeper, version):
-        self._quorum = quorum
+        self.quorum = quorum
         self._zookeeper = zookeeper
         self._level = Release.from_text(version).metadata_versions[-1]
         self._rng = Random(0)
-        self._modes = dict.fromkeys(BROKERS, "zookeeper")
+        self.modes = dict.fromkeys(BROKERS, "zookeeper")
         self._ports = {}
         self._identities = {}
         self._told_leaders = {}
+        self.told_topics = {broker_id: set() for broker_id in BROKERS}
+        self._cluster_id = CLUSTER_ID
 
     async def start(self, nursery):
         for broker_id in BROKERS:
+            await self.write(paths.broker_id(broker_id), '{"version":5}')
             listeners = await nursery.start(partial(trio.serve_tcp, partial(self._serve, broker_id), 0, host=HOST))
             self._ports[broker_id] = listeners[0].socket.getsockname()[1]
 
-    async def take(self, kind, *arguments):
+    async def take(self, *step):
+        with trio.move_on_after(STEP_TIMEOUT_S):
+            return await self._take(*step)
+        raise AssertionError(f"{step} did not end: {self.quorum.states}, {self.quorum.facts}")
+
+    async def _take(self, kind, *arguments):
         result = await getattr(self, kind.replace("-", "_"))(*arguments)
         await self._elect_zookeeper_controller()
-        await self._quorum.settle()
+        await self.quorum.settle()
         await self._run_brokers()
         await self._let_time_pass()
-        image = self._quorum.image
+        image = self.quorum.image
         return {
             "result": result,
-            "leader": str(self._quorum.leader),
-            "controllers": {str(voter): state for voter, state in self._quorum.states.items()},
+            "leader": str(self.quorum.leader),
+            "controllers": {str(voter): state for voter, state in self.quorum.states.items()},
             "migration": image and image.zk_migration_state.name,
             "unfenced": image and sorted(broker.id for broker in image.brokers.values() if not broker.fenced),
             "topics": image and sorted(image.topics_by_name),
@@ -94,46 +107,46 @@ class Cluster:
     # -- steps -------------------------------------------------------------------------------------------------------
 
     async def start_controllers(self, has_migration):
-        await self._quorum.start(has_migration)
+        await self.quorum.start(has_migration)
 
     async def stop_controllers(self):
-        await self._quorum.stop()
+        await self.quorum.stop()
 
     async def restart_controller(self, index, has_migration):
-        if self._quorum.leader is not None:
-            await self._quorum.restart(NODE_ID + index, has_migration)
+        if self.quorum.leader is not None:
+            await self.quorum.restart(NODE_ID + index, has_migration)
 
     async def failover(self):
-        if self._quorum.leader is not None:
-            await self._quorum.restart(self._quorum.leader, True)
+        if self.quorum.leader is not None:
+            await self.quorum.restart(self.quorum.leader, True)
 
     async def fail_elections(self, count):
-        await self._quorum.stop()
-        self._quorum.fail_elections(count)
+        await self.quorum.stop()
+        self.quorum.fail_elections(count)
 
     async def erase_disks(self):
-        await self._quorum.stop()
-        self._quorum.erase_disks()
+        await self.quorum.stop()
+        self.quorum.erase_disks()
 
     async def back_up_disks(self):
-        await self._quorum.stop()
-        self._quorum.copy_disks("disks", "backup")
+        await self.quorum.stop()
+        self.quorum.copy_disks("disks", "backup")
 
     async def restore_disks(self):
-        await self._quorum.stop()
-        self._quorum.copy_disks("backup", "disks")
+        await self.quorum.stop()
+        self.quorum.copy_disks("backup", "disks")
 
     async def restart_broker(self, broker_id, mode):
-        if broker_id not in self._modes:
+        if broker_id not in self.modes:
             return
         await self._stop_broker(broker_id)
-        self._modes[broker_id] = mode
+        self.modes[broker_id] = mode
         if mode != "kraft":
-            await self.write(paths.broker_id(broker_id), "{}")
+            await self.write(paths.broker_id(broker_id), '{"version":5}')
         if mode != "zookeeper":
             self._identities[broker_id] = BrokerIdentity(
                 id=broker_id,
-                cluster_id=CLUSTER_ID,
+                cluster_id=self._cluster_id,
                 features=[Feature("metadata.version", self._level, self._level)],
                 incarnation=random_uuid(self._rng),
                 directory=bytes([broker_id] * 16),
@@ -141,11 +154,22 @@ class Cluster:
                 is_migrating_zk_broker=mode == "migration",
             )
 
+    async def set_cluster_id(self, cluster_id):
+        """Give ZooKeeper and its brokers an id, while the controllers keep theirs."""
+        self._cluster_id = cluster_id
+        for identity in self._identities.values():
+            identity.cluster_id = cluster_id
+        await self.write(paths.CLUSTER_ID, json.dumps({"version": "1", "id": cluster_id}))
+
+    async def start_spare_broker(self, mode):
+        self.modes[SPARE] = mode
+        await self.restart_broker(SPARE, mode)
+
     async def retire_broker(self):
         await self._stop_broker(SPARE)
 
     async def unregister_broker(self):
-        return await self._errors(request_class(ApiKey.UNREGISTER_BROKER)(SPARE))
+        return await self.errors(request_class(ApiKey.UNREGISTER_BROKER)(SPARE))
 
     async def write(self, path, text):
         data = text and text.encode()
@@ -161,8 +185,8 @@ class Cluster:
 
     async def create_topic(self, name, is_sent_to_quorum=False):
         if is_sent_to_quorum or not await self._has_zookeeper_controller():
-            return await self._errors(admin.create_topic(name, None, None, {"retention.ms": 1000}, [[3]]))
-        if await self._read(paths.topic(name)) is None:
+            return await self.errors(admin.create_topic(name, None, None, {"retention.ms": 1000}, [[3]]))
+        if await self.read(paths.topic(name)) is None:
             topic = {"version": 3, "topic_id": uuid_to_text(random_uuid(self._rng)), "partitions": {"0": [3]}}
             state = {"version": 1, "leader": 3, "leader_epoch": 0, "controller_epoch": 1, "isr": [3]}
             await self.write(paths.topic_config(name), config({}))
@@ -172,14 +196,14 @@ class Cluster:
 
     async def delete_topic(self, name):
         if not await self._has_zookeeper_controller():
-            return await self._errors(admin.delete_topic(name))
+            return await self.errors(admin.delete_topic(name))
         await self.delete(paths.topic(name))
         await self.delete(paths.topic_config(name))
         return []
 
     async def delete_user(self, name):
         if not await self._has_zookeeper_controller():
-            return await self._errors(
+            return await self.errors(
                 scram.AlterUserScramCredentialsRequestData([scram.ScramCredentialDeletion(name, 1)])
             )
         await self.write(f"{paths.CONFIG_USERS}/{name}", config({}))
@@ -188,77 +212,73 @@ class Cluster:
     async def leader_dies(self):
         """Return whether the other replica of the probe learns that it leads now. The old leader returns afterwards."""
         if await self._has_zookeeper_controller():
-            state = await self._read(PROBE_STATE)
-            return state is not None and state["controller_epoch"] <= await self._read(paths.CONTROLLER_EPOCH)
-        if self._probe is None or self._probe.leader not in self._quorum.image.brokers:
+            state = await self.read(PROBE_STATE)
+            return state is not None and state["controller_epoch"] <= await self.read(paths.CONTROLLER_EPOCH)
+        if self._probe is None or self._probe.leader not in self.quorum.image.brokers:
             return False
         (follower,) = {1, 2} - {self._probe.leader}
         self._told_leaders.clear()
-        await self._fence(self._quorum.image.brokers[self._probe.leader])
-        return follower == (
-            self._probe.leader if self._modes[follower] == "kraft" else self._told_leaders.get(follower)
-        )
+        await self._fence(self.quorum.image.brokers[self._probe.leader])
+        return follower == (self._probe.leader if self.modes[follower] == "kraft" else self._told_leaders.get(follower))
 
     # -- what the cluster does by itself -----------------------------------------------------------------------------
 
     async def _stop_broker(self, broker_id):
-        self._modes.pop(broker_id, None)
+        self.modes.pop(broker_id, None)
         self._identities.pop(broker_id, None)
-        if (await self._read(paths.CONTROLLER) or {}).get("brokerid") == broker_id:
+        if (await self.read(paths.CONTROLLER) or {}).get("brokerid") == broker_id:
             await self.delete(paths.CONTROLLER)
             await self._elect_zookeeper_controller()
         await self.delete(paths.broker_id(broker_id))
-        await self._quorum.settle()  # Without this broker, all the others may be ready for the copy.
+        await self.quorum.settle()  # Without this broker, all the others may be ready for the copy.
 
     async def _elect_zookeeper_controller(self):
-        candidates = [broker_id for broker_id, mode in self._modes.items() if mode != "kraft"]
-        if candidates and await self._read(paths.CONTROLLER) is None:
+        candidates = [broker_id for broker_id, mode in self.modes.items() if mode != "kraft"]
+        if candidates and await self.read(paths.CONTROLLER) is None:
             holder = {"version": 2, "brokerid": candidates[-1], "timestamp": "1", "kraftControllerEpoch": -1}
-            await self.write(paths.CONTROLLER_EPOCH, str(await self._read(paths.CONTROLLER_EPOCH) + 1))
+            await self.write(paths.CONTROLLER_EPOCH, str(await self.read(paths.CONTROLLER_EPOCH) + 1))
             await self.write(paths.CONTROLLER, json.dumps(holder))
 
     async def _run_brokers(self):
         """The sessions of stopped brokers end. A running broker registers once, is unfenced, and joins the ISR."""
         for broker_id in BROKERS:
             identity = self._identities.get(broker_id)
-            known = self._quorum.image and self._quorum.image.brokers.get(broker_id)
+            known = self.quorum.image and self.quorum.image.brokers.get(broker_id)
             is_registered = known and identity and known.incarnation_id == identity.incarnation
             if known and not known.fenced and not is_registered:
                 await self._fence(known)
             if identity and identity.epoch < 0:
-                response = await self._quorum.send(identity.registration())
+                response = await self.quorum.send(identity.registration())
                 if response and not response.error_code:
                     identity.epoch = response.broker_epoch
-                    await self._quorum.send(identity.heartbeat_request())
+                    await self.quorum.send(identity.heartbeat_request())
             elif is_registered and known.fenced:
-                await self._quorum.send(identity.heartbeat_request())
+                await self.quorum.send(identity.heartbeat_request())
         await self._expand_isr()
 
     async def _expand_isr(self):
         state = self._probe
-        image = self._quorum.image
+        image = self.quorum.image
         if state is None or len(state.isr) == 2 or any(image.brokers[replica].fenced for replica in state.replicas):
             return
         change = isrs.PartitionData(0, state.leader_epoch, partition_epoch=state.partition_epoch)
         change.new_isr_with_epochs = [isrs.BrokerState(replica, image.brokers[replica].epoch) for replica in (1, 2)]
         topic = isrs.TopicData(topic_id=image.topics_by_name[PROBE].id, partitions=[change])
-        await self._quorum.send(
-            isrs.AlterPartitionRequestData(state.leader, image.brokers[state.leader].epoch, [topic])
-        )
+        await self.quorum.send(isrs.AlterPartitionRequestData(state.leader, image.brokers[state.leader].epoch, [topic]))
 
     async def _let_time_pass(self):
         """An idle log grows, and so passes the offset that another log of its epoch has left in /migration."""
-        if image := self._quorum.image:
-            stored = await self._read(paths.MIGRATION) or {}
+        if image := self.quorum.image:
+            stored = await self.read(paths.MIGRATION) or {}
             lag = (
                 stored["kraft_metadata_offset"] - image.offset
                 if stored.get("kraft_metadata_epoch") == image.epoch
                 else 0
             )
-            await self._quorum.idle(max(1, lag))
+            await self.quorum.idle(max(1, lag))
 
     async def _fence(self, broker):
-        await self._quorum.send(request_class(ApiKey.BROKER_HEARTBEAT)(broker.id, broker.epoch, want_fence=True))
+        await self.quorum.send(request_class(ApiKey.BROKER_HEARTBEAT)(broker.id, broker.epoch, want_fence=True))
 
     async def _serve(self, broker_id, stream):
         frames = FrameStream(stream)
@@ -269,6 +289,8 @@ class Cluster:
                 for topic in body.topic_states if key == ApiKey.LEADER_AND_ISR else ():
                     if topic.topic_name == PROBE:
                         self._told_leaders[broker_id] = topic.partition_states[0].leader
+                if key == ApiKey.UPDATE_METADATA:
+                    self.told_topics[broker_id].update(topic.topic_name for topic in body.topic_states)
                 response = response_class(key)()
                 await frames.write(encode_response(key, header.request_api_version, header.correlation_id, response))
 
@@ -276,17 +298,17 @@ class Cluster:
 
     @property
     def _probe(self):
-        topic = self._quorum.image and self._quorum.image.topics_by_name.get(PROBE)
+        topic = self.quorum.image and self.quorum.image.topics_by_name.get(PROBE)
         return topic and topic.partitions[0]
 
-    async def _errors(self, request):
-        response = await self._quorum.send(request)
+    async def errors(self, request):
+        response = await self.quorum.send(request)
         return response and error_codes(plain(response))
 
     async def _has_zookeeper_controller(self):
-        return (await self._read(paths.CONTROLLER) or {}).get("brokerid") in BROKERS
+        return (await self.read(paths.CONTROLLER) or {}).get("brokerid") in BROKERS
 
-    async def _read(self, path):
+    async def read(self, path):
         found = await get_data(self._zookeeper, path)
         return json.loads(found.data) if found and found.data else None
 
@@ -295,7 +317,7 @@ class Cluster:
         znodes = {
             path: _content(node.data) for path, node in tree.items() if node.data and not path.startswith(_NOT_METADATA)
         }
-        stored = await self._read(paths.MIGRATION) or {}
+        stored = await self.read(paths.MIGRATION) or {}
         return znodes | {paths.MIGRATION: {"has_copy": stored.get("kraft_metadata_offset", -1) > 0}}
 
 

@@ -130,3 +130,35 @@ INCIDENTS_IN_DUAL_WRITE = [
     [["write", paths.topic_config("planned"), config({})], ["create-topic", "planned"]],
     [["write", paths.topic("by-tool"), TOPIC_WITHOUT_ID], _FAILOVER, ["delete", paths.topic("by-tool")]],
 ]
+
+OTHER_CLUSTER_ID = "QW5vdGhlckNsdXN0ZXJJZA"
+_BACKUP = [["back-up-disks"], ["start-controllers", True], ["create-topic", "recent"]]
+_RESTORE = [["restore-disks"], ["start-controllers", True]]
+
+
+def draw_misleading_story(seed):
+    """Draw a story for Kafka's way or pykraft's, with one more mistake after which a cluster can look healthy."""
+    story = draw_story(seed)
+    rng = Random(f"misleading {seed}")
+    steps = [step for step in story["steps"] if step != ["leader-dies"] or rng.random() < 0.2]
+
+    def places(mode):
+        return [index for index, step in enumerate(steps) if step[0] == "restart-broker" and step[2] == mode]
+
+    in_dual_write = rng.choice(places("kraft")[:2] or [len(steps)])
+    like_kafka = rng.random() < 0.4
+    match seed % 5:
+        case 0:
+            steps.insert(1, ["set-cluster-id", OTHER_CLUSTER_ID])
+        case 1 if places("kraft"):
+            del steps[places("kraft")[-1]]
+            like_kafka = rng.random() < 0.8
+        case 2:
+            steps[in_dual_write:in_dual_write] = [*_BACKUP, *_RESTORE]
+        case 3:
+            steps[in_dual_write:in_dual_write] = [
+                ["retire-broker"],
+                ["unregister-broker"],
+                ["start-spare-broker", "zookeeper"],
+            ]
+    return story | {"steps": steps, "like_kafka": like_kafka}

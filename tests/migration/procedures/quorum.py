@@ -63,6 +63,10 @@ class Quorum:
         await self._start(voter, has_migration)
         await self._announce_leader()
 
+    @property
+    def addresses(self):
+        return [self._address(voter) for voter in self._nodes]
+
     def erase_disks(self):
         shutil.rmtree(self._directory / "disks", ignore_errors=True)
 

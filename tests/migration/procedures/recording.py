@@ -37,8 +37,12 @@ def compare(recording, *, like_kafka):
     return comparison
 
 
-def _run(story, version, start_node, server, on_outcome):
+def first_zookeeper(server=None):
     tree = {path: ZnodeDump(data, 0, False) for path, data in sorted(first_znodes().items())}
-    zookeeper = trio.run(loaded_zookeeper, server, tree)
+    return trio.run(loaded_zookeeper, server, tree)
+
+
+def _run(story, version, start_node, server, on_outcome):
+    zookeeper = first_zookeeper(server)
     with tempfile.TemporaryDirectory() as directory:
         trio.run(run_story, story, version, start_node, Path(directory), zookeeper, on_outcome)

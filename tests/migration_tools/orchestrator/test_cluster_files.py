@@ -302,8 +302,9 @@ def confluent_findings(cluster):
 @pytest.mark.parametrize(
     ("broker", "controller", "severity"),
     [
-        (BALANCER, "", "blocker"),
-        (LINK_TOPIC, "", "blocker"),
+        (BALANCER, "", "warning"),
+        (LINK_TOPIC, "", "warning"),
+        (ZK_ACL, "", "blocker"),
         (LINK_TOPIC + ZK_ACL, LINK_TOPIC, "blocker"),
         ("authorizer.class.name=io.confluent.kafka.security.authorizer.ConfluentServerAuthorizer\n", "", "blocker"),
         (LINK_TOPIC + BALANCER, LINK_TOPIC, "warning"),

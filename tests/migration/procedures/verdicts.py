@@ -1,0 +1,178 @@
+"""Tests the result of `pykraft migration status` after each step of a story, by what the cluster does.
+
+A healthy verdict must survive a probe. A blocked stage must name a cause that holds. At one blocked point the operator
+leaves the story and follows the advice, which must lose no topic.
+"""
+
+import argparse
+import io
+import json
+import tempfile
+from contextlib import asynccontextmanager, redirect_stdout
+from functools import partial
+from pathlib import Path
+from random import Random
+from unittest import mock
+
+import trio
+
+from pykraft.cli.migration import status as command
+from pykraft.lab.jars import DEFAULT_VERSION
+from pykraft.migration_tools import status_facts, zk_survey
+from pykraft.testing import admin
+from pykraft.zookeeper import paths
+from pykraft.zookeeper.znodes import ZnodeError
+from tests.migration.procedures.causes import CAUSES, Operator
+from tests.migration.procedures.cluster import started_cluster
+from tests.migration.procedures.controllers import PykraftNode
+from tests.migration.procedures.recording import first_zookeeper
+
+ADVICE_ROUNDS_MAX = 8
+HAS_CLAIMED = ("SYNC_KRAFT_TO_ZK", "KRAFT_CONTROLLER_TO_BROKER_COMM", "DUAL_WRITE")
+
+
+class WrongVerdictError(AssertionError):
+    pass
+
+
+def judge(story):
+    """Return the situations that the story has reached. Raises WrongVerdictError."""
+    zookeeper = first_zookeeper()
+    told = []
+    start_node = partial(PykraftNode, DEFAULT_VERSION, story["like_kafka"], told)
+
+    @asynccontextmanager
+    async def read_only(*_, **__):
+        port = zookeeper.connect()
+        port.multi = port.multi_pipelined = None
+        yield port
+        port.close()
+
+    async def run(directory):
+        async with started_cluster(story, DEFAULT_VERSION, start_node, directory, zookeeper) as cluster:
+            judged = _Judge(Operator(cluster, zookeeper, told, Random(f"advice {story.get('seed')}")))
+            try:
+                await judged.follow(story)
+            except WrongVerdictError as error:
+                return error
+            return judged.seen
+
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        mock.patch.object(zk_survey, "zookeeper", read_only),
+        mock.patch.object(status_facts, "READ_AGAIN_AFTER_S", 0),
+    ):
+        result = trio.run(run, Path(directory))
+    if isinstance(result, WrongVerdictError):
+        raise result
+    return result
+
+
+class _Judge:
+    def __init__(self, operator):
+        self._operator = operator
+        self._cluster = operator.cluster
+        self._quorum = operator.cluster.quorum
+        self._probes = 0
+        self._is_claim_hidden = False
+        self._parser = argparse.ArgumentParser()
+        command.add_status(self._parser)
+        self.seen = set()
+
+    async def follow(self, story):
+        steps = story["steps"]
+        self._is_claim_hidden = story["like_kafka"] and story["has_frequent_snapshots"]
+        patience = story.get("patience", self._operator.rng.randrange(len(steps)))
+        for number, step in enumerate(steps):
+            await self._operator.take(*step)
+            blocked = await self._check()
+            is_mistake = any(not cause.is_routine for cause, _ in blocked)
+            if is_mistake and number >= patience:
+                await self._follow_advice(blocked)
+                return
+
+    async def _follow_advice(self, blocked):
+        topics = self._operator.topics()
+        for _ in range(ADVICE_ROUNDS_MAX):
+            cause, stage = self._operator.rng.choice(blocked)
+            await cause.follow(self._operator, stage)
+            self.seen.add(f"followed {cause.name}")
+            if not (blocked := await self._check()):
+                break
+        else:
+            self._fail(f"the advice leads nowhere: {blocked[0][1]['detail']}")
+        if lost := topics - self._operator.served_topics():
+            self._fail(f"the advice has lost the topics {sorted(lost)}")
+
+    async def _check(self):
+        """Return each blocked stage with its cause."""
+        if (status := await self._status()) is None:
+            return []
+        verdict = status["verdict"]
+        if verdict == "blocked":
+            return [(self._true_cause(stage), stage) for stage in status["stages"] if stage["state"] == "blocked"]
+        if status["zk_migration_state"] == "PRE_MIGRATION":
+            blind_spot = self._why_no_copy()
+        else:
+            blind_spot = await self._probe(is_dual_write=status["zk_migration_state"] == "MIGRATION")
+        self.seen.add(f"cannot see {blind_spot}" if blind_spot else verdict)
+        return []
+
+    def _true_cause(self, stage):
+        cause = next((each for each in CAUSES if each.is_named_by(stage)), None)
+        if cause is None or not cause.holds(self._operator):
+            self._fail(f"blocked by a cause that does not hold: {stage['detail']}")
+        self.seen.add(f"blocked {cause.name}")
+        return cause
+
+    def _why_no_copy(self):
+        """The next step is to wait for the copy, and the cluster has settled."""
+        if self._operator.has_undecodable_secret():
+            return "a secret"
+        return self._fail("on track, but the copy does not begin")
+
+    async def _probe(self, *, is_dual_write):
+        """Create a topic. If it does not arrive everywhere, return the entry of the manual that says why."""
+        self._probes += 1
+        name, brokers = f"probe-{self._probes}", self._quorum.image.brokers
+        unfenced = sorted(broker.id for broker in brokers.values() if not broker.fenced)
+        if not unfenced and not is_dual_write:
+            return "a fenced broker"
+        errors = await self._cluster.errors(admin.create_topic(name, None, None, {}, [unfenced[:1]]))
+        if errors is None or any(errors):
+            self._fail(f"healthy, but a new topic gets {errors}")
+        unreached = [
+            broker_id
+            for broker_id, mode in self._cluster.modes.items()
+            if (broker_id not in unfenced if mode == "kraft" else name not in self._cluster.told_topics[broker_id])
+        ]
+        is_unwritten = is_dual_write and self._operator.znode(paths.topic(name)) is None
+        if not unreached and not is_unwritten:
+            return None
+        if not is_dual_write and not set(unreached) & set(unfenced):
+            return "a fenced broker"
+        is_lagging = is_unwritten and self._operator.driver_state in HAS_CLAIMED
+        if is_lagging and (await self._status("--max-lag", "0"))["verdict"] == "blocked":
+            return "a small lag"
+        if self._operator.has_restored and self._is_claim_hidden:
+            return "an older log behind a snapshot"
+        return self._fail(f"healthy, but a new topic misses brokers {unreached}{' and ZooKeeper' * is_unwritten}")
+
+    async def _status(self, *options):
+        """Return the printed status, or None where the command ends with an error."""
+        if self._quorum.leader is None:
+            return None
+        words = ["--bootstrap-controller", ",".join(self._quorum.addresses), "--zookeeper", "zk", "--json", *options]
+        with redirect_stdout(io.StringIO()) as printed:
+            try:
+                code = await command._status(self._parser.parse_args(words))
+            except ZnodeError as error:
+                if error.path not in (paths.MIGRATION, paths.topic_config("orders")):
+                    raise
+                return None
+        status = json.loads(printed.getvalue())
+        assert code == (status["verdict"] == "blocked")
+        return status
+
+    def _fail(self, text):
+        raise WrongVerdictError(f"{text}\ncontrollers: {self._quorum.states}\nsteps: {self._operator.steps}")

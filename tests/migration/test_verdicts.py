@@ -1,0 +1,40 @@
+"""`pykraft migration status` calls a cluster healthy only if it works, and its advice loses nothing."""
+
+import pytest
+
+from tests.migration.procedures.generator import OTHER_CLUSTER_ID, config, draw_misleading_story
+from tests.migration.procedures.mistakes import FORGET, MIGRATE, RELEASE, START, STOP, short_story
+from tests.migration.procedures.verdicts import judge
+from tests.profile import seeds
+
+pytestmark = pytest.mark.integration
+
+OLDER_LOG = [*MIGRATE, ["back-up-disks"], START, ["create-topic", "recent"], ["restore-disks"], START]
+FINALIZE = ["start-controllers", False]
+ALL_BUT_ONE = [["restart-broker", broker_id, "kraft"] for broker_id in (1, 2, 3)]
+
+
+@pytest.mark.parametrize(
+    ("cause", "like_kafka", "steps"),
+    [
+        ("other-cluster", True, [["set-cluster-id", OTHER_CLUSTER_ID], *MIGRATE]),
+        ("left-behind", True, [*MIGRATE, *ALL_BUT_ONE, FINALIZE]),
+        ("older-log", False, OLDER_LOG),
+        ("older-log", True, OLDER_LOG),
+        ("deleted-migration", False, [*MIGRATE, STOP, FORGET, START]),
+        ("rolled-back", False, [*MIGRATE, RELEASE, ["create-topic", "later", "at the quorum"]]),
+        ("leftover-migration", True, [*MIGRATE, ["erase-disks"], RELEASE, START]),
+        ("forgotten-attempt", True, [*MIGRATE, ["erase-disks"], RELEASE, START, FORGET, *MIGRATE[1:]]),
+        ("leftover-claim", True, [*MIGRATE, START, ["erase-disks"], FORGET, *MIGRATE]),
+        ("broken-znode", False, [["write", "/config/clients/tool", config({"producer_byte_rate": "fast"})], *MIGRATE]),
+        ("outside", False, [*MIGRATE, ["retire-broker"], ["unregister-broker"], ["start-spare-broker", "zookeeper"]]),
+    ],
+)
+def test_a_mistake_blocks_the_migration_until_the_advice_is_followed(cause, like_kafka, steps):
+    seen = judge(short_story(steps) | {"like_kafka": like_kafka, "patience": len(steps) - 1})
+    assert {f"followed {cause}", "complete" if cause == "left-behind" else "on track"} <= seen
+
+
+@pytest.mark.parametrize("seed", seeds(10, nightly=200))
+def test_generated_procedures(seed):
+    assert judge(draw_misleading_story(seed))
