@@ -14,7 +14,7 @@ from pykraft.broker.consumer_group_settings import check_consumer_settings
 from pykraft.broker.registry import is_registered, registered_settings
 from pykraft.broker.state import BrokerState
 from pykraft.common.address import HostPort
-from pykraft.common.spelling import nearest
+from pykraft.common.spelling import nearest, unit_note
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, REPLICATION_QUOTAS
@@ -166,7 +166,7 @@ def check_settings(properties: Mapping[str, str], release: Release = DEFAULT_REL
             raise ConfigError(f"pykraft's brokers do not support the setting {key}: remove it")
         else:
             meant = nearest(key, [*OBEYED, *SETTINGS, *registered_settings(), "config.providers", *BROKER_CONFIGS])
-            hint = f"did you mean {meant}?" if meant else "remove it"
+            hint = f"did you mean {meant}{unit_note(key, meant)}?" if meant else "remove it"
             raise ConfigError(f"{key!r} is not a setting that pykraft's brokers know: {hint}")
     _check_values(config, release)
 

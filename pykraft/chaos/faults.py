@@ -11,7 +11,7 @@ import math
 import re
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
-from typing import Annotated, Any, ClassVar, Final, Literal, TypeAlias
+from typing import Annotated, Any, ClassVar, Final, Literal, TypeAlias, get_args
 
 import msgspec
 from msgspec import Meta
@@ -661,5 +661,5 @@ def converted(name: str, value: object, annotation: Any) -> Any:
     try:
         return msgspec.convert(value, annotation)
     except msgspec.ValidationError as error:
-        hint = ": write it in quotes" if isinstance(value, float) and "`str" in str(error) else ""
+        hint = ": write it in quotes" if isinstance(value, float) and str in (annotation, *get_args(annotation)) else ""
         raise FaultError(f"{name}={value!r:.100}: {error}{hint}") from None

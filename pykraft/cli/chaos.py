@@ -8,6 +8,7 @@ import os
 from pathlib import Path
 
 from pykraft.chaos.evidence import KINDS
+from pykraft.cli.argument_types import seconds
 from pykraft.cli.cluster import cluster_options, prepare
 from pykraft.cli.common import UsageError, alias, json_option, list_ungrouped_last
 from pykraft.cli.controller import key_value
@@ -45,7 +46,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     option, one_of = group.add_argument, group.add_mutually_exclusive_group().add_argument
     one_of("--seed", type=int, metavar="N", help="draw the faults from this seed (default: a random one)")
     one_of("--schedule", metavar="FILE_OR_NAME", help="take the faults from a TOML file, or a shipped schedule")
-    option("--duration", type=float, metavar="SECONDS", help="the time of faults (default: 30, or the schedule's)")
+    option("--duration", type=seconds, metavar="SECONDS", help="the time of faults (default: 30, or the schedule's)")
     option("--runs", type=int, default=1, metavar="N", help="try N seeds in a row, each on a new cluster (default: 1)")
     option("--recreate-topics", action="store_true", help="let a seed also delete a topic and create it again")
     option(
@@ -58,14 +59,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     option(
         "--catch-up",
-        type=float,
+        type=seconds,
         default=60.0,
         metavar="SECONDS",
         help="a client that does not advance for this long after the healing has stalled (default: 60)",
     )
     option(
         "--start-timeout",
-        type=float,
+        type=seconds,
         default=60.0,
         metavar="SECONDS",
         help="wait this long for the application's first Produce or Fetch (default: 60)",
@@ -87,7 +88,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     option(
         "--grace-period",
-        type=float,
+        type=seconds,
         default=10.0,
         metavar="SECONDS",
         help="the time between SIGTERM and SIGKILL (default: 10)",

@@ -11,6 +11,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import NamedTuple
 
+from pykraft.cli.argument_types import byte_count
 from pykraft.cli.cluster_from_log import from_log_options, shape_of
 from pykraft.cli.common import DONE, UsageError, alias, host_port, json_option, set_up_logging
 from pykraft.cli.controller import key_value
@@ -140,7 +141,7 @@ def cluster_options(parser: argparse.ArgumentParser, port: int) -> None:
     )
     option(
         "--max-stored-bytes",
-        type=int,
+        type=byte_count,
         metavar="BYTES",
         help="the limit of each broker's records, past which producers get POLICY_VIOLATION (default: 512 MiB)",
     )

@@ -7,7 +7,7 @@ from contextlib import AbstractAsyncContextManager
 from functools import partial
 from pathlib import Path
 
-from pykraft.cli.common import alias, client_security, command_config_option, host_port, say
+from pykraft.cli.common import ADDRESS_PREFIX, alias, client_security, command_config_option, host_port, say
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.reader import StoredLog
@@ -20,7 +20,8 @@ from pykraft.zookeeper.port import ZooKeeperPort
 def addresses(text: str) -> list[str]:
     """Split a comma-separated list of HOST:PORT. Raises ArgumentTypeError."""
     found = [address.strip() for address in text.split(",") if address.strip()]
-    for address in found or [text]:
+    plain = [address for address in found if not ADDRESS_PREFIX.match(address)]
+    for address in plain or found or [text]:  # One that cannot be reached does no harm beside others.
         host_port(address)
     return found
 

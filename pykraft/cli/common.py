@@ -8,6 +8,7 @@ from __future__ import annotations
 import argparse
 import logging
 import os
+import re
 import sys
 from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -32,6 +33,8 @@ CANNOT_RUN: Final = 2
 
 LEVELS: Final = ("DEBUG", "INFO", "WARNING", "ERROR")
 """The log levels that PYKRAFT_LOG accepts."""
+ADDRESS_PREFIX: Final = re.compile(r"\w+://|\d+@")
+"""What precedes an address in `listeners` and in `controller.quorum.voters`."""
 
 
 class UsageError(PykraftError):
@@ -138,10 +141,6 @@ class Parser(argparse.ArgumentParser):
             (module, function), self.source = self.source, None
             getattr(import_module(f"pykraft.cli.{module}"), function)(self)
 
-    def has_option(self, flag: str) -> bool:
-        """Return whether the command has this option."""
-        return flag in self._option_string_actions
-
     def chosen(self) -> Parser:
         """Return the parser of the subcommand that was parsed; this parser if it has no subcommands."""
         for action, text in self.values:
@@ -162,20 +161,25 @@ class Parser(argparse.ArgumentParser):
 
     def error(self, message: str) -> NoReturn:
         """Exit with the usage, `message` and advice. An unknown flag is named whichever error it caused."""
-        message = usage_advice.about_unknown_option(self, self.words) or message
+        raised = sys.exception()  # argparse passes on only the text of its ArgumentError.
+        error = raised if isinstance(raised, argparse.ArgumentError) else argparse.ArgumentError(None, message)
+        given = [action for action, _ in self.values]
+        missing = [action for action in self._actions if action.required and action not in given]
+        if unknown := usage_advice.unknown_options(self, self.words):
+            error, missing = unknown, []
         self.print_usage(sys.stderr)
-        self.exit(CANNOT_RUN, "".join(f"{line}\n" for line in usage_advice.error_lines(self, message)))
+        self.exit(CANNOT_RUN, "".join(f"{line}\n" for line in usage_advice.error_lines(self, error, missing)))
 
     def _get_value(self, action: argparse.Action, arg_string: str) -> Any:
         self.values.append((action, arg_string))
         try:
             return super()._get_value(action, arg_string)
         except argparse.ArgumentError as error:
-            raise argparse.ArgumentError(action, usage_advice.about_value(action, arg_string, error)) from None
+            raise usage_advice.invalid_value(action, arg_string, error) from None
 
     def _check_value(self, action: argparse.Action, value: Any) -> None:
         if action.choices is not None and value not in action.choices:
-            raise argparse.ArgumentError(action, usage_advice.about_choice(action, str(value)))
+            raise usage_advice.invalid_choice(action, str(value))
 
     def _get_option_tuples(self, option_string: str) -> Any:
         matches = super()._get_option_tuples(option_string)
@@ -277,6 +281,8 @@ def client_security(options: argparse.Namespace) -> ClientSecurity | None:
 
 def host_port(text: str) -> HostPort:
     """Parse an argument HOST:PORT. An IPv6 address may be in brackets."""
+    if prefix := ADDRESS_PREFIX.match(text):
+        raise argparse.ArgumentTypeError(f"{text!r} is not HOST:PORT: leave out {prefix[0]}")
     try:
         return HostPort.parse(text)
     except AddressError as error:

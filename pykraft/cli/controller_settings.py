@@ -16,6 +16,7 @@ from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, VOTERS
 from pykraft.config.properties import Properties
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.known_keys import check_keys
+from pykraft.controller.releases import Release
 from pykraft.log.meta_properties import read_meta_properties
 from pykraft.server.container.environment import container_root, read_environment, warn_of_unread
 from pykraft.server.container.variables import ImageSettings
@@ -93,6 +94,7 @@ def _overrides(options: argparse.Namespace) -> dict[str, str]:
     if options.node_id is not None:
         overrides["node.id"] = overrides["broker.id"] = str(options.node_id)
     if options.release is not None:
+        Release.from_text(options.release)  # Its error would otherwise name a setting that the user has not given.
         overrides.setdefault("inter.broker.protocol.version", options.release)
     if options.voters is not None:
         overrides[VOTERS] = options.voters

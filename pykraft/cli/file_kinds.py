@@ -99,12 +99,26 @@ def expected_by(parser: argparse.ArgumentParser, action: argparse.Action) -> Fil
 
 def about_mistaken_properties(parser: Parser) -> Iterator[str]:
     """Yield a warning for each file of another kind that the command will read as properties, which any text is."""
+    for text, found, expected in _wrong_files(parser):
+        if expected is PROPERTIES:
+            yield f"{text} is {found.name}, but is read as {PROPERTIES.name}; {PROPERTIES.origin}"
+
+
+def about_wrong_files(parser: Parser) -> Iterator[str]:
+    """Yield a sentence for each other file of a wrong kind, for the error of a command that has failed."""
+    for text, found, expected in _wrong_files(parser):
+        if expected is not PROPERTIES:
+            yield f"{text} is {found.name}; {expected.origin}"
+
+
+def _wrong_files(parser: Parser) -> Iterator[tuple[str, FileKind, FileKind]]:
+    """Yield each given file that is of another known kind than its argument takes, with both kinds."""
     for action, text in parser.values:
         can_be_read_twice = os.path.isfile(text) and not text.startswith("/dev/")
-        if expected_by(parser, action) is PROPERTIES and can_be_read_twice:
-            found = kind_of(Path(text), likeliest=PROPERTIES)
-            if found is not None and found is not PROPERTIES:
-                yield f"{text} is {found.name}, but is read as {PROPERTIES.name}; {PROPERTIES.origin}"
+        if can_be_read_twice and (expected := expected_by(parser, action)):
+            found = kind_of(Path(text), likeliest=expected)
+            if found is not None and found is not expected:
+                yield text, found, expected
 
 
 def kind_of(path: Path, likeliest: FileKind = LOG) -> FileKind | None:

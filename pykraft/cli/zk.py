@@ -9,6 +9,7 @@ from typing import Final
 
 import msgspec
 
+from pykraft.cli.argument_types import seconds
 from pykraft.cli.cluster_common import check_security_files, image_options, read_image, zookeeper, zookeeper_option
 from pykraft.cli.common import CHECK_FAILED, DONE, add_commands, alias, in_trio, json_option, say
 from pykraft.common.terminal import one_line
@@ -105,7 +106,7 @@ def _add_diff(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument(
         "--timeout",
-        type=float,
+        type=seconds,
         default=TIMEOUT_S,
         metavar="SECONDS",
         help="wait at most this long for ZooKeeper to catch up with the log (default: %(default)g)",

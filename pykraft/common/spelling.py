@@ -10,6 +10,14 @@ from typing import Final
 SIMILARITY_MIN: Final = 0.78
 """Of difflib's ratio. Below it, words are alike by chance, such as `start` and `status`."""
 PREFIX_CHARACTERS_MIN: Final = 3
+_UNITS: Final = {
+    **dict.fromkeys(("ms", "millis"), "milliseconds"),
+    **dict.fromkeys(("s", "sec", "secs", "seconds"), "seconds"),
+    **dict.fromkeys(("m", "min", "minutes"), "minutes"),
+    **dict.fromkeys(("h", "hour", "hours"), "hours"),
+    **dict.fromkeys(("day", "days"), "days"),
+    **{unit: unit for unit in ("bytes", "kb", "mb", "gb")},
+}
 
 
 def nearest(word: str, known: Iterable[str]) -> str | None:
@@ -27,6 +35,12 @@ def nearest(word: str, known: Iterable[str]) -> str | None:
     longer = [name for name in names if len(given) >= PREFIX_CHARACTERS_MIN and name.startswith(given)]
     candidates = slips or longer
     return names[candidates[0]] if len(candidates) == 1 else None
+
+
+def unit_note(word: str, meant: str) -> str:
+    """Return words such as ` (in seconds)` if two names end with different units, and else nothing."""
+    given, right = (_UNITS.get(re.split(r"[-_.]", name.lower())[-1]) for name in (word, meant))
+    return f" (in {right})" if given and right and given != right else ""
 
 
 def bare(word: str) -> str:

@@ -15,3 +15,11 @@ class UnknownValueError(ConfigError):
     def __init__(self, key: str, reason: str) -> None:
         super().__init__(f"{key}: {reason}")
         self.key = key
+
+
+class UnknownSettingError(ConfigError):
+    """No controller or broker of Kafka has the setting `key`."""
+
+    def __init__(self, key: str, advice: str) -> None:
+        super().__init__(f"{key} is not a setting of Kafka's controllers or brokers: {advice}")
+        self.key = key

@@ -47,6 +47,8 @@ class Output:
         """Fail before the run, not after it, if a file cannot be written. Raises OSError."""
         rewritten = self.known_failures if self.rewrite_known else None
         for path in filter(None, (self.junit_xml, self.report, rewritten)):
+            if not path.parent.exists():
+                raise FileNotFoundError(f"{path} cannot be written: create the directory {path.parent} first")
             is_new = not path.exists()
             _write_private(path, b"", "ab")
             if is_new:  # If the run cannot begin, a CI system would read an empty file as a broken report.

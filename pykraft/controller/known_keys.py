@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from pykraft.common.spelling import nearest
+from pykraft.common.spelling import nearest, unit_note
+from pykraft.config.errors import UnknownSettingError
 from pykraft.config.providers import PROVIDERS
 from pykraft.controller.activation import FINALIZE_FORCE
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, broker_config_synonyms
-from pykraft.controller.configs.controller_config import SETTINGS, ConfigError
+from pykraft.controller.configs.controller_config import SETTINGS
 from pykraft.controller.configs.release_definitions import broker_definitions
 from pykraft.controller.releases import RELEASES
 from pykraft.security.support import ALL as SECURITY_SETTINGS
@@ -21,7 +22,7 @@ def check_keys(keys: Iterable[str], *, others: Iterable[str] = (), separator: st
     """Refuse keys that no controller or broker of Kafka has.
 
     `separator` stands for the dots of Kafka's keys; `others` are words that could have been meant too. Raises
-    ConfigError, which names the key that was probably meant.
+    UnknownSettingError, which names the key that was probably meant.
     """
     for key in keys:
         dotted = key.replace(separator, ".")
@@ -31,5 +32,5 @@ def check_keys(keys: Iterable[str], *, others: Iterable[str] = (), separator: st
             continue
         words = [*others, *(name.replace(".", separator) for name in KNOWN)]
         meant = nearest(key, words)
-        hint = f"did you mean {meant}?" if meant else "it would have no effect"
-        raise ConfigError(f"{key} is not a setting of Kafka's controllers or brokers: {hint}")
+        hint = f"did you mean {meant}{unit_note(key, meant)}?" if meant else "it would have no effect"
+        raise UnknownSettingError(key, hint)

@@ -47,12 +47,14 @@ class Release(NamedTuple):
 
         Raises UnknownMetadataVersionError, also for a release before the first of RELEASES.
         """
-        version = metadata_version_from_text(text)
+        choices = f"use one of {RELEASES[0]} … {RELEASES[-1]}"
+        try:
+            version = metadata_version_from_text(text)
+        except UnknownMetadataVersionError:
+            raise UnknownMetadataVersionError(f"unknown release {text!r}: {choices}") from None
         release = cls.of_metadata_version(version)
         if str(release) != version.release:
-            raise UnknownMetadataVersionError(
-                f"the controller of {version.release} cannot be replaced: use one of {RELEASES[0]} … {RELEASES[-1]}"
-            )
+            raise UnknownMetadataVersionError(f"the controller of {version.release} cannot be replaced: {choices}")
         return release
 
     @classmethod

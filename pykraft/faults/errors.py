@@ -6,7 +6,7 @@ import re
 from collections.abc import Collection, Iterable
 from typing import Final
 
-from pykraft.common.spelling import bare, nearest
+from pykraft.common.spelling import bare, nearest, unit_note
 from pykraft.errors import PykraftError
 
 _OTHER_ERROR_NAMES: Final = {
@@ -42,7 +42,11 @@ def unknown(what: str, word: object, known: Iterable[str]) -> FaultError:
     """Return the error for an unknown name, with the closest known name."""
     words = list(known)
     meant = (nearest_error if what == "error" else nearest)(str(word), words)
-    hint = f"did you mean {meant!r}?" if meant else f"use one of {', '.join(map(repr, words))}"
+    hint = (
+        f"did you mean {meant!r}{unit_note(str(word), meant)}?"
+        if meant
+        else f"use one of {', '.join(map(repr, words))}"
+    )
     return FaultError(f"{word!r} is not a known {what}: {hint}")
 
 

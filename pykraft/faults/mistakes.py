@@ -8,17 +8,18 @@ from __future__ import annotations
 
 import inspect
 import os
-import re
 import sys
 import traceback
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import wraps
+from inspect import Parameter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, TypeVar, cast
 
 import trio
 
 from pykraft.common import real_time
-from pykraft.common.spelling import nearest
+from pykraft.common.spelling import nearest, unit_note
+from pykraft.config.errors import UnknownSettingError
 from pykraft.errors import PykraftError
 from pykraft.faults.errors import FaultError
 
@@ -110,27 +111,6 @@ _CHECKED_LATE: Final = (
 )
 """The codec or a node's thread notices a wrong form of these, and its error does not name the argument."""
 
-_OTHER_WORDS: Final = {
-    "release": "version kafka_version image",
-    "brokers": "broker num_brokers broker_count n_brokers nodes size",
-    "controllers": "num_controllers voters nodes size",
-    "topics": "topic partitions",
-    "timeout_s": "timeout timeout_ms seconds",
-    "delay_s": "delay delay_ms latency",
-    "times": "count",
-    "count": "n",
-    "replication_factor": "replicas rf",
-    "security": "ssl tls sasl security_protocol",
-    "records": "consume messages read_records",
-    "produce": "send publish",
-    "address": "port host bootstrap_servers",
-    "advance": "migrate finalize",
-    "inject": "freeze pause",
-    "broker": "kill_broker stop_broker start_broker restart_broker",
-    "stop": "close shutdown",
-}
-"""For a name of pykraft's, the words that other libraries have for it."""
-_SETTINGS_AS_ONE: Final = ("config", "configs", "settings", "properties", "overrides")
 _OF_CLUSTERS: Final = (
     "bootstrap_servers",
     "broker",
@@ -164,11 +144,6 @@ _BLOCKED_LOOP: Final = (
 )
 
 
-def synonym(word: str, known: Collection[str]) -> str | None:
-    """Return the known name for which other libraries have this word, if any."""
-    return next((name for name, words in _OTHER_WORDS.items() if name in known and word in words.split()), None)
-
-
 def _is_from_users_code(error: Exception) -> bool:
     """Code that pykraft generates at run time has no module."""
     modules = (frame.f_globals.get("__name__", "pykraft") for frame, _ in traceback.walk_tb(error.__traceback__))
@@ -190,13 +165,16 @@ def explain(error: Exception, function: Callable[..., Any], args: Sequence[Any],
     except TypeError as mismatch:
         if is_users:  # A decorator has supplied the other arguments.
             return
-        meant = next(filter(None, (synonym(name, names) or nearest(name, names) for name in unknown)), None)
-        hint = f"did you mean {meant}? " if meant else ""
+        slips = ((name, meant) for name in unknown if (meant := nearest(name, names)))
+        hint = next((f"did you mean {meant}{unit_note(name, meant)}? " for name, meant in slips), "")
         usage = _usage(function)
         if function.__name__ in _OF_ONE_NODE and args and hasattr(type(args[0]), "broker"):
             usage += f", or for one broker, call broker(id).{function.__name__}()"
-        takes_options = any(own.kind is own.VAR_KEYWORD for own in parameters.values())
-        if takes_options and "too many positional" in str(mismatch):
+        kinds = [own.kind for own in parameters.values()]
+        has_surplus = Parameter.VAR_POSITIONAL not in kinds and len(args) > sum(
+            k < Parameter.KEYWORD_ONLY for k in kinds
+        )
+        if has_surplus and Parameter.VAR_KEYWORD in kinds:
             hint += "give each further option as name=value. "
         raise ArgumentError(f"{function.__name__}(): {mismatch}: {hint}Write {usage}") from None
     for name, value in (given | dict(kwargs)).items():
@@ -206,22 +184,12 @@ def explain(error: Exception, function: Callable[..., Any], args: Sequence[Any],
         advice = f"{name}={value!r:.100}: give {_FORMS[name].advice}"
         if not isinstance(error, PykraftError):
             raise ArgumentError(advice) from error
-        if name in parameters and name in _CHECKED_LATE and "give " not in str(error):
+        if name in parameters and name in _CHECKED_LATE:
             _add_line(error, advice)
-    for name in unknown:
-        if isinstance(error, PykraftError) and re.search(rf"(^|')\b{re.escape(name)}'? is not", str(error)):
-            _advise_on_name(error, name, names, takes_settings="overrides" in parameters)
-
-
-def _advise_on_name(error: Exception, name: str, known: Collection[str], *, takes_settings: bool) -> None:
-    if meant := synonym(name, known):
-        _add_line(error, f"Write {meant}= instead of {name}=.")
-    elif name in ("brokers", "topics"):
-        _add_line(error, f"{name}= is an option of kraft_cluster and kafka_migration.")
-    elif takes_settings and name in _SETTINGS_AS_ONE:
-        _add_line(error, "Give each of Kafka's settings by itself, with _ for ., such as num_partitions=3.")
-    elif takes_settings:
-        _add_line(error, f"The options besides Kafka's settings are {', '.join(known)}.")
+    if "overrides" in parameters and isinstance(error, UnknownSettingError) and error.key in unknown:
+        _add_line(
+            error, f"Give each of Kafka's settings by itself, with _ for its dots. The options are {', '.join(names)}."
+        )
 
 
 def _usage(function: Callable[..., Any]) -> str:
@@ -280,7 +248,7 @@ def missing_member(handle: object, name: str) -> AttributeError:
         elif name in _OF_CONTROLLERS and "zk_diff" in members:
             message += f": write controller.{name}"
         else:
-            meant = synonym(name, members) or nearest(name, members)
+            meant = nearest(name, members)
             message += f": did you mean {meant}?" if meant else "."
             message += f" It has {', '.join(members)}"
     return AttributeError(message, name=name, obj=handle)

@@ -485,17 +485,6 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
         uses_shared = any(name in _FIXTURES for name in fixtures)
         report.sections[:0] = watching.client_sections(fixtures, uses_shared=uses_shared)
         report.sections += watching.sections(fixtures, uses_shared=uses_shared)
-    own = [name for name in getattr(item, "fixturenames", ()) if name in _FIXTURES]
-    if report.failed and call.excinfo is not None and (own or _imports_testing(item)):
-        from pykraft.testing.failure_hints import hint_for
-
-        if hint := hint_for(call.excinfo.value, own):
-            report.sections.insert(0, ("a hint from pykraft", hint))
-
-
-def _imports_testing(item: pytest.Item) -> bool:
-    """Return whether the test's module has `from pykraft import testing`, so that it may start its own handles."""
-    return getattr(getattr(item, "module", None), "testing", None) is sys.modules.get("pykraft.testing", False)
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:

@@ -5,6 +5,7 @@ A Python warning would fail the tests of users who turn warnings into errors.
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final
 
@@ -30,12 +31,20 @@ def notes_on(
             yield f"{subject} has no effect: {_remedy(mark.name, [name for name in fixtures if name in used], marks)}"
         elif mark is not item.get_closest_marker(mark.name):
             yield f"a second {subject} has no effect: give all options in one mark"
-        elif mark.name in _OF_REAL_BROKERS:  # They accept any setting, since they may have plugins.
-            from pykraft.faults.mistakes import synonym
+        elif mark.name in _OF_REAL_BROKERS:
+            yield from _notes_on_words(mark, subject)
 
-            for option in mark.kwargs:
-                if meant := synonym(option, ("release", "brokers")):
-                    yield f"{option}= in {subject} has no effect: write {meant}="
+
+def _notes_on_words(mark: pytest.Mark, subject: str) -> Iterator[str]:
+    """Real brokers take any setting, since they may have plugins. But the name of a setting has several words."""
+    from pykraft.controller.known_keys import KNOWN
+    from pykraft.testing import kafka_cluster, kafka_migration
+
+    start = kafka_migration if mark.name == "kafka_migration" else kafka_cluster
+    options = [name for name in inspect.signature(start).parameters if name not in ("folder", "overrides")]
+    for word in mark.kwargs:
+        if word.isalpha() and word not in (*options, "folder", "fresh") and word not in KNOWN:
+            yield f"{word}= in {subject} has no effect: the options are {', '.join(options)} and Kafka's settings"
 
 
 def _remedy(name: str, used: list[str], marks: Collection[str]) -> str:

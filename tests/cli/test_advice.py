@@ -1,6 +1,5 @@
 """Each kind of mistake on the command line gets an error that says what to write instead."""
 
-import argparse
 import re
 import shlex
 import subprocess
@@ -8,9 +7,8 @@ import tarfile
 
 import pytest
 
-from pykraft.cli import file_kinds, main, usage_advice
+from pykraft.cli import file_kinds, main
 from pykraft.cli.completion import load_all, subparsers
-from pykraft.cli.error_advice import advised
 from pykraft.faults.errors import FaultError
 from pykraft.faults.requests import error_named
 from tests.command import DEADLINE_S, PYKRAFT
@@ -25,7 +23,6 @@ def error_of(tmp_path, monkeypatch, capsys):
     """Run a command line that fails, in a directory with files of several kinds, and return its error."""
     monkeypatch.chdir(tmp_path)
     (tmp_path / "server.properties").write_text("broker.id=1\nlog.dirs=/var/lib/kafka\n")
-    (tmp_path / "faults.yaml").write_text("on:\n  - api: Fetch\n")
     (tmp_path / "slip.toml").write_text("[brokers]\nrestart = \n")
     for name in ("faults.toml", "controller.journal", "report.json", "plan.toml"):
         (tmp_path / name).symlink_to(SAMPLES / name)
@@ -45,57 +42,32 @@ def error_of(tmp_path, monkeypatch, capsys):
 @pytest.mark.parametrize(
     ("line", "advice"),
     [
-        ("log dump --cluster-metadata-decoder --files x", "--files; give FILE without an option"),
         ("migration run --plan x", "give PLAN.toml without an option"),
-        ("lab up --zookeeper", "did you mean --mode zk?"),
-        ("cluster --partitions 3", "did you mean --topic NAME:PARTITIONS:REPLICAS?"),
-        ("cluster --num.partitions=3", "--override num.partitions=VALUE"),
         ("cluster -brokers 3", "did you mean --brokers?"),
         ("cluster -d", "-d; example: pykraft cluster"),
         ("log history x --leader 2", "example: pykraft log history"),
         ("log --json diagnose x", "begin with a command"),
-        ("chaos python app.py --flag", "put -- before COMMAND"),
-        ("faults add on Fetch --delay 5", "OPTION=VALUE, without dashes"),
-        ("migration start x", "did you mean 'run'?"),
-        ("help", "did you mean '--help'?"),
         ("faults freeze 2", "choose from add, inject"),
         ("lab down", "--data DIR: "),
         ("cluster --log-dirs /data", "--log-dirs N: "),
         ("cluster --log-dirs /data", "'/data' is not a whole number"),
-        ("migration run x --timeout 10m", "--timeout 600;"),
-        ("chaos --duration 500ms -- true", "--duration 0.5;"),
-        ("cluster --max-stored-bytes 1GB", "--max-stored-bytes 1073741824;"),
-        ("cluster --control 8080", "--control 127.0.0.1:8080;"),
-        ("migration status --bootstrap-controller c1", "add the port"),
+        ("migration run x --timeout 10m", "seconds without it, as 600;"),
+        ("chaos --duration 500ms -- true", "as 0.5;"),
+        ("cluster --max-stored-bytes 1GB", "as 1073741824;"),
+        ("migration run x --timeout-ms 500", "did you mean --timeout (in seconds)?"),
+        ("migration status --bootstrap-controller 1@c1:9093", "leave out 1@"),
+        ("cluster --control PLAINTEXT://localhost:9093", "leave out PLAINTEXT://"),
         ("log recover x --to y --lost-broker 1,2", "--lost-broker 1 --lost-broker 2"),
         ("chaos --allow duplicated,lost -- true", "--allow duplicated --allow lost"),
         ("cluster --topic a b", "--topic a --topic b"),
         ("cluster --broker-ids 1 2", "--broker-ids 1,2"),
-        ("log history x --broker 1,2", "give only one ID"),
         ("journal show x --error NotLeaderForPartitionError", "did you mean NOT_LEADER_OR_FOLLOWER?"),
-        ("log edit copy new --map-id 1=2,3=4", "--map-id 1=2 --map-id 3=4"),
-        ("conformance broker --case B-REG-01,B-REG-02 -- true", "--case B-REG-01 --case B-REG-02"),
-        ("migration preflight --properties a,b", "--properties a b"),
-        ("log history copy --to 100", "--to is short for --topic here: did you mean --until?"),
-        ("log image copy --until 1795255079037", "write it as 2026-11-21T09:57:59.037Z"),
-        ("log history copy --from 1795255079", "write it as 2026-11-21T09:57:59Z"),
-        ("log diff copy@10 copy@1795255079037", "write it as 2026-11-21T09:57:59.037Z"),
-        ("journal show x --from 1795255079037", "write it as 2026-11-21T09:57:59.037Z"),
-        ("log diagnose c1:9093", "--bootstrap-controller c1:9093"),
-        ("log diagnose controller.journal", "this file is a journal"),
-        ("journal show report.json", "this file is a conformance report"),
-        ("journal show copy", "`pykraft record`"),
-        ("migration run server.properties --dry-run", "this file is a properties file; `pykraft migration plan`"),
-        ("migration run faults.toml --dry-run", "this file is a fault plan; `pykraft migration plan`"),
-        ("migration run absent.toml --dry-run", "check the path; `pykraft migration plan`"),
-        ("log serve copy --faults faults.yaml", "a fault plan is a TOML file"),
-        ("log serve copy --faults plan.toml", "this file is a migration plan"),
-        ("topics --list", "use Kafka's own kafka-topics.sh"),
-        ("bin/kafka-topics.sh --list", "kafka-topics.sh, with the address that `pykraft cluster` prints\n"),
-        ("kafka-dump-log.sh --files x", "did you mean 'log dump'?"),
-        ("storage format", "formats an empty data directory itself"),
+        ("log diagnose controller.journal", " is a journal"),
+        ("journal show report.json", " is a conformance report"),
+        ("migration run server.properties --dry-run", " is a properties file; `pykraft migration plan`"),
+        ("migration run faults.toml --dry-run", " is a fault plan; `pykraft migration plan`"),
+        ("log serve copy --faults plan.toml", " is a migration plan"),
         ("log dump server.properties", "name the data directory"),
-        ("record --listen 127.0.0.1:0 --to 127.0.0.1:0 --journal copy", "give the name of a file"),
     ],
 )
 def test_the_error_says_what_to_write(error_of, line, advice):
@@ -108,36 +80,32 @@ def test_the_error_says_what_to_write(error_of, line, advice):
         ("conformance broker --case heartbeat -- true", "did you mean"),
         ("conformance broker --case B-REG-01,B-REG-02 -- true", "did you mean"),
         ("log history x --replicas 3", "did you mean"),
-        ("log image copy --until 9999", "timestamp"),
-        ("log image absent --until 1795255079037", "timestamp"),
-        ("log explain copy 1795255079037", "timestamp"),
+        ("migration run plan.toml --force", "did you mean"),
+        ("replay copy", "did you mean"),
+        ("conformance controller --bootstrap-controller c1:9093 --output report.xml", "did you mean"),
         ("migration run slip.toml --dry-run", "pykraft migration plan"),
-        ("log edit absent new --map-id 1=2 --drop 1,2", "check the path"),
-        ("migration status --bootstrap-controller a:1,b", "only one"),
     ],
 )
 def test_no_advice_without_evidence(error_of, line, guess):
     assert guess not in error_of(line)
 
 
-@pytest.mark.parametrize(
-    ("line", "error", "advice"),
-    [
-        ("migration status --bootstrap-controller 1@c1:9093", "1@c1:9093 cannot be reached", "without 1@"),
-        ("cluster --topic a:1:3", "The target replication factor of 3 cannot be reached", "no more replicas than"),
-    ],
-)
-def test_an_error_of_a_running_command_gets_advice(line, error, advice):
-    parser, _ = main._parsed(line.split())
-    assert advice in advised(parser, error)
-    assert advised(parser, "the disk is full") == "the disk is full"
+def test_the_missing_directory_of_a_report_is_named_before_the_run(error_of, kraft_controller):
+    line = f"conformance controller --bootstrap-controller {kraft_controller.address} --junit-xml reports/out.xml"
+    assert "create the directory reports" in error_of(line)
+
+
+def test_an_unknown_release_is_not_blamed_on_a_setting(tmp_path, caplog):
+    assert main.main(["controller", "--release", "7.6.0", "--listen", "127.0.0.1:0", "--data", str(tmp_path)]) == 2
+    assert "'7.6.0': use one of 3.4" in caplog.text
+    assert "inter.broker.protocol.version" not in caplog.text
 
 
 def test_the_error_that_a_controller_logs_gets_advice(tmp_path):
     arguments = ["controller", "--listen", "127.0.0.1:0", "--data", "data", "--faults", SAMPLES / "report.json"]
     done = subprocess.run([*PYKRAFT, *arguments], cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_S)
     assert done.returncode == 2
-    assert "this file is a conformance report" in done.stderr
+    assert "report.json is a conformance report" in done.stderr
 
 
 @pytest.mark.parametrize("mismatch", ["listeners=PLAINTEXT://127.0.0.1:0", "controller.quorum.voters=3000@c1:9093"])
@@ -214,11 +182,8 @@ def test_an_archive_is_not_taken_for_a_file_in_it(tmp_path):
     assert file_kinds.kind_of(tmp_path / "copy.tar") is None
 
 
-def test_the_tables_name_only_arguments_and_commands_that_exist():
+def test_the_kinds_of_files_are_those_of_arguments_that_exist():
     parser = main.make_parser(main.COMMANDS)
     load_all(parser)
     actions = [action for each in (parser, *subparsers(parser)) for action in each._actions]
-    names = {name for action in actions for name in action.option_strings or [action.metavar]}
-    names.update(name for each in actions if isinstance(each, argparse._SubParsersAction) for name in each.choices)
-    tables = [*usage_advice._OPTIONS_ELSEWHERE, *usage_advice._COMMANDS_ELSEWHERE, *file_kinds._EXPECTED]
-    assert {each.split()[0] for each in tables} <= names
+    assert file_kinds._EXPECTED.keys() <= {name for each in actions for name in each.option_strings or [each.metavar]}

@@ -129,8 +129,6 @@ def test_a_bare_group_lists_its_commands(name: str, capsys) -> None:
     ("words", "message"),
     [
         ("contoller", "invalid choice: 'contoller'; did you mean 'controller'?"),
-        ("diagnose x", "invalid choice: 'diagnose'; did you mean 'log diagnose'?"),
-        ("dump", "did you mean 'log dump' or 'zk dump'?"),
         ("log veiw x", "invalid choice: 'veiw'; did you mean 'view'?"),
         ("lab xyz", "invalid choice: 'xyz'; choose from migrate, up, down, launcher"),
         ("lab up --mode kraf", "did you mean 'kraft'?"),

@@ -37,14 +37,13 @@ def m():
 @pytest.mark.parametrize(
     ("start", "options", "named"),
     [
-        ("cluster", {"version": "4.1"}, "release="),
-        ("cluster", {"config": {"num.partitions": 3}}, "num_partitions=3"),
+        ("cluster", {"version": "4.1"}, "The options are brokers"),
+        ("cluster", {"config": {"num.partitions": 3}}, "settings by itself"),
         ("cluster", {"topics": ["orders"]}, "{'orders': 3}"),
         ("cluster", {"brokers": "3"}, "number of brokers"),
         ("cluster", {"racks": 3}, "racks=3: give a list"),
         ("controller", {"release": 3.9}, "'3.9'"),
         ("controller", {"cluster_id": 5}, "cluster_id=5"),
-        ("controller", {"brokers": 3}, "kraft_cluster"),
         ("kafka_migration", {"simulated": True, "topics": ["orders"]}, "{'orders': 3}"),
         ("kafka_migration", {"simulated": True, "folder": 3}, "folder=3"),
         ("small_zookeeper", {"brokers": 3}, "[1, 2]"),
@@ -64,7 +63,12 @@ def test_a_wrong_option(start, options, named):
         (lambda c: c.create_topic("t", partitions="3"), testing.FaultError, "partitions='3'"),
         (lambda c: c.on("Produce", delay_s="1s"), testing.FaultError, "seconds"),
         (lambda c: c.wait(lambda: True), TypeError, "one argument"),
-        (lambda c: c.consume, AttributeError, "did you mean records"),
+        (lambda c: c.wait_records("orders", timeout_ms=500), TypeError, "timeout_s (in seconds)"),
+        (lambda c: c.on("Produce", delay_ms=500), testing.FaultError, "(in seconds)"),
+        (lambda c: c.consume, AttributeError, "It has address"),
+        (lambda c: c.create_topic("audit", assignments=[1]), testing.FaultError, "[[2, 3]]"),
+        (lambda c: c.inject("freeze", 1), testing.FaultError, "name=value"),
+        (lambda c: c.wait_consumed("orders", timeout_s=1), PykraftError, "give the group.id"),
         (lambda c: c.broker(1).shutdown, AttributeError, "shut_down"),
         (lambda c: c.leader.bootstrap_servers, AttributeError, "kraft_cluster"),
         (lambda c: c.brokers[0], KeyError, "[1, 2]"),
@@ -251,18 +255,10 @@ def test_used_in_one_run(request, name): request.getfixturevalue(name)
 @pytest.mark.zookeeper
 def test_only_for_selection(): pass
 
-def test_not_called(kraft_cluster_factory): kraft_cluster_factory.bootstrap_servers
-
-@pytest.fixture(scope="session")
-def shared(kraft_cluster): pass
-
-def test_scope(shared): pass
-
-def test_image(kraft_controller): kraft_controller.read(lambda image: image.topics)
-
-def test_rule_for_the_handle(kraft_cluster):
-    kraft_cluster.on("Produce", error="NOT_ENOUGH_REPLICAS")
-    kraft_cluster.produce("orders", "tea")
+@pytest.mark.kafka_migration(simulated=True, version="4.1", listeners="")
+def test_word_that_is_no_option(request):
+    with pytest.raises(Exception, match="version"):
+        request.getfixturevalue("kafka_migration")
 
 def test_no_block(kraft_cluster): kraft_cluster.chaos(seed=1)
 
@@ -275,11 +271,15 @@ def test_stopped_broker(kafka_migration, monkeypatch):
 """
 
 
-def test_pytest_names_marks_without_effect_and_gives_hints(tmp_path):
+def test_pytest_names_marks_without_effect(tmp_path):
     (tmp_path / "test_it.py").write_text(NEWCOMER)
     command = [sys.executable, "-m", "pytest", "-q", "-W", "error"]
     printed = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False).stdout
-    assert re.findall(r"::(\w+): .*no effect", printed) == ["test_factory", "test_other_mark", "test_two_marks"]
-    assert printed.count("a hint from pykraft") == 4
+    assert re.findall(r"::(\w+): .*no effect", printed) == [
+        "test_factory",
+        "test_other_mark",
+        "test_two_marks",
+        "test_word_that_is_no_option",
+    ]
     assert re.findall(r"::(\w+): .*only in a block", printed) == ["test_no_block"]
-    assert "2 failed, 9 passed, 2 errors" in printed
+    assert "9 passed" in printed

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
+from pykraft.cli import argument_types
 from pykraft.cli.colour import Painter
 from pykraft.cli.common import UsageError, alias, json_option
 from pykraft.conformance.case import Group, Option
@@ -76,7 +77,7 @@ def add_report_options(parser: argparse.ArgumentParser, known_help: str, verbose
 
 def seconds(text: str) -> float:
     """Parse a duration argument."""
-    if not 0 <= (value := float(text)) < math.inf:
+    if not 0 <= (value := argument_types.seconds(text)) < math.inf:
         raise argparse.ArgumentTypeError(f"{text!r} is not a number of seconds from 0, such as 2.5")
     return value
 

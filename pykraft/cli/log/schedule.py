@@ -8,6 +8,7 @@ import sys
 import tomllib
 
 from pykraft.chaos.recorded import GAP_S, recorded_schedule
+from pykraft.cli.argument_types import seconds
 from pykraft.cli.common import DONE, UsageError, json_option, say
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
 from pykraft.cli.log.points import window_options
@@ -30,7 +31,7 @@ def add_schedule(parser: argparse.ArgumentParser) -> None:
     window_options(parser, "required: the cluster starts with the state at")
     parser.add_argument(
         "--max-gap",
-        type=float,
+        type=seconds,
         default=GAP_S,
         metavar="SECONDS",
         help="cut the quiet time between two steps to this (default: %(default)g)",

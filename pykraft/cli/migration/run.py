@@ -12,6 +12,7 @@ from typing import Final
 
 import trio
 
+from pykraft.cli.argument_types import seconds
 from pykraft.cli.common import CANNOT_RUN, CHECK_FAILED, DONE, in_trio, json_option, say
 from pykraft.cli.migration.terminal import interruptible, say_with_time
 from pykraft.errors import is_expected, root_causes
@@ -47,7 +48,7 @@ def add_run_options(parser: argparse.ArgumentParser, timeout_s: float, until: st
         )
     parser.add_argument(
         "--timeout",
-        type=float,
+        type=seconds,
         default=timeout_s,
         metavar="SECONDS",
         help="give up if the cluster is not ready for the next step within this time (default: %(default)g)",

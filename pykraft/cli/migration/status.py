@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from pykraft.cli.argument_types import seconds
 from pykraft.cli.cluster_common import check_security_files, image_options, node_ids, zookeeper, zookeeper_option
 from pykraft.cli.common import CANNOT_RUN, CHECK_FAILED, DONE, alias, client_security, in_trio, json_option, say
 from pykraft.migration_tools.status import (
@@ -72,7 +73,7 @@ def add_wait(parser: argparse.ArgumentParser) -> None:
     alias(parser, "--until", "--stage")
     parser.add_argument(
         "--timeout",
-        type=float,
+        type=seconds,
         default=WAIT_TIMEOUT_S,
         metavar="SECONDS",
         help="wait at most this long (default: %(default)g)",
