@@ -19,6 +19,7 @@ from pykraft.broker.settings import CLEANING_INTERVALS, CLEANING_RULES
 from pykraft.broker.storage.compaction import compact, due_offset
 from pykraft.broker.storage.retention import retained_offset
 from pykraft.common.topic_names import INTERNAL_TOPICS
+from pykraft.config.values import is_enabled
 from pykraft.controller.configs.effective import broker_configs
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
@@ -118,7 +119,7 @@ class LogCleaner:
             del self._rolled[key]
 
     async def _clean_compacted(self) -> None:
-        if (self._services.setting("log.cleaner.enable") or "").lower() == "true":
+        if is_enabled(self._services.setting("log.cleaner.enable") or ""):
             for key, replica in self._written(is_compacted=True):
                 await self._clean(key, replica)
 

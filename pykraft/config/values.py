@@ -11,7 +11,7 @@ from enum import IntEnum
 from typing import Final, TypeAlias
 
 from pykraft.common.java.numbers import java_double, parse_double, parse_integer
-from pykraft.common.java.text import equals_ignore_case, trim
+from pykraft.common.java.text import equals_ignore_case, is_true, trim
 from pykraft.errors import PykraftError
 
 ConfigValue: TypeAlias = bool | int | float | str | tuple[str, ...]
@@ -61,14 +61,18 @@ def split_list(text: str) -> tuple[str, ...]:
     return tuple(entry.strip(_AROUND_COMMA) for entry in trimmed.split(",")) if trimmed else ()
 
 
+def is_enabled(text: str) -> bool:
+    """Return whether a BOOLEAN is true as ConfigDef, and so a broker, reads it. An invalid value is not true."""
+    return is_true(trim(text))
+
+
 def parse_value(name: str, text: str, value_type: ConfigType) -> ConfigValue:
     """Read the text of a config. Raises ConfigValueError."""
     trimmed = trim(text)
     if value_type is ConfigType.BOOLEAN:
-        is_true = equals_ignore_case(trimmed, "true")
-        if not is_true and not equals_ignore_case(trimmed, "false"):
+        if not is_true(trimmed) and not equals_ignore_case(trimmed, "false"):
             raise invalid_value(name, text, "Expected value to be either true or false")
-        return is_true
+        return is_true(trimmed)
     if value_type in _INTEGER_BITS:
         try:
             return parse_integer(trimmed, _INTEGER_BITS[value_type])

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from pykraft.config.values import is_enabled
 from pykraft.controller.configs.elr import elr_safety_records
 from pykraft.controller.copied_by_3_4 import repair_records
 from pykraft.controller.log_lines import LogLine
@@ -166,7 +167,7 @@ def _is_to_be_finalized(ctx: OperationContext, image: MetadataImage, state: ZkMi
             " or give the controller the empty data directory of a new cluster"
         )
     finalizes = state is ZkMigrationState.MIGRATION and version.is_migration_supported and not ctx.migration_enabled
-    is_forced = ctx.config.properties.get(FINALIZE_FORCE, "").strip().lower() == "true"
+    is_forced = is_enabled(ctx.config.properties.get(FINALIZE_FORCE, ""))
     if finalizes and not is_forced and not ctx.config.like_kafka:
         _require_no_zk_broker(image)
     return finalizes

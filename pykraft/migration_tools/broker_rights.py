@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from pykraft.config.kafka_config import KafkaConfig
+from pykraft.config.values import is_enabled
 from pykraft.migration_tools.logins import Connection, super_users
 from pykraft.migration_tools.setting_readers import (
     ACL_AUTHORIZER,
@@ -71,7 +72,7 @@ def has_cluster_action(broker: Connection, principal: str | None, acls: Sequence
     is_own = principal is not None and principal == principal_at(broker, broker)
     if acls is None or not _applies_acls_of_the_cluster(config):
         return True if is_own else None
-    if not acls and config.get(ALLOW_EVERYONE, "").lower() == "true":
+    if not acls and is_enabled(config.get(ALLOW_EVERYONE, "")):
         return True
     if principal is None:
         return None

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from pykraft.common.wording import some
 from pykraft.config.kafka_config import KafkaConfig
+from pykraft.config.values import is_enabled
 from pykraft.controller.secrets import HIDDEN
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import Finding, blocker, warning
@@ -68,9 +69,9 @@ def _needs_confluent_server(config: KafkaConfig) -> bool:
 
 def _lacks_link_topic(config: KafkaConfig) -> bool:
     """A value from a config provider, or one that an agent has masked, is not known to be wrong."""
-    is_migrating = config.known.get(MIGRATION_FLAG, "").lower() == "true"
+    is_migrating = is_enabled(config.known.get(MIGRATION_FLAG, ""))
     value = config.known.get(CONFLUENT_LINK_TOPIC, "")
-    return is_migrating and CONFLUENT_LINK_TOPIC not in config.unknown and value != HIDDEN and value.lower() != "true"
+    return is_migrating and CONFLUENT_LINK_TOPIC not in config.unknown and value != HIDDEN and not is_enabled(value)
 
 
 def _keeps_zk_acl(config: KafkaConfig) -> bool:

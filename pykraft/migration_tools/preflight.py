@@ -15,6 +15,7 @@ import msgspec
 
 from pykraft.common.wording import some
 from pykraft.config.errors import UnknownValueError
+from pykraft.controller.configs.topic_values import topic_integer
 from pykraft.controller.releases import Release
 from pykraft.errors import MissingExtraError
 from pykraft.migration.client_entities import SCRAM_CODES
@@ -180,8 +181,8 @@ def _readable_secrets(secrets: list[str]) -> Iterator[Finding]:
 def stalled_topics(facts: SurveyedCluster, static_min_isr: int) -> Iterator[Finding]:
     """Warn of the topics that stand still while a broker restarts, as every broker does twice in a migration.
     `static_min_isr` is the highest min.insync.replicas in the brokers' files."""
-    dynamic = (config.get(MIN_ISR, "").strip() for config in facts.broker_configs.values())
-    default = max([facts.min_isr.get("", static_min_isr), *(int(text) for text in dynamic if text.isdecimal())])
+    dynamic = (topic_integer(config, MIN_ISR) for config in facts.broker_configs.values())
+    default = max([facts.min_isr.get("", static_min_isr), *filter(None, dynamic)])
     replicas = sorted(facts.replicas.items())
     if single := [topic for topic, count in replicas if count == 1]:
         yield warning(
@@ -236,8 +237,8 @@ def _facts(values: Mapping[str, object]) -> SurveyedCluster:
 
 
 def _note_min_isr(facts: SurveyedCluster, topic: str, config: Mapping[str, str]) -> None:
-    if (text := config.get(MIN_ISR, "").strip()).isdecimal():
-        facts.min_isr[topic] = int(text)
+    if (value := topic_integer(config, MIN_ISR)) is not None:
+        facts.min_isr[topic] = value
 
 
 def _access(survey: Survey) -> Iterator[Finding]:

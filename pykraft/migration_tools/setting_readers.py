@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 from pykraft.common.java.text import trim
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.providers import PROVIDERS, is_placeholder, placeholders
-from pykraft.config.values import ConfigValueError, parse_value, split_list
+from pykraft.config.values import ConfigValueError, is_enabled, parse_value, split_list
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS
 from pykraft.controller.secrets import is_secret_config
 from pykraft.image.model import ResourceType
@@ -338,7 +338,7 @@ def meaning(key: str, text: str | None) -> object:
     if key == PROVIDERS:
         return frozenset(split_list(text))
     if key == ALLOW_EVERYONE and not any(placeholders(text)):
-        return trim(text).lower() == "true"
+        return is_enabled(text)
     if definition is not None and text:
         with suppress(ConfigValueError):
             return parse_value(key, text, definition.type)

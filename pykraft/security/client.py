@@ -9,6 +9,7 @@ import ssl
 from collections.abc import Callable, Mapping
 from typing import Final, TypeAlias
 
+from pykraft.common.java.text import is_true
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.listeners import parse_protocol
 from pykraft.security.kerberos import ServicePrincipal, kerberos_client
@@ -96,7 +97,7 @@ def _plain(settings: SecuritySettings) -> LogIn:
 
 def _scram(settings: SecuritySettings) -> LogIn:
     options = require_context(settings).password_options()
-    by_token = options.get("tokenauth", "").lower() == "true"
+    by_token = is_true(options.get("tokenauth", ""))
     return lambda *_: scram_client(settings.mechanism, options["username"], options["password"], by_token=by_token)
 
 

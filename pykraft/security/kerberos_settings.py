@@ -12,6 +12,7 @@ import re
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from pykraft.common.java.text import is_true
 from pykraft.common.user_files import UserFileError, read_bytes
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.security.login_contexts import KERBEROS_MODULE, LoginContext
@@ -70,7 +71,7 @@ class KerberosOptions(NamedTuple):
             if options.get(name, "").lower() == value and not needs_no_ticket:
                 raise SecurityError(f"{source} has {name}={value}, with which pykraft gets no ticket: remove it")
         uses_keytab, uses_cache, debug = (
-            options.get(name, "").lower() == "true" for name in ("useKeyTab", "useTicketCache", "debug")
+            is_true(options.get(name, "")) for name in ("useKeyTab", "useTicketCache", "debug")
         )
         if not uses_keytab and not uses_cache:
             raise SecurityError(

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from pykraft.common.java.text import is_true
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.errors import require_extra
 from pykraft.security.kerberos import ServicePrincipal, kerberos_client
@@ -134,7 +135,7 @@ def _context(settings: SecuritySettings) -> ssl.SSLContext | None:
 
 def _login(settings: SecuritySettings) -> ZooKeeperLogin | ZooKeeperKerberos | None:
     """Return the user in the section `Client` of the JAAS file; None without the file or the section, as in Java."""
-    if settings.get("sasl.client").lower() == "false":
+    if not is_true(settings.get("sasl.client") or "true"):
         return None
     context = file_context(settings.config, settings.get("sasl.clientconfig") or "Client")
     if context is None:

@@ -6,12 +6,11 @@ Sources: ProduceRequest.validateRecords, UnifiedLog.analyzeAndValidateRecords, L
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from pykraft.broker.storage.compression import Compression, compress
 from pykraft.broker.storage.record_batch import read_records, records_of, renumbered, summarize, with_crc
-from pykraft.common.java.numbers import parse_integer
-from pykraft.common.java.text import trim
+from pykraft.controller.configs.topic_values import topic_value
 from pykraft.controller.errors import ApiError
 from pykraft.log.batch import (
     COMPRESSION_MASK,
@@ -63,30 +62,33 @@ class LogConfig(NamedTuple):
     def of(cls, configs: Mapping[str, str]) -> LogConfig:
         """Read a topic's effective configs, which the controller has validated."""
 
-        def number(key: str) -> int:
-            return parse_integer(trim(configs[key]), 64) if key in configs else _UNLIMITED_MS
+        def value(key: str) -> Any:
+            return topic_value(key, configs[key])
 
-        policies = set(map(trim, configs["cleanup.policy"].split(",")))
+        def number(key: str) -> int:
+            return int(value(key)) if key in configs else _UNLIMITED_MS
+
+        policies = set(value("cleanup.policy"))
         difference_ms, before_ms, after_ms = (
             number(f"message.timestamp.{each}.max.ms") for each in ("difference", "before", "after")
         )
         return cls(
             number("min.insync.replicas"),
             number("max.message.bytes"),
-            trim(configs["message.timestamp.type"]) == "LogAppendTime",
+            value("message.timestamp.type") == "LogAppendTime",
             difference_ms if before_ms == _UNLIMITED_MS else before_ms,
             difference_ms if after_ms == _UNLIMITED_MS else after_ms,
             "compact" in policies,
             policies != {"compact"},
             number("internal.segment.bytes" if configs.get("internal.segment.bytes") else "segment.bytes"),
-            _COMPRESSION_TYPES.get(trim(configs["compression.type"]).lower()),
+            _COMPRESSION_TYPES.get(value("compression.type").lower()),
             min(number("segment.ms"), number("max.compaction.lag.ms") if "compact" in policies else _UNLIMITED_MS),
             number("retention.ms") if "delete" in policies else -1,
             number("retention.bytes") if "delete" in policies else -1,
             number("delete.retention.ms"),
             number("min.compaction.lag.ms"),
             number("max.compaction.lag.ms"),
-            float(trim(configs["min.cleanable.dirty.ratio"]).rstrip("dDfF")),
+            value("min.cleanable.dirty.ratio"),
         )
 
 

@@ -19,6 +19,7 @@ from pykraft.broker.transactions.coordinator import TRANSACTIONS_TOPIC
 from pykraft.broker.transactions.peer_pool import PeerPool
 from pykraft.broker.transactions.records import by_topic
 from pykraft.broker.transactions.transaction import PartitionName
+from pykraft.config.values import is_enabled
 from pykraft.controller.errors import ApiError
 from pykraft.image.model import NO_LEADER
 from pykraft.protocol.errors import ErrorCode
@@ -83,7 +84,7 @@ class Verifier:
     @property
     def _is_enabled(self) -> bool:
         setting = self._services.setting("transaction.partition.verification.enable") or ""
-        return self._services.config.release.verifies_transactions and setting.lower() == "true"
+        return self._services.config.release.verifies_transactions and is_enabled(setting)
 
     def _is_open(self, replica: SimulatedPartition, producer: tuple[int, int]) -> bool:
         epoch = producer[1] if self._services.config.release.verifies_each_producer_epoch else None

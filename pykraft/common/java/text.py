@@ -29,3 +29,8 @@ def length(text: str) -> int:
 def equals_ignore_case(text: str, ascii_word: str) -> bool:
     """Return String.equalsIgnoreCase, which also takes the long s for an s."""
     return text.translate(_LETTERS_WITH_AN_ASCII_CASE).lower() == ascii_word.lower()
+
+
+def is_true(text: str) -> bool:
+    """Return Boolean.parseBoolean, which does not trim. Kafka's controller reads a boolean config so."""
+    return equals_ignore_case(text, "true")

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from pykraft.common.address import HostPort
 from pykraft.common.java.numbers import parse_integer
-from pykraft.common.java.text import trim
+from pykraft.common.java.text import is_true, trim
 from pykraft.config.errors import ConfigError as ConfigError
 from pykraft.config.errors import UnknownValueError
 from pykraft.config.kafka_config import PROTOCOL_MAP, KafkaConfig, parse_boolean, parse_long
@@ -83,11 +83,6 @@ def parse_host_counts(text: str) -> tuple[tuple[str, int], ...]:
     return tuple(counts.items())
 
 
-def _is_true(text: str) -> bool:
-    """Parse a boolean as StandardAuthorizer does: every text other than true is false."""
-    return text.lower() == "true"
-
-
 def _authorizer(name: str) -> str:
     if name not in ("", STANDARD_AUTHORIZER):
         raise ConfigError(f"this controller decides only as {STANDARD_AUTHORIZER} does: give that, or nothing")
@@ -105,7 +100,7 @@ _BY_TYPE: Final[Mapping[ConfigType, Callable[[str], Any]]] = {
 
 
 _BY_KEY: Final[Mapping[str, Callable[[str], Any]]] = {
-    "allow.everyone.if.no.acl.found": _is_true,
+    "allow.everyone.if.no.acl.found": is_true,  # as StandardAuthorizer does
     "authorizer.class.name": _authorizer,
     "controller.quorum.auto.join.enable": parse_boolean,
     "controller.listener.names": parse_listener_names,

@@ -12,8 +12,8 @@ from enum import IntEnum
 from typing import Final, NamedTuple, TypeAlias
 
 from pykraft.common.java.numbers import parse_integer
-from pykraft.common.java.text import trim
-from pykraft.config.values import ConfigValueError, parse_value
+from pykraft.common.java.text import is_true, trim
+from pykraft.config.values import ConfigValueError, is_enabled, parse_value
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, SYNONYMS, applicable_dynamic_configs
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.configs.release_definitions import ConfigDefinition, Synonym
@@ -22,6 +22,7 @@ from pykraft.controller.configs.topic_definitions import (
     listed_topic_configs,
     topic_configs,
 )
+from pykraft.controller.configs.topic_values import topic_integer
 from pykraft.controller.releases import Release
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ConfigResource, ResourceType
@@ -106,20 +107,16 @@ def unclean_leader_election_enabled(image: MetadataImage, config: ControllerConf
     """
     definition = topic_configs(config.release)["unclean.leader.election.enable"]
     layers = _dynamic_and_static(image, config)
-    return _effective(definition, image.topic_configs(topic), layers).value.lower() == "true"
+    return is_true(_effective(definition, image.topic_configs(topic), layers).value)
 
 
 def min_insync_replicas(image: MetadataImage, config: ControllerConfig, topic: str) -> int:
-    """Return how many replicas of a topic have to be in sync for a write with acks=all.
-
-    A value that Java cannot read, which the copy or an earlier release may have put into the log, counts as unset.
-    """
+    """Return how many replicas of a topic have to be in sync for a write with acks=all."""
     definition = topic_configs(config.release)[MIN_INSYNC_REPLICAS]
     layers = _dynamic_and_static(image, config)
-    try:
-        return parse_integer(trim(_effective(definition, image.topic_configs(topic), layers).value), 32)
-    except ValueError:
-        return static_min_insync_replicas(config)
+    text = _effective(definition, image.topic_configs(topic), layers).value
+    value = topic_integer({MIN_INSYNC_REPLICAS: text}, MIN_INSYNC_REPLICAS)
+    return static_min_insync_replicas(config) if value is None else value
 
 
 def static_min_insync_replicas(config: ControllerConfig) -> int:
@@ -203,7 +200,7 @@ def _default_text(text: str, synonym: Synonym, definition: ConfigDefinition) -> 
 def topic_config_rules(image: MetadataImage, config: ControllerConfig) -> TopicConfigRules:
     """Return the rules that validate topic configs. Only a start-up config can switch tiered storage on."""
     layers = broker_configs(image, config)
-    has_tiered_storage = trim(layers.static.get("remote.log.storage.system.enable", "")).lower() == "true"
+    has_tiered_storage = is_enabled(layers.static.get("remote.log.storage.system.enable", ""))
     return TopicConfigRules(
         topic_defaults(layers, config.release),
         remote_storage_system_enabled=has_tiered_storage,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from pykraft.common.java.text import is_true
 from pykraft.config.values import (
     ConfigValue,
     ConfigValueError,
@@ -74,7 +75,7 @@ class TopicConfigRules:
             )
         if values["remote.storage.enable"]:
             _check_remote_storage(values, system_enabled=self._remote_storage_system_enabled)
-        elif existing.get("remote.storage.enable", "").lower() == "true" and not values.get(
+        elif is_true(existing.get("remote.storage.enable", "")) and not values.get(
             "remote.log.delete.on.disable", True
         ):
             raise ConfigValueError(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
+from pykraft.controller.configs.topic_values import topic_integer
 from pykraft.controller.releases import Release
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
@@ -71,7 +72,5 @@ def oldest_release(image: MetadataImage, broker: int) -> Release:
 
 
 def _setting(image: MetadataImage, resource: ConfigResource) -> MinIsr | None:
-    try:
-        return MinIsr(int(image.configs[resource][MIN_ISR]), False)
-    except (KeyError, ValueError):
-        return None
+    value = topic_integer(image.configs.get(resource, {}), MIN_ISR)
+    return None if value is None else MinIsr(value, False)

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from pykraft.common.wording import counted
+from pykraft.controller.configs.topic_values import topic_integer
 from pykraft.image.model import NO_LEADER, LeaderRecoveryState, ResourceType
 from pykraft.image.partition_tallies import PartitionKey
 from pykraft.log.batch import ControlRecordType
@@ -118,7 +119,7 @@ class _Facts:
                     for key in [key for key in each if key[0] == message.topic_id]:
                         del each[key]
             case ConfigRecord(resource_type=ResourceType.TOPIC, value=value) if message.name == MIN_ISR:
-                self._min_isrs[message.resource_name] = int(value[:10]) if value and value.isdecimal() else 0
+                self._min_isrs[message.resource_name] = topic_integer({MIN_ISR: value or ""}, MIN_ISR) or 0
             case AbortTransactionRecord():
                 self._offline, self._min_isrs = {}, {}
                 self._values.clear()

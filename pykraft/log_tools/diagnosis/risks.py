@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
+from pykraft.common.java.text import is_true
 from pykraft.common.wording import inflected, listed
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ConfigResource, ResourceType, ZkMigrationState
@@ -27,7 +28,7 @@ _COORDINATOR_TOPICS: Final = frozenset({"__consumer_offsets", "__transaction_sta
 def allows_unclean_elections(image: MetadataImage, topic: str) -> bool:
     """Return whether the topic's config, or else the cluster's dynamic one, enables unclean elections."""
     default = image.configs.get(ConfigResource(ResourceType.BROKER, ""), {}).get(_UNCLEAN, "")
-    return image.topic_configs(topic).get(_UNCLEAN, default).strip().lower() == "true"
+    return is_true(image.topic_configs(topic).get(_UNCLEAN, default))
 
 
 def open_transaction(offset: int, name: str | None) -> Problem:

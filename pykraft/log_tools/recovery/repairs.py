@@ -14,6 +14,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from pykraft.common.java.text import is_true
 from pykraft.common.wording import some
 from pykraft.controller.partition_change import UNCLEAN_ELECTION_CONFIG
 from pykraft.image.detached import detached
@@ -292,7 +293,7 @@ class _Planner:
         nodes = {default, *(each for each in configs if each.type == ResourceType.BROKER)}
         for resource in sorted(nodes | {ConfigResource(ResourceType.TOPIC, each) for each in self._endangered}):
             value = configs.get(resource, {}).get(UNCLEAN_ELECTION_CONFIG)
-            if _is_true(value) or (value is None and resource == default):
+            if is_true(value or "") or (value is None and resource == default):
                 self._add(ConfigRecord(int(resource.type), resource.name, UNCLEAN_ELECTION_CONFIG, "false"))
                 kind = "brokers" if resource in nodes else "topics"
                 self.report.suspended_configs.append(SuspendedConfig(kind, resource.name, value and "true"))
@@ -303,10 +304,6 @@ def _shows_loss(replica: Replica, retention: Retention) -> bool:
     served = sum(run.end - run.first for run in replica.served)
     has_hole = served < replica.end_offset - replica.start_offset and not retention.is_compacted
     return has_hole or any(segment.has_unread_bytes or segment.has_wrong_index for segment in replica.segments)
-
-
-def _is_true(value: str | None) -> bool:
-    return value is not None and value.strip().lower() == "true"
 
 
 def _electable(state: PartitionRegistration) -> set[int]:

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Mapping
 from typing import Final, NamedTuple
 
+from pykraft.config.values import is_enabled
+from pykraft.controller.configs.topic_values import topic_integer
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ConfigResource, ResourceType
 from pykraft.log_tools.recovery.survey import CLEANUP_POLICY, ConfigFile, Disk, Replica
@@ -83,7 +85,7 @@ def _topic_defaults(of_broker: Mapping[str, str]) -> dict[str, str]:
     defaults = {key.removeprefix("log."): value for key, value in of_broker.items()}
     for key, unit_ms in _COARSER_TIMES.items():
         if key in of_broker:
-            defaults.setdefault("retention.ms", str(_number(of_broker[key]) * unit_ms))
+            defaults.setdefault("retention.ms", str(_limit({"retention.ms": of_broker[key]}, "retention.ms") * unit_ms))
     return defaults
 
 
@@ -114,11 +116,11 @@ def _retention(configs: Mapping[str, str], replica: Replica, now_ms: int) -> Ret
     policy = configs.get("cleanup.policy", "compact" if replica.cleaner_offset else "delete")
     if "delete" not in policy:
         return Retention("compact" in policy)
-    is_tiered = configs.get("remote.storage.enable", "").strip().lower() == "true"
+    is_tiered = is_enabled(configs.get("remote.storage.enable", ""))
 
     def limit(key: str) -> int:
-        local = _number(configs.get(f"local.{key}", ""))
-        return local if is_tiered and local >= 0 else _number(configs.get(key, ""))
+        local = _limit(configs, f"local.{key}")
+        return local if is_tiered and local >= 0 else _limit(configs, key)
 
     time_ms = limit("retention.ms")
     size_bytes = limit("retention.bytes")
@@ -130,9 +132,7 @@ def _retention(configs: Mapping[str, str], replica: Replica, now_ms: int) -> Ret
     )
 
 
-def _number(text: str) -> int:
+def _limit(configs: Mapping[str, str], key: str) -> int:
     """Return the value of a limit, or -1, which means unlimited, if it is not known."""
-    try:
-        return int(text)
-    except ValueError:
-        return -1
+    value = topic_integer(configs, key)
+    return -1 if value is None else value

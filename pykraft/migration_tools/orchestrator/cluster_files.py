@@ -14,6 +14,7 @@ from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS, PROTOCOL_MAP, VOTERS, KafkaConfig
 from pykraft.config.properties import Properties
 from pykraft.config.providers import PROVIDERS, placeholders
+from pykraft.config.values import is_enabled
 from pykraft.controller.releases import Release
 from pykraft.controller.secrets import HIDDEN
 from pykraft.image.metadata_image import MetadataImage
@@ -299,7 +300,7 @@ class ClusterFiles:
         for node_id in self._ids(Kind.CONTROLLER):
             name, config = self._name(node_id), self._originals[node_id]
             codes = [Code.REJECTED_BY_KAFKA]
-            if config.known.get(MIGRATION_FLAG, "").lower() == "true":
+            if is_enabled(config.known.get(MIGRATION_FLAG, "")):
                 codes.append(Code.ZOOKEEPER_CONNECT)
             yield from (finding for finding in check_properties({name: config}) if finding.code in codes)
 

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 from pykraft.client.zk_reader import read_topics, topic_names
 from pykraft.config.kafka_config import KafkaConfig
+from pykraft.controller.configs.topic_values import topic_integer
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER, ConfigResource, ResourceType
 from pykraft.migration.zk_contents import PlainPasswords
@@ -124,7 +125,7 @@ def partitions_in_log(image: MetadataImage, brokers: Mapping[int, KafkaConfig]) 
     defaults = _broker_min_isrs(brokers, dynamic)
     found = []
     for topic in image.topics_by_name.values():
-        own = _min_isr(image.topic_configs(topic.name))
+        own = topic_integer(image.topic_configs(topic.name), MIN_ISR) or 0
         found += [
             _partition(
                 topic.name,
@@ -154,7 +155,7 @@ async def partitions_in_zookeeper(port: ZooKeeperPort, brokers: Mapping[int, Kaf
     found = []
     async for topics in read_topics(port, sorted(set(names) - set(deleted)), PlainPasswords(), strict=False):
         for name, topic in topics.items():
-            own = _min_isr(topic.configs or {})
+            own = topic_integer(topic.configs or {}, MIN_ISR) or 0
             if (assignment := topic.assignment) is None:
                 continue
             for number, replicas in assignment.partitions.items():
@@ -185,14 +186,8 @@ def _broker_min_isrs(
 ) -> dict[int, int]:
     """Apply Kafka's precedence: a broker's dynamic config, the cluster's (under None), the broker's file."""
     return {
-        id_: _min_isr(dynamic[id_])
-        or _min_isr(dynamic[None])
+        id_: topic_integer(dynamic[id_], MIN_ISR)
+        or topic_integer(dynamic[None], MIN_ISR)
         or (UNKNOWN_MIN_ISR if MIN_ISR in static.unknown else static.integer(MIN_ISR, 1))
         for id_, static in brokers.items()
     }
-
-
-def _min_isr(config: Mapping[str, str]) -> int:
-    """Return 0 if the config has no value."""
-    text = config.get(MIN_ISR, "").strip().removeprefix("+")
-    return int(text) if text.isdecimal() else 0

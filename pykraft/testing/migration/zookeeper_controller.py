@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from pykraft.broker.metadata.zk_replicas import SimulatedReplicas
+from pykraft.config.values import is_enabled
 from pykraft.image.model import NO_LEADER
 from pykraft.migration.propagator import LEADER_AND_ISR_VERSION
 from pykraft.migration_tools.orchestrator.leaderships import ELECTION_ZNODE
@@ -92,7 +93,7 @@ class ZooKeeperController:
 
     def _unclean_at(self, path: str, *, default: bool) -> bool:
         with suppress(znodes.ZnodeError, KeyError):
-            return znodes.decode_config(path, self._tree.nodes[path].data)[UNCLEAN].strip().lower() == "true"
+            return is_enabled(znodes.decode_config(path, self._tree.nodes[path].data)[UNCLEAN])
         return default
 
     def _write(self, path: str, data: bytes) -> None:
