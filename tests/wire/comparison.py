@@ -136,9 +136,7 @@ class Replay:
         if waiting := _new_members(step.request, ids):  # Only DescribeGroups has told of a member that waits.
             ids |= zip(waiting, _new_members(side.describe(step.request.group_id), ids.values()), strict=False)
         request = self.translated(step.request)
-        if step.how == "end_join":
-            return side.end_join(request.group_id)
-        return getattr(side, step.how)(request, step.version)
+        return step.sending(side, request, step.version)
 
     def translated(self, struct):
         """Return a copy of a request, or of a struct in it, with pykraft's ids."""

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from pykraft.broker.unsupported import served_versions
 from pykraft.conformance.endpoint.generator import episodes
-from pykraft.conformance.endpoint.generator.episodes import Step
+from pykraft.conformance.endpoint.generator.episodes import Step, exchange
 from pykraft.conformance.endpoint.generator.requests import TOPICS
 from pykraft.conformance.endpoint.messages import message
 from pykraft.protocol.api import ApiKey
@@ -63,11 +63,11 @@ class Episode(NamedTuple):
 class Recorder(episodes.Recorder):
     """Runs one episode on Kafka, with those of its `apis` and their versions that both Kafka and pykraft have `served`.
 
-    A theme with other requests overrides `apis`, `requests` and `generate`, and extends `learn`.
+    A theme with other requests overrides `apis`, `builder_class` and `generate`, and extends `on_response`.
     """
 
     apis = GENERATED
-    requests = AnyRequests
+    builder_class = AnyRequests
     topic_names = tuple(TOPICS)
 
     def __init__(self, kafka, served, seed):
@@ -81,24 +81,24 @@ class Recorder(episodes.Recorder):
 
     def run(self):
         """Create the topics, generate the requests, clean up, and return the episode."""
-        make = self.make
+        builder = self.builder
         assignments = self.kafka.assignments(LEADERS)
         self.create_topics({"num_partitions": -1, "replication_factor": -1, "assignments": assignments})
         self.generate()
         everything = {"resource_type_filter": 1, "pattern_type_filter": 1, "operation": 1, "permission_type": 1}
         everything |= dict.fromkeys(("resource_name_filter", "principal_filter", "host_filter"))
-        names = [make.prefix + each for each in (*TOPICS, "spare", "other")]
+        names = [builder.prefix + each for each in (*TOPICS, "spare", "other")]
         clean_up = [
             (message(K.DELETE_ACLS, filters=[everything]), 3),
             (message(K.DELETE_TOPICS, topic_names=[*names, "absent"], timeout_ms=60_000), 5),
         ]
         end(self.kafka, clean_up)
-        return Episode(make.prefix, make.now_ms, self.steps, clean_up)
+        return Episode(builder.prefix, builder.now_ms, self.steps, clean_up)
 
-    def send(self, request, version, how="exchange"):
+    def send(self, request, version, sending=exchange):
         if request.API_KEY in (K.ADD_RAFT_VOTER, K.REMOVE_RAFT_VOTER, K.DESCRIBE_QUORUM):
             self.kafka.settle()  # These do not wait for a quorum that is between two leaders.
-        response = super().send(request, version, how)
+        response = super().send(request, version, sending)
         if request.API_KEY == K.JOIN_GROUP and self.hides_new_groups:
             self.kafka.wait_stored()
         return response
@@ -106,14 +106,14 @@ class Recorder(episodes.Recorder):
     def look_up_topics(self):
         """The request is a step, from which the replay learns the topics' ids."""
         listed = self.send(message(K.METADATA, topics=None), 12).topics
-        self.make.topic_ids |= {each.name: each.topic_id for each in listed}
+        self.builder.topic_ids |= {each.name: each.topic_id for each in listed}
 
-    def learn(self, request, response):
+    def on_response(self, request, response):
         if request.API_KEY in CHANGE_METADATA and not getattr(request, "validate_only", False):
             self.kafka.settle()
         elif request.API_KEY == K.FETCH and not response.error_code:
-            self.make.fetched(request, response.session_id)
-        super().learn(request, response)
+            self.builder.fetched(request, response.session_id)
+        super().on_response(request, response)
 
 
 class General(Recorder):
@@ -122,12 +122,12 @@ class General(Recorder):
     weights = dict.fromkeys(sorted(GENERATED - LOGINS), 1) | WEIGHTS
 
     def generate(self):
-        make = self.make
-        self.take_turns(LENGTH)
-        for session_id in list(make.sessions):  # Else they would fill the cache.
+        builder = self.builder
+        self.run_actions(LENGTH)
+        for session_id in list(builder.sessions):  # Else they would fill the cache.
             self.send(message(K.FETCH, session_id=session_id, session_epoch=-1), 12)
         for key in sorted(self.versions.keys() & LOGINS):
-            self.take(key)
+            self.send_generated(key)
 
     def sender(self, _key, known):
         member_id, instance_id = self.pick(known or [("", None)], ("unknown", None), ("", None), ("unknown", "i1"))

@@ -5,7 +5,7 @@ Every request must get a response from Kafka, so some lists are never empty or n
 
 import math
 
-from pykraft.conformance.endpoint.generator.requests import CONFIGS, WRONG_CONFIGS, Requests, distinct
+from pykraft.conformance.endpoint.generator.requests import CONFIGS, WRONG_CONFIGS, RequestBuilder, distinct
 from pykraft.conformance.endpoint.messages import UNKNOWN_TOPIC_ID
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.layout import layout
@@ -35,12 +35,12 @@ _LOGGERS = [
 ]
 
 
-class AnyRequests(Requests):
+class AnyRequests(RequestBuilder):
     mistakes_max, timeout_ms = math.inf, TIMEOUT_MS
 
     def __init__(self, rng, prefix, now_ms, topics):
         super().__init__(rng, prefix, now_ms, topics)
-        self.values = Requests.values | _VALUES
+        self.values = RequestBuilder.values | _VALUES
         self.groups, self.producers = [f"{prefix}group-{each}" for each in range(4)], [0, 1]
         self.sessions = {}
         """The open fetch sessions by id: the next epoch, whether it has topic ids, and whether only `plain`."""
@@ -52,11 +52,11 @@ class AnyRequests(Requests):
     def group(self):
         return self.pick(self.groups, "", self.prefix + "absent", rate=0.06)
 
-    def make(self, key, version, /, **given):
+    def build(self, key, version, /, **given):
         self.version, self._is_plain = version, self.rng.random() < 0.5
         if key is K.FETCH:
             self._choose_session()
-        request = super().make(key, version, **given)
+        request = super().build(key, version, **given)
         if key is K.ALTER_USER_SCRAM_CREDENTIALS:  # Kafka loses one that is set while its mechanism's last one goes.
             deleted = {each.mechanism for each in request.deletions}
             request.upsertions = [each for each in request.upsertions if each.mechanism not in deleted]
@@ -99,6 +99,15 @@ class AnyRequests(Requests):
 
     # -- fields of many APIs; `...` leaves a field to the general rules ------------------------------------------
 
+    def value_in_api(self, cls, name):
+        """A method `API__FIELD` replaces the suite's rule for that field."""
+        own = getattr(self, f"{self.key.name.lower()}__{name}", None)
+        return own(cls) if own else super().value_in_api(cls, name)
+
+    def value_in_any_api(self, cls, name):
+        own = getattr(self, f"any__{name}", None)
+        return own(cls) if own else super().value_in_any_api(cls, name)
+
     def any__name(self, cls):
         if cls.__name__.endswith("Config"):
             configs = {4: _BROKER_CONFIGS, 8: _LOGGERS}.get(self.current.get("resource_type"), _TOPIC_CONFIGS)
@@ -118,7 +127,7 @@ class AnyRequests(Requests):
 
     def any__partitions(self, cls):
         is_of_numbers = next(each for each in layout(cls) if each.attr == "partitions").struct is None
-        return self.any__partition_indexes(cls) if is_of_numbers else ...
+        return self.several(self.partition) if is_of_numbers else ...
 
     def any__resource_type(self, _):
         return self.pick([2, 3], 1, 0) if "ACL" in self.key.name else self.pick([2, 2, 2, 2, 4, 8], 0, 3, 16, 32)

@@ -5,10 +5,11 @@ has become of its groups once the cluster has healed.
 """
 
 import time
+from functools import partial
 from itertools import islice
 
 from pykraft.broker.coordinator.records import partition_for
-from pykraft.conformance.endpoint.generator.episodes import OF_MEMBERS
+from pykraft.conformance.endpoint.generator.episodes import OF_MEMBERS, exchange
 from pykraft.journal.request import error_names
 from pykraft.protocol.api import ApiKey
 from tests.wire import episodes, replicated_sides
@@ -30,6 +31,11 @@ TIMEOUTS = {
 }
 
 
+def _call(method, side, request, version):
+    """Run a step that changes the cluster's state with a method of its side."""
+    return getattr(side, method)(request, version)
+
+
 class OverloadError(Exception):
     """The healthy cluster was so slow that a write may have timed out."""
 
@@ -44,19 +50,19 @@ class Phases:
         """The partitions of __consumer_offsets that are known to have an uncommitted write."""
         try:
             self.set_up()
-            self.take_turns(HEALTHY_TURNS)
+            self.run_actions(HEALTHY_TURNS)
         except OverloadError:
             self.steps.pop()
             return
         look = message(K.METADATA, topics=[{"name": PROBE}])
-        self.send(look, 1, "freeze" if self.failure == FROZEN else "raise_minimum")
-        self.take_turns(FAILING_TURNS)
-        self.send(look, 1, "heal")
+        self.send(look, 1, partial(_call, "freeze" if self.failure == FROZEN else "raise_minimum"))
+        self.run_actions(FAILING_TURNS)
+        self.send(look, 1, partial(_call, "heal"))
         for group_id in sorted({getattr(each.request, "group_id", "") for each in self.steps} - {""}):
             self.send(message(K.OFFSET_FETCH, group_id=group_id, topics=None), 7)
         self.send(message(K.LIST_GROUPS), 3)
 
-    def send(self, request, version, how="exchange"):
+    def send(self, request, version, sending=exchange):
         key, state = request.API_KEY, self.kafka.state
         if key == K.PRODUCE and state is None and request.acks in (0, 1):
             request.acks = -1  # Else the next request would race with the follower.
@@ -64,9 +70,9 @@ class Phases:
             request.timeout_ms = PRODUCE_TIMEOUT_MS
         if key == K.JOIN_GROUP and state and self.hides_new_groups:
             self.stall(partition_for(request.group_id, 4))
-            how = "exchange"
+            sending = exchange
         begun_s = time.monotonic()
-        response = super().send(request, version, how)
+        response = super().send(request, version, sending)
         if not state and time.monotonic() - begun_s > COMMIT_TIMEOUT_MS / 1000 and TIMEOUTS & {*error_names(response)}:
             raise OverloadError
         return response
@@ -97,8 +103,8 @@ class General(Phases, episodes.General):
     weights = episodes.WEIGHTS | {K.PRODUCE: 12, K.FETCH: 5, K.LIST_OFFSETS: 4, K.JOIN_GROUP: 10, K.DELETE_GROUPS: 4}
 
     def set_up(self):
-        for group_id in self.make.groups[:2]:
-            topics = [{"name": self.make.prefix + "plain", "partitions": [{"committed_offset": 5}]}]
+        for group_id in self.builder.groups[:2]:
+            topics = [{"name": self.builder.prefix + "plain", "partitions": [{"committed_offset": 5}]}]
             self.send(message(K.OFFSET_COMMIT, group_id=group_id, topics=topics), 8)
 
 
@@ -107,10 +113,10 @@ class Transactions(Phases, transactions.Transactions):
 
     def set_up(self):
         super().set_up()
-        ids, groups = (transactions.names(self.make.prefix + each) for each in ("tx-", "group-"))
+        ids, groups = (transactions.names(self.builder.prefix + each) for each in ("tx-", "group-"))
         self.groups, self.stuck = dict(islice(zip(ids, groups, strict=True), 6)), set()
 
-    def take_turns(self, count):
+    def run_actions(self, count):
         for _ in range(count // 2 if self.kafka.state else 2 * count):
             self.id, before = self.rng.choice(list(self.groups)), len(self.steps)
             is_frozen = self.kafka.state == FROZEN

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
 from pykraft.broker.storage.record_batch import decode_records, with_crc
 from pykraft.conformance.endpoint.apis import APIS
@@ -15,6 +15,8 @@ from pykraft.conformance.endpoint.messages import (
     TOPIC_RESOURCE,
     TRANSACTIONAL_ID,
     UNKNOWN_TOPIC_ID,
+    ApiMessage,
+    FieldValue,
     named,
     role,
     values,
@@ -55,7 +57,7 @@ _LISTINGS: Final[Mapping[int, tuple[str, str]]] = {
 """The list in a response that may have the names of others, and the field with the name."""
 
 
-def is_listing(request: Any) -> bool:
+def is_listing(request: ApiMessage) -> bool:
     """Return whether the response to a request may name what belongs to others."""
     return request.API_KEY in _LISTINGS and not getattr(request, "topics", None)
 
@@ -77,7 +79,7 @@ class AllowList:
         self._sessions = {0}
         self._covered: set[tuple[str, int, int, str]] = set()
 
-    def check(self, request: Any, version: int) -> None:
+    def check(self, request: ApiMessage, version: int) -> None:
         """Raises RefusedError unless the request may be sent."""
         key = request.API_KEY
         if key == K.API_VERSIONS or _reads_broker_settings(request):
@@ -93,7 +95,7 @@ class AllowList:
         if key in (K.END_TXN, K.INIT_PRODUCER_ID):
             self._covered = {each for each in self._covered if each[0] != request.transactional_id}
 
-    def learn(self, request: Any, response: Any) -> None:
+    def learn(self, request: ApiMessage, response: ApiMessage) -> None:
         """Take note of the ids and the transactions that a response confirms."""
         key = request.API_KEY
         if key in (K.METADATA, K.CREATE_TOPICS):
@@ -106,14 +108,14 @@ class AllowList:
         elif key == K.FETCH:
             self._sessions.add(response.session_id)
 
-    def drop_others(self, listing: Any) -> None:
+    def drop_others(self, listing: ApiMessage) -> None:
         """Remove from a listing what does not belong to this run."""
         entries, name = _LISTINGS[listing.API_KEY]
         own = [entry for entry in getattr(listing, entries) if (getattr(entry, name) or "").startswith(self.prefix)]
         setattr(listing, entries, own)
 
-    def _problem(self, request: Any, version: int) -> str | None:
-        key = request.API_KEY
+    def _problem(self, request: ApiMessage, version: int) -> str | None:
+        key = ApiKey(request.API_KEY)
         if key not in APIS or version not in APIS[key].versions:
             return "the API or its version is not on the list"
         bytes_max = REQUEST_BYTES_MAX + (BATCH_BYTES_MAX if key == K.PRODUCE else 0)
@@ -133,7 +135,7 @@ class AllowList:
                 return f"{field.name} is not allowed to have this value"
         return None
 
-    def _allows(self, request: Any, version: int, name: str, value: Any) -> bool:
+    def _allows(self, request: ApiMessage, version: int, name: str, value: FieldValue) -> bool:
         if name == "topic_id":
             return value in self.topic_names or value in (ZERO_UUID, UNKNOWN_TOPIC_ID)
         if name == "producer_id":
@@ -162,7 +164,7 @@ class AllowList:
         return was_issued and self.producers[header.producer_id][0] == transactional_id and header.base_sequence >= 0
 
 
-def _reads_broker_settings(request: Any) -> bool:
+def _reads_broker_settings(request: ApiMessage) -> bool:
     """Return whether a request asks one broker for a few settings, as discovery does."""
     if request.API_KEY != K.DESCRIBE_CONFIGS or len(request.resources) != 1:
         return False
@@ -170,7 +172,7 @@ def _reads_broker_settings(request: Any) -> bool:
     return resource.resource_type == BROKER_RESOURCE and 0 < len(resource.configuration_keys or ()) <= ENTRIES_MAX
 
 
-def _coverage(request: Any) -> tuple[str, int, int, str]:
+def _coverage(request: ApiMessage) -> tuple[str, int, int, str]:
     return request.transactional_id, request.producer_id, request.producer_epoch, request.group_id
 
 

@@ -6,21 +6,22 @@ A rule gets each struct of the API's responses as a dictionary, inner ones first
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
+from pykraft.conformance.endpoint.messages import ApiMessage, ApiStruct, FieldValues
 from pykraft.protocol.api import ApiKey
 
 K = ApiKey
 MAX_TIMESTAMP: Final = -3
-Compared: TypeAlias = dict[str, Any]
+Compared: TypeAlias = FieldValues
 
 
 class Place(NamedTuple):
     """Where a struct stands. `wanted` returns the request's entry for a partition of the topic, or None."""
 
-    request: Any
+    request: ApiMessage
     topic: str
-    wanted: Callable[[int], Any]
+    wanted: Callable[[int], ApiStruct | None]
     is_truncated: bool
 
 

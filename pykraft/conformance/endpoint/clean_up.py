@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from pykraft.conformance.endpoint.allow_list import RefusedError
 from pykraft.conformance.endpoint.client import Client
 from pykraft.conformance.endpoint.connection import UnreachableError
 from pykraft.conformance.endpoint.generator.defaults import JAVA
-from pykraft.conformance.endpoint.messages import GROUP, GROUP_RESOURCE, TOPIC, message_with
+from pykraft.conformance.endpoint.messages import GROUP, GROUP_RESOURCE, TOPIC, ApiMessage, message_with
 from pykraft.journal.request import error_names
 from pykraft.protocol.api import ApiKey
 
@@ -48,7 +48,7 @@ def _close_fetch_sessions(client: Client) -> None:
             connection.exchange(message_with(K.FETCH, version, last), version)
 
 
-def _is_gone(response: Any) -> bool:
+def _is_gone(response: ApiMessage | None) -> bool:
     return response is not None and _ABSENT.issuperset(error_names(response))
 
 
@@ -58,9 +58,9 @@ def _end_transactions(client: Client) -> bool:
     for producer_id, (name, epoch) in list(client.allowed.producers.items()):
         if name is None or epoch < 0 or client.transaction_state(name).startswith(("Empty", "Complete")):
             continue
-        ended = client.ask(K.END_TXN, 4, transactional_id=name, producer_id=producer_id, producer_epoch=epoch)
+        ended = client.query(K.END_TXN, 4, transactional_id=name, producer_id=producer_id, producer_epoch=epoch)
         if not _is_gone(ended):
-            ended = client.ask(K.INIT_PRODUCER_ID, transactional_id=name, transaction_timeout_ms=_TIMEOUT_MS)
+            ended = client.query(K.INIT_PRODUCER_ID, transactional_id=name, transaction_timeout_ms=_TIMEOUT_MS)
         have_ended &= _is_gone(ended) and client.wait("an abort", partial(_has_ended, client, name))
     return have_ended
 
@@ -75,18 +75,20 @@ def _remove_groups(client: Client) -> bool:
         client.members |= {(K.JOIN_GROUP, group_id, each.member_id) for each in members}
     for key, group_id, member_id in sorted(client.members):
         if key == K.JOIN_GROUP:
-            client.ask(K.LEAVE_GROUP, group_id=group_id, member_id=member_id, members=[{"member_id": member_id}])
+            client.query(K.LEAVE_GROUP, group_id=group_id, member_id=member_id, members=[{"member_id": member_id}])
         else:
-            client.ask(K.CONSUMER_GROUP_HEARTBEAT, group_id=group_id, member_id=member_id, member_epoch=-1)
+            client.query(K.CONSUMER_GROUP_HEARTBEAT, group_id=group_id, member_id=member_id, member_epoch=-1)
     for group_id in sorted(client.allowed.configured_groups):
         configs = [{"name": "consumer.assignment.interval.ms", "config_operation": _DELETE}]
         resource = {"resource_type": GROUP_RESOURCE, "resource_name": group_id, "configs": configs}
-        client.ask(K.INCREMENTAL_ALTER_CONFIGS, resources=[resource])
+        client.query(K.INCREMENTAL_ALTER_CONFIGS, resources=[resource])
     groups = sorted(client.allowed.touched[GROUP])
-    return not groups or _is_gone(client.ask(K.DELETE_GROUPS, groups_names=groups))
+    return not groups or _is_gone(client.query(K.DELETE_GROUPS, groups_names=groups))
 
 
 def _remove_topics(client: Client) -> bool:
     names = sorted(client.allowed.touched[TOPIC])
     topics = [{"name": each} for each in names]
-    return not names or _is_gone(client.ask(K.DELETE_TOPICS, topic_names=names, topics=topics, timeout_ms=_TIMEOUT_MS))
+    return not names or _is_gone(
+        client.query(K.DELETE_TOPICS, topic_names=names, topics=topics, timeout_ms=_TIMEOUT_MS)
+    )

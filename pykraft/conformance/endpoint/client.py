@@ -7,7 +7,7 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from itertools import count
 from threading import Event
-from typing import Any, Final
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -17,9 +17,18 @@ from pykraft.conformance.endpoint import routing
 from pykraft.conformance.endpoint.allow_list import AllowList, RefusedError
 from pykraft.conformance.endpoint.apis import APIS, Route
 from pykraft.conformance.endpoint.connection import Connection, UnreachableError
-from pykraft.conformance.endpoint.messages import GROUP, GROUP_RESOURCE, TRANSACTIONAL_ID, message_in, named, values
-from pykraft.conformance.endpoint.outcomes import CLOSED, NO_RESPONSE, WAITS, is_response
-from pykraft.conformance.endpoint.own_values import Told
+from pykraft.conformance.endpoint.messages import (
+    GROUP,
+    GROUP_RESOURCE,
+    TRANSACTIONAL_ID,
+    ApiMessage,
+    ApiStruct,
+    message_in,
+    named,
+    values,
+)
+from pykraft.conformance.endpoint.outcomes import CLOSED, NO_RESPONSE, WAITS, Outcome, is_response, response_of
+from pykraft.conformance.endpoint.own_values import ClusterMetadata
 from pykraft.conformance.wire import CLIENT_ID, Sent
 from pykraft.errors import PykraftError
 from pykraft.journal.request import error_names
@@ -49,7 +58,7 @@ _BRIEF_WAIT_S_MIN: Final = 1.0
 _BRIEF_WAIT_FACTOR: Final = 3
 _POLL_S_MAX: Final = 0.2
 _PROBES_MAX: Final = 3
-_WHILE_MARKED: Final = {
+_WHILE_MARKED: Final[Mapping[int, tuple[str, ErrorCode]]] = {
     K.CREATE_TOPICS: ("topics", ErrorCode.TOPIC_ALREADY_EXISTS),
     K.CREATE_PARTITIONS: ("results", ErrorCode.INVALID_TOPIC_EXCEPTION),
 }
@@ -73,7 +82,7 @@ class Endpoint:
     config_names: Collection[str] = ()
     """Some common configs that DescribeConfigs gives for a topic."""
     stop: Event = field(default_factory=Event)
-    in_vain: set[str] = field(default_factory=set)
+    timed_out: set[str] = field(default_factory=set)
     """What a client has waited for until the timeout."""
     unanswered: dict[HostPort, list[str]] = field(default_factory=dict)
     """The requests that each broker has left without a response since its last response."""
@@ -91,7 +100,7 @@ class Client:
     def __init__(self, endpoint: Endpoint, prefix: str) -> None:
         self.endpoint = endpoint
         self.allowed = AllowList(prefix)
-        self.topics: dict[str, Any] = {}
+        self.topics: dict[str, ApiStruct] = {}
         """The metadata of the topics that the client has created."""
         self.members: set[tuple[ApiKey, str, str]] = set()
         """The API, the group and the member id of each join."""
@@ -103,7 +112,7 @@ class Client:
         self.group_wait_s = 2 * endpoint.timeout_s
         """The response timeout of JoinGroup and SyncGroup, for which clients wait longer too."""
         self.opened: list[Connection] = []
-        self._doubted: int | None = None
+        self._brief_api: int | None = None
         self._client_id = CLIENT_ID
         self._created_ids: dict[str, bytes] = {}
         self._deleted: set[str] = set()
@@ -118,22 +127,24 @@ class Client:
         return self.endpoint.versions
 
     @property
-    def told(self) -> Told:
+    def cluster_metadata(self) -> ClusterMetadata:
         endpoint = self.endpoint
-        return Told(endpoint.brokers, endpoint.cluster_id, self.topics, self._created_ids, endpoint.config_names)
+        return ClusterMetadata(
+            endpoint.brokers, endpoint.cluster_id, self.topics, self._created_ids, endpoint.config_names
+        )
 
     def close(self) -> None:
         for connection in self.opened:
             connection.close()
 
     @contextmanager
-    def doubting(self, key: int | None) -> Iterator[None]:
+    def waiting_briefly_for(self, key: int | None) -> Iterator[None]:
         """Wait only briefly for the responses of an API, unless they wait for a group's other members."""
-        self._doubted = key
+        self._brief_api = key
         try:
             yield
         finally:
-            self._doubted = None
+            self._brief_api = None
 
     @contextmanager
     def sending_as(self, client_id: str) -> Iterator[None]:
@@ -144,7 +155,7 @@ class Client:
         finally:
             self._client_id = CLIENT_ID
 
-    def ask(self, key: ApiKey, /, at_most: int = 99, node: int | None = None, **fields: Any) -> Any:
+    def query(self, key: ApiKey, /, at_most: int = 99, node: int | None = None, **fields: object) -> ApiMessage | None:
         """Send a request that is not compared, in its latest version. Return None if there is no response."""
         if (version := max((each for each in self.versions.get(key, ()) if each <= at_most), default=None)) is None:
             return None
@@ -152,7 +163,7 @@ class Client:
         response = self._retried(request, version) if node is None else self._send(node, request, version)
         return response if is_response(response) else None
 
-    def exchange(self, request: Any, version: int) -> Any:
+    def exchange(self, request: ApiMessage, version: int) -> Outcome:
         """Return the response to a request, or another outcome, once its effect can be seen."""
         response = self._retried(request, version)
         if request.API_KEY in _WHILE_MARKED and is_response(response):
@@ -168,23 +179,24 @@ class Client:
     def wait(self, subject: str, is_done: Callable[[], object]) -> bool:
         """Wait until a condition holds or the timeout ends, and return whether it holds."""
         endpoint = self.endpoint
-        if not (holds := poll(is_done, lambda: SHORT_WAIT_S if subject in endpoint.in_vain else endpoint.timeout_s)):
-            endpoint.in_vain.add(subject)
+        if not (holds := poll(is_done, lambda: SHORT_WAIT_S if subject in endpoint.timed_out else endpoint.timeout_s)):
+            endpoint.timed_out.add(subject)
         return holds
 
     # -- classic groups ------------------------------------------------------------------------------------------
 
-    def describe(self, group_id: str) -> Any:
+    def describe(self, group_id: str) -> ApiStruct | None:
         """Return a group as DescribeGroups has it, or None."""
-        return next(iter(getattr(self.ask(K.DESCRIBE_GROUPS, 5, groups=[group_id]), "groups", ())), None)
+        return next(iter(getattr(self.query(K.DESCRIBE_GROUPS, 5, groups=[group_id]), "groups", ())), None)
 
-    def begin_join(self, request: Any, version: int) -> Any:
+    def begin_join(self, request: ApiMessage, version: int) -> Outcome:
         """Send a JoinGroup, and return its response, or WAITS once the group shows that it waits for other members."""
-        group_id, response = request.group_id, None
+        group_id = request.group_id
+        response: Outcome | None = None
 
-        def state() -> Any:
+        def state() -> tuple[str, set[str]] | None:
             group = self.describe(group_id)
-            return group and (group.group_state, {each.member_id for each in group.members})
+            return None if group is None else (group.group_state, {each.member_id for each in group.members})
 
         def is_taken() -> bool:
             nonlocal response
@@ -206,7 +218,7 @@ class Client:
             self._note_member(K.JOIN_GROUP, group_id, response)
         return response or WAITS
 
-    def end_join(self, group_id: str) -> Any:
+    def end_join(self, group_id: str) -> Outcome:
         """Return the response to the JoinGroup that has waited."""
         if group_id not in self._joins:
             raise RefusedError(f"no JoinGroup waits in {group_id}")
@@ -215,12 +227,12 @@ class Client:
         self._note_member(K.JOIN_GROUP, group_id, response)
         return response
 
-    def _group_response(self, connection: Connection) -> Any:
+    def _group_response(self, connection: Connection) -> Outcome:
         if (response := connection.poll(self.group_wait_s)) is None:
             connection.close()
         return response or NO_RESPONSE
 
-    def _note_member(self, key: ApiKey, group_id: str, response: Any) -> None:
+    def _note_member(self, key: ApiKey, group_id: str, response: Outcome) -> None:
         if member_id := getattr(response, "member_id", None):
             self.members.add((key, group_id, member_id))
 
@@ -239,12 +251,12 @@ class Client:
     def _address(self, node: int) -> HostPort:
         return self.endpoint.brokers.get(node, self.endpoint.brokers[self._first])
 
-    def _send(self, node: int, request: Any, version: int) -> Any:
+    def _send(self, node: int, request: ApiMessage, version: int) -> Outcome:
         if self.endpoint.stop.is_set() and self.is_stoppable:
             raise StoppedError
         if node not in self._connections:
             self._connections[node] = self.connection_to(node)
-        key, connection = request.API_KEY, self._connections[node]
+        key, connection = ApiKey(request.API_KEY), self._connections[node]
         connection.client_id = self._client_id
         if key in (K.JOIN_GROUP, K.SYNC_GROUP):
             connection.send(request, version)
@@ -262,9 +274,9 @@ class Client:
             self.endpoint.unanswered.pop(self._address(node), None)
         return response
 
-    def _timed_exchange(self, connection: Connection, request: Any, version: int) -> Any:
+    def _timed_exchange(self, connection: Connection, request: ApiMessage, version: int) -> Outcome:
         endpoint, key, begun_s = self.endpoint, request.API_KEY, real_time.monotonic()
-        response = connection.exchange(request, version, endpoint.brief_wait_s(key) if key == self._doubted else None)
+        response = connection.exchange(request, version, endpoint.brief_wait_s(key) if key == self._brief_api else None)
         if response is not NO_RESPONSE:
             endpoint.slowest_s[key] = max(endpoint.slowest_s.get(key, 0), real_time.monotonic() - begun_s)
         return response
@@ -278,26 +290,29 @@ class Client:
         if outcome is CLOSED or outcome is NO_RESPONSE:
             raise UnreachableError(f"even ApiVersions on a new connection to {address} gets {outcome}")
 
-    def _retried(self, request: Any, version: int) -> Any:
-        response: Any = None
+    def _retried(self, request: ApiMessage, version: int) -> Outcome:
+        response: Outcome | None = None
 
         def is_final() -> bool:
             nonlocal response
             if response is not None:
                 self._coordinators.clear()
-                if APIS[request.API_KEY].route is Route.LEADER:
+                if APIS[ApiKey(request.API_KEY)].route is Route.LEADER:
                     self.topics |= self.metadata(self._first, self.topics)
             parts = self._routes(request, version).items()
             response = routing.joined([self._send(node, part, version) for node, part in parts], version)
             if TRANSIENT.isdisjoint(error_names(response)):
                 return True
-            return request.API_KEY == K.PRODUCE and ErrorCode.NONE in values(response, version, ["error_code"])
+            return request.API_KEY == K.PRODUCE and ErrorCode.NONE in values(
+                response_of(response), version, ["error_code"]
+            )
 
         self.wait(api_name(request.API_KEY), is_final)
+        assert response is not None
         return response
 
-    def _routes(self, request: Any, version: int) -> dict[int, Any]:
-        route = APIS[request.API_KEY].route if request.API_KEY in APIS else Route.ANY
+    def _routes(self, request: ApiMessage, version: int) -> dict[int, ApiMessage]:
+        route = APIS[ApiKey(request.API_KEY)].route if request.API_KEY in APIS else Route.ANY
         if route is Route.LEADER:
             return routing.by_leader(request, version, self._leader)
         if route is Route.EACH:
@@ -318,22 +333,22 @@ class Client:
 
     def _coordinator(self, kind: str, name: str) -> int:
         if (kind, name) not in self._coordinators:
-            found = self.ask(K.FIND_COORDINATOR, key=name, coordinator_keys=[name], key_type=int(kind != GROUP))
+            found = self.query(K.FIND_COORDINATOR, key=name, coordinator_keys=[name], key_type=int(kind != GROUP))
             self._coordinators[kind, name] = (found.coordinators or [found])[0].node_id if found else self._first
         return self._coordinators[kind, name]
 
     # -- effects -------------------------------------------------------------------------------------------------
 
-    def metadata(self, node: int, names: Collection[str]) -> dict[str, Any]:
+    def metadata(self, node: int, names: Collection[str]) -> dict[str, ApiStruct]:
         """Return those of some topics that a broker knows, without creating any."""
         if not names:
             return {}
         topics = [{"name": each} for each in names] if self.versions[K.METADATA][-1] >= 4 else None
-        response = self.ask(K.METADATA, node=node, topics=topics, allow_auto_topic_creation=False)
+        response = self.query(K.METADATA, node=node, topics=topics, allow_auto_topic_creation=False)
         listed = response.topics if response else ()
         return {each.name: each for each in listed if each.name in names and each.partitions and not each.error_code}
 
-    def _outwait_deletions(self, request: Any, version: int, response: Any) -> None:
+    def _outwait_deletions(self, request: ApiMessage, version: int, response: ApiMessage) -> None:
         """Ask again for the topics that are still marked for deletion, as in ZooKeeper mode, and amend the response."""
         entries, error = _WHILE_MARKED[request.API_KEY]
 
@@ -347,7 +362,7 @@ class Client:
 
         self.wait("the end of a deletion", is_over)
 
-    def _settle(self, request: Any, response: Any) -> None:
+    def _settle(self, request: ApiMessage, response: ApiMessage) -> None:
         key = request.API_KEY
         if key == K.CREATE_TOPICS:
             created = {topic.name: topic.topic_id for topic in response.topics if not topic.error_code}
@@ -369,13 +384,13 @@ class Client:
 
     def transaction_state(self, transactional_id: str) -> str:
         """Return the state of a transaction, or an empty text if the cluster does not tell."""
-        response = self.ask(K.DESCRIBE_TRANSACTIONS, transactional_ids=[transactional_id])
+        response = self.query(K.DESCRIBE_TRANSACTIONS, transactional_ids=[transactional_id])
         return "".join(each.transaction_state for each in getattr(response, "transaction_states", ()))
 
-    def _has_configs(self, group: Any) -> bool:
+    def _has_configs(self, group: ApiStruct) -> bool:
         wanted = {(each.name, each.value) for each in group.configs}
         resource = {"resource_type": GROUP_RESOURCE, "resource_name": group.resource_name, "configuration_keys": None}
-        found = self.ask(K.DESCRIBE_CONFIGS, node=self._coordinator(GROUP, group.resource_name), resources=[resource])
+        found = self.query(K.DESCRIBE_CONFIGS, node=self._coordinator(GROUP, group.resource_name), resources=[resource])
         return not found or wanted <= {(each.name, each.value) for result in found.results for each in result.configs}
 
     def _wait_for_topics(self, key: int, wanted: Mapping[str, int]) -> None:
@@ -395,7 +410,7 @@ class Client:
             if name in self.topics and (size := len(self.topics[name].partitions))
         ]
         if topics:
-            self.wait("leaders", lambda: not error_names(self.ask(K.LIST_OFFSETS, replica_id=-1, topics=topics)))
+            self.wait("leaders", lambda: not error_names(self.query(K.LIST_OFFSETS, replica_id=-1, topics=topics)))
 
 
 def poll(is_done: Callable[[], object], timeout_s: Callable[[], float]) -> bool:

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from pykraft.broker.storage.record_batch import decode_with_headers, split_batches, with_crc
 from pykraft.conformance.endpoint.allowances import ALLOWANCES, Place
 from pykraft.conformance.endpoint.generator.episodes import AGE_MS
 from pykraft.conformance.endpoint.generator.requests import CONFIGS
-from pykraft.conformance.endpoint.messages import fields_of
-from pykraft.conformance.endpoint.outcomes import Unanswered
+from pykraft.conformance.endpoint.messages import ApiMessage, ApiStruct, FieldValue, FieldValues, fields_of
+from pykraft.conformance.endpoint.outcomes import Outcome, is_response
 from pykraft.conformance.endpoint.own_values import is_own
 from pykraft.conformance.endpoint.trees import Difference, compare, merged
 from pykraft.errors import PykraftError
@@ -33,16 +33,17 @@ _TOPIC_CONFIG: Final = 1
 class View:
     """How the responses to one request are read. `truncated` has the topics that have got DeleteRecords."""
 
-    request: Any
+    request: ApiMessage
     version: int
     prefix: str
     now_ms: int
     topic_names: Mapping[bytes, str]
     truncated: Collection[str] = ()
 
-    def differences(self, expected: Any, actual: Any) -> Iterator[Difference]:
+    def differences(self, expected: Outcome, actual: Outcome) -> Iterator[Difference]:
         """Yield the differences between two responses, or other outcomes, that have the same ids."""
-        for each in compare(self._struct(expected), self._struct(actual)):
+        left, right = (self._struct(side) if is_response(side) else side for side in (expected, actual))
+        for each in compare(left, right):
             if each.field.endswith(".records"):
                 yield from self._of_records(each)
             else:
@@ -53,17 +54,16 @@ class View:
         if self.request.API_KEY != K.LIST_OFFSETS or not difference.field.endswith(".offset"):
             return None
         _, topic, index = difference.where.split("/")
-        return int(self._wanted(topic, int(index)).timestamp)
+        wanted = self._wanted(topic, int(index))
+        return None if wanted is None else int(wanted.timestamp)
 
-    def _struct(self, struct: Any, topic: str = "") -> Any:
-        if isinstance(struct, Unanswered):
-            return struct
+    def _struct(self, struct: ApiStruct, topic: str = "") -> FieldValues:
         fields = {
             each.attr: each
             for each in fields_of(struct.__class__, self.version)
             if not is_own(self.request.API_KEY, each.attr)
         }
-        found: dict[str, Any] = {}
+        found: FieldValues = {}
         if fields.pop("topic_id", None):
             name = self.topic_names.get(struct.topic_id, "an unknown topic")
             found = {"has_topic_id": any(struct.topic_id)} if "name" in fields else {"name": name}
@@ -80,11 +80,11 @@ class View:
             return {name: value for name, value in found.items() if name in _BESIDE_AN_ERROR}
         return found
 
-    def _topic(self, struct: Any) -> str:
+    def _topic(self, struct: ApiStruct) -> str:
         name = getattr(struct, "name", None) or getattr(struct, "topic", None)
         return name or self.topic_names.get(getattr(struct, "topic_id", b""), "")
 
-    def _value(self, field: Field, value: Any, topic: str) -> Any:
+    def _value(self, field: Field, value: FieldValue, topic: str) -> FieldValue:
         """Null is the same as empty here; `nulls` has the exceptions."""
         if field.is_array and field.struct is not None:
             return merged(self._struct(each, topic) for each in value or () if self._is_compared(each))
@@ -102,7 +102,7 @@ class View:
             return bytes(value or b"")
         return "" if value is None else value
 
-    def _is_compared(self, entry: Any) -> bool:
+    def _is_compared(self, entry: ApiStruct) -> bool:
         """Leave out the internal topics of a transaction, and the configs that no request has set."""
         if hasattr(entry, "read_only"):
             is_set = entry.config_source == _TOPIC_CONFIG if self.version else not entry.is_default
@@ -114,7 +114,7 @@ class View:
     def _time(self, time_ms: int) -> int | str:
         return "the broker's time" if AGE_MS / 2 < time_ms - self.now_ms < 10**8 else time_ms
 
-    def _wanted(self, topic: str, index: int) -> Any:
+    def _wanted(self, topic: str, index: int) -> ApiStruct | None:
         """Return the request's entry for a partition, or None."""
         entries = (each for own in self.request.topics if self._topic(own) == topic for each in own.partitions)
         name = "partition" if self.request.API_KEY == K.FETCH else "partition_index"
@@ -122,7 +122,7 @@ class View:
 
     # -- records -------------------------------------------------------------------------------------------------
 
-    def _records(self, topic: str, partition: Any) -> tuple[dict[str, Any], ...] | str:
+    def _records(self, topic: str, partition: ApiStruct) -> tuple[FieldValues, ...] | str:
         """Return the records that a consumer takes from a partition, however they are batched and compressed."""
         begin = getattr(self._wanted(topic, partition.partition_index), "fetch_offset", 0)
         listed = (partition.aborted_transactions or ()) if self.request.isolation_level else ()
@@ -137,7 +137,7 @@ class View:
             except (PykraftError, ValueError) as error:
                 return f"a batch that cannot be decoded: {error}"
             for record, headers in records:
-                entry: dict[str, Any] = {"offset": record.offset}
+                entry: FieldValues = {"offset": record.offset}
                 if header.attributes & CONTROL_ATTRIBUTE:
                     entry["type"] = "commit marker" if any(record.key or b"") else "abort marker"
                     aborted -= begun if entry["type"] == "abort marker" else set()

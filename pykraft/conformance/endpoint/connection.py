@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from itertools import pairwise
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 import trio
 
@@ -16,8 +16,8 @@ from pykraft.common import real_time
 from pykraft.common.address import HostPort
 from pykraft.common.blocking import run_blocking
 from pykraft.conformance.endpoint.allow_list import AllowList, is_listing
-from pykraft.conformance.endpoint.messages import message
-from pykraft.conformance.endpoint.outcomes import CLOSED, NO_RESPONSE, SILENT, Kind, Unanswered, is_response
+from pykraft.conformance.endpoint.messages import ApiMessage, message
+from pykraft.conformance.endpoint.outcomes import CLOSED, NO_RESPONSE, SILENT, Kind, Outcome, Unanswered, is_response
 from pykraft.conformance.wire import CLIENT_ID, CONNECT_TIMEOUT_S, framed
 from pykraft.errors import PykraftError
 from pykraft.protocol.api import ApiKey, request_class, response_class, response_header_version
@@ -38,7 +38,7 @@ class UnreachableError(PykraftError):
 
 
 class _InFlight(NamedTuple):
-    request: Any
+    request: ApiMessage
     version: int
     correlation_id: int
 
@@ -81,7 +81,7 @@ class Connection:
         self._socket, self._received = None, bytearray()
         self._in_flight.clear()
 
-    def exchange(self, request: Any, version: int, timeout_s: float | None = None) -> Any:
+    def exchange(self, request: ApiMessage, version: int, timeout_s: float | None = None) -> Outcome:
         """Return the response, or another outcome. Raises as `send` does."""
         self.send(request, version)
         if getattr(request, "acks", None) != 0:
@@ -89,7 +89,7 @@ class Connection:
         following = self.exchange(message(ApiKey.API_VERSIONS), 0, timeout_s)
         return SILENT if is_response(following) else following
 
-    def send(self, request: Any, version: int, *, in_pieces: bool = False) -> None:
+    def send(self, request: ApiMessage, version: int, *, in_pieces: bool = False) -> None:
         """Raises UnreachableError, RefusedError. A version from the future gets the body of the latest one."""
         self._guard.check(request, version)
         self._write(request, version, _CUTS if in_pieces else ())
@@ -104,7 +104,7 @@ class Connection:
             self._held = None
         self._transmit(bytes(held))
 
-    def _write(self, request: Any, version: int, cuts: tuple[int, ...] = ()) -> None:
+    def _write(self, request: ApiMessage, version: int, cuts: tuple[int, ...] = ()) -> None:
         if self._socket is None:
             self._open()
         known = min(version, request_class(request.API_KEY).MAX_VERSION)
@@ -129,14 +129,14 @@ class Connection:
                     real_time.sleep(_PIECE_PAUSE_S)
                 self._socket.sendall(data[begin:end])
 
-    def receive(self, timeout_s: float | None = None) -> Any:
+    def receive(self, timeout_s: float | None = None) -> Outcome:
         """Return the response to the oldest request in flight, or another outcome."""
         if (response := self.poll(timeout_s or self._timeout_s)) is None:
             self.close()
             return NO_RESPONSE
         return response
 
-    def poll(self, timeout_s: float) -> Any:
+    def poll(self, timeout_s: float) -> Outcome | None:
         """Like `receive`, but return None if the response takes longer."""
         try:
             return self._take(self._frame(real_time.monotonic() + timeout_s))
@@ -150,7 +150,7 @@ class Connection:
             self.close()
             return Unanswered(Kind.UNDECODABLE, str(error))
 
-    def _take(self, frame: bytes) -> Any:
+    def _take(self, frame: bytes) -> ApiMessage:
         """Return the response in a frame, and record it. A listing keeps only the run's own entries."""
         may_be_listing = any(is_listing(sent.request) for sent in self._in_flight)
         request, version, correlation_id = sent = self._in_flight.popleft()
@@ -183,7 +183,7 @@ class Connection:
         self._received = data[end:]
         return bytes(data[4:end])
 
-    def _decode(self, frame: bytes, sent: _InFlight) -> Any:
+    def _decode(self, frame: bytes, sent: _InFlight) -> ApiMessage:
         correlation_id = int.from_bytes(frame[:4])
         if any(later.correlation_id == correlation_id for later in self._in_flight):
             raise ProtocolError("it belongs to a later request, but responses must keep the order of their requests")
@@ -194,12 +194,12 @@ class Connection:
         self.was_version_refused = is_too_new
         version = 0 if is_too_new else sent.version
         try:
-            return decode_response(frame, key, version).body
+            return cast("ApiMessage", decode_response(frame, key, version).body)
         except ProtocolError:
             _, begin = ResponseHeaderData.decode_prefix(frame, response_header_version(key, version))
             response, end = response_class(key).decode_prefix(frame, version, begin)
         self.trailing_bytes = len(frame) - end
-        return response
+        return cast("ApiMessage", response)
 
     def _open(self, *, logs_in: bool = True) -> socket.socket:
         host, security = self._address.host, self._security

@@ -11,6 +11,7 @@ from pykraft.conformance.case import Level
 from pykraft.conformance.endpoint import abilities
 from pykraft.conformance.endpoint.allow_list import BATCH_BYTES_MAX
 from pykraft.conformance.endpoint.apis import APIS, CONNECTION_GROUP
+from pykraft.conformance.endpoint.discovery import listed_versions
 from pykraft.conformance.endpoint.generator.defaults import CLIENTS, JAVA, KAFKA_GO, KAFKA_GO_WAIT_MS, LIBRDKAFKA, MetBy
 from pykraft.conformance.endpoint.own_values import contradictions
 from pykraft.conformance.endpoint.trial import FailedError, SkippedError, Trial, require
@@ -33,7 +34,7 @@ def _offered_versions(t: Trial, version: int) -> NodeApiVersions:
     """Negotiate as a client does: begin with its version, and fall back to version 0."""
     is_offered = version == 0 or t.target.listed.supports(K.API_VERSIONS, version)
     response = t.response(t.send(K.API_VERSIONS, version), *([] if is_offered else [ErrorCode.UNSUPPORTED_VERSION]))
-    return NodeApiVersions.of(t.response(t.send(K.API_VERSIONS, 0)) if response.error_code else response)
+    return listed_versions(t.response(t.send(K.API_VERSIONS, 0)) if response.error_code else response)
 
 
 def _require_as_in_version_0(t: Trial, offers: Iterable[NodeApiVersions]) -> None:
@@ -140,7 +141,7 @@ def a_new_leader_has_its_address(t: Trial) -> None:
     t.create_topic(connect_to_leader=False)
     responses = [t.response(key, *ErrorCode) for key in (t.send_record(b"astray"), t.send(K.FETCH))]
     for response in responses:
-        for difference in contradictions(response, t.version(response.API_KEY), t.client.told):
+        for difference in contradictions(response, t.version(ApiKey(response.API_KEY)), t.client.cluster_metadata):
             require(difference.field, difference.expected, difference.actual)
     if not any(response.node_endpoints for response in responses):
         raise SkippedError("the target's responses do not have the leader's address of KIP-951")

@@ -6,7 +6,7 @@ import secrets
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field, replace
-from typing import Any, Final
+from typing import Final, NoReturn, cast
 
 from pykraft.broker.unsupported import served_versions
 from pykraft.client.api_versions import NodeApiVersions
@@ -14,11 +14,12 @@ from pykraft.common.address import HostPort
 from pykraft.conformance.endpoint.apis import APIS
 from pykraft.conformance.endpoint.client import Client, Endpoint
 from pykraft.conformance.endpoint.connection import UnreachableError
-from pykraft.conformance.endpoint.messages import BROKER_RESOURCE, message
+from pykraft.conformance.endpoint.messages import BROKER_RESOURCE, ApiMessage, FieldValues, message
 from pykraft.controller.configs.release_definitions import broker_definitions
 from pykraft.controller.releases import Release
 from pykraft.errors import PykraftError
 from pykraft.protocol.api import ApiKey, release_apis, releases, request_class
+from pykraft.protocol.messages.api_versions_response import ApiVersionsResponseData
 from pykraft.security.client import ClientSecurity
 from pykraft.testing.cluster_handle import cluster
 
@@ -102,7 +103,7 @@ def discover(addresses: Sequence[HostPort], timeout_s: float, security: ClientSe
     with closing(Client(endpoint, new_prefix())) as client:
         for node in endpoint.brokers:
             try:
-                own = NodeApiVersions.of(client.ask(K.API_VERSIONS, 0, node) or _fail(endpoint.brokers[node]))
+                own = listed_versions(client.query(K.API_VERSIONS, 0, node) or _fail(endpoint.brokers[node]))
             except UnreachableError as error:
                 raise TargetError(
                     f"{error}; this is the address that the target advertises for broker {node}"
@@ -117,14 +118,19 @@ def require_no_new_broker(target: Target) -> None:
     """Raise TargetError if the bootstrap address lists a further broker by now, since all about it would look wrong."""
     bootstrap = replace(target.endpoint, brokers={-1: target.address})
     with closing(Client(bootstrap, new_prefix())) as client:
-        listed = getattr(client.ask(K.METADATA, topics=[]), "brokers", ())
+        listed = getattr(client.query(K.METADATA, topics=[]), "brokers", ())
     if joined := {each.node_id for each in listed} - target.endpoint.brokers.keys():
         raise TargetError(
             f"broker {min(joined)} has joined the target during the run: run again once all brokers have started"
         )
 
 
-def _fail(address: HostPort) -> Any:
+def listed_versions(response: ApiMessage) -> NodeApiVersions:
+    """Return the versions in a response to ApiVersions."""
+    return NodeApiVersions.of(cast("ApiVersionsResponseData", response))
+
+
+def _fail(address: HostPort) -> NoReturn:
     raise TargetError(
         f"{address} gives no valid response to ApiVersions v0: is it a Kafka listener? TLS needs --command-config"
     )
@@ -132,7 +138,7 @@ def _fail(address: HostPort) -> Any:
 
 def _target(client: Client, address: HostPort) -> Target:
     endpoint = client.endpoint
-    listed = NodeApiVersions.of(client.ask(K.API_VERSIONS) or _fail(address))
+    listed = listed_versions(client.query(K.API_VERSIONS) or _fail(address))
     if K.BROKER_REGISTRATION in listed and K.PRODUCE not in listed:
         raise TargetError(
             f"{address} is a controller's listener: give a broker, or use"
@@ -148,7 +154,7 @@ def _target(client: Client, address: HostPort) -> Target:
         request = message(K.API_VERSIONS, client_software_name="pykraft", client_software_version="1")
         finalized = getattr(client.exchange(request, 3), "finalized_features", ())
         features = {each.name: each.max_version_level for each in finalized}
-    found = client.ask(K.METADATA, topics=[])
+    found = client.query(K.METADATA, topics=[])
     if found is None or not found.brokers:
         raise TargetError(
             f"{address} gives no valid response to Metadata that names a broker; SASL needs --command-config"
@@ -162,7 +168,7 @@ def _target(client: Client, address: HostPort) -> Target:
 def _settings(client: Client) -> dict[str, str]:
     wanted, node = [*MIRRORED, ASSIGNMENT_INTERVAL], next(iter(client.endpoint.brokers))
     resource = {"resource_type": BROKER_RESOURCE, "resource_name": str(node), "configuration_keys": wanted}
-    results = getattr(client.ask(K.DESCRIBE_CONFIGS, node=node, resources=[resource]), "results", ())
+    results = getattr(client.query(K.DESCRIBE_CONFIGS, node=node, resources=[resource]), "results", ())
     return {
         each.name: each.value for result in results for each in result.configs if each.name in wanted and each.value
     }
@@ -175,7 +181,7 @@ def reference(target: Target, release: Release) -> Iterator[Endpoint]:
     settings = target.settings | _OF_THE_REFERENCE | {"auto.create.topics.enable": str(not creates).lower()}
     has_consumer_groups = release.has_new_group_coordinator
     known = [key for key in broker_definitions(release) if has_consumer_groups or not key.startswith("group.consumer.")]
-    overrides: dict[str, Any] = {key.replace(".", "_"): value for key, value in settings.items() if key in known}
+    overrides: FieldValues = {key.replace(".", "_"): value for key, value in settings.items() if key in known}
     with cluster(1, release=str(release), **overrides) as running:
         endpoint = discover([HostPort.parse(running.bootstrap_servers)], _REFERENCE_TIMEOUT_S).endpoint
         endpoint.stop = target.endpoint.stop

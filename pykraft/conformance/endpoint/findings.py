@@ -5,12 +5,13 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Iterable
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from pykraft.conformance.case import Level
 from pykraft.conformance.endpoint.apis import APIS
 from pykraft.conformance.endpoint.comparison import TOO_MANY
 from pykraft.conformance.endpoint.generator.defaults import Unusual
+from pykraft.conformance.endpoint.messages import FieldValue
 from pykraft.conformance.endpoint.nulls import rejecting_client
 from pykraft.conformance.endpoint.outcomes import WAITS, WORDS, Kind, kind_of
 from pykraft.conformance.endpoint.own_values import ADDRESS, LEADER_OF_MEMBERS
@@ -244,7 +245,7 @@ def _of_errors(expected: str, actual: str) -> tuple[Level, str]:
     return Level.MUST if expected in _PROTECTIVE and actual not in _PROTECTIVE else Level.SHOULD, title
 
 
-def _of_values(field: str, expected: Any, actual: Any) -> str:
+def _of_values(field: str, expected: FieldValue, actual: FieldValue) -> str:
     name = camel_case(field.rpartition(".")[2])
     if field == TRAILING:
         return "{} has bytes after the end of its response"

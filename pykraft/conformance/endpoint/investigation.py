@@ -21,6 +21,7 @@ from pykraft.conformance.endpoint.trees import Difference
 from pykraft.conformance.wire import Sent
 from pykraft.controller.releases import RELEASES, Release
 from pykraft.journal.request import error_names
+from pykraft.protocol.api import ApiKey
 
 SHRINKING_S_MAX: Final = 30.0
 OTHER_RELEASES: Final = (Release(3, 9), Release(4, 0), RELEASES[-1])
@@ -52,9 +53,9 @@ class Investigation:
     """Follows up the difference in the last step of an episode. `known` has the ids of those that were seen before."""
 
     def __init__(
-        self, clusters: Clusters, episode: Episode, symptom: Symptom, patience_s: float, known: Collection[str]
+        self, clusters: Clusters, episode: Episode, symptom: Symptom, settle_s: float, known: Collection[str]
     ) -> None:
-        self._clusters, self._episode, self._symptom, self._patience_s = clusters, episode, symptom, patience_s
+        self._clusters, self._episode, self._symptom, self._settle_s = clusters, episode, symptom, settle_s
         self._known = {*known, symptom.id}
 
     def run(self) -> Evidence | None:
@@ -99,7 +100,7 @@ class Investigation:
             return None
         with self._clusters.client(self._clusters.target.endpoint, episode.prefix) as client:
             if is_patient:
-                sequence = list(Playback(episode, client, self._patience_s, _PAUSE_S))
+                sequence = list(Playback(episode, client, self._settle_s, _PAUSE_S))
             else:
                 sequence = list(Playback(episode, client, known=self._known))
             if sequence and sequence[-1].position == len(steps) - 1:
@@ -114,7 +115,7 @@ class Investigation:
         target, offered = self._clusters.target.endpoint, self._clusters.reference(release).versions
 
         def fitted(step: Step) -> Step:
-            key = step.request.API_KEY
+            key = ApiKey(step.request.API_KEY)
             common = set(offered.get(key, ())).intersection(target.versions.get(key, ()))
             return step._replace(version=min(common, key=lambda each: abs(each - step.version), default=step.version))
 

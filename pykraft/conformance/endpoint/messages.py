@@ -4,11 +4,34 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import cache
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, cast
 
 from pykraft.faults.fields import Fields
 from pykraft.protocol.api import ApiKey, request_class
 from pykraft.protocol.layout import Field, layout
+from pykraft.protocol.message import AnyStruct, Message, Struct
+
+FieldValue: TypeAlias = Any
+"""The value of a field of any message. Its type is known only to the message's schema."""
+FieldValues: TypeAlias = dict[str, FieldValue]
+"""Such values by the names of their fields; a struct can be given in the same form."""
+
+if TYPE_CHECKING:
+
+    class ApiStruct(Struct):
+        """A struct of any API. Type checkers accept every field name."""
+
+        def __getattr__(self, name: str) -> FieldValue: ...
+
+        def __setattr__(self, name: str, value: object) -> None: ...
+
+    class ApiMessage(ApiStruct, Message):
+        """A request or a response of any API."""
+
+else:
+    ApiStruct, ApiMessage = AnyStruct, Message
+
+StructT = TypeVar("StructT", bound=ApiStruct)
 
 KEYS: Final = (
     "name", "topic", "topic_name", "topic_id", "group_id", "key", "partition_index", "index", "partition",
@@ -30,25 +53,24 @@ _KINDS: Final = {
 }
 
 
-def message(key: ApiKey, /, **fields: Any) -> Any:
+def message(key: ApiKey, /, **fields: object) -> ApiMessage:
     """Return a request; dictionaries stand for its structs."""
-    return Fields(request_class(key), fields).new()
+    return cast("ApiMessage", Fields(request_class(key), fields).new())
 
 
-def message_in(key: ApiKey, version: int, /, **fields: Any) -> Any:
+def message_in(key: ApiKey, version: int, /, **fields: object) -> ApiMessage:
     """Return a request without the fields that a version lacks."""
-    cls: Any = request_class(key)
-    has = {each.attr for each in fields_of(cls, version)}
+    has = {each.attr for each in fields_of(request_class(key), version)}
     return message(key, **{name: value for name, value in fields.items() if name in has})
 
 
-def message_with(key: ApiKey, version: int, by_name: Mapping[str, Any]) -> Any:
+def message_with(key: ApiKey, version: int, by_name: Mapping[str, FieldValue]) -> ApiMessage:
     """Return a request whose fields have these values at any depth, as far as the version has them.
 
     A list of structs is given as dictionaries, each with the values that differ for its entry.
     """
 
-    def build(cls: Any, scope: Mapping[str, Any]) -> Any:
+    def build(cls: type, scope: Mapping[str, FieldValue]) -> object:
         given = {}
         for field in (field for field in fields_of(cls, version) if field.attr in scope):
             value = scope[field.attr]
@@ -58,11 +80,11 @@ def message_with(key: ApiKey, version: int, by_name: Mapping[str, Any]) -> Any:
                 given[field.attr] = value
         return cls(**given)
 
-    return build(request_class(key), by_name)
+    return cast("ApiMessage", build(request_class(key), by_name))
 
 
 @cache
-def fields_of(cls: Any, version: int) -> tuple[Field, ...]:
+def fields_of(cls: type, version: int) -> tuple[Field, ...]:
     """Return the fields that a struct has in a version."""
     return tuple(each for each in layout(cls) if version in each.versions)
 
@@ -72,7 +94,7 @@ def role(field: Field) -> str:
     return field.attr.removeprefix("v3_and_below_")
 
 
-def walk(struct: Any, version: int) -> Iterator[tuple[Any, Field, Any]]:
+def walk(struct: ApiStruct, version: int) -> Iterator[tuple[ApiStruct, Field, FieldValue]]:
     """Yield each field of a message at any depth, with its struct and its value."""
     for field in fields_of(struct.__class__, version):
         yield struct, field, (value := getattr(struct, field.attr))
@@ -81,12 +103,12 @@ def walk(struct: Any, version: int) -> Iterator[tuple[Any, Field, Any]]:
                 yield from walk(each, version)
 
 
-def values(struct: Any, version: int, roles: Collection[str]) -> list[Any]:
+def values(struct: ApiStruct, version: int, roles: Collection[str]) -> list[FieldValue]:
     """Return the values of the fields with these names, at any depth."""
     return [value for _, field, value in walk(struct, version) if role(field) in roles]
 
 
-def named(request: Any, version: int) -> Iterator[tuple[str, str]]:
+def named(request: ApiMessage, version: int) -> Iterator[tuple[str, str]]:
     """Yield the kind and the name of each topic, group and transactional id that a request names."""
     for struct, field, value in walk(request, version):
         if field.kind != "string" or value is None or type(struct).__name__.endswith(("Config", "Protocol")):
@@ -100,7 +122,7 @@ def named(request: Any, version: int) -> Iterator[tuple[str, str]]:
             yield from ((kind, each) for each in (value if field.is_array else [value]))
 
 
-def mapped(struct: Any, change: Callable[[Any, Field, Any], Any]) -> Any:
+def mapped(struct: StructT, change: Callable[[ApiStruct, Field, FieldValue], object]) -> StructT:
     """Return a copy of a message, with `change(struct, field, value)` for each value that is no struct."""
     found = {}
     for field in layout(type(struct)):

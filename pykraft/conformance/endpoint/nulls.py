@@ -6,10 +6,10 @@ In all other fields, null counts as empty.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any, Final
+from typing import Final
 
 from pykraft.conformance.endpoint.generator.defaults import JAVA, LIBRDKAFKA
-from pykraft.conformance.endpoint.messages import walk
+from pykraft.conformance.endpoint.messages import ApiMessage, walk
 from pykraft.conformance.endpoint.trees import Difference
 
 _REJECTED_BY: Final = {
@@ -19,7 +19,7 @@ _REJECTED_BY: Final = {
 }
 
 
-def rejected_nulls(response: Any, version: int) -> Iterator[Difference]:
+def rejected_nulls(response: ApiMessage, version: int) -> Iterator[Difference]:
     """Yield the nulls of a response that a client rejects. Beside an error, Kafka 3.9 sends null itself."""
     for partition, field, value in walk(response, version):
         if value is None and field.attr in _REJECTED_BY and not partition.error_code:

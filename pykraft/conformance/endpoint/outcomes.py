@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import Final
+from typing import Final, TypeAlias, TypeGuard
 
-from pykraft.protocol.message import Message
+from pykraft.conformance.endpoint.messages import ApiMessage
 
 
 class Kind(Enum):
@@ -49,9 +49,18 @@ WAITS: Final = Unanswered(Kind.WAITS)
 """A JoinGroup gets its response later."""
 
 
-def is_response(outcome: object) -> bool:
+Outcome: TypeAlias = ApiMessage | Unanswered
+
+
+def is_response(outcome: object) -> TypeGuard[ApiMessage]:
     """Return whether an outcome is a decoded response."""
-    return isinstance(outcome, Message)
+    return isinstance(outcome, ApiMessage)
+
+
+def response_of(outcome: Outcome | None) -> ApiMessage:
+    """Return an outcome that is known to be a response, as those of pykraft's own cluster are."""
+    assert is_response(outcome), outcome
+    return outcome
 
 
 def kind_of(outcome: object) -> Kind:

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 from pykraft.common.address import HostPort
-from pykraft.conformance.endpoint.messages import walk
+from pykraft.conformance.endpoint.messages import ApiMessage, ApiStruct, walk
 from pykraft.conformance.endpoint.trees import Difference
 from pykraft.protocol.api import ApiKey
 
@@ -16,96 +16,98 @@ LEADER_OF_MEMBERS: Final = "leader_of_the_members"
 """These two are the fields of differences that concern several fields of a response."""
 
 
-class Told(NamedTuple):
+class ClusterMetadata(NamedTuple):
     """What a target has said in other responses: Metadata, CreateTopics, and DescribeConfigs of a topic."""
 
     brokers: Mapping[int, HostPort]
     cluster_id: str | None
-    topics: Mapping[str, Any]
+    topics: Mapping[str, ApiStruct]
     created_ids: Mapping[str, bytes]
     config_names: Collection[str]
 
 
 _Mismatch: TypeAlias = tuple[str, object, object]
 """A field, what it should be, and what it is."""
-_Rule: TypeAlias = Callable[[Any, str, Told], _Mismatch | None]
+_Rule: TypeAlias = Callable[[ApiStruct, str, ClusterMetadata], _Mismatch | None]
 """Gets a struct without an error, and the name of one of its fields."""
 
 
-def _address(node: Any, _: str, told: Told) -> _Mismatch | None:
+def _address(node: ApiStruct, _: str, cluster: ClusterMetadata) -> _Mismatch | None:
     """Clients connect to this address, so a proxy must give the same one as in Metadata."""
     node_id = node.node_id if hasattr(node, "node_id") else node.broker_id
     address = HostPort(node.host, node.port)
-    if told.brokers.get(node_id) == address or getattr(node, "is_fenced", False):
+    if cluster.brokers.get(node_id) == address or getattr(node, "is_fenced", False):
         return None
-    if node_id in told.brokers:
-        return ADDRESS, f"{told.brokers[node_id]}, as in Metadata for node {node_id}", str(address)
+    if node_id in cluster.brokers:
+        return ADDRESS, f"{cluster.brokers[node_id]}, as in Metadata for node {node_id}", str(address)
     return ADDRESS, "a broker that Metadata lists", f"node {node_id} at {address}"
 
 
-def _all_brokers(response: Any, name: str, told: Told) -> _Mismatch | None:
+def _all_brokers(response: ApiStruct, name: str, cluster: ClusterMetadata) -> _Mismatch | None:
     listed = len(response.brokers)
-    return None if listed >= len(told.brokers) else (name, f"{len(told.brokers)}, as in Metadata before", listed)
+    return None if listed >= len(cluster.brokers) else (name, f"{len(cluster.brokers)}, as in Metadata before", listed)
 
 
-def _broker_or_none(struct: Any, name: str, told: Told) -> _Mismatch | None:
+def _broker_or_none(struct: ApiStruct, name: str, cluster: ClusterMetadata) -> _Mismatch | None:
     node_id = getattr(struct, name)
-    return None if node_id == -1 or node_id in told.brokers else (name, f"one of {list(told.brokers)}", node_id)
+    return None if node_id == -1 or node_id in cluster.brokers else (name, f"one of {list(cluster.brokers)}", node_id)
 
 
-def _cluster_id(response: Any, name: str, told: Told) -> _Mismatch | None:
-    return None if told.cluster_id in (None, response.cluster_id) else (name, told.cluster_id, response.cluster_id)
+def _cluster_id(response: ApiStruct, name: str, cluster: ClusterMetadata) -> _Mismatch | None:
+    return (
+        None if cluster.cluster_id in (None, response.cluster_id) else (name, cluster.cluster_id, response.cluster_id)
+    )
 
 
-def _has_leader(partition: Any, name: str, told: Told) -> _Mismatch | None:
+def _has_leader(partition: ApiStruct, name: str, cluster: ClusterMetadata) -> _Mismatch | None:
     nodes = getattr(partition, name)
-    if partition.leader_id in told.brokers and partition.leader_id not in nodes:
+    if partition.leader_id in cluster.brokers and partition.leader_id not in nodes:
         return name, f"a list with the leader, {partition.leader_id}", nodes
-    return _replicas(partition, name, told)
+    return _replicas(partition, name, cluster)
 
 
-def _replicas(partition: Any, name: str, _: Told) -> _Mismatch | None:
+def _replicas(partition: ApiStruct, name: str, _: ClusterMetadata) -> _Mismatch | None:
     nodes = getattr(partition, name) or []
     return None if set(nodes) <= set(partition.replica_nodes) else (name, f"some of {partition.replica_nodes}", nodes)
 
 
-def _replication_factor(created: Any, name: str, told: Told) -> _Mismatch | None:
-    if created.name not in told.topics or created.topic_config_error_code:
+def _replication_factor(created: ApiStruct, name: str, cluster: ClusterMetadata) -> _Mismatch | None:
+    if created.name not in cluster.topics or created.topic_config_error_code:
         return None
-    replicas = len(told.topics[created.name].partitions[0].replica_nodes)
+    replicas = len(cluster.topics[created.name].partitions[0].replica_nodes)
     is_equal = replicas == created.replication_factor
     return None if is_equal else (name, f"{replicas}, as in Metadata", created.replication_factor)
 
 
-def _new_configs(created: Any, _: str, told: Told) -> _Mismatch | None:
+def _new_configs(created: ApiStruct, _: str, cluster: ClusterMetadata) -> _Mismatch | None:
     """Only the names count, because a controller may have other defaults than the brokers."""
-    absent = sorted(set(told.config_names) - {config.name for config in created.configs or ()})
+    absent = sorted(set(cluster.config_names) - {config.name for config in created.configs or ()})
     if not absent or created.topic_config_error_code:
         return None
     return "config_names", "those that DescribeConfigs has", f"a list without {', '.join(absent)}"
 
 
-def _topic_id(topic: Any, name: str, told: Told) -> _Mismatch | None:
-    created = told.created_ids.get(topic.name, b"")
+def _topic_id(topic: ApiStruct, name: str, cluster: ClusterMetadata) -> _Mismatch | None:
+    created = cluster.created_ids.get(topic.name, b"")
     is_other = any(created) and any(topic.topic_id) and created != topic.topic_id
     return (name, f"{created.hex()}, as in CreateTopics", topic.topic_id.hex()) if is_other else None
 
 
-def _no_message(struct: Any, name: str, _: Told) -> _Mismatch | None:
+def _no_message(struct: ApiStruct, name: str, _: ClusterMetadata) -> _Mismatch | None:
     """sarama takes any message for an error."""
     return (name, "null or empty without an error", struct.error_message) if struct.error_message else None
 
 
-def _no_record_errors(partition: Any, name: str, _: Told) -> _Mismatch | None:
+def _no_record_errors(partition: ApiStruct, name: str, _: ClusterMetadata) -> _Mismatch | None:
     return (name, "none without an error", len(partition.record_errors)) if partition.record_errors else None
 
 
-def _interval(response: Any, name: str, _: Told) -> _Mismatch | None:
+def _interval(response: ApiStruct, name: str, _: ClusterMetadata) -> _Mismatch | None:
     is_lacking = response.member_epoch > 0 and response.heartbeat_interval_ms <= 0
     return (name, "more than 0", response.heartbeat_interval_ms) if is_lacking else None
 
 
-def _leader_has_members(joined: Any, _: str, __: Told) -> _Mismatch | None:
+def _leader_has_members(joined: ApiStruct, _: str, __: ClusterMetadata) -> _Mismatch | None:
     """Only a member that is told that it leads assigns the partitions."""
     is_leaderless = joined.members and joined.leader not in [member.member_id for member in joined.members]
     return (LEADER_OF_MEMBERS, "one of the members", joined.leader) if is_leaderless else None
@@ -178,11 +180,11 @@ def is_own(key: int, name: str) -> bool:
     return name in _NOT_COMPARED or (key, name) in _NOT_COMPARED_IN
 
 
-def contradictions(response: Any, version: int, told: Told) -> Iterator[Difference]:
-    """Yield the values of a response that do not agree with what the target has told."""
+def contradictions(response: ApiMessage, version: int, cluster: ClusterMetadata) -> Iterator[Difference]:
+    """Yield the values of a response that do not agree with what the target has cluster."""
     for struct, field, _ in walk(response, version):
         place = response.API_KEY, field.attr
         rule = _COMPARED_IN_PART.get(place) or _NOT_COMPARED_IN.get(place) or _NOT_COMPARED.get(field.attr)
         has_error = getattr(struct, "error_code", 0)
-        if callable(rule) and not has_error and (mismatch := rule(struct, field.attr, told)):
+        if callable(rule) and not has_error and (mismatch := rule(struct, field.attr, cluster)):
             yield Difference(*mismatch, getattr(struct, "name", None) or "")

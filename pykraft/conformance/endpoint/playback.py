@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from pykraft.common import real_time
 from pykraft.conformance.case import Level
@@ -14,9 +14,9 @@ from pykraft.conformance.endpoint.client import Client, poll
 from pykraft.conformance.endpoint.comparison import View
 from pykraft.conformance.endpoint.findings import TRAILING, Symptom, splits_states, symptom
 from pykraft.conformance.endpoint.generator.episodes import STATE, Step
-from pykraft.conformance.endpoint.messages import GROUP, TOPIC, TRANSACTIONAL_ID, named, values, walk
+from pykraft.conformance.endpoint.messages import GROUP, TOPIC, TRANSACTIONAL_ID, ApiMessage, named, values, walk
 from pykraft.conformance.endpoint.nulls import rejected_nulls
-from pykraft.conformance.endpoint.outcomes import NO_RESPONSE, is_response
+from pykraft.conformance.endpoint.outcomes import NO_RESPONSE, Outcome, is_response
 from pykraft.conformance.endpoint.own_values import contradictions
 from pykraft.conformance.endpoint.translation import Episode, Translation
 from pykraft.conformance.endpoint.trees import Difference
@@ -33,7 +33,7 @@ class Compared(NamedTuple):
 
     position: int
     step: Step
-    actual: Any
+    actual: Outcome
     differences: Sequence[tuple[Symptom, Difference]]
 
     @property
@@ -41,13 +41,11 @@ class Compared(NamedTuple):
         return ApiKey(self.step.request.API_KEY)
 
 
-def _send(client: Client, step: Step, request: Any) -> Any:
-    if step.version not in client.versions.get(request.API_KEY, ()):
+def _send(client: Client, step: Step, request: ApiMessage) -> Outcome:
+    if step.version not in client.versions.get(ApiKey(request.API_KEY), ()):
         raise RefusedError("the cluster does not offer this version")
-    if step.how == "end_join":
-        return client.end_join(request.group_id)
     with client.sending_as(CLIENT_ID if step.need is None else step.need.client_id):
-        return getattr(client, step.how)(request, step.version)
+        return step.sending(client, request, step.version)
 
 
 def record_again(episode: Episode, client: Client) -> Episode | None:
@@ -61,7 +59,7 @@ def record_again(episode: Episode, client: Client) -> Episode | None:
             return None
         if response is NO_RESPONSE:
             return None
-        translation.learn(step, response)
+        translation.pair_ids(step, response)
         steps.append(step._replace(request=request, response=response))
     return Episode(client.allowed.prefix, episode.now_ms, steps, dict(client.allowed.topic_names))
 
@@ -80,14 +78,14 @@ def is_rejected(step: Step) -> bool:
 class Playback:
     """Compares a cluster's responses with the recorded ones, and goes on after a difference.
 
-    A read is repeated for `patience_s` while it has a difference that is not `known`, by id, and a response whose
+    A read is repeated for `settle_s` while it has a difference that is not `known`, by id, and a response whose
     absence is known gets only a brief wait. `accepted` has the APIs and errors of requests that the cluster is known
     not to reject; they are left out to keep the states alike.
     """
 
     episode: Episode
     client: Client
-    patience_s: float = 0
+    settle_s: float = 0
     pause_s: float = 0
     known: Collection[str] = ()
     accepted: Collection[tuple[int, str]] = ()
@@ -123,7 +121,7 @@ class Playback:
         names = list(named(step.request, step.version))
         ids = values(step.request, step.version, ["topic_id"])
         names += [(TOPIC, self.episode.topic_names[each]) for each in ids if each in self.episode.topic_names]
-        is_of_groups = APIS[step.request.API_KEY].route is Route.GROUP
+        is_of_groups = APIS[ApiKey(step.request.API_KEY)].route is Route.GROUP
         return {name for kind, name in names if kind == GROUP or not is_of_groups}
 
     def _split(self, compared: Compared, subjects: set[str]) -> set[str]:
@@ -134,7 +132,7 @@ class Playback:
                 found |= {name for name in subjects if name in each.where} or subjects
         return found
 
-    def _compare(self, translation: Translation, position: int, step: Step, request: Any) -> Compared:
+    def _compare(self, translation: Translation, position: int, step: Step, request: ApiMessage) -> Compared:
         key, allowed, attempts = ApiKey(request.API_KEY), self.client.allowed, []
         view = View(request, step.version, allowed.prefix, self.episode.now_ms, allowed.topic_names, self._truncated)
         absence = symptom(key, Difference("", step.response, NO_RESPONSE, ""))
@@ -148,9 +146,9 @@ class Playback:
             return step.need is not None and classified(difference).level is Level.MUST, splits_states(difference)
 
         def is_settled() -> bool:
-            with self.client.doubting(key if absence.id in self.known else None):
+            with self.client.waiting_briefly_for(key if absence.id in self.known else None):
                 actual = _send(self.client, step, request)
-            translation.learn(step, actual)
+            translation.pair_ids(step, actual)
             expected = translation.of(step.response, step)
             first: dict[str, Difference] = {}
             for each in view.differences(expected, actual):
@@ -161,7 +159,7 @@ class Playback:
             if excess := self.client.trailing_bytes.get((key, step.version)):
                 first[TRAILING] = Difference(TRAILING, 0, excess, "")
             if is_response(actual):
-                for own in contradictions(actual, step.version, self.client.told):
+                for own in contradictions(actual, step.version, self.client.cluster_metadata):
                     if own.where not in self._diverged:
                         first.setdefault(own.field, own)
                 for null in rejected_nulls(actual, step.version):
@@ -170,6 +168,6 @@ class Playback:
             attempts.append(Compared(position, step._replace(request=request, response=expected), actual, found))
             return APIS[key].changes or not is_response(actual) or all(each.id in self.known for each, _ in found)
 
-        if not poll(is_settled, lambda: self.patience_s) or attempts[-1].actual is NO_RESPONSE:
+        if not poll(is_settled, lambda: self.settle_s) or attempts[-1].actual is NO_RESPONSE:
             self.known = {*self.known, *(each.id for each, _ in attempts[-1].differences)}
         return attempts[-1]

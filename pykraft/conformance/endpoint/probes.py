@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 
 from pykraft.conformance.endpoint.apis import APIS
 from pykraft.conformance.endpoint.client import Client
 from pykraft.conformance.endpoint.discovery import Target, TargetError
 from pykraft.conformance.endpoint.generator.episodes import DEFAULT_REPLICAS_SINCE, PARTITIONS
-from pykraft.conformance.endpoint.messages import TOPIC_RESOURCE, message_in
+from pykraft.conformance.endpoint.messages import TOPIC_RESOURCE, ApiStruct, FieldValues, message_in
 from pykraft.conformance.endpoint.outcomes import is_response
 from pykraft.journal.request import error_names
 from pykraft.protocol.api import ApiKey, api_name
@@ -46,14 +46,14 @@ def probe_topics(client: Client, target: Target) -> None:
         topic = create_topic(client, 1)
     target.settings["num.partitions"] = str(len(topic.partitions))
     resource = {"resource_type": TOPIC_RESOURCE, "resource_name": topic.name, "configuration_keys": None}
-    results = getattr(client.ask(K.DESCRIBE_CONFIGS, resources=[resource]), "results", ())
+    results = getattr(client.query(K.DESCRIBE_CONFIGS, resources=[resource]), "results", ())
     described = {config.name for result in results for config in result.configs}
     target.endpoint.config_names = described.intersection(_COMMON_CONFIGS)
 
 
-def create_topic(client: Client, replication_factor: int) -> Any:
+def create_topic(client: Client, replication_factor: int) -> ApiStruct:
     """Create a topic, and return its metadata. Raises TargetError."""
-    topic: dict[str, Any] = {"name": f"{client.allowed.prefix}probe{replication_factor}"}
+    topic: FieldValues = {"name": f"{client.allowed.prefix}probe{replication_factor}"}
     key = K.CREATE_TOPICS if K.CREATE_TOPICS in client.versions else K.METADATA
     if key is K.CREATE_TOPICS:
         topic |= {"num_partitions": PARTITIONS, "replication_factor": replication_factor}
@@ -71,7 +71,7 @@ def create_topic(client: Client, replication_factor: int) -> Any:
 def probe_coordinators(client: Client, target: Target, groups: Collection[str]) -> None:
     """Note the listed APIs of some groups that the target's settings or ACLs keep from being used."""
     name = f"{client.allowed.prefix}probe"
-    probes: list[tuple[set[str], ApiKey, dict[str, Any]]] = [
+    probes: list[tuple[set[str], ApiKey, FieldValues]] = [
         ({"E-OFF", "E-GRP"}, K.HEARTBEAT, {"group_id": name, "member_id": "m"}),
         ({"E-CON"}, K.CONSUMER_GROUP_HEARTBEAT, {"group_id": name, "member_id": "m", "member_epoch": 1}),
         ({"E-TXN"}, K.INIT_PRODUCER_ID, {"transactional_id": name, "transaction_timeout_ms": 60_000}),
@@ -81,9 +81,11 @@ def probe_coordinators(client: Client, target: Target, groups: Collection[str]) 
         if concerned.isdisjoint(groups) or (is_of_transactions and K.END_TXN not in client.versions):
             continue
         for _ in range(_COORDINATOR_ATTEMPTS):
-            client.endpoint.in_vain.discard(api_name(K.FIND_COORDINATOR))
-            found = client.ask(K.FIND_COORDINATOR, key=name, coordinator_keys=[name], key_type=int(is_of_transactions))
-        errors = error_names(client.ask(key, **fields) if key in client.versions else found)
+            client.endpoint.timed_out.discard(api_name(K.FIND_COORDINATOR))
+            found = client.query(
+                K.FIND_COORDINATOR, key=name, coordinator_keys=[name], key_type=int(is_of_transactions)
+            )
+        errors = error_names(client.query(key, **fields) if key in client.versions else found)
         # Kafka 3 lists the APIs of KIP-848 but responds with UNSUPPORTED_VERSION, which is no denial.
         for code in (code for code in (ErrorCode.UNSUPPORTED_VERSION, *_DENIALS) if code.name in errors):
             keys = {own for own in client.versions if own in APIS and APIS[own].group in concerned} - {

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain
-from typing import Any, Final
+from typing import Final
 
 from pykraft.conformance.case import Level
 from pykraft.conformance.endpoint.abilities import ABILITIES
@@ -17,6 +17,7 @@ from pykraft.conformance.endpoint.clusters import Clusters
 from pykraft.conformance.endpoint.connection_cases import ConnectionCase
 from pykraft.conformance.endpoint.findings import stops_clients
 from pykraft.conformance.endpoint.generator.defaults import CLIENTS, MetBy, is_current
+from pykraft.conformance.endpoint.messages import FieldValue
 from pykraft.conformance.endpoint.search import Tally
 from pykraft.conformance.endpoint.trial import FailedError, Tried
 from pykraft.conformance.endpoint.wording import Wording, version_ranges
@@ -59,8 +60,8 @@ class Results:
         if self._clients(case.id):
             return MetBy.DEFAULTS
         offered = self._target.endpoint.versions
-        sightings = self._tally.sightings.get(case.id, ())
-        is_old = bool(sightings) and not any(is_current(key, version, offered[key]) for key, version in sightings)
+        occurrences = self._tally.occurrences.get(case.id, ())
+        is_old = bool(occurrences) and not any(is_current(key, version, offered[key]) for key, version in occurrences)
         return MetBy.OLD_VERSIONS if is_old else MetBy.OTHER_USES
 
     def _stops(self, id_: str) -> dict[str, list[str]]:
@@ -171,7 +172,7 @@ class Results:
         return ", ".join(sorted({need.client for need in needs if ability in (None, need.ability)}))
 
     def _apis(self, id_: str) -> list[ApiKey]:
-        return sorted({key for key, _ in self._tally.sightings.get(id_, ())})
+        return sorted({key for key, _ in self._tally.occurrences.get(id_, ())})
 
     def _why_not(self, key: ApiKey) -> str | None:
         if self._tally.compared.get(key):
@@ -180,7 +181,7 @@ class Results:
             return NOT_OFFERED
         return self._target.switched_off.get(key, "no request of this run was compared")
 
-    def _result(self, id_: str, level: Level, title: str, verdict: Verdict, **fields: Any) -> Result:
+    def _result(self, id_: str, level: Level, title: str, verdict: Verdict, **fields: FieldValue) -> Result:
         source = f"the responses of release {self._clusters.release}"
         return Result(id_, id_.rpartition("-")[0], level, title, source, str(RELEASES[0]), None, verdict, **fields)
 
@@ -195,14 +196,14 @@ class Results:
         return self._result(_id_of(key), Level.MUST, title, verdict, reason=why, missing=missing)
 
     def _cause(self, id_: str) -> Result:
-        evidence, sightings = self._tally.causes[id_], self._tally.sightings[id_]
+        evidence, occurrences = self._tally.causes[id_], self._tally.occurrences[id_]
         wording, level, title = Wording(evidence), evidence.level, evidence.symptom.title_for(self._apis(id_))
         verdict = Verdict.FAIL if level is Level.MUST or self._is_strict else Verdict.WARN
         reason = wording.explanation()
         if level is Level.KAFKA:
             verdict = Verdict.SKIP
             reason = f"Kafka {evidence.like} responds as the target does" if evidence.like else "only Kafka's habit"
-        versions = {key: version_ranges(each for own, each in sightings if own is key) for key in self._apis(id_)}
+        versions = {key: version_ranges(each for own, each in occurrences if own is key) for key in self._apis(id_)}
         seen = [f"{api_name(key)} v{ranges}" for key, ranges in versions.items()]
         if clients := self._clients(id_):
             seen.append(f"in requests like those of {clients} with default settings")

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Sequence
-from typing import Any
 
 from msgspec.structs import replace
 
-from pykraft.conformance.endpoint.messages import fields_of
-from pykraft.conformance.endpoint.outcomes import is_response
+from pykraft.conformance.endpoint.messages import ApiMessage, ApiStruct, FieldValue, fields_of
+from pykraft.conformance.endpoint.outcomes import Outcome, is_response, response_of
 
 
-def by_leader(request: Any, version: int, leader: Callable[[str | bytes, int], int]) -> dict[int, Any]:
+def by_leader(request: ApiMessage, version: int, leader: Callable[[str | bytes, int], int]) -> dict[int, ApiMessage]:
     """Return the request for each broker. `leader` takes the name or id of a topic, and a partition."""
     outer, topics = _first_list(request, version)
     shares = defaultdict(list)
@@ -26,7 +25,7 @@ def by_leader(request: Any, version: int, leader: Callable[[str | bytes, int], i
     return {node: replace(request, **{outer: entries}) for node, entries in shares.items()}
 
 
-def by_coordinator(request: Any, version: int, coordinator: Callable[[str], int]) -> dict[int, Any]:
+def by_coordinator(request: ApiMessage, version: int, coordinator: Callable[[str], int]) -> dict[int, ApiMessage]:
     """Return the request for each broker, of one that has a list of groups or of transactional ids."""
     name, entries = _first_list(request, version)
     shares = defaultdict(list)
@@ -35,20 +34,21 @@ def by_coordinator(request: Any, version: int, coordinator: Callable[[str], int]
     return {node: replace(request, **{name: own}) for node, own in shares.items()}
 
 
-def joined(responses: Sequence[Any], version: int) -> Any:
+def joined(responses: Sequence[Outcome], version: int) -> Outcome:
     """Return one response with the entries of all, or the first that has failed as a whole."""
     for each in responses:
         if len(responses) == 1 or not is_response(each) or getattr(each, "error_code", False):
             return each
-    lists = [each.attr for each in fields_of(responses[0].__class__, version) if each.is_array and each.struct]
-    return replace(responses[0], **{name: [e for each in responses for e in getattr(each, name)] for name in lists})
+    first = response_of(responses[0])
+    lists = [each.attr for each in fields_of(first.__class__, version) if each.is_array and each.struct]
+    return replace(first, **{name: [e for each in responses for e in getattr(each, name)] for name in lists})
 
 
-def _first_list(struct: Any, version: int) -> tuple[str, list[Any]]:
+def _first_list(struct: ApiStruct, version: int) -> tuple[str, list[FieldValue]]:
     name = next(each.attr for each in fields_of(struct.__class__, version) if each.is_array)
     return name, getattr(struct, name)
 
 
-def _key(entry: Any, version: int) -> Any:
+def _key(entry: ApiStruct | int | str, version: int) -> FieldValue:
     """Return what names an entry: its first field."""
     return entry if isinstance(entry, int | str) else getattr(entry, fields_of(entry.__class__, version)[0].attr)

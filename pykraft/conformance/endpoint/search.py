@@ -41,7 +41,7 @@ PATIENT_ROUND: Final = 1
 """In this round, one episode of each theme lets its fetches wait as a consumer does. That is too slow for all."""
 WORKERS: Final = 10
 ATTEMPTS_MAX: Final = 3
-"""How many sightings of a difference are followed up in a round before it counts as not repeated."""
+"""How many occurrences of a difference are followed up in a round before it counts as not repeated."""
 
 
 @dataclass
@@ -53,7 +53,7 @@ class Tally:
     """The number of compared requests of each version."""
     working: set[ApiKey] = field(default_factory=set)
     """The APIs of which a request has succeeded on both sides."""
-    sightings: dict[str, Counter[tuple[ApiKey, int]]] = field(default_factory=lambda: defaultdict(Counter))
+    occurrences: dict[str, Counter[tuple[ApiKey, int]]] = field(default_factory=lambda: defaultdict(Counter))
     needs: dict[str, set[Need]] = field(default_factory=lambda: defaultdict(set))
     """The clients that meet each cause with their defaults."""
     untried: set[Need] = field(default_factory=set)
@@ -76,13 +76,13 @@ class Search:
     """
 
     def __init__(
-        self, clusters: Clusters, themes: Sequence[Theme], wanted: Callable[..., bool], patience_s: float
+        self, clusters: Clusters, themes: Sequence[Theme], wanted: Callable[..., bool], settle_s: float
     ) -> None:
         self.tally = Tally()
         self.offered: dict[ApiKey, Sequence[int]] = {}
         """The versions that both the target and the reference serve."""
         self._clusters, self._themes, self._wanted = clusters, themes, wanted
-        self._patience_s = patience_s
+        self._settle_s = settle_s
         self._known: set[str] = set()
         self._accepted: set[tuple[int, str]] = set()
         self._avoided: set[Unusual] = set()
@@ -153,17 +153,17 @@ class Search:
             avoided = self._avoided | {unusual for unusual in UNUSUAL if is_patient and unusual.field == "max_wait_ms"}
             yield from ((theme, f"{seed}-{number}-{position}", avoided) for theme in themes if theme not in usual)
 
-    def _note_cause(self, sighted_id: str, evidence: Evidence, seed: int) -> None:
+    def _note_cause(self, first_id: str, evidence: Evidence, seed: int) -> None:
         tally = self.tally
         symptom = evidence.symptom
-        tally.unrepeated.pop(sighted_id, None)
+        tally.unrepeated.pop(first_id, None)
         if evidence.sequence[-1].step.need is None:
-            tally.needs.pop(sighted_id, None)
+            tally.needs.pop(first_id, None)
         if evidence.unusual is None:
-            self._known.add(sighted_id)
+            self._known.add(first_id)
         else:
             self._avoided.add(evidence.unusual)
-            tally.sightings[symptom.id] = tally.sightings.pop(sighted_id)
+            tally.occurrences[symptom.id] = tally.occurrences.pop(first_id)
         if self._wanted(symptom.id, *symptom.wider_ids):
             tally.causes[symptom.id] = evidence
             tally.seeds[symptom.id] = seed
@@ -186,19 +186,19 @@ class Search:
         if is_response(compared.actual) and not error_names([compared.actual, compared.step.response]):
             tally.working |= set() if any(splits_states(each) for _, each in compared.differences) else {key}
         for each, _ in compared.differences:
-            tally.sightings[each.id][key, version] += 1
+            tally.occurrences[each.id][key, version] += 1
             if compared.step.need is not None:
                 tally.needs[each.id].add(compared.step.need)
 
-    def _follow_up(self, sightings: Sequence[tuple[Episode, Symptom]]) -> Evidence | None:
-        def usual_and_short(sighting: tuple[Episode, Symptom]) -> tuple[bool, bool, bool, int]:
-            steps = sighting[0].steps
+    def _follow_up(self, occurrences: Sequence[tuple[Episode, Symptom]]) -> Evidence | None:
+        def usual_and_short(occurrence: tuple[Episode, Symptom]) -> tuple[bool, bool, bool, int]:
+            steps = occurrence[0].steps
             need = steps[-1].need
             return need is None, need is None or need.ability is None, bool(need and need.compression), len(steps)
 
-        for episode, symptom in sorted(sightings, key=usual_and_short)[:ATTEMPTS_MAX]:
+        for episode, symptom in sorted(occurrences, key=usual_and_short)[:ATTEMPTS_MAX]:
             if self._may_be_wanted(symptom) and (
-                evidence := Investigation(self._clusters, episode, symptom, self._patience_s, self._known.copy()).run()
+                evidence := Investigation(self._clusters, episode, symptom, self._settle_s, self._known.copy()).run()
             ):
                 return evidence
         return None
@@ -219,7 +219,9 @@ class Search:
             if isinstance(recorder, ConsumerGroups) and target.settings.get(ASSIGNMENT_INTERVAL, "0") != "0":
                 recorder.assign_at_once()
             recorder.generate()
-            episode = Episode(client.allowed.prefix, recorder.make.now_ms, recorder.steps, client.allowed.topic_names)
+            episode = Episode(
+                client.allowed.prefix, recorder.builder.now_ms, recorder.steps, client.allowed.topic_names
+            )
         with clusters.client(target.endpoint, episode.prefix) as client:
-            playback = Playback(episode, client, self._patience_s, known=self._known, accepted=self._accepted)
+            playback = Playback(episode, client, self._settle_s, known=self._known, accepted=self._accepted)
             return episode, list(playback)

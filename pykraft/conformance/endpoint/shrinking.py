@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any
 
 from msgspec.structs import replace
 
 from pykraft.conformance.endpoint.apis import APIS
 from pykraft.conformance.endpoint.generator.episodes import Step
-from pykraft.conformance.endpoint.messages import fields_of
+from pykraft.conformance.endpoint.messages import FieldValue, StructT, fields_of
 from pykraft.conformance.endpoint.playback import is_rejected
+from pykraft.protocol.api import ApiKey
 
 
 def shrunk(steps: Sequence[Step], shows: Callable[[Sequence[Step]], bool]) -> Sequence[Step]:
     """Return steps that pass the test `shows`, and from which no step and no entry of a list can be removed."""
-    changing = [each for each in steps[:-1] if APIS[each.request.API_KEY].changes and not is_rejected(each)]
+    changing = [each for each in steps[:-1] if APIS[ApiKey(each.request.API_KEY)].changes and not is_rejected(each)]
     for before in [], steps[:1], changing:
         if len(before) < len(steps) - 1 and shows(shorter := [*before, steps[-1]]):
             steps = shorter
@@ -43,12 +43,12 @@ def _with_fewer_steps(steps: Sequence[Step], shows: Callable[[Sequence[Step]], b
     return steps
 
 
-def _smaller(struct: Any, version: int) -> Iterator[Any]:
+def _smaller(struct: StructT, version: int) -> Iterator[StructT]:
     """Yield copies of a request in which a list is shorter. Only the configs of a new topic may become empty."""
     for field in (each for each in fields_of(struct.__class__, version) if each.is_array):
         entries = getattr(struct, field.attr) or []
         are_new_topics_configs = field.attr == "configs" and hasattr(struct, "num_partitions")
-        lists: list[Any] = [[]] if are_new_topics_configs and entries else []
+        lists: list[list[FieldValue]] = [[]] if are_new_topics_configs and entries else []
         lists += [[each] for each in entries] * (len(entries) > 1)
         lists += [[*entries[:at], *entries[at + 1 :]] for at in range(len(entries))] * (len(entries) > 2)
         if field.struct:

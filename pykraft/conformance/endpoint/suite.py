@@ -43,7 +43,7 @@ class Plan:
     """
 
     seed: int
-    patience_s: float
+    settle_s: float
     duration_s: float | None = None
     release: Release | None = None
     cases: Sequence[str] = ()
@@ -119,7 +119,7 @@ class _Run:
         self.is_interrupted = False
         self.outage: UnreachableError | None = None
         self._clusters, self._plan, self._arguments, self._status = clusters, plan, arguments, Status(sys.stderr)
-        self._search = Search(clusters, plan.themes, plan.includes, plan.patience_s)
+        self._search = Search(clusters, plan.themes, plan.includes, plan.settle_s)
         self._results = Results(self._search.tally, clusters, is_strict=plan.is_strict)
         self._tried: set[str] = set()
         self._has_settings = bool(clusters.target.settings)

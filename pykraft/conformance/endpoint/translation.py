@@ -5,18 +5,19 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 from pykraft.broker.storage.record_batch import split_batches, with_crc
 from pykraft.conformance.endpoint.client import Client
 from pykraft.conformance.endpoint.generator.episodes import Step
-from pykraft.conformance.endpoint.messages import mapped, role, values
-from pykraft.conformance.endpoint.outcomes import is_response
+from pykraft.conformance.endpoint.messages import ApiMessage, ApiStruct, FieldValue, mapped, role, values
+from pykraft.conformance.endpoint.outcomes import Outcome, is_response
 from pykraft.log.batch import HEADER_SIZE, read_header
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.layout import Field
 
 K = ApiKey
+OutcomeT = TypeVar("OutcomeT", ApiMessage, Outcome)
 _NOT_ISSUED: Final = 1 << 62
 
 
@@ -40,7 +41,7 @@ class Translation:
         self._epochs: dict[object, list[tuple[int, int]]] = defaultdict(list)
         """The pairs of recorded and actual epochs, by producer id, group id or member id."""
 
-    def of(self, message: Any, step: Step) -> Any:
+    def of(self, message: OutcomeT, step: Step) -> OutcomeT:
         """Return a copy of a step's request or response."""
         if not is_response(message):
             return message
@@ -50,7 +51,7 @@ class Translation:
             return mapped(translated, lambda _, field, value: -1 if field.attr == "current_leader_epoch" else value)
         return translated
 
-    def learn(self, step: Step, actual: Any) -> None:
+    def pair_ids(self, step: Step, actual: Outcome) -> None:
         """Pair the values in the recorded and in the actual response."""
         recorded, key = step.response, step.request.API_KEY
         if not is_response(recorded) or not is_response(actual):
@@ -86,7 +87,7 @@ class Translation:
             return value
         return dict(pairs).get(value, max(0, value - pairs[-1][0] + pairs[-1][1]))
 
-    def _value(self, group_id: str | None, struct: Any, field: Field, value: Any) -> Any:
+    def _value(self, group_id: str | None, struct: ApiStruct, field: Field, value: FieldValue) -> FieldValue:
         match role(field):
             case "member_id" | "leader":
                 return self._members.get(value, value)

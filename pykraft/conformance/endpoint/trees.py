@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
-from pykraft.conformance.endpoint.messages import KEYS
+from pykraft.conformance.endpoint.messages import KEYS, FieldValue, FieldValues
 
 ABSENT: Final = "(absent)"
 
@@ -15,14 +15,14 @@ class Difference(NamedTuple):
     """A field, such as `topics.partitions.offset`, with both values. `where` has the keys on its path."""
 
     field: str
-    expected: Any
-    actual: Any
+    expected: FieldValue
+    actual: FieldValue
     where: str
 
 
-def merged(entries: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
+def merged(entries: Iterable[FieldValues]) -> list[FieldValues]:
     """Return the entries of a list with each topic once, and none twice or without partitions."""
-    found: dict[str, dict[str, Any]] = {}
+    found: dict[str, FieldValues] = {}
     for entry in entries:
         inner = next((each for each in ("partitions", "partition_responses") if each in entry), None)
         if inner is None or "error_code" in entry or not all(isinstance(each, dict) for each in entry[inner]):
@@ -33,7 +33,7 @@ def merged(entries: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
     return list(found.values())
 
 
-def compare(expected: Any, actual: Any, field: str = "", where: str = "") -> Iterator[Difference]:
+def compare(expected: FieldValue, actual: FieldValue, field: str = "", where: str = "") -> Iterator[Difference]:
     """Yield the differences. Beside another error code, no other field counts."""
     if expected == actual:
         return
@@ -41,7 +41,7 @@ def compare(expected: Any, actual: Any, field: str = "", where: str = "") -> Ite
         for name in ["error_code"] if expected.get("error_code") != actual.get("error_code") else expected:
             yield from compare(expected[name], actual.get(name, ABSENT), f"{field}.{name}".lstrip("."), where)
     elif isinstance(expected, list) and isinstance(actual, list) and isinstance((expected or actual)[0], dict):
-        pairs: dict[str, tuple[list[Any], list[Any]]] = defaultdict(lambda: ([], []))
+        pairs: dict[str, tuple[list[FieldValue], list[FieldValue]]] = defaultdict(lambda: ([], []))
         for position, entries in enumerate((expected, actual)):
             for entry in sorted(entries, key=_in_any_order):
                 pairs[" ".join(str(entry[name]) for name in KEYS if name in entry)][position].append(entry)
@@ -55,7 +55,7 @@ def compare(expected: Any, actual: Any, field: str = "", where: str = "") -> Ite
         yield Difference(field, expected, actual, where)
 
 
-def _in_any_order(value: Any) -> str:
+def _in_any_order(value: FieldValue) -> str:
     """Return a text that does not depend on the order of the entries in a value's lists."""
     if isinstance(value, dict):
         return repr([_in_any_order(each) for each in value.values()])

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Sequence
 from itertools import count
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from pykraft.broker.storage.record_batch import decode_records, split_batches
 from pykraft.common import real_time
@@ -17,7 +17,7 @@ from pykraft.conformance.endpoint.clusters import Clusters
 from pykraft.conformance.endpoint.discovery import Target, TargetError
 from pykraft.conformance.endpoint.findings import camel_case
 from pykraft.conformance.endpoint.generator.defaults import JAVA
-from pykraft.conformance.endpoint.messages import message_with, values
+from pykraft.conformance.endpoint.messages import ApiMessage, FieldValue, message_with, values
 from pykraft.conformance.endpoint.outcomes import NO_RESPONSE, is_response
 from pykraft.conformance.endpoint.probes import create_topic
 from pykraft.conformance.rows import Comparison
@@ -93,8 +93,8 @@ class Trial:
     def version(self, key: ApiKey) -> int:
         return JAVA.version(key, self.client.versions[key])
 
-    def values(self, response: Any, name: str) -> list[Any]:
-        return values(response, self.version(response.API_KEY), [name])
+    def values(self, response: ApiMessage, name: str) -> list[FieldValue]:
+        return values(response, self.version(ApiKey(response.API_KEY)), [name])
 
     def send(self, key: ApiKey, version: int | None = None, *, in_pieces: bool = False, **fields: object) -> ApiKey:
         """Send a request without waiting for its response, and return its API."""
@@ -119,7 +119,7 @@ class Trial:
             raise SkippedError("its Produce has failed")
         self.sequence.append(f"Produce v{version} of {value.decode()!r}, on another connection")
 
-    def response(self, key: ApiKey, *allowed: ErrorCode, extra_s: float = 0) -> Any:
+    def response(self, key: ApiKey, *allowed: ErrorCode, extra_s: float = 0) -> ApiMessage:
         """Return the next response, which is that of `key` and has no other error than the `allowed` ones."""
         return _checked(key, self.connection.poll(self.target.endpoint.timeout_s + extra_s) or NO_RESPONSE, *allowed)
 
@@ -127,7 +127,7 @@ class Trial:
         outcome = self.connection.poll(timeout_s)
         return outcome is not None and bool(_checked(key, outcome))
 
-    def fetch_until_records(self, session_id: int = 0, **fields: Any) -> list[bytes]:
+    def fetch_until_records(self, session_id: int = 0, **fields: FieldValue) -> list[bytes]:
         """Fetch as a consumer does, and return the values of the first response that has any."""
 
         def fetch() -> list[bytes]:
@@ -179,7 +179,7 @@ def try_case(clusters: Clusters, run: Callable[[Trial], None]) -> Tried:
     return failed
 
 
-def _checked(key: ApiKey, outcome: object, *allowed: ErrorCode) -> Any:
+def _checked(key: ApiKey, outcome: object, *allowed: ErrorCode) -> ApiMessage:
     if not is_response(outcome):
         raise FailedError(f"{api_name(key)}Response", "a response", outcome)
     if errors := sorted(set(error_names(outcome)) - {code.name for code in allowed}):

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import groupby
-from typing import Any, Final
+from typing import Final
 
 from pykraft.broker.storage.record_batch import decode_records
 from pykraft.common.wording import counted
 from pykraft.conformance.endpoint.comparison import TOO_MANY
 from pykraft.conformance.endpoint.findings import camel_case
 from pykraft.conformance.endpoint.generator.batches import CODECS
+from pykraft.conformance.endpoint.generator.episodes import end_join
 from pykraft.conformance.endpoint.investigation import Evidence
-from pykraft.conformance.endpoint.messages import KEYS, fields_of, role, values, walk
+from pykraft.conformance.endpoint.messages import KEYS, ApiStruct, FieldValue, fields_of, role, values, walk
 from pykraft.conformance.endpoint.nulls import rejecting_client
 from pykraft.conformance.endpoint.outcomes import WAITS, WORDS, Kind, Unanswered, is_response
 from pykraft.conformance.rows import Comparison, text
@@ -104,7 +105,9 @@ class Wording:
         for each in self._evidence.sequence:
             step, outcome = each.step, "waits" if each.actual is WAITS else each.actual
             is_last = each is self._evidence.sequence[-1]
-            request = "that has waited" if step.how == "end_join" else self._struct(step.request, step.version, is_last)
+            request = (
+                "that has waited" if step.sending is end_join else self._struct(step.request, step.version, is_last)
+            )
             if is_last and step.need is not None:
                 request = f'clientId="{step.need.client_id}" {request}'
             if is_response(outcome):
@@ -120,7 +123,7 @@ class Wording:
             words = words.replace(name, short)
         return words
 
-    def _plain(self, value: Any) -> str:
+    def _plain(self, value: FieldValue) -> str:
         if isinstance(value, dict):
             return "{" + " ".join(f"{camel_case(name)}={self._plain(each)}" for name, each in value.items()) + "}"
         if isinstance(value, list | tuple):
@@ -129,7 +132,7 @@ class Wording:
             return f'"{value.decode()}"' if value.isalnum() and len(value) < _TEXT_MAX else f"({len(value)} bytes)"
         return "null" if value is None else text(value) or '""'
 
-    def _is_telling(self, field: Field, value: Any) -> bool:
+    def _is_telling(self, field: Field, value: FieldValue) -> bool:
         """Return whether a value is worth its room in a request that only prepares the last one."""
         name = role(field)
         if self._evidence.unusual is not None and name == self._evidence.unusual.field:
@@ -139,7 +142,7 @@ class Wording:
         is_set = name in _ALWAYS or not field.is_default(value) or (name == "producer_epoch" and value >= 0)
         return is_set and not is_idle and name not in _NEVER
 
-    def _struct(self, struct: Any, version: int, is_whole: bool) -> str:
+    def _struct(self, struct: ApiStruct, version: int, is_whole: bool) -> str:
         found = []
         for field in fields_of(struct.__class__, version):
             name, value = role(field), getattr(struct, field.attr)
@@ -151,7 +154,7 @@ class Wording:
                 found.append(f"{camel_case(name)}={f'[{shown}]' if is_list else shown}")
         return " ".join(found)
 
-    def _value(self, field: Field, value: Any, version: int, is_whole: bool) -> str:
+    def _value(self, field: Field, value: FieldValue, version: int, is_whole: bool) -> str:
         if field.struct is not None and value is not None:
             return "{" + self._struct(value, version, is_whole) + "}"
         if field.kind == "records":

@@ -30,7 +30,7 @@ ACTIONS = {
     "join": 14,
     "follow": 36,
     "resubscribe": 7,
-    "err": 7,
+    "send_invalid": 7,
     "leave": 6,
     "classic_join": 12,
     "classic_act": 12,
@@ -67,7 +67,7 @@ class ConsumerGroupRecorder(Recorder, ConsumerGroups):
     """Odd seeds have regular expressions. Kafka resolves those at most every 10 s, so a group has one at a time, and
     these episodes create no topics."""
 
-    actions, length = ACTIONS, 150
+    length = 150
     apis = frozenset(
         {
             K.CONSUMER_GROUP_HEARTBEAT,
@@ -88,11 +88,14 @@ class ConsumerGroupRecorder(Recorder, ConsumerGroups):
     def __init__(self, kafka, served, seed):
         super().__init__(kafka, served, seed)
         self.has_patterns = seed % 2
-        names = [f"{self.make.prefix}group-{each}" for each in range(8)]
+        names = [f"{self.builder.prefix}group-{each}" for each in range(8)]
         self.groups = [each for each in names if partition_for(each, 4) != 3][:2]
         self.wrong_groups = ["", " ", next(each for each in names if partition_for(each, 4) == 3), names[0] + "-absent"]
         self.assignors = {}
-        self.sizes = {self.make.prefix + each: 3 for each in ("plain", "strict", "stamped", "packed")}
+        self.sizes = {self.builder.prefix + each: 3 for each in ("plain", "strict", "stamped", "packed")}
+
+    def actions(self):
+        return {getattr(self, name): weight for name, weight in ACTIONS.items()}
 
     def topics(self):
         usual = [
@@ -102,13 +105,13 @@ class ConsumerGroupRecorder(Recorder, ConsumerGroups):
             ["strict", "packed", "stamped"],
             ["plain", "spare"],
         ]
-        return [self.make.prefix + each for each in self.pick(usual, [], ["absent"], ["plain", "plain"])]
+        return [self.builder.prefix + each for each in self.pick(usual, [], ["absent"], ["plain", "plain"])]
 
     def with_topic(self, names):
         """A member without topics begins no epoch. If it joins while an assignment is due, Kafka takes all members for
         alike, and may give them all its own empty subscription."""
         is_due = getattr(self.described[self.group], "group_state", None) == "Assigning"
-        return [self.make.prefix + "plain"] if is_due and not names else names
+        return [self.builder.prefix + "plain"] if is_due and not names else names
 
     def assignor(self):
         """The members of a group agree, because Kafka breaks a tie by the order in a hash table."""
@@ -123,7 +126,7 @@ class ConsumerGroupRecorder(Recorder, ConsumerGroups):
             return {"subscribed_topic_names": self.topics(), "subscribed_topic_regex": self.pick([None, None, ""])}
         in_use = [each.subscribed_topic_regex for each in self.members() if each.subscribed_topic_regex]
         patterns = [
-            self.make.prefix + each for each in (".*", "st.*", "(?i)STAMPED|plain", r"\pL{7}", "[[:alpha:]]+ed")
+            self.builder.prefix + each for each in (".*", "st.*", "(?i)STAMPED|plain", r"\pL{7}", "[[:alpha:]]+ed")
         ]
         pattern = self.pick(in_use or patterns, "(", "a{1001}", r"(a)\1", "(?=a)", "[z-a]")
         return {
@@ -169,7 +172,7 @@ class ConsumerGroupRecorder(Recorder, ConsumerGroups):
         others = {"server_assignor": self.assignor()}, {"rack_id": "c"}
         self.follow(**self.pick([self.subscription()], *others, rate=0.3))
 
-    def err(self):
+    def send_invalid(self):
         wrong = self.rng.choice(
             [
                 *({"group_id": each, "member_epoch": 1} for each in self.wrong_groups),
@@ -222,7 +225,7 @@ class ConsumerGroupRecorder(Recorder, ConsumerGroups):
             identity = {"member_id": others[0].member_id, "group_instance_id": others[0].group_instance_id}
         version = self.rng.choice([each for each in self.versions[K.JOIN_GROUP] if each >= 5 * any(identity.values())])
         join = partial(
-            self.ask,
+            self.send_fields,
             K.JOIN_GROUP,
             version,
             group_id=self.group,
@@ -235,10 +238,10 @@ class ConsumerGroupRecorder(Recorder, ConsumerGroups):
         if joined.error_code == MEMBER_ID_REQUIRED:
             joined = join(member_id=joined.member_id)
         if not joined.error_code and (is_classic or self.rng.random() < 0.7):
-            share = [assigned.TopicPartition(self.make.prefix + "plain", self.pick([[0, 1, 2], [1]]))]
+            share = [assigned.TopicPartition(self.builder.prefix + "plain", self.pick([[0, 1, 2], [1]]))]
             embedded = assigned.ConsumerProtocolAssignment(share, self.pick([None, b""], b"custom"))
             assignment = self.pick([_versioned(embedded, 1)], b"\1")
-            self.ask(
+            self.send_fields(
                 K.SYNC_GROUP,
                 group_id=self.group,
                 generation_id=joined.generation_id,
@@ -266,10 +269,10 @@ class ConsumerGroupRecorder(Recorder, ConsumerGroups):
         if key is K.LEAVE_GROUP:
             leaving = [(member_id, instance_id), self.identity(self.members())[:2], ("", "i2")]
             members = [{"member_id": each, "group_instance_id": instance} for each, instance in leaving]
-            self.ask(key, members=members[: self.pick([1], 2, 3, rate=0.3)], **fields)
+            self.send_fields(key, members=members[: self.pick([1], 2, 3, rate=0.3)], **fields)
         elif key is K.HEARTBEAT or self.members():
             protocol = {"protocol_type": self.pick(["consumer"], "connect"), "protocol_name": self.pick(["range"], "x")}
-            self.ask(key, generation_id=epoch, **fields, **protocol)
+            self.send_fields(key, generation_id=epoch, **fields, **protocol)
 
     # -- offsets, administration and topics ----------------------------------------------------------------------
 
@@ -287,7 +290,7 @@ class ConsumerGroupRecorder(Recorder, ConsumerGroups):
         }
 
     def change_topics(self):
-        name = self.make.prefix + self.rng.choice(["plain", "strict", "packed", "packed", "spare"])
+        name = self.builder.prefix + self.rng.choice(["plain", "strict", "packed", "packed", "spare"])
         if name not in self.sizes and not self.has_patterns:
             self.sizes[name] = 2
             assignments = [{"partition_index": each, "broker_ids": [1]} for each in range(2)]
@@ -312,12 +315,12 @@ class ConsumerGroupRecorder(Recorder, ConsumerGroups):
     def deny(self):
         """Send two requests while only another user may use the group or a topic."""
         kind, name = self.rng.choice(
-            [(3, self.group), (2, self.make.prefix + "plain"), (2, self.make.prefix + "plain")]
+            [(3, self.group), (2, self.builder.prefix + "plain"), (2, self.builder.prefix + "plain")]
         )
         acl = {"principal": "User:alice", "host": "*", "operation": 2, "permission_type": 3}
         resource = {"resource_type": kind, "resource_name": name, "resource_pattern_type": 3}
         self.send(message(K.CREATE_ACLS, creations=[acl | resource]), 3)
-        self.ask(K.CONSUMER_GROUP_DESCRIBE, group_ids=[self.group], include_authorized_operations=True)
+        self.send_fields(K.CONSUMER_GROUP_DESCRIBE, group_ids=[self.group], include_authorized_operations=True)
         if members := [each for each in self.members(is_classic=False) if each.member_epoch > 0]:
             self.heartbeat(**self.acting(members[0]), subscribed_topic_names=self.pick([None, self.topics()]))
         everything = {"resource_type_filter": 1, "pattern_type_filter": 1, "operation": 1, "permission_type": 1}

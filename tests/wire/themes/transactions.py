@@ -56,7 +56,7 @@ class Transactions(Recorder, transactions.Transactions):
     apis = frozenset({*CHANGES, *READS})
 
     def set_up(self):
-        prefix = self.make.prefix
+        prefix = self.builder.prefix
         ids, groups = names(f"{prefix}tx-"), names(f"{prefix}group-")
         self.groups = {next(ids): next(groups) for _ in range(3)}
         self.elsewhere, self.known = next(names(f"{prefix}tx-", at_broker_2=True)), {}
@@ -64,7 +64,7 @@ class Transactions(Recorder, transactions.Transactions):
         for _ in range(5):
             self.kafka.exchange(message(K.INIT_PRODUCER_ID, transactional_id=None), 0)
 
-    def take_turn(self):
+    def run_action(self):
         self.id = self.rng.choice(list(self.groups))
         if self.rng.random() < 0.03:
             self.act_without_permission()
@@ -131,7 +131,7 @@ class Transactions(Recorder, transactions.Transactions):
         return self.pick([(producer_id, epoch)], *wrong, rate=rate)
 
     def any_id(self):
-        return self.pick([self.id], "", self.elsewhere, next(names(f"{self.make.prefix}absent-")), rate=0.06)
+        return self.pick([self.id], "", self.elsewhere, next(names(f"{self.builder.prefix}absent-")), rate=0.06)
 
     def sequence(self, last, following, *, is_first):
         return self.pick([0 if is_first else following], last, following + 1, 0, rate=0.15)
@@ -140,6 +140,10 @@ class Transactions(Recorder, transactions.Transactions):
         return self.pick([1 << 20], 1, 200, rate=0.3) if topic == self.topics[0] else 1 << 20
 
     # -- requests ------------------------------------------------------------------------------------------------
+
+    def fields_by_api(self):
+        own = {K.WRITE_TXN_MARKERS: self.write_txn_markers, K.DELETE_RECORDS: self.delete_records}
+        return super().fields_by_api() | own
 
     def init_producer_id(self):
         self.send(message(K.INIT_PRODUCER_ID, transactional_id=None), 0)  # The replay catches up with Kafka's ids.
@@ -172,7 +176,7 @@ class Transactions(Recorder, transactions.Transactions):
                 producer = UNKNOWN_ID, 0  # It would be stored, and Kafka's coordinator would never get its marker in.
             records = self.batch((topic, index), producer, 16 * is_transactional)
             topics.setdefault(topic, []).append({"index": index, "records": records})
-        name = self.pick([self.id], None, next(names(f"{self.make.prefix}absent-")), rate=0.04)
+        name = self.pick([self.id], None, next(names(f"{self.builder.prefix}absent-")), rate=0.04)
         data = [self.topic(topic, 13) | {"partition_data": each} for topic, each in topics.items()]
         return {"transactional_id": name, "acks": self.pick([-1], 1), "timeout_ms": 60_000, "topic_data": data}
 
@@ -205,7 +209,9 @@ class Transactions(Recorder, transactions.Transactions):
 
     def delete_records(self):
         topic, index = self.partition()
-        offset = self.make.ends.get((topic, index), 0)  # The end of a batch: within one, Kafka 4 rounds the LSO down.
+        offset = self.builder.ends.get(
+            (topic, index), 0
+        )  # The end of a batch: within one, Kafka 4 rounds the LSO down.
         return {
             "topics": [{"name": topic, "partitions": [{"partition_index": index, "offset": offset}]}],
             "timeout_ms": 60_000,

@@ -6,7 +6,7 @@ import gzip
 import struct
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from random import Random
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import cramjam
 from crc32c import crc32c
@@ -74,8 +74,8 @@ class Encoding(NamedTuple):
         )
 
 
-def lz4(data: bytes, **options: Any) -> bytes:
-    stream = cramjam.lz4.Compressor(**{"content_checksum": False, "block_linked": False} | options)
+def lz4(data: bytes, *, content_checksum: bool = False, block_linked: bool = False) -> bytes:
+    stream = cramjam.lz4.Compressor(content_checksum=content_checksum, block_linked=block_linked)
     stream.compress(data)
     return bytes(stream.finish())
 

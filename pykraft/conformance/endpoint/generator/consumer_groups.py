@@ -6,13 +6,14 @@ Each request that may change a group is followed by its description. No timeout 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from itertools import count
-from typing import Any, ClassVar, Final
+from typing import Final
 
 from pykraft.conformance.endpoint.apis import APIS
 from pykraft.conformance.endpoint.generator.episodes import Recorder, Side, Versions
-from pykraft.conformance.endpoint.messages import GROUP_RESOURCE
+from pykraft.conformance.endpoint.messages import GROUP_RESOURCE, ApiMessage, ApiStruct, FieldValue, FieldValues
+from pykraft.conformance.endpoint.outcomes import response_of
 from pykraft.protocol.api import ApiKey
 
 K = ApiKey
@@ -21,83 +22,90 @@ _UNSEEN: Final = frozenset({K.OFFSET_FETCH, *(key for key, api in APIS.items() i
 
 
 class ConsumerGroups(Recorder):
-    """Each of the `actions` is a method that takes a turn. The assignor is `range`, which has only one right result."""
-
-    actions: ClassVar[Mapping[str, int]] = {
-        "join": 10,
-        "follow": 36,
-        "resubscribe": 6,
-        "err": 9,
-        "leave": 9,
-        "commit": 8,
-        "fetch": 4,
-        "administer": 5,
-    }
+    """The assignor is `range`, which has only one right result."""
 
     def __init__(self, side: Side, offered: Versions, seed: int | str, prefix: str) -> None:
         super().__init__(side, offered, seed, prefix)
         self.numbers = count()
         self.group = f"{prefix}group"
         self.groups, self.wrong_groups = [self.group], [f"{prefix}absent"]
-        self.described: dict[str, Any] = defaultdict(lambda: None)
-        self.told: dict[str, list[Any]] = defaultdict(list)
+        self.described: dict[str, ApiStruct | None] = defaultdict(lambda: None)
+        self.assignments: dict[str, list[list[FieldValues]]] = defaultdict(list)
         """The assignments that each member has got."""
 
     def assign_at_once(self) -> None:
         """Switch off the pause between two assignments, which would make the responses depend on time."""
         configs = [{"name": "consumer.assignment.interval.ms", "value": "0"}]
         resource = {"resource_type": GROUP_RESOURCE, "resource_name": self.group, "configs": configs}
-        self.ask(K.INCREMENTAL_ALTER_CONFIGS, resources=[resource])
+        self.send_fields(K.INCREMENTAL_ALTER_CONFIGS, resources=[resource])
 
-    def take_turn(self) -> None:
-        [action] = self.rng.choices(list(self.actions), list(self.actions.values()))
+    def actions(self) -> Mapping[Callable[[], None], int]:
+        """Return what the members and an administrator do, and how often."""
+        return {
+            self.join: 10,
+            self.follow: 36,
+            self.resubscribe: 6,
+            self.send_invalid: 9,
+            self.leave: 9,
+            self.commit: 8,
+            self.fetch: 4,
+            self.administer: 5,
+        }
+
+    def run_action(self) -> None:
+        actions = self.actions()
+        [action] = self.rng.choices(list(actions), list(actions.values()))
         self.group, before = self.vary(self.groups[:1], *self.groups[1:], rate=0.25), len(self.steps)
-        getattr(self, action)()
+        action()
         if len(self.steps) > before and self.steps[-1].request.API_KEY not in _UNSEEN:
-            [group] = self.look(K.CONSUMER_GROUP_DESCRIBE, group_ids=[self.group]).groups
+            [group] = response_of(self.read_state(K.CONSUMER_GROUP_DESCRIBE, group_ids=[self.group])).groups
             self.described[self.group] = None if group.error_code else group
 
-    def members(self, *, is_classic: bool | None = None) -> list[Any]:
+    def members(self, *, is_classic: bool | None = None) -> list[ApiStruct]:
         """Return the members of a consumer group, or those of one protocol, oldest first."""
         members = self.oldest_first(getattr(self.described[self.group], "members", []))
         return [each for each in members if is_classic in (None, each.member_type == 0)]
 
     def topics(self) -> list[str]:
         names = self.vary([["plain"], ["plain", "strict"], ["plain", "strict"], ["plain", "spare"]])
-        return [self.make.prefix + each for each in names]
+        return [self.builder.prefix + each for each in names]
 
-    def subscription(self) -> dict[str, Any]:
+    def subscription(self) -> FieldValues:
         return self.subscribed(self.topics())
 
-    def subscribed(self, names: Sequence[str]) -> dict[str, Any]:
+    def subscribed(self, names: Sequence[str]) -> FieldValues:
         """Return the fields of a whole subscription to some topics."""
         return {"subscribed_topic_names": names, "subscribed_topic_regex": ""}
 
-    def heartbeat(self, version: int | None = None, **fields: Any) -> Any:
-        response = self.ask(K.CONSUMER_GROUP_HEARTBEAT, version, **{"group_id": self.group} | fields)
+    def heartbeat(self, version: int | None = None, **fields: object) -> ApiMessage:
+        response = response_of(
+            self.send_fields(K.CONSUMER_GROUP_HEARTBEAT, version, **{"group_id": self.group} | fields)
+        )
         if response.assignment is not None:
             topics = response.assignment.topic_partitions
-            self.told[response.member_id].append([{"topic_id": t.topic_id, "partitions": t.partitions} for t in topics])
+            self.assignments[response.member_id].append(
+                [{"topic_id": t.topic_id, "partitions": t.partitions} for t in topics]
+            )
         return response
 
-    def joining(self) -> dict[str, Any]:
+    def joining(self) -> FieldValues:
         """Return the fields of a new member's first heartbeat."""
         return self.subscription() | {
             "member_id": f"m{next(self.numbers)}",
             "instance_id": self.vary([None, None, None, "i1", "i2"]),
-            "rebalance_timeout_ms": self.make.timeout_ms,
+            "rebalance_timeout_ms": self.builder.timeout_ms,
             "server_assignor": "range",
             "topic_partitions": [],
         }
 
-    def acting(self, member: Any) -> dict[str, Any]:
+    def acting(self, member: ApiStruct) -> FieldValues:
         """Return the fields of a member's heartbeat, which has taken what it was told, or not yet."""
-        told = self.told[member.member_id] or [[]]
+        assignments = self.assignments[member.member_id] or [[]]
         return {
             "member_id": member.member_id,
             "member_epoch": member.member_epoch,
             "instance_id": member.instance_id,
-            "topic_partitions": self.vary([told[-1]], None, told[-2:][0], rate=0.3),
+            "topic_partitions": self.vary([assignments[-1]], None, assignments[-2:][0], rate=0.3),
         }
 
     def join(self) -> None:
@@ -107,28 +115,28 @@ class ConsumerGroups(Recorder):
             fields |= {"member_id": member.member_id, "instance_id": member.instance_id}
         self.heartbeat(**fields)
 
-    def follow(self, **changed: Any) -> None:
+    def follow(self, **changed: FieldValue) -> None:
         if not (members := [each for each in self.members(is_classic=False) if each.member_epoch > 0]):
             self.join()
             return
         member = self.rng.choice(members)
         fields = self.acting(member)
         if self.rng.random() < 0.2:
-            fields["rebalance_timeout_ms"] = self.make.timeout_ms
+            fields["rebalance_timeout_ms"] = self.builder.timeout_ms
             fields |= self.subscribed(member.subscribed_topic_names)
         fields["member_epoch"] = self.epoch(member.member_epoch)
         self.heartbeat(**fields | changed)
 
     def epoch(self, right: int) -> int:
         """Return a member's epoch, or one that it never had: implementations count differently."""
-        return int(self.pick([right], right + 50, rate=0.15))
+        return self.pick([right], right + 50, rate=0.15)
 
     def resubscribe(self) -> None:
         self.follow(**self.subscription())
 
-    def err(self) -> None:
-        self.make.mistakes += 1
-        of_joins: list[dict[str, Any]] = [{"server_assignor": "unknown"}, {"rebalance_timeout_ms": -1}]
+    def send_invalid(self) -> None:
+        self.builder.mistakes += 1
+        of_joins: list[FieldValues] = [{"server_assignor": "unknown"}, {"rebalance_timeout_ms": -1}]
         if self.rng.random() < 0.5:
             self.follow(member_id="unknown")
         else:
@@ -140,15 +148,17 @@ class ConsumerGroups(Recorder):
             epoch = self.vary([-2, -2, -1] if member.instance_id else [-1])
             self.heartbeat(**self.acting(member) | {"member_epoch": epoch})
 
-    def identity(self, members: Sequence[Any]) -> tuple[str, str | None, int]:
+    def identity(self, members: Sequence[ApiStruct]) -> tuple[str, str | None, int]:
         """Return the id, instance id and epoch of one of some members, or wrong ones."""
         known = [(each.member_id, each.instance_id, each.member_epoch) for each in members if each.member_epoch > 0]
         member_id, instance_id, epoch = self.pick(known or [("", None, -1)], ("unknown", None, 1), ("", None, -1))
         return member_id, instance_id, self.epoch(epoch) if member_id else epoch
 
-    def topic(self, version: int, ids_since: int, **fields: Any) -> dict[str, Any]:
-        name = self.make.prefix + self.rng.choice(["plain", *self.topic_names[:3]])
-        return {"topic_id": self.make.topic_ids[name], **fields} if version >= ids_since else {"name": name, **fields}
+    def topic(self, version: int, ids_since: int, **fields: object) -> FieldValues:
+        name = self.builder.prefix + self.rng.choice(["plain", *self.topic_names[:3]])
+        return (
+            {"topic_id": self.builder.topic_ids[name], **fields} if version >= ids_since else {"name": name, **fields}
+        )
 
     def version_with_epoch(self, key: ApiKey) -> int:
         """Return a version of OffsetCommit or OffsetFetch that knows member epochs."""
@@ -160,7 +170,7 @@ class ConsumerGroups(Recorder):
         offsets = [{"partition_index": self.rng.randrange(3), "committed_offset": next(self.numbers)}]
         is_possible = self.described[self.group] is not None or epoch < 0 or member_id
         if is_possible and K.OFFSET_COMMIT in self.versions:
-            self.ask(
+            self.send_fields(
                 K.OFFSET_COMMIT,
                 version,
                 group_id=self.group,
@@ -174,12 +184,12 @@ class ConsumerGroups(Recorder):
         member_id, _, epoch = self.identity(self.members())
         version = self.version_with_epoch(K.OFFSET_FETCH)
         topics = self.vary([[self.topic(version, 10, partition_indexes=[0, 1])], None])
-        group = {"group_id": self.group, "topics": topics}
+        group: FieldValues = {"group_id": self.group, "topics": topics}
         if version >= 9:
             group |= self.vary([{"member_id": member_id or None, "member_epoch": epoch}], {}, rate=0.2)
-        self.ask(K.OFFSET_FETCH, version, groups=[group])
+        self.send_fields(K.OFFSET_FETCH, version, groups=[group])
 
-    def administration(self) -> dict[ApiKey, dict[str, Any]]:
+    def administration(self) -> dict[ApiKey, FieldValues]:
         """Return the fields of each request that an administrator may send."""
         others = self.rng.sample(self.wrong_groups, min(len(self.wrong_groups), self.rng.randrange(3)))
         offsets = [self.topic(0, 1, partitions=[{"partition_index": 0}])]
@@ -193,4 +203,4 @@ class ConsumerGroups(Recorder):
     def administer(self) -> None:
         key, fields = self.rng.choice(list(self.administration().items()))
         if key in self.versions:
-            self.ask(key, include_authorized_operations=self.rng.random() < 0.5, **fields)
+            self.send_fields(key, include_authorized_operations=self.rng.random() < 0.5, **fields)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from enum import IntEnum, auto
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from pykraft.conformance.endpoint.generator import encodings
 from pykraft.conformance.endpoint.generator.batches import Encoding
-from pykraft.conformance.endpoint.messages import mapped, role, walk
+from pykraft.conformance.endpoint.messages import ApiMessage, mapped, role, walk
 from pykraft.protocol.api import ApiKey
 
 K = ApiKey
@@ -131,13 +131,13 @@ UNUSUAL: Final = (
 )
 
 
-def unusual_in(request: Any, version: int) -> list[Unusual]:
+def unusual_in(request: ApiMessage, version: int) -> list[Unusual]:
     """Return the unusual values that a request has."""
     sent = [(role(field), value) for _, field, value in walk(request, version)]
     return [unusual for unusual in UNUSUAL if (unusual.field, unusual.value) in sent]
 
 
-def without(avoided: Collection[Unusual], request: Any, version: int) -> Any:
+def without(avoided: Collection[Unusual], request: ApiMessage, version: int) -> ApiMessage:
     """Return a request with the usual values in place of the `avoided` ones."""
     usual = {found.field: found.usual for found in unusual_in(request, version) if found in avoided} if avoided else {}
     return mapped(request, lambda _, field, value: usual.get(role(field), value)) if usual else request

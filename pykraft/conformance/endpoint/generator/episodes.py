@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from random import Random
-from typing import Any, ClassVar, Final, NamedTuple, Protocol, TypeAlias
+from typing import ClassVar, Final, NamedTuple, Protocol, TypeAlias
 
 from pykraft.common import real_time
 from pykraft.conformance.endpoint.allow_list import RefusedError
 from pykraft.conformance.endpoint.generator.defaults import Unusual, without
-from pykraft.conformance.endpoint.generator.requests import TOPICS, Requests
-from pykraft.conformance.endpoint.messages import message, message_in
-from pykraft.conformance.endpoint.outcomes import WAITS, is_response
+from pykraft.conformance.endpoint.generator.requests import TOPICS, RequestBuilder
+from pykraft.conformance.endpoint.messages import ApiMessage, ApiStruct, FieldValues, message, message_in
+from pykraft.conformance.endpoint.outcomes import WAITS, Outcome, is_response, response_of
 from pykraft.log.batch import read_header
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
@@ -47,13 +47,17 @@ class Need(NamedTuple):
         return self.client if self.compression is None else f"{self.client} with {self.compression}"
 
 
-class Step(NamedTuple):
-    """A request and its response. `how` is the method of the side that sends it, such as `exchange`."""
+Sending: TypeAlias = Callable[["Side", ApiMessage, int], Outcome]
+"""Runs a step on a cluster. A JoinGroup that waits for other members takes two steps, with other requests between."""
 
-    how: str
-    request: Any
+
+class Step(NamedTuple):
+    """A request and its outcome."""
+
+    sending: Sending
+    request: ApiMessage
     version: int
-    response: Any
+    response: Outcome
     note: str = ""
     need: Need | None = None
 
@@ -64,25 +68,37 @@ class Side(Protocol):
     @property
     def versions(self) -> Versions: ...
 
-    def exchange(self, request: Any, version: int) -> Any: ...
+    def exchange(self, request: ApiMessage, version: int) -> Outcome: ...
 
-    def describe(self, group_id: str) -> Any:
-        """Return a group as DescribeGroups has it."""
+    def describe(self, group_id: str) -> ApiStruct | None:
+        """Return a group as DescribeGroups has it, or None without a response."""
 
-    def begin_join(self, request: Any, version: int) -> Any:
+    def begin_join(self, request: ApiMessage, version: int) -> Outcome:
         """Send a JoinGroup, and return its response, or WAITS once it waits for other members."""
 
-    def end_join(self, group_id: str) -> Any:
+    def end_join(self, group_id: str) -> Outcome:
         """Return the response to the JoinGroup that has waited."""
+
+
+def exchange(side: Side, request: ApiMessage, version: int) -> Outcome:
+    return side.exchange(request, version)
+
+
+def begin_join(side: Side, request: ApiMessage, version: int) -> Outcome:
+    return side.begin_join(request, version)
+
+
+def end_join(side: Side, request: ApiMessage, _version: int) -> Outcome:
+    return side.end_join(request.group_id)
 
 
 class Recorder:
     """Runs one episode on a side, with those of its APIs and versions that are also `offered`.
 
-    All names begin with `prefix`. `weights` says how often each API has its turn.
+    All names begin with `prefix`. `weights` says how often each API is sent.
     """
 
-    requests: ClassVar[type[Requests]] = Requests
+    builder_class: ClassVar[type[RequestBuilder]] = RequestBuilder
     weights: ClassVar[Mapping[ApiKey, float]] = {}
     length: ClassVar[int] = 40
     topic_names: ClassVar[Sequence[str]] = ("plain", "strict")
@@ -101,23 +117,23 @@ class Recorder:
         """That version is never drawn, since its offsets by time depend on a broker's files."""
         if later := [version for version in of_list_offsets if version > 0]:
             self.versions[K.LIST_OFFSETS] = later
-        self.make = self.requests(self.rng, prefix, real_time.time_ms() - AGE_MS, self.topic_names)
-        self.make.is_before_3_8 = K.DESCRIBE_TOPIC_PARTITIONS not in side.versions
-        self.pick, self.vary = self.make.pick, self.make.vary
+        self.builder = self.builder_class(self.rng, prefix, real_time.time_ms() - AGE_MS, self.topic_names)
+        self.builder.is_before_3_8 = K.DESCRIBE_TOPIC_PARTITIONS not in side.versions
+        self.pick, self.vary = self.builder.pick, self.builder.vary
         self.generations: dict[str, int] = {}
         self.leaders: dict[str, str] = {}
-        self.waiting: dict[str, tuple[Any, int, set[str]]] = {}
+        self.waiting: dict[str, tuple[ApiMessage, int, set[str]]] = {}
         """For each group, the JoinGroup that waits, its version, and the members that it waits for."""
         self.hides_new_groups = 6 in side.versions[K.DESCRIBE_GROUPS]
         """Kafka 4 describes a new group only after the next write to its partition."""
         self.seen: dict[str, int] = {}
         """The position of each member in the order of their appearance; their ids are random."""
 
-    def create_topics(self, layout: Mapping[str, Any], without_configs: Sequence[str] = ()) -> None:
+    def create_topics(self, layout: Mapping[str, object], without_configs: Sequence[str] = ()) -> None:
         """Create the episode's topics with these partitions and replicas; without CreateTopics, by Metadata."""
         topics = [
             {
-                "name": self.make.prefix + name,
+                "name": self.builder.prefix + name,
                 **layout,
                 "configs": [
                     {"name": key, "value": value}
@@ -128,65 +144,66 @@ class Recorder:
             for name in self.topic_names
         ]
         if K.CREATE_TOPICS in self.versions:
-            self.ask(K.CREATE_TOPICS, self.versions[K.CREATE_TOPICS][-1], topics=topics, timeout_ms=60_000)
+            self.send_fields(K.CREATE_TOPICS, self.versions[K.CREATE_TOPICS][-1], topics=topics, timeout_ms=60_000)
         else:
             version, names = self.versions[K.METADATA][-1], [{"name": each["name"]} for each in topics]
             self.send(message(K.METADATA, topics=names), version)
             self.look_up_topics()
 
     def look_up_topics(self) -> None:
-        listed = self.side.exchange(message(K.METADATA, topics=None, allow_auto_topic_creation=False), 12).topics
-        self.make.topic_ids |= {each.name: each.topic_id for each in listed}
+        request = message(K.METADATA, topics=None, allow_auto_topic_creation=False)
+        listed = response_of(self.side.exchange(request, 12)).topics
+        self.builder.topic_ids |= {each.name: each.topic_id for each in listed}
 
     def set_up(self) -> None:
-        """Send what the turns need besides the topics."""
+        """Send what the actions need besides the topics."""
 
     def generate(self) -> None:
         self.set_up()
-        self.take_turns(self.length)
+        self.run_actions(self.length)
 
-    def take_turns(self, count: int) -> None:
+    def run_actions(self, count: int) -> None:
         for _ in range(count):
-            self.make.mistakes = 0
+            self.builder.mistakes = 0
             with suppress(RefusedError):
-                self.take_turn()
+                self.run_action()
 
     def choose(self, weights: Mapping[ApiKey, float]) -> ApiKey:
         keys = [each for each in weights if each in self.versions]
         return self.rng.choices(keys, [weights[each] for each in keys])[0]
 
-    def take_turn(self) -> None:
-        self.take(self.choose(self.weights))
+    def run_action(self) -> None:
+        self.send_generated(self.choose(self.weights))
 
-    def take(self, key: ApiKey) -> None:
+    def send_generated(self, key: ApiKey) -> None:
         version = self.rng.choice(self.versions[key])
         if key in OF_MEMBERS:
             self.act_as_member(key, version)
         else:
-            self.send(self.make.make(key, version), version)
+            self.send(self.builder.build(key, version), version)
 
-    def ask(self, key: ApiKey, version: int | None = None, **fields: Any) -> Any:
+    def send_fields(self, key: ApiKey, version: int | None = None, **fields: object) -> Outcome:
         """Send a request in any version, or the given one, without the fields that this version lacks."""
         version = self.rng.choice(self.versions.get(key) or self.side.versions[key]) if version is None else version
         return self.send(message_in(key, version, **fields), version)
 
-    def look(self, key: ApiKey, **fields: Any) -> Any:
+    def read_state(self, key: ApiKey, **fields: object) -> Outcome:
         """Send a request that shows what the last one has changed, so that a difference is found where it begins."""
-        self.make.notes = [STATE]
-        return self.ask(key, (self.versions.get(key) or self.side.versions[key])[-1], **fields)
+        self.builder.notes = [STATE]
+        return self.send_fields(key, (self.versions.get(key) or self.side.versions[key])[-1], **fields)
 
-    def send(self, request: Any, version: int, how: str = "exchange") -> Any:
-        note, self.make.notes = "; ".join(self.make.notes), []
+    def send(self, request: ApiMessage, version: int, sending: Sending = exchange) -> Outcome:
+        note, self.builder.notes = "; ".join(self.builder.notes), []
         request = without(self.avoided, request, version)
-        response = getattr(self.side, how)(request, version)
-        self.steps.append(Step(how, request, version, response, note))
+        response = sending(self.side, request, version)
+        self.steps.append(Step(sending, request, version, response, note))
         if is_response(response):
-            self.learn(request, response)
+            self.on_response(request, response)
         return response
 
-    def learn(self, request: Any, response: Any) -> None:
+    def on_response(self, request: ApiMessage, response: ApiMessage) -> None:
         if request.API_KEY == K.PRODUCE:
-            self._learn_batches(request, response)
+            self._note_batches(request, response)
         elif request.API_KEY == K.CREATE_TOPICS and not request.validate_only:
             self.look_up_topics()
         elif request.API_KEY == K.DELETE_GROUPS:
@@ -196,9 +213,9 @@ class Recorder:
             self.seen.setdefault(response.member_id, len(self.seen))
             self.generations[request.group_id], self.leaders[request.group_id] = response.generation_id, response.leader
 
-    def _learn_batches(self, request: Any, response: Any) -> None:
-        make = self.make
-        names = {topic_id: name for name, topic_id in make.topic_ids.items()}
+    def _note_batches(self, request: ApiMessage, response: ApiMessage) -> None:
+        builder = self.builder
+        names = {topic_id: name for name, topic_id in builder.topic_ids.items()}
         sent = {
             (topic.name or names.get(topic.topic_id, ""), each.index): each.records
             for topic in request.topic_data
@@ -208,19 +225,24 @@ class Recorder:
             for each in (each for each in topic.partition_responses if not each.error_code):
                 partition = topic.name or names.get(topic.topic_id, ""), each.index
                 batch = read_header(sent[partition])
-                make.ends[partition] = max(make.ends.get(partition, 0), each.base_offset + batch.record_count)
+                builder.ends[partition] = max(builder.ends.get(partition, 0), each.base_offset + batch.record_count)
                 following = batch.base_sequence + batch.record_count
-                make.sequences[*partition, batch.producer_id] = batch.producer_epoch, batch.base_sequence, following
+                builder.sequences[*partition, batch.producer_id] = batch.producer_epoch, batch.base_sequence, following
 
-    def oldest_first(self, members: Sequence[Any]) -> list[Any]:
+    def described_group(self, group_id: str) -> ApiStruct:
+        group = self.side.describe(group_id)
+        assert group is not None, group_id
+        return group
+
+    def oldest_first(self, members: Sequence[ApiStruct]) -> list[ApiStruct]:
         for each in members:
             self.seen.setdefault(each.member_id, len(self.seen))
         return sorted(members, key=lambda each: self.seen[each.member_id])
 
-    def sender(self, key: ApiKey, known: Sequence[_Member]) -> Any:
+    def sender(self, key: ApiKey, known: Sequence[_Member]) -> _Member:
         """Return the member id and the instance id of a request. Only a commit needs no member."""
         if not known and key is not K.OFFSET_COMMIT:
-            self.make.mistakes += 1
+            self.builder.mistakes += 1
             return "unknown", None
         member_id, instance_id = self.vary(known or [("", None)])
         no_member = [""] if key is K.OFFSET_COMMIT and not instance_id else []
@@ -228,14 +250,14 @@ class Recorder:
 
     def act_as_member(self, key: ApiKey, version: int) -> None:
         """Send a request that names a member. Only a JoinGroup may wait, and only one in each group."""
-        make, group_id = self.make, self.make.group()
-        group = self.side.describe(group_id)
+        builder, group_id = self.builder, self.builder.group()
+        group = self.described_group(group_id)
         is_hidden = self.hides_new_groups and group.group_state == "Dead" and group_id in self.generations
         if is_hidden or group.error_code == ErrorCode.GROUP_AUTHORIZATION_FAILED:
             key, version = K.HEARTBEAT, 3  # Nothing tells whether another request would wait.
         known = [(each.member_id, each.group_instance_id) for each in self.oldest_first(group.members)]
-        make.mistakes += group.group_state == "Dead"  # Whether a rejected request creates its group is only a habit.
-        make.mistakes += key is K.OFFSET_COMMIT and group.group_state == "CompletingRebalance"
+        builder.mistakes += group.group_state == "Dead"  # Whether a rejected request creates its group is only a habit.
+        builder.mistakes += key is K.OFFSET_COMMIT and group.group_state == "CompletingRebalance"
         if key is K.JOIN_GROUP:
             if not known:
                 self.before_first_join(group_id)
@@ -243,57 +265,57 @@ class Recorder:
         else:
             member_id, instance_id = self.sender(key, known)
             generation = self.generations.get(group_id, 1)
-            generation = make.pick([generation if member_id else -1], generation + 1, generation - 1, -1)
+            generation = builder.pick([generation if member_id else -1], generation + 1, generation - 1, -1)
             if key is K.SYNC_GROUP and group.group_state == "CompletingRebalance" and member_id in dict(known):
                 member_id = self.leaders[group_id]
                 instance_id = dict(known).get(member_id)
-            given = {"group_id": group_id, "member_id": member_id, "group_instance_id": instance_id}
+            given: FieldValues = {"group_id": group_id, "member_id": member_id, "group_instance_id": instance_id}
             given |= {"generation_id": generation, "generation_id_or_member_epoch": generation}
             if key is K.SYNC_GROUP:
                 shares = [{"member_id": each, "assignment": b"a%d" % at} for at, (each, _) in enumerate(known)]
-                given["assignments"] = message(key, assignments=make.pick([shares], shares[:1], [])).assignments
-            request = make.make(key, version, **given)
+                given["assignments"] = message(key, assignments=builder.pick([shares], shares[:1], [])).assignments
+            request = builder.build(key, version, **given)
             if key is K.LEAVE_GROUP:
                 request.members = request.members[:1]
             self.send(request, version)
         if group_id in self.waiting:
             request, version, others = self.waiting[group_id]
-            group = self.side.describe(group_id)
+            group = self.described_group(group_id)
             members = {each.member_id for each in group.members}
             if not group.error_code and (group.group_state != "PreparingRebalance" or members <= others):
                 del self.waiting[group_id]
                 response = self.side.end_join(group_id)
-                self.steps.append(Step("end_join", request, version, response))
-                self.learn(request, response)
+                self.steps.append(Step(end_join, request, version, response))
+                self.on_response(request, response_of(response))
 
     def before_first_join(self, group_id: str) -> None:
         """Prepare a group that has no members."""
 
-    def joiner(self, known: Sequence[_Member], version: int) -> Any:
+    def joiner(self, known: Sequence[_Member], version: int) -> _Member:
         """Return a member that joins again, or a new one. A third one would make two requests wait."""
         new = [("", None), ("", None), ("", "i1")] if len(known) < 2 else []
         restarted = [("", instance_id) for _, instance_id in known if instance_id and version >= 5]
         return self.pick([*known, *restarted, *new], ("unknown", None))
 
     def _join(self, version: int, group_id: str, known: Sequence[_Member]) -> None:
-        make, is_waiting = self.make, group_id in self.waiting
+        builder, is_waiting = self.builder, group_id in self.waiting
         idle = [each for each in known if not is_waiting or each[0] in self.waiting[group_id][2]]
-        member_id, instance_id = make.pick(idle, ("unknown", None)) if is_waiting else self.joiner(known, version)
-        protocols = message(K.JOIN_GROUP, protocols=make.protocols()).protocols
+        member_id, instance_id = builder.pick(idle, ("unknown", None)) if is_waiting else self.joiner(known, version)
+        protocols = message(K.JOIN_GROUP, protocols=builder.protocols()).protocols
         given = {"group_id": group_id, "member_id": member_id, "group_instance_id": instance_id, "protocols": protocols}
-        request = make.make(K.JOIN_GROUP, version, **given)
+        request = builder.build(K.JOIN_GROUP, version, **given)
         instance_id = request.group_instance_id
         others = {
             each for each, instance in idle if each != member_id and (instance is None or instance != instance_id)
         }
         is_alone = is_waiting or not others
-        if not is_alone and self.side.describe(group_id).group_state == "PreparingRebalance" and member_id:
+        if not is_alone and self.described_group(group_id).group_state == "PreparingRebalance" and member_id:
             return
         for _ in range(2):
-            response = self.send(request, version, "exchange" if is_alone else "begin_join")
+            response = self.send(request, version, exchange if is_alone else begin_join)
             if response is WAITS:
                 self.waiting[group_id] = request, version, others
-            if getattr(response, "error_code", 0) != ErrorCode.MEMBER_ID_REQUIRED:
+            if not is_response(response) or response.error_code != ErrorCode.MEMBER_ID_REQUIRED:
                 return
             request = type(request).decode(request.encode(version), version)
             request.member_id = response.member_id

@@ -4,15 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from random import Random
-from typing import Any, ClassVar, Final
+from typing import ClassVar, Final, TypeVar, cast
 
 from pykraft.conformance.endpoint.generator import batches
-from pykraft.conformance.endpoint.messages import KEYS, TOPIC_RESOURCE, UNKNOWN_TOPIC_ID, fields_of
+from pykraft.conformance.endpoint.messages import (
+    KEYS,
+    TOPIC_RESOURCE,
+    UNKNOWN_TOPIC_ID,
+    ApiMessage,
+    ApiStruct,
+    FieldValue,
+    FieldValues,
+    fields_of,
+)
 from pykraft.protocol.api import ApiKey, request_class
 from pykraft.protocol.layout import Field
 from pykraft.protocol.uuids import ZERO_UUID
 
 K = ApiKey
+T = TypeVar("T")
 TIMEOUT_MS: Final = 120_000
 """The timeout of sessions, rebalances and transactions. None ends during an episode."""
 TOPICS: Final[Mapping[str, Sequence[Mapping[str, str]]]] = {
@@ -37,16 +47,17 @@ _OF_SPARE_TOPICS: Final = (K.CREATE_TOPICS, K.DELETE_TOPICS, K.CREATE_PARTITIONS
 _SUBSCRIPTION: Final = "0000 00000001 {size:04x} {topic} ffffffff"
 
 
-class Requests:
+class RequestBuilder:
     """Makes the requests of one episode, which keeps `topic_ids`, `ends`, `producers` and `sequences` up to date.
 
-    The method `API__FIELD` or `any__FIELD` chooses the value of a field; `...` leaves it to the general rules.
+    A field gets its value from `value_in_api`, else from `value_in_any_api`, else from `values` or by its type. The
+    two methods return `...` for a field that they leave to the next rule.
     """
 
     mistakes_max: ClassVar[float] = 1
     """With two mistakes in a request, either error would be right."""
     timeout_ms: ClassVar[int] = TIMEOUT_MS
-    values: ClassVar[Mapping[str, tuple[Any, ...]]] = {
+    values: ClassVar[Mapping[str, tuple[FieldValue, ...]]] = {
         "acks": ([-1, -1, -1, -1, 1, 1, 0], 2),
         "timeout_ms": ([60_000],),
         "max_wait_ms": ([0],),
@@ -90,14 +101,14 @@ class Requests:
         self.notes: list[str] = []
         self.mistakes = 0
         self.is_before_3_8 = False
-        self.current: dict[str, Any] = {}
+        self.current: FieldValues = {}
         self.chosen_topic, self.chosen_partition, self.chosen_value = "", 0, ""
 
-    def vary(self, usual: Sequence[Any], *rare: Any, rate: float = 0.1) -> Any:
+    def vary(self, usual: Sequence[T], *rare: T, rate: float = 0.1) -> T:
         """Return one of the `usual` values, or at times one of the `rare` ones."""
         return self.rng.choice(rare if rare and self.rng.random() < rate else usual)
 
-    def pick(self, usual: Sequence[Any], *wrong: Any, rate: float = 0.1) -> Any:
+    def pick(self, usual: Sequence[T], *wrong: T, rate: float = 0.1) -> T:
         """Return one of the `usual` values, or at times one of the `wrong` ones if the request may have a mistake."""
         value = self.vary(usual, *(wrong if self.mistakes < self.mistakes_max else ()), rate=rate)
         self.mistakes += value not in usual
@@ -110,16 +121,16 @@ class Requests:
         return f"{self.prefix}{self.pick(names, 'no name!' if self.key is K.CREATE_TOPICS else 'absent')}"
 
     def group(self) -> str:
-        return str(self.pick(self.groups, self.prefix + "absent", rate=0.06))
+        return self.pick(self.groups, self.prefix + "absent", rate=0.06)
 
-    def make(self, key: ApiKey, version: int, /, **given: Any) -> Any:
+    def build(self, key: ApiKey, version: int, /, **given: object) -> ApiMessage:
         """Return a request; `given` has values for fields of these names, wherever they are."""
         self.key, self.version, self.notes, self.current = key, version, [], {}
         self.is_limited = key is K.FETCH and self.rng.random() < 0.4
         """Whether the request is a Fetch with small limits."""
-        return self.struct(request_class(key), given)
+        return cast("ApiMessage", self.struct(request_class(key), given))
 
-    def struct(self, cls: Any, given: Mapping[str, Any]) -> Any:
+    def struct(self, cls: type, given: Mapping[str, object]) -> ApiStruct:
         fields, values = fields_of(cls, self.version), {}
         if self.is_topic(cls, {each.attr for each in fields}):
             self.chosen_topic = self.choose_topic()
@@ -127,7 +138,7 @@ class Requests:
             value = given[field.attr] if field.attr in given else self._field(cls, field, given)
             if value is not NotImplemented and (value is not None or self.version in field.nullable):
                 values[field.attr] = self.current[field.attr] = value
-        return cls(**values)
+        return cast("ApiStruct", cls(**values))
 
     def is_topic(self, cls: type, names: Collection[str]) -> bool:
         has_name = any(each in names for each in ("name", "topic", "topic_id", "topic_name"))
@@ -136,9 +147,9 @@ class Requests:
     def choose_topic(self) -> str:
         return self.prefix + "plain" if self.is_limited else self.topic(spare=self.key in _OF_SPARE_TOPICS)
 
-    def _field(self, cls: type, field: Field, given: Mapping[str, Any]) -> Any:
-        for name in (f"{self.key.name.lower()}__{field.attr}", f"any__{field.attr}"):
-            if (method := getattr(self, name, None)) is not None and (value := method(cls)) is not ...:
+    def _field(self, cls: type, field: Field, given: Mapping[str, object]) -> object:
+        for rule in self.value_in_api, self.value_in_any_api:
+            if (value := rule(cls, field.attr)) is not ...:
                 return value
         if field.attr in self.values:
             return self.pick(*self.values[field.attr])
@@ -146,58 +157,88 @@ class Requests:
             return self.entries(field, given)
         return self.rng.random() < 0.3 if field.kind == "bool" else NotImplemented
 
-    def entries(self, field: Field, given: Mapping[str, Any]) -> list[Any] | None:
+    def entries(self, field: Field, given: Mapping[str, object]) -> list[ApiStruct] | None:
         """Return a list of structs. A Fetch with limits has one partition, and so has a Produce without a response."""
+        assert field.struct is not None
         is_single = self.is_limited or self.current.get("acks") == 0
         return distinct([self.struct(field.struct, given) for _ in range(1 if is_single else self.size())])
 
     def size(self) -> int:
         return self.rng.choice([1, 1, 1, 2])
 
-    def several(self, make: Callable[[], Any]) -> list[Any]:
-        return list(dict.fromkeys(make() for _ in range(self.size())))
+    def several(self, draw: Callable[[], T]) -> list[T]:
+        return list(dict.fromkeys(draw() for _ in range(self.size())))
 
-    # -- fields of many APIs -------------------------------------------------------------------------------------
+    # -- the values of single fields -----------------------------------------------------------------------------
 
-    def any__name(self, cls: type) -> Any:
-        if not cls.__name__.endswith("Config"):
-            return self.chosen_topic
-        name, self.chosen_value = self.pick(CONFIGS, *WRONG_CONFIGS, rate=0.15)
-        return name
+    def value_in_api(self, cls: type, name: str) -> object:
+        """Return the value of a field that has a rule of its own in the present API."""
+        match self.key, name:
+            case K.PRODUCE, "records":
+                return self._records()
+            case K.FETCH, "fetch_offset":
+                return self.offset()
+            case K.FETCH, "partition_max_bytes":
+                return self.vary([1 << 20, 1, 100, 300]) if self.is_limited else 1 << 20
+            case K.FETCH, "max_bytes":
+                return self.vary([1 << 24, 1 << 24, 150]) if self.is_limited else 1 << 24
+            case (K.FETCH, "forgotten_topics_data") | (K.CREATE_TOPICS, "assignments"):
+                return []
+            case K.DELETE_RECORDS, "offset":
+                return self.vary([self.offset()], -1)
+            case K.LIST_OFFSETS, "timestamp":
+                return self._timestamp()
+            case (
+                (K.DESCRIBE_GROUPS, "groups")
+                | (K.DELETE_GROUPS, "groups_names")
+                | (K.FIND_COORDINATOR, "coordinator_keys")
+            ):
+                return self.several(self.group)
+            case K.FIND_COORDINATOR, "key":
+                return self.group()
+            case K.OFFSET_COMMIT, "committed_metadata" if self.is_before_3_8:
+                # Before 3.7.1, Kafka leaves a commit pending that it has rejected for its size. The reference does not.
+                return self.vary(self.values[name][0])
+            case (K.OFFSET_FETCH, "member_id") | (K.CREATE_PARTITIONS, "assignments"):
+                return None
+            case K.OFFSET_FETCH, "topics" if self.version >= 2 and self.rng.random() < 0.3:
+                return None
+            case K.DELETE_TOPICS, "name":
+                return self.vary([self.chosen_topic, None])
+            case K.DELETE_TOPICS, "topic_names":
+                return self.several(lambda: self.topic(spare=True))
+        return ...
 
-    def any__value(self, _: type) -> Any:
-        return self.chosen_value
-
-    def any__topic(self, _: type) -> Any:
-        return self.chosen_topic
-
-    any__topic_name = any__topic
-
-    def any__topic_id(self, _: type) -> Any:
-        is_named = self.key is K.METADATA or (self.key is K.DELETE_TOPICS and self.current["name"])
-        return ZERO_UUID if is_named else self.topic_ids.get(self.chosen_topic, UNKNOWN_TOPIC_ID)
+    def value_in_any_api(self, cls: type, name: str) -> object:
+        """Return the value of a field whose name has the same meaning in many APIs."""
+        match name:
+            case "name" if cls.__name__.endswith("Config"):
+                key, self.chosen_value = self.pick(CONFIGS, *WRONG_CONFIGS, rate=0.15)
+                return key
+            case "value":
+                return self.chosen_value
+            case "name" | "topic" | "topic_name":
+                return self.chosen_topic
+            case "topic_id":
+                is_named = self.key is K.METADATA or (self.key is K.DELETE_TOPICS and self.current["name"])
+                return ZERO_UUID if is_named else self.topic_ids.get(self.chosen_topic, UNKNOWN_TOPIC_ID)
+            case "partition" | "partition_index" | "index":
+                self.chosen_partition = self.partition()
+                return self.chosen_partition
+            case "partition_indexes":
+                return self.several(self.partition)
+            case "group_id":
+                return self.group()
+            case "resource_name":
+                return self.topic(spare=self.rng.random() < 0.3)
+        return ...
 
     def partition(self) -> int:
-        return int(self.pick([0, 0, 0, 1], 99, rate=0.05))
-
-    def any__partition(self, _: type) -> Any:
-        self.chosen_partition = self.partition()
-        return self.chosen_partition
-
-    any__partition_index = any__index = any__partition
-
-    def any__partition_indexes(self, _: type) -> Any:
-        return self.several(self.partition)
-
-    def any__group_id(self, _: type) -> Any:
-        return self.group()
-
-    def any__resource_name(self, _: type) -> Any:
-        return self.topic(spare=self.rng.random() < 0.3)
+        return self.pick([0, 0, 0, 1], 99, rate=0.05)
 
     # -- records -------------------------------------------------------------------------------------------------
 
-    def produce__records(self, _: type) -> Any:
+    def _records(self) -> bytes:
         producer: Sequence[int] = batches.NO_PRODUCER
         if self.current["acks"] == 0:  # No response would tell which mistake the broker has missed.
             self.mistakes += 1
@@ -207,7 +248,7 @@ class Requests:
             producer = (producer_id, *self.sequence(producer_id, known))
         return self.batch(producer)
 
-    def sequence(self, producer_id: int, known: tuple[int, int, int] | None) -> Any:
+    def sequence(self, producer_id: int, known: tuple[int, int, int] | None) -> tuple[int, int]:
         """Return the epoch and the sequence number of an idempotent producer's next batch."""
         latest = max((each[0] for key, each in self.sequences.items() if key[2] == producer_id), default=0)
         if known is None or known[0] < latest:
@@ -229,24 +270,9 @@ class Requests:
 
     def offset(self) -> int:
         end = self.ends.get((self.chosen_topic, self.chosen_partition), 0)
-        return int(self.pick([0, end, self.rng.randint(0, end), self.rng.randint(0, end)], end + 100))
+        return self.pick([0, end, self.rng.randint(0, end), self.rng.randint(0, end)], end + 100)
 
-    def fetch__fetch_offset(self, _: type) -> Any:
-        return self.offset()
-
-    def delete_records__offset(self, _: type) -> Any:
-        return self.vary([self.offset()], -1)
-
-    def fetch__partition_max_bytes(self, _: type) -> Any:
-        return self.vary([1 << 20, 1, 100, 300]) if self.is_limited else 1 << 20
-
-    def fetch__max_bytes(self, _: type) -> Any:
-        return self.vary([1 << 24, 1 << 24, 150]) if self.is_limited else 1 << 24
-
-    def fetch__forgotten_topics_data(self, _: type) -> Any:
-        return []
-
-    def list_offsets__timestamp(self, _: type) -> Any:
+    def _timestamp(self) -> int:
         """For the largest timestamp, older releases name the last record of a compressed batch."""
         has_largest = self.version >= 7 and not self.is_before_3_8 and not self.chosen_topic.endswith("stamped")
         special = [-1, -2, -3] if has_largest else [-1, -2]
@@ -254,43 +280,13 @@ class Requests:
 
     # -- groups --------------------------------------------------------------------------------------------------
 
-    def protocols(self) -> list[dict[str, Any]]:
+    def protocols(self) -> list[FieldValues]:
         topic = (self.prefix + self.rng.choice(["plain", "plain", "strict"])).encode()
         metadata = bytes.fromhex(_SUBSCRIPTION.format(size=len(topic), topic=topic.hex()))
         names = self.pick([["range"], ["range", "sticky"]], ["other"], [])
         return [{"name": each, "metadata": metadata} for each in names]
 
-    def describe_groups__groups(self, _: type) -> Any:
-        return self.several(self.group)
 
-    delete_groups__groups_names = find_coordinator__coordinator_keys = describe_groups__groups
-    find_coordinator__key = any__group_id
-
-    def offset_commit__committed_metadata(self, _: type) -> Any:
-        """Before 3.7.1, Kafka leaves a commit pending that it has rejected for its size. The reference does not."""
-        return self.vary(self.values["committed_metadata"][0]) if self.is_before_3_8 else ...
-
-    def offset_fetch__member_id(self, _: type) -> Any:
-        return None
-
-    def offset_fetch__topics(self, _: type) -> Any:
-        return None if self.version >= 2 and self.rng.random() < 0.3 else ...
-
-    # -- topics --------------------------------------------------------------------------------------------------
-
-    def create_topics__assignments(self, _: type) -> Any:
-        return []
-
-    def create_partitions__assignments(self, _: type) -> Any:
-        return None
-
-    def delete_topics__name(self, _: type) -> Any:
-        return self.vary([self.chosen_topic, None])
-
-    def delete_topics__topic_names(self, _: type) -> Any:
-        return self.several(lambda: self.topic(spare=True))
-
-
-def distinct(entries: Sequence[Any]) -> list[Any]:
+def distinct(entries: Sequence[ApiStruct]) -> list[ApiStruct]:
     """Return the entries of a list without those that name the same thing as a later one."""
     return list({tuple(getattr(each, name, None) for name in KEYS): each for each in entries}.values())

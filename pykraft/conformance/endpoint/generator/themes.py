@@ -11,6 +11,7 @@ from pykraft.conformance.endpoint.generator.episodes import PARTITIONS, Recorder
 from pykraft.conformance.endpoint.generator.requests import CONFIGS, TOPICS
 from pykraft.conformance.endpoint.generator.transactions import Transactions
 from pykraft.conformance.endpoint.messages import TOPIC_RESOURCE, named
+from pykraft.conformance.endpoint.outcomes import response_of
 from pykraft.protocol.api import ApiKey
 
 K = ApiKey
@@ -33,14 +34,14 @@ class Topics(Recorder):
     }
     length = 25
 
-    def take(self, key: ApiKey) -> None:
-        super().take(key)
+    def send_generated(self, key: ApiKey) -> None:
+        super().send_generated(key)
         names = [name for _, name in named(self.steps[-1].request, self.steps[-1].version) if " " not in name]
         if names and key in (K.CREATE_TOPICS, K.DELETE_TOPICS, K.CREATE_PARTITIONS):
-            self.look(K.METADATA, topics=[{"name": each} for each in names], allow_auto_topic_creation=False)
+            self.read_state(K.METADATA, topics=[{"name": each} for each in names], allow_auto_topic_creation=False)
         elif key in (K.ALTER_CONFIGS, K.INCREMENTAL_ALTER_CONFIGS):
             wanted = {"resource_type": TOPIC_RESOURCE, "configuration_keys": [name for name, _ in CONFIGS]}
-            self.look(K.DESCRIBE_CONFIGS, resources=[wanted | {"resource_name": each} for each in names])
+            self.read_state(K.DESCRIBE_CONFIGS, resources=[wanted | {"resource_name": each} for each in names])
 
 
 class Records(Recorder):
@@ -59,8 +60,8 @@ class Records(Recorder):
 
     def set_up(self) -> None:
         if K.INIT_PRODUCER_ID in self.versions:
-            self.take(K.INIT_PRODUCER_ID)
-            self.make.producers.append(self.steps[-1].response.producer_id)
+            self.send_generated(K.INIT_PRODUCER_ID)
+            self.builder.producers.append(response_of(self.steps[-1].response).producer_id)
 
     def generate(self) -> None:
         """End with the earliest and the latest offsets in version 0, as librdkafka up to 1.7 requests them."""
@@ -68,11 +69,11 @@ class Records(Recorder):
         if self.has_list_offsets_0:
             for timestamp in _EARLIEST, _LATEST:
                 partitions = [{"partition_index": 0, "timestamp": timestamp}]
-                topics = [{"name": self.make.prefix + name, "partitions": partitions} for name in self.topic_names]
-                self.ask(K.LIST_OFFSETS, 0, replica_id=-1, topics=topics)
+                topics = [{"name": self.builder.prefix + name, "partitions": partitions} for name in self.topic_names]
+                self.send_fields(K.LIST_OFFSETS, 0, replica_id=-1, topics=topics)
 
-    def take(self, key: ApiKey) -> None:
-        super().take(key)
+    def send_generated(self, key: ApiKey) -> None:
+        super().send_generated(key)
         if key is K.PRODUCE and self.rng.random() < 0.1:
             self.send(self.steps[-1].request, self.steps[-1].version)
 
@@ -110,14 +111,14 @@ class ClassicGroups(Recorder):
     def before_first_join(self, group_id: str) -> None:
         """Commit an offset that stays: whenever any topic is deleted, Kafka 3 removes all empty groups without one."""
         if not self.hides_new_groups and K.OFFSET_COMMIT in self.versions:
-            topics = [{"name": f"{self.make.prefix}plain", "partitions": [{"partition_index": PARTITIONS - 1}]}]
-            self.ask(K.OFFSET_COMMIT, group_id=group_id, topics=topics)
+            topics = [{"name": f"{self.builder.prefix}plain", "partitions": [{"partition_index": PARTITIONS - 1}]}]
+            self.send_fields(K.OFFSET_COMMIT, group_id=group_id, topics=topics)
 
-    def take(self, key: ApiKey) -> None:
+    def send_generated(self, key: ApiKey) -> None:
         before = len(self.steps)
-        super().take(key)
+        super().send_generated(key)
         if key in (K.JOIN_GROUP, K.SYNC_GROUP, K.LEAVE_GROUP) and len(self.steps) > before:
-            self.look(K.DESCRIBE_GROUPS, groups=[self.steps[-1].request.group_id])
+            self.read_state(K.DESCRIBE_GROUPS, groups=[self.steps[-1].request.group_id])
 
 
 class Theme(NamedTuple):

@@ -6,7 +6,7 @@ Each activity is an episode of its own, so that a fault in one does not hide the
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, ClassVar, Final
+from typing import ClassVar, Final
 
 from pykraft.conformance.endpoint import abilities
 from pykraft.conformance.endpoint.generator import batches
@@ -14,6 +14,7 @@ from pykraft.conformance.endpoint.generator.defaults import CLIENTS, KAFKA_GO, K
 from pykraft.conformance.endpoint.generator.episodes import DEFAULT_REPLICAS_SINCE, Need, Recorder, Side, Versions
 from pykraft.conformance.endpoint.generator.requests import ZSTD_SINCE
 from pykraft.conformance.endpoint.messages import message_with
+from pykraft.conformance.endpoint.outcomes import Outcome, is_response, response_of
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.consumer_protocol_assignment import ConsumerProtocolAssignment, TopicPartition
@@ -43,13 +44,13 @@ class Activity(Recorder):
         self.ability: str | None = None
         self.compression: str | None = None
 
-    def call(self, key: ApiKey, /, version: int | None = None, **values: object) -> Any:
-        """Send a request as the client does, and return its response; None if the API is not offered."""
+    def call(self, key: ApiKey, /, version: int | None = None, **values: object) -> Outcome | None:
+        """Send a request as the client does, and return its outcome; None if the API is not offered."""
         if key not in self.versions:
             return None
         if version is None or version not in self.versions[key]:
             version = self.defaults.version(key, self.versions[key])
-        names = {"name": self.topic, "topic": self.topic, "topic_id": self.make.topic_ids[self.topic]}
+        names = {"name": self.topic, "topic": self.topic, "topic_id": self.builder.topic_ids[self.topic]}
         partitions = [{"partition": index, "partition_index": index} for index in _PARTITIONS]
         subjects = {**names, "group_id": self.group, "topics": [{}], "partitions": partitions}
         response = self.send(message_with(key, version, {**self.defaults.values, **subjects, **values}), version)
@@ -66,7 +67,7 @@ class Activity(Recorder):
         self.call(K.FIND_COORDINATOR, key=self.group, coordinator_keys=[self.group])
 
     def produce(self, index: int, values: Sequence[bytes], producer: Sequence[int] = batches.NO_PRODUCER) -> None:
-        records = self.defaults.encoding.batch(values, self.make.now_ms, producer, self.compression)
+        records = self.defaults.encoding.batch(values, self.builder.now_ms, producer, self.compression)
         self.call(K.PRODUCE, topic_data=[{}], partition_data=[{}], index=index, records=records)
 
     def fetch_offsets(self) -> None:
@@ -81,8 +82,8 @@ class Listing(Activity):
         self.find_leaders()
         self.call(K.METADATA, topics=None)
         if (version := self.versions.get(K.CREATE_TOPICS, [0])[-1]) >= DEFAULT_REPLICAS_SINCE:
-            topic = {"name": f"{self.make.prefix}spare", "num_partitions": 1, "replication_factor": -1}
-            self.ask(K.CREATE_TOPICS, version, topics=[topic], timeout_ms=30_000)
+            topic = {"name": f"{self.builder.prefix}spare", "num_partitions": 1, "replication_factor": -1}
+            self.send_fields(K.CREATE_TOPICS, version, topics=[topic], timeout_ms=30_000)
 
 
 class Producing(Activity):
@@ -95,7 +96,9 @@ class Producing(Activity):
             self.call(K.METADATA, KAFKA_GO_WRITER_METADATA, topics=None, allow_auto_topic_creation=False)
         given = self.call(K.INIT_PRODUCER_ID) if K.INIT_PRODUCER_ID in self.defaults.versions else None
         for index, sequence, value in (0, 0, b"first"), (0, 1, b"second"), (1, 0, bytes(_LARGE_BYTES)):
-            producer = (given.producer_id, given.producer_epoch, sequence) if given else batches.NO_PRODUCER
+            producer = (
+                (given.producer_id, given.producer_epoch, sequence) if is_response(given) else batches.NO_PRODUCER
+            )
             self.produce(index, [value], producer)
         self.ability = abilities.SERVE_RECORDS
         self.call(K.FETCH)
@@ -152,9 +155,11 @@ class Joining(Activity):
         self.find_coordinator()
         subscription = _VERSION_0 + ConsumerProtocolSubscription([self.topic]).encode(0)
         protocols = [{"name": name, "metadata": subscription} for name in ("range", "roundrobin")]
-        joined = self.call(K.JOIN_GROUP, protocols=protocols, reason="")
+        joined = response_of(self.call(K.JOIN_GROUP, protocols=protocols, reason=""))
         if joined.error_code == ErrorCode.MEMBER_ID_REQUIRED:
-            joined = self.call(K.JOIN_GROUP, protocols=protocols, reason="it has an id", member_id=joined.member_id)
+            joined = response_of(
+                self.call(K.JOIN_GROUP, protocols=protocols, reason="it has an id", member_id=joined.member_id)
+            )
         if joined.error_code:  # The target's settings do not allow the client's session timeout.
             return
         member = dict.fromkeys(("generation_id", "generation_id_or_member_epoch"), joined.generation_id)
