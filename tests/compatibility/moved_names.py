@@ -1,6 +1,7 @@
-"""A pytest plugin for the tests of 0.7.0 and earlier, which expect some internal names at their former places."""
+"""A pytest plugin for the tests of 0.8.0 and earlier, which expect some internal names at their former places."""
 
 import sys
+from types import SimpleNamespace
 
 
 def pytest_sessionstart():
@@ -13,3 +14,6 @@ def pytest_sessionstart():
     values.split_like_java = text.split
     tree.valid_path = znode_paths.is_znode_path
     passwords.CIPHER_ALGORITHM, _, passwords.KEY_LENGTH_BITS, passwords.ITERATIONS = passwords.SecretForm()
+    # These gave the advice that guessed. With them, the other tests of their test modules can run.
+    sys.modules["pykraft.cli.error_advice"] = SimpleNamespace(advised=lambda parser, message: message)
+    sys.modules["pykraft.testing.failure_hints"] = SimpleNamespace(hint_for=lambda error, fixtures: None)

@@ -22,6 +22,7 @@ from tools.releases import RELEASES, since
 
 FROZEN = Path("tests/compatibility/frozen")
 LEFT_OUT = Path("tests/compatibility/left_out")
+WIRE = Path("tests/wire")
 INTERNAL = ("codegen", "common", "controller", "image", "log", "oracle", "raft", "simulator", "suite", "tools")
 """The directories in tests/ with unit tests of internal modules, or of the project's own tools."""
 WHOLE_TREE = re.compile(r"tree = await dump_tree\(self\.\w+\)$", re.MULTILINE)
@@ -68,6 +69,11 @@ def assemble(directory, release, package_commit):
     # Up to 0.8.0 the comparisons with Kafka's controller do not expect the znode in which a claim records its log.
     for reader in directory.glob("tests/migration/*/cluster.py"):
         reader.write_text(WHOLE_TREE.sub(WITHOUT_CLAIM_RECORD, reader.read_text()))
+    # These helpers of 0.8.0 extend the endpoint suite's generator by its former names. Today's send the same requests.
+    if package_commit is None and release.version == "0.8.0":
+        shutil.copytree(
+            ROOT / WIRE, directory / WIRE, ignore=shutil.ignore_patterns("test_*", "__pycache__"), dirs_exist_ok=True
+        )
 
 
 def count_tests(report):
