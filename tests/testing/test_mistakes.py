@@ -283,3 +283,10 @@ def test_pytest_names_marks_without_effect(tmp_path):
     ]
     assert re.findall(r"::(\w+): .*only in a block", printed) == ["test_no_block"]
     assert "9 passed" in printed
+
+
+def test_a_finalized_migration_is_not_told_to_finalize(m):
+    m.advance("finalized")
+    with pytest.raises(PykraftError, match="finalized") as raised:
+        m.rollback()
+    assert "advance(" not in str(raised.value)

@@ -167,7 +167,8 @@ def next_step(state: ClusterState, phases: Sequence[Phase]) -> Step:
     if state.lock_owner is not None:
         return Step(Action.WAIT, phases[0].name, reasons=(Wait.LOCKED(owner=state.lock_owner),))
     if phases is ROLLBACK and state.is_final:
-        return Step(Action.REFUSE, phases[0].name, reasons=(Wait.FINALIZED(),))
+        refusal = Wait.FINALIZING if changes_left(state, FORWARD) else Wait.FINALIZED
+        return Step(Action.REFUSE, phases[0].name, reasons=(refusal(),))
     if phases is not ROLLBACK and (reasons := wrong_log_problems(state)):
         phase = next((phase for phase, _ in changes_left(state, phases)), phases[-1])
         return Step(Action.WAIT, phase.name, reasons=reasons)

@@ -251,10 +251,11 @@ class Wait(Enum):
 
     # -- refusals --------------------------------------------------------------------------------------------------
 
-    FINALIZED = _Row(
-        "the migration is finalized and cannot be rolled back",
+    FINALIZING = _Row(
+        "the migration is finalized in the log and cannot be rolled back",
         "complete it with `pykraft migration run --until finalized`",
     )
+    FINALIZED = _Row("the migration is finalized and cannot be rolled back", "no step is left")
     NO_BACKUP = _Row(
         "there are no ZooKeeper-mode settings of broker {brokers} to return to",
         "save them under the name of its file plus .before-migration",

@@ -37,7 +37,7 @@ _REMEDIES: Final = {
         " written to ZooKeeper, repeat that change through the Admin API. For what is left, restart the active"
         " controller, whose successor writes the log's values{if_older}"
     ),
-    Wait.FINALIZED: 'complete it with advance("finalized")',
+    Wait.FINALIZING: 'complete it with advance("finalized")',
     Wait.FORMATTED_FOR_KRAFT: Wait.FORMATTED_FOR_KRAFT.value.remedy,
     Wait.STUCK_ISR: "a leader does not repeat a rejected AlterPartition: restart broker {leaders}",
 }
