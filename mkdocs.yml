@@ -18,6 +18,7 @@ theme:
       primary: black
 extra_css: [site.css]
 hooks: [tools/site_pages.py]
+not_in_nav: /system-tests.md
 exclude_docs: |
   conformance/**/*.gz
 plugins:
@@ -60,7 +61,6 @@ nav:
       - Migration tests: migration-testing.md
       - Kafka's own start script: launcher.md
       - Real Kafka clusters: lab.md
-      - Kafka's system tests: system-tests.md
   - Test protocol conformance:
       - Tutorial: tutorials/conformance.md
       - Controllers and brokers: conformance.md
@@ -165,6 +165,7 @@ nav:
       - Design decisions: internals/decisions.md
       - State machines: internals/states.md
       - Test suites and generators: internals/test-suites.md
+      - Kafka's system tests: internals/system-tests.md
       - Simulation: internals/simulation.md
       - Compatibility tests: internals/compatibility.md
       - Codec: internals/codec.md

@@ -1,4 +1,4 @@
-"""The table of default timeouts in docs/testing.md has every call with a `timeout_s`, and the code's default."""
+"""The table of default timeouts in docs/reference/testing.md has every call with a `timeout_s`, and the code's default."""
 
 import inspect
 import re
@@ -22,7 +22,7 @@ OWNERS = {
 
 
 def test_the_table_has_the_defaults_of_the_code():
-    section = (Path(__file__).parents[2] / "docs/testing.md").read_text().partition("### Default timeouts")[2]
+    section = (Path(__file__).parents[2] / "docs/reference/testing.md").read_text().partition("### Default timeouts")[2]
     shown = {
         getattr(getattr(testing, owner), call).__qualname__: int(seconds) if seconds.isdigit() else None
         for subject, calls, seconds in re.findall(r"^\| (.*) \| (.*) \| (\d+|no limit) \|$", section, re.MULTILINE)
