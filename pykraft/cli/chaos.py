@@ -154,5 +154,7 @@ def run(options: argparse.Namespace) -> int:
     import trio
 
     from pykraft.cli.chaos_process import run_all
+    from pykraft.cli.pipes import children_never_lose_their_reader
 
-    return trio.run(run_all, options)
+    with children_never_lose_their_reader():
+        return trio.run(run_all, options)

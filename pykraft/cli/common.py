@@ -55,10 +55,6 @@ def _run(name: str, command: Callable[[], int], describe: Callable[[BaseExceptio
     try:
         code = command()
         sys.stdout.flush()
-    except BrokenPipeError:
-        # Python flushes stdout again when it exits.
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        return DONE
     except (Exception, KeyboardInterrupt, BaseExceptionGroup) as error:
         causes = root_causes(error)
         if any(isinstance(cause, KeyboardInterrupt) for cause in causes):

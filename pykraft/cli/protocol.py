@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any, Final, NoReturn, TypeVar
 
 from pykraft.cli.common import DONE, add_commands
+from pykraft.cli.pipes import only_prints
 from pykraft.common.documents import DocumentError, decode_json
 from pykraft.common.user_files import MIB, read_lines, size_text
 from pykraft.errors import PykraftError
@@ -59,7 +60,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
             action.add_argument(
                 "--records", action="store_true", help="print record batches in base64 (Kafka omits them)"
             )
-    parser.set_defaults(func=run)
+    parser.set_defaults(func=only_prints(run))
 
 
 def _example(action: str) -> str:

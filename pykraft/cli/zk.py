@@ -12,6 +12,7 @@ import msgspec
 from pykraft.cli.argument_types import seconds
 from pykraft.cli.cluster_common import check_security_files, image_options, read_image, zookeeper, zookeeper_option
 from pykraft.cli.common import CHECK_FAILED, DONE, add_commands, alias, in_trio, json_option, say
+from pykraft.cli.pipes import only_prints
 from pykraft.common.terminal import one_line
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.migration.operations import ZkOperation
@@ -57,7 +58,7 @@ def _add_dump(parser: argparse.ArgumentParser) -> None:
         " `pykraft migration rehearse --dump`",
     )
     json_option(parser, argparse.SUPPRESS)
-    parser.set_defaults(func=in_trio(run_dump))
+    parser.set_defaults(func=only_prints(in_trio(run_dump)))
 
 
 async def run_dump(options: argparse.Namespace) -> int:

@@ -7,10 +7,12 @@ has such characters only inside strings, so JSON output keeps its values.
 
 from __future__ import annotations
 
+import errno
 import io
+import os
 import re
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any, Final, TextIO
 
@@ -37,17 +39,32 @@ def one_line(text: str) -> str:
 
 
 class GuardedBytes(io.BufferedIOBase):
-    """Escapes the UTF-8 text that is written to a stream. Each write must consist of whole characters."""
+    """Escapes the UTF-8 text that is written to a stream. Each write must consist of whole characters.
+
+    Once the reader of a pipe has gone or the terminal has closed, the text is discarded, unless it `needs_reader`.
+    """
 
     def __init__(self, stream: Any) -> None:
+        self.needs_reader = False
         self._stream = stream
+        self._is_terminal = bool(stream.isatty())  # A terminal that has closed no longer says so.
 
     def write(self, data: Any) -> int:
-        self._stream.write(escaped(bytes(data)))
+        self._pass_on(self._stream.write, escaped(bytes(data)))
         return len(data)
 
     def flush(self) -> None:
-        self._stream.flush()
+        self._pass_on(self._stream.flush)
+
+    def _pass_on(self, operation: Callable[..., object], *arguments: bytes) -> None:
+        try:
+            operation(*arguments)
+        except OSError as error:
+            has_no_reader = isinstance(error, BrokenPipeError) or (self._is_terminal and error.errno == errno.EIO)
+            if self.needs_reader or not has_no_reader:
+                raise
+            with open(os.devnull, "wb") as nowhere:  # Python flushes the stream again when it exits.
+                os.dup2(nowhere.fileno(), self._stream.fileno())
 
     def writable(self) -> bool:
         return True
@@ -103,6 +120,20 @@ def guarded_output() -> Iterator[None]:
                     guard.flush()
 
 
+@contextmanager
+def needing_a_reader(stream: TextIO) -> Iterator[None]:
+    """Let a guarded stream raise BrokenPipeError during the block, instead of discarding what nobody reads."""
+    guard = getattr(stream, "buffer", None)
+    if not isinstance(guard, GuardedBytes):
+        yield
+        return
+    guard.needs_reader = True
+    try:
+        yield
+    finally:
+        guard.needs_reader = False
+
+
 def unguarded(stream: TextIO) -> TextIO:
     """Return the stream behind the guard, for pykraft's own escape sequences and for output that must be exact."""
     stream.flush()
@@ -112,5 +143,6 @@ def unguarded(stream: TextIO) -> TextIO:
 def show_status(stream: TextIO, text: str) -> None:
     """Replace the current line of a terminal. An empty text clears the line."""
     terminal = unguarded(stream)
-    terminal.write(f"\r{one_line(text)}\x1b[K")
-    terminal.flush()
+    with suppress(OSError):  # The terminal may have closed.
+        terminal.write(f"\r{one_line(text)}\x1b[K")
+        terminal.flush()

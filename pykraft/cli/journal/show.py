@@ -10,6 +10,7 @@ import msgspec
 from pykraft.cli.colour import Painter
 from pykraft.cli.common import DONE, json_option, table
 from pykraft.cli.journal.common import filter_options, journal_argument, requests
+from pykraft.cli.pipes import only_prints
 from pykraft.journal.stats import tally
 from pykraft.journal.text import as_json, line_parts
 
@@ -21,14 +22,14 @@ def add_show(parser: argparse.ArgumentParser) -> None:
         "→ marks a request to the controller, ← a request from the controller."
     )
     _arguments(parser)
-    parser.set_defaults(func=run_show, follow=False)
+    parser.set_defaults(func=only_prints(run_show), follow=False)
 
 
 def add_follow(parser: argparse.ArgumentParser) -> None:
     """Arguments of `follow`."""
     parser.epilog = "example: pykraft journal follow --api BrokerRegistration controller.journal"
     _arguments(parser)
-    parser.set_defaults(func=run_show, follow=True)
+    parser.set_defaults(func=only_prints(run_show), follow=True)
 
 
 def _arguments(parser: argparse.ArgumentParser) -> None:

@@ -11,6 +11,7 @@ from typing import Final
 from pykraft.cli.common import CHECK_FAILED, DONE, alias, json_option, say
 from pykraft.cli.file_kinds import LOG
 from pykraft.cli.log.common import LOG_HELP, log_path, paths, quorum_options
+from pykraft.cli.pipes import only_prints
 from pykraft.cli.progress import Bar
 from pykraft.common.terminal import unguarded
 from pykraft.log_tools.batch_walk import UnreadableError
@@ -48,7 +49,7 @@ def add_dump(parser: argparse.ArgumentParser) -> None:
         help="match kafka-dump-log of this Kafka release (default: %(default)s)",
     )
     alias(parser, "--release", "--kafka")
-    parser.set_defaults(func=run_dump)
+    parser.set_defaults(func=only_prints(run_dump))
 
 
 def run_dump(options: argparse.Namespace) -> int:

@@ -13,6 +13,7 @@ from pykraft.cli.common import DONE, UsageError, json_option, say
 from pykraft.cli.log.common import is_live, log_argument, opened, skip_unknown_option
 from pykraft.cli.log.history import print_entry, selection_of, selection_options
 from pykraft.cli.log.points import points_in
+from pykraft.cli.pipes import only_prints
 from pykraft.common import real_time
 from pykraft.common.spelling import nearest
 from pykraft.log_tools.follow import Wait, follow
@@ -44,7 +45,7 @@ def add_follow(parser: argparse.ArgumentParser) -> None:
     )
     skip_unknown_option(parser)
     json_option(parser, 'print {"kind", "text", "offset", "timestamp_ms", "old", "new", …} for each change')
-    parser.set_defaults(func=run_follow)
+    parser.set_defaults(func=only_prints(run_follow))
 
 
 def run_follow(options: argparse.Namespace) -> int:

@@ -12,6 +12,7 @@ from pykraft.cli.colour import Painter
 from pykraft.cli.common import DONE, json_option, say
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
 from pykraft.cli.log.points import window_of, window_options
+from pykraft.cli.pipes import only_prints
 from pykraft.cli.progress import Bar
 from pykraft.image.fast_forward import PartitionStep
 from pykraft.log_tools.changes import Change, changes_of, lines_of
@@ -34,7 +35,7 @@ def add_history(parser: argparse.ArgumentParser) -> None:
     window_options(parser)
     skip_unknown_option(parser)
     json_option(parser, 'print {"kind", "text", "offset", "timestamp_ms", "old", "new", …} for each change')
-    parser.set_defaults(func=run_history)
+    parser.set_defaults(func=only_prints(run_history))
 
 
 def selection_options(parser: argparse.ArgumentParser) -> None:

@@ -12,6 +12,7 @@ import msgspec
 from pykraft.cli.colour import Painter
 from pykraft.cli.common import CHECK_FAILED, DONE, alias, json_option
 from pykraft.cli.log.common import log_argument, log_path, opened, skip_unknown_option, until_option
+from pykraft.cli.pipes import only_prints
 from pykraft.cli.progress import Bar
 from pykraft.common.documents import read_json
 from pykraft.log_tools.difference import ABSENT, Difference, differences
@@ -44,7 +45,7 @@ def add_image(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--compact", action="store_true", help="print the JSON on one line")
     alias(parser, "--compact", "--c", "--co", "--com")  # Abbreviations from before --command-config.
     parser.add_argument("--json", action="store_true", help=argparse.SUPPRESS)
-    parser.set_defaults(func=run_image)
+    parser.set_defaults(func=only_prints(run_image))
 
 
 def run_image(options: argparse.Namespace) -> int:

@@ -1,0 +1,87 @@
+"""What a command does when the reader of its output has gone, as `head` goes after its lines.
+
+By default the rest of the output is discarded (see `GuardedBytes`), so the command finishes its work and exits with its
+verdict.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import select
+import stat
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from functools import wraps
+from typing import Final, TypeAlias
+
+from pykraft.cli.common import DONE
+from pykraft.common.terminal import needing_a_reader
+
+Command: TypeAlias = Callable[[argparse.Namespace], int]
+
+_OUTPUT_DESCRIPTORS: Final = (1, 2)
+_CHUNK_BYTES: Final = 65_536
+_END_CHECK_INTERVAL_S: Final = 0.1
+
+
+def only_prints(command: Command) -> Command:
+    """Wrap a command that has no verdict and changes nothing: it ends with 0 as soon as its reader has gone."""
+
+    @wraps(command)
+    def run(options: argparse.Namespace) -> int:
+        with suppress(BrokenPipeError), needing_a_reader(sys.stdout):
+            return command(options)
+        return DONE
+
+    return run
+
+
+@contextmanager
+def children_never_lose_their_reader() -> Iterator[None]:
+    """Pass stdout and stderr through pipes of this process if they are pipes, so that no child gets SIGPIPE."""
+    pipes: dict[int, list[int]] = {}
+    for descriptor in _OUTPUT_DESCRIPTORS:
+        if stat.S_ISFIFO((found := os.fstat(descriptor)).st_mode):
+            pipes.setdefault(found.st_ino, []).append(descriptor)
+    with ExitStack() as stack:
+        for descriptors in pipes.values():
+            stack.enter_context(_relayed(descriptors))
+        yield
+
+
+@contextmanager
+def _relayed(descriptors: list[int]) -> Iterator[None]:
+    """Replace the descriptors of one pipe with those of a new pipe, from which a thread copies to the former."""
+    original, (source, sink), is_over = os.dup(descriptors[0]), os.pipe(), threading.Event()
+    relay = threading.Thread(target=_copy, args=(source, original, is_over), name="output relay", daemon=True)
+    relay.start()
+    for descriptor in descriptors:
+        os.dup2(sink, descriptor)
+    os.close(sink)
+    try:
+        yield
+    finally:
+        for descriptor in descriptors:
+            os.dup2(original, descriptor)
+        is_over.set()
+        relay.join()
+        os.close(source)
+        os.close(original)
+
+
+def _copy(source: int, target: int, is_over: threading.Event) -> None:
+    """Copy until the pipe ends, or is empty once `is_over` is set: a child that was left behind may hold it open."""
+    while True:
+        may_end = is_over.is_set()
+        if not select.select([source], [], [], 0 if may_end else _END_CHECK_INTERVAL_S)[0]:
+            if may_end:
+                return
+        elif data := os.read(source, _CHUNK_BYTES):
+            with suppress(OSError):
+                while data:
+                    data = data[os.write(target, data) :]
+        else:
+            return

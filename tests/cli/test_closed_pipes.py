@@ -1,0 +1,51 @@
+"""A reader that has gone changes no verdict, and stops no work."""
+
+import os
+import subprocess
+import sys
+from xml.etree import ElementTree as ET
+
+import pytest
+
+from pykraft.testing import controller
+from tests.command import DEADLINE_S, PYKRAFT
+from tests.log_tools.samples import CONTROLLER_DATA
+
+pytestmark = pytest.mark.integration
+
+
+def without_reader(*words, with_stderr=False):
+    """Return the exit code and the stderr of a command whose stdout is a pipe without a reader."""
+    reader, writer = os.pipe()
+    os.close(reader)
+    with open(writer, "wb") as pipe:
+        stderr = pipe if with_stderr else subprocess.PIPE
+        done = subprocess.run([*PYKRAFT, *map(str, words)], stdout=pipe, stderr=stderr, timeout=DEADLINE_S, check=False)
+    return done.returncode, done.stderr
+
+
+def test_a_verdict_stays_if_only_the_last_flush_fails():
+    assert without_reader("log", "diff", f"{CONTROLLER_DATA}@80", f"{CONTROLLER_DATA}@120") == (1, b"")
+
+
+def test_an_error_stays_an_error_without_a_reader_of_stderr(tmp_path):
+    assert without_reader("log", "dump", tmp_path / "missing", with_stderr=True) == (2, None)
+
+
+def test_a_failed_suite_writes_its_report(tmp_path):
+    with controller() as c:
+        c.on("BrokerRegistration", error="UNKNOWN_SERVER_ERROR", times=None)
+        target = ("--bootstrap-controller", c.address, "--case", "C-REG-01", "--junit", tmp_path / "junit.xml")
+        assert without_reader("conformance", "controller", *target, with_stderr=True) == (1, None)
+    assert ET.parse(tmp_path / "junit.xml").findall(".//failure")
+
+
+def test_the_application_of_a_chaos_run_can_still_print(tmp_path):
+    application = f"import os; os.write(1, b'out'); os.write(2, b'err'); open({str(tmp_path / 'done')!r}, 'w')"
+    without_reader("chaos", "--seed", 1, "--", sys.executable, "-c", application, with_stderr=True)
+    assert (tmp_path / "done").exists()
+
+
+@pytest.mark.parametrize("command", ["history", "follow"])
+def test_a_command_that_only_prints_succeeds(command):
+    assert without_reader("log", command, CONTROLLER_DATA)[0] == 0
