@@ -6,7 +6,6 @@ import argparse
 import json
 import shlex
 import shutil
-import signal
 import sys
 import tempfile
 from pathlib import Path
@@ -25,6 +24,7 @@ from pykraft.cli.common import (
     say,
     table,
 )
+from pykraft.cli.termination import terminated_as_interrupted
 from pykraft.common.address import HostPort
 from pykraft.faults.plan import check_plan
 from pykraft.lab import jars, releases, state, up
@@ -242,13 +242,10 @@ def run_migrate(options: argparse.Namespace) -> int:
     if settings.has_tokens:
         releases.require_sasl(settings.newest, "the migration of a delegation token")
     view = make_view(json=options.json, svg=options.svg)
-    before = signal.signal(signal.SIGTERM, signal.default_int_handler)
-    try:
+    with terminated_as_interrupted():
         versions = [each for each in (*settings.versions, *controllers) if each != PYKRAFT]
         prepare_all(versions, say, compiled=[settings.newest])
         return _migrate(options, settings, view, _new_directory(options.data))
-    finally:
-        signal.signal(signal.SIGTERM, before)
 
 
 def _migrate(options: argparse.Namespace, settings: Settings, view: View, directory: Path) -> int:

@@ -8,11 +8,13 @@ from contextlib import asynccontextmanager
 
 import trio
 
+from pykraft.cli.termination import ending_signals
+
 
 @asynccontextmanager
 async def until_signal(on_signal: Callable[[signal.Signals], None] = lambda _: None) -> AsyncIterator[trio.Nursery]:
-    """Open a nursery whose tasks run on after the block, until SIGTERM or SIGINT cancels them."""
-    with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
+    """Open a nursery whose tasks run on after the block, until one of the ending signals cancels them."""
+    with trio.open_signal_receiver(*ending_signals()) as signals:
         async with trio.open_nursery() as nursery:
             yield nursery
             on_signal(signal.Signals(await anext(signals)))

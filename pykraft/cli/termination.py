@@ -1,4 +1,4 @@
-"""Lets a command remove its temporary and half-written files when it is terminated or loses its terminal."""
+"""The signals that end a command, which can then stop its processes and remove its temporary files."""
 
 from __future__ import annotations
 
@@ -9,13 +9,19 @@ from contextlib import ExitStack, contextmanager
 from types import FrameType
 
 
+def ending_signals() -> list[signal.Signals]:
+    """Return SIGINT, SIGTERM and SIGHUP, the last one unless it is ignored, as under nohup."""
+    is_hangup_ignored = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
+    return [signal.SIGINT, signal.SIGTERM, *([] if is_hangup_ignored else [signal.SIGHUP])]
+
+
 @contextmanager
 def terminated_as_interrupted() -> Iterator[None]:
-    """Treat SIGTERM and SIGHUP like Ctrl-C during the block, unless they are ignored, as under nohup, or handled."""
+    """Treat the ending signals like Ctrl-C during the block, unless they are ignored or handled."""
     with ExitStack() as stack:
         if threading.current_thread() is threading.main_thread():  # Only the main thread gets signals.
-            for number in (signal.SIGTERM, signal.SIGHUP):
-                if signal.getsignal(number) is signal.SIG_DFL:
+            for number in ending_signals():
+                if number is not signal.SIGINT and signal.getsignal(number) is signal.SIG_DFL:
                     stack.callback(signal.signal, number, signal.signal(number, _interrupt))
         yield
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import argparse
 import logging
-import signal
 from typing import Final
 
 from pykraft.cli.common import UsageError, client_security, command_config_option, host_port
 from pykraft.cli.conformance.common import add_report_options, given, output, seconds
+from pykraft.cli.termination import terminated_as_interrupted
 from pykraft.conformance.endpoint.apis import GROUPS
 from pykraft.conformance.endpoint.discovery import discover
 from pykraft.conformance.endpoint.suite import Plan, run_endpoint
@@ -106,8 +106,5 @@ def _test_endpoint(options: argparse.Namespace) -> int:
     arguments = ["--bootstrap-server", str(target.address), *strict]
     arguments += given(options, "--command-config", "--release", "--timeout", "--settle-time")
     logging.getLogger("pykraft.broker").setLevel(logging.ERROR)  # The reference would warn of the intended mistakes.
-    before = signal.signal(signal.SIGTERM, signal.default_int_handler)
-    try:
+    with terminated_as_interrupted():
         return run_endpoint(target, plan, results, arguments)
-    finally:
-        signal.signal(signal.SIGTERM, before)

@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager, suppress
 import trio
 
 from pykraft.cli.common import say
+from pykraft.cli.termination import ending_signals
 from pykraft.common import real_time
 from pykraft.migration_tools.orchestrator.managed_node import ManagedNode
 from pykraft.migration_tools.tasks import background_tasks
@@ -42,8 +43,7 @@ async def interruptible(nodes: Collection[ManagedNode]) -> AsyncIterator[list[si
                     say_with_time(f"stopping when the command for {node} has ended; Ctrl-C again ends it at once")
             received.append(signal.Signals(number))
 
-    hangup = [] if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else [signal.SIGHUP]  # Ignored under nohup.
-    with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, *hangup) as signals:
+    with trio.open_signal_receiver(*ending_signals()) as signals:
         async with background_tasks() as nursery:
             with trio.CancelScope() as block:
                 nursery.start_soon(watch, signals, block)
