@@ -16,15 +16,33 @@ def monotonic_ms() -> int:
 
 
 def wall_clock() -> Callable[[], int]:
-    """Wall-clock time in ms since 1970, which advances with trio's clock from now on, and also during pauses."""
-    now_s = real_time.monotonic if isinstance(trio.lowlevel.current_clock(), RunningClock) else trio.current_time
-    start_ms = real_time.time() * 1000 - now_s() * 1000
-    return lambda: int(start_ms + now_s() * 1000)
+    """Wall-clock time in ms since 1970. It follows a forward step of the host's clock, and ignores a backward one.
+
+    With a test's own clock for trio, it advances only with that clock.
+    """
+    is_real = _has_real_clock()
+    elapsed_s = real_time.monotonic if is_real else trio.current_time
+    origin_s = real_time.time() - elapsed_s()
+
+    def now_ms() -> int:
+        nonlocal origin_s
+        if is_real:  # The host's clock is read first, so that a delay between the two cannot look like a step.
+            origin_s = max(origin_s, real_time.time() - elapsed_s())
+        return int((origin_s + elapsed_s()) * 1000)
+
+    return now_ms
 
 
 def without_pauses(wall_ms: Callable[[], int]) -> Callable[[], int]:
-    """Return a wall clock for timeouts: in a test it falls behind by the time in which the node could not run."""
-    if not isinstance(trio.lowlevel.current_clock(), RunningClock):
+    """Return a clock for timeouts that begins at the wall clock's time.
+
+    It falls behind by each step of the host's clock, and in a test by the time in which the node could not run.
+    """
+    if not _has_real_clock():
         return wall_ms
     start_ms = wall_ms() - monotonic_ms()
     return lambda: start_ms + monotonic_ms()
+
+
+def _has_real_clock() -> bool:
+    return isinstance(trio.lowlevel.current_clock(), RunningClock | trio._core._run.SystemClock)  # noqa: SLF001 - has no public name

@@ -24,6 +24,7 @@ from pykraft.log.metadata_log import MetadataLog
 from pykraft.log.quorum_state import FILE_NAME, write_quorum_state
 from pykraft.protocol.errors import ErrorCode, error_name
 from pykraft.protocol.message import Message
+from pykraft.protocol.messages.describe_quorum_response import DescribeQuorumResponseData
 from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.protocol.messages.fetch_response import FetchResponseData
 from pykraft.protocol.messages.update_raft_voter_request import UpdateRaftVoterRequestData
@@ -285,6 +286,8 @@ class QuorumDriver:
         if isinstance(waiting.response, ReplyFetch):
             # Not while the node steps: commits would wait for the disk.
             return await self._with_records(waiting.response)
+        if isinstance(waiting.response, DescribeQuorumResponseData):
+            _shift_timestamps(waiting.response, self._now_ms() - self._quorum_ms())
         return cast("RaftResponse", waiting.response)
 
     async def append(self, batches: Sequence[bytes]) -> None:
@@ -545,3 +548,17 @@ def _valid_batches(records: bytes, epoch: int) -> list[bytes]:
         if header.leader_epoch <= epoch:
             found.append(records[position : position + header.size])
     return found
+
+
+def _shift_timestamps(response: DescribeQuorumResponseData, ahead_ms: int) -> None:
+    """Move the times of the replicas from the quorum's clock to the wall clock, which may be ahead of it.
+
+    Only whole seconds count, so that the rounding of the two clocks does not change a time between responses.
+    """
+    by_ms = max(0, ahead_ms) // 1000 * 1000
+    for partition in (each for topic in response.topics for each in topic.partitions):
+        for replica in (*partition.current_voters, *partition.observers):
+            if replica.last_fetch_timestamp >= 0:
+                replica.last_fetch_timestamp += by_ms
+            if replica.last_caught_up_timestamp >= 0:
+                replica.last_caught_up_timestamp += by_ms
