@@ -23,6 +23,7 @@ from pykraft.cli.common import CANNOT_RUN, CHECK_FAILED, DONE, say
 from pykraft.cli.signals import until_signal
 from pykraft.common import real_time
 from pykraft.common.terminal import one_line
+from pykraft.common.written_files import write_whole
 from pykraft.testing.chaos.application import Application
 from pykraft.testing.chaos.cluster_faults import SEEDS_DRAWN
 from pykraft.testing.chaos.input_template import input_template
@@ -121,7 +122,7 @@ class _Runs:
         try:
             view = faults_of(cluster).clients_view()
             assert view is not None
-            self._options.html.write_text(exported_clients(view), encoding="utf-8")
+            write_whole(self._options.html, exported_clients(view).encode())
         except Exception as error:  # No error in the page may cost the verdict.
             self.has_no_page = True
             say(one_line(f"pykraft chaos: {self._options.html} was not written: {error!r}"))
@@ -130,7 +131,7 @@ class _Runs:
         options, reports = self._options, self.reports
         self.is_concluded = True
         if options.junit:
-            options.junit.write_bytes(junit_xml(reports))
+            write_whole(options.junit, junit_xml(reports))
         if options.json:
             findings = [msgspec.to_builtins(each) | {"seed": run.seed} for run in reports for each in run.findings]
             print(msgspec.json.encode({"findings": findings, "runs": reports}).decode(), flush=True)

@@ -12,6 +12,7 @@ import trio
 from pykraft.cli.common import DONE, host_port, say
 from pykraft.cli.progress import Bar
 from pykraft.cli.signals import until_signal
+from pykraft.common.written_files import write_whole
 from pykraft.server.event_loop import favour_event_loop
 from pykraft.ui import export
 from pykraft.ui.page import Page
@@ -42,7 +43,7 @@ def export_page(path: Path, page: export.Exportable[Any], size: int, unit: str) 
     """Write a page of `size` `unit`s to a file. Raises NothingToShowError, LogError, OSError."""
     with Bar("write") as bar:
         text = export.exported(page, bar)
-    path.write_text(text, "utf-8")
+    write_whole(path, text.encode())
     say(f"{path} has the latest {min(size, export.STEPS_MAX):,} of {size:,} {unit}")
     return DONE
 

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from pykraft.client.quorum import NodeClient, NodeRequestError, QuorumFacts
 from pykraft.common.address import HostPort
+from pykraft.common.written_files import naming
 from pykraft.errors import PykraftError
 from pykraft.image.errors import ReplayError
 from pykraft.image.metadata_image import MetadataImage
@@ -165,7 +166,7 @@ async def save_snapshot(node: NodeClient, leader_epoch: int, snapshot: OffsetAnd
 
     def write(data: bytes) -> None:
         try:
-            with open(part, "ab", opener=open_private) as file:
+            with naming(part, also_reads=True), open(part, "ab", opener=open_private) as file:
                 file.write(data)
         except OSError as error:  # A caller would take an OSError for one of the connection.
             raise LogWriteError(part, str(error), usable=True) from error

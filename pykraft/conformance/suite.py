@@ -14,6 +14,7 @@ import msgspec
 import trio
 
 from pykraft.common import real_time
+from pykraft.common.written_files import write_whole
 from pykraft.conformance.abilities import abilities
 from pykraft.conformance.case import Group, Option
 from pykraft.conformance.causes import causes
@@ -120,8 +121,7 @@ async def run_suite(
 
 def _write_private(path: Path, data: bytes, mode: str = "wb") -> None:
     """Write a file with recorded frames. Like a journal, a new one can be read only by its owner. Raises OSError."""
-    with open(path, mode, opener=open_private) as file:
-        file.write(data)
+    write_whole(path, data, mode, open_private)
 
 
 def exit_code(report: Report) -> int:

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import ClassVar
 
 from pykraft.common.user_files import UserFileError, read_bytes
+from pykraft.common.written_files import naming
 from pykraft.log.errors import LogLockedError, LogStateError
 
 LOCK_NAME = ".lock"
@@ -39,7 +40,8 @@ def sync_directory(directory: Path) -> None:
     """Makes names created, renamed or removed in `directory` durable; OSError."""
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        os.fsync(fd)
+        with naming(directory):
+            os.fsync(fd)
     finally:
         os.close(fd)
 
@@ -59,8 +61,9 @@ def replace_file(path: Path, content: str, encoding: str = "utf-8") -> None:
     try:
         fd = open_private(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
         try:
-            write_all(fd, content.encode(encoding), 0)
-            os.fsync(fd)
+            with naming(path):
+                write_all(fd, content.encode(encoding), 0)
+                os.fsync(fd)
         finally:
             os.close(fd)
         temporary.replace(path)

@@ -21,6 +21,7 @@ from pathlib import Path, PurePosixPath
 from typing import IO, Any, Final, NamedTuple
 
 from pykraft.common.user_files import MIB, size_text
+from pykraft.common.written_files import naming
 from pykraft.log.files import open_private
 from pykraft.log_tools.errors import NotALogError
 from pykraft.log_tools.origins import set_origin
@@ -200,7 +201,7 @@ class _Unpacker:
 
     def _write(self, path: Path, head: bytes, content: IO[bytes]) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
-        with open(path, "xb", opener=open_private) as file:
+        with naming(path, also_reads=True), open(path, "xb", opener=open_private) as file:
             piece = head or content.read(MEMBER_HEADER_BYTES_MAX)
             while piece:
                 self._written_bytes += len(piece)

@@ -8,10 +8,12 @@ metadata is the format version.
 from __future__ import annotations
 
 import os
+from contextlib import ExitStack, suppress
 from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
 
+from pykraft.common.written_files import naming
 from pykraft.errors import require_extra
 from pykraft.log.files import open_private
 from pykraft.log_tools.errors import warn_once
@@ -40,23 +42,29 @@ _TYPES: Final = {
 
 
 def export_parquet(log: StoredLog, directory: Path, progress: Progress | None = None) -> dict[str, int]:
-    """Write the tables and return the number of rows of each. Raises MissingExtraError, CorruptLogError, OSError."""
+    """Write the tables and return the number of rows of each.
+
+    A failure removes the tables that were begun. Raises MissingExtraError, CorruptLogError, OSError.
+    """
     require_extra("pyarrow", "parquet", "export --parquet")
     arrow, parquet = import_module("pyarrow"), import_module("pyarrow.parquet")
     if log.segments and log.start_offset > 0:
         warn_once(f"{log.root} begins at offset {log.start_offset}: export a snapshot for the state before that")
     directory.mkdir(parents=True, exist_ok=True)
     tables: dict[str, _Table] = {}
-    try:
+    with naming(directory, also_reads=True), ExitStack() as unfinished:
         for record in log.excerpt_records() if log.is_excerpt else log.records(progress):
             name = type_name(type(record.message).__name__).lower()
             table = tables.get(name)
             if table is None:
-                table = tables[name] = _Table(arrow, parquet, directory / f"{name}.parquet", type(record.message))
+                path = directory / f"{name}.parquet"
+                unfinished.callback(path.unlink, missing_ok=True)
+                table = tables[name] = _Table(arrow, parquet, path, type(record.message))
+                unfinished.callback(table.abandon)
             table.add((record.offset, record.epoch, record.timestamp_ms, record.version), record.message)
-    finally:
         for table in tables.values():
             table.close()
+        unfinished.pop_all()
     return {name: table.rows for name, table in sorted(tables.items())}
 
 
@@ -96,6 +104,10 @@ class _Table:
         if self._columns[0]:
             self._flush()
         self._writer.close()
+
+    def abandon(self) -> None:
+        with suppress(OSError):
+            self._writer.close()
 
     def _flush(self) -> None:
         pairs = zip(self._columns, self._schema, strict=True)

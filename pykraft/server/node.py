@@ -14,6 +14,7 @@ import trio
 from msgspec.structs import replace
 
 from pykraft.common.address import HostPort
+from pykraft.common.written_files import naming
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.controller.authorizer import Authorizer
 from pykraft.controller.configs.controller_config import ControllerConfig
@@ -274,7 +275,8 @@ async def run_node(
             zookeeper.on_wait = settings.on_wait or zookeeper.on_wait
             cluster_id = await zookeeper.cluster_id(settings.data_directory, cluster_id)
             zookeeper.on_wait(None)
-        membership = await open_membership(config, settings, cluster_id, rng)
+        with naming(settings.data_directory, also_reads=True):
+            membership = await open_membership(config, settings, cluster_id, rng)
         storage = membership.storage
         if settings.seed is not None and storage.log.last_epoch > 0:
             # Ids that an earlier start has drawn are in the log. A start that wrote any has also raised the epoch.

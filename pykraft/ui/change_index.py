@@ -11,11 +11,14 @@ import weakref
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from itertools import accumulate, groupby
-from typing import Final
+from pathlib import Path
+from typing import IO, Final
 
 import msgspec
 
+from pykraft.common.written_files import naming
 from pykraft.log_tools.changes import Change, changes, changes_of, consequences
 from pykraft.log_tools.keyframes import Series
 from pykraft.log_tools.playback import Entry, Step
@@ -45,12 +48,18 @@ class Line(msgspec.Struct, array_like=True, gc=False):
 _ENCODER, _DECODER = msgspec.json.Encoder(), msgspec.json.Decoder(Line)
 
 
+def _discard(file: IO[bytes]) -> None:
+    with suppress(OSError):  # Closing repeats a write that has failed.
+        file.close()
+
+
 class ChangeIndex:
     """One thread may `add` while others read the steps that were added."""
 
     def __init__(self) -> None:
         self._file = tempfile.TemporaryFile(prefix="pykraft-")  # noqa: SIM115 - open as long as the page
-        weakref.finalize(self, self._file.close)
+        self._directory = Path(tempfile.gettempdir())
+        weakref.finalize(self, _discard, self._file)
         self._positions = array("q", [0])
         self.counts = array("i")
         """The number of changes, by step."""
@@ -69,15 +78,19 @@ class ChangeIndex:
             lines[1:1] = [
                 Line(step.number, each.text, each.tone, None, None, None, True) for each in consequences(noted)
             ]
-        self._positions.append(self._positions[-1] + self._file.write(_ENCODER.encode_lines(lines)))
+        self._positions.append(self._positions[-1] + self._write(_ENCODER.encode_lines(lines)))
 
     def add_series(self, series: Series) -> None:
         """Append steps that change one partition each. Raises OSError."""
         lines = [_ENCODER.encode(_line(number, each)) + b"\n" for number, each in enumerate(self._noted, series.number)]
         self._noted = []
-        self._file.write(b"".join(lines))
+        self._write(b"".join(lines))
         self.counts.extend([1] * len(lines))
         self._positions.extend([*accumulate(map(len, lines), initial=self._positions[-1])][1:])
+
+    def _write(self, data: bytes) -> int:
+        with naming(self._directory):
+            return self._file.write(data)
 
     def lines(self, number: int, most: int) -> list[Line]:
         """Return the first `most` changes of a step, and its sums. Raises OSError."""
@@ -106,7 +119,8 @@ class ChangeIndex:
                 yield from found[:: some.step]
 
     def _read(self, begin: int, end: int) -> bytes:
-        self._file.flush()
+        with naming(self._directory):
+            self._file.flush()
         return os.pread(self._file.fileno(), end - begin, begin)
 
 

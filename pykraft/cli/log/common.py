@@ -11,6 +11,7 @@ from pathlib import Path
 
 from pykraft.cli.common import UsageError, command_config_option
 from pykraft.cli.log.points import points_in
+from pykraft.common.written_files import naming
 from pykraft.log_tools.archives import private_directory
 from pykraft.log_tools.origins import set_origin
 from pykraft.log_tools.reader import StoredLog
@@ -28,7 +29,8 @@ def log_path(text: str) -> Path:
     if text != "-" and not path.is_fifo():
         return path
     copy = private_directory() / path.name
-    with sys.stdin.buffer if text == "-" else path.open("rb") as source, copy.open("xb") as target:
+    source = sys.stdin.buffer if text == "-" else path.open("rb")
+    with source, naming(copy, also_reads=True), copy.open("xb") as target:
         shutil.copyfileobj(source, target)
     set_origin(copy, path)
     return copy

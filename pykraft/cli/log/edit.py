@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import json
 import re
+import shutil
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
@@ -13,6 +14,7 @@ from pykraft.cli.common import DONE, UsageError, json_option, say
 from pykraft.cli.log.common import log_argument, opened, skip_unknown_option
 from pykraft.cli.progress import Bar
 from pykraft.common.address import HostPort
+from pykraft.common.written_files import naming, write_whole
 from pykraft.log.files import open_private
 from pykraft.log_tools.anonymise import Names
 from pykraft.log_tools.edit import Edits, edit
@@ -67,13 +69,11 @@ def run_edit(options: argparse.Namespace) -> int:
         raise UsageError(f"--drop: {error}") from None
     if options.pseudonyms is not None:
         _check_table(options.pseudonyms, options)
-    names = Names()
-    with Bar("edit") as bar:
-        report = edit(opened(options), options.target, edits, bar, names)
+    log, names = opened(options), Names()
+    with Bar("edit") as bar, naming(options.target, also_reads=True):
+        report = edit(log, options.target, edits, bar, names)
     if options.pseudonyms is not None:
-        with open(options.pseudonyms, "x", opener=open_private) as table:
-            for (kind, pseudonym), name in names.table.items():
-                print(json.dumps({"kind": kind, "pseudonym": pseudonym, "name": name}), file=table)
+        _write_pseudonyms(options.pseudonyms, names, options.target)
     if options.json:
         print(json.dumps(asdict(report)))
     else:
@@ -81,6 +81,19 @@ def run_edit(options: argparse.Namespace) -> int:
             say(f"snapshot omitted, because it cannot be rebuilt from the edited log: {left_out}")
         say(f"{report.records} records, {report.dropped} dropped, {report.changed} changed: {options.target}")
     return DONE
+
+
+def _write_pseudonyms(path: Path, names: Names, copy: Path) -> None:
+    """Write the table, or else remove the copy: nobody could tell what its names stand for. Raises OSError."""
+    rows = ({"kind": kind, "pseudonym": pseudonym, "name": name} for (kind, pseudonym), name in names.table.items())
+    try:
+        write_whole(path, "".join(f"{json.dumps(row)}\n" for row in rows).encode(), "xb", open_private)
+    except BaseException:
+        if copy.is_dir():
+            shutil.rmtree(copy)
+        else:
+            copy.unlink()
+        raise
 
 
 def _check_table(path: Path, options: argparse.Namespace) -> None:

@@ -13,6 +13,7 @@ from pykraft.cli.common import DONE, UsageError, host_port, json_option
 from pykraft.cli.log.common import log_path, opened, skip_unknown_option
 from pykraft.cli.log.compare import print_copies
 from pykraft.cli.progress import Bar
+from pykraft.common.written_files import naming
 from pykraft.errors import PykraftError
 from pykraft.log_tools.origins import shown_text
 from pykraft.log_tools.recovery import instructions
@@ -112,7 +113,7 @@ def run_recover(options: argparse.Namespace) -> int:
 def _recovered(options: argparse.Namespace) -> Recovery:
     try:
         inputs = Inputs.at(options.logs, partial(opened, options), options.lost_broker)
-        with Bar("read") as bar:
+        with Bar("read") as bar, naming(options.to, also_reads=True):
             return recover(inputs, options.to, Identity(options.node_id, options.cluster_id, options.endpoint), bar)
     except ConflictError as conflict:
         if not options.json:

@@ -11,6 +11,7 @@ from pykraft.cli.colour import Painter
 from pykraft.cli.common import DONE, json_option, say
 from pykraft.cli.progress import Bar
 from pykraft.common.wording import counted
+from pykraft.common.written_files import naming
 from pykraft.log_tools.recovery.survey_file import write_survey
 
 
@@ -37,7 +38,7 @@ def add_survey(parser: argparse.ArgumentParser) -> None:
 
 def run_survey(options: argparse.Namespace) -> int:
     """Write the file, and say what it covers."""
-    with Bar("read") as bar:
+    with Bar("read") as bar, naming(options.to, also_reads=True):
         survey = write_survey(options.directories, options.to, options.config, bar)
     node_id = survey.disks[0].node_id
     directories = [disk.path for disk in survey.disks]

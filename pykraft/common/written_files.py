@@ -1,0 +1,39 @@
+"""Writes the files that users name: an error says which file, and leaves no part of it."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+_NO_ROOM: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+
+
+@contextmanager
+def naming(path: Path, *, also_reads: bool = False) -> Iterator[None]:
+    """Give an OSError of the block this path if it has none, as the errors of `write` and `fsync` have not.
+
+    If the block `also_reads` other files, only a lack of room is known to concern this path.
+    """
+    try:
+        yield
+    except OSError as error:
+        concerns_path = error.errno in _NO_ROOM if also_reads else error.errno is not None
+        if error.filename is None and concerns_path:
+            error.filename = str(path)
+        raise
+
+
+def write_whole(path: Path, data: bytes, mode: str = "wb", opener: Callable[[str, int], int] | None = None) -> None:
+    """Write a file, and remove it if that fails after it was opened. Raises OSError."""
+    file = open(path, mode, opener=opener)  # noqa: SIM115 - a file that cannot be opened must stay
+    try:
+        with naming(path), file:
+            file.write(data)
+    except BaseException:
+        with suppress(OSError):
+            if path.is_file():  # Not a device or a pipe.
+                path.resolve().unlink()
+        raise

@@ -1,0 +1,64 @@
+"""A command that cannot write a file names it, and leaves no part of it. A limit on file sizes is the full disk."""
+
+import errno
+import resource
+import subprocess
+import tempfile
+from functools import partial
+
+import pytest
+
+from pykraft.cli.log import edit
+from pykraft.cli.main import main
+from pykraft.testing import controller
+from tests.command import DEADLINE_S, PYKRAFT
+from tests.log_tools.samples import CONTROLLER_DATA
+
+pytestmark = pytest.mark.integration
+
+
+def on_full_disk(*words, room_bytes=500):
+    """Return the stderr of a command, which must fail."""
+    limit = partial(resource.setrlimit, resource.RLIMIT_FSIZE, (room_bytes, room_bytes))
+    command = [PYKRAFT[0], "-B", *PYKRAFT[1:], *map(str, words)]
+    done = subprocess.run(command, capture_output=True, text=True, preexec_fn=limit, timeout=DEADLINE_S, check=False)
+    assert done.returncode == 2, done.stderr
+    return done.stderr
+
+
+@pytest.mark.parametrize(
+    "words", ["edit LOG", "view LOG --export", "export LOG --parquet", "survey LOG --to", "recover LOG --to"]
+)
+def test_a_log_command_names_its_target_and_leaves_no_file(words, tmp_path):
+    if "--parquet" in words:
+        pytest.importorskip("pyarrow")
+    given = [CONTROLLER_DATA if word == "LOG" else word for word in words.split()]
+    room_bytes = 30_000 if "--export" in words else 500  # A page needs a temporary file first.
+    (line,) = on_full_disk("log", *given, tmp_path / "target", room_bytes=room_bytes).splitlines()
+    assert str(tmp_path / "target") in line
+    assert [path for path in tmp_path.rglob("*") if path.is_file()] == []
+
+
+def test_a_page_names_the_directory_of_its_temporary_file(tmp_path):
+    (line,) = on_full_disk("log", "view", CONTROLLER_DATA, "--export", tmp_path / "page.html").splitlines()
+    assert line.endswith(repr(tempfile.gettempdir()))
+
+
+def test_a_copy_does_not_stay_without_its_pseudonyms(tmp_path, monkeypatch, capsys):
+    def fail(path, *_):
+        raise OSError(errno.ENOSPC, "No space left on device", str(path))
+
+    monkeypatch.setattr(edit, "write_whole", fail)
+    table = ("--pseudonyms", str(tmp_path / "names"))
+    assert main(["log", "edit", "--anonymise", *table, str(CONTROLLER_DATA), str(tmp_path / "copy")]) == 2
+    assert str(tmp_path / "names") in capsys.readouterr().err
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize("is_formatted", [False, True])
+def test_a_controller_that_cannot_start_names_its_directory(tmp_path, is_formatted):
+    if is_formatted:
+        with controller(data_directory=tmp_path):
+            pass
+    said = on_full_disk("controller", "--listen", "127.0.0.1:0", "--data", tmp_path, room_bytes=10)
+    assert any("CRITICAL" in line and str(tmp_path) in line for line in said.splitlines()), said
