@@ -117,3 +117,25 @@ def test_it_tries_again_after_answers_that_make_no_sense() -> None:
         c.on("BrokerHeartbeat", broker=2, close=True)
         with simulated_brokers(c):
             assert len(c.requests("BrokerRegistration", broker=2)) == 2
+
+
+@pytest.mark.integration
+@pytest.mark.expiry
+@pytest.mark.parametrize("is_cut_off", [False, True], ids=["silent", "cut-off"])
+def test_the_waits_need_news_from_after_a_brokers_return(is_cut_off: bool) -> None:
+    with controller(broker_session_timeout_ms=2000) as c, simulated_brokers(c, [2, 3]) as (first, second):
+        first.create_topic("orders", assignments=[[2, 3]])
+        second.wait(lambda each: each.partitions)
+        if is_cut_off:
+            second.cut_off()
+        else:
+            second.silent = True
+        c.wait(lambda image: image.brokers[3].fenced, timeout_s=60)
+        c.on("Fetch", broker=3, delay_s=0.5)
+        c.on("BrokerHeartbeat", broker=3, delay_s=0.1)
+        second.silent = False
+        second.reconnect()
+        second.wait_unfenced(60)
+        assert not c.read(lambda image: image.brokers[3].fenced)
+        second.catch_up(60)
+        assert 3 in c.read(lambda image: image.topics_by_name["orders"].partitions[0].isr)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import random
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -12,6 +13,7 @@ import trio
 from pykraft.broker.controller_client.channel import BACKOFF_S_MAX, BACKOFF_S_MIN, ControllerChannel
 from pykraft.broker.controller_client.identity import CAUGHT_UP_OFFSET, BrokerIdentity
 from pykraft.broker.state import BrokerState, SimulatedBrokerError
+from pykraft.common import real_time
 from pykraft.controller.releases import Release
 from pykraft.image.metadata_version import FEATURE_NAME
 from pykraft.protocol.errors import ErrorCode, error_name
@@ -43,6 +45,8 @@ class BrokerLifecycle:
         self.more_directories: dict[Uuid, Path | None] = {}
         self.failed_directories: set[Uuid] = set()
         self.peers: list[BrokerLifecycle] = []
+        self.fenced_as_of_s = -math.inf
+        """The `real_time.monotonic()` at which the heartbeat was sent whose response has set the broker's `fenced`."""
         self._previous_epoch = -1
         self.is_shutting_down = self._has_caught_up = False
         self._heartbeat_due, self._unfenced = trio.Event(), trio.Event()
@@ -165,10 +169,11 @@ class BrokerLifecycle:
             want_shut_down=self.is_shutting_down,
             offline_log_dirs=sorted(gone | self.failed_directories),
         )
+        sent_s = real_time.monotonic()
         response: BrokerHeartbeatResponseData = await self._channel.send(connection, request)
         self._channel.require_leader(response.error_code)
         if not response.error_code:
-            broker.fenced = response.is_fenced
+            broker.fenced, self.fenced_as_of_s = response.is_fenced, sent_s
             self._has_caught_up |= response.is_caught_up
             if not response.is_fenced:
                 self._unfenced.set()
