@@ -54,6 +54,8 @@ class ControllerChannel:
 
     def __init__(self, broker: BrokerState) -> None:
         self.request_timeout_s = REQUEST_TIMEOUT_S
+        self.was_redirected = False
+        """Whether a Fetch response has moved the broker to another controller, which its other connections follow."""
         self._broker = broker
         self._versions = NodeApiVersions()
         self._connections: set[trio.CancelScope] = set()
@@ -140,5 +142,6 @@ class ControllerChannel:
 
     def require_leader(self, error_code: int) -> None:
         """Raise ConnectionError if the controller is not the active one and the broker knows others to try."""
-        if self._broker.controllers and error_code in (ErrorCode.NOT_CONTROLLER, ErrorCode.NOT_LEADER_OR_FOLLOWER):
+        knows_others = self._broker.controllers or self.was_redirected
+        if knows_others and error_code in (ErrorCode.NOT_CONTROLLER, ErrorCode.NOT_LEADER_OR_FOLLOWER):
             raise ConnectionError("not the active controller")

@@ -94,7 +94,7 @@ class MetadataFetcher:
             self._followed_epoch = leader.leader_epoch
             addresses = {each.node_id: (each.host, each.port) for each in response.node_endpoints} or self.voters
             if addresses.get(leader.leader_id, broker.controller) != broker.controller:
-                broker.controller = addresses[leader.leader_id]
+                broker.controller, self._channel.was_redirected = addresses[leader.leader_id], True
                 raise ConnectionError(f"node {leader.leader_id} is the new leader")
 
     async def _append(self, connection: Connection, partition: PartitionData, leader_epoch: int) -> None:
