@@ -14,7 +14,7 @@ import trio
 
 from pykraft.common.wording import listed
 from pykraft.conformance.needs import Need, parse_needs
-from pykraft.conformance.rows import Comparison, OneOf, compared, matches, path_of, rows_of
+from pykraft.conformance.rows import Above, Comparison, OneOf, compared, matches, path_of, rows_of
 from pykraft.controller.releases import Release
 from pykraft.errors import PykraftError, is_expected, root_causes
 from pykraft.protocol.layout import layout
@@ -233,6 +233,10 @@ class Group(Generic[T]):
     runs: Callable[[Case[T], T], Awaitable[None]] | None = None
     """Runs the function of a case, if that takes more than one call."""
     early_start: EarlyStart[T] | None = None
+    require_target: Callable[[T], Awaitable[None]] | None = None
+    """Raises an error before any case runs, if the group must not be run against this target."""
+    rerun_needs: str = ""
+    """What a case needs in order to run again, if the group uses up its target."""
 
     def __iter__(self) -> Iterator[Case[T]]:
         return iter(self.cases)
@@ -294,6 +298,11 @@ def defect(name: str) -> Mutant:
 def one_of(*values: object) -> OneOf:
     """Return a value for `expect` that matches any of `values`."""
     return OneOf(values)
+
+
+def above(bound: int) -> Above:
+    """Return a value for `expect` that matches any higher number. Nodes only compare epochs, and count no steps."""
+    return Above(bound)
 
 
 def expect(response: AnyStruct, **wanted: object) -> None:

@@ -26,9 +26,11 @@ RELAXED: Final = frozenset(
     B-BAT-07 B-BAT-08 B-CON-03 B-FET-04 B-FET-08 B-FET-16 B-FWD-01 B-FWD-03 B-LDR-05 B-PID-03 B-SNP-03 Z-UMR-01
     C-CFG-01 C-DIR-01 C-ELE-02 C-ELE-09 C-FET-02 C-FET-17 C-HB-16 C-LOG-07 C-SHD-02 C-SNP-08 C-SNP-09 C-VOT-13
     C-ISR-03 C-ISR-04 C-ISR-11 C-ISR-12 C-ISR-14 C-ISR-17 C-ISR-18
+    B-FET-01 B-HB-05 C-CLU-03 C-ELE-11 C-ELE-13 C-ELE-14 C-FET-12 C-FET-15 C-HB-02 C-HB-03 C-HB-04 C-HB-05 C-HB-07
+    C-HB-09 C-HB-10 C-HB-11 C-ISR-01 C-ISR-09 C-DIR-05 C-PID-02 C-REG-01 C-SHD-01 C-TIM-06
     """.split()  # noqa: SIM905 - a table
 )
-"""The cases that accept more than they did in an earlier release. A list from then must not fail a run for them."""
+"""The cases that accept more than in an earlier release. A list from then fails only a --strict run for them."""
 RELAXED_GROUP: Final = "C-MIG"
 """Its steps share one reader of ZooKeeper, and one set of quotas, so that holds for all of them."""
 
@@ -56,7 +58,7 @@ class KnownFailures:
         listed = {} if rewrite and not path.exists() else _read(path)
         return cls(listed, is_strict=not rewrite, accepts_new_failures=rewrite)
 
-    def apply(self, result: Result, wider_ids: Collection[str] = ()) -> None:
+    def apply(self, result: Result, wider_ids: Collection[str] = (), *, forgives_relaxed: bool = True) -> None:
         """Change the verdict of a known failure, and of a listed case that passes. A wider id covers the case too."""
         notes = [self.listed[id_] for id_ in (result.id, *wider_ids) if id_ in self.listed]
         is_listed = bool(notes)
@@ -65,7 +67,7 @@ class KnownFailures:
         elif result.verdict is Verdict.PASS and is_listed and self.is_strict:
             is_relaxed = result.id in RELAXED or result.group == RELAXED_GROUP
             passes = "passes, maybe because its rule was relaxed" if is_relaxed else "passes"
-            result.verdict = Verdict.WARN if is_relaxed else Verdict.FAIL
+            result.verdict = Verdict.WARN if is_relaxed and forgives_relaxed else Verdict.FAIL
             result.reason = (
                 f"the case {passes}, but is a known failure: remove it from the list, or use --rewrite-known"
             )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
+from dataclasses import dataclass
 from functools import cache
 from typing import Any, Final
 
@@ -48,8 +49,20 @@ class OneOf(tuple[object, ...]):
     __slots__ = ()
 
 
+@dataclass(frozen=True, slots=True)
+class Above:
+    """Any number above `bound`."""
+
+    bound: int
+
+    def __str__(self) -> str:
+        return f"above {self.bound}"
+
+
 def matches(expected: object, actual: object) -> bool:
     """Return whether a value is the expected one, or among the expected ones."""
+    if isinstance(expected, Above):
+        return isinstance(actual, int) and actual > expected.bound
     return actual in expected if isinstance(expected, OneOf) else actual == expected
 
 

@@ -176,6 +176,14 @@ async def run(
     return results
 
 
+async def require_target(groups: Iterable[Group[T]], target: T, selection: Selection) -> None:
+    """Raises SkippedError if a group that is about to run refuses the target, and the errors of its check."""
+    for group in groups:
+        if group.require_target and any(_will_run(case, target, selection) for case in group):
+            async with target.case():
+                await group.require_target(target)
+
+
 def _with_early_starts(
     groups: Sequence[Group[T]], target: T, selection: Selection, nursery: trio.Nursery
 ) -> Iterator[Group[T]]:
@@ -222,7 +230,7 @@ async def _run_groups(
             if found[-1].reason == NO_CONNECTION:
                 found[-1].cause = unreachable = f"{UNREACHABLE} since {_last_cases([*results, *found])}"
             else:  # No list excuses the loss of the target, which keeps all later cases from running.
-                known.apply(found[-1])
+                known.apply(found[-1], forgives_relaxed=not selection.strict)
             if (ended := target.take_exit()) is not None:
                 loss = f"target ended by itself during or before {_last_cases([*results, *found])}"
                 watcher.exited(f"The {loss}: {ended}")

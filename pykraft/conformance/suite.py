@@ -21,7 +21,7 @@ from pykraft.conformance.causes import causes
 from pykraft.conformance.junit import junit_xml
 from pykraft.conformance.known import KnownFailures
 from pykraft.conformance.report import SUITE, Report, Verdict, reason, summary
-from pykraft.conformance.runner import Selection, SelectionError, T, run
+from pykraft.conformance.runner import Selection, SelectionError, T, require_target, run
 from pykraft.conformance.terminal import REASONS_MAX, Line, Progress, print_plain, report_lines
 from pykraft.journal.text import utc
 from pykraft.log.files import open_private
@@ -72,7 +72,8 @@ async def run_suite(
     """Run the selected cases, print the results, and return the exit code.
 
     `target_arguments` name the target on the command line. Raises SelectionError, also after a run that skipped
-    every case, UserFileError, FormatVersionError, and OSError for a file that cannot be written.
+    every case, SkippedError for a target that is refused, UserFileError, FormatVersionError, and OSError for a file
+    that cannot be written.
     """
     output.check_files()
     facts = await target.facts()
@@ -82,11 +83,14 @@ async def run_suite(
         known = KnownFailures.of_file(output.known_failures, rewrite=output.rewrite_known)
         selection.require(groups, known.listed)
 
+    await require_target(groups, target, selection)
+
     def command(selection: Selection, *more: str) -> str:
         return shlex.join(["pykraft", "conformance", facts.kind, *selection.arguments(), *more, *target_arguments])
 
     def again(case_id: str) -> str:
-        return command(replace(selection, run=[case_id], skip=[]), "-v")
+        needs = next(group.rerun_needs for group in groups for case in group if case.id == case_id)
+        return command(replace(selection, run=[case_id], skip=[]), "-v") + (f"  # needs {needs}" if needs else "")
 
     progress = Progress(sys.stderr, sum(selection.includes(case) for group in groups for case in group))
     began_ms, begun_s, results = real_time.time_ms(), trio.current_time(), progress.results

@@ -113,6 +113,8 @@ def run_case(
     timeout_s: float = RESPONSE_TIMEOUT_S,
     listed: Versions | None = None,
     attempts: int = ATTEMPTS,
+    *,
+    strict: bool = True,
 ) -> Result:
     """The result of one case, where the last of the nodes does what its mutant says if there is one.
 
@@ -139,7 +141,7 @@ def run_case(
             target.settings = replace(settings, timeout_s=timeout_s)
             if mutant is not None and mutant is not KEEPS_OPEN:
                 exits.enter_context(changed(nodes[-1], mutant))
-            selection = Selection(run=[case.id], like_kafka=release, strict=True, allowed=list(Option))
+            selection = Selection(run=[case.id], like_kafka=release, strict=strict, allowed=list(Option))
             (result,) = await run([Group("C", "one case", [case])], target, selection, attempts=attempts)
             return result
 

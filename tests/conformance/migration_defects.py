@@ -107,6 +107,12 @@ def sends_all_once():
     return _around(propagator.Propagator, "full", once)
 
 
+def lists_no_kraft_brokers():
+    return _around(
+        propagator, "is_live", lambda is_live, image, broker: broker.is_migrating_zk_broker and is_live(image, broker)
+    )
+
+
 @contextmanager
 def sends_to_all():
     def sync_all(sync, channels, image):

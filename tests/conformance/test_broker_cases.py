@@ -13,7 +13,7 @@ import pytest
 import trio
 
 from pykraft.conformance.broker import client
-from pykraft.conformance.broker.target import Broker, Settings
+from pykraft.conformance.broker.target import QUIET_PERIOD_S, RESPONSE_TIMEOUT_S, Broker, Settings
 from pykraft.conformance.broker.topic import Topic
 from pykraft.conformance.case import FailedError, Group, Level, on, setting_up
 from pykraft.conformance.causes import causes
@@ -23,7 +23,7 @@ from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.alter_partition_request import AlterPartitionRequestData, TopicData
 from pykraft.zookeeper.fake.server import FakeZooKeeper
 from tests.conformance import broker_runs
-from tests.conformance.broker_mutants import assert_mutants_are_found, at_once, not_so
+from tests.conformance.broker_mutants import assert_mutants_are_found, at_once, mutant_problems, not_so
 from tests.conformance.broker_runs import CASES, GROUPS, RELEASE, TIMINGS, run_cases
 from tests.conformance.simulated import SimulatedProcess
 
@@ -88,6 +88,15 @@ async def test_a_broker_can_be_killed_before_the_takeover(tmp_path, nursery):
 @pytest.mark.parametrize("group", GROUPS, ids=lambda group: group.id)
 def test_every_mutant_is_found(tmp_path: Path, group: Group[Any]) -> None:
     assert_mutants_are_found(tmp_path, group)
+
+
+@pytest.mark.nightly
+@pytest.mark.expiry
+@pytest.mark.parametrize("group", GROUPS, ids=lambda group: group.id)
+def test_every_mutant_is_found_with_the_defaults_of_the_command_and_the_controller(tmp_path, group):
+    defaults = RESPONSE_TIMEOUT_S, QUIET_PERIOD_S
+    problems = at_once(partial(mutant_problems, tmp_path, case, defaults) for case in group)
+    assert {case.id: found for case, found in zip(group, problems, strict=True) if found} == {}
 
 
 @pytest.mark.parametrize(

@@ -11,13 +11,15 @@ import pytest
 
 from pykraft.conformance.case import Case
 from pykraft.conformance.controller.fetches import WAIT_MS
-from pykraft.conformance.controller.target import Controller
+from pykraft.conformance.controller.target import SESSION_S, Controller
 from pykraft.conformance.report import Verdict
 from pykraft.conformance.runner import ATTEMPTS
 from pykraft.conformance.terminal import details
 from pykraft.controller.releases import Release
+from tests.conformance import controller_runs
 from tests.conformance.blame import unrelated_to
 from tests.conformance.controller_runs import (
+    CASES,
     MUTANT_TIMEOUT_S,
     RELEASE,
     Controllers,
@@ -56,4 +58,16 @@ def test_the_mutant_is_found(controllers: Controllers, case: Case[Controller], r
     for _ in range(ATTEMPTS):  # A loaded machine may be to blame. Each attempt has a fresh mutant.
         if result is None or unrelated_to(case.mutant, result):
             result = run_case(nodes, release, case, case.mutant, attempts=1)
+    assert not (problem := unrelated_to(case.mutant, result)), "\n".join([problem, *details(result, "")])
+
+
+@pytest.mark.nightly
+@pytest.mark.expiry
+@pytest.mark.parametrize("case", CASES, ids=lambda case: case.id)
+def test_the_mutant_is_found_with_the_defaults_of_the_command_and_the_controller(case, monkeypatch):
+    monkeypatch.setattr(controller_runs, "SESSION_MS", SESSION_S * 1000)
+    monkeypatch.setitem(controller_runs.OPTIONS, "C-TIM", {})
+    release = RELEASE if case.applies_to(RELEASE) else controller_runs.releases(case)[0]
+    with shared_controllers() as chosen:
+        result = run_case(chosen(release, case), release, case, case.mutant, attempts=1)
     assert not (problem := unrelated_to(case.mutant, result)), "\n".join([problem, *details(result, "")])

@@ -2,51 +2,55 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import asynccontextmanager, contextmanager
-from functools import partial
+from types import SimpleNamespace
 from typing import Final
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 import pytest
 import trio
 
 import pykraft.testing
+from pykraft.cli import main
+from pykraft.cli.conformance import controller as controller_command
 from pykraft.conformance.abilities import abilities
 from pykraft.conformance.case import Case, Mutant, Option, defect
-from pykraft.conformance.controller.migration import GROUP, steps
+from pykraft.conformance.controller import renewals, target
+from pykraft.conformance.controller.migration import GROUP, fencing, steps
 from pykraft.conformance.controller.migration import run as migration_run
 from pykraft.conformance.controller.migration.mutants import miscopies, omits
-from pykraft.conformance.controller.target import Controller, Settings
+from pykraft.conformance.controller.target import Controller
 from pykraft.conformance.report import Result, Verdict
-from pykraft.conformance.runner import Selection, run
 from pykraft.conformance.terminal import details
 from pykraft.controller.mutation_quotas import ControllerMutationQuotas
 from pykraft.controller.releases import Release
 from pykraft.faults.kinds import ON
 from pykraft.protocol.api import ApiKey
 from pykraft.zookeeper.fake.server import FakeZooKeeper
-from pykraft.zookeeper.fake.small_cluster import TOPICS, small_zookeeper
-from pykraft.zookeeper.ops import get_children
-from pykraft.zookeeper.port import Create, ZooKeeperPort
+from pykraft.zookeeper.fake.small_cluster import CONTROLLER_EPOCH, TOPICS, small_zookeeper
+from pykraft.zookeeper.ops import get_children, get_data
 from tests.conformance.blame import unrelated_to
 from tests.conformance.controller_runs import declared_versions, listing
 from tests.conformance.migration_defects import AS_RULES, patched
-from tools.conformance_matrix import MIGRATION_SETTINGS
+from tests.conformance.migration_runs import migrating, run_cases
 
-CLUSTER_ID: Final = "X-9PC9aZTaKjyjLnbX3gmA"
 RELEASE: Final = Release(3, 9)
 RESPONSE_TIMEOUT_S: Final = 15.0
 QUICK: Final = 0.6, 0.4
+QUICK_WITH_SESSIONS: Final = 2.0, 0.4
 PATIENT: Final = 20.0, 5.0
 """The seconds for which a case with a mutant waits for something to happen, and to see that nothing happens."""
+DEFAULT_WAIT_S: Final = target.RESPONSE_TIMEOUT_S * migration_run.STEP_TIMEOUT_FACTOR
+WITH_KRAFT_BROKER: Final = {"C-MIG-27", "C-MIG-28", "C-MIG-31", "C-MIG-33", "C-MIG-35", "C-MIG-37"}
+"""The cases that wait while a KRaft broker is unfenced, whose session could end the wait."""
 TAKEOVER: Final = ("C-MIG-02", "C-MIG-01", "C-MIG-06", "C-MIG-07")
 
 pytestmark = pytest.mark.integration
 PARTIAL_MUTANTS: Final = {
     "C-MIG-14": miscopies("PartitionRecord", partition_epoch=1),
     "C-MIG-17": defect("copies_configs_of_one_topic"),
+    "C-MIG-33": defect("lists_no_kraft_brokers"),
     "C-MIG-35": defect("writes_all_replicas_as_isr"),
     "C-MIG-37": omits("SetData .*/partitions/[^0]/state"),
     "C-MIG-39": omits("Delete /config/topics/(?!pykraft).*"),
@@ -55,53 +59,6 @@ PARTIAL_MUTANTS: Final = {
     "C-MIG-53": defect("deletes_without_fence"),
 }
 """Each breaks its rule only for some data."""
-
-
-@contextmanager
-def migrating(zookeeper: FakeZooKeeper, release: Release, **other_settings) -> Iterator[pykraft.testing.Controller]:
-    """A controller that migrates from it; it starts once ZooKeeper has the id of the cluster."""
-
-    async def fill() -> None:
-        cluster_id = json.dumps({"version": "1", "id": CLUSTER_ID}).encode()
-        await zookeeper.connect().multi([Create("/cluster", None), Create("/cluster/id", cluster_id)])
-
-    trio.run(fill)
-    settings = {name.replace(".", "_"): value for name, value in MIGRATION_SETTINGS.items()} | other_settings
-    # The suite has seed 1.
-    with pykraft.testing.controller(release=str(release), zookeeper=zookeeper, seed=2, **settings) as c:
-        yield c
-
-
-def run_cases(
-    c: pykraft.testing.Controller,
-    zookeeper: FakeZooKeeper,
-    release: Release,
-    chosen: Sequence[str],
-    timeout_s: float,
-    allowed: Sequence[Option] = (Option.ZOOKEEPER, Option.DISRUPTIVE),
-) -> list[Result]:
-    """The results of some cases."""
-
-    @asynccontextmanager
-    async def connected() -> AsyncIterator[ZooKeeperPort]:
-        yield zookeeper.connect()
-
-    async def run_them() -> list[Result]:
-        selection = Selection(run=chosen, like_kafka=release, strict=True, allowed=allowed)
-        settings = Settings(
-            [c.address],
-            cluster_id=c.cluster_id,
-            like_kafka=release,
-            seed=1,
-            timeout_s=timeout_s,
-            quiet_s=0.1,
-            zookeeper=connected,
-            restart=partial(trio.to_thread.run_sync, c.restart),
-            is_selected=selection.allows,
-        )
-        return await run([GROUP], await Controller.find(settings), selection)
-
-    return trio.run(run_them)
 
 
 @pytest.mark.parametrize("release", [RELEASE, Release(3, 4)], ids=str)
@@ -143,8 +100,31 @@ def test_the_declared_apis_are_enough_and_a_missing_one_only_skips(hidden) -> No
     }
 
 
+def only_steps(ids, adapted=lambda step: step):
+    """Return a patch that leaves only the takeover and the steps of these cases, the latter `adapted`."""
+    takeover = [next(each for each in steps.STEPS if each.case.id == id_) for id_ in TAKEOVER]
+    chosen = [each for each in steps.STEPS if each in takeover or each.case.id in ids]
+    while chosen[-1].case.id not in ids:
+        chosen.pop()
+    return patch.object(steps, "STEPS", [adapted(each) if each.case.id in ids else each for each in chosen])
+
+
+@contextmanager
+def mutated(mutant, zookeeper, **settings):
+    mutant = AS_RULES.get(mutant.get("defect"), mutant)
+    with patched(mutant), migrating(zookeeper, RELEASE, **settings) as c:
+        if callable(mutant.get("change")):
+            c.on(**mutant, optional=True)
+        elif "api" in mutant:
+            ON.make(c.rules, {**mutant, "optional": True})
+        yield c
+
+
 def with_mutant(mutant: Mutant, ids: Sequence[str], timeout_s: float, quiet_s: float) -> list[Result]:
-    """Run the takeover and these cases. Only their own waits, which a mutant makes expire, have the given lengths."""
+    """Run the takeover and these cases. Only their own waits, which a mutant makes expire, have the given lengths.
+
+    Where they wait with a KRaft broker, the sessions and their renewals are shortened in the same proportion.
+    """
 
     def hurried(step):
         async def check(migration):
@@ -156,37 +136,81 @@ def with_mutant(mutant: Mutant, ids: Sequence[str], timeout_s: float, quiet_s: f
             ):
                 await step.check(migration)
 
-        return step._replace(check=check) if step.case.id in ids else step
+        return step._replace(check=check)
 
-    mutant = AS_RULES.get(mutant.get("defect"), mutant)
-    takeover = [next(each for each in steps.STEPS if each.case.id == id_) for id_ in TAKEOVER]
-    chosen = [hurried(each) for each in steps.STEPS if each in takeover or each.case.id in ids]
-    while chosen[-1].case.id not in ids:
-        chosen.pop()
-    zookeeper = FakeZooKeeper()
+    zookeeper, settings, scale = FakeZooKeeper(), {}, 1
+    if set(ids) <= WITH_KRAFT_BROKER:
+        scale = timeout_s / DEFAULT_WAIT_S
+        settings["broker_session_timeout_ms"] = round(target.SESSION_S * scale * 1000)
     with (
-        patched(mutant),
-        patch.object(steps, "STEPS", chosen),
+        only_steps(ids, hurried),
         patch.object(migration_run, "QUIET_PERIODS", 0),
-        migrating(zookeeper, RELEASE) as c,
+        patch.object(renewals, "INTERVAL_S", renewals.INTERVAL_S * scale),
+        mutated(mutant, zookeeper, **settings) as c,
     ):
-        if callable(mutant.get("change")):
-            c.on(**mutant, optional=True)
-        elif "api" in mutant:
-            ON.make(c.rules, {**mutant, "optional": True})
         return run_cases(c, zookeeper, RELEASE, ids, RESPONSE_TIMEOUT_S)
 
 
-@pytest.mark.parametrize(
+each_mutant = pytest.mark.parametrize(
     ("case_id", "mutant"),
     [pytest.param(case.id, case.mutant, id=case.id) for case in GROUP]
     + [pytest.param(id_, mutant, id=f"{id_}-partial") for id_, mutant in PARTIAL_MUTANTS.items()],
 )
+
+
+@each_mutant
 def test_the_mutant_is_found(case_id: str, mutant: Mutant) -> None:
-    (result,) = with_mutant(mutant, [case_id], *QUICK)
+    (result,) = with_mutant(mutant, [case_id], *(QUICK_WITH_SESSIONS if case_id in WITH_KRAFT_BROKER else QUICK))
     if unrelated_to(mutant, result):  # On a loaded machine, the short waits may be to blame.
         (result,) = with_mutant(mutant, [case_id], *PATIENT)
     assert not (problem := unrelated_to(mutant, result)), "\n".join([problem, *details(result, "")])
+
+
+@pytest.mark.nightly
+@pytest.mark.expiry
+@each_mutant
+def test_the_mutant_is_found_with_the_defaults_of_the_command_and_the_controller(case_id, mutant):
+    zookeeper = FakeZooKeeper()
+    with only_steps([case_id]), mutated(mutant, zookeeper) as c:
+        (result,) = run_cases(
+            c, zookeeper, RELEASE, [case_id], target.RESPONSE_TIMEOUT_S, quiet_s=target.QUIET_PERIOD_S
+        )
+    assert not (problem := unrelated_to(mutant, result)), "\n".join([problem, *details(result, "")])
+
+
+def test_a_wait_that_ends_because_a_broker_was_fenced_is_no_pass(monkeypatch):
+    monkeypatch.setattr(renewals, "INTERVAL_S", 3600)
+    zookeeper = FakeZooKeeper()
+    with (
+        only_steps(["C-MIG-33"]),
+        patch.object(migration_run, "QUIET_PERIODS", 0),
+        mutated(defect("lists_no_kraft_brokers"), zookeeper, broker_session_timeout_ms=1500) as c,
+    ):
+        (result,) = run_cases(c, zookeeper, RELEASE, ["C-MIG-33"], RESPONSE_TIMEOUT_S)
+    assert result.verdict is Verdict.FAIL
+
+
+def test_a_claim_may_add_more_than_one_to_the_controller_epoch():
+    zookeeper = FakeZooKeeper()
+    with only_steps(["C-MIG-06"]), migrating(zookeeper, RELEASE) as c:
+        for _ in range(6):
+            c.restart()
+        (result,) = run_cases(c, zookeeper, RELEASE, ["C-MIG-06"], RESPONSE_TIMEOUT_S)
+    assert result.verdict is Verdict.PASS, "\n".join(details(result, ""))
+    assert int(trio.run(get_data, zookeeper.connect(), "/controller_epoch").data) > CONTROLLER_EPOCH + 1
+
+
+def test_the_elections_go_on_until_a_voter_leads_again(monkeypatch):
+    """The winners are scripted, because those of real elections repeat by chance."""
+    quorum, winners = SimpleNamespace(leader_id=1, leader_epoch=1), [2, 3, 2, 1]
+
+    async def fail_over(_):
+        quorum.leader_id = winners.pop(0)
+
+    monkeypatch.setattr(fencing, "_fail_over", fail_over)
+    monkeypatch.setattr(fencing, "Mirror", lambda *_: AsyncMock())
+    trio.run(fencing.claims_again, AsyncMock(controller=SimpleNamespace(quorum=quorum)))
+    assert winners == [1]
 
 
 @pytest.mark.nightly
@@ -208,6 +232,67 @@ def test_the_acls_of_the_cluster_are_deleted_at_the_end_or_the_user_is_warned(er
     assert result.verdict is Verdict.PASS
     assert left == ({"User:*", "User:secured", "User:granted"} if error else set())
     assert ("allows User:* all operations" in caplog.text) == bool(error)
+    assert bool(trio.run(get_data, zookeeper.connect(), "/kafka-acl/Cluster/kafka-cluster")) == bool(error)
+
+
+@pytest.mark.parametrize(("after", "is_warned"), [("C-MIG-01", True), ("C-MIG-21", False)])
+def test_an_interrupted_run_deletes_the_acl_for_every_user_or_warns(after, is_warned, caplog):
+    async def interrupt(_):
+        raise KeyboardInterrupt
+
+    zookeeper = FakeZooKeeper()
+    chosen = [next(each for each in steps.STEPS if each.case.id == id_) for id_ in ("C-MIG-01", "C-MIG-06", "C-MIG-21")]
+    last = next(step for step in chosen if step.case.id == after)
+    chosen.insert(chosen.index(last) + 1, last._replace(check=interrupt, seed=None))
+    with patch.object(steps, "STEPS", chosen), migrating(zookeeper, RELEASE) as c:
+        with pytest.raises(BaseExceptionGroup) as raised:
+            run_cases(c, zookeeper, RELEASE, ["C-MIG-21"], RESPONSE_TIMEOUT_S)
+        assert raised.group_contains(KeyboardInterrupt)
+        assert not c.read(lambda image: [acl for acl in image.acls.values() if acl.resource_name == "kafka-cluster"])
+    assert trio.run(get_data, zookeeper.connect(), "/kafka-acl/Cluster/kafka-cluster") is None
+    assert ("allows User:* all operations" in caplog.text) == is_warned
+
+
+def command_against(c, zookeeper, monkeypatch):
+    @asynccontextmanager
+    async def connected(_):
+        yield zookeeper.connect()
+
+    monkeypatch.setattr(controller_command, "open_zookeeper", connected)
+    return main.main(
+        [
+            "conformance",
+            "controller",
+            "--bootstrap-controller",
+            c.address,
+            "--zookeeper",
+            "127.0.0.1:2181",
+            "--case",
+            "C-MIG-0[34]",
+            "--case",
+            "C-REG-01",
+        ]
+    )
+
+
+@pytest.mark.kafka_migration(simulated=True)
+def test_the_command_refuses_a_cluster_in_dual_write_before_any_broker_registers(kafka_migration, monkeypatch, capsys):
+    kafka_migration.advance("dual-write")
+    c = kafka_migration.controller
+    brokers = c.read(lambda image: set(image.brokers))
+    assert command_against(c, FakeZooKeeper(), monkeypatch) == 2
+    assert "already migrated" in capsys.readouterr().err
+    assert {each.message.broker_id for each in c.journal if each.api == "BrokerRegistration"} <= brokers
+
+
+def test_the_rerun_line_says_what_it_needs(monkeypatch, capsys):
+    zookeeper = FakeZooKeeper()
+    with patch.object(steps, "STEPS", steps.STEPS[:2]), migrating(zookeeper, RELEASE) as c:
+        c.on("CreateTopics", change={"topics": {"error_code": "NONE"}}, times=None)
+        assert command_against(c, zookeeper, monkeypatch) == 1
+    reruns = [line for line in capsys.readouterr().out.splitlines() if " rerun " in line]
+    assert {"C-MIG" in line for line in reruns} == {True, False}
+    assert all(("new controller and an empty ZooKeeper" in line) == ("C-MIG" in line) for line in reruns)
 
 
 def test_no_election_is_forced_for_a_case_that_is_not_selected():
@@ -231,7 +316,7 @@ def test_a_zookeeper_that_holds_a_cluster_is_left_alone():
     zookeeper = small_zookeeper()
     with pykraft.testing.controller(release=str(RELEASE), zookeeper=zookeeper) as c:
         (result,) = run_cases(c, zookeeper, RELEASE, ["C-MIG-56"], RESPONSE_TIMEOUT_S)
-    assert result.verdict is Verdict.FAIL
+    assert result.verdict is Verdict.SKIP
     assert "--zookeeper" in result.cause
     assert sorted(trio.run(get_children, zookeeper.connect(), "/brokers/topics")) == sorted(TOPICS)
 

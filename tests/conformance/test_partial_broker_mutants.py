@@ -7,6 +7,8 @@ from dataclasses import replace
 import pytest
 import trio
 
+from pykraft.broker.controller_client.lifecycle import BrokerLifecycle
+from pykraft.broker.controller_client.metadata_fetcher import MetadataFetcher
 from pykraft.conformance.case import on
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.default_principal_data import DefaultPrincipalData
@@ -130,6 +132,33 @@ def test_the_rules_own_case_fails(tmp_path, mutants):
     cases = {case.id: case for case in CASES}
     altered = [replace(cases[id_], mutant=mutant, symptom=symptom) for id_, mutant, symptom in mutants]
     assert_mutants_are_found(tmp_path, altered)
+
+
+def test_a_broker_that_applies_its_whole_log_at_a_restart_fails(tmp_path, monkeypatch):
+    async def applies_all(fetcher, run=MetadataFetcher.run):
+        log = fetcher._broker.metadata_log
+        if log.end_offset > log.high_watermark:
+            log.high_watermark = log.end_offset
+            log.publish()
+        await run(fetcher)
+
+    monkeypatch.setattr(MetadataFetcher, "run", applies_all)
+    (result,) = trio.run(run_cases, tmp_path, "B-FET-04").results
+    assert (result.verdict, result.step) == ("fail", None)
+    assert [row.field for row in result.rows] == ["BrokerHeartbeatRequest.currentMetadataOffset"]
+
+
+def test_a_broker_that_registers_as_another_incarnation_at_the_next_leader_fails(tmp_path, monkeypatch):
+    async def register(lifecycle, connection, register=BrokerLifecycle._register):
+        if first_controllers.setdefault(lifecycle, lifecycle._broker.controller) != lifecycle._broker.controller:
+            lifecycle._identity.incarnation = bytes(range(16))
+        return await register(lifecycle, connection)
+
+    first_controllers = {}
+    monkeypatch.setattr(BrokerLifecycle, "_register", register)
+    (result,) = trio.run(run_cases, tmp_path, "B-REG-06").results
+    assert (result.verdict, result.step) == ("fail", None)
+    assert [row.field for row in result.rows] == ["BrokerRegistrationRequest.incarnationId"]
 
 
 def test_a_broker_that_serves_only_first_partitions_passes_the_other_rules(tmp_path):

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.integration
 
 def test_the_steps_of_the_page_add_a_case(tmp_path: Path) -> None:
     checkout = Checkout(tmp_path)
-    code, command = blocks("internals/adding-a-case.md")
+    code, command, _ = blocks("internals/adding-a-case.md")
     assert code.file is not None
     checkout.append(code.file, code.text)
     assert "2 passed" in checkout.run(command.text)

@@ -8,8 +8,9 @@ from functools import partial
 
 import trio
 
-from pykraft.cli.common import alias, client_security, command_config_option, in_trio
+from pykraft.cli.common import alias, client_security, command_config_option
 from pykraft.cli.conformance.common import EXIT_CODES, add_run_options, given, output, seconds, selection
+from pykraft.cli.termination import terminated_as_interrupted
 from pykraft.conformance.controller import groups
 from pykraft.conformance.controller.target import QUIET_PERIOD_S, RESPONSE_TIMEOUT_S, SESSION_S, Controller, Settings
 from pykraft.conformance.suite import run_suite
@@ -62,11 +63,17 @@ def add_controller(parser: argparse.ArgumentParser) -> None:
         "--zookeeper",
         metavar="HOST:PORT",
         help="the empty ZooKeeper that the controller (3.4 to 3.9) is configured to migrate from; adds the"
-        " migration cases, which write to it and allow every user all operations on the cluster while they run"
-        " (use with --case C-MIG and --disruptive)",
+        " migration cases, which write to it and allow every user all operations on the cluster while they run."
+        " Both keep the migrated cluster and its brokers, so discard them afterwards (use with --case C-MIG and"
+        " --disruptive)",
     )
     add_run_options(parser, "C-REG", RESPONSE_TIMEOUT_S, QUIET_PERIOD_S)
-    parser.set_defaults(func=in_trio(_test_controller))
+    parser.set_defaults(func=_run)
+
+
+def _run(options: argparse.Namespace) -> int:
+    with terminated_as_interrupted():  # The cases remove their brokers, topics and ACLs.
+        return trio.run(_test_controller, options)
 
 
 async def _test_controller(options: argparse.Namespace) -> int:

@@ -11,7 +11,7 @@ from pykraft.conformance.broker.feed import Feed
 from pykraft.conformance.broker.mutants import gives_up
 from pykraft.conformance.broker.target import Broker, BrokerStage
 from pykraft.conformance.broker.topic import Topic
-from pykraft.conformance.case import FailedError, Group, Level, defect, expect, on, own_check, require
+from pykraft.conformance.case import FailedError, Group, Level, defect, expect, on, own_check, recommended, require
 from pykraft.journal.request import Request
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.metadata_request import MetadataRequestData
@@ -24,8 +24,9 @@ REQUEST_TIMEOUT_MS: Final = 1000
 """Shortens the wait for a heartbeat that gets no response."""
 BURST_MIN: Final = 3
 """The number of additional heartbeats in one quiet period that counts as a burst."""
-INTERVAL_S_MAX: Final = 3.0
-"""A third of broker.session.timeout.ms."""
+SESSION_S: Final = 9.0
+"""Kafka's default of broker.session.timeout.ms."""
+INTERVAL_S_MAX: Final = SESSION_S / 3
 
 
 @GROUP.case(
@@ -135,8 +136,8 @@ async def caught_up(broker: Broker) -> None:
     "B-HB-05",
     Level.MUST,
     "the broker sends heartbeats often enough to keep its session",
-    rule="A running broker must send a heartbeat with its BrokerEpoch at least every 3 seconds, a third of the default "
-    "session timeout.",
+    rule="A running broker must send a heartbeat with its BrokerEpoch at least every 9 seconds, the default session "
+    "timeout. It should send one every 3 seconds.",
     source="BrokerLifecycleManager.scheduleNextCommunicationAfterSuccess",
     mutant=on("BrokerHeartbeat", want_fence=False, nth=2, drop=True),
     symptom="expected BrokerHeartbeat",
@@ -145,9 +146,12 @@ async def regular(broker: Broker) -> None:
     async def expect_heartbeats(count: int) -> None:
         latest = broker.requests.sent("BrokerHeartbeat")[-1]
         for _ in range(count):
-            latest = await broker.next(
-                "BrokerHeartbeat", latest, within_s=min(INTERVAL_S_MAX, broker.settings.timeout_s)
-            )
+            begun_s = trio.current_time()
+            latest = await broker.next("BrokerHeartbeat", latest, within_s=min(SESSION_S, broker.settings.timeout_s))
+            pause_s = trio.current_time() - begun_s
+            with recommended():
+                wanted = f"BrokerHeartbeat within {INTERVAL_S_MAX:g} s"
+                require(pause_s <= INTERVAL_S_MAX, "broker", wanted, f"one after {pause_s:.1f} s")
             expect(latest.message, broker_epoch=broker.epoch, want_fence=False)
 
     await broker.serving()

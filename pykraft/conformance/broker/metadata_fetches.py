@@ -12,7 +12,7 @@ from pykraft.conformance.broker.mutants import gives_up
 from pykraft.conformance.broker.redirects import OTHER_LEADER, expect_redirects, ignores_new_leader
 from pykraft.conformance.broker.target import Broker
 from pykraft.conformance.broker.topic import Topic
-from pykraft.conformance.case import Group, Level, expect, on, one_of, require
+from pykraft.conformance.case import Group, Level, expect, on, one_of, recommended, require, setting_up
 from pykraft.journal.request import Request
 from pykraft.log.batch import encode_batch, iter_headers, read_header
 from pykraft.protocol.messages.fetch_request import FetchPartition
@@ -36,8 +36,8 @@ FIRST_AFTER_API_VERSIONS: Final = 2
     "B-FET-01",
     Level.MUST,
     "Fetch has the ClusterId and requests only the metadata partition, by topic id",
-    rule="A broker must fetch the metadata log with Fetch v13 or above, with its ClusterId, only partition 0 of the "
-    "metadata topic, whose id is AAAAAAAAAAAAAAAAAAAAAQ, and a MaxWaitMs of at most 5 seconds.",
+    rule="A broker must fetch the metadata log with Fetch v13 or above, with its ClusterId, and only partition 0 of "
+    "the metadata topic, whose id is AAAAAAAAAAAAAAAAAAAAAQ. MaxWaitMs should be at most 5 seconds.",
     source="KafkaRaftClient.buildFetchRequest",
     mutant=on("Fetch", change_request={"cluster_id": "another"}),
     symptom="clusterId",
@@ -59,12 +59,9 @@ async def first(broker: Broker) -> None:
 def _expect_metadata_fetch(broker: Broker, fetch: Request) -> None:
     expect(fetch.message, cluster_id=broker.controller.cluster_id)
     require(fetch.version >= TOPIC_IDS_FROM, "version of Fetch", f"a version from {TOPIC_IDS_FROM} on", fetch.version)
-    require(
-        fetch.message.max_wait_ms <= WAIT_MS_MAX,
-        "FetchRequest.maxWaitMs",
-        f"at most {WAIT_MS_MAX}",
-        fetch.message.max_wait_ms,
-    )
+    wait_ms = fetch.message.max_wait_ms
+    with recommended():
+        require(wait_ms <= WAIT_MS_MAX, "FetchRequest.maxWaitMs", f"at most {WAIT_MS_MAX}", wait_ms)
     requested = [(topic.topic_id, part.partition) for topic in fetch.message.topics for part in topic.partitions]
     require(requested == [(METADATA_TOPIC_ID, 0)], "FetchRequest.topics", "partition 0 of topic id 1", requested)
 
@@ -109,8 +106,8 @@ async def fetch_position(broker: Broker) -> None:
     "B-FET-04",
     Level.MUST,
     "the broker applies no record until the high watermark has passed it",
-    rule="A broker must not apply metadata records at or above the HighWatermark, and must apply them once the "
-    "HighWatermark has passed them.",
+    rule="A broker must not apply metadata records at or above the HighWatermark, also when it finds them in its "
+    "own log after a restart, and must apply them once the HighWatermark has passed them.",
     apis="Metadata v10+",
     source="KafkaRaftClientTest.testHandleCommitCallbackFiresAfterFollowerHighWatermarkAdvances",
     mutant=on("Fetch", change={"responses": {"partitions": {"high_watermark": 2**40}}}),
@@ -144,6 +141,33 @@ async def uncommitted(broker: Broker) -> None:
     await later.expect_unknown()
     feed.commit_limit = NO_LIMIT
     await later.shown(leader_id=broker.id)
+    if broker.settings.process.sees_end:  # An attached broker is not restarted for this.
+        await _restart_with_uncommitted(broker, feed)
+
+
+async def _restart_with_uncommitted(broker: Broker, feed: Feed) -> None:
+    """A starting broker serves no client yet, so only its heartbeats show what it has applied."""
+    feed.is_frozen, feed.commit_limit = False, 0
+    topic = await Topic.create(broker)
+    await broker.has_read()
+    uncommitted_offset = feed.batches_of(topic)[0].base_offset
+    await broker.restart_with_data()
+    with setting_up("registering the broker"):
+        await broker.starting()
+        await feed.position()
+        await broker.heartbeats(2)
+    applied = max(each.message.current_metadata_offset for each in broker.requests.sent("BrokerHeartbeat"))
+    end = max(uncommitted_offset, _end_of_snapshots(broker))
+    require(applied < end, "BrokerHeartbeatRequest.currentMetadataOffset", f"below {end} after a restart", applied)
+    feed.commit_limit = NO_LIMIT
+    await broker.serving()
+    await topic.shown(leader_id=broker.id)
+
+
+def _end_of_snapshots(broker: Broker) -> int:
+    """Return the offset up to which this incarnation has fetched snapshots, whose records are all committed."""
+    requests = broker.requests.sent("FetchSnapshot")
+    return max((each.message.topics[0].partitions[0].snapshot_id.end_offset for each in requests), default=0)
 
 
 def _trusts_any_epoch(request: Request, response: Any) -> None:
@@ -325,10 +349,7 @@ async def no_high_watermark(broker: Broker) -> None:
     await broker.starting()
     await trio.sleep(broker.settings.quiet_s)
     applied = (await broker.next("BrokerHeartbeat", broker.requests.latest)).message.current_metadata_offset
-    snapshots = [
-        each.message.topics[0].partitions[0].snapshot_id.end_offset for each in broker.requests.sent("FetchSnapshot")
-    ]
-    end = max(snapshots, default=0)
+    end = _end_of_snapshots(broker)
     require(
         applied < end,
         "BrokerHeartbeatRequest.currentMetadataOffset",

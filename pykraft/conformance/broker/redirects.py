@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from pykraft.conformance.broker.cluster import OtherVoter
 from pykraft.conformance.broker.feed import RESPONSE_DELAY_S, partition_of
-from pykraft.conformance.broker.target import Broker
+from pykraft.conformance.broker.target import Broker, BrokerStage
 from pykraft.conformance.case import recommended, require
 from pykraft.faults.requests import request_rule
 from pykraft.journal.request import Request
@@ -46,6 +46,36 @@ def naming_leader(
     if request.version >= ADDRESSES_FROM:
         response.node_endpoints = [NodeEndpoint(node_id, *voter.address) for node_id, voter in voters.items()]
     return response
+
+
+async def registration_at_next_leader(broker: Broker) -> Request | None:
+    """Start the broker, and move the leadership before it is registered. Raises FailedError.
+
+    Returns the registration that the new leader gets, or None if the broker does not fetch from that leader either.
+    """
+    other, controller = await broker.cluster.other_voter(), broker.controller
+    voters = f"{controller.node_id}@{controller.address},{OTHER_LEADER}@{other.address}"
+    await broker.restart(controller_quorum_voters=voters, log_dirs=broker.new_directory())
+    leader = LeaderIdAndEpoch(OTHER_LEADER, await controller.read(lambda image: image.epoch) + 1)
+    always: dict[str, Any] = {"times": None, "delay_s": RESPONSE_DELAY_S}
+    respond = partial(naming_leader, leader=leader, voters={OTHER_LEADER: other})
+    request_rule(other.rules, "Fetch", respond=partial(respond, error=ErrorCode.NONE), optional=True, **always)
+    at_leader = request_rule(other.rules, "BrokerRegistration", error="REQUEST_TIMED_OUT", optional=True, **always)
+    broker.on("Fetch", respond=partial(respond, error=ErrorCode.NOT_LEADER_OR_FOLLOWER), **always)
+    broker.on("BrokerRegistration", error="NOT_CONTROLLER", **always)
+    where = f"at {other.address}, where node {OTHER_LEADER} leads"
+
+    def fetch_in_new_epoch() -> Request | None:
+        fetches = other.fetches()
+        return next((each for each in fetches if partition_of(each).current_leader_epoch == leader.leader_epoch), None)
+
+    async with broker.if_possible():
+        await broker.until(fetch_in_new_epoch, f"a Fetch {where}")
+    if broker.stage is BrokerStage.STOPPED:
+        return None
+    registration = await broker.until(lambda: next(iter(at_leader.requests), None), f"a BrokerRegistration {where}")
+    await broker.kill()  # The broker has stored a leader epoch that the controller is not in.
+    return registration
 
 
 async def expect_redirects(broker: Broker, *, are_configured: bool) -> None:

@@ -8,6 +8,7 @@ import trio
 
 from pykraft.conformance.broker.directories import stored_directory_id
 from pykraft.conformance.broker.mutants import gives_up
+from pykraft.conformance.broker.redirects import registration_at_next_leader
 from pykraft.conformance.broker.target import RETRIES, Broker
 from pykraft.conformance.case import Group, Level, SkippedError, expect, on, require
 from pykraft.image.metadata_version import FEATURE_NAME
@@ -132,7 +133,8 @@ async def log_directories(broker: Broker) -> None:
     "B-REG-06",
     Level.MUST,
     "the broker retries its registration after NOT_CONTROLLER, with the same IncarnationId",
-    rule="A broker must retry its registration after NOT_CONTROLLER, with the same IncarnationId.",
+    rule="A broker must retry its registration after NOT_CONTROLLER, with the same IncarnationId, and at the new "
+    "leader if the quorum has elected another voter.",
     source="NodeToControllerRequestThread.handleResponse",
     mutant=gives_up("BrokerRegistration", "NOT_CONTROLLER"),
     symptom="expected BrokerRegistration",
@@ -142,6 +144,9 @@ async def not_controller(broker: Broker) -> None:
     await broker.retried("BrokerRegistration", RETRIES, error="NOT_CONTROLLER")
     for again in broker.requests.sent("BrokerRegistration"):
         expect(again.message, incarnation_id=first.message.incarnation_id)
+    # An attached broker is not restarted for this.
+    if broker.settings.process.sees_end and (moved := await registration_at_next_leader(broker)):
+        expect(moved.message, incarnation_id=broker.incarnations[-1].message.incarnation_id)
 
 
 @GROUP.case(

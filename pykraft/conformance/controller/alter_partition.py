@@ -10,6 +10,7 @@ from typing import Any, Final
 from pykraft.conformance.case import (
     Group,
     Level,
+    above,
     concurrently,
     expect,
     expect_errors,
@@ -18,6 +19,7 @@ from pykraft.conformance.case import (
     if_possible,
     on,
     one_of,
+    recommended,
     setting_up,
 )
 from pykraft.conformance.controller.brokers import Broker
@@ -51,11 +53,11 @@ async def in_sync(controller: Controller, replicas: int) -> Partition:
     return await new_partition(controller, *await controller.live_brokers(replicas))
 
 
-async def _bump_on_shrink(controller: Controller) -> int:
-    """Return by how much an ISR shrink raises the leader epoch."""
+async def _bump_on_shrink(controller: Controller) -> bool:
+    """Return whether an ISR shrink must raise the leader epoch."""
     image = await controller.image()
     is_migrating = image.zk_migration_state is ZkMigrationState.MIGRATION
-    return int(is_migrating or image.metadata_version.is_leader_epoch_bump_required_on_isr_shrink)
+    return is_migrating or image.metadata_version.is_leader_epoch_bump_required_on_isr_shrink
 
 
 async def _shrunk(controller: Controller) -> tuple[Partition, list[Sequence[Broker]]]:
@@ -165,9 +167,9 @@ async def old_leader_epoch(controller: Controller) -> None:
     partition = await in_sync(controller, 3)
     old, *others = partition.replicas
     expect(await old.heartbeat(want_fence=True), is_fenced=True)
-    expect(await old.heartbeat(), is_fenced=False)
+    await old.unfence()
     await partition.expect_rejected(STALE, old)
-    await partition.expect_state(isr=[broker.id for broker in others], leader_epoch=partition.leader_epoch + 1)
+    await partition.expect_state(isr=[broker.id for broker in others], leader_epoch=above(partition.leader_epoch))
     states = await partition.states()
     leader_id = states[0].leader
     # The controller may have elected either follower for each twin.
@@ -308,7 +310,7 @@ async def restarted_member(controller: Controller) -> None:
         return [BrokerState(broker_id, epoch) for broker_id, epoch in epochs.items()]
 
     for broker, others in product(partition.replicas, (registered, unchecked)):
-        for epoch in broker.epoch - 1, broker.epoch + 1, max(0, broker.previous_epoch):
+        for epoch in sorted({broker.epoch - 1, broker.epoch + 1, max(0, broker.previous_epoch)} - {broker.epoch, -1}):
             isr = members(others | {broker.id: epoch})
             await partition.expect_rejected(ErrorCode.INELIGIBLE_REPLICA, new_isr_with_epochs=isr)
     for epochs in registered | {partition.replicas[-1].id: -1}, unchecked:
@@ -334,9 +336,9 @@ async def unchanged(controller: Controller) -> None:
     "C-ISR-11",
     Level.MUST,
     "shrinking and expanding the ISR each bump PartitionEpoch",
-    rule="For each accepted ISR change, a controller must increase the partition epoch by one, write the change to the "
-    "log and return the new state. A shrink also increases the leader epoch, but only below metadata.version 3.6-IV0 "
-    "or during a migration from ZooKeeper.",
+    rule="For each accepted ISR change, a controller must increase the partition epoch, write the change to the log "
+    "and return the new state. Below metadata.version 3.6-IV0 and during a migration from ZooKeeper, a shrink must "
+    "also increase the leader epoch. Any other ISR change should keep it.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition, Fetch v13+",
     source="PartitionChangeBuilder.triggerLeaderEpochBumpForIsrShrinkIfNeeded; KAFKA-15021",
     mutant=on("AlterPartition", change={"topics": {"partitions": {"leader_epoch": 9}}}),
@@ -344,7 +346,7 @@ async def unchanged(controller: Controller) -> None:
 async def leaves_and_joins(controller: Controller) -> None:
     partition = await in_sync(controller, 3)
     leader, follower, last = partition.replicas
-    raised_by = await _bump_on_shrink(controller)
+    needs_bump = await _bump_on_shrink(controller)
     isrs = [
         partition.replicas,
         (leader, follower),
@@ -359,10 +361,7 @@ async def leaves_and_joins(controller: Controller) -> None:
     for old, new in pairwise(isrs):
         isr = [broker.id for broker in new]
         shrinks = any(broker.id not in isr for broker in old)
-        epochs = {
-            "leader_epoch": partition.leader_epoch + (raised_by if shrinks else 0),
-            "partition_epoch": partition.partition_epoch + 1,
-        }
+        leader_epoch, partition_epoch = partition.leader_epoch, partition.partition_epoch
         result = await partition.alter(*new, version=next(versions))
         expect(
             result,
@@ -370,8 +369,14 @@ async def leaves_and_joins(controller: Controller) -> None:
             leader_id=leader.id,
             isr=sorted(isr),
             leader_recovery_state=LeaderRecoveryState.RECOVERED,
-            **epochs,
+            partition_epoch=above(partition_epoch),
         )
+        if shrinks and needs_bump:
+            expect(result, leader_epoch=above(leader_epoch))
+        else:
+            with recommended():
+                expect(result, leader_epoch=leader_epoch)
+        epochs = {"leader_epoch": result.leader_epoch, "partition_epoch": result.partition_epoch}
         await partition.expect_state(isr=isr, leader=leader.id, **epochs)
 
 
@@ -442,7 +447,7 @@ async def concurrent(controller: Controller) -> None:
             {"one request": ErrorCode.NONE, "the other": STALE}, {"one request": min(codes), "the other": max(codes)}
         )
         accepted = [broker.id for broker in isrs[codes.index(ErrorCode.NONE)]]
-        await partition.expect_state(isr=accepted, partition_epoch=partition.partition_epoch + 1)
+        await partition.expect_state(isr=accepted, partition_epoch=above(partition.partition_epoch))
 
 
 @GROUP.case(

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import random
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import Any, Final
 
 from pykraft.broker.controller_client.identity import BrokerIdentity
+from pykraft.common.polling import async_poll
 from pykraft.conformance.case import expect
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData
@@ -37,6 +39,8 @@ class Broker(BrokerIdentity):
         self.is_active = False
         """Whether the last response said that the broker is unfenced, and the broker is not shutting down."""
         self.previous_epoch = -1
+        self.unfencing_s = 0.0
+        """For how long `unfence` repeats its heartbeat, as a real broker does until it is unfenced."""
         self._varied_fields: dict[str, Any] = {}
 
     def vary(self) -> None:
@@ -56,7 +60,8 @@ class Broker(BrokerIdentity):
         epochs = {"BrokerEpoch - 1": self.epoch - 1, "BrokerEpoch + 1": self.epoch + 1}
         if self.previous_epoch >= 0:
             epochs["the previous BrokerEpoch"] = self.previous_epoch
-        return epochs | {"BrokerEpoch + 2^32": self.epoch + 2**32, "BrokerEpoch 0": 0, "BrokerEpoch -1": -1}
+        epochs |= {"BrokerEpoch + 2^32": self.epoch + 2**32, "BrokerEpoch 0": 0, "BrokerEpoch -1": -1}
+        return {label: epoch for label, epoch in epochs.items() if epoch != self.epoch}
 
     def restart(self) -> None:
         """Become a new, unregistered incarnation."""
@@ -81,9 +86,12 @@ class Broker(BrokerIdentity):
         """Ask to be fenced. Raises FailedError if the heartbeat is rejected."""
         expect(await self.heartbeat(want_fence=True), error_code=ErrorCode.NONE)
 
-    async def unfence(self) -> None:
-        """Get unfenced. Raises FailedError."""
-        expect(await self.heartbeat(), error_code=ErrorCode.NONE, is_fenced=False)
+    async def unfence(self, **fields: Any) -> BrokerHeartbeatResponseData:
+        """Get unfenced, and return the last response. Raises FailedError."""
+        send = partial(self.heartbeat, **fields)
+        response = await async_poll(send, self.unfencing_s, until=lambda found: found.error_code or not found.is_fenced)
+        expect(response, error_code=ErrorCode.NONE, is_fenced=False)
+        return response
 
     async def reincarnate(self, **fields: Any) -> None:
         """Register another incarnation. Raises FailedError, after which the broker is the one that it was."""

@@ -100,6 +100,12 @@ def effect_of(record: Message) -> Effect | None:
     return None
 
 
+def fenced_since(log: MetadataLog, offset: int) -> set[object]:
+    """Return the ids of the brokers that the log fences from this offset on. No heartbeat's response shows that."""
+    effects = (effect_of(record.message) for record in log.records if record.offset >= offset)
+    return {effect[1] for effect in effects if effect is not None and effect[0] == NOT_FENCED}
+
+
 def _fenced_leaders(image: MetadataImage) -> set[int]:
     leaders = {each.leader for topic in image.topics_by_id.values() for each in topic.partitions.values()}
     return {key for key in leaders if key in image.brokers and image.brokers[key].fenced}

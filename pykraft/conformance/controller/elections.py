@@ -8,6 +8,7 @@ from typing import Final
 from pykraft.conformance.case import (
     Group,
     Level,
+    above,
     concurrently,
     expect,
     expect_all,
@@ -16,6 +17,7 @@ from pykraft.conformance.case import (
     if_possible,
     on,
     one_of,
+    recommended,
 )
 from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.configs import Operation, alter, change
@@ -75,8 +77,8 @@ async def not_needed(controller: Controller) -> None:
     "C-ELE-02",
     Level.MUST,
     "a preferred election elects the preferred replica once it is in the ISR",
-    rule="A preferred election must make the first replica the leader if it is in the ISR, increase the leader epoch "
-    "by one, and leave the ISR as it is.",
+    rule="A preferred election must make the first replica the leader if it is in the ISR, increase the leader epoch, "
+    "and leave the ISR as it is.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartition, ElectLeaders, Fetch v13+",
     source="ReplicationControlManagerTest.testElectPreferredLeaders",
     mutant=on("ElectLeaders", version=2, change_request={"election_type": Election.UNCLEAN.value}),
@@ -95,7 +97,7 @@ async def preferred(controller: Controller) -> None:
         expect(await twin.alter(leader, broker, follower, by=sender), error_code=ErrorCode.NONE)
     before = await partition.state()
     expect(await partition.elect(Election.PREFERRED), error_code=ErrorCode.NONE)
-    await partition.expect_state(leader=broker.id, leader_epoch=before.leader_epoch + 1, isr=before.isr)
+    await partition.expect_state(leader=broker.id, leader_epoch=above(before.leader_epoch), isr=before.isr)
 
 
 @GROUP.case(
@@ -178,7 +180,7 @@ def _ids(*brokers: Broker) -> tuple[int, ...]:
     return tuple(broker.id for broker in brokers)
 
 
-async def _expect_listed(partition: Partition, **wanted: Sequence[int]) -> None:
+async def expect_listed(partition: Partition, **wanted: Sequence[int]) -> None:
     """Compare the partition's ongoing reassignment, listed by name and among all. Without fields, expect none."""
     places = partition.places if wanted else []
     expected = {str(place): {name: sorted(ids) for name, ids in wanted.items()} for place in places}
@@ -215,14 +217,14 @@ async def cancelled(controller: Controller) -> None:
             with if_possible("a new replica that has caught up"):
                 await partition.state()
                 await partition.alter(a, b, c)
-        await _expect_listed(
+        await expect_listed(
             partition,
             replicas=_ids(*target, *removing),
             adding_replicas=_ids(*adding),
             removing_replicas=_ids(*removing),
         )
         expect(await partition.reassign(replicas=None), error_code=ErrorCode.NONE)
-        await _expect_listed(partition)
+        await expect_listed(partition)
         original = _ids(a, b) if a in target else one_of(_ids(a, b), _ids(b, a))  # Kafka sorts the removing replicas.
         await partition.expect_state(replicas=original, isr=_ids(a, b), adding_replicas=(), removing_replicas=())
 
@@ -273,7 +275,8 @@ async def unclean(controller: Controller) -> None:
     Level.MUST,
     "a reassignment completes when the new replica joins the ISR",
     rule="During a reassignment a partition must have both its old and its new replicas. When the new replica joins "
-    "the ISR, the controller must remove the old one from the replicas and the ISR in the same change.",
+    "the ISR, the controller must remove the old one from the replicas and the ISR before it responds. It "
+    "should do so in the same record.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartitionReassignments, AlterPartition, "
     "ListPartitionReassignments, Fetch v13+",
     source="ReplicationControlManagerTest.testReassignPartitions",
@@ -294,10 +297,12 @@ async def reassigned(controller: Controller) -> None:
         expect(result, error_code=ErrorCode.NONE)
     target = _ids(a, *new)
     expect(result, isr=sorted(target))
-    await partition.expect_state(
-        replicas=target, isr=target, adding_replicas=(), removing_replicas=(), partition_epoch=epoch + 1
-    )
-    await _expect_listed(partition)
+    await partition.expect_state(replicas=target, isr=target, adding_replicas=(), removing_replicas=())
+    state = await partition.state()
+    expect(result, partition_epoch=state.partition_epoch)
+    with recommended():
+        expect_partition(state, partition_epoch=epoch + 1)
+    await expect_listed(partition)
 
 
 @GROUP.case(
@@ -330,9 +335,9 @@ async def replaced(controller: Controller) -> None:
 @GROUP.case(
     "C-ELE-11",
     Level.MUST,
-    "a reassignment that only reorders the replicas completes at once",
-    rule="A reassignment that only changes the order of the replicas must complete at once and keep the leader, until "
-    "a preferred election moves the leadership.",
+    "a reassignment that only reorders the replicas completes without an ISR change",
+    rule="A reassignment that only changes the order of the replicas must complete without an ISR change and keep "
+    "the leader, until a preferred election moves the leadership.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, AlterPartitionReassignments, ElectLeaders, Fetch v13+",
     source="ReplicationControlManager.changePartitionReassignment",
     mutant=on("AlterPartitionReassignments", change_request={"topics": []}),
@@ -342,7 +347,7 @@ async def reordered(controller: Controller) -> None:
     partition = await new_partition(controller, a, b, c)
     for order in (a, c, b), (b, c, a), (b, a, c):
         expect(await partition.reassign(*order), error_code=ErrorCode.NONE)
-        await partition.expect_state(replicas=_ids(*order), adding_replicas=(), removing_replicas=(), leader=a.id)
+        await partition.reaches(replicas=_ids(*order), adding_replicas=(), removing_replicas=(), leader=a.id)
     expect(await partition.elect(Election.PREFERRED), error_code=ErrorCode.NONE)
     await partition.expect_state(leader=b.id)
 
@@ -379,7 +384,7 @@ async def allows_unclean_elections(controller: Controller) -> tuple[Partition, B
         )
     expect(await leader.heartbeat(want_fence=True), is_fenced=True)
     await partition.expect_state(leader=NO_LEADER)
-    expect(await broker.heartbeat(), is_fenced=False)
+    await broker.unfence()
     return partition, broker
 
 
@@ -388,7 +393,7 @@ async def allows_unclean_elections(controller: Controller) -> tuple[Partition, B
     Level.MUST,
     "unclean.leader.election.enable elects a replica outside the ISR when it is unfenced",
     rule="When a leaderless partition's topic has unclean.leader.election.enable, a controller must elect a replica "
-    "outside the ISR as soon as that broker is unfenced.",
+    "outside the ISR once that broker is unfenced.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, IncrementalAlterConfigs, Fetch v13+",
     source="ReplicationControlManager.handleBrokerUnfenced; KAFKA-12670",
     since="3.9",
@@ -396,14 +401,14 @@ async def allows_unclean_elections(controller: Controller) -> tuple[Partition, B
 )
 async def automatic_unclean_election(controller: Controller) -> None:
     partition, broker = await allows_unclean_elections(controller)
-    await partition.expect_state(leader=broker.id, isr=(broker.id,))
+    await partition.reaches(leader=broker.id, isr=(broker.id,))
 
     leader, successor = await controller.brokers(live=1, fenced=1)
     name = await controller.topic([leader, successor], configs={UNCLEAN_KEY: "true"})
     await leader.fence()
     await successor.unfence()
     from_the_start = await created_partition(controller, name, controller.topic_ids[name])
-    await from_the_start.expect_state(leader=successor.id, isr=(successor.id,))
+    await from_the_start.reaches(leader=successor.id, isr=(successor.id,))
 
 
 @GROUP.case(
@@ -414,7 +419,7 @@ async def automatic_unclean_election(controller: Controller) -> None:
     "unfenced, and elect the last ISR member when that broker is unfenced.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ReplicationControlManager.handleBrokerUnfenced",
-    mutant=on("BrokerHeartbeat", nth=7, change_request={"want_fence": True}),
+    mutant=on("BrokerHeartbeat", nth=7, respond={"is_caught_up": True, "is_fenced": False}),
 )
 async def last_member(controller: Controller) -> None:
     leader, follower, never_in_sync = await controller.brokers(live=2, fenced=1)
@@ -429,9 +434,9 @@ async def last_member(controller: Controller) -> None:
     await follower.fence()
     await leader.fence()
     for broker, wanted in (follower, NO_LEADER), (never_in_sync, NO_LEADER), (leader, leader.id):
-        expect(await broker.heartbeat(), error_code=ErrorCode.NONE)
+        await broker.unfence()
         for partition in partitions:
-            await partition.expect_state(leader=wanted)
+            await partition.reaches(leader=wanted)
 
 
 @GROUP.case(

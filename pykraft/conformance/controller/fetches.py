@@ -17,6 +17,7 @@ from pykraft.conformance.case import (
     Group,
     Level,
     SkippedError,
+    above,
     concurrently,
     expect,
     expect_equal,
@@ -386,7 +387,7 @@ async def inside_a_batch(controller: Controller) -> None:
 
 
 async def _expect_held(controller: Controller, wait_ms: int) -> float:
-    """Send a Fetch at the log end offset, and return its duration in ms. Raises FailedError for an early response."""
+    """Send a Fetch at the log end offset, and return its duration in ms. Raises FailedError."""
     high_watermark = (await leadership(controller)).high_watermark
     await fetch(controller, await fetch_at_end(controller))  # A leader may tell a replica a new high watermark at once.
     request = await fetch_at_end(controller, wait_ms)
@@ -395,16 +396,18 @@ async def _expect_held(controller: Controller, wait_ms: int) -> float:
     waited_ms = (trio.current_time() - begun_s) * 1000
     expect(response, error_code=ErrorCode.NONE)
     has_changed = response.records or (await leadership(controller)).high_watermark > high_watermark
-    require(has_changed or waited_ms > 0.9 * wait_ms, "time until the response", f"{wait_ms} ms", f"{waited_ms:.0f} ms")
+    is_held = has_changed or waited_ms > 0.9 * wait_ms
+    with recommended():  # After an early response, a replica only fetches again.
+        require(is_held, "time until the response", f"{wait_ms} ms", f"{waited_ms:.0f} ms")
     return waited_ms
 
 
 @GROUP.case(
     "C-FET-12",
     Level.MUST,
-    "a Fetch at the log end offset waits for new records for MaxWaitMs",
-    rule="The quorum leader must hold a Fetch at its log end offset while its log and its HighWatermark do not change, "
-    "and respond without an error when there are new records or MaxWaitMs has passed.",
+    "a Fetch at the log end offset waits for new records for at most MaxWaitMs",
+    rule="The quorum leader must respond to a Fetch at its log end offset without an error, at the latest when "
+    "MaxWaitMs has passed. Until then it should hold the Fetch while its log and its HighWatermark do not change.",
     apis="Fetch v13+",
     source="KafkaRaftClientTest.testPurgatoryFetchTimeout",
     mutant=on("Fetch", drop=True),
@@ -497,20 +500,22 @@ async def high_watermark(controller: Controller) -> None:
     Level.MUST,
     "HighWatermark advances past the record of an acknowledged registration",
     rule="Once a controller has acknowledged a registration, the HighWatermark of its Fetch responses must pass the "
-    "offset of that record, which is the BrokerEpoch.",
+    "offset of that record.",
     apis="BrokerRegistration, Fetch v13+",
     source="LeaderState.maybeUpdateHighWatermark",
     mutant=on("Fetch", change={"responses": {"partitions": {"high_watermark": 1}}}),
 )
 async def committed(controller: Controller) -> None:
+    await controller.image_if_served()
     for version in controller.tried_versions(ApiKey.FETCH):
         request = await fetch_at_end(controller)
         set_replica(request, version, controller.observer_id if controller.is_varied else -1)
         broker = await controller.fenced_broker()
         expiring = await fetch_at_end(controller, SHORT_WAIT_MS)
-        for sent, sent_version in (request, version), (expiring, None):
-            found = (await fetch(controller, sent, sent_version)).high_watermark
-            require(found > broker.epoch, f"{PARTITION}.highWatermark", f"> {broker.epoch}", found)
+        responses = await fetch(controller, request, version), await fetch(controller, expiring)
+        offset = await controller.registration_offset(broker) or request.topics[0].partitions[0].fetch_offset
+        for response in responses:
+            expect(response, high_watermark=above(offset))
 
 
 @GROUP.case(

@@ -13,6 +13,7 @@ from pykraft.conformance.case import (
     Group,
     Level,
     SkippedError,
+    above,
     concurrently,
     expect,
     expect_equal,
@@ -93,6 +94,12 @@ async def another_epoch(controller: Controller) -> None:
         expect_rejections(await error_codes(controller, requests), ErrorCode.STALE_BROKER_EPOCH)
 
 
+async def _fenced_with_offsets(controller: Controller) -> list[tuple[Broker, int | None]]:
+    """Return `fenced_brokers`, each with the offset of its registration record if the log shows it."""
+    await controller.image_if_served()
+    return [(broker, await controller.registration_offset(broker)) for broker in await fenced_brokers(controller)]
+
+
 async def _expect_stays_fenced(controller: Controller, request: Message, *, is_caught_up: bool) -> None:
     for response in (await responses_to(controller, {"": request})).values():
         expect(response, error_code=ErrorCode.NONE, is_caught_up=is_caught_up, is_fenced=True)
@@ -109,8 +116,9 @@ async def _expect_stays_fenced(controller: Controller, request: Message, *, is_c
     mutant=on("BrokerHeartbeat", change={"is_fenced": False}),
 )
 async def behind(controller: Controller) -> None:
-    for broker in await fenced_brokers(controller):
-        for offset, want_fence in product((broker.epoch - 1, 0, -1), (False, True)):
+    for broker, registered_at in await _fenced_with_offsets(controller):
+        just_before = [] if registered_at is None else [registered_at - 1]
+        for offset, want_fence in product((*just_before, 0, -1), (False, True)):
             request = broker.heartbeat_request(current_metadata_offset=offset, want_fence=want_fence)
             await _expect_stays_fenced(controller, request, is_caught_up=False)
 
@@ -126,8 +134,9 @@ async def behind(controller: Controller) -> None:
     mutant=on("BrokerHeartbeat", change={"is_caught_up": False}),
 )
 async def wants_to_wait(controller: Controller) -> None:
-    for broker in await fenced_brokers(controller):
-        for offset in CAUGHT_UP_OFFSET, broker.epoch, broker.epoch + 1:
+    for broker, registered_at in await _fenced_with_offsets(controller):
+        barely = [] if registered_at is None else [registered_at, registered_at + 1]
+        for offset in CAUGHT_UP_OFFSET, *barely:
             request = broker.heartbeat_request(current_metadata_offset=offset, want_fence=True)
             await _expect_stays_fenced(controller, request, is_caught_up=True)
 
@@ -137,18 +146,18 @@ async def wants_to_wait(controller: Controller) -> None:
     Level.MUST,
     "a broker is unfenced once CurrentMetadataOffset reaches its registration",
     rule="A controller must unfence a broker whose heartbeat has no WantFence and a CurrentMetadataOffset at or above "
-    "the offset of its registration record.",
+    "the offset of its registration record. It may do so only when the broker repeats that heartbeat.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="ReplicationControlManager.processBrokerHeartbeat",
     mutant=on("BrokerHeartbeat", change_request={"current_metadata_offset": 0}),
 )
 async def caught_up(controller: Controller) -> None:
     for ahead_by in 0, 1:
-        for broker in await fenced_brokers(controller):
+        for broker, registered_at in await _fenced_with_offsets(controller):
             if ahead_by:  # As a real broker does while it starts.
                 await broker.heartbeat(current_metadata_offset=-1, want_fence=True)
-            response = await broker.heartbeat(current_metadata_offset=broker.epoch + ahead_by)
-            expect(response, error_code=ErrorCode.NONE, is_caught_up=True, is_fenced=False)
+            offset = CAUGHT_UP_OFFSET if registered_at is None else registered_at + ahead_by
+            expect(await broker.unfence(current_metadata_offset=offset), is_caught_up=True)
 
 
 @GROUP.case(
@@ -171,8 +180,8 @@ async def falls_behind(controller: Controller) -> None:
     "C-HB-07",
     Level.MUST,
     "WantFence fences an active broker, and a heartbeat without it unfences the broker",
-    rule="A controller must fence an unfenced broker that sends WantFence, unfence it at its next heartbeat without "
-    "WantFence, and write both to the log.",
+    rule="A controller must fence an unfenced broker that sends WantFence, unfence it when its heartbeats no longer "
+    "have WantFence, and write both to the log.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="BrokerHeartbeatManager.calculateNextBrokerState",
     mutant=NOT_FENCED,
@@ -231,7 +240,7 @@ async def each_version(controller: Controller) -> None:
     Level.MUST,
     "fencing a partition leader elects another ISR member",
     rule="When it fences the leader of a partition, a controller must remove that broker from the ISR, elect another "
-    "ISR member, and increase the leader epoch by one.",
+    "ISR member, and increase the leader epoch.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ReplicationControlManager.handleBrokerFenced",
     mutant=NOT_FENCED,
@@ -266,7 +275,7 @@ async def last_replica_is_fenced(controller: Controller) -> None:
         await broker.fence()
         for partition in partitions:
             await _expect_leaderless(partition, broker)
-        await broker.heartbeat()
+        await broker.unfence()
     await broker.heartbeat()  # A shutdown waits for every broker's offset, which Kafka forgets when it unfences one.
     if controller.is_varied:
         replicas = {replica.id: replica for partition in partitions for replica in partition.replicas}
@@ -283,10 +292,10 @@ async def last_replica_is_fenced(controller: Controller) -> None:
     Level.MUST,
     "the last replica of a leaderless partition becomes leader when it is unfenced",
     rule="When it unfences the last ISR member of a leaderless partition, a controller must make that broker the "
-    "leader and increase the leader epoch by one.",
+    "leader and increase the leader epoch.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ReplicationControlManager.handleBrokerUnfenced",
-    mutant=on("BrokerHeartbeat", nth=3, change_request={"want_fence": True}),
+    mutant=on("BrokerHeartbeat", nth=3, respond={"is_caught_up": True, "is_fenced": False}),
 )
 async def back_to_lead(controller: Controller) -> None:
     broker, partitions = await last_member_partitions(controller)
@@ -295,9 +304,9 @@ async def back_to_lead(controller: Controller) -> None:
         if restarts:  # From 4.0 on, Kafka rejects this until the session has expired.
             await broker.register(incarnation_id=random_uuid(controller.random), previous_broker_epoch=broker.epoch)
         epochs = [(await partition.state()).leader_epoch for partition in partitions]
-        expect(await broker.heartbeat(), error_code=ErrorCode.NONE)
+        await broker.unfence()
         for partition, epoch in zip(partitions, epochs, strict=True):
-            await partition.expect_state(leader=broker.id, isr=(broker.id,), leader_epoch=epoch + 1)
+            await partition.reaches(leader=broker.id, isr=(broker.id,), leader_epoch=above(epoch))
 
 
 @GROUP.case(

@@ -208,7 +208,6 @@ class Partition:
 
     async def send(self, request: Message, version: int | None = None) -> Any:
         """Send a request about the partition. Raises FailedError for a top-level error, and if a neighbour changes."""
-        await self.controller.renew_sessions()
         before = await self._neighbour_states()
         response = await self.controller.send(request, version)
         expect(response, error_code=ErrorCode.NONE)
@@ -234,6 +233,21 @@ class Partition:
         """Compare fields of the partition in the metadata log. Raises FailedError with all of these fields."""
         for state in await self.states():
             expect_partition(state, **wanted)
+
+    async def reaches(self, **wanted: object) -> None:
+        """As `expect_state`, but wait for the state, which no response has promised yet."""
+
+        async def difference() -> FailedError | None:
+            states = await self.states()
+            try:
+                for state in states:
+                    expect_partition(state, **wanted)
+            except FailedError as failure:
+                return failure
+            return None
+
+        if failure := await self.controller.repeat(difference, lambda found: found is None):
+            raise failure
 
     async def expect_unchanged(self) -> None:
         """Raises FailedError unless the epochs are the last ones seen, with all replicas in sync."""

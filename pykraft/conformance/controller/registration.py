@@ -18,6 +18,7 @@ from pykraft.conformance.case import (
     expect_rejections,
     if_possible,
     on,
+    recommended,
     require,
     setting_up,
 )
@@ -65,9 +66,9 @@ async def _applicants(controller: Controller) -> list[Broker]:
 @GROUP.case(
     "C-REG-01",
     Level.MUST,
-    "a new broker gets a BrokerEpoch above all earlier ones",
+    "a new broker gets a BrokerEpoch above all earlier ones of its id",
     rule="A controller must accept the registration of a new broker, and give it a BrokerEpoch that is higher than "
-    "every epoch that it has given before.",
+    "every epoch that it has given to that BrokerId before. It should also be higher than those of other brokers.",
     apis="BrokerRegistration",
     source="ClusterControlManager.registerBroker",
     mutant=on("BrokerRegistration", change={"broker_epoch": 7}),
@@ -78,11 +79,16 @@ async def new_broker(controller: Controller) -> None:
     brokers.sort(key=lambda broker: -broker.id)
     for broker, version in zip(brokers, controller.tried_versions(ApiKey.BROKER_REGISTRATION), strict=True):
         expect(await broker.register(version), error_code=ErrorCode.NONE)
-        require(0 <= latest.epoch < broker.epoch, EPOCH, f"above {latest.epoch}", broker.epoch)
-        latest = broker
+        require(broker.epoch >= 0, EPOCH, "0 or above", broker.epoch)
+        with recommended():
+            require(broker.epoch > latest.epoch, EPOCH, f"above {latest.epoch}", broker.epoch)
+        latest, first_epoch = broker, broker.epoch
         if controller.is_varied:
             with if_possible("a broker that was unregistered"):
                 await unregister(controller, broker)
+        await broker.restart_if_accepted()
+        if broker.previous_epoch >= 0:
+            require(broker.epoch > first_epoch, EPOCH, f"above {first_epoch}", broker.epoch)
 
 
 @GROUP.case(

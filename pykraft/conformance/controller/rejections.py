@@ -30,7 +30,6 @@ def _own_metadata(controller: Controller, image: MetadataImage) -> dict[str, obj
 @asynccontextmanager
 async def changing_nothing(controller: Controller) -> AsyncIterator[None]:
     """In a varied round, raises FailedError if the block changes this run's part of the metadata log."""
-    await controller.renew_sessions()
     image = await controller.image_if_served() if controller.is_varied else None
     before = None if image is None else _own_metadata(controller, image)
     yield

@@ -1,17 +1,23 @@
-"""Knows which heartbeats to repeat, so that the brokers of a case keep their sessions with a slow controller."""
+"""Repeats heartbeats in the background, so that the brokers of a case keep their sessions through every wait."""
 
 from __future__ import annotations
 
+from collections import Counter, defaultdict
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import asynccontextmanager, suppress
 from typing import Any, Final, NamedTuple
 
 import trio
 
+from pykraft.conformance.case import FailedError, SkippedError
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData
 from pykraft.protocol.messages.unregister_broker_request import UnregisterBrokerRequestData
 
 INTERVAL_S: Final = 1.0
+CHECKS_IN_INTERVAL: Final = 4
+_OF_A_BROKER: Final = (BrokerHeartbeatRequestData, BrokerRegistrationRequestData, UnregisterBrokerRequestData)
 
 
 class Renewal(NamedTuple):
@@ -23,22 +29,69 @@ class Renewal(NamedTuple):
 
 
 class Renewals:
-    """The last accepted heartbeat of each unfenced broker. That of a stopping broker would end its shutdown."""
+    """The last accepted heartbeat of each unfenced broker. That of a stopping broker would end its shutdown.
 
-    def __init__(self) -> None:
+    A repeated heartbeat is never in flight together with a request of the case about that broker, which it could undo.
+    """
+
+    def __init__(self, send: Callable[[Message, int], Awaitable[Any]]) -> None:
+        self._send = send
         self._by_broker: dict[int, Renewal] = {}
+        self._expiring: set[int] = set()
+        self._renewing = defaultdict[int, trio.Lock](trio.Lock)
+        self._requests_in_flight = Counter[int]()
 
-    def note(self, request: Message, version: int, response: Any) -> None:
-        """Take a request of the case with its response."""
-        match request:
-            case BrokerHeartbeatRequestData() if not response.error_code:
-                if response.is_fenced or request.want_fence or request.want_shut_down:
-                    self._by_broker.pop(request.broker_id, None)
-                else:
-                    self._by_broker[request.broker_id] = Renewal(request, version, trio.current_time() + INTERVAL_S)
-            case BrokerRegistrationRequestData() | UnregisterBrokerRequestData() if not response.error_code:
-                self._by_broker.pop(request.broker_id, None)
+    def let_expire(self, broker_ids: Iterable[int]) -> None:
+        """Repeat no heartbeat of these brokers."""
+        self._expiring.update(broker_ids)
 
-    def due(self) -> list[Renewal]:
-        """Return the heartbeats to repeat now."""
-        return [renewal for renewal in self._by_broker.values() if renewal.due_s <= trio.current_time()]
+    async def watch(self, request: Message, version: int, send: Callable[[], Awaitable[Any]]) -> Any:
+        """Send a request of the case with `send`, note what it does to a session, and return the response."""
+        if not isinstance(request, _OF_A_BROKER):
+            return await send()
+        broker_id = request.broker_id
+        async with self._renewing[broker_id]:
+            self._requests_in_flight[broker_id] += 1
+        try:
+            response = await send()
+        finally:
+            self._requests_in_flight[broker_id] -= 1
+        if not response.error_code:
+            self._by_broker.pop(broker_id, None)
+            if isinstance(request, BrokerHeartbeatRequestData):
+                is_leaving = request.want_fence or request.want_shut_down
+                if not (is_leaving or response.is_fenced):
+                    self._by_broker[broker_id] = Renewal(request, version, trio.current_time() + INTERVAL_S)
+        return response
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        """Repeat the heartbeats during the block, whose error passes through without an exception group."""
+        failure: Exception | None = None
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._start_due, nursery)
+            try:
+                yield
+            except Exception as error:
+                failure = error
+            nursery.cancel_scope.cancel()
+        if failure is not None:
+            raise failure
+
+    async def _start_due(self, nursery: trio.Nursery) -> None:
+        while True:
+            await trio.sleep(INTERVAL_S / CHECKS_IN_INTERVAL)
+            for broker_id, renewal in self._by_broker.items():
+                is_due = renewal.due_s <= trio.current_time() and broker_id not in self._expiring
+                if is_due and not self._renewing[broker_id].locked():
+                    nursery.start_soon(self._renew, broker_id)
+
+    async def _renew(self, broker_id: int) -> None:
+        async with self._renewing[broker_id]:
+            renewal = self._by_broker.get(broker_id)
+            if renewal is None or self._requests_in_flight[broker_id]:
+                return
+            # As a real broker does, it tries again after any error, such as one during an election.
+            self._by_broker[broker_id] = renewal._replace(due_s=trio.current_time() + INTERVAL_S)
+            with suppress(FailedError, SkippedError, OSError, trio.BrokenResourceError):
+                await self._send(renewal.request, renewal.version)

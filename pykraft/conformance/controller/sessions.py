@@ -24,7 +24,7 @@ from pykraft.conformance.case import (
     require,
 )
 from pykraft.conformance.controller.brokers import Broker
-from pykraft.conformance.controller.effects import NOT_FENCED, effect_of
+from pykraft.conformance.controller.effects import NOT_FENCED, fenced_since
 from pykraft.conformance.controller.observation import Failures, Observation, Omissions
 from pykraft.conformance.controller.partitions import expect_partition
 from pykraft.conformance.controller.quorum_requests import fetch_at_end
@@ -61,11 +61,8 @@ async def session_s(controller: Controller) -> float:
 
 
 def was_fenced(controller: Controller, broker: Broker, since_offset: int = 0) -> bool:
-    """Return whether the log has a record that fences the broker. A heartbeat's response does not show that."""
-    return any(
-        record.offset >= since_offset and effect_of(record.message) == (NOT_FENCED, broker.id)
-        for record in controller.log.records
-    )
+    """Return whether the log has a record that fences the broker."""
+    return broker.id in fenced_since(controller.log, since_offset)
 
 
 def _has_session(response: BrokerHeartbeatResponseData) -> bool:
@@ -140,6 +137,8 @@ async def _only_fetches(controller: Controller, broker: Broker, session: float) 
         await controller.send(request)
 
     await broker.heartbeat(want_fence=True)
+    with if_possible("a broker that was fenced before"):
+        await broker.unfence()
     sent_s = trio.current_time()
     if _has_session(await broker.heartbeat()):
         await expect_expiry(controller, broker, session, sent_s, fetch_as_broker)
@@ -153,6 +152,7 @@ async def _outage(controller: Controller, first: Broker, session: float) -> None
         return {place: state for place, state in states.items() if first.id in state.replicas}
 
     second, survivor = await controller.live_brokers(2)
+    controller.let_sessions_expire(second)
     with if_possible("partitions"):
         await controller.topic([first, second], [second, first], [survivor, first], [first, survivor])
         await controller.topic([first, second, survivor], [second, survivor, first])
@@ -235,6 +235,7 @@ async def _watch(controller: Controller, omissions: Omissions) -> Failures:
     ]
     await controller.image_if_served()  # The first read can be long.
     brokers = await controller.live_brokers(len(runs))
+    controller.let_sessions_expire(*brokers)
     with if_possible("partition leaders"):
         await controller.topic(*([broker] for broker, (_, number, _) in zip(brokers, runs, strict=True) if number))
 

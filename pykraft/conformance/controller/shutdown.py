@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -23,7 +23,7 @@ from pykraft.conformance.case import (
 from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.partitions import expect_partition, new_partition
 from pykraft.conformance.controller.rounds import in_rounds
-from pykraft.conformance.controller.situations import fenced_brokers, share_partitions, states_with
+from pykraft.conformance.controller.situations import States, fenced_brokers, share_partitions, states_with
 from pykraft.conformance.controller.target import Controller
 from pykraft.conformance.controller.topics import add_partitions, create, topic
 from pykraft.image.model import NO_LEADER
@@ -41,12 +41,19 @@ STAYS_UP: Final = on("BrokerHeartbeat", wantShutDown=True, change={"should_shut_
 STOPS_AT_ONCE: Final = on("BrokerHeartbeat", wantShutDown=True, change={"should_shut_down": True})
 
 
-async def wait_for_shutdown(controller: Controller, *brokers: Broker, others: Sequence[Broker] = ()) -> None:
-    """Send heartbeats until `brokers` get ShouldShutDown, and keep `others` alive. Raises FailedError."""
+async def wait_for_shutdown(
+    controller: Controller,
+    *brokers: Broker,
+    others: Sequence[Broker] = (),
+    extra_s: float = 0,
+    before_each: Callable[[], Awaitable[object]] = trio.lowlevel.checkpoint,
+) -> None:
+    """Send heartbeats until `brokers` get ShouldShutDown, while `others` report their offsets. Raises FailedError."""
     waiting = list(brokers)
-    timeout_s = controller.settings.timeout_s * (REAL_BROKER_FACTOR if controller.settings.brokers else 1)
+    timeout_s = extra_s + controller.settings.timeout_s * (REAL_BROKER_FACTOR if controller.settings.brokers else 1)
     with trio.move_on_after(timeout_s):
         while waiting:
+            await before_each()
             responses = {each.id: await each.heartbeat(want_shut_down=True) for each in waiting}
             for response in responses.values():
                 expect(response, error_code=ErrorCode.NONE)
@@ -58,12 +65,17 @@ async def wait_for_shutdown(controller: Controller, *brokers: Broker, others: Se
     raise FailedError(True, f"false for {timeout_s:g} s", "BrokerHeartbeatResponse.shouldShutDown")
 
 
-async def _expect_prompt_shutdown(controller: Controller, broker: Broker, **fields: Any) -> None:
+async def _expect_prompt_shutdown(
+    controller: Controller, broker: Broker, lagging: Sequence[Broker] = (), **fields: Any
+) -> None:
+    """The `lagging` brokers catch up after the first response, because a controller may wait for them."""
     send = partial(broker.heartbeat, want_shut_down=True, **fields)
     response = await send()
     expect(response, error_code=ErrorCode.NONE)
     with recommended():
         expect(response, is_fenced=True, should_shut_down=True)
+    for other in lagging:
+        await other.heartbeat()
     # A broker also asks again if the response is lost.
     response = await controller.repeat(send, lambda found: found.should_shut_down or bool(found.error_code))
     expect(response, error_code=ErrorCode.NONE, should_shut_down=True)
@@ -81,18 +93,22 @@ async def _expect_prompt_shutdown(controller: Controller, broker: Broker, **fiel
 )
 async def leads_nothing(controller: Controller) -> None:
     broker, leader = await controller.live_brokers(2)
+    lagging = []
     if controller.is_varied:
         await controller.topic([leader, broker], [leader, broker])
-        await leader.heartbeat(current_metadata_offset=leader.epoch)
-    await _expect_prompt_shutdown(controller, broker)
+        if (offset := await controller.registration_offset(leader)) is not None:
+            await leader.heartbeat(current_metadata_offset=offset)
+            lagging.append(leader)
+    await _expect_prompt_shutdown(controller, broker, lagging)
 
 
 @GROUP.case(
     "C-SHD-02",
     Level.MUST,
     "a partition leader gets ShouldShutDown only after its leadership has moved",
-    rule="When a partition leader sends WantShutDown, the controller must first move the leadership to another ISR "
-    "member, and set ShouldShutDown only in a later response. Until then IsFenced should be false.",
+    rule="When a partition leader sends WantShutDown, the controller must move each leadership to another ISR member "
+    "before it sets ShouldShutDown, and must not set that in its first response. The last leadership should move with "
+    "an earlier heartbeat, and until ShouldShutDown, IsFenced should be false.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ReplicationControlManagerTest.testProcessBrokerHeartbeatInControlledShutdown",
     mutant=STOPS_AT_ONCE,
@@ -203,9 +219,19 @@ async def _expect_handover(controller: Controller, broker: Broker, others: Seque
         expect(response, should_shut_down=False)
         with recommended():
             expect(response, is_fenced=False)
-    for place, state in (await states_with(controller, broker)).items():
-        expect_partition(state, leader=one_of(*(member for member in before[place].isr if member != broker.id)))
-    await wait_for_shutdown(controller, broker, others=others)
+    before_last_heartbeat = dict(before)
+
+    async def note_states() -> None:
+        before_last_heartbeat.update(await states_with(controller, broker))
+
+    def expect_moved(states: States) -> None:
+        for place, state in states.items():
+            expect_partition(state, leader=one_of(*(member for member in before[place].isr if member != broker.id)))
+
+    await wait_for_shutdown(controller, broker, others=others, before_each=note_states)
+    expect_moved(await states_with(controller, broker))
+    with recommended():
+        expect_moved(before_last_heartbeat)
 
 
 @GROUP.case(

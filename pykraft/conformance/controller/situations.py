@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import TypeAlias
 
-from pykraft.conformance.case import expect, expect_equal, if_possible, one_of, require, setting_up
+from pykraft.conformance.case import above, expect, expect_equal, if_possible, one_of, require, setting_up
 from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.partitions import (
     Election,
@@ -136,7 +136,7 @@ async def expect_left_isrs(controller: Controller, broker: Broker, before: State
         require(place in after, "metadata log", f"partition {place} with broker {broker.id}", "no such partition")
         isr = [member for member in old.isr if member != broker.id]
         if old.leader == broker.id:
-            expect_partition(after[place], leader=one_of(*isr), isr=isr, leader_epoch=old.leader_epoch + 1)
+            expect_partition(after[place], leader=one_of(*isr), isr=isr, leader_epoch=above(old.leader_epoch))
         else:
             expect_partition(after[place], leader=old.leader, isr=isr)
         expect_partition(after[place], replicas=old.replicas)

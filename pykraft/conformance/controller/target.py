@@ -159,7 +159,9 @@ class Controller:
         self._admin_broker = admin_broker
         self._silence = Silence()
         self._effects = Effects()
-        self._renewals = Renewals()
+        self._renewals = Renewals(self._send_renewal)
+        self._unfences = True
+        """False once a set-up has waited in vain for the unfencing of a broker. Later ones do not wait again."""
         self._connections: dict[str, list[WireConnection]] = {}
         """The idle connections of `send` to each address."""
         self.is_varied = False
@@ -206,10 +208,11 @@ class Controller:
     @asynccontextmanager
     async def case(self) -> AsyncIterator[Traffic]:
         """Run a case in the block. Yields the traffic, and afterwards removes what the case has created."""
-        self.traffic, self._effects, self._renewals = Traffic(), Effects(), Renewals()
+        self.traffic, self._effects, self._renewals = Traffic(), Effects(), Renewals(self._send_renewal)
         async with AsyncExitStack() as self._exits:
             try:
-                yield self.traffic
+                async with self._renewals.running():
+                    yield self.traffic
             except FailedError as failure:
                 self._silence.causes.add(failure.cause)
                 if not await self._has_same_leader():  # The case may have failed because the leader changed.
@@ -313,23 +316,31 @@ class Controller:
             raise SkippedError(unanswered(key))
         address, versions = self._route(key, prefers_broker=prefers_broker)
         version = _version(key, versions, version) if prefers_broker else self.version(key, exactly=version)
+        async with self._idle_connection(address) as connection:
+            return await self._send_on(connection, request, version)
+
+    @asynccontextmanager
+    async def _idle_connection(self, address: str) -> AsyncIterator[WireConnection]:
+        """Lend a connection, which is used again unless the block fails."""
         idle = self._connections.setdefault(address, [])
         connection = idle.pop() if idle else await self._connect_to_route(address)
-        response = await self._send_on(connection, request, version)
+        yield connection
         idle.append(connection)
-        return response
 
     async def _send_on(self, connection: WireConnection, request: Message, version: int) -> Any:
-        response = await self._silence.send(connection, request, version)
+        response = await self._renewals.watch(
+            request, version, partial(self._silence.send, connection, request, version)
+        )
         self._effects.note(request, response)
-        self._renewals.note(request, version, response)
         return response
 
-    async def renew_sessions(self) -> None:
-        """Repeat the heartbeats that are due. The case must have no other heartbeat in flight."""
-        if due := self._renewals.due():
-            with if_possible("further heartbeats"):
-                await concurrently(*(partial(self.send, renewal.request, renewal.version) for renewal in due))
+    async def _send_renewal(self, request: Message, version: int) -> None:
+        async with self._idle_connection(self.address) as connection:
+            await connection.send(request, version)
+
+    def let_sessions_expire(self, *brokers: Broker) -> None:
+        """Send only the case's own heartbeats for these brokers. Any other unfenced broker keeps its session."""
+        self._renewals.let_expire(broker.id for broker in brokers)
 
     async def _connect_to_route(self, address: str) -> WireConnection:
         """Raises OSError for the controller, which ends the run, and only FailedError for the broker."""
@@ -439,6 +450,7 @@ class Controller:
         """Return a new, unregistered broker, which sends its requests with `send` if given."""
         broker_id = self.random.choice(BROKER_IDS)
         broker = Broker(broker_id, await self.cluster_id(), self.features, send or self.send, self.random)
+        broker.unfencing_s = self.settings.timeout_s if self._unfences else 0
         if self.is_varied:
             broker.vary()
         self._brokers.append(broker)
@@ -483,8 +495,12 @@ class Controller:
         if has_restarted and self.is_varied:
             with if_possible("a restarted broker"):
                 await brokers[0].reincarnate()
-        with setting_up("unfencing a broker"):
-            await concurrently(*(broker.unfence for broker in brokers[:live]))
+        try:
+            with setting_up("unfencing a broker"):
+                await concurrently(*(broker.unfence for broker in brokers[:live]))
+        except FailedError:
+            self._unfences = False
+            raise
         return brokers
 
     async def image_if_served(self) -> MetadataImage | None:
@@ -505,6 +521,17 @@ class Controller:
         if found is None:
             raise FailedError(f"broker {broker.id}", "no such broker", "metadata log")
         return found
+
+    async def registration_offset(self, broker: Broker) -> int | None:
+        """Return the offset of the broker's RegisterBrokerRecord, which only in Kafka is also its epoch.
+
+        It is None without a log, and for a record in a snapshot. So read the log before the broker registers.
+        """
+        image = await self.image_if_served()
+        if image is None or broker.id not in image.brokers:
+            return None
+        offset, snapshot = image.brokers[broker.id].registration_offset, self.log.snapshot
+        return offset if snapshot is None or offset >= snapshot.end_offset else None
 
     def topic_name(self, end: str = "", length: int = 0) -> str:
         """Return an unused topic name, padded to `length`. A topic of that name is deleted when the case ends."""

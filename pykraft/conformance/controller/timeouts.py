@@ -12,6 +12,7 @@ from typing import Final
 
 import trio
 
+from pykraft.broker.controller_client.identity import CAUGHT_UP_OFFSET
 from pykraft.conformance.case import (
     EarlyStart,
     FailedError,
@@ -24,8 +25,10 @@ from pykraft.conformance.case import (
     expect_equal,
     if_possible,
     on,
+    recommended,
     require,
 )
+from pykraft.conformance.controller import unfinished
 from pykraft.conformance.controller.metadata_log import MetadataLog
 from pykraft.conformance.controller.quorum_requests import describe, vote
 from pykraft.conformance.controller.sessions import SCENARIOS, SESSION, expect_expiry, session_s, was_fenced
@@ -45,6 +48,8 @@ WITHOUT_LEADER_S_MAX: Final = 3.0
 """Twice Kafka's default of controller.quorum.election.timeout.ms, plus a second."""
 RESTART_S_MAX: Final = 60.0
 TOPICS_BEFORE_RESTART: Final = 50
+AFTER_ELECTION_OFFSET: Final = CAUGHT_UP_OFFSET - 1
+"""The CurrentMetadataOffset that marks the first heartbeats after an election."""
 
 
 @GROUP.case(
@@ -146,17 +151,19 @@ async def force_election(controller: Controller) -> None:
     Level.MUST,
     "brokers keep their epochs and sessions across a quorum election",
     rule="A newly elected controller must accept the BrokerEpochs that the previous one gave out, and must begin a new "
-    "session for each unfenced broker instead of fencing it.",
+    f"session for each unfenced broker instead of fencing it. {unfinished.RULE}",
     apis="BrokerRegistration, BrokerHeartbeat, DescribeQuorum, Vote, Fetch v13+",
     source="ClusterControlManager.activate",
     needs=Option.DISRUPTIVE,
-    mutant=on("BrokerHeartbeat", nth=6, error="STALE_BROKER_EPOCH"),
+    mutant=on("BrokerHeartbeat", current_metadata_offset=AFTER_ELECTION_OFFSET, error="STALE_BROKER_EPOCH"),
 )
 async def next_leader(controller: Controller) -> None:
     session = await session_s(controller)
+    expect_continued = await unfinished.leave_unfinished(controller)
     await controller.log.read()
     with controller.varied({}):
         serving, idle, idle_leader, leaving, fenced = await controller.brokers(live=4, fenced=1)
+    controller.let_sessions_expire(idle, idle_leader, leaving)
     silent = [idle, idle_leader]
     with if_possible("partition leaders"):
         await controller.topic([idle_leader, serving])
@@ -165,7 +172,9 @@ async def next_leader(controller: Controller) -> None:
     await trio.sleep(min(session / 4, 1))  # A session that goes on from before the election then ends too early.
     deposed_s = trio.current_time()
     await force_election(controller)
-    await concurrently(serving.unfence, fenced.unfence)
+    await concurrently(
+        *(partial(each.unfence, current_metadata_offset=AFTER_ELECTION_OFFSET) for each in (serving, fenced))
+    )
     await controller.log.read()
     epoch_start = min(
         (batch.base_offset for batch in controller.log.batches if batch.leader_epoch == controller.leader_epoch),
@@ -176,7 +185,8 @@ async def next_leader(controller: Controller) -> None:
         broker for broker in silent if was_fenced(controller, broker) == was_fenced(controller, broker, epoch_start)
     ]
     await concurrently(
-        *(partial(expect_expiry, controller, broker, session, deposed_s, serving.unfence) for broker in silent)
+        *(partial(expect_expiry, controller, broker, session, deposed_s, serving.unfence) for broker in silent),
+        expect_continued,
     )
     await serving.unfence()
 
@@ -186,7 +196,7 @@ async def next_leader(controller: Controller) -> None:
     Level.MUST,
     "acknowledged topics and registrations survive a crash of the leader",
     rule="Every topic and registration that a controller has acknowledged must still exist after the quorum leader is "
-    "killed and restarted, and the quorum must continue in a higher epoch.",
+    f"killed and restarted, and the next leader must have a higher epoch. {unfinished.RULE}",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics v1+, DescribeQuorum",
     source="KafkaRaftClient.initialize",
     needs=Option.RESTART_COMMAND,
@@ -198,7 +208,8 @@ async def crash(controller: Controller) -> None:
     names = [controller.topic_name() for _ in range(TOPICS_BEFORE_RESTART)]
     for name in names:
         expect((await create(controller, topic(name)))[name], error_code=ErrorCode.NONE)
-    brokers.append(await controller.fenced_broker())
+    expect_continued = await unfinished.leave_unfinished(controller)
+    latest = await controller.fenced_broker()
     acknowledged = _durable(controller, await controller.image_if_served())
     await _restart(controller)
     controller.log = MetadataLog(controller.send, controller.leader_epoch)
@@ -219,10 +230,12 @@ async def crash(controller: Controller) -> None:
         f"{len(names)} topics",
         f"{len(lost)} of them are lost, such as {lost[0]}" if lost else "",
     )
-    for broker in brokers:
+    highest, epoch = latest.epoch, (await controller.fenced_broker()).epoch
+    with recommended():  # Nodes compare only the epochs of one broker id.
+        require(epoch > highest, "BrokerEpoch after the restart", f"above {highest}", epoch)
+    for broker in *brokers, latest:
         expect(await broker.heartbeat(), error_code=ErrorCode.NONE)
-    highest, epoch = brokers[-1].epoch, (await controller.fenced_broker()).epoch
-    require(epoch > highest, "BrokerEpoch after the restart", f"above {highest}", epoch)
+    await expect_continued()
 
 
 def _durable(controller: Controller, image: MetadataImage | None) -> dict[str, object]:

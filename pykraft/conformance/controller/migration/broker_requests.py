@@ -26,7 +26,7 @@ from pykraft.conformance.controller.migration.seeds import usual_topic
 from pykraft.conformance.controller.migration.steps import again, step
 from pykraft.conformance.controller.migration.takeover import names_epochs
 from pykraft.conformance.controller.partitions import Election, Partition, Place
-from pykraft.conformance.controller.situations import States, unregister
+from pykraft.conformance.controller.situations import States, expect_fencing_in_log, unregister
 from pykraft.conformance.controller.target import assigned_topic
 from pykraft.conformance.controller.topics import add_partitions, create
 from pykraft.controller.releases import Release
@@ -422,6 +422,7 @@ async def lists_brokers(migration: MigrationRun) -> None:
     joined[1].vary()
     for broker in joined:
         await broker.serve()
+        await expect_fencing_in_log(controller, broker, fenced=False)
         await mirror.agrees()
     with if_possible("a new topic"):
         await migration.topic()
@@ -430,6 +431,7 @@ async def lists_brokers(migration: MigrationRun) -> None:
     joined[0].address = "localhost", 40_010
     await joined[0].register(incarnation_id=random_uuid(controller.random))
     await joined[0].unfence()
+    await expect_fencing_in_log(controller, joined[0], fenced=False)
     await mirror.agrees()
     await migration.restart(migration.brokers[-1])
     await mirror.agrees()

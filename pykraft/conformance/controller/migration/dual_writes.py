@@ -543,9 +543,9 @@ async def _expect_offset(migration: MigrationRun) -> None:
     found = int(await migration.znodes.field(paths.MIGRATION, "kraft_metadata_offset"))
     await controller.log.read()
     require(
-        found < controller.log.end_offset,
+        found <= controller.log.end_offset,
         f"kraft_metadata_offset in {paths.MIGRATION}",
-        f"an offset of the log, below {controller.log.end_offset}",
+        f"an offset of the log, at most {controller.log.end_offset}",
         found,
     )
     await migration.holds(

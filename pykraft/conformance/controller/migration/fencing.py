@@ -57,6 +57,7 @@ CHANGE: Final = "CreateTopics, IncrementalAlterConfigs"
 ELECTION: Final = "DescribeQuorum, Vote"
 Changes: TypeAlias = dict[str, Callable[[], Awaitable[object]]]
 SHORT_PAUSE: Final = 0.2
+ELECTIONS_MIN: Final = 2
 
 
 async def _elect(migration: MigrationRun) -> None:
@@ -179,7 +180,8 @@ async def _expect_no_write(migration: MigrationRun, rival: Callable[[], Abstract
     Level.MUST,
     "a newly elected controller claims ZooKeeper again and sends all metadata to the brokers",
     rule="After a quorum election, the new controller must write its epoch to /controller, increase /controller_epoch, "
-    "and send all partitions to the ZooKeeper-mode brokers with that ControllerEpoch.",
+    "and send all partitions to the ZooKeeper-mode brokers with that ControllerEpoch. So must a controller that has "
+    "been the active one before.",
     sends=f"CreateTopics, {ELECTION}",
     source="KRaftMigrationDriver.BecomeZkControllerEvent; KIP-866",
     deposes=True,
@@ -187,9 +189,12 @@ async def _expect_no_write(migration: MigrationRun, rival: Callable[[], Abstract
 )
 async def claims_again(migration: MigrationRun) -> None:
     await migration.topic()
-    for _ in range(2):
+    leaders = [migration.controller.quorum.leader_id]
+    # Go on until a voter claims for the second time, when it may still remember its first claim.
+    while len(leaders) <= ELECTIONS_MIN or len(set(leaders)) == len(leaders):
         await _fail_over(migration)
         quorum = migration.controller.quorum
+        leaders.append(quorum.leader_id)
         await migration.holds(paths.CONTROLLER, brokerid=quorum.leader_id, kraftControllerEpoch=quorum.leader_epoch)
         await Mirror(migration, *SENT_PARTITIONS).agrees()
 

@@ -24,9 +24,10 @@ from pykraft.conformance.case import (
 )
 from pykraft.conformance.controller.brokers import Broker
 from pykraft.conformance.controller.configs import Operation, alter, change
+from pykraft.conformance.controller.effects import fenced_since
 from pykraft.conformance.controller.migration.broker_view import BrokerView
-from pykraft.conformance.controller.migration.facts import Aspect, Facts
-from pykraft.conformance.controller.migration.seeds import STATE_VERSIONS, common_topics, seeded_id
+from pykraft.conformance.controller.migration.facts import Aspect, Facts, acl_path
+from pykraft.conformance.controller.migration.seeds import OPEN_CLUSTER, STATE_VERSIONS, common_topics, seeded_id
 from pykraft.conformance.controller.migration.znodes import Znodes
 from pykraft.conformance.controller.migration.zookeeper_facts import of_zookeeper
 from pykraft.conformance.controller.partitions import Partition, partition_with_twins
@@ -80,6 +81,8 @@ class MigrationRun:
         """Whether a required step has failed. Waits are then shorter, so that a run with many failures ends soon."""
         self.has_lost_claim = False
         """Whether a step has acted as another controller in ZooKeeper since the last election."""
+        self.has_opened_cluster = False
+        """Whether the suite may have written its ACL for every user, to ZooKeeper or to the controller."""
         self._nursery = nursery
         self._seeds = seeds
 
@@ -91,16 +94,14 @@ class MigrationRun:
     # -- brokers -------------------------------------------------------------------------------------------------
 
     async def fill(self) -> None:
-        """Write the znodes of a ZooKeeper-mode cluster whose last two brokers are down. Raises StuckError."""
-        if await self.znodes.read(paths.CONTROLLER_EPOCH) is not None:
-            cause = "the ZooKeeper of --zookeeper holds a cluster already: give one that has only /cluster/id"
-            raise StuckError("no znode", "a znode", paths.CONTROLLER_EPOCH, cause=cause)
+        """Write the znodes of a ZooKeeper-mode cluster whose last two brokers are down."""
         self.brokers = [await self._new_broker() for _ in range(BROKERS)]
         znodes = cluster_znodes(await self.controller.cluster_id(), self.ids[:HOSTS], {})
         values = {path: data and json.loads(data) for path, data in znodes.items()} | common_topics(self.ids)
         election = {path: values.pop(path) for path in (paths.CONTROLLER, paths.CONTROLLER_EPOCH)}
         for seed in self._seeds:
             values |= seed(self)
+        self.has_opened_cluster = acl_path(OPEN_CLUSTER) in values
         present = {path for path, (content, _) in (await self.znodes.read_all(list(values))).items() if content}
         await self.znodes.write({path: content for path, content in values.items() if path not in present})
         versions = dict(zip([path for path in values if path.endswith("/state")], cycle(STATE_VERSIONS)))
@@ -236,10 +237,23 @@ class MigrationRun:
         self._nursery.start_soon(run)
 
     async def poll(self, probe: Probe, accepts: Callable[[Any], object]) -> Any:
-        """Call `probe` until `accepts` is true for its result, or the step's time is over. Returns the last result."""
+        """Call `probe` until `accepts` is true for its result, or the step's time is over. Returns the last result.
+
+        Raises FailedError if the wait ends well after a broker was fenced, because that changes what is right.
+        """
+        if accepts(found := await probe()):
+            return found
+        controller = self.controller
+        image, since_offset = await controller.image_if_served(), controller.log.end_offset
         is_patient = self.is_required and not self.has_failed
         factor = STEP_TIMEOUT_FACTOR if is_patient else min(1, STEP_TIMEOUT_FACTOR)
-        return await async_poll(probe, self.controller.settings.timeout_s * factor, until=accepts, interval_s=POLL_S)
+        found = await async_poll(probe, controller.settings.timeout_s * factor, until=accepts, interval_s=POLL_S)
+        if accepts(found) and image is not None:
+            await controller.log.read()
+            fenced = sorted({*controller.broker_ids, *self.ids} & fenced_since(controller.log, since_offset))
+            with setting_up("keeping the brokers unfenced"):
+                require(not fenced, "brokers that were fenced in spite of their heartbeats", "none", fenced)
+        return found
 
     async def until(self, probe: Probe, accepts: Callable[[Any], object], wanted: object) -> None:
         """Poll `probe` until `accepts` is true for its result. Raises StuckError with the last result."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, NamedTuple, TypeAlias
 
 import trio
@@ -10,11 +10,17 @@ import trio
 from pykraft.conformance.case import Case, FailedError, Group, Level, Option, SkippedError, collected_omissions
 from pykraft.conformance.controller.migration.acl_requests import delete_cluster_acls
 from pykraft.conformance.controller.migration.mirror import note_reported
+from pykraft.conformance.controller.migration.preconditions import is_configured_to_migrate, require_unused
 from pykraft.conformance.controller.migration.run import MigrationRun, Seed, StuckError
 from pykraft.conformance.controller.observation import Failures, Observation, Omissions
 from pykraft.conformance.controller.target import Controller
 
-GROUP: Final = Group[Controller]("C-MIG", "migration from ZooKeeper")
+GROUP: Final = Group[Controller](
+    "C-MIG",
+    "migration from ZooKeeper",
+    require_target=require_unused,
+    rerun_needs="a new controller and an empty ZooKeeper",
+)
 TAKEOVER_APIS: Final = "BrokerRegistration v1+, BrokerHeartbeat, Fetch v13+"
 
 Check: TypeAlias = Callable[[MigrationRun], Awaitable[None]]
@@ -32,37 +38,47 @@ STEPS: Final[list[Step]] = []
 
 
 async def migrate(controller: Controller, omissions: Omissions) -> Failures:
-    """Run the steps that apply to the release. Only a StuckError ends the migration early."""
+    """Run the steps that apply to the release. Raises SkippedError for a target that cannot begin a migration."""
     assert controller.settings.zookeeper is not None, "the case needs --zookeeper"
-    if controller.release.advertises_migration_readiness and not controller.is_migrating:
+    await require_unused(controller)
+    if not is_configured_to_migrate(controller):
         raise SkippedError("this controller runs without zookeeper.metadata.migration.enable")
     steps = [each for each in STEPS if each.case.applies_to(controller.release)]
     steps = [each for each in steps if not each.case.deposes or controller.settings.is_selected(each.case)]
-    failures: dict[str, FailedError | SkippedError | None] = {}
-    end: FailedError | SkippedError | None = None
     async with controller.settings.zookeeper() as zookeeper, trio.open_nursery() as nursery:
         migration = MigrationRun(controller, zookeeper, nursery, [each.seed for each in steps if each.seed])
-        for case, check, *_ in steps:
-            failures.setdefault(case.id, end)
-            migration.is_required = case.level is Level.MUST
-            try:
-                if end is None and failures[case.id] is None:
-                    controller.require_apis(case)
-                    with collected_omissions(omissions[case.id]):
-                        await check(migration)
-            except StuckError as stuck:
-                failures[case.id] = stuck
-                end = FailedError(stuck.expected, stuck.got, stuck.field, cause=stuck.cause)
-                end.step = "migrating"
-            except (FailedError, SkippedError) as failure:
-                failures[case.id] = failure
-                if isinstance(failure, FailedError) and migration.is_required:
-                    migration.has_failed = True
-                    await note_reported(migration)
-                if isinstance(failure, SkippedError) and failure.cause and not migration.brokers:
-                    end = failure  # Without the cluster id, no broker can start.
-        await delete_cluster_acls(migration)
+        try:
+            failures = await _run_steps(migration, steps, omissions)
+        finally:
+            await delete_cluster_acls(migration)
         nursery.cancel_scope.cancel()
+    return failures
+
+
+async def _run_steps(migration: MigrationRun, steps: Sequence[Step], omissions: Omissions) -> Failures:
+    """Only a StuckError ends the migration early."""
+    controller = migration.controller
+    failures: dict[str, FailedError | SkippedError | None] = {}
+    end: FailedError | SkippedError | None = None
+    for case, check, *_ in steps:
+        failures.setdefault(case.id, end)
+        migration.is_required = case.level is Level.MUST
+        try:
+            if end is None and failures[case.id] is None:
+                controller.require_apis(case)
+                with collected_omissions(omissions[case.id]):
+                    await check(migration)
+        except StuckError as stuck:
+            failures[case.id] = stuck
+            end = FailedError(stuck.expected, stuck.got, stuck.field, cause=stuck.cause)
+            end.step = "migrating"
+        except (FailedError, SkippedError) as failure:
+            failures[case.id] = failure
+            if isinstance(failure, FailedError) and migration.is_required:
+                migration.has_failed = True
+                await note_reported(migration)
+            if isinstance(failure, SkippedError) and failure.cause and not migration.brokers:
+                end = failure  # Without the cluster id, no broker can start.
     return failures
 
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import math
 from functools import partial
 from itertools import product
 from typing import Final
 
 from pykraft.common.polling import async_poll
-from pykraft.conformance.case import Level, defect, expect, if_possible, on, one_of, require
+from pykraft.conformance.case import Level, above, defect, expect, if_possible, on, one_of, require
 from pykraft.conformance.controller.metadata_log import MetadataLog
 from pykraft.conformance.controller.migration.broker_view import partition_states
 from pykraft.conformance.controller.migration.facts import SENT_PARTITIONS, Aspect, expect_none, of_log
@@ -17,6 +18,7 @@ from pykraft.conformance.controller.migration.steps import again, step
 from pykraft.conformance.controller.quorum_requests import log_end
 from pykraft.conformance.controller.situations import unregister
 from pykraft.conformance.controller.topics import create, topic
+from pykraft.conformance.rows import matches
 from pykraft.controller.releases import Release
 from pykraft.image.metadata_version import FEATURE_NAME
 from pykraft.protocol.api import ApiKey
@@ -32,7 +34,6 @@ from pykraft.zookeeper.ops import get_data
 WAITS_SINCE: Final = Release(3, 5)
 """Kafka 3.4 waits only for brokers with replicas, so it has stopped waiting before the suite fills ZooKeeper."""
 PROBE_S: Final = 0.02
-PROBING_S_MAX: Final = 60.0
 COPIED: Final = frozenset(
     {
         "TopicRecord",
@@ -158,8 +159,8 @@ async def no_broker_while_waiting(migration: MigrationRun) -> None:
         require(code, "BrokerRegistrationResponse.errorCode", "an error", code)
 
     async def accepted_at() -> int:
-        await async_poll(broker.register, PROBING_S_MAX, until=lambda found: not found.error_code, interval_s=PROBE_S)
-        return broker.epoch
+        await async_poll(broker.register, math.inf, until=lambda found: not found.error_code, interval_s=PROBE_S)
+        return await controller.registration_offset(broker) or (await log_end(controller))[0]
 
     migration.meanwhile("a KRaft broker", accepted_at)
 
@@ -173,7 +174,7 @@ async def no_topic_while_waiting(migration: MigrationRun) -> None:
     async def accepted_at() -> int:
         version = controller.version(ApiKey.CREATE_TOPICS, at_least=1)
         validate = partial(create, controller, topic(name), version=version, validate_only=True)
-        await async_poll(validate, PROBING_S_MAX, until=lambda found: not found[name].error_code, interval_s=PROBE_S)
+        await async_poll(validate, math.inf, until=lambda found: not found[name].error_code, interval_s=PROBE_S)
         return (await log_end(controller))[0]
 
     migration.meanwhile("CreateTopics", accepted_at)
@@ -184,7 +185,7 @@ async def no_topic_while_waiting(migration: MigrationRun) -> None:
     Level.MUST,
     "the controller claims /controller only after all ZooKeeper-mode brokers have registered",
     rule="A migrating controller must leave the znode /controller alone until all ZooKeeper-mode brokers have "
-    "registered. Then it must claim /controller, increase /controller_epoch by one, and record its log offset in "
+    "registered. Then it must claim /controller, increase /controller_epoch, and record its log offset in "
     "/migration.",
     source="KRaftMigrationDriver.areZkBrokersReadyForMigration; "
     "KafkaZkClient.tryRegisterKRaftControllerAsActiveController",
@@ -219,7 +220,7 @@ async def takes_over(migration: MigrationRun) -> None:
     if migration.controller.release >= WAITS_SINCE:
         require(early == -1, f"kraftControllerEpoch in {paths.CONTROLLER}", "-1 while a broker is unregistered", early)
     epoch = await znodes.read(paths.CONTROLLER_EPOCH)
-    require(epoch == CONTROLLER_EPOCH + 1, paths.CONTROLLER_EPOCH, CONTROLLER_EPOCH + 1, epoch)
+    require(matches(above(CONTROLLER_EPOCH), epoch), paths.CONTROLLER_EPOCH, above(CONTROLLER_EPOCH), epoch)
     offset = await znodes.field(paths.MIGRATION, "kraft_metadata_offset")
     await migration.controller.log.read()
     log = migration.controller.log

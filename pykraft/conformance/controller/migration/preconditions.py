@@ -1,0 +1,42 @@
+"""Refuses a controller or a ZooKeeper that holds a cluster, which the migration cases would change for good."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from pykraft.conformance.case import SkippedError
+from pykraft.conformance.controller.migration.znodes import Znodes
+from pykraft.conformance.controller.target import Controller
+from pykraft.image.model import ZkMigrationState
+from pykraft.zookeeper import paths
+
+_MIGRATED: Final = (ZkMigrationState.MIGRATION, ZkMigrationState.POST_MIGRATION)
+_REMEDY: Final = "the cases of C-MIG need a new controller, and a ZooKeeper or chroot that has only /cluster/id"
+
+
+def is_configured_to_migrate(controller: Controller) -> bool:
+    """Return False if the controller says that it does not migrate. That of Kafka 3.4 cannot say so."""
+    return controller.is_migrating or not controller.release.advertises_migration_readiness
+
+
+async def require_unused(controller: Controller) -> None:
+    """Raises SkippedError if the controller or its ZooKeeper holds a cluster, and ZooKeeperError. Only reads."""
+    if (obstacle := await _obstacle(controller)) is not None:
+        raise SkippedError(f"{obstacle}: {_REMEDY}", cause=f"{obstacle}: {_REMEDY}")
+
+
+async def _obstacle(controller: Controller) -> str | None:
+    assert controller.settings.zookeeper is not None, "the case needs --zookeeper"
+    image = await controller.image_if_served()
+    if image is not None and image.zk_migration_state in _MIGRATED:
+        return "the controller has already migrated a cluster"
+    if not is_configured_to_migrate(controller):
+        return None  # The cases are skipped.
+    if image is not None:
+        has_zk_brokers = any(broker.is_migrating_zk_broker for broker in image.brokers.values())
+        if has_zk_brokers or image.topics_by_name:
+            return "the controller already has topics or ZooKeeper-mode brokers"
+    async with controller.settings.zookeeper() as zookeeper:
+        if await Znodes(zookeeper).read(paths.CONTROLLER_EPOCH) is not None:
+            return "the ZooKeeper of --zookeeper holds a cluster already"
+    return None
