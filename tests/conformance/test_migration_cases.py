@@ -143,7 +143,8 @@ def with_mutant(mutant: Mutant, ids: Sequence[str], timeout_s: float, quiet_s: f
         scale = timeout_s / DEFAULT_WAIT_S
         settings["broker_session_timeout_ms"] = round(target.SESSION_S * scale * 1000)
     with (
-        only_steps(ids, hurried),
+        # The mutant of C-MIG-10 also makes a wait of the takeover expire.
+        only_steps([*ids, "C-MIG-07"] if "C-MIG-10" in ids else ids, hurried),
         patch.object(migration_run, "QUIET_PERIODS", 0),
         patch.object(renewals, "INTERVAL_S", renewals.INTERVAL_S * scale),
         mutated(mutant, zookeeper, **settings) as c,
