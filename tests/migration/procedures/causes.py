@@ -23,6 +23,7 @@ class Operator:
         self._zookeeper = zookeeper
         self._told = told
         self.has_restored = self.has_erased = False
+        self.is_rolled_back = True
 
     async def take(self, *step):
         self.steps.append(step)
@@ -33,6 +34,9 @@ class Operator:
             self.has_restored |= step[0] == "restore-disks"
             self.has_erased |= step[0] == "erase-disks"
         await self.cluster.take(*step)
+        if self.has_copy and "DUAL_WRITE" in self.cluster.quorum.states.values():
+            self.has_restored = self.has_erased = self.is_rolled_back = False
+        self.is_rolled_back |= not self.is_claimed
 
     def znode(self, path):
         node = self._zookeeper.tree.nodes.get(path)
@@ -184,12 +188,12 @@ async def _leave_older_log(operator, _):
     await operator.rng.choice([_return_to_newest, Operator.begin_anew])(operator)
 
 
-async def _leave_other_attempt(operator, _):
-    if operator.is_claimed:
+async def _leave_other_attempt(operator, stage):
+    if not operator.is_rolled_back:
         await _return_to_newest(operator)
     else:
         await operator.take(*STOP)
-        await operator.take("delete", paths.MIGRATION)
+        await operator.take("delete", paths.CONTROLLER if "/controller" in stage["detail"] else paths.MIGRATION)
         await operator.take(*START)
 
 
@@ -202,6 +206,15 @@ _BROKEN = "/config/clients/tool", paths.topic_config("orders")
 
 async def _repair_znode(operator, stage):
     await operator.take("write", next(path for path in _BROKEN if path in stage["detail"]), config({}))
+
+
+_BY_TOOL = paths.topic("by-tool")
+
+
+async def _assign_topic_id(operator, _):
+    await operator.take(
+        "write", _BY_TOOL, json.dumps(operator.fields(_BY_TOOL) | {"version": 3, "topic_id": "B" * 21 + "w"})
+    )
 
 
 def _is_broken(operator):
@@ -250,10 +263,11 @@ CAUSES = (
         "leftover-claim",
         "copy",
         "not from this metadata log",
-        lambda it: it.is_claimed and it.has_erased,
+        lambda it: it.is_claimed and (it.has_erased or it.has_restored),
         _leave_other_attempt,
     ),
     Cause("forgotten-attempt", "copy", "was deleted", lambda it: not it.fields(paths.MIGRATION), _enable_migration),
+    Cause("topic-without-id", "copy", "has no topic_id", lambda it: it.znode(_BY_TOOL), _assign_topic_id),
     *(Cause("broken-znode", "copy", path, _is_broken, _repair_znode) for path in _BROKEN),
     Cause("rolled-back", "dual-write", "not a KRaft controller", lambda it: not it.is_claimed, _begin_anew),
     Cause("older-log", "dual-write", "older-log", lambda it: it.has_restored, _leave_older_log),

@@ -24,11 +24,11 @@ from pykraft.zookeeper import paths
 from pykraft.zookeeper.znodes import ZnodeError
 from tests.migration.procedures.causes import CAUSES, Operator
 from tests.migration.procedures.cluster import started_cluster
+from tests.migration.procedures.comparison import SYNCS
 from tests.migration.procedures.controllers import PykraftNode
 from tests.migration.procedures.recording import first_zookeeper
 
 ADVICE_ROUNDS_MAX = 8
-HAS_CLAIMED = ("SYNC_KRAFT_TO_ZK", "KRAFT_CONTROLLER_TO_BROKER_COMM", "DUAL_WRITE")
 
 
 class WrongVerdictError(AssertionError):
@@ -151,7 +151,8 @@ class _Judge:
             return None
         if not is_dual_write and not set(unreached) & set(unfenced):
             return "a fenced broker"
-        is_lagging = is_unwritten and self._operator.driver_state in HAS_CLAIMED
+        state = self._operator.driver_state
+        is_lagging = state == SYNCS or (is_unwritten and state == "DUAL_WRITE")
         if is_lagging and (await self._status("--max-lag", "0"))["verdict"] == "blocked":
             return "a small lag"
         if self._operator.has_restored and self._is_claim_hidden:
