@@ -35,6 +35,6 @@ def test_a_mistake_blocks_the_migration_until_the_advice_is_followed(cause, like
     assert {f"followed {cause}", "complete" if cause == "left-behind" else "on track"} <= seen
 
 
-@pytest.mark.parametrize("seed", seeds(10, nightly=200))
+@pytest.mark.parametrize("seed", seeds(22, nightly=200))
 def test_generated_procedures(seed):
     assert judge(draw_misleading_story(seed))

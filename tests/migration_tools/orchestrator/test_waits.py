@@ -213,3 +213,17 @@ def test_a_quorum_without_a_leader_is_explained_by_one_link(closed, link):
     cluster.go(FORWARD, 3)
     text = "".join(next_step(cluster.facts(status=None, closed_addresses=closed), FORWARD).all_reasons)
     assert [named for named in Link if named in text] == [link]
+
+
+@pytest.mark.parametrize("down", [None, 0])
+@pytest.mark.parametrize(
+    ("steps", "facts"), [(2, {"other_cluster_id": ""}), (4, {"other_cluster_id": "x"}), (7, {"is_log_behind": True})]
+)
+def test_not_even_an_interrupted_change_goes_forward_with_a_wrong_log(steps, facts, down):
+    cluster = Cluster()
+    cluster.go(FORWARD, steps)
+    cluster.down = cluster.due = down
+    state = cluster.facts(accepts=lambda _: True)
+    state = replace(state, status=replace(state.status, **facts))
+    assert [reason.kind for reason in next_step(state, FORWARD).reasons] == [Wait.WRONG_LOG]
+    assert Wait.WRONG_LOG not in [reason.kind for reason in next_step(state, ROLLBACK).reasons]
