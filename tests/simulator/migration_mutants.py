@@ -12,6 +12,7 @@ from pykraft.controller import activation
 from pykraft.image.delta import MetadataDelta
 from pykraft.migration import (
     claim,
+    client_entities,
     driver,
     merged_changes,
     operations,
@@ -174,8 +175,8 @@ def no_acl_is_written(patch: pytest.MonkeyPatch) -> None:
 
 @mutant(1, violation="'quota'")
 def the_planner_knows_no_quotas(patch: pytest.MonkeyPatch) -> None:
-    usual = zk_planner.client_entities.properties
-    patch.setattr(zk_planner.client_entities, "properties", lambda quotas, credentials: usual({}, credentials))
+    usual = client_entities.properties
+    patch.setattr(client_entities, "properties", lambda quotas, credentials: usual({}, credentials))
 
 
 @mutant(1, violation="'token'")
