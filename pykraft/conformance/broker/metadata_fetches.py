@@ -82,6 +82,8 @@ async def fetch_position(broker: Broker) -> None:
     def note_end(_: FetchPartition, response: FetchedPartition) -> None:
         for _position, last in list(iter_headers(response.records or b""))[-1:]:
             ends[last.next_offset] = last.leader_epoch
+        if (snapshot := response.snapshot_id).epoch >= 0:
+            ends[snapshot.end_offset] = snapshot.epoch
 
     async def expect_at_the_end() -> None:
         await broker.has_read()
