@@ -1,4 +1,4 @@
-"""The table of default timeouts in docs/reference/testing.md has every call with a `timeout_s`, and the code's default."""
+"""The reference's table of default timeouts has every call with a `timeout_s`, and the code's default."""
 
 import inspect
 import re
