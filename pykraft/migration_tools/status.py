@@ -194,6 +194,9 @@ def is_claim_before_epoch(
     holder, stored = zookeeper.controller, zookeeper.migration
     if image.zk_migration_state is ZkMigrationState.MIGRATION and stored is not None:
         return bool(preconditions.log_repeats_claimed_epoch(log, stored, holder, zookeeper.written_after_claim_ms))
+    is_created_later = stored is not None and stored.kraft_controller_epoch < 0 < zookeeper.written_after_claim_ms
+    if is_created_later and holder is not None and holder.kraft_controller_epoch == image.epoch:
+        return True  # A controller creates /migration before it claims.
     beginnings = log if log and log[0].offset == 0 else log[1:]
     return holder is not None and any(
         each.epoch == holder.kraft_controller_epoch and 0 < holder.timestamp_ms < each.timestamp_ms
