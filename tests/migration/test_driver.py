@@ -134,6 +134,13 @@ def test_too_much_to_remember_becomes_a_reconcile(monkeypatch: pytest.MonkeyPatc
     only(effects.Reconcile, harness.done())
 
 
+def test_unknown_changes_during_the_sync_are_followed_by_another_reconcile() -> None:
+    harness = DriverHarness()
+    harness.reach(S.SYNC_KRAFT_TO_ZK)
+    harness.step(events.MetadataChanged(None))
+    only(effects.Reconcile, harness.done())
+
+
 @pytest.mark.defect("no such thing")
 def test_a_change_that_cannot_be_made_into_operations_is_not_lost(monkeypatch: pytest.MonkeyPatch) -> None:
     """Brokers are sent it all the same, and everything is compared as soon as the timer is due."""

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from pykraft.controller.migration_differences import Differences
 from pykraft.migration.operations import MULTI_OPERATIONS_MAX, ZkOperation, ZkOperationType, fenced, split
 from pykraft.migration.states import EMPTY
 from pykraft.migration.zk_planner import ZkPlanner
@@ -12,7 +13,7 @@ from pykraft.server.migration.fenced_writes import ATTEMPTS_MAX
 from pykraft.zookeeper import jute, paths
 from pykraft.zookeeper.acls import CREATOR_ALL_WORLD_READ
 from pykraft.zookeeper.errors import RequestFailedError
-from pykraft.zookeeper.port import ANY_VERSION, Create, Delete
+from pykraft.zookeeper.port import ANY_VERSION, Create, Delete, SetData
 
 from .migrating_controller import children, content, make
 from .zk_sides import EPOCH, TOPIC, config, topic, topic_id
@@ -54,6 +55,13 @@ async def test_the_deletion_of_a_topic_is_not_announced(sides):
     assert (children(sides.server, paths.CONFIG_TOPICS), sides.config_changes()) == ([], ["topics/t"])
 
 
+async def test_like_kafka_a_topic_without_a_config_is_not_announced(sides):
+    sides.apply(*topic(1, "t"))
+    planner = ZkPlanner(EPOCH, differences=Differences(like_kafka=True))
+    await sides.run(planner.delta(sides.image, sides.image.take_delta()))
+    assert (content(sides.server, paths.topic_config("t"))["config"], sides.config_changes()) == ({}, [])
+
+
 async def test_a_comparison_names_the_config_of_a_missing_topic(sides):
     sides.apply(*topic(1, "t"), config(TOPIC, "t", "retention.ms", "1"))
     found = ZkPlanner(EPOCH, tidies=False).reconcile_topics(sides.image, ["t"], {})
@@ -71,6 +79,13 @@ async def test_a_reconcile_deletes_many_acls_whose_names_have_a_slash(sides):
     make(sides.server, {f"/kafka-acl/Group/team{n}/app": json.dumps({"version": 1, "acls": []}) for n in MANY})
     assert await sides.reconcile() == {"DeleteAcl": len(MANY)}
     assert children(sides.server, "/kafka-acl/Group") == []
+
+
+async def test_each_transaction_of_a_long_write_may_need_a_repair(sides):
+    sides.port.request_bytes_max = 3_000
+    writes = tuple(SetData(f"/missing/{n}", bytes(1_000), ANY_VERSION) for n in MANY)
+    await sides.run([ZkOperation(ZkOperationType.UPDATE_CONFIG, "missing", writes)])
+    assert len(children(sides.server, "/missing")) == len(MANY)
 
 
 async def test_a_write_fails_if_another_client_undoes_each_repair(sides):
