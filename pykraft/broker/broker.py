@@ -22,7 +22,6 @@ from pykraft.broker.clients import ClientService
 from pykraft.broker.controller_client.channel import (
     BACKOFF_S_MIN,
     REQUEST_TIMEOUT_S,
-    NoCommonVersionError,
     is_from_standby,
 )
 from pykraft.broker.metadata.followed_log import FollowedLog
@@ -50,7 +49,6 @@ from pykraft.protocol.messages.create_topics_request import (
     CreatableTopicConfig,
     CreateTopicsRequestData,
 )
-from pykraft.raft.requests import describe_quorum
 from pykraft.server.running_clock import Stalls
 from pykraft.transport import BlockingConnection
 
@@ -319,19 +317,17 @@ class SimulatedBroker(Explained):
     def wait_unfenced(self, timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Wait until the controller has unfenced the broker. Raises SimulatedBrokerError.
 
-        A broker that has missed a heartbeat, or is fenced in its own metadata, needs the response to a new heartbeat.
+        If the broker has not learnt of its fencing, the wait is for the response to a new heartbeat.
         """
         lifecycle, begun_s = self._server.lifecycle, real_time.monotonic()
-        has_missed_heartbeat = begun_s - lifecycle.fenced_as_of_s > self.heartbeat_interval_s
 
         def is_fenced_in(image: MetadataImage) -> bool:
             return self.broker_id in image.brokers and image.brokers[self.broker_id].fenced
 
-        def is_unfenced(_: SimulatedBroker) -> bool:
-            is_news = lifecycle.fenced_as_of_s >= begun_s
-            return not self.fenced and (is_news or not (has_missed_heartbeat or self.read(is_fenced_in)))
-
-        self.wait(is_unfenced, timeout_s)
+        is_outdated = not self.fenced and self._state.read_controller(is_fenced_in)
+        if is_outdated is None:  # Only the missing heartbeats can tell.
+            is_outdated = begun_s - lifecycle.fenced_as_of_s > self.heartbeat_interval_s
+        self.wait(lambda _: not self.fenced and (not is_outdated or lifecycle.fenced_as_of_s >= begun_s), timeout_s)
 
     def ask(self, request: Message, timeout_s: float = REQUEST_TIMEOUT_S) -> Any:
         """Send a request, such as AlterPartition, to the controller as this broker, and return the response.
@@ -364,8 +360,8 @@ class SimulatedBroker(Explained):
         """
         self.wait_unfenced(timeout_s)
         if self.fetches and not self.is_metadata_stale:  # Metadata from before its absence has it in every ISR.
-            high_watermark = self._controllers_high_watermark(timeout_s)
-            self.wait(lambda _: self.fetched_offset >= high_watermark, timeout_s)
+            offset = self._state.read_controller(self._offset_if_out_of_sync)
+            self.wait(lambda _: offset is None or self.fetched_offset > offset, timeout_s)
         end_offset = self.fetched_offset
         for leader in self._peers:
             if leader is not self and leader.running and server_of(leader).clients is None:
@@ -378,13 +374,10 @@ class SimulatedBroker(Explained):
                     leader.ask(request)
         self.wait(lambda _: all(self.broker_id in each.isr for each in self.partitions.values()), timeout_s)
 
-    def _controllers_high_watermark(self, timeout_s: float) -> int:
-        """Return the end of the committed metadata, or 0 if the controller does not tell it to this broker."""
-        try:
-            described = self.ask(describe_quorum(), timeout_s).topics
-        except (OSError, NoCommonVersionError):
-            return 0
-        return max((each.high_watermark for topic in described for each in topic.partitions), default=0)
+    def _offset_if_out_of_sync(self, image: MetadataImage) -> int | None:
+        partitions = (each for topic in image.topics_by_name.values() for each in topic.partitions.values())
+        is_out_of_sync = any(self.broker_id in each.replicas and self.broker_id not in each.isr for each in partitions)
+        return image.offset if is_out_of_sync else None
 
     def create_topic(
         self,

@@ -97,6 +97,10 @@ class BrokerState:
     """Awaited with the transactional id between a coordinator's decision to commit and its markers."""
     draw_controller: Callable[[Collection[int]], int | None] | None = field(init=False, default=None, repr=False)
     """Chooses among the unfenced brokers. A cluster sets this, since a broker alone does not know which others run."""
+    read_controller: Callable[[Callable[[MetadataImage], Any]], Any] = field(
+        init=False, default_factory=lambda: lambda _: None, repr=False
+    )
+    """Reads the controller's image without a request, which would meet a test's rules. Returns None if it cannot."""
 
     @property
     def is_zk_broker(self) -> bool:

@@ -195,6 +195,7 @@ class Cluster(Quorum):
             server_of(broker).state.draw_controller = lambda alive: draw_controller(
                 place.broker_id, alive, self._brokers, rules, rng
             )
+            server_of(broker).state.read_controller = self._group.read_if_serving
             if log_dirs > 1:
                 clients.lifecycle.format_directories(log_dirs)
             self._state.history.external_broker_ids.add(place.broker_id)

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import Final, TypeVar
+
+import trio
 
 from pykraft.common import real_time
 from pykraft.common.host import require_host
 from pykraft.controller.errors import ApiError
+from pykraft.image.metadata_image import MetadataImage
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
 from pykraft.server.node import Node
@@ -20,6 +24,7 @@ from pykraft.testing.errors import (
 )
 from pykraft.testing.state import HandleState
 
+STALLED_READ_S: Final = 2.0
 LEADER_TIMEOUT_S: Final = 30.0
 ENDING_TIMEOUT_S: Final = 10.0
 _ALREADY_DONE: Final = frozenset(
@@ -83,6 +88,19 @@ class ControllerGroup:
                 is_lost = not isinstance(error, ApiError) or error.code is ErrorCode.NOT_CONTROLLER
                 if not (is_lost and self._is_replaced(thread, epoch)):
                     raise
+
+    def read_if_serving(self, function: Callable[[MetadataImage], T]) -> T | None:
+        """Call a function with the committed image. Return None if no controller serves, or its commits are stalled."""
+
+        async def read(node: Node) -> T | None:
+            with trio.move_on_after(STALLED_READ_S):
+                return await node.writer.read(function)
+            return None
+
+        with suppress(ControllerEndedError, ApiError):
+            if (thread := self.serving()) is not None:
+                return thread.call(read)
+        return None
 
     def _is_replaced(self, thread: ControllerThread, epoch: int) -> bool:
         """Whether another leader can repeat a call that this one has failed in `epoch`."""

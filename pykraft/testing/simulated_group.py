@@ -103,6 +103,7 @@ def simulated_brokers(
     recorded = controller.read(lambda image: {key: each.directories for key, each in image.brokers.items()})
     for broker in started:  # With other directories, the broker's replicas would be offline.
         server_of(broker).lifecycle.take_directories(recorded.get(broker.broker_id, ()))
+        server_of(broker).state.read_controller = group_of(controller).read_if_serving
     if "heartbeat_interval_s" not in settings:
         interval_s_max = controller.broker_session_timeout_ms / 1000 / HEARTBEATS_IN_SESSION_MIN
         for broker in started:

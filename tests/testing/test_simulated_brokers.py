@@ -139,3 +139,28 @@ def test_the_waits_need_news_from_after_a_brokers_return(is_cut_off: bool) -> No
         assert not c.read(lambda image: image.brokers[3].fenced)
         second.catch_up(60)
         assert 3 in c.read(lambda image: image.topics_by_name["orders"].partitions[0].isr)
+
+
+@pytest.mark.integration
+def test_the_waits_know_of_a_fencing_before_the_broker_does() -> None:
+    with controller() as c, simulated_brokers(c, [2, 3], heartbeat_interval_s=0.3) as (_, second):
+        c.create_topic("orders", assignments=[[2, 3]])
+        second.wait(lambda each: each.partitions)
+        c.on("Fetch", broker=3, delay_s=0.5, times=None)
+        c.create_topic("ends-the-waiting-fetch")
+        c.wait_request("BrokerHeartbeat", broker=3, since=c.mark())
+        c.fence(3)
+        second.wait_unfenced(60)
+        assert not c.read(lambda image: image.brokers[3].fenced)
+        second.catch_up(60)
+        assert 3 in c.read(lambda image: image.topics_by_name["orders"].partitions[0].isr)
+        assert c.requests("DescribeQuorum") == []
+
+
+@pytest.mark.integration
+def test_the_waits_return_for_a_silent_broker_that_is_still_unfenced() -> None:
+    with controller(broker_session_timeout_ms=600_000) as c, simulated_brokers(c, [2, 3]) as (_, second):
+        second.silent = True
+        c.wait_request("BrokerHeartbeat", broker=2, since=c.mark(), count=4)
+        second.catch_up()
+        assert not second.fenced
