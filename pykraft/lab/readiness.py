@@ -31,6 +31,15 @@ CLIENT_ID: Final = "pykraft-lab"
 log = logging.getLogger(__name__)
 
 
+def wait_started(brokers: Collection[Node], timeout_s: float) -> bool:
+    """Wait until each running broker has completed its start, which a fault may prevent. Return whether all have."""
+
+    def have_started() -> bool:
+        return all(node.process.has_logged(STARTED) or not node.is_running for node in brokers)
+
+    return poll(have_started, timeout_s, interval_s=POLL_INTERVAL_S)
+
+
 def wait_usable(brokers: Mapping[int, Node], timeout_s: float, topics: Collection[str] = ()) -> None:
     """Wait until the Metadata of each started broker lists the started brokers, a controller and these topics.
 
@@ -76,6 +85,6 @@ class ClusterBroker(Node):
         """Start the broker with its previous settings, and wait until clients can use it. Raises LabError."""
         super().start(timeout_s)
         wait_s = min(timeout_s, LATER_METADATA_TIMEOUT_S)
-        if poll(lambda: self.process.has_logged(STARTED) or not self.is_running, wait_s, interval_s=POLL_INTERVAL_S):
+        if wait_started([self], wait_s):
             wait_usable(self._brokers, wait_s)
         return self

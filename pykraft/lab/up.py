@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pykraft.common.polling import poll
 from pykraft.lab import jars, releases
 from pykraft.lab.cluster import Lab, new_cluster_id
 from pykraft.lab.nodes import Node, PykraftNode
 from pykraft.lab.quorum import PYKRAFT, Quorum
-from pykraft.lab.readiness import FIRST_METADATA_TIMEOUT_S, STARTED, wait_usable
+from pykraft.lab.readiness import FIRST_METADATA_TIMEOUT_S, wait_started, wait_usable
 
 
 def start_zookeeper_cluster(lab: Lab, brokers: int) -> None:
@@ -40,9 +39,5 @@ def _wait(brokers: list[Node]) -> None:
     """Wait until clients can use the brokers, whose ids count from 0."""
     for node in brokers:
         node.process.wait_port(node.port)
-    # A fault plan may keep a broker from ever starting.
-    poll(
-        lambda: all(node.process.has_logged(STARTED) or not node.is_running for node in brokers),
-        FIRST_METADATA_TIMEOUT_S,
-    )
+    wait_started(brokers, FIRST_METADATA_TIMEOUT_S)
     wait_usable(dict(enumerate(brokers)), FIRST_METADATA_TIMEOUT_S)

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from pykraft.common.address import HostPort
-from pykraft.lab.readiness import wait_usable
+from pykraft.lab.readiness import wait_started, wait_usable
 
 pytestmark = [pytest.mark.integration, pytest.mark.kraft_cluster(brokers=1)]
 
@@ -28,3 +28,11 @@ def test_the_wait_outlasts_incomplete_metadata(kraft_cluster, incomplete, caplog
 def test_a_lasting_fault_is_only_a_warning(kraft_cluster, caplog):
     wait_usable(as_nodes(kraft_cluster), 0.1, ["orders"])
     assert "broker-1" in caplog.text
+
+
+def test_a_start_is_awaited_only_of_a_running_broker():
+    answers = [False, False, True]
+    starting = SimpleNamespace(is_running=True, process=SimpleNamespace(has_logged=lambda _: answers.pop(0)))
+    stopped = SimpleNamespace(is_running=False, process=SimpleNamespace(has_logged=lambda _: False))
+    assert wait_started([starting, stopped], 60)
+    assert answers == []

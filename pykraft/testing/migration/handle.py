@@ -14,7 +14,7 @@ from pykraft.faults.mistakes import Explained
 from pykraft.lab.cluster import Lab, ZooKeeperNode
 from pykraft.lab.errors import LabError
 from pykraft.lab.process import Process
-from pykraft.lab.readiness import LATER_METADATA_TIMEOUT_S, wait_usable
+from pykraft.lab.readiness import LATER_METADATA_TIMEOUT_S, wait_started, wait_usable
 from pykraft.migration_tools.orchestrator.checks import MISSING_SETTLE_S
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.migration_tools.orchestrator.runner import Outcome
@@ -263,7 +263,7 @@ class KafkaMigration(Explained):
             if handle.read(lambda image: image.zk_migration_state.name) == "MIGRATION":
                 with suppress(FaultError):  # Before 3.6.2, Kafka does not show the state.
                     handle.migration.wait("DUAL_WRITE", timeout_s)
-        self._wait_usable(timeout_s)
+        self._wait_usable(timeout_s, awaits_starts=True)
 
     def rollback(self, *, accept: Sequence[str] = (), timeout_s: float = STEP_TIMEOUT_S) -> None:
         """Return to ZooKeeper mode, as `pykraft migration rollback` does. `advance` then begins a new migration.
@@ -272,7 +272,7 @@ class KafkaMigration(Explained):
         Raises as `advance` does, and ControllerError if the rollback is refused.
         """
         self._reach(ROLLBACK_GOAL, "the rollback", accept, timeout_s)
-        self._wait_usable(timeout_s)
+        self._wait_usable(timeout_s, awaits_starts=True)
 
     def zk_diff(self, *, timeout_s: float = MISSING_SETTLE_S) -> list[str]:
         """Return the changes in the metadata log that ZooKeeper lacks, as `pykraft zk diff` names them.
@@ -287,11 +287,13 @@ class KafkaMigration(Explained):
         """Stop all nodes before the end of the block or session. Raises UnmetRuleError if a rule never applied."""
         self._stop()
 
-    def _wait_usable(self, timeout_s: float) -> None:
+    def _wait_usable(self, timeout_s: float, *, awaits_starts: bool = False) -> None:
         """Wait until real brokers give clients the cluster's metadata, with the first topics that still exist."""
         brokers = self._stages.nodes.groups[Kind.BROKER]
         if not isinstance(brokers, Processes):
             return
+        if awaits_starts:  # A broker registers before it listens.
+            wait_started(brokers.values(), min(timeout_s, LATER_METADATA_TIMEOUT_S))
         topics: set[str] = set()
         if self._first_topics and any(broker.mode != "kraft" for broker in self.brokers):
             with suppress(KeyError, LabError):  # The test may have stopped or emptied ZooKeeper.
