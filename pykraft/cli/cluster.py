@@ -190,7 +190,8 @@ def _numbers(text: str) -> list[int]:
 
 def _topic(text: str) -> Topic:
     name, *counts = text.split(":")
-    if len(counts) > 2 or not all(each.isascii() and each.isdigit() and len(each) < 10 for each in counts):
+    are_numbers = all(each.isascii() and each.isdigit() and len(each) < 10 for each in counts)
+    if "," in name or len(counts) > 2 or not are_numbers:
         raise argparse.ArgumentTypeError(f"{text!r} is not NAME[:PARTITIONS[:REPLICAS]], such as orders:6:3")
     return Topic(name, *map(int, counts))
 

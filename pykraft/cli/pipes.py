@@ -39,6 +39,15 @@ def only_prints(command: Command) -> Command:
     return run
 
 
+def while_read(wait: Callable[..., None], *arguments: object) -> None:
+    """Call `wait`, unless the reader of stdout has gone, which an idle command would not notice: BrokenPipeError."""
+    poller = select.poll()
+    poller.register(_OUTPUT_DESCRIPTORS[0], select.POLLERR)
+    if any(events & (select.POLLERR | select.POLLHUP) for _, events in poller.poll(0)):
+        raise BrokenPipeError
+    wait(*arguments)
+
+
 @contextmanager
 def children_never_lose_their_reader() -> Iterator[None]:
     """Pass stdout and stderr through pipes of this process if they are pipes, so that no child gets SIGPIPE."""

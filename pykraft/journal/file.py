@@ -206,7 +206,8 @@ def _open(path: Path) -> BinaryIO:
         size = stream.seek(0, os.SEEK_END)
         if size:
             stream.seek(0)
-            _check_first(stream.readline(FIRST_LINE_BYTES_MAX), str(path))
+            advice = ": name an existing journal, or a new file to write to"
+            _check_first(stream.readline(FIRST_LINE_BYTES_MAX), str(path), advice)
             stream.seek(size - 1)
             if stream.read(1) != b"\n":
                 stream.write(b"\n")
@@ -226,13 +227,13 @@ def _entry(line: bytes | None) -> Line:
     return decode_json(line, _decoder.decode)
 
 
-def _check_first(line: bytes | None, name: str) -> None:
+def _check_first(line: bytes | None, name: str, advice: str = "") -> None:
     try:
         first = _entry(line)
     except DocumentError:
         first = None
     if not isinstance(first, Begin):
-        raise JournalError(f"{name} is not a journal: name an existing journal, or a new file to write to")
+        raise JournalError(f"{name} is not a journal{advice}")
     _check_format(first, name)
 
 
@@ -249,6 +250,7 @@ def read_journal(
     *,
     on_gap: Callable[[str], None] = lambda reason: None,
     follow: bool = False,
+    _sleep: Callable[[float], None] = real_time.sleep,
 ) -> Iterator[Request]:
     """Yield the requests of a journal in the order of their arrival, without reading the whole file.
 
@@ -258,7 +260,7 @@ def read_journal(
     """
     unfinished = _Unfinished(in_order=not follow)
     is_first = True
-    wait = partial(real_time.sleep, FOLLOW_INTERVAL_S) if follow else None
+    wait = partial(_sleep, FOLLOW_INTERVAL_S) if follow else None
     lines = read_lines(stream, LINE_BYTES_MAX, first_bytes_max=FIRST_LINE_BYTES_MAX, wait=wait)
     for number, line in enumerate(lines, 1):
         if line is not None and line.isspace():

@@ -43,6 +43,7 @@ def error_of(tmp_path, monkeypatch, capsys):
     ("line", "advice"),
     [
         ("migration run --plan x", "give PLAN.toml without an option"),
+        ("cluster --port 0 --topic a,b", "repeat the option for each value: --topic a --topic b"),
         ("cluster -brokers 3", "did you mean --brokers?"),
         ("cluster -d", "-d; example: pykraft cluster"),
         ("log history x --leader 2", "example: pykraft log history"),
@@ -187,3 +188,7 @@ def test_the_kinds_of_files_are_those_of_arguments_that_exist():
     load_all(parser)
     actions = [action for each in (parser, *subparsers(parser)) for action in each._actions]
     assert file_kinds._EXPECTED.keys() <= {name for each in actions for name in each.option_strings or [each.metavar]}
+
+
+def test_a_reader_of_a_journal_is_not_told_to_write_one(error_of):
+    assert "new file" not in error_of("journal show slip.toml")

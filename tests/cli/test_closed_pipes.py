@@ -49,3 +49,9 @@ def test_the_application_of_a_chaos_run_can_still_print(tmp_path):
 @pytest.mark.parametrize("command", ["history", "follow"])
 def test_a_command_that_only_prints_succeeds(command):
     assert without_reader("log", command, CONTROLLER_DATA)[0] == 0
+
+
+def test_following_an_idle_journal_ends(tmp_path):
+    path = tmp_path / "idle.journal"
+    path.write_text('{"type": "journal", "format": 1, "time_ms": 0, "writer": "test"}\n')
+    assert without_reader("journal", "follow", path) == (0, b"")

@@ -15,6 +15,8 @@ from typing import Final
 import msgspec
 
 from pykraft.cli.common import say
+from pykraft.cli.pipes import while_read
+from pykraft.common import real_time
 from pykraft.common.spelling import nearest
 from pykraft.common.wording import some_lines
 from pykraft.faults.errors import nearest_error
@@ -69,7 +71,8 @@ def requests(path: Path, options: argparse.Namespace, *, follow: bool = False) -
     name = str(path)
     selection = Selection(options.api, options.broker, options.error, options.since, options.until)
     with nullcontext(sys.stdin.buffer) if name == "-" else path.open("rb") as stream:
-        found = read_journal(stream, name, on_gap=lambda gap: say(f"{name}: {gap}"), follow=follow)
+        sleep = partial(while_read, real_time.sleep)
+        found = read_journal(stream, name, on_gap=lambda gap: say(f"{name}: {gap}"), follow=follow, _sleep=sleep)
         yield from filter(selection.matches, found)
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import select
 import sys
 from contextlib import ExitStack, suppress
 from functools import partial
@@ -13,7 +12,7 @@ from pykraft.cli.common import DONE, UsageError, json_option, say
 from pykraft.cli.log.common import is_live, log_argument, opened, skip_unknown_option
 from pykraft.cli.log.history import print_entry, selection_of, selection_options
 from pykraft.cli.log.points import points_in
-from pykraft.cli.pipes import only_prints
+from pykraft.cli.pipes import only_prints, while_read
 from pykraft.common import real_time
 from pykraft.common.spelling import nearest
 from pykraft.log_tools.follow import Wait, follow
@@ -22,7 +21,6 @@ from pykraft.log_tools.points import Window, end_of
 from pykraft.log_tools.reader import Place, StoredLog
 
 LOOK_INTERVAL_S: Final = 0.1
-STDOUT: Final = 1
 
 
 def add_follow(parser: argparse.ArgumentParser) -> None:
@@ -57,19 +55,10 @@ def run_follow(options: argparse.Namespace) -> int:
         window = Window(first=end + 1) if options.start is None else Window.of(log, options.start, None)
         _warn_of_unknown(log, selection)
         say(f"Following the log, which ends at offset {end} now (Ctrl-C to stop)")
-        for change in follow(log, selection, window, partial(_while_read, wait)):
+        for change in follow(log, selection, window, partial(while_read, wait)):
             print_entry(change, as_json=options.json)
             sys.stdout.flush()
     return DONE
-
-
-def _while_read(wait: Wait, place: Place | None) -> None:
-    """Wait, unless the reader of stdout has ended, as `head` does. Raises BrokenPipeError."""
-    poller = select.poll()
-    poller.register(STDOUT, select.POLLERR)
-    if any(events & (select.POLLERR | select.POLLHUP) for _, events in poller.poll(0)):
-        raise BrokenPipeError
-    wait(place)
 
 
 def _quorum(options: argparse.Namespace, stack: ExitStack) -> tuple[StoredLog, Wait]:
