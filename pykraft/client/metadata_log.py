@@ -212,7 +212,7 @@ class LogReader:
         self.epoch_start_offset = 0
         """The first offset of the latest leader epoch, or the end of the snapshot if that is later."""
         self.first_batches: list[BatchHeader] = []
-        """The header of the first batch that was read of each leader epoch."""
+        """The header of the first batch that was read of each leader epoch, since the last snapshot that was read."""
 
     async def read(self, node: NodeClient, facts: QuorumFacts) -> MetadataImage:
         """Return the image at the high watermark of `facts`; a later read may change it. Raises NodeRequestError."""
@@ -268,6 +268,7 @@ class LogReader:
             self._image = replay_snapshot(iter_checkpoint(path), snapshot, self._on_record)
         self.next_offset, self._epoch = snapshot.end_offset, snapshot.epoch
         self.epoch_start_offset = snapshot.end_offset
+        self.first_batches = []
 
 
 async def read_image(node: NodeClient, facts: QuorumFacts, on_record: OnRecord) -> MetadataImage:

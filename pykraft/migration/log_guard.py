@@ -18,7 +18,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pykraft.migration import events, preconditions, refused_logs
-from pykraft.migration.claim_record import ClaimRecord
 from pykraft.migration.refused_logs import EpochStart, RefusedLogs
 from pykraft.migration.states import EMPTY
 
@@ -89,10 +88,7 @@ class LogGuard:
         )
 
     def _other_identity(self) -> str | None:
-        read, record = self._read, self._read.claim_record
-        claimant = record.claimant_of(read.state) if isinstance(record, ClaimRecord) else None
-        if claimant is not None:
-            return preconditions.log_did_not_claim(self._epoch_starts, read.state, claimant)
-        return preconditions.log_repeats_claimed_epoch(
-            self._epoch_starts, read.state, read.last_claim, read.written_after_claim_ms
+        read = self._read
+        return preconditions.log_has_other_identity(
+            self._epoch_starts, read.state, read.claim_record, read.last_claim, read.written_after_claim_ms
         )

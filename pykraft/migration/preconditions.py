@@ -249,6 +249,20 @@ def log_lacks_last_claim(
     return _lacks_last_leader(stored)
 
 
+def log_has_other_identity(
+    log: Sequence[EpochStart],
+    stored: ZkMigrationLeadershipState,
+    record: claim_record.Stored,
+    claim: znodes.Controller | None,
+    written_after_claim_ms: int,
+) -> str | None:
+    """The `record` of the last claim identifies the log. Only without one does the timestamp of `claim` decide."""
+    claimant = record.claimant_of(stored) if isinstance(record, claim_record.ClaimRecord) else None
+    if claimant is not None:
+        return log_did_not_claim(log, stored, claimant)
+    return log_repeats_claimed_epoch(log, stored, claim, written_after_claim_ms)
+
+
 def log_did_not_claim(
     log: Sequence[EpochStart], stored: ZkMigrationLeadershipState, claimant: claim_record.Claimant
 ) -> str | None:

@@ -5,6 +5,7 @@ As in Apache Kafka, a controller that becomes active without zookeeper.metadata.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -19,7 +20,8 @@ from pykraft.log.meta_properties import read_meta_properties
 from pykraft.log.quorum_state import read_quorum_state
 from pykraft.log_tools.reader import StoredLog
 from pykraft.migration.preconditions import log_behind_zookeeper
-from pykraft.migration_tools.status import StatusFacts, ZooKeeperFacts, finalize_gates, has_older_log
+from pykraft.migration.refused_logs import EpochStart
+from pykraft.migration_tools.status import StatusFacts, ZooKeeperFacts, finalize_gates, has_older_log, is_of_another_log
 from pykraft.migration_tools.tasks import background_tasks
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.server.node import run_node
@@ -49,32 +51,50 @@ class FinalizeResult(NamedTuple):
 
 
 async def finalize(
-    image: MetadataImage, directory: Path | None, *, force: bool = False, zookeeper: ZooKeeperFacts | None = None
+    image: MetadataImage, directory: Path | None, *, force: bool = False, is_older_log: bool = False
 ) -> FinalizeResult:
     """Check the preconditions in `image`, then finalize in the data `directory` that has this image, if one is given.
 
-    `force` ignores unmet preconditions in the state MIGRATION. `zookeeper` must have been read before the image.
+    `force` ignores unmet preconditions in the state MIGRATION, but never a log that is older than ZooKeeper.
     Raises FinalizeError and the errors of `run_node`.
     """
     state = image.zk_migration_state
     gates = [] if state is ZkMigrationState.POST_MIGRATION else finalize_gates(image)
-    if zookeeper is not None and _is_older(image, zookeeper):
+    if is_older_log:
         gates.append(
             "older-log: the metadata log is older than ZooKeeper, and finalizing would lose the later changes, new"
             " topics included: see `pykraft migration status`"
         )
-    is_allowed = not gates or (force and state is ZkMigrationState.MIGRATION)
+    is_allowed = not gates or (force and state is ZkMigrationState.MIGRATION and not is_older_log)
     if is_allowed and directory is not None and state is ZkMigrationState.MIGRATION:
         await _activate_once(directory, force)
         state = StoredLog.at(directory).image().zk_migration_state
     return FinalizeResult(state, gates, is_allowed)
 
 
-def _is_older(image: MetadataImage, zookeeper: ZooKeeperFacts) -> bool:
-    is_behind = zookeeper.migration is not None and log_behind_zookeeper(image, zookeeper.migration) is not None
-    return has_older_log(
-        StatusFacts(image=image, leader_id=-1, voters={}, zookeeper=zookeeper, is_log_behind=is_behind)
+def image_and_epoch_starts(log: StoredLog) -> tuple[MetadataImage, Sequence[EpochStart]]:
+    """Return the image of a log, and the first record that it has of each epoch. Raises LogError."""
+    image, starts = log.image(), list[EpochStart]()
+    for logged in log.batches(is_live=True, no_ops="last"):
+        header = logged.batch.header
+        if not starts or starts[-1].epoch != header.leader_epoch:
+            starts.append(EpochStart(header.leader_epoch, header.base_offset, header.max_timestamp_ms))
+    return image, starts
+
+
+def is_older_than(zookeeper: ZooKeeperFacts, image: MetadataImage, starts: Sequence[EpochStart]) -> bool:
+    """Return whether a log lacks changes that another log has made in ZooKeeper, which must have been read first."""
+    stored = zookeeper.migration
+    is_behind = stored is not None and log_behind_zookeeper(image, stored) is not None
+    facts = StatusFacts(
+        image=image,
+        leader_id=-1,
+        voters={},
+        zookeeper=zookeeper,
+        is_log_behind=is_behind or is_of_another_log(zookeeper, image, starts),
+        epoch_starts=starts,
     )
+    return has_older_log(facts)
 
 
 async def _activate_once(directory: Path, force: bool) -> None:

@@ -17,7 +17,7 @@ import msgspec
 from pykraft.common.wording import some
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import NO_LEADER_CHANGE, ResourceType, ZkMigrationState
-from pykraft.migration import preconditions, refused_logs
+from pykraft.migration import claim_record, preconditions, refused_logs
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.migration_tools import next_steps
 from pykraft.migration_tools.leader_history import LeaderHistory
@@ -134,6 +134,8 @@ class ZooKeeperFacts(msgspec.Struct, frozen=True, kw_only=True):
     migration: ZkMigrationLeadershipState | None = None
     cluster_id: str | None = None
     refusal: refused_logs.Stored = None
+    claim: claim_record.Stored = None
+    """The record of the log that has made the last claim."""
     written_after_claim_ms: int = 0
     """The time from the last write of /controller to that of /migration."""
 
@@ -184,16 +186,22 @@ def is_ahead_of_log(zookeeper: ZooKeeperFacts, image: MetadataImage, leader_id: 
     return is_copied and stored is not None and preconditions.log_behind_zookeeper(image, stored) is not None
 
 
-def is_claim_before_epoch(
-    zookeeper: ZooKeeperFacts, image: MetadataImage, log: Sequence[refused_logs.EpochStart]
-) -> bool:
-    """Whether ZooKeeper was claimed before the log began the epoch of that claim, and so from another log.
+def is_of_another_log(zookeeper: ZooKeeperFacts, image: MetadataImage, log: Sequence[refused_logs.EpochStart]) -> bool:
+    """Whether the beginnings of the log's epochs show that ZooKeeper was claimed or written from another log.
 
-    Both timestamps are from the leader's clock. A snapshot may hide the beginning of the first epoch that was read.
+    After the copy, these are checks that a controller makes too. Before it, the sign is a claim that is older than its
+    epoch, by the leader's clock. A snapshot may hide the beginning of the first epoch that was read.
     """
     holder, stored = zookeeper.controller, zookeeper.migration
     if image.zk_migration_state is ZkMigrationState.MIGRATION and stored is not None:
-        return bool(preconditions.log_repeats_claimed_epoch(log, stored, holder, zookeeper.written_after_claim_ms))
+        epochs = [(each.epoch, each.offset) for each in log]
+        as_next_leader = stored.with_leader(stored.kraft_controller_id, image.epoch + 1)
+        return bool(
+            preconditions.log_diverged_from_zookeeper(epochs, as_next_leader)
+            or preconditions.log_has_other_identity(
+                log, stored, zookeeper.claim, holder, zookeeper.written_after_claim_ms
+            )
+        )
     is_created_later = stored is not None and stored.kraft_controller_epoch < 0 < zookeeper.written_after_claim_ms
     if is_created_later and holder is not None and holder.kraft_controller_epoch == image.epoch:
         return True  # A controller creates /migration before it claims.

@@ -24,8 +24,8 @@ from pykraft.migration_tools.status import (
     contradicts,
     has_claimed_zookeeper,
     is_ahead_of_log,
-    is_claim_before_epoch,
     is_copy_due,
+    is_of_another_log,
     is_written_to_zookeeper,
 )
 from pykraft.migration_tools.zk_survey import zookeeper_facts
@@ -170,7 +170,7 @@ async def _read_once(log: LeadersLog, port: ZooKeeperPort | None, *, with_histor
         if is_ahead_of_log(zookeeper, image, quorum.leader_id, quorum.leader_epoch):
             quorum, image = await log.read()
             is_log_behind = is_ahead_of_log(zookeeper, image, quorum.leader_id, quorum.leader_epoch)
-        is_log_behind |= is_claim_before_epoch(zookeeper, image, log.epoch_starts)
+        is_log_behind |= is_of_another_log(zookeeper, image, log.epoch_starts)
     if with_history:
         await log.read_history(image)
     return StatusFacts(

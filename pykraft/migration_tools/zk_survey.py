@@ -17,7 +17,7 @@ from pykraft.client.zk_reader import children, read_assigned, read_contents, scr
 from pykraft.common.polling import async_poll
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.migration import refused_logs
+from pykraft.migration import claim_record, refused_logs
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.rollback_losses import rollback_losses
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords, SecretFormError, ZkContents
@@ -28,7 +28,7 @@ from pykraft.migration_tools.preflight import Survey
 from pykraft.migration_tools.preflight_znode_acls import FIXED_PATHS, closed_paths, needed_permissions, with_equal_acls
 from pykraft.migration_tools.status import ZooKeeperFacts
 from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity
-from pykraft.server.migration.refusals import stored_refusal
+from pykraft.server.migration.refusals import record_of_last_claim, stored_refusal
 from pykraft.zookeeper import kazoo_port, paths, znodes
 from pykraft.zookeeper.acls import ZkAcls
 from pykraft.zookeeper.dump import dump_tree
@@ -178,9 +178,15 @@ async def zookeeper_facts(port: ZooKeeperPort, *, before_copy: bool, ask_timeout
     stored = await get_data(port, paths.MIGRATION)
     migration = None if stored is None else state_from(stored)
     holder = None if controller is None else znodes.decode_controller(controller.data)
+    refusal, recorded = await get_data_many(port, [refused_logs.PATH, claim_record.PATH])
     brokers = await registered_brokers(port)
-    texts = {id_: ", ".join(broker.endpoints) for id_, broker in brokers.items()}
-    facts = ZooKeeperFacts(brokers=texts, controller=holder, migration=migration, refusal=await _refusal(port))
+    facts = ZooKeeperFacts(
+        brokers={id_: ", ".join(broker.endpoints) for id_, broker in brokers.items()},
+        controller=holder,
+        migration=migration,
+        refusal=stored_refusal(refusal),
+        claim=await record_of_last_claim(port, recorded, holder),
+    )
     if controller is not None and stored is not None:
         facts = replace(facts, written_after_claim_ms=stored.stat.mtime_ms - controller.stat.mtime_ms)
     with suppress(znodes.ZnodeError):  # The preflight reports a missing id.
@@ -199,11 +205,6 @@ async def zookeeper_facts(port: ZooKeeperPort, *, before_copy: bool, ask_timeout
         tokens=await children(port, paths.DELEGATION_TOKENS),
         reassigning=assigned.reassigning,
     )
-
-
-async def _refusal(port: ZooKeeperPort) -> refused_logs.Stored:
-    (found,) = await get_data_many(port, [refused_logs.PATH])
-    return stored_refusal(found)
 
 
 async def registration_facts(port: ZooKeeperPort, broker_id: int, query_timeout_s: float | None) -> ZooKeeperFacts:

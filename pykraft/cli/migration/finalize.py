@@ -5,17 +5,29 @@ from __future__ import annotations
 import argparse
 import json
 
-from pykraft.cli.cluster_common import check_security_files, image_options, read_image, zookeeper, zookeeper_option
-from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, in_trio, json_option
-from pykraft.migration_tools.finalize import delete_controller_znode, finalize
+from pykraft.cli.cluster_common import (
+    check_security_files,
+    image_options,
+    read_image,
+    zookeeper,
+    zookeeper_option,
+)
+from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, client_security, in_trio, json_option, say
+from pykraft.image.model import ZkMigrationState
+from pykraft.log_tools.reader import StoredLog
+from pykraft.migration_tools.finalize import delete_controller_znode, finalize, image_and_epoch_starts, is_older_than
+from pykraft.migration_tools.status_facts import LeadersLog
 from pykraft.migration_tools.zk_survey import zookeeper_facts
+from pykraft.zookeeper.errors import ZooKeeperError
+from pykraft.zookeeper.znodes import ZnodeError
 
 
 def add_finalize(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Finalize a migration. This cannot be rolled back, so the command first checks that the metadata copy is"
         " complete, that no broker is registered in ZooKeeper mode and that no partition is being reassigned. With"
-        " --zookeeper it also checks that the log is not older than ZooKeeper.\n"
+        " --zookeeper it also checks that the log is not older than ZooKeeper, which --force does not override. If"
+        " ZooKeeper cannot be read, the command says so and goes on.\n"
         "With --data, the data directory of a stopped pykraft controller, the command then finalizes: it runs the"
         " controller on a private port, without zookeeper.metadata.migration.enable, until POST_MIGRATION is in the"
         " log.\n"
@@ -39,11 +51,11 @@ async def _finalize(options: argparse.Namespace) -> int:
     if options.delete_controller and options.zookeeper is None:
         raise UsageError("--delete-controller needs --zookeeper")
     check_security_files(options)
-    facts, deleted = None, None
-    if options.zookeeper is not None:
-        async with zookeeper(options) as port:
-            facts = await zookeeper_facts(port, before_copy=False, ask_timeout_s=0)
-    result = await finalize(await read_image(options), options.data, force=options.force, zookeeper=facts)
+    image, deleted = await read_image(options), None
+    can_compare = options.zookeeper is not None and image.zk_migration_state is ZkMigrationState.MIGRATION
+    is_older_log = can_compare and await _is_older_log(options)
+    result = await finalize(image, options.data, force=options.force, is_older_log=is_older_log)
+    is_forced = options.force and not is_older_log
     if result.is_finalized and options.delete_controller:
         async with zookeeper(options) as port:
             deleted = await delete_controller_znode(port)
@@ -54,7 +66,7 @@ async def _finalize(options: argparse.Namespace) -> int:
                     "finalized": result.is_finalized,
                     "zk_migration_state": result.state.name,
                     "gates": result.gates,
-                    "forced": bool(result.gates) and options.force,
+                    "forced": bool(result.gates) and is_forced,
                     "controller": deleted,
                 },
                 indent=1,
@@ -62,10 +74,10 @@ async def _finalize(options: argparse.Namespace) -> int:
         )
     else:
         for gate in result.gates:
-            print(f"{'overridden by --force' if options.force else 'refused'}: {gate}")
+            print(f"{'overridden by --force' if is_forced else 'refused'}: {gate}")
         if result.is_finalized:
             print("finalized: start the controllers without zookeeper.metadata.migration.enable and zookeeper.connect")
-        elif not result.gates or options.force:
+        elif not result.gates or is_forced:
             print(
                 "ready: restart each controller without zookeeper.metadata.migration.enable and zookeeper.connect; the"
                 " first of them to become active finalizes the migration"
@@ -73,3 +85,18 @@ async def _finalize(options: argparse.Namespace) -> int:
         if deleted is not None:
             print(deleted)
     return DONE if result.is_allowed else CHECK_FAILED
+
+
+async def _is_older_log(options: argparse.Namespace) -> bool:
+    """A cluster whose brokers are all in KRaft mode can be finalized without ZooKeeper."""
+    try:
+        async with zookeeper(options) as port:
+            facts = await zookeeper_facts(port, before_copy=False, ask_timeout_s=0)
+    except (ZooKeeperError, ZnodeError) as error:
+        say(f"warning: it was not checked whether the metadata log is older than ZooKeeper: {error}")
+        return False
+    if options.data is not None:
+        return is_older_than(facts, *image_and_epoch_starts(StoredLog.at(options.data)))
+    log = LeadersLog(options.bootstrap_controller, client_security(options))
+    _, image = await log.read()
+    return is_older_than(facts, image, log.epoch_starts)

@@ -35,11 +35,19 @@ async def first_read(
         with suppress(znodes.ZnodeError):  # The claim reports a problem with that znode.
             holder = znodes.decode_controller(controller.data)
         written_after_claim_ms = migration.last_updated_time_ms - controller.stat.mtime_ms
-    record = stored_claim_record(recorded)
-    if isinstance(record, claim_record.ClaimRecord):
-        zk_epoch = await _zk_controller_epoch(port) if holder is None else None
-        record = record if record.is_of_last_claim(holder, zk_epoch) else None
+    record = await record_of_last_claim(port, recorded, holder)
     return events.MigrationStateRead(job, migration, holder, stored_refusal(refusals), record, written_after_claim_ms)
+
+
+async def record_of_last_claim(
+    port: ZooKeeperPort, found: DataResult | ReadError, holder: znodes.Controller | None
+) -> claim_record.Stored:
+    """As `stored_claim_record`, but None if a later claim has made the record void. Raises ZooKeeperError."""
+    record = stored_claim_record(found)
+    if not isinstance(record, claim_record.ClaimRecord):
+        return record
+    zk_epoch = await _zk_controller_epoch(port) if holder is None else None
+    return record if record.is_of_last_claim(holder, zk_epoch) else None
 
 
 def stored_refusal(found: DataResult | ReadError) -> refused_logs.Stored:

@@ -4,13 +4,26 @@ import json
 from contextlib import asynccontextmanager
 
 import pytest
+import trio
 
 from pykraft.cli.main import main
+from pykraft.log.metadata_log import MetadataLog
 from pykraft.migration_tools import zk_survey
 from pykraft.migration_tools.orchestrator import checks
+from pykraft.migration_tools.status import has_older_log
+from pykraft.migration_tools.status_facts import LeadersLog, status_facts
 from pykraft.testing import WaitTimeoutError
-from tests.testing.migration.backups import grow_past_the_stored_offset, restore_a_backup, start_and_see_the_refusal
+from pykraft.zookeeper.errors import ConnectTimeoutError
+from tests.testing.migration.backups import (
+    copy_directories,
+    create_and_store_topic,
+    grow_past_the_stored_offset,
+    replace_directories,
+    restore_a_backup,
+    start_and_see_the_refusal,
+)
 from tests.testing.migration.twins import TIMEOUT_S
+from tests.waiting import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})]
 OTHER_ID = "QW5vdGhlckNsdXN0ZXJJZA"
@@ -23,8 +36,9 @@ def command(kafka_migration, monkeypatch, capsys):
         yield (port := kafka_migration.zookeeper.connect())
         port.close()
 
-    def run(*words):
-        nodes = ["--bootstrap-controller", kafka_migration.controller.address, "--zookeeper", "zk"]
+    def run(*words, data=None):
+        log = ["--data", str(data)] if data else ["--bootstrap-controller", kafka_migration.controller.address]
+        nodes = [*log, "--zookeeper", "zk"]
         with monkeypatch.context() as patch:
             patch.setattr(zk_survey, "zookeeper", connect)
             return main(["migration", *words, *nodes]), capsys.readouterr().out
@@ -67,6 +81,78 @@ def test_only_a_rollback_accepts_a_refused_log(kafka_migration, command, tmp_pat
         assert (code, "older-log" in printed, "process.roles" in printed) == (1, True, False)
     with pytest.raises(WaitTimeoutError, match=r"older-log.*accept this finding"):
         m.rollback(timeout_s=0.5)
+
+
+def test_finalize_takes_the_newest_directory_and_never_the_refused_one(kafka_migration, command, tmp_path):
+    m = kafka_migration
+    restore_a_backup(m, tmp_path)
+    start_and_see_the_refusal(m)
+    m.controllers.stop()
+    (refused,) = m.controllers.log_dirs
+    code, printed = command("finalize", "--force", data=refused)
+    assert (code, "refused: older-log" in printed, "ready" in printed) == (1, True, False)
+    code, printed = command("finalize", "--force", data=tmp_path / "newest" / "0")
+    assert (code, "older-log" in printed) == (0, False)
+
+
+def test_an_earlier_attempt_is_an_older_log_before_a_controller_has_refused_it(kafka_migration, command, tmp_path):
+    m = kafka_migration
+    m.advance("dual-write")
+    for number in range(100):
+        m.controller.alter_configs({"retention.ms": 1000 + number}, topic="orders")
+    m.rollback()
+    copy_directories(m, tmp_path / "earlier")
+    m.advance("dual-write")
+    create_and_store_topic(m, "recent")
+    m.controllers.stop()
+    assert "older-log" in command("finalize", data=tmp_path / "earlier" / "0")[1]
+    replace_directories(m, tmp_path / "earlier")
+    m.controller.migration.hold(before="WAIT_FOR_CONTROLLER_QUORUM")
+    m.controllers.start()
+    assert "older-log" in command("status")[1]
+
+
+@pytest.mark.kafka_migration(
+    simulated=True,
+    topics={"orders": 1},
+    controller_settings={"metadata.log.max.record.bytes.between.snapshots": "1000"},
+)
+def test_a_reader_that_skips_the_last_claim_by_a_snapshot_finds_no_older_log(kafka_migration):
+    async def is_older():
+        return has_older_log(await status_facts(log, m.zookeeper.connect()))
+
+    m = kafka_migration
+    m.advance("quorum")
+    log = LeadersLog([m.controller.address])
+    trio.run(log.read)
+    m.controllers.restart()
+    m.advance("dual-write")
+    (directory,) = m.controllers.log_dirs
+    before = set(directory.glob("*/*.checkpoint"))
+    for number in range(100):
+        m.controller.alter_configs({"retention.ms": 1000 + number}, topic="orders")
+    until(lambda: set(directory.glob("*/*.checkpoint")) - before, "there is a later snapshot", deadline_s=TIMEOUT_S)
+    m.controllers.stop()
+    with MetadataLog.open(directory) as stored:
+        stored.clean(retention_bytes=0, retention_ms=-1, now_ms=0)
+    m.controller.migration.hold(before="WAIT_FOR_CONTROLLER_QUORUM")
+    m.controllers.start()
+    assert not trio.run(is_older)
+
+
+def test_finalize_goes_on_without_zookeeper_and_says_so(kafka_migration, monkeypatch, capsys):
+    def connect(*_, **__):
+        raise ConnectTimeoutError("no server responds")
+
+    m = kafka_migration
+    m.advance("kraft-brokers")
+    m.controllers.stop()
+    (directory,) = m.controllers.log_dirs
+    monkeypatch.setattr(zk_survey, "zookeeper", connect)
+    for is_first in True, False:
+        assert main(["migration", "finalize", "--data", str(directory), "--zookeeper", "zk"]) == 0
+        out, err = capsys.readouterr()
+        assert (out.startswith("finalized"), "not checked" in err) == (True, is_first)
 
 
 def test_a_failover_fails_no_wait_and_no_run(kafka_migration, command):
