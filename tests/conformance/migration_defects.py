@@ -1,7 +1,7 @@
 """Puts the mutants of the migration cases into pykraft's controller. Each function of a defect returns a patch."""
 
 import re
-from contextlib import contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager, nullcontext
 from types import SimpleNamespace
 from unittest.mock import patch
 
@@ -10,7 +10,8 @@ from msgspec.structs import replace
 from pykraft.conformance.broker.mutants import misreads
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration import claim, preconditions, propagator
-from pykraft.migration.states import ZkMigrationLeadershipState
+from pykraft.migration.driver import MigrationDriver
+from pykraft.migration.states import Trigger, ZkMigrationLeadershipState
 from pykraft.migration.zk_planner import ZkPlanner
 from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.server.migration import broker_channels, fenced_writes, jobs
@@ -131,6 +132,28 @@ def keeps_first_offset():
         return encode(state.with_offset(min(state.kraft_metadata_offset, 1), state.kraft_metadata_epoch))
 
     return _around(ZkMigrationLeadershipState, "encode", capped)
+
+
+@contextmanager
+def _after_an_election(defect):
+    """Apply a defect from the first claim after the copy on."""
+
+    def follow(follow, migration_driver, trigger):
+        if trigger is Trigger.CLAIMED_AGAIN and not applied:
+            applied.append(stack.enter_context(defect()))
+        follow(migration_driver, trigger)
+
+    applied = []
+    with ExitStack() as stack, _around(MigrationDriver, "_follow", follow):
+        yield
+
+
+def keeps_first_offset_after_an_election():
+    return _after_an_election(keeps_first_offset)
+
+
+def lists_no_kraft_brokers_after_an_election():
+    return _after_an_election(lists_no_kraft_brokers)
 
 
 def keeps_earlier_claim():

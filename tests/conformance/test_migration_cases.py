@@ -56,6 +56,7 @@ PARTIAL_MUTANTS: Final = {
     "C-MIG-39": omits("Delete /config/topics/(?!pykraft).*"),
     "C-MIG-42": omits("SetData /config/users/<default>/clients/.*"),
     "C-MIG-46": omits("SetData /kafka-acl-extended/.*"),
+    "C-MIG-52": defect("lists_no_kraft_brokers_after_an_election"),
     "C-MIG-53": defect("deletes_without_fence"),
 }
 """Each breaks its rule only for some data."""
@@ -189,6 +190,13 @@ def test_a_wait_that_ends_because_a_broker_was_fenced_is_no_pass(monkeypatch):
     ):
         (result,) = run_cases(c, zookeeper, RELEASE, ["C-MIG-33"], RESPONSE_TIMEOUT_S)
     assert result.verdict is Verdict.FAIL
+
+
+def test_the_offset_is_checked_after_an_election_too():
+    ids, mutant = ["C-MIG-49", "C-MIG-52"], defect("keeps_first_offset_after_an_election")
+    offset, _ = with_mutant(mutant, ids, *QUICK_WITH_SESSIONS)
+    assert offset.verdict is Verdict.FAIL
+    assert "kraft_metadata_offset" in "\n".join(details(offset, ""))
 
 
 def test_a_claim_may_add_more_than_one_to_the_controller_epoch():

@@ -25,6 +25,7 @@ from pykraft.conformance.controller.migration.dual_writes import (
     allocate_producer_ids,
     configured_topic,
     create_token,
+    offset,
     set_credentials,
 )
 from pykraft.conformance.controller.migration.facts import (
@@ -180,8 +181,8 @@ async def _expect_no_write(migration: MigrationRun, rival: Callable[[], Abstract
     Level.MUST,
     "a newly elected controller claims ZooKeeper again and sends all metadata to the brokers",
     rule="After a quorum election, the new controller must write its epoch to /controller, increase /controller_epoch, "
-    "and send all partitions to the ZooKeeper-mode brokers with that ControllerEpoch. So must a controller that has "
-    "been the active one before.",
+    "and send all partitions and all unfenced brokers to the ZooKeeper-mode brokers with that ControllerEpoch. So must "
+    "a controller that has been the active one before.",
     sends=f"CreateTopics, {ELECTION}",
     source="KRaftMigrationDriver.BecomeZkControllerEvent; KIP-866",
     deposes=True,
@@ -189,6 +190,7 @@ async def _expect_no_write(migration: MigrationRun, rival: Callable[[], Abstract
 )
 async def claims_again(migration: MigrationRun) -> None:
     await migration.topic()
+    in_kraft_mode = await migration.kraft_broker()  # The next controllers know of it only from the log.
     leaders = [migration.controller.quorum.leader_id]
     # Go on until a voter claims for the second time, when it may still remember its first claim.
     while len(leaders) <= ELECTIONS_MIN or len(set(leaders)) == len(leaders):
@@ -196,7 +198,15 @@ async def claims_again(migration: MigrationRun) -> None:
         quorum = migration.controller.quorum
         leaders.append(quorum.leader_id)
         await migration.holds(paths.CONTROLLER, brokerid=quorum.leader_id, kraftControllerEpoch=quorum.leader_epoch)
-        await Mirror(migration, *SENT_PARTITIONS).agrees()
+        for broker in in_kraft_mode:
+            with setting_up("keeping a KRaft broker unfenced"):
+                await broker.unfence()
+        await Mirror(migration, *SENT_PARTITIONS, Aspect.LIVE_BROKER).agrees()
+    for broker in in_kraft_mode:
+        await broker.heartbeat(want_fence=True)
+
+
+again("C-MIG-49")(offset)  # A controller that has not made the copy must record its offset too.
 
 
 @again("C-MIG-08")
