@@ -28,6 +28,7 @@ RELAXED: Final = frozenset(
     C-ISR-03 C-ISR-04 C-ISR-11 C-ISR-12 C-ISR-14 C-ISR-17 C-ISR-18
     B-FET-01 B-HB-05 C-CLU-03 C-ELE-11 C-ELE-13 C-ELE-14 C-FET-12 C-FET-15 C-HB-02 C-HB-03 C-HB-04 C-HB-05 C-HB-07
     C-HB-09 C-HB-10 C-HB-11 C-ISR-01 C-ISR-09 C-DIR-05 C-PID-02 C-REG-01 C-SHD-01 C-TIM-06
+    C-ISR-08 C-ISR-10
     """.split()  # noqa: SIM905 - a table
 )
 """The cases that accept more than in an earlier release. A list from then fails only a --strict run for them."""

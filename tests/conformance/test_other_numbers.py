@@ -8,7 +8,7 @@ from msgspec.structs import replace
 import pykraft.testing
 from pykraft.conformance.report import Verdict
 from pykraft.conformance.terminal import details
-from pykraft.controller import fencing
+from pykraft.controller import fencing, partitions
 from pykraft.controller.heartbeats import BrokerControlState
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
 from pykraft.server.handlers import broker_heartbeat, broker_registration
@@ -80,7 +80,15 @@ def unfences_at_the_second_heartbeat(_, monkeypatch):
     monkeypatch.setattr(broker_heartbeat, "process_broker_heartbeat", process)
 
 
+def creates_partitions_with_higher_epochs(_, monkeypatch):
+    def record(record=partitions.PartitionRecord, **fields):
+        return record(**fields | {"leader_epoch": 1, "partition_epoch": 3})
+
+    monkeypatch.setattr(partitions, "PartitionRecord", record)
+
+
 IN_CI = {
+    creates_partitions_with_higher_epochs: ("C-LOG-07", "C-ISR-17"),
     counts_epochs_for_each_broker: ("C-HB-03", "C-FET-15", "C-REG-01"),
     hands_over_one_partition_with_each_heartbeat: ("C-SHD-02",),
     holds_a_fetch_for_50_ms: ("C-FET-12",),

@@ -329,7 +329,8 @@ async def restarted_member(controller: Controller) -> None:
 )
 async def unchanged(controller: Controller) -> None:
     partition = await in_sync(controller, 2)
-    expect(await partition.alter(*partition.replicas), error_code=ErrorCode.NONE, leader_epoch=0, partition_epoch=0)
+    epochs = {"leader_epoch": partition.leader_epoch, "partition_epoch": partition.partition_epoch}
+    expect(await partition.alter(*partition.replicas), error_code=ErrorCode.NONE, **epochs)
 
 
 @GROUP.case(
@@ -503,7 +504,7 @@ async def errors_by_partition(controller: Controller) -> None:
     invalid: list[tuple[Sequence[Broker], dict[str, Any]]] = [
         ([leader], {"partition_epoch": -1}),
         ([leader], {"leader_epoch": -1}),
-        ([leader], {"leader_epoch": 1}),
+        ([leader], {"leader_epoch": 2**30}),
         ([leader, follower, fenced], {}),
         ([follower], {}),
     ]
@@ -528,7 +529,7 @@ async def errors_by_partition(controller: Controller) -> None:
         await partition.expect_state(isr=(leader.id,))
     for partition in map(first.at, range(1, count, 2)):
         if partition.altered(response).error_code:  # Each kind of invalid change has a case of its own.
-            await partition.expect_state(partition_epoch=0)
+            await partition.expect_state(partition_epoch=first.partition_epoch)
     await foreign.expect_unchanged()
 
 

@@ -18,6 +18,7 @@ from pykraft.conformance.case import (
     Level,
     Mutant,
     SkippedError,
+    above,
     expect,
     expect_equal,
     if_possible,
@@ -278,9 +279,9 @@ def _record_versions(level: MetadataVersion) -> Mapping[str, tuple[int, int]]:
     "C-LOG-07",
     Level.MUST,
     "each topic of a CreateTopics is in one batch with all its partitions",
-    rule="A new topic must be written in one batch, with a PartitionRecord for each partition that has both epochs 0, "
-    "and every replica in the ISR whose broker is neither fenced nor shutting down. The partitions should be in the "
-    "order of their indexes, and all topics of a request should share the batch.",
+    rule="A new topic must be written in one batch, with a PartitionRecord for each partition that has no negative "
+    "epoch, and every replica in the ISR whose broker is neither fenced nor shutting down. Both epochs should be 0, "
+    "the partitions should be in the order of their indexes, and all topics of a request should share the batch.",
     apis="BrokerRegistration, BrokerHeartbeat, CreateTopics, Fetch v13+",
     source="ReplicationControlManager.createTopics",
     mutant=EMPTY,
@@ -339,9 +340,11 @@ def _expect_initial_state(partition: PartitionRecord, image: MetadataImage) -> N
     """Raises FailedError unless the record has the state of a new partition."""
     inactive = {broker.id for broker in image.brokers.values() if broker.fenced or broker.in_controlled_shutdown}
     isr = [replica for replica in partition.replicas if replica not in inactive]
-    initial = {"leader_epoch": 0, "partition_epoch": 0, "leader_recovery_state": 0}
+    initial = {"leader_epoch": above(-1), "partition_epoch": above(-1), "leader_recovery_state": 0}
     expect(partition, leader=one_of(*isr), removing_replicas=[], adding_replicas=[], **initial)
     expect_equal("PartitionRecord.isr", sorted(isr), sorted(partition.isr))
+    with recommended():
+        expect(partition, leader_epoch=0, partition_epoch=0)
 
 
 @GROUP.case(

@@ -98,6 +98,8 @@ class Partition:
     index: int = 0
     twins: Sequence[Place] = ()
     neighbours: Sequence[Place] = ()
+    first_epochs: tuple[int, int] = (0, 0)
+    """The leader epoch and the partition epoch with which the topic's partitions were created."""
 
     @property
     def places(self) -> list[Place]:
@@ -114,7 +116,8 @@ class Partition:
 
     def at(self, index: int) -> Partition:
         """Return another partition of the topic, without twins."""
-        return Partition(self.controller, self.topic, self.topic_id, self.replicas, index=index)
+        epochs = self.first_epochs
+        return Partition(self.controller, self.topic, self.topic_id, self.replicas, *epochs, index, first_epochs=epochs)
 
     def missing(self) -> list[Partition]:
         """Return partitions that the topic does not have: the next one, a distant one, and one below 0."""
@@ -316,4 +319,7 @@ async def created_partition(controller: Controller, topic: str, topic_id: Uuid, 
     if topic_id == ZERO_UUID and LOG.version(controller.versions) is not None:
         found = (await controller.image()).topics_by_name.get(topic)
         topic_id = found.id if found else topic_id
-    return Partition(controller, topic, topic_id, replicas)
+    image = await controller.image_if_served()
+    state = image.partition(topic_id, 0) if image is not None else None
+    epochs = (state.leader_epoch, state.partition_epoch) if state else (0, 0)
+    return Partition(controller, topic, topic_id, replicas, *epochs, first_epochs=epochs)
