@@ -149,7 +149,12 @@ def _after_an_election(defect):
 
 
 def keeps_first_offset_after_an_election():
-    return _after_an_election(keeps_first_offset)
+    def frozen(encode, state):
+        positions.append((state.kraft_metadata_offset, state.kraft_metadata_epoch))
+        return encode(state.with_offset(*positions[0]))
+
+    positions = []
+    return _after_an_election(lambda: _around(ZkMigrationLeadershipState, "encode", frozen))
 
 
 def lists_no_kraft_brokers_after_an_election():
