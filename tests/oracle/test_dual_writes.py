@@ -18,6 +18,7 @@ import trio
 from pykraft.client.zk_reader import read_contents
 from pykraft.controller.migration_differences import Difference
 from pykraft.image.metadata_image import MetadataImage
+from pykraft.migration.entity_znodes import other_spellings
 from pykraft.migration.passwords import password_encoder
 from pykraft.migration.states import EMPTY
 from pykraft.migration.zk_planner import ZkPlanner
@@ -142,6 +143,7 @@ class Migrations:
             await self.zookeeper.read_migration_state()
             self.state = await self.zookeeper.claim(EMPTY.with_leader(3000, 1))
         contents = await read_contents(self.port, self.passwords, strict=False)
+        self.planner = ZkPlanner(1, self.passwords, spellings=other_spellings(contents.client_entities))
         self.state = await self.zookeeper.write(self.planner.reconcile(self.image, contents), self.state, store=True)
 
     async def compare(self, stage):
