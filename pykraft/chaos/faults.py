@@ -656,10 +656,14 @@ def fault_named(name: object, options: Mapping[str, object]) -> Fault:
     return kind(**{key: converted(key, value, fields[key].type) for key, value in options.items()})
 
 
+def _takes_text(annotation: object) -> bool:
+    return annotation is str or any(map(_takes_text, get_args(annotation)))
+
+
 def converted(name: str, value: object, annotation: Any) -> Any:
     """Return the value of an option in its type. Raises FaultError."""
     try:
         return msgspec.convert(value, annotation)
     except msgspec.ValidationError as error:
-        hint = ": write it in quotes" if isinstance(value, float) and str in (annotation, *get_args(annotation)) else ""
+        hint = ": write it in quotes" if isinstance(value, float) and _takes_text(annotation) else ""
         raise FaultError(f"{name}={value!r:.100}: {error}{hint}") from None

@@ -82,14 +82,14 @@ def test_what_kafka_copies_and_writes_reaches_zookeeper_as_a_broker_reads_it(kaf
     m.controller.alter_configs({"retention.ms": "1000"}, topic="orders")
     send(m, CreateAclsRequestData(creations=[AclCreation(3, "team\xa0a", 3, "User:a", "*", 3, 3)]))
     assert m.zk_diff() == []
-    assert sorted(m.zookeeper.get_children("/config/users")) == ["alice%40example.com", "mirror", "nobody"]
-    assert config(m, "users/alice%40example.com") == CREDENTIAL
+    assert sorted(m.zookeeper.get_children("/config/users")) == ["alice@example.com", "mirror", "nobody"]
+    assert config(m, "users/alice@example.com") == CREDENTIAL
     assert config(m, "users/mirror") == {
         "producer_byte_rate": LONG_MAX,
         "request_percentage": "Infinity",
         "consumer_byte_rate": "0",
     }
-    assert m.zookeeper.get_children("/config/clients") == ["app%3A1"]
+    assert m.zookeeper.get_children("/config/clients") == ["app:1"]
     assert m.zookeeper.get_children("/kafka-acl/Group") == ["team\xa0a"]
 
 
@@ -156,7 +156,7 @@ def test_a_reconcile_repairs_what_0_7_0_has_written(kafka_migration):
     ]
     restart_controller(m)
     assert m.zk_diff() == []
-    assert sorted(m.zookeeper.get_children("/config/users")) == ["alice%40example.com", "mirror"]
+    assert sorted(m.zookeeper.get_children("/config/users")) == ["alice%40example.com", "alice@example.com", "mirror"]
     assert config(m, "users/mirror") == {"producer_byte_rate": LONG_MAX}
     assert "authenticationTagLength:128" in config(m, "brokers/1")[KEY_PASSWORD]
 
