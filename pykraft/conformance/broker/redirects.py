@@ -51,17 +51,28 @@ def naming_leader(
 async def registration_at_next_leader(broker: Broker) -> Request | None:
     """Start the broker, and move the leadership before it is registered. Raises FailedError.
 
-    Returns the registration that the new leader gets, or None if the broker does not fetch from that leader either.
+    Returns the registration that the new leader gets, or None if the broker does not fetch from that leader either,
+    or does not register before it has metadata.
     """
     other, controller = await broker.cluster.other_voter(), broker.controller
     voters = f"{controller.node_id}@{controller.address},{OTHER_LEADER}@{other.address}"
-    await broker.restart(controller_quorum_voters=voters, log_dirs=broker.new_directory())
-    leader = LeaderIdAndEpoch(OTHER_LEADER, await controller.read(lambda image: image.epoch) + 1)
+    epoch = await controller.read(lambda image: image.epoch)
     always: dict[str, Any] = {"times": None, "delay_s": RESPONSE_DELAY_S}
+    await broker.kill()
+    # The log may have a voter set without the other voter. A broker that has fetched it forgets that voter's address.
+    first_leader = LeaderIdAndEpoch(controller.node_id, epoch)
+    empty = partial(naming_leader, error=ErrorCode.NONE, leader=first_leader, voters={})
+    without_log = broker.on("Fetch", respond=empty, **always)
+    async with broker.if_possible():
+        await broker.restart(controller_quorum_voters=voters, log_dirs=broker.new_directory())
+    if _is_stopped(broker):
+        return None
+    leader = LeaderIdAndEpoch(OTHER_LEADER, epoch + 1)
     respond = partial(naming_leader, leader=leader, voters={OTHER_LEADER: other})
     request_rule(other.rules, "Fetch", respond=partial(respond, error=ErrorCode.NONE), optional=True, **always)
     at_leader = request_rule(other.rules, "BrokerRegistration", error="REQUEST_TIMED_OUT", optional=True, **always)
     broker.on("Fetch", respond=partial(respond, error=ErrorCode.NOT_LEADER_OR_FOLLOWER), **always)
+    without_log.remove()
     broker.on("BrokerRegistration", error="NOT_CONTROLLER", **always)
     where = f"at {other.address}, where node {OTHER_LEADER} leads"
 
@@ -71,11 +82,15 @@ async def registration_at_next_leader(broker: Broker) -> Request | None:
 
     async with broker.if_possible():
         await broker.until(fetch_in_new_epoch, f"a Fetch {where}")
-    if broker.stage is BrokerStage.STOPPED:
+    if _is_stopped(broker):
         return None
     registration = await broker.until(lambda: next(iter(at_leader.requests), None), f"a BrokerRegistration {where}")
     await broker.kill()  # The broker has stored a leader epoch that the controller is not in.
     return registration
+
+
+def _is_stopped(broker: Broker) -> bool:
+    return broker.stage is BrokerStage.STOPPED
 
 
 async def expect_redirects(broker: Broker, *, are_configured: bool) -> None:
