@@ -361,7 +361,10 @@ class SimulatedBroker(Explained):
         self.wait_unfenced(timeout_s)
         if self.fetches and not self.is_metadata_stale:  # Metadata from before its absence has it in every ISR.
             offset = self._state.read_controller(self._offset_if_out_of_sync)
-            self.wait(lambda _: offset is None or self.fetched_offset > offset, timeout_s)
+            if offset is None:
+                self.wait(lambda _: not self._state.has_missed_metadata, timeout_s)
+            else:
+                self.wait(lambda _: self.fetched_offset > offset, timeout_s)
         end_offset = self.fetched_offset
         for leader in self._peers:
             if leader is not self and leader.running and server_of(leader).clients is None:
@@ -374,10 +377,10 @@ class SimulatedBroker(Explained):
                     leader.ask(request)
         self.wait(lambda _: all(self.broker_id in each.isr for each in self.partitions.values()), timeout_s)
 
-    def _offset_if_out_of_sync(self, image: MetadataImage) -> int | None:
+    def _offset_if_out_of_sync(self, image: MetadataImage) -> int:
         partitions = (each for topic in image.topics_by_name.values() for each in topic.partitions.values())
         is_out_of_sync = any(self.broker_id in each.replicas and self.broker_id not in each.isr for each in partitions)
-        return image.offset if is_out_of_sync else None
+        return image.offset if is_out_of_sync else -1
 
     def create_topic(
         self,

@@ -90,6 +90,8 @@ class BrokerState:
     is_cut_off: bool = field(init=False, default=False)
     is_replication_paused: bool = field(init=False, default=False)
     is_metadata_stale: bool = field(init=False, default=False)
+    has_missed_metadata: bool = field(init=False, default=False)
+    """Whether the broker was cut off, and has not fetched up to the controller's high watermark since."""
     metadata_log: FollowedLog = field(init=False, default_factory=FollowedLog, repr=False)
     zk_replicas: SimulatedReplicas = field(init=False, default_factory=SimulatedReplicas, repr=False)
     listener_setup: ListenerSetup = field(init=False, default_factory=ListenerSetup, repr=False)

@@ -6,7 +6,8 @@ from functools import partial
 
 import pytest
 
-from pykraft.broker.broker import SimulatedBrokerError
+from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, running
+from pykraft.common.address import HostPort
 from pykraft.server import snapshots
 from pykraft.testing import controller, simulated_brokers
 from tests import waiting
@@ -164,3 +165,22 @@ def test_the_waits_return_for_a_silent_broker_that_is_still_unfenced() -> None:
         c.wait_request("BrokerHeartbeat", broker=2, since=c.mark(), count=4)
         second.catch_up()
         assert not second.fenced
+
+
+@pytest.mark.integration
+@pytest.mark.expiry
+def test_catch_up_of_a_constructed_broker_waits_for_the_metadata_that_it_has_missed() -> None:
+    with controller(broker_session_timeout_ms=1000) as c:
+        address = HostPort.parse(c.address)
+        first, second = (SimulatedBroker(each, c.cluster_id, address, heartbeat_interval_s=0.05) for each in (2, 3))
+        with running([first]), running([second]):
+            c.wait(lambda image: not image.brokers[2].fenced and not image.brokers[3].fenced, timeout_s=60)
+            c.create_topic("orders", assignments=[[2, 3]])
+            second.wait(lambda each: each.partitions, 60)
+            second.cut_off()
+            c.wait(lambda image: image.brokers[3].fenced, timeout_s=60)
+            c.on("Fetch", broker=3, delay_s=0.5)
+            second.reconnect()
+            second.wait_unfenced(60)
+            with pytest.raises(SimulatedBrokerError, match="timed out"):  # No leader adds the broker to the ISR.
+                second.catch_up(1)

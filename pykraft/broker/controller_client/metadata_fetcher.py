@@ -116,6 +116,9 @@ class MetadataFetcher:
                 raise SimulatedBrokerError(f"the metadata log cannot be replayed: {error}") from error
             broker.notify()
             self._lifecycle.on_metadata()
+        if broker.has_missed_metadata and not broker.is_cut_off and log.end_offset >= partition.high_watermark >= 0:
+            broker.has_missed_metadata = False
+            broker.notify()
 
     async def _download(self, connection: Connection, snapshot: SnapshotId, leader_epoch: int) -> bytes:
         async def fetch_chunk(position: int) -> PartitionSnapshot:
