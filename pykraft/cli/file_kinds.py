@@ -24,11 +24,8 @@ class FileKind(NamedTuple):
 
 
 _TOML_TABLE: Final = rb"(?m)^\[\[?(%b)[\].]"
-LOG: Final = FileKind(
-    "a metadata log",
-    rb"(?s)\A\0.{15}\x02|\ADumping ",
-    "name the data directory of a controller or broker, or a file of its __cluster_metadata-0",
-)
+LOG: Final = FileKind("a metadata log", rb"(?s)\A\0.{15}\x02|\ADumping ")
+"""The readers of a log say in their own errors what to name."""
 JOURNAL: Final = FileKind(
     "a journal", rb'\A\{"type": ?"journal"', "`pykraft record` and the option --journal write a journal"
 )
@@ -108,7 +105,7 @@ def about_wrong_files(parser: Parser) -> Iterator[str]:
     """Yield a sentence for each other file of a wrong kind, for the error of a command that has failed."""
     for text, found, expected in _wrong_files(parser):
         if expected is not PROPERTIES:
-            yield f"{text} is {found.name}; {expected.origin}"
+            yield f"{text} is {found.name}; {expected.origin}" if expected.origin else f"{text} is {found.name}"
 
 
 def _wrong_files(parser: Parser) -> Iterator[tuple[str, FileKind, FileKind]]:

@@ -49,7 +49,7 @@ _MACOS_PREFIX: Final = "._"
 _MACOS_MAGIC: Final = b"\x00\x05\x16\x07"
 # After the length of a batch's first record: attributes, two deltas, and the key of a SnapshotHeaderRecord.
 _SNAPSHOT_HEADER: Final = b"\0\0\0\x08\0\0\0\x03"
-_WHAT_TO_NAME: Final = f"name the data directory of a controller or broker, or a file of its {METADATA_DIRECTORY}"
+WHAT_TO_NAME: Final = f"name the data directory of a controller or broker, or a file of its {METADATA_DIRECTORY}"
 
 
 class Checkpoint(NamedTuple):
@@ -185,7 +185,7 @@ def base_offset(segment: Path) -> int:
             reason = f"it begins with {bad.reason}"
         else:
             return header.base_offset
-    raise NotALogError(f"{segment} is not a metadata log: {reason}; {_WHAT_TO_NAME}")
+    raise NotALogError(f"{segment} is not a metadata log: {reason}; {WHAT_TO_NAME}")
 
 
 def _head(path: Path) -> bytes:
@@ -253,7 +253,7 @@ def _search(top: Path, shown: Path, *, is_unpacked: bool) -> Path:
     files: list[Path] = []
     for count, (directory, below, names) in enumerate(os.walk(top, onerror=_report_unreadable), 1):
         if count > SEARCHED_DIRECTORIES_MAX:
-            raise NotALogError(f"{shown} has more than {SEARCHED_DIRECTORIES_MAX:,} directories: {_WHAT_TO_NAME}")
+            raise NotALogError(f"{shown} has more than {SEARCHED_DIRECTORIES_MAX:,} directories: {WHAT_TO_NAME}")
         if METADATA_DIRECTORY in below:
             below.clear()  # The others are the partitions of a broker.
             if any(map(_is_log_name, os.listdir(Path(directory, METADATA_DIRECTORY)))):

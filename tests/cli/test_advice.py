@@ -91,6 +91,11 @@ def test_no_advice_without_evidence(error_of, line, guess):
     assert guess not in error_of(line)
 
 
+@pytest.mark.parametrize("command", ["dump", "diagnose"])
+def test_the_error_for_a_file_that_is_no_log_says_once_what_to_name(error_of, command):
+    assert error_of(f"log {command} controller.journal").count("name the data directory") == 1
+
+
 def test_the_missing_directory_of_a_report_is_named_before_the_run(error_of, kraft_controller):
     line = f"conformance controller --bootstrap-controller {kraft_controller.address} --junit-xml reports/out.xml"
     assert "create the directory reports" in error_of(line)

@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Final
 
 from pykraft.cli.common import CHECK_FAILED, DONE, alias, json_option, say
-from pykraft.cli.file_kinds import LOG
 from pykraft.cli.log.common import LOG_HELP, log_path, paths, quorum_options
 from pykraft.cli.pipes import only_prints
 from pykraft.cli.progress import Bar
@@ -19,7 +18,7 @@ from pykraft.log_tools.dump import Dump
 from pykraft.log_tools.errors import NotALogError
 from pykraft.log_tools.json_dump import JsonDump
 from pykraft.log_tools.kafka_dump import KafkaDump
-from pykraft.log_tools.locate import checkpoint_of
+from pykraft.log_tools.locate import WHAT_TO_NAME, checkpoint_of
 from pykraft.log_tools.lookup import files_at, is_log_file
 from pykraft.log_tools.record_text import release_named
 
@@ -86,7 +85,7 @@ def run_dump(options: argparse.Namespace) -> int:
     for path, lines in gaps.items():
         say("\n".join([f"Non-consecutive offsets in {path}", *lines]))
     if code is None:
-        raise NotALogError(f"no file is a segment or a snapshot of a metadata log: {LOG.origin}")
+        raise NotALogError(f"no file is a segment or a snapshot of a metadata log: {WHAT_TO_NAME}")
     return code
 
 
