@@ -72,6 +72,7 @@ class Calls:
             self._unawaited.pop(coroutine, None)
             return await in_thread(function)
 
+        call.__qualname__ = name  # Python's warning about a missing `await` has this name.
         coroutine = call()
         self._unawaited[coroutine] = name
         return coroutine

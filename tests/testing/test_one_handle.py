@@ -198,6 +198,13 @@ async def test_a_forgotten_await_fails_the_block():
             c.on("Vote", drop=True, optional=True).wait()
 
 
+async def test_a_call_has_its_own_name_in_pythons_warning_about_a_forgotten_await():
+    async with testing.async_controller() as c:
+        coroutine = c.read(lambda image: image.offset)
+        assert coroutine.__qualname__ == "read"
+        await coroutine
+
+
 @pytest.mark.integration
 async def test_a_cancelled_wait_ends_its_thread():
     ended = trio.Event()
