@@ -102,8 +102,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "  pykraft faults list --control 127.0.0.1:8080"
     )
     for name, command in add_commands(parser, {name: each.summary for name, each in COMMANDS.items()}).items():
-        request, _, example, arguments = COMMANDS[name]
-        command.epilog = f"example: pykraft faults {f'{name} {example}'.strip()} --control 127.0.0.1:8080"
+        request, _, _, arguments = COMMANDS[name]
+        command.epilog = _example(name)
         if arguments is KIND:
             command.epilog += "".join(f"\n\nOptions of {kind}: {', '.join(kind_named(kind).words)}" for kind in KINDS)
         if arguments is FAULT:
@@ -116,6 +116,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         command.add_argument("--control-token", type=Path, metavar="FILE", help="file with the access token, if any")
         json_option(command, "print one JSON object per line")
         command.set_defaults(func=run, request=request)
+
+
+def _example(command: str) -> str:
+    return f"example: pykraft faults {f'{command} {COMMANDS[command].example}'.strip()} --control 127.0.0.1:8080"
 
 
 def describe_faults(parser: argparse.ArgumentParser) -> None:
@@ -136,7 +140,7 @@ def _fault_options(name: str, words: list[str]) -> dict[str, object]:
     """Return the checked options of a fault. Raises FaultError, UsageError."""
     fault_kind_named(name)
     texts = dict.fromkeys(TEXT_OPTIONS, RuleOption(Form.TEXT, ""))
-    return fault_named(name, options_from_text(texts, _words(words))).options
+    return fault_named(name, options_from_text(texts, _words("inject", words))).options
 
 
 def run(options: argparse.Namespace) -> int:
@@ -145,14 +149,14 @@ def run(options: argparse.Namespace) -> int:
     method, path = options.request.format_map(given).split()
     body: dict[str, object] = {name: given[name] for name in BODY if given.get(name) is not None}
     if method == "GET":
-        path += f"?{urlencode(_words(given.get('words', ())))}"
+        path += f"?{urlencode(_words(options.action, given.get('words', ())))}"
     elif options.action == "inject":
         body = _fault_options(options.fault, options.words)
     elif options.action == "end" and options.fault is None:
         path = "/faults"
     elif "words" in given:
         words = kind_named(options.kind).words
-        body = options_from_text(words, _words(options.words, first=next(iter(words))))
+        body = options_from_text(words, _words(options.action, options.words, first=next(iter(words))))
     response = send(options.control, method, path, body, read_token(options.control_token))
     for each in response if isinstance(response, list) else [response]:
         if "rule" in each and not options.json:
@@ -167,14 +171,14 @@ def run(options: argparse.Namespace) -> int:
     return DONE
 
 
-def _words(words: list[str], first: str | None = None) -> dict[str, str]:
+def _words(command: str, words: list[str], first: str | None = None) -> dict[str, str]:
     """Parse NAME=VALUE pairs. A first value without a name gets the name `first`. Raises UsageError."""
     found = {}
     for number, each in enumerate(words):
         name, equals, value = each.partition("=")
         if not equals:
             if number or first is None:
-                raise UsageError(f"{each!r} is not NAME=VALUE")
+                raise UsageError(f"{each!r} is not NAME=VALUE; {_example(command)}")
             name, value = first, each
         found[name] = value
     return found

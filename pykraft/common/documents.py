@@ -107,7 +107,7 @@ def decode_toml(text: str) -> dict[str, Any]:
     try:
         document = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        raise DocumentError(_reason(error)) from None
+        raise DocumentError(f"{_reason(error)}; the format is TOML") from None
     except RecursionError:
         raise DocumentLimitError(_TOO_DEEP) from None
     except ValueError:  # int() has a higher limit of its own.

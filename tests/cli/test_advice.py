@@ -69,6 +69,8 @@ def error_of(tmp_path, monkeypatch, capsys):
         ("migration run faults.toml --dry-run", " is a fault plan; `pykraft migration plan`"),
         ("log serve copy --faults plan.toml", " is a migration plan"),
         ("log dump server.properties", "name the data directory"),
+        ("--json log stats copy", "--json; begin with a command, and give its options after it"),
+        ("faults inject kill 2 --control c1:8080", "is not NAME=VALUE; example: pykraft faults inject "),
     ],
 )
 def test_the_error_says_what_to_write(error_of, line, advice):

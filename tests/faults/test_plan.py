@@ -111,7 +111,7 @@ change.responses.partitions = { error_code = "KAFKA_STORAGE_ERROR", current_lead
         ),
         ("[[onn]]\napi = 'Fetch'", "'onn' is not a known kind of rule: did you mean 'on'?"),
         ("[on]\napi = 'Fetch'", "begin each rule with [[on]], on a line of its own"),
-        ("[[on]]\napi = Fetch", "Invalid value (at line 2, column 7)"),
+        ("[[on]]\napi = Fetch", "Invalid value (at line 2, column 7); the format is TOML"),
         ("[[on]]\napi = 'Fetch'\nbroker = '2'", "[[on]] number 1: broker: expected whole number, got '2'"),
         ("[[on]]\napi = 'Fetch'\nhold = 1", "[[on]] number 1: hold: expected true or false, got 1"),
         ("[[on]]\napi = 'Fetch'\ntimes = true", "[[on]] number 1: times: expected whole number, or inf, got True"),

@@ -129,5 +129,5 @@ def _pair(text: str) -> tuple[str, str]:
 
 def _number(text: str) -> int:
     if not (re.fullmatch("[0-9]{1,10}", text) and int(text) <= NODE_ID_MAX):
-        raise UsageError(f"{text!r} is not a node id")
+        raise UsageError(f"{text!r} is not a node id: give a number from 0 to {NODE_ID_MAX}")
     return int(text)
