@@ -148,7 +148,8 @@ class StatusFacts(msgspec.Struct, frozen=True, kw_only=True):
 
     `other_cluster_id` is the quorum's id if that is not ZooKeeper's, and empty if the quorum only rejects ZooKeeper's.
     `is_log_behind` says that ZooKeeper names an epoch or a record which the log lacked when it was read afterwards.
-    `epoch_starts` has the first record that was read of each epoch. `copy_failure` says why a copy that is due fails.
+    `epoch_starts` has the first record that was read of each epoch. `before_snapshot` has the older records at the
+    `identifying_offsets`, as far as the leader still has them. `copy_failure` says why a copy that is due fails.
     """
 
     image: MetadataImage
@@ -166,6 +167,7 @@ class StatusFacts(msgspec.Struct, frozen=True, kw_only=True):
     other_cluster_id: str | None = None
     is_log_behind: bool = False
     epoch_starts: Sequence[refused_logs.EpochStart] = ()
+    before_snapshot: Sequence[refused_logs.EpochStart] = ()
     copy_failure: str | None = None
 
 
@@ -217,6 +219,17 @@ def is_of_other_cluster(facts: StatusFacts) -> bool:
     return facts.other_cluster_id is not None
 
 
+def identifying_offsets(zookeeper: ZooKeeperFacts) -> set[int]:
+    """Return the offsets of the records by which ZooKeeper names the claiming log and the refused logs."""
+    stored, claim, refusal = zookeeper.migration, zookeeper.claim, zookeeper.refusal
+    if stored is None or not stored.guards_against_older_logs:
+        return set()
+    offsets = {each.offset for each in refusal.logs} if isinstance(refusal, refused_logs.RefusedLogs) else set()
+    if isinstance(claim, claim_record.ClaimRecord) and (claimant := claim.claimant_of(stored)) is not None:
+        offsets.add(claimant.first_record.offset)
+    return offsets
+
+
 def has_older_log(facts: StatusFacts) -> bool:
     """Whether the quorum's log lacks changes that the log of dual write has made in ZooKeeper."""
     image, zookeeper = facts.image, facts.zookeeper
@@ -225,8 +238,12 @@ def has_older_log(facts: StatusFacts) -> bool:
     stored, refusal = zookeeper.migration, zookeeper.refusal
     if facts.is_log_behind and stored.guards_against_older_logs:
         return True
+    known = [*facts.before_snapshot, *facts.epoch_starts]
+    # These need not be the beginnings of epochs, so only the claim's record is compared, and no time of /controller.
+    if facts.before_snapshot and preconditions.log_has_other_identity(known, stored, zookeeper.claim, None, 0):
+        return True
     # Without any record after a snapshot, only the numbers in /migration tell whether the refusal still holds.
-    log = facts.epoch_starts or [_AFTER_EVERY_RECORD]
+    log = known or [_AFTER_EVERY_RECORD]
     return isinstance(refusal, refused_logs.RefusedLogs) and refused_logs.is_refused(log, refusal, stored)
 
 

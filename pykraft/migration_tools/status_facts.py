@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -10,9 +10,11 @@ import trio
 from msgspec.structs import replace
 
 from pykraft.client.metadata_log import FetchError, LogReader, fetch
-from pykraft.client.quorum import QuorumFacts, connected_to_leader, describe_controllers
+from pykraft.client.quorum import NodeRequestError, QuorumFacts, connected_to_leader, describe_controllers
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
+from pykraft.log.batch import BatchHeader, iter_headers, whole_batches
+from pykraft.log.errors import LogError
 from pykraft.migration.refused_logs import EpochStart
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration_tools.directory_history import DirectoryHistory
@@ -23,6 +25,7 @@ from pykraft.migration_tools.status import (
     StatusFacts,
     contradicts,
     has_claimed_zookeeper,
+    identifying_offsets,
     is_ahead_of_log,
     is_copy_due,
     is_of_another_log,
@@ -56,6 +59,8 @@ class LeadersLog:
         self.epoch_starts: list[EpochStart] = []
         self._accepted_id: tuple[str, int] | None = None
         """A cluster id, and the epoch whose leader has accepted it."""
+        self._before_snapshot: dict[int, EpochStart | None] = {}
+        """The records that were fetched by their offsets; None for one that the leader has deleted."""
 
     async def read(self) -> tuple[QuorumFacts, MetadataImage]:
         """Return the quorum's state and the committed image, which later reads update. Raises NodeRequestError."""
@@ -70,10 +75,36 @@ class LeadersLog:
             image = await reader.read(node, quorum)
         self._reader = reader
         self.leaders.epoch_start_offset = reader.epoch_start_offset
-        self.epoch_starts = [
-            EpochStart(each.leader_epoch, each.base_offset, each.max_timestamp_ms) for each in reader.first_batches
-        ]
+        epoch_starts = [_first_record(header) for header in reader.first_batches]
+        if not epoch_starts or epoch_starts != self.epoch_starts:
+            self._before_snapshot.clear()  # This may be another log.
+        self.epoch_starts = epoch_starts
         return quorum, image
+
+    async def before_snapshot(self, offsets: Collection[int], image: MetadataImage) -> list[EpochStart]:
+        """Return the records at those `offsets` that a snapshot has hidden from `read`. Raises NodeRequestError.
+
+        The result is in order, and begins after the last of these offsets that the leader has deleted.
+        """
+        first_read = self.epoch_starts[0].offset if self.epoch_starts else image.offset + 1
+        found: list[EpochStart] = []
+        for offset in sorted((each for each in offsets if 0 < each < first_read), reverse=True):
+            if offset not in self._before_snapshot:
+                self._before_snapshot[offset] = await self._record_at(offset, image.epoch)
+            if (record := self._before_snapshot[offset]) is None:
+                break
+            found.insert(0, record)
+        return found
+
+    async def _record_at(self, offset: int, newest_epoch: int) -> EpochStart | None:
+        """A Fetch that names the newest epoch gets a snapshot only if the records are deleted, or from offset 0."""
+        async with connected_to_leader(self._controllers, CONTROLLER_TIMEOUT_S, self._security) as (node, now):
+            try:
+                partition = await fetch(node, now.leader_epoch, offset, newest_epoch, 0)
+                headers = iter_headers(whole_batches(partition.records or b""))
+                return next((_first_record(header) for _, header in headers), None)
+            except (FetchError, LogError) as error:
+                raise NodeRequestError(f"the metadata log of {node.address} cannot be read: {error}") from error
 
     async def other_cluster_id(self, cluster_id: str, quorum: QuorumFacts) -> str | None:
         """Return None if the quorum has this cluster id, and otherwise its own. Raises NodeRequestError.
@@ -110,6 +141,10 @@ class LeadersLog:
         """Count the records after this offset that ZooKeeper must receive. The offset must never decrease."""
         self._for_zookeeper = [offset for offset in self._for_zookeeper if offset > written_to]
         return len(self._for_zookeeper)
+
+
+def _first_record(batch: BatchHeader) -> EpochStart:
+    return EpochStart(batch.leader_epoch, batch.base_offset, batch.max_timestamp_ms)
 
 
 async def leaders_image(controllers: Sequence[str], security: ClientSecurity | None = None) -> MetadataImage:
@@ -158,6 +193,7 @@ async def with_copy_checked(facts: StatusFacts, port: ZooKeeperPort) -> StatusFa
 async def _read_once(log: LeadersLog, port: ZooKeeperPort | None, *, with_history: bool) -> StatusFacts:
     quorum, image = await log.read()
     zookeeper, other_cluster_id, is_log_behind = None, None, False
+    before_snapshot: list[EpochStart] = []
     if port is not None:
         before_copy = image.zk_migration_state is ZkMigrationState.PRE_MIGRATION
         zookeeper = await zookeeper_facts(port, before_copy=before_copy, ask_timeout_s=BROKER_TIMEOUT_S)
@@ -171,6 +207,7 @@ async def _read_once(log: LeadersLog, port: ZooKeeperPort | None, *, with_histor
             quorum, image = await log.read()
             is_log_behind = is_ahead_of_log(zookeeper, image, quorum.leader_id, quorum.leader_epoch)
         is_log_behind |= is_of_another_log(zookeeper, image, log.epoch_starts)
+        before_snapshot = await log.before_snapshot(identifying_offsets(zookeeper), image)
     if with_history:
         await log.read_history(image)
     return StatusFacts(
@@ -187,4 +224,5 @@ async def _read_once(log: LeadersLog, port: ZooKeeperPort | None, *, with_histor
         other_cluster_id=other_cluster_id,
         is_log_behind=is_log_behind,
         epoch_starts=log.epoch_starts,
+        before_snapshot=before_snapshot,
     )

@@ -2,12 +2,14 @@
 
 import json
 from contextlib import asynccontextmanager
+from itertools import permutations
 
 import pytest
 import trio
 
 from pykraft.cli.main import main
 from pykraft.log.metadata_log import MetadataLog
+from pykraft.migration import claim_record, refused_logs
 from pykraft.migration_tools import zk_survey
 from pykraft.migration_tools.orchestrator import checks
 from pykraft.migration_tools.status import has_older_log
@@ -27,6 +29,11 @@ from tests.waiting import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.kafka_migration(simulated=True, topics={"orders": 1})]
 OTHER_ID = "QW5vdGhlckNsdXN0ZXJJZA"
+WITH_SNAPSHOTS = pytest.mark.kafka_migration(
+    simulated=True,
+    topics={"orders": 1},
+    controller_settings={"metadata.log.max.record.bytes.between.snapshots": "1000"},
+)
 
 
 @pytest.fixture
@@ -112,11 +119,15 @@ def test_an_earlier_attempt_is_an_older_log_before_a_controller_has_refused_it(k
     assert "older-log" in command("status")[1]
 
 
-@pytest.mark.kafka_migration(
-    simulated=True,
-    topics={"orders": 1},
-    controller_settings={"metadata.log.max.record.bytes.between.snapshots": "1000"},
-)
+def grow_until_a_snapshot(m, changes):
+    (directory,) = m.controllers.log_dirs
+    before = set(directory.glob("*/*.checkpoint"))
+    for number in range(changes):
+        m.controller.alter_configs({"retention.ms": 1000 + number}, topic="orders")
+    until(lambda: set(directory.glob("*/*.checkpoint")) - before, "there is a later snapshot", deadline_s=TIMEOUT_S)
+
+
+@WITH_SNAPSHOTS
 def test_a_reader_that_skips_the_last_claim_by_a_snapshot_finds_no_older_log(kafka_migration):
     async def is_older():
         return has_older_log(await status_facts(log, m.zookeeper.connect()))
@@ -127,17 +138,47 @@ def test_a_reader_that_skips_the_last_claim_by_a_snapshot_finds_no_older_log(kaf
     trio.run(log.read)
     m.controllers.restart()
     m.advance("dual-write")
-    (directory,) = m.controllers.log_dirs
-    before = set(directory.glob("*/*.checkpoint"))
-    for number in range(100):
-        m.controller.alter_configs({"retention.ms": 1000 + number}, topic="orders")
-    until(lambda: set(directory.glob("*/*.checkpoint")) - before, "there is a later snapshot", deadline_s=TIMEOUT_S)
+    grow_until_a_snapshot(m, 100)
     m.controllers.stop()
+    (directory,) = m.controllers.log_dirs
     with MetadataLog.open(directory) as stored:
         stored.clean(retention_bytes=0, retention_ms=-1, now_ms=0)
     m.controller.migration.hold(before="WAIT_FOR_CONTROLLER_QUORUM")
     m.controllers.start()
     assert not trio.run(is_older)
+
+
+@WITH_SNAPSHOTS
+def test_a_snapshot_does_not_hide_a_refused_log_that_returns_in_the_epoch_of_a_newer_claim(
+    kafka_migration, command, tmp_path, monkeypatch
+):
+    def verdict():
+        code, printed = command("status")
+        return code, "older-log" in printed
+
+    monkeypatch.setattr("pykraft.migration_tools.status_facts.READ_AGAIN_AFTER_S", 0)
+    m = kafka_migration
+    restore_a_backup(m, tmp_path)
+    start_and_see_the_refusal(m)
+    m.controllers.stop()
+    copy_directories(m, tmp_path / "refused")
+    replace_directories(m, tmp_path / "newest")
+    m.controllers.start()
+    m.controller.migration.wait("DUAL_WRITE", TIMEOUT_S)
+    grow_until_a_snapshot(m, 12)
+    assert verdict() == (0, False)
+
+    m.controllers.stop()
+    replace_directories(m, tmp_path / "refused")
+    start_and_see_the_refusal(m)
+    grow_past_the_stored_offset(m)
+    grow_until_a_snapshot(m, 12)
+    assert verdict() == (1, True)
+    for kept, lost in permutations([refused_logs.PATH, claim_record.PATH]):
+        content = m.zookeeper.get(lost)
+        m.zookeeper.set(lost, "{")
+        assert verdict() == (1, True), f"{kept} alone exposes the log"
+        m.zookeeper.set(lost, content)
 
 
 def test_finalize_goes_on_without_zookeeper_and_says_so(kafka_migration, monkeypatch, capsys):
