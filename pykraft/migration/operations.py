@@ -101,15 +101,15 @@ def split(ops: Iterable[Op], request_bytes_max: int, chroot: str = "") -> Iterat
     """Split ops, in order, into lists that each fit one transaction with its fence.
 
     The writes of one entity and their notification stay together where they fit, so that an interruption leaves neither
-    two znodes that contradict each other, nor a change of which the brokers are never told. An op that is too large by
-    itself gets a list of its own; the port refuses it with its size.
+    two znodes that contradict each other, nor a change of which the brokers are never told. So do a new topic's znode
+    and its config. An op that is too large by itself gets a list of its own; the port refuses it with its size.
     """
     batch: list[Op] = []
     size = fence_bytes = FENCE_BYTES_MAX + FENCE_OPERATIONS * len(chroot.encode())
     for op in ops:
         op_bytes = request_bytes((op,), chroot)
         while batch and (size + op_bytes > request_bytes_max or len(batch) >= MULTI_OPERATIONS_MAX):
-            end = _unannounced_from(batch) or len(batch)
+            end = _unfinished_from(batch, op) or len(batch)
             yield batch[:end]
             batch = batch[end:]
             size = fence_bytes + sum(request_bytes((carried,), chroot) for carried in batch)
@@ -119,9 +119,12 @@ def split(ops: Iterable[Op], request_bytes_max: int, chroot: str = "") -> Iterat
         yield batch
 
 
-def _unannounced_from(batch: Sequence[Op]) -> int:
-    """Return the index at which the writes begin whose notification is still to follow."""
+def _unfinished_from(batch: Sequence[Op], following: Op) -> int:
+    """Return the index at which the writes begin whose notification, or whose topic's znode, is still to follow."""
     index = len(batch)
+    creates_topic = isinstance(following, Create) and paths.parent(following.path) == paths.BROKER_TOPICS
+    if creates_topic and batch[-1].path in (paths.CONFIG_CHANGE_PREFIX, following.path):
+        index -= 1  # The notification of its config, or the deletion of the topic that it replaces.
     while index and batch[index - 1].path.startswith(_ANNOUNCED_BELOW):
         index -= 1
     return index

@@ -232,15 +232,16 @@ class ZkPlanner:
         return operations
 
     def _delete_topic(self, name: str, partitions: Iterable[int], *, is_replaced: bool) -> ZkOperation:
-        """Delete a topic's znodes. If a new topic replaces it, the config is left for `_create_topic`.
+        """Delete a topic's znodes. If a new topic replaces it, only its partitions: the rest is for `_create_topic`.
 
-        A broker must not find the config missing between the two: it may have the new topic's logs already.
+        A broker must not find the config missing between the two: it may have the new topic's logs already. And a sync
+        must not find the config without its topic, which it would report as a leftover.
         """
         ops: list[Op] = [op for number in sorted(partitions) for op in _delete_partition(name, number)]
         ops.append(Delete(paths.topic_partitions(name), ANY_VERSION))
         if not (is_replaced and self._announces_new_topics):
-            ops.append(Delete(paths.topic_config(name), ANY_VERSION))
-        return ZkOperation(Type.DELETE_TOPIC, name, (*ops, Delete(paths.topic(name), ANY_VERSION)))
+            ops += Delete(paths.topic_config(name), ANY_VERSION), Delete(paths.topic(name), ANY_VERSION)
+        return ZkOperation(Type.DELETE_TOPIC, name, tuple(ops))
 
     def _create_topic(self, image: MetadataImage, topic: TopicImage, *, replaces: bool) -> ZkOperation:
         """The announced config comes first, so that a topic whose creation is interrupted never lacks it."""
@@ -251,8 +252,10 @@ class ZkPlanner:
         ops: list[Op]
         if self._announces_new_topics:
             config = znodes.encode_config(self._with_encoded_secrets(image.topic_configs(topic.name)))
-            ops = [Delete(config_path, ANY_VERSION)] if replaces else []
-            ops += Create(config_path, config), config_change(config_path), assignment
+            ops = [Create(config_path, config), config_change(config_path)]
+            if replaces:
+                ops = [Delete(config_path, ANY_VERSION), *ops, Delete(assignment.path, ANY_VERSION)]
+            ops.append(assignment)
         else:
             ops = [assignment, Create(config_path, znodes.encode_config({}))]
         ops.append(Create(paths.topic_partitions(topic.name)))

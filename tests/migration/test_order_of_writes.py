@@ -5,14 +5,15 @@ import json
 import pytest
 
 from pykraft.controller.migration_differences import Differences
+from pykraft.migration import operations
 from pykraft.migration.operations import MULTI_OPERATIONS_MAX, ZkOperation, ZkOperationType, fenced, split
 from pykraft.migration.states import EMPTY
 from pykraft.migration.zk_planner import ZkPlanner
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
-from pykraft.server.migration.fenced_writes import ATTEMPTS_MAX
+from pykraft.server.migration.fenced_writes import ATTEMPTS_MAX, MigrationZooKeeper
 from pykraft.zookeeper import jute, paths
 from pykraft.zookeeper.acls import CREATOR_ALL_WORLD_READ
-from pykraft.zookeeper.errors import RequestFailedError
+from pykraft.zookeeper.errors import ConnectionLossError, RequestFailedError
 from pykraft.zookeeper.port import ANY_VERSION, Create, Delete, SetData
 
 from .migrating_controller import children, content, make
@@ -47,6 +48,43 @@ async def test_the_config_of_a_recreated_topic_replaces_the_old_one_and_is_annou
         sides.apply(*records)
     assert await (sides.reconcile() if is_missed else sides.follow(*records)) == {"DeleteTopic": 1, "CreateTopic": 1}
     assert seen == [({"retention.ms": "1"}, 1), (new, 2)]
+
+
+@pytest.mark.parametrize("is_recreated", [True, False], ids=["recreated", "new"])
+@pytest.mark.parametrize("operations_max", [3, 4, 5, 6, 7, 8])
+async def test_an_interrupted_creation_leaves_no_config_without_its_topic(
+    sides, monkeypatch, is_recreated, operations_max
+):
+    """The next sync would report such a znode as `leftover-config`, although Kafka's controller had left none."""
+
+    def exists(path):
+        return path in sides.server.tree.nodes
+
+    await sides.both(*topic(1, "t" if is_recreated else "other"))
+    monkeypatch.setattr(operations, "MULTI_OPERATIONS_MAX", operations_max)
+    seen = seen_after_each_transaction(sides, lambda: (exists(paths.topic_config("t")), exists(paths.topic("t"))))
+    await sides.both(RemoveTopicRecord(topic_id(1)), *topic(2, "t"))
+    assert set(seen) - {(False, False)} == {(True, True)}
+
+
+async def test_the_sync_after_a_failed_recreation_reports_no_leftover_config(sides):
+    avoided, multi = [], sides.port.multi
+    differences = Differences(on_avoided=lambda difference, _: avoided.append(difference.label))
+    sides.zookeeper = MigrationZooKeeper(sides.port, lambda: 1, differences)
+
+    async def fail_at_the_creation(ops):
+        if any(isinstance(op, Create) and op.path == paths.topic("t") for op in ops):
+            raise ConnectionLossError("lost")
+        return await multi(ops)
+
+    await sides.both(*topic(1, "t", MULTI_OPERATIONS_MAX // 2 - 1), config(TOPIC, "t", "retention.ms", "1"))
+    avoided.clear()
+    sides.port.multi = fail_at_the_creation
+    with pytest.raises(ConnectionLossError):
+        await sides.follow(RemoveTopicRecord(topic_id(1)), *topic(2, "t"))
+    sides.port.multi = multi
+    await sides.reconcile()
+    assert (avoided, content(sides.server, paths.topic_config("t"))["config"], await sides.reconcile()) == ([], {}, {})
 
 
 async def test_the_deletion_of_a_topic_is_not_announced(sides):
