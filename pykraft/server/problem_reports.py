@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from typing import Final
 
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.migration_differences import Difference, Differences
@@ -10,10 +11,13 @@ from pykraft.server.events import Emit
 
 log = logging.getLogger(__name__)
 
+_AVOIDED: Final = "pykraft avoided a problem with %s. Under Kafka's controller, %s (%s)"
+
 
 def reporting_differences(config: ControllerConfig, emit: Emit) -> Differences:
     """Return the way of a controller. A guard acts at every poll, so it is reported only when its subject changes."""
     last_subjects: dict[Difference, str] = {}
+    logged_spellings: set[str] = set()  # Every sync finds them all again.
 
     def report(difference: Difference, subject: str) -> None:
         if difference.value.is_guard and last_subjects.get(difference) == subject:
@@ -21,7 +25,10 @@ def reporting_differences(config: ControllerConfig, emit: Emit) -> Differences:
         last_subjects[difference] = subject
         name = difference.label
         consequence = difference.value.consequence
-        log.warning("pykraft avoided a problem with %s. Under Kafka's controller, %s (%s)", subject, consequence, name)
+        if difference is not Difference.OTHER_SPELLING or subject not in logged_spellings:
+            log.warning(_AVOIDED, subject, consequence, name)
+        if difference is Difference.OTHER_SPELLING:
+            logged_spellings.add(subject)
         emit("kafka_problem_avoided", problem=name, subject=subject, consequence=consequence)
 
     return Differences(config.like_kafka, report)

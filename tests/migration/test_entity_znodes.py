@@ -14,6 +14,7 @@ from pykraft.migration.zk_planner import ZkPlanner
 from pykraft.migration_tools.orchestrator.checks import both_values
 from pykraft.migration_tools.zk_survey import missing_operations
 from pykraft.protocol.records.remove_user_scram_credential_record import RemoveUserScramCredentialRecord
+from pykraft.server.problem_reports import reporting_differences
 from pykraft.zookeeper.port import request_bytes
 
 from .migrating_controller import children, content, make
@@ -178,6 +179,16 @@ async def test_kafkas_controller_does_not_write_the_other_spelling(like_kafka, h
     await sides.run(await planned(sides, ZkPlanner(EPOCH, differences=differences)))
     assert content(sides.server, RAW)["config"] == (held if like_kafka else CURRENT)
     assert avoided == ([] if like_kafka else [(Difference.OTHER_SPELLING, f"the znode {RAW}")])
+
+
+async def test_each_sync_emits_every_other_spelling_and_only_the_first_logs_it(caplog):
+    emit, znodes = Mock(), [RAW, "/config/users/bob@x"]
+    planner = ZkPlanner(EPOCH, differences=reporting_differences(Mock(like_kafka=False), emit))
+    sides = sides_with(dict.fromkeys(znodes, CURRENT), scram("ann@x"), scram("bob@x"))
+    for _ in range(3):
+        await sides.run(await planned(sides, planner))
+    assert [call.kwargs["subject"] for call in emit.call_args_list] == [f"the znode {path}" for path in znodes] * 3
+    assert [caplog.text.count(path) for path in znodes] == [1, 1]
 
 
 @pytest.mark.parametrize(
