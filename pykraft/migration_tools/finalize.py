@@ -82,7 +82,12 @@ def image_and_epoch_starts(log: StoredLog) -> tuple[MetadataImage, Sequence[Epoc
     return image, starts
 
 
-def is_older_than(zookeeper: ZooKeeperFacts, image: MetadataImage, starts: Sequence[EpochStart]) -> bool:
+def is_older_than(
+    zookeeper: ZooKeeperFacts,
+    image: MetadataImage,
+    starts: Sequence[EpochStart],
+    before_snapshot: Sequence[EpochStart] = (),
+) -> bool:
     """Return whether a log lacks changes that another log has made in ZooKeeper, which must have been read first."""
     stored = zookeeper.migration
     is_behind = stored is not None and log_behind_zookeeper(image, stored) is not None
@@ -93,6 +98,7 @@ def is_older_than(zookeeper: ZooKeeperFacts, image: MetadataImage, starts: Seque
         zookeeper=zookeeper,
         is_log_behind=is_behind or is_of_another_log(zookeeper, image, starts),
         epoch_starts=starts,
+        before_snapshot=before_snapshot,
     )
     return has_older_log(facts)
 

@@ -174,6 +174,7 @@ def test_a_snapshot_does_not_hide_a_refused_log_that_returns_in_the_epoch_of_a_n
     grow_past_the_stored_offset(m)
     grow_until_a_snapshot(m, 12)
     assert verdict() == (1, True)
+    assert "refused: older-log" in command("finalize", "--force")[1]
     for kept, lost in permutations([refused_logs.PATH, claim_record.PATH]):
         content = m.zookeeper.get(lost)
         m.zookeeper.set(lost, "{")
