@@ -41,6 +41,11 @@ COMMIT_AS_ADMIN = "only(self.admin.alter_consumer_group_offsets([offsets]))"
 COMMIT_AS_CONSUMER = """from contextlib import closing
         with closing(Consumer({**self._settings("admin"), "group.id": offsets.group_id})) as consumer:
             consumer.commit(offsets=offsets.topic_partitions, asynchronous=False)"""
+FIRST_TRANSACTION = 'begin, end = kinds.index("BeginTransactionRecord"), kinds.index("EndTransactionRecord")'
+COPY_TRANSACTION = (
+    'begin = [fields.get("name") for _, fields in self._records].index("ZK Migration");'
+    ' end = kinds.index("EndTransactionRecord", begin)'
+)
 LAST_WITH_MOVED_HELPERS = "0.5.0"
 
 
@@ -69,6 +74,9 @@ def assemble(directory, release, package_commit):
     # Up to 0.8.0 the comparisons with Kafka's controller do not expect the znode in which a claim records its log.
     for reader in directory.glob("tests/migration/*/cluster.py"):
         reader.write_text(WHOLE_TREE.sub(WITHOUT_CLAIM_RECORD, reader.read_text()))
+    # Up to 0.8.0 this takes the log's first transaction for the copy. Which one that is depends on Kafka's snapshots.
+    if (stories := directory / "tests/migration/stories/cluster.py").exists():
+        stories.write_text(stories.read_text().replace(FIRST_TRANSACTION, COPY_TRANSACTION))
     # These helpers of 0.8.0 extend the endpoint suite's generator by its former names. Today's send the same requests.
     if package_commit is None and release.version == "0.8.0":
         shutil.copytree(

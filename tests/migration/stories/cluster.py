@@ -42,6 +42,7 @@ from tests.migration.stories.generator import BROKERS, MARKER, SECRET
 
 HOST = "127.0.0.1"
 _ID = re.compile(r"(?<![\w-])[\w-]{22}(?![\w-])")
+COPY_TRANSACTION = "ZK Migration"
 _HEARTBEATS = {"unfence": {}, "fence": {"want_fence": True}, "shut-down": {"want_shut_down": True}}
 
 
@@ -98,8 +99,9 @@ class Cluster:
             await self._read_log()
             outcome["facts"] = self._facts(self._records[known:])
             if operation == ["copy"]:
-                kinds = [kind for kind, _ in self._records]
-                begin, end = kinds.index("BeginTransactionRecord"), kinds.index("EndTransactionRecord")
+                # The bootstrap records are a transaction too, unless the first read has met a snapshot.
+                begin = [fields.get("name") for _, fields in self._records].index(COPY_TRANSACTION)
+                end = [kind for kind, _ in self._records].index("EndTransactionRecord", begin)
                 outcome["records"] = self._records[begin : end + 1]
             outcome["requests"] = await self._mark_end()
             outcome |= await self._changed_znodes()
