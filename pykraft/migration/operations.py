@@ -122,9 +122,11 @@ def split(ops: Iterable[Op], request_bytes_max: int, chroot: str = "") -> Iterat
 def _unfinished_from(batch: Sequence[Op], following: Op) -> int:
     """Return the index at which the writes begin whose notification, or whose topic's znode, is still to follow."""
     index = len(batch)
-    creates_topic = isinstance(following, Create) and paths.parent(following.path) == paths.BROKER_TOPICS
-    if creates_topic and batch[-1].path in (paths.CONFIG_CHANGE_PREFIX, following.path):
-        index -= 1  # The notification of its config, or the deletion of the topic that it replaces.
+    if isinstance(following, Create | Delete) and paths.parent(following.path) == paths.BROKER_TOPICS:
+        # Back over the deletion of the topic that is replaced, and then over the notification of the new config.
+        for path in (following.path, paths.CONFIG_CHANGE_PREFIX):
+            if index and batch[index - 1].path == path:
+                index -= 1
     while index and batch[index - 1].path.startswith(_ANNOUNCED_BELOW):
         index -= 1
     return index

@@ -51,7 +51,7 @@ async def test_the_config_of_a_recreated_topic_replaces_the_old_one_and_is_annou
 
 
 @pytest.mark.parametrize("is_recreated", [True, False], ids=["recreated", "new"])
-@pytest.mark.parametrize("operations_max", [3, 4, 5, 6, 7, 8])
+@pytest.mark.parametrize("operations_max", [5, 6, 7, 8, 9, 10])
 async def test_an_interrupted_creation_leaves_no_config_without_its_topic(
     sides, monkeypatch, is_recreated, operations_max
 ):
@@ -65,6 +65,19 @@ async def test_an_interrupted_creation_leaves_no_config_without_its_topic(
     seen = seen_after_each_transaction(sides, lambda: (exists(paths.topic_config("t")), exists(paths.topic("t"))))
     await sides.both(RemoveTopicRecord(topic_id(1)), *topic(2, "t"))
     assert set(seen) - {(False, False)} == {(True, True)}
+
+
+@pytest.mark.parametrize("operations_max", [5, 6, 7, 8])
+async def test_a_deleted_topic_never_has_the_config_of_the_topic_that_replaces_it(sides, monkeypatch, operations_max):
+    def topic_and_config():
+        return content(sides.server, paths.topic("t"))["topic_id"], content(sides.server, paths.topic_config("t"))
+
+    await sides.both(*topic(1, "t"), config(TOPIC, "t", "retention.ms", "1"))
+    before = topic_and_config()
+    monkeypatch.setattr(operations, "MULTI_OPERATIONS_MAX", operations_max)
+    seen = seen_after_each_transaction(sides, topic_and_config)
+    await sides.both(RemoveTopicRecord(topic_id(1)), *topic(2, "t"))
+    assert all(each in (before, topic_and_config()) for each in seen)
 
 
 async def test_the_sync_after_a_failed_recreation_reports_no_leftover_config(sides):
