@@ -362,7 +362,7 @@ class SimulatedBroker(Explained):
         if self.fetches and not self.is_metadata_stale:  # Metadata from before its absence has it in every ISR.
             offset = self._state.read_controller(self._offset_if_out_of_sync)
             if offset is None:
-                self.wait(lambda _: not self._state.has_missed_metadata, timeout_s)
+                self.wait(lambda _: self.is_cut_off or not self._state.has_missed_metadata, timeout_s)
             else:
                 self.wait(lambda _: self.fetched_offset > offset, timeout_s)
         end_offset = self.fetched_offset
