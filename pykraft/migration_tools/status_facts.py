@@ -97,7 +97,7 @@ class LeadersLog:
         return found
 
     async def _record_at(self, offset: int, newest_epoch: int) -> EpochStart | None:
-        """A Fetch that names the newest epoch gets a snapshot only if the records are deleted, or from offset 0."""
+        """A Fetch that names the newest epoch gets a snapshot only for deleted records, or from the log's start."""
         async with connected_to_leader(self._controllers, CONTROLLER_TIMEOUT_S, self._security) as (node, now):
             try:
                 partition = await fetch(node, now.leader_epoch, offset, newest_epoch, 0)
