@@ -22,27 +22,30 @@ from pykraft.journal.file import read_journal
 from pykraft.lab.guard import start_time
 from pykraft.log.metadata_log import MetadataLog
 from pykraft.log_tools.recovery.survey_file import read_survey, unpack
-from pykraft.migration import refused_logs
+from pykraft.migration import claim_record, refused_logs
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.migration_tools.behaviour.baseline import read_baseline
 from pykraft.migration_tools.orchestrator import znodes
 from pykraft.migration_tools.orchestrator.node_files import NodeFile
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.migration_tools.orchestrator.plan import read_plan
+from pykraft.protocol.messages import alter_client_quotas_request as quotas
 from pykraft.testing import controller, kafka_migration, quorum
 from pykraft.testing.fake_zookeeper import FakeZooKeeper
 from pykraft.zookeeper.port import Create
 from tools import releases
-from tools.surface.dual_write import GCM, KEY_PASSWORD
+from tools.surface.dual_write import GCM, KEY_PASSWORD, SPELLINGS
 from tools.surface.endpoint import failing_run
 from tools.surface.samples import (
     CLUSTER_ID,
     DATA,
+    TIMEOUT_S,
     TREE,
     broker_disk,
     in_memory_zookeeper,
     rehearsal_arguments,
     run,
+    send_request,
     started,
 )
 from tools.surface.stored import PROPERTIES, create_topic
@@ -390,7 +393,7 @@ def test_a_survey_with_a_renamed_segment(stored):
 
 @since("0.7.0")
 def test_a_report_with_the_note_of_a_passed_case(stored, request):
-    suite = {"46ecef48": "3", "fb7e5ba6": "4"}[request.node.callspec.id]
+    suite = {"46ecef48": "3", "fb7e5ba6": "4", "f14c3a7a": "5"}[request.node.callspec.id]
     path = stored / "report-note.json.gz"
     written = json.loads(gzip.decompress(path.read_bytes()))
     (case,) = written["cases"]
@@ -416,8 +419,8 @@ def test_a_secret_in_gcm_and_client_ids_of_dots_are_copied(stored):
         for path, text in contents.items():
             m.zookeeper.create(path, text)
         m.advance("dual-write")
-        quotas, configs = m.controller.read(lambda image: (dict(image.client_quotas), list(image.configs.values())))
-    assert quotas == {(("client-id", name),): {"producer_byte_rate": 1024} for name in (".", "..")}
+        copied, configs = m.controller.read(lambda image: (dict(image.client_quotas), list(image.configs.values())))
+    assert copied == {(("client-id", name),): {"producer_byte_rate": 1024} for name in (".", "..")}
     assert {KEY_PASSWORD: "changeit"} in configs
 
 
@@ -435,3 +438,41 @@ def test_a_refusal_binds_the_refused_log_only(stored, name, has_numbers):
 
     assert (refusal.migration is not None) == has_numbers
     assert (is_refused("refused-log"), is_refused("newest-log")) == (True, False)
+
+
+@since("0.9.0")
+def test_a_survey_of_a_segment_that_is_shorter_than_its_index(stored):
+    (disk,) = read_survey(unpack(stored / "short.survey")).disks
+    assert [(each.is_torn, each.is_cut) for each in disk.replicas[0].segments] == [(False, True)]
+
+
+@pytest.mark.integration
+@since("0.9.0")
+@pytest.mark.parametrize(("name", "has_previous"), [("first-claim", False), ("second-claim", True)])
+def test_dual_write_resumes_after_a_claim_and_writes_every_spelling(stored, name, has_previous):
+    with in_memory_zookeeper(stored / f"{name}.json") as (zookeeper, _):
+        claim = claim_record.decode(zookeeper.get(claim_record.PATH))
+        assert (claim.previous is not None) == has_previous
+        with controller(data_directory=stored / name, node_id=3000, zookeeper=zookeeper) as c:
+            c.migration.wait("DUAL_WRITE", TIMEOUT_S)
+            assert claim_record.decode(zookeeper.get(claim_record.PATH)).previous == claim.claimant
+            alice, rate = quotas.EntityData("user", "alice@example.com"), quotas.OpData("producer_byte_rate", 2048.0)
+            send_request(c.address, quotas.AlterClientQuotasRequestData([quotas.EntryData([alice], [rate])]), 1)
+            zookeeper.wait(lambda _: all(b"2048" in zookeeper.get(path) for path in SPELLINGS), TIMEOUT_S)
+
+
+@pytest.mark.integration
+@since("0.9.0")
+@pytest.mark.parametrize("is_void", [False, True])
+def test_the_record_of_a_claim_binds_until_another_controller_claims(stored, is_void):
+    with in_memory_zookeeper(stored / "second-claim.json") as (zookeeper, _):
+        claim = json.loads(zookeeper.get(claim_record.PATH))
+        claim["claimant"]["first_record"]["timestamp_ms"] += 1  # The record is now that of another log.
+        claim["timestamp_ms"] -= is_void
+        zookeeper.set(claim_record.PATH, json.dumps(claim))
+        with controller(data_directory=stored / "second-claim", node_id=3000, zookeeper=zookeeper) as c:
+            if is_void:
+                c.migration.wait("DUAL_WRITE", TIMEOUT_S)
+            else:
+                c.wait_event("kafka_problem_avoided", problem="older-log", timeout_s=TIMEOUT_S)
+            assert (c.migration.state == "DUAL_WRITE") == is_void

@@ -10,11 +10,15 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 
+import trio
+
 from tools.surface.samples import TIMEOUT_S, send_request
 
 GCM: Final[dict[str, Any]] = {"password_encoder_secret": "s", "password_encoder_cipher_algorithm": "AES/GCM/NoPadding"}
 KEY_PASSWORD: Final = "listener.name.tls.ssl.key.password"
 REFUSED_LOGS: Final = "/pykraft-refused-logs"
+CLAIMING_LOG: Final = "/pykraft-claiming-log"
+SPELLINGS: Final = ("/config/users/alice@example.com", "/config/users/alice%40example.com")
 
 
 def store_unusual_configs() -> None:
@@ -58,6 +62,33 @@ def store_refusals() -> None:
         restart(saved_as=Path("refused-log"), source=newest)
         m.controller.migration.wait("DUAL_WRITE", TIMEOUT_S)
         _store_znodes(m, "refusal-after-claim.json", "/migration", REFUSED_LOGS)
+
+
+def store_claims() -> None:
+    """Store the log and all znodes of a dual write after the first claim, and after the claim of a second leader.
+
+    One user has a znode in each of two spellings.
+    """
+    from pykraft.testing import kafka_migration
+
+    with kafka_migration(simulated=True, topics={"orders": 1}) as m:
+        (directory,) = m.controllers.log_dirs
+        for path in SPELLINGS:
+            m.zookeeper.create(path, json.dumps({"version": 1, "config": {"producer_byte_rate": "1024"}}))
+        m.advance("dual-write")
+        for name in "first-claim", "second-claim":
+            m.controller.migration.wait("DUAL_WRITE", TIMEOUT_S)
+            assert m.zk_diff(timeout_s=TIMEOUT_S) == []
+            m.controllers.stop()
+            shutil.copytree(directory, name)
+            Path(f"{name}.json").write_bytes(trio.run(_raw_dump, m.zookeeper.connect()))
+            m.controllers.start()
+
+
+async def _raw_dump(port: Any) -> bytes:
+    from pykraft.zookeeper.dump import dump_tree, tree_to_json
+
+    return tree_to_json(await dump_tree(port))
 
 
 def _store_znodes(migration: Any, name: str, *paths: str) -> None:

@@ -34,10 +34,14 @@ def find(path: str) -> Any:
 
 
 def signature(function: Any, *, skip_first: bool = False) -> str:
-    """Return the parameters as Python writes them, without annotations, with `async` for a coroutine function."""
+    """Return the parameters as Python writes them, without annotations, with `async` for a coroutine function.
+
+    A keyword that begins with an underscore is private, and is left out.
+    """
     parameters = [
         each.replace(annotation=each.empty, default=_default(each.default))
         for each in inspect.signature(function).parameters.values()
+        if not (each.kind is each.KEYWORD_ONLY and each.name.startswith("_"))
     ]
     return "async " * inspect.iscoroutinefunction(function) + str(inspect.Signature(parameters[skip_first:]))
 

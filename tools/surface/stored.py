@@ -8,6 +8,7 @@ from __future__ import annotations
 import gzip
 import json
 import os
+import struct
 import time
 from contextlib import chdir
 from pathlib import Path
@@ -123,6 +124,9 @@ def main() -> None:
             _survey_of_a_damaged_disk()
             dual_write.store_unusual_configs()
             dual_write.store_refusals()
+        if find("pykraft.migration.claim_record") is not None:
+            _survey_of_a_short_segment()
+            dual_write.store_claims()
         for lock in Path().rglob(".lock"):
             lock.unlink()
 
@@ -284,6 +288,15 @@ def _survey_of_a_damaged_disk() -> None:
         (disk / "orders-1" / f"{5:020}.log").write_bytes(batch)
         (disk / "orders-1" / f"{5:020}.log.cleaned").touch()
         _must("log", "survey", disk, "--to", "damaged.survey")
+
+
+def _survey_of_a_short_segment() -> None:
+    """Store the survey of a disk where the flushed segment of orders-0 ends with a whole batch, before its index."""
+    with TemporaryDirectory() as name, patch("socket.gethostname", return_value="host"):
+        disk = broker_disk(Path("data"), Path(name, "broker"))
+        (disk / ".kafka_cleanshutdown").touch()
+        (disk / "orders-0" / f"{0:020}.index").write_bytes(struct.pack(">ii", 7, 5000))
+        _must("log", "survey", disk, "--to", "short.survey")
 
 
 def _report_with_a_note() -> None:
