@@ -50,7 +50,7 @@ class MetadataChanged:
 
     delta: MetadataDelta | None
     is_latest: bool = True
-    """False if the image has further changes, whose events follow at once. No write is planned until the last."""
+    """False if no write is to be planned yet, because further changes may follow. A later event then plans it."""
 
 
 @dataclass(frozen=True, slots=True)

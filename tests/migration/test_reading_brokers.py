@@ -7,7 +7,6 @@ import trio
 import trio.testing
 
 from pykraft.migration import merged_changes
-from pykraft.server.migration import runner
 from tests.migration.readers.story import Story
 from tests.profile import seeds
 
@@ -18,7 +17,6 @@ def findings(seed, monkeypatch):
     with monkeypatch.context() as patch:
         if seed % 4 == 3:  # More changes wait for ZooKeeper than the controller remembers.
             patch.setattr(merged_changes, "PENDING_KEYS_MAX", 5)
-            patch.setattr(runner, "CHANGES_MAX", 1)
         patch.setattr(trio._core._run, "_ALLOW_DETERMINISTIC_SCHEDULING", True)
         patch.setattr(trio._core._run, "_r", Random(seed))
         story = Story(seed)

@@ -101,19 +101,18 @@ async def test_a_problem_of_a_committed_change_is_reported(autojump_clock, c):
     assert emitted(c, "kafka_problem_avoided", "problem") == ["fenced-broker-listed"]
 
 
-@pytest.mark.parametrize(("count", "sent"), [(2, ["delta 5"] * 2), (3, ["full 5"])])
-async def test_a_backlog_beyond_its_limit_becomes_full_requests(autojump_clock, c, monkeypatch, count, sent):
-    monkeypatch.setattr(runner, "CHANGES_MAX", 2)
+async def test_the_channels_get_each_change_before_the_next_one(autojump_clock, c):
+    """A later image can lack the topic from which a change has moved a replica."""
     deltas = []
     c.writer.subscribe(lambda image, delta: deltas.append(delta))
     await c.write(SHRINK)
     await c.until_written()
     c.channels.sent.clear()
-    for _ in range(count):
+    for count in 1, 2, 3:
         c.runner.publish(c.image, deltas[0])
-    assert c.runner.is_writing
+        assert (c.channels.sent, c.runner.is_writing) == (["delta 5"] * count, True)
     await c.until_written()
-    assert c.channels.sent == sent
+    assert c.channels.sent == ["delta 5"] * 3
 
 
 async def test_the_duration_of_a_write_and_of_a_reconcile_have_their_own_gauges(autojump_clock, c, server):

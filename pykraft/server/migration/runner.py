@@ -1,7 +1,8 @@
 """Runs the migration driver: passes it events, and carries out its effects on ZooKeeper, the log and the brokers.
 
-Each step of the driver gets the committed image, between the writer's groups, and has got every change up to that
-image. One job runs at a time. Only the newest leader change and the last timer are kept.
+The driver gets each change as it is committed, with the image of that moment, so brokers are told exactly that change.
+It plans its jobs later, between the writer's groups. One job runs at a time. Only the newest leader change and the last
+timer are kept.
 """
 
 from __future__ import annotations
@@ -58,9 +59,6 @@ from pykraft.zookeeper.port import SessionState, ZooKeeperPort
 from pykraft.zookeeper.znodes import ZnodeError
 
 log = logging.getLogger(__name__)
-
-CHANGES_MAX: Final = 10_000
-"""Changes that may wait for a step; with more than that, everything is compared and sent again."""
 
 RECONNECTED_DELAY_MS: Final = 100
 """Delay between a new connection and the poll that follows it, which limits the polls of an unstable connection."""
@@ -126,7 +124,6 @@ class MigrationRunner:
             config.inter_broker_protocol,
             self._differences,
         )
-        self._changes: list[MetadataDelta | None] = []
         self._changed = trio.Event()
         self._leader: events.LeaderChanged | None = None
         self._leader_set = trio.Event()
@@ -139,28 +136,25 @@ class MigrationRunner:
     @property
     def is_writing(self) -> bool:
         """Whether in DUAL_WRITE something committed is not in ZooKeeper yet."""
-        return self.driver.is_writing or (self.driver.state is MigrationDriverState.DUAL_WRITE and bool(self._changes))
+        return self.driver.is_writing
 
     # -- called by the server ------------------------------------------------------------------------------------
 
     def publish(self, image: MetadataImage, delta: MetadataDelta) -> None:
-        """The writer's publisher: keeps the change for the next step."""
+        """The writer's publisher: passes the change to the driver, which plans its write in a later step."""
         if self.driver.state is MigrationDriverState.DUAL_WRITE and (recreated := recreated_at_once(delta)):
             self._report_avoided(Difference.MERGED_CHANGES, named_topics(recreated))
         if self._differences.as_kafka(Difference.ZOOKEEPER_FIRST):
             self._step(events.MetadataChanged(delta), image)
             return
-        if len(self._changes) >= CHANGES_MAX:
-            self._changes = [None]
-        else:
-            self._changes.append(delta)
-        self._changed.set()
         if image.zk_migration_state is ZkMigrationState.MIGRATION and delta.zk_migration_state is None:
             problems = self.avoided.of_change(image, delta)  # A standby has to remember the stray replicas too.
             if self.driver.state is MigrationDriverState.DUAL_WRITE:
                 for each in problems:
                     self._report_avoided(*each)
                 self._check_outage(image, delta)
+        self._step(events.MetadataChanged(delta, is_latest=False), image)
+        self._changed.set()
 
     def leader_changed(
         self,
@@ -201,14 +195,7 @@ class MigrationRunner:
         await self._gate.pass_on(event, self._take)
 
     async def _take(self, event: events.Event) -> None:
-        await self._writer.read(partial(self._step_with_changes, event))
-
-    def _step_with_changes(self, event: events.Event | None, image: MetadataImage) -> None:
-        changes, self._changes = self._changes, []
-        for number, delta in enumerate(changes, 1):
-            self._step(events.MetadataChanged(delta, is_latest=number == len(changes)), image)
-        if event is not None:
-            self._step(event, image)
+        await self._writer.read(partial(self._step, event))
 
     def _step(self, event: events.Event, image: MetadataImage) -> None:
         for effect in self.driver.step(event, image, int(trio.current_time() * 1000)):
@@ -222,7 +209,8 @@ class MigrationRunner:
         while True:
             await self._changed.wait()
             self._changed = trio.Event()
-            await self._writer.read(partial(self._step_with_changes, None), Scheduling.LOW_PRIORITY)
+            no_further_change = events.MetadataChanged(MetadataDelta())
+            await self._writer.read(partial(self._step, no_further_change), Scheduling.LOW_PRIORITY)
 
     async def _watch_leader(self) -> None:
         while True:
