@@ -199,6 +199,7 @@ async def migrating_controller(
     lead: bool = True,
     register_controller: bool = True,
     passwords: PasswordEncoder | None = None,
+    channels: Callable[[Writer], Any] = lambda writer: FakeChannels(),
 ) -> AsyncIterator[MigratingController]:
     """Run writer and runner on a log; `lead` activates and tells the runner so."""
     log = log if log is not None else Log()
@@ -223,11 +224,11 @@ async def migrating_controller(
     def emit(event: str, **fields: object) -> None:
         events.append({"event": event, **fields})
 
-    channels = FakeChannels()
+    to_brokers = channels(writer)
     runner = MigrationRunner(
         port=port,
         writer=writer,
-        channels=channels,
+        channels=to_brokers,
         config=config,
         voter_ids=frozenset((node_id,)),
         rng=Random(2),
@@ -236,7 +237,7 @@ async def migrating_controller(
         passwords=passwords,
     )
     writer.subscribe(runner.publish)
-    made = MigratingController(port, log, writer, runner, channels, events, image)
+    made = MigratingController(port, log, writer, runner, to_brokers, events, image)
     async with trio.open_nursery() as nursery:
         await nursery.start(writer.run)
         await nursery.start(runner.run)
