@@ -7,16 +7,19 @@ Source: core/src/main/scala/kafka/migration/MigrationPropagator.scala, .../contr
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from functools import cache
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
+
+from msgspec.structs import replace
 
 from pykraft.controller.migration_differences import OWN_WAY, Difference, Differences
 from pykraft.image.delta import MetadataDelta, TopicDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import BrokerRegistration, PartitionRegistration, TopicImage
+from pykraft.migration.image_excerpt import ImageExcerpt
 from pykraft.protocol.messages.leader_and_isr_request import (
     LeaderAndIsrLiveLeader,
     LeaderAndIsrPartitionState,
@@ -35,7 +38,7 @@ from pykraft.protocol.messages.update_metadata_request import (
     UpdateMetadataRequestData,
     UpdateMetadataTopicState,
 )
-from pykraft.protocol.uuids import ZERO_UUID
+from pykraft.protocol.uuids import ZERO_UUID, Uuid
 
 LEADER_AND_ISR_VERSION = 7
 UPDATE_METADATA_VERSION = 8
@@ -48,6 +51,7 @@ EPOCH_DURING_DELETE = -2
 ControlRequest: TypeAlias = LeaderAndIsrRequestData | UpdateMetadataRequestData | StopReplicaRequestData
 ControlRequests: TypeAlias = dict[int, list[ControlRequest]]
 """Broker id → requests for it, in the order in which they are to be sent."""
+Image: TypeAlias = MetadataImage | ImageExcerpt
 _Hosted: TypeAlias = dict[int, dict[bytes, LeaderAndIsrTopicState]]
 """Broker id → topic id → the content of its LeaderAndIsr."""
 _Stops: TypeAlias = defaultdict[int, dict[str, StopReplicaTopicState]]
@@ -63,6 +67,22 @@ class RequestType(IntEnum):
     FULL = 2
 
 
+class LostReplica(NamedTuple):
+    """A replica that a broker has to delete, and the leader epoch for its StopReplica."""
+
+    broker_id: int
+    topic_name: str
+    partition: int
+    leader_epoch: int
+
+
+class Missed(NamedTuple):
+    """The deletions that one broker has missed. `topics` are the latest of all deleted topics, oldest first."""
+
+    replicas: Sequence[LostReplica]
+    topics: Sequence[TopicDelta]
+
+
 @dataclass(frozen=True, slots=True)
 class Propagator:
     """Builds control requests. `controller_id` is this node; `listener` the brokers' inter-broker listener."""
@@ -71,7 +91,7 @@ class Propagator:
     listener: str
     differences: Differences = OWN_WAY
 
-    def full(self, image: MetadataImage, broker_ids: Iterable[int], zk_controller_epoch: int) -> ControlRequests:
+    def full(self, image: Image, broker_ids: Iterable[int], zk_controller_epoch: int) -> ControlRequests:
         """All metadata for the given brokers: UpdateMetadata of all partitions, then LeaderAndIsr of their own."""
         batch = _Batch(self, image, zk_controller_epoch)
         hosted: _Hosted = {broker_id: {} for broker_id in broker_ids}
@@ -89,19 +109,29 @@ class Propagator:
         return batch.requests
 
     def delta(
-        self, image: MetadataImage, delta: MetadataDelta, broker_ids: Iterable[int], zk_controller_epoch: int
+        self, image: Image, delta: MetadataDelta, broker_ids: Iterable[int], zk_controller_epoch: int
     ) -> ControlRequests:
-        """A change for the given brokers; no requests when it changes neither topics nor brokers."""
+        """A change for the given brokers; no requests when it changes neither topics nor brokers.
+
+        `image` must be the result of this very change. A later one can lack a topic whose replica the change has moved.
+        """
         batch = _Batch(self, image, zk_controller_epoch)
         if not delta.topics and not delta.brokers:
             return batch.requests
         hosted: _Hosted = {broker_id: {} for broker_id in broker_ids}
         deleted = [change for change in delta.topics.values() if change.removed is not None]
-        is_recreated = any(change.name in image.topics_by_name for change in deleted)
-        stops = _stops_of_deleted(deleted)
+        created = {change.name for change in delta.topics.values() if not change.existed}
+        is_recreated = any(change.name in created for change in deleted)
+        stops = _stops(replica for change in deleted for replica in _deleted_replicas(change))
         if not self.differences.as_kafka(Difference.MERGED_CHANGES if is_recreated else Difference.DELETION_REQUESTS):
             batch.add_stops(hosted, stops)
             stops.clear()
+        states = [batch.deleted_metadata(change) for change in deleted]
+        if is_recreated and not self.differences.as_kafka(Difference.DELETION_REQUESTS):
+            # In one request with the deletion, the new topic would lose its id: see `topic_ids`.
+            for broker_id in hosted:
+                batch.add_partitions(broker_id, {}, states, RequestType.INCREMENTAL)
+            states = []
         changed = batch.add_changed(hosted, stops, delta)
         if delta.brokers:
             resent = hosted.keys() & delta.brokers if self.differences.as_kafka(Difference.STRAY_REPLICA) else set()
@@ -110,12 +140,67 @@ class Propagator:
                 batch.add(broker_id, batch.update_metadata(broker_id, known, RequestType.UNKNOWN))
             if resent:
                 batch.add_unchanged({broker_id: hosted[broker_id] for broker_id in resent}, changed)
-        states = [batch.deleted_metadata(change) for change in deleted]
         states += [batch.metadata_of(image.topics_by_id[topic_id], numbers) for topic_id, numbers in changed.items()]
         for broker_id, topics in hosted.items():
             batch.add_partitions(broker_id, topics, states, RequestType.INCREMENTAL)
         batch.add_stops(hosted, stops)
         return batch.requests
+
+    def missed(self, image: Image, missed: Mapping[int, Missed], zk_controller_epoch: int) -> ControlRequests:
+        """What precedes the full metadata for brokers that have missed deletions: StopReplica, then UpdateMetadata."""
+        batch = _Batch(self, image, zk_controller_epoch)
+        by_count: dict[int, list[UpdateMetadataTopicState]] = {}
+        for broker_id, (replicas, topics) in missed.items():
+            if len(topics) not in by_count:
+                by_count[len(topics)] = _without_deleted_ids(map(batch.deleted_metadata, topics))
+            batch.add_stops([broker_id], _stops(replicas))
+            batch.add_partitions(broker_id, {}, by_count[len(topics)], RequestType.INCREMENTAL)
+        return batch.requests
+
+    def needs_all_topics(self, image: Image, delta: MetadataDelta) -> bool:
+        """Whether the requests for a change also have partitions that it leaves as they are."""
+        changes_a_target = any(gets_requests(image.brokers.get(broker_id)) for broker_id in delta.brokers)
+        return changes_a_target and self.differences.as_kafka(Difference.STRAY_REPLICA)
+
+
+def topic_ids(states: list[UpdateMetadataTopicState]) -> list[UpdateMetadataTopicState]:
+    """Return the content of the UpdateMetadata that follows a FULL one: each topic with its id and first partition.
+
+    ZkMetadataCache stores the ids of a request, and then removes the id of each name whose last partition it deletes.
+    So a FULL request that replaces a topic with a newer one of that name leaves the broker without an id for it.
+    """
+    return [replace(topic, partition_states=topic.partition_states[:1]) for topic in states]
+
+
+def is_deletion(topic: UpdateMetadataTopicState) -> bool:
+    """Whether an entry of UpdateMetadata removes its topic."""
+    return bool(topic.partition_states) and topic.partition_states[0].leader == LEADER_DURING_DELETE
+
+
+def repeatable(request: ControlRequest) -> ControlRequest:
+    """Return a request for a broker that may have applied it before: deleted topics have no id in it.
+
+    ZkMetadataCache would store that id, and keep it for good, if it has no partition of the topic any more.
+    """
+    if not isinstance(request, UpdateMetadataRequestData) or not any(map(is_deletion, request.topic_states)):
+        return request
+    return replace(request, topic_states=_without_deleted_ids(request.topic_states))
+
+
+def _without_deleted_ids(states: Iterable[UpdateMetadataTopicState]) -> list[UpdateMetadataTopicState]:
+    return [replace(topic, topic_id=ZERO_UUID) if is_deletion(topic) else topic for topic in states]
+
+
+def lost_replicas(image: Image, topic_id: Uuid, change: TopicDelta) -> Iterator[LostReplica]:
+    """Yield the replicas that a topic's change has deleted or moved away. `image` is the result of that change."""
+    if change.removed is not None:
+        yield from _deleted_replicas(change)
+        return
+    partitions = image.topics_by_id[topic_id].partitions
+    for number, before in change.partitions.items():
+        if before is not None and before.replicas != (state := partitions[number]).replicas:
+            for replica in set(before.replicas) - set(state.replicas):
+                yield LostReplica(replica, change.name, number, state.leader_epoch)
 
 
 def gets_requests(broker: BrokerRegistration | None) -> bool:
@@ -123,7 +208,7 @@ def gets_requests(broker: BrokerRegistration | None) -> bool:
     return broker is not None and broker.is_migrating_zk_broker and not broker.fenced
 
 
-def is_live(image: MetadataImage, broker: BrokerRegistration) -> bool:
+def is_live(image: Image, broker: BrokerRegistration) -> bool:
     """Whether clients should see a broker: it is unfenced, or still leads partitions copied from ZooKeeper."""
     return not broker.fenced or image.leader_counts.get(broker.id, 0) > 0
 
@@ -131,7 +216,7 @@ def is_live(image: MetadataImage, broker: BrokerRegistration) -> bool:
 class _Batch:
     """The requests of one change, and the parts that they share."""
 
-    def __init__(self, propagator: Propagator, image: MetadataImage, zk_controller_epoch: int) -> None:
+    def __init__(self, propagator: Propagator, image: Image, zk_controller_epoch: int) -> None:
         self.requests: ControlRequests = defaultdict(list)
         self._propagator = propagator
         self._image = image
@@ -168,16 +253,14 @@ class _Batch:
         """Note the changed partitions for their replicas and former replicas, and return their numbers by topic id."""
         changed = {}
         for topic_id, change in delta.topics.items():
-            topic = self._image.topics_by_id.get(topic_id)
-            if topic is None:
+            if change.removed is not None:
                 continue
+            topic = self._image.topics_by_id[topic_id]
             changed[topic_id] = list(change.partitions)
-            for number, before in change.partitions.items():
-                state = topic.partitions[number]
-                self.add_hosted(hosted, topic, number, state)
-                if before is not None and before.replicas != state.replicas:
-                    for replica in set(before.replicas) - set(state.replicas):
-                        _stop(stops[replica], topic.name, number, state.leader_epoch)
+            for number in change.partitions:
+                self.add_hosted(hosted, topic, number, topic.partitions[number])
+            for replica in lost_replicas(self._image, topic_id, change):
+                _stop(stops, replica)
         return changed
 
     def add_unchanged(self, hosted: _Hosted, changed: dict[bytes, list[int]]) -> None:
@@ -307,19 +390,24 @@ class _Batch:
         )
 
 
-def _stops_of_deleted(deleted: list[TopicDelta]) -> _Stops:
+def _deleted_replicas(change: TopicDelta) -> Iterator[LostReplica]:
+    for number, state in change.partitions_before().items():
+        for replica in state.replicas:
+            yield LostReplica(replica, change.name, number, EPOCH_DURING_DELETE)
+
+
+def _stops(replicas: Iterable[LostReplica]) -> _Stops:
     stops: _Stops = defaultdict(dict)
-    for change in deleted:
-        for number, state in change.partitions_before().items():
-            for replica in state.replicas:
-                _stop(stops[replica], change.name, number, EPOCH_DURING_DELETE)
+    for replica in replicas:
+        _stop(stops, replica)
     return stops
 
 
-def _stop(topics: dict[str, StopReplicaTopicState], name: str, number: int, leader_epoch: int) -> None:
-    topic = topics.get(name)
+def _stop(stops: _Stops, replica: LostReplica) -> None:
+    broker_id, name, number, leader_epoch = replica
+    topic = stops[broker_id].get(name)
     if topic is None:
-        topic = topics[name] = StopReplicaTopicState(topic_name=name, partition_states=[])
+        topic = stops[broker_id][name] = StopReplicaTopicState(topic_name=name, partition_states=[])
     topic.partition_states.append(
         StopReplicaPartitionState(partition_index=number, leader_epoch=leader_epoch, delete_partition=True)
     )

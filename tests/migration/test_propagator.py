@@ -204,12 +204,11 @@ def test_c51_l23_a_topic_deleted_and_made_again_is_stopped_before_it_is_started(
     requests = cluster.changed(
         RemoveTopicRecord(topic_id=ORDERS), TopicRecord(name="orders", topic_id=PAYMENTS), partition(PAYMENTS, 0, [0])
     )
-    assert kinds(requests[0]) == ["StopReplica", "LeaderAndIsr", "UpdateMetadata"]
-    metadata = requests[0][2]
-    assert isinstance(metadata, UpdateMetadataRequestData)
-    assert [(t.topic_id, t.partition_states[0].leader) for t in metadata.topic_states] == [
-        (ORDERS, LEADER_DURING_DELETE),
-        (PAYMENTS, 0),
+    assert kinds(requests[0]) == ["StopReplica", "UpdateMetadata", "LeaderAndIsr", "UpdateMetadata"]
+    # In one UpdateMetadata, the deletion would also erase the new topic's id.
+    assert [[(t.topic_id, t.partition_states[0].leader) for t in each.topic_states] for each in requests[0][1::2]] == [
+        [(ORDERS, LEADER_DURING_DELETE)],
+        [(PAYMENTS, 0)],
     ]
 
 

@@ -68,7 +68,7 @@ async def started(nursery, *, like_kafka=False):
     await nursery.start(cluster.channels.run)
     cluster.channels.publish_full(cluster.image, 6)
     assert is_sending(cluster.channels)
-    assert (await cluster.sent(), is_sending(cluster.channels)) == ("U0 L2 U2" if like_kafka else "U2 L2", False)
+    assert (await cluster.sent(), is_sending(cluster.channels)) == ("U0 L2 U2" if like_kafka else "U2 U1 L2", False)
     return cluster
 
 
@@ -105,7 +105,7 @@ async def test_a_request_is_sent_again_100_ms_after_its_timeout(nursery, autojum
 
 
 @pytest.mark.parametrize(
-    ("epoch", "port", "expected"), [(5, 5, "U0"), (4, 5, "U2 L2"), (6, 5, "U2 L2"), (5, 4, "U2 L2")]
+    ("epoch", "port", "expected"), [(5, 5, "U0"), (4, 5, "U2 U1 L2"), (6, 5, "U2 U1 L2"), (5, 4, "U2 U1 L2")]
 )
 async def test_another_epoch_or_address_gets_a_new_channel(nursery, autojump_clock, epoch, port, expected):
     cluster = await started(nursery)
@@ -123,14 +123,14 @@ async def test_a_channel_sends_nothing_to_another_incarnation_than_its_own(nurse
     assert await cluster.sent() == ""
     cluster.commit(register())
     await trio.sleep(0.06)
-    assert await cluster.sent() == "U2 L2"
+    assert await cluster.sent() == "U2 U1 L2"
 
 
 @pytest.mark.parametrize(("limit", "value"), [("QUEUED_REQUESTS_MAX", 6), ("UNSENT_PARTS_MAX", 3)])
 async def test_changes_up_to_a_limit_are_sent_and_more_are_replaced_by_all_metadata(nursery, monkeypatch, limit, value):
     monkeypatch.setattr(broker_channels, limit, value)
     cluster = await started(nursery)
-    for count, expected in (3, "L1 U1 L1 U1 L1 U1"), (4, "U2 L2"):
+    for count, expected in (3, "L1 U1 L1 U1 L1 U1"), (4, "U2 U1 L2"):
         for _ in range(count):
             cluster.channels.publish_delta(*cluster.commit(SHRINK))
         assert await cluster.sent() == expected
@@ -221,4 +221,4 @@ async def test_full_metadata_replace_a_change_that_waits_for_a_busy_writer(nurse
     assert await cluster.sent() == ""
     cluster.channels.publish_full(cluster.image, 6)
     is_idle.set()
-    assert await cluster.sent() == "U2 L2"
+    assert await cluster.sent() == "U2 U1 L2"

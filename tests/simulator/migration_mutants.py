@@ -190,13 +190,13 @@ def no_replica_is_stopped(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(propagator, "_stop", lambda *_: None)
 
 
-@mutant(13, scenario="backups", violation="which its log never had")
+@mutant(44, scenario="backups", violation="which its log never had")
 def a_restart_forgets_that_a_backup_was_refused(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(preconditions, "log_refused_before", lambda *arguments: None)
     patch.setattr(preconditions, "log_did_not_claim", lambda *arguments: None)
 
 
-@mutant(59, scenario="backups", violation="which its log never had")
+@mutant(198, scenario="backups", violation="which its log never had")
 def a_claim_does_not_record_its_log(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(claim.Recording, "ops", lambda *arguments: [])
 

@@ -1,53 +1,67 @@
 """Channels to ZooKeeper-mode brokers: one connection and one bounded queue for each unfenced one.
 
-Source: core/src/main/scala/kafka/controller/ControllerChannelManager.scala (Kafka 3.9). Requests of one broker are
-sent in order, one in flight, and again until the broker responds or its registration changes. A broker that falls
-behind by more than QUEUED_REQUESTS_MAX loses its queue and gets all metadata once instead.
+Source: core/src/main/scala/kafka/controller/ControllerChannelManager.scala (Kafka 3.9). The invariants:
 
-Brokers before 3.6.1 do not detect deleted topics in a FULL request: the old log would stay, and a new topic of the same
-name could not be served. So a deletion is kept for each broker until it has responded, and is sent first when its
-channel is back. The kept deletions are lost when the controller stops; Kafka does not keep any.
+1. A broker gets its requests in the order of the changes, one at a time. Each has the state of its own change.
+2. A broker that loses a replica is told so. If it has not confirmed the StopReplica, it gets one before its next full
+   metadata, unless the replica is its own again. Only this controller remembers that: a failover forgets it.
+3. A pending StopReplica is forgotten once a later LeaderAndIsr for that name and partition has been sent, even without
+   a response. StopReplica has no topic id, and would delete the newer log. No log is ever deleted on a guess.
+4. Nothing older follows the full metadata. A broker gets it after a claim, when it returns, and instead of more than
+   QUEUED_REQUESTS_MAX requests. It is built and encoded once for the brokers that need it together.
+5. An accepted FULL UpdateMetadata is followed by the topic ids, which it can erase at the broker.
+6. A request without a response is repeated until the broker responds or its registration changes, but not while the
+   controller has no ZooKeeper: the broker may be waiting for it too, and each copy would take one of its threads.
+7. A rejected request is not repeated. The exception is a FULL LeaderAndIsr that fails as for a log without a topic id:
+   it is sent once more, as INCREMENTAL.
+
+With `like_kafka` nothing is remembered (2), no topic ids follow (5), no repetition waits (6) and 7 has no exception.
+`tests/oracle/test_broker_requests.py` sends the requests of generated stories to Kafka's own broker code.
 """
 
 from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
-from functools import partial
 from typing import Final, Protocol, TypeAlias, TypeVar
 
 import trio
+from msgspec.structs import replace
 
 from pykraft.controller.migration_differences import Difference
 from pykraft.gate import Gate
-from pykraft.image.delta import MetadataDelta, TopicDelta
+from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import BrokerRegistration, Endpoint
 from pykraft.migration.avoided_problems import Replica
+from pykraft.migration.image_excerpt import ImageExcerpt
+from pykraft.migration.missed_deletions import MissedDeletions
 from pykraft.migration.propagator import (
     LEADER_AND_ISR_VERSION,
     STOP_REPLICA_VERSION,
     UPDATE_METADATA_VERSION,
-    ControlRequest,
+    Missed,
     Propagator,
+    RequestType,
+    repeatable,
 )
-from pykraft.protocol.errors import ProtocolError, error_name
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.message import Message
-from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrRequestData
 from pykraft.protocol.messages.leader_and_isr_response import LeaderAndIsrResponseData
-from pykraft.protocol.messages.stop_replica_request import StopReplicaRequestData
 from pykraft.protocol.messages.stop_replica_response import StopReplicaResponseData
-from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData
 from pykraft.protocol.messages.update_metadata_response import UpdateMetadataResponseData
-from pykraft.protocol.uuids import Uuid
 from pykraft.security.client import ClientSecurity
 from pykraft.security.settings import SecurityProtocol
+from pykraft.server.migration.broker_errors import BrokerErrors, ControlResponse, is_rejected_full
+from pykraft.server.migration.request_batches import Batch, Queued
 from pykraft.server.scheduler import Scheduling
 from pykraft.server.services import MetadataWriter
 from pykraft.transport import FrameError, connect
+from pykraft.zookeeper.port import Session, SessionState
 
 log = logging.getLogger(__name__)
 
@@ -58,12 +72,16 @@ UNSENT_PARTS_MAX = 1_000
 PARTITIONS_PER_STEP_MAX = 1_000
 """Changed partitions for which requests are built at once."""
 MISSED_DELETIONS_MAX = 10_000
-"""Deleted topics that are kept for one broker; beyond that the oldest are dropped."""
+"""Topics whose deletion or lost replicas are kept for one broker; beyond that the oldest are dropped."""
+
+LARGE_REQUESTS_MAX: Final = 8
+"""Large requests that begin together. Each has its own frame, which takes time to copy and stays until the response."""
+LARGE_REQUEST_TURN_MS: Final = 250
+"""How long a large request without a response counts towards LARGE_REQUESTS_MAX."""
 
 RETRY_PAUSE_MS = 100
-
-ControlResponse: TypeAlias = LeaderAndIsrResponseData | UpdateMetadataResponseData | StopReplicaResponseData
-
+IDLE_CONNECTION_MS: Final = 1_000
+"""After this time without a request, the broker may have closed the connection."""
 
 ResponseT = TypeVar("ResponseT", bound=Message)
 
@@ -84,15 +102,26 @@ class _Channel:
     broker_id: int
     epoch: int
     endpoint: Endpoint
-    queue: deque[ControlRequest] = field(default_factory=deque)
+    errors: BrokerErrors
+    queue: deque[Queued] = field(default_factory=deque)
     needs_full: bool = True
+    is_waiting_for_full: bool = False
+    """Whether the broker could get the full metadata now. For an unreachable broker alone, it is not built."""
+    full_position: int = -1
+    """The position of the last full metadata, which has replaced all changes up to there."""
+    lacks_response: bool = False
     wake: trio.Event = field(default_factory=trio.Event)
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
 
-    def put(self, requests: list[ControlRequest]) -> None:
-        if self.needs_full:
+    def takes(self, batch: Batch) -> bool:
+        return batch.is_full or (not self.needs_full and batch.position > self.full_position)
+
+    def put(self, batch: Batch, requests: list[Queued]) -> None:
+        if not self.takes(batch):
             return
-        if len(self.queue) + len(requests) > QUEUED_REQUESTS_MAX:
+        if batch.is_full:
+            self.needs_full, self.is_waiting_for_full, self.full_position = False, False, batch.position
+        elif len(self.queue) + len(requests) > QUEUED_REQUESTS_MAX:
             self.resend_everything()
             log.info("Broker %d is too far behind: it gets all metadata instead of its queued requests", self.broker_id)
             return
@@ -105,8 +134,15 @@ class _Channel:
         self.wake.set()
 
 
+_Unbuilt: TypeAlias = tuple[Batch, list[_Channel]]
+"""A batch, and the channels that existed at its moment."""
+
+
 class BrokerChannels:
-    """Keeps a channel for each registered, unfenced ZooKeeper-mode broker and feeds it from the image's changes."""
+    """Keeps a channel for each registered, unfenced ZooKeeper-mode broker and feeds it from the image's changes.
+
+    Each change must be published before the writer's image changes again. `zookeeper` is the controller's session.
+    """
 
     def __init__(
         self,
@@ -116,43 +152,41 @@ class BrokerChannels:
         gate: Gate | None = None,
         security: ClientSecurity | None = None,
         connect: Connect = connect,
+        zookeeper: Session | None = None,
     ) -> None:
         self._security = security
         self._protocol = SecurityProtocol.PLAINTEXT if security is None else security.protocol
         self._propagator = propagator
+        self._as_kafka = propagator.differences.as_kafka
         self._writer = writer
         self._request_timeout_ms = request_timeout_ms
         self._client_id = str(propagator.controller_id)
         self._gate = gate
         self._connect = connect
+        self._zookeeper = None if self._as_kafka(Difference.ZOOKEEPER_FIRST) else zookeeper
         self._channels: dict[int, _Channel] = {}
         self._zk_controller_epoch = -1
-        self._pending_deletions: dict[int, dict[Uuid, TopicDelta]] = {}
-        self._unsent: deque[MetadataDelta] = deque()
-        self._held: deque[dict[_Channel, list[ControlRequest]]] = deque()
+        self._position = 0
+        """Counts the parts of changes."""
+        self._missed = MissedDeletions(MISSED_DELETIONS_MAX)
+        self._unsent: deque[_Unbuilt] = deque()
+        self._held: deque[_Unbuilt] = deque()
         self._more = trio.Event()
+        self._large_requests = trio.Semaphore(LARGE_REQUESTS_MAX)
         self._nursery: trio.Nursery | None = None
 
     def undeleted_replicas(self, image: MetadataImage, broker_id: int) -> Iterator[Replica]:
         """Yield the replicas whose deletion a broker has not acknowledged: of deleted topics, then moved ones."""
-        for topic_id, change in self._pending_deletions.get(broker_id, {}).items():
-            for number, before in change.partitions_before().items():
-                if broker_id in before.replicas:
-                    yield change.name, number, topic_id
-        if broker_id not in self._channels:
-            return
-        for request in self._channels[broker_id].queue:
-            if isinstance(request, StopReplicaRequestData):
-                for stopped in request.topic_states:
-                    if topic := image.topics_by_name.get(stopped.topic_name):
-                        yield from ((topic.name, each.partition_index, topic.id) for each in stopped.partition_states)
+        return self._missed.unconfirmed(broker_id)
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run the channels until cancelled."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             task_status.started()
-            await self._send_rest()
+            await self._build_batches()
+
+    # -- changes -------------------------------------------------------------------------------------------------
 
     def publish_full(self, image: MetadataImage, zk_controller_epoch: int) -> None:
         """Send all metadata to every broker (after a claim); this replaces the queued requests."""
@@ -162,49 +196,26 @@ class BrokerChannels:
         self._sync(image)
         for channel in self._channels.values():
             channel.resend_everything()
-            if self._propagator.differences.as_kafka(Difference.ZOOKEEPER_FIRST):  # A later image may be unwritten.
-                self._queue_everything(channel, image)
+        if self._as_kafka(Difference.ZOOKEEPER_FIRST):  # A later image may be unwritten.
+            self._add_full(image)
 
     def publish_delta(self, image: MetadataImage, delta: MetadataDelta, zk_controller_epoch: int) -> None:
         """Send a change to the brokers; a broker that appeared with this change gets all metadata."""
-        self._zk_controller_epoch = zk_controller_epoch
-        self._sync(image)
-        self._keep_deletions(image, delta)
-        self._unsent.extend(delta.parts(PARTITIONS_PER_STEP_MAX))
+        self._unsent.extend(self._batches(image, delta, delta.parts(PARTITIONS_PER_STEP_MAX), zk_controller_epoch))
         if len(self._unsent) > UNSENT_PARTS_MAX:
             self.publish_full(image, zk_controller_epoch)
-        if self._unsent:
-            self._more.set()
+        self._more.set()
 
     def hold_delta(self, image: MetadataImage, delta: MetadataDelta, zk_controller_epoch: int) -> None:
-        """Build the requests for a change, and keep them until `release_held`."""
-        self._sync(image)
-        self._keep_deletions(image, delta)
-        requests = self._propagator.delta(image, delta, self._channels, zk_controller_epoch)
-        self._held.append({self._channels[broker_id]: each for broker_id, each in requests.items()})
+        """Keep a change until `release_held`."""
+        self._held.extend(self._batches(image, delta, [delta], zk_controller_epoch))
 
     def release_held(self, *, is_lost: bool) -> None:
-        """Send the requests of the oldest held change, or drop them if the change `is_lost`."""
-        for channel, requests in self._held.popleft().items():
-            if not is_lost:
-                channel.put(requests)
-
-    def _send_next(self, image: MetadataImage) -> None:
-        """Queue the requests for the oldest part of the unsent changes."""
-        if not self._unsent:
-            return
-        part = self._unsent.popleft()
-        known = [broker_id for broker_id, channel in self._channels.items() if not channel.needs_full]
-        for broker_id, requests in self._propagator.delta(image, part, known, self._zk_controller_epoch).items():
-            self._channels[broker_id].put(requests)
-
-    async def _send_rest(self) -> None:
-        """Build the requests for large changes in steps, so that other work is done in between."""
-        while True:
-            await self._more.wait()
-            self._more = trio.Event()
-            while self._unsent:
-                await self._writer.read(self._send_next, Scheduling.LOW_PRIORITY)
+        """Send the oldest held change, or drop it if it `is_lost`."""
+        batch, channels = self._held.popleft()
+        if not is_lost and not batch.is_empty:
+            self._unsent.append((batch, channels))
+            self._more.set()
 
     def stop_all(self) -> None:
         """Close every channel: this node is not the controller any more."""
@@ -212,40 +223,74 @@ class BrokerChannels:
         self._held.clear()
         for broker_id in list(self._channels):
             self._remove(broker_id)
-        self._pending_deletions.clear()
+        self._missed = MissedDeletions(MISSED_DELETIONS_MAX)
 
-    def _keep_deletions(self, image: MetadataImage, delta: MetadataDelta) -> None:
-        deleted = {topic_id: change for topic_id, change in delta.topics.items() if change.removed is not None}
-        if not deleted or self._propagator.differences.as_kafka(Difference.RECREATED_TOPIC):
-            return
-        for broker in image.brokers.values():
-            if broker.is_migrating_zk_broker:
-                kept = self._pending_deletions.setdefault(broker.id, {})
-                kept.update(deleted)
-                for topic_id in list(kept)[: max(0, len(kept) - MISSED_DELETIONS_MAX)]:
-                    del kept[topic_id]
+    def _batches(
+        self, image: MetadataImage, delta: MetadataDelta, parts: Iterable[MetadataDelta], zk_controller_epoch: int
+    ) -> Iterator[_Unbuilt]:
+        """Note a change that has led to `image`, and yield a batch for each of its parts."""
+        self._zk_controller_epoch = zk_controller_epoch
+        self._sync(image)
+        channels = list(self._channels.values())
+        for part in parts:
+            self._position += 1
+            if not self._as_kafka(Difference.RECREATED_TOPIC):
+                self._missed.on_change(image, part, self._position)
+            needs_all = self._propagator.needs_all_topics(image, part)
+            excerpt = ImageExcerpt.with_all_topics(image) if needs_all else ImageExcerpt.of_change(image, part)
+            yield Batch(self._position, zk_controller_epoch, excerpt, part), channels
 
-    def _forget_deletions(self, broker_id: int, request: ControlRequest) -> None:
-        """Drop the deletions that the broker has acknowledged. A StopReplica has no topic id: sent again, it could
-        delete a newer topic of the same name. So an acknowledged one drops all deletions of its topic names."""
-        kept = self._pending_deletions.get(broker_id)
-        if not kept:
+    def _add_full(self, image: MetadataImage) -> None:
+        """Add one batch for all brokers that need the full metadata, behind the changes up to `image`."""
+        channels = [each for each in self._channels.values() if each.needs_full and _is_registered(image, each)]
+        if not channels:
             return
-        if isinstance(request, StopReplicaRequestData):
-            names = {topic.topic_name for topic in request.topic_states}
-            done = [topic_id for topic_id, change in kept.items() if change.name in names]
-        elif isinstance(request, UpdateMetadataRequestData):
-            done = [topic.topic_id for topic in request.topic_states]
-        else:
-            return
-        for topic_id in done:
-            kept.pop(topic_id, None)
+        missed = {
+            broker_id: Missed(self._missed.replicas_to_stop(image, broker_id), self._missed.deleted_topics(broker_id))
+            for broker_id in (each.broker_id for each in channels)
+        }
+        excerpt = ImageExcerpt.with_all_topics(image)
+        self._unsent.append((Batch(self._position, self._zk_controller_epoch, excerpt, None, missed), channels))
+        self._more.set()
+
+    # -- building ------------------------------------------------------------------------------------------------
+
+    @property
+    def _is_full_due(self) -> bool:
+        is_wanted = any(channel.is_waiting_for_full for channel in self._channels.values())
+        return is_wanted and not any(batch.is_full for batch, _ in self._unsent)
+
+    async def _build_batches(self) -> None:
+        """Build the requests batch by batch, in the order of the changes, so that other work is done in between."""
+        while True:
+            await self._more.wait()
+            self._more = trio.Event()
+            while self._unsent or self._is_full_due:
+                await self._writer.read(self._add_full_if_due, Scheduling.LOW_PRIORITY)
+                if self._unsent:
+                    await self._build_oldest()
+                elif self._is_full_due:  # The image has another incarnation of the broker, or a claim has intervened.
+                    await trio.sleep(RETRY_PAUSE_MS / 1000)
+
+    def _add_full_if_due(self, image: MetadataImage) -> None:
+        if self._is_full_due:
+            self._add_full(image)
+
+    async def _build_oldest(self) -> None:
+        batch, channels = oldest = self._unsent[0]
+        targets = {each.broker_id: each for each in channels if self._is_open(each) and each.takes(batch)}
+        built = await batch.build(self._propagator, list(targets)) if targets else {}
+        if self._unsent and self._unsent[0] is oldest:  # A claim or its end may have replaced the batch meanwhile.
+            self._unsent.popleft()
+            for broker_id, channel in targets.items():
+                channel.put(batch, built.get(broker_id, []))
+
+    # -- channels ------------------------------------------------------------------------------------------------
 
     def _sync(self, image: MetadataImage) -> None:
         zk_brokers = {broker.id: broker for broker in image.brokers.values() if broker.is_migrating_zk_broker}
         wanted = {id_: broker for id_, broker in zk_brokers.items() if not broker.fenced}
-        for broker_id in self._pending_deletions.keys() - zk_brokers.keys():
-            del self._pending_deletions[broker_id]  # In KRaft mode a broker reads deletions from the log.
+        self._missed.set_brokers(zk_brokers.keys(), self._position)
         for broker_id, channel in list(self._channels.items()):
             broker = wanted.get(broker_id)
             if broker is None or broker.epoch != channel.epoch or self._endpoint(broker) != channel.endpoint:
@@ -265,17 +310,26 @@ class BrokerChannels:
                 self._protocol.name,
             )
             return
-        channel = self._channels[broker.id] = _Channel(broker.id, broker.epoch, endpoint)
-        channel.needs_full = not self._propagator.differences.as_kafka(Difference.STRAY_REPLICA)
+        channel = self._channels[broker.id] = _Channel(broker.id, broker.epoch, endpoint, BrokerErrors(broker.id))
+        channel.needs_full = not self._as_kafka(Difference.STRAY_REPLICA)
         assert self._nursery is not None, "run() comes before publish"
         self._nursery.start_soon(self._run_channel, channel, name=f"channel to broker {broker.id}")
 
     def _remove(self, broker_id: int) -> None:
         self._channels.pop(broker_id).scope.cancel()
 
+    def _is_open(self, channel: _Channel) -> bool:
+        return self._channels.get(channel.broker_id) is channel
+
     def _endpoint(self, broker: BrokerRegistration) -> Endpoint | None:
         endpoint = broker.listener(self._propagator.listener)
         return endpoint if endpoint is not None and endpoint.security_protocol == self._protocol else None
+
+    # -- sending -------------------------------------------------------------------------------------------------
+
+    @property
+    def _lacks_zookeeper(self) -> bool:
+        return self._zookeeper is not None and not self._zookeeper.connected
 
     async def _run_channel(self, channel: _Channel) -> None:
         with channel.scope:
@@ -287,69 +341,94 @@ class BrokerChannels:
                     ) as connection:
                         await self._serve(channel, connection)
                 except (OSError, trio.BrokenResourceError, trio.TooSlowError, FrameError, ProtocolError) as error:
-                    log.info(
-                        "Channel to broker %d at %s:%d: %s; trying again in %d ms",
-                        channel.broker_id,
-                        channel.endpoint.host,
-                        channel.endpoint.port,
-                        str(error) or type(error).__name__,
-                        RETRY_PAUSE_MS,
-                    )
-                await trio.sleep(RETRY_PAUSE_MS / 1000)
+                    await self._pause(channel, error)
+
+    async def _pause(self, channel: _Channel, error: Exception) -> None:
+        """Wait before the next connection."""
+        awaits_zookeeper = channel.lacks_response and self._lacks_zookeeper
+        log.info(
+            "Channel to broker %d at %s:%d: %s; trying again %s",
+            channel.broker_id,
+            channel.endpoint.host,
+            channel.endpoint.port,
+            str(error) or type(error).__name__,
+            "when ZooKeeper is back" if awaits_zookeeper else f"in {RETRY_PAUSE_MS} ms",
+        )
+        await trio.sleep(RETRY_PAUSE_MS / 1000)
+        if channel.lacks_response and self._zookeeper is not None and self._lacks_zookeeper:
+            async for status in self._zookeeper.changes():
+                if status.state is SessionState.CONNECTED:
+                    break
 
     async def _serve(self, channel: _Channel, connection: BrokerConnection) -> None:
-        """Send the queued requests, one at a time; a request leaves the queue only with its response."""
+        """Send the queued requests, one at a time. Returns if they need a new connection."""
         while True:
-            if channel.needs_full:
-                await self._fill(channel)
             while channel.queue:
-                request = channel.queue[0]
-                version, response_class = _FORMS[type(request)]
-                with trio.fail_after(self._request_timeout_ms / 1000):
-                    response = await connection.ask(request, version, response_class)
-                _log_errors(channel.broker_id, request, response)
-                self._forget_deletions(channel.broker_id, request)
-                if channel.queue and channel.queue[0] is request:
-                    channel.queue.popleft()
-            if not channel.needs_full:
-                await channel.wake.wait()
-                channel.wake = trio.Event()
+                await self._send_oldest(channel, connection)
+            if channel.needs_full:
+                channel.is_waiting_for_full = True
+                self._more.set()
+            idle_since_s, channel.wake = trio.current_time(), trio.Event()
+            await channel.wake.wait()
+            was_idle = trio.current_time() - idle_since_s > IDLE_CONNECTION_MS / 1000
+            if was_idle and self._lacks_zookeeper:
+                return  # A request has only one attempt now, which a closed connection must not use up.
 
-    async def _fill(self, channel: _Channel) -> None:
-        # The requests are queued in the same step that reads the image. After the await, `resend_everything` may have
-        # cleared the queue again, and they would then overwrite newer metadata at the broker.
-        await self._writer.read(partial(self._queue_everything, channel), Scheduling.LOW_PRIORITY)
-        if channel.needs_full:
-            await trio.sleep(RETRY_PAUSE_MS / 1000)
+    async def _send_oldest(self, channel: _Channel, connection: BrokerConnection) -> None:
+        """Send the first request of the queue, which leaves the queue only with its response."""
+        oldest = channel.queue[0]
+        has_ended = await self._begin_large_request() if oldest.is_large else trio.Event()
+        try:
+            if channel.queue and channel.queue[0] is oldest:
+                await self._exchange(channel, connection, oldest)
+        finally:
+            has_ended.set()
 
-    def _queue_everything(self, channel: _Channel, image: MetadataImage) -> None:
-        broker_id, epoch = channel.broker_id, self._zk_controller_epoch
-        broker = image.brokers.get(broker_id)
-        if broker is None or broker.epoch != channel.epoch:
-            return
-        channel.needs_full = False
-        missed = MetadataDelta(topics=self._pending_deletions.get(broker_id, {}))
-        deletions = self._propagator.delta(image, missed, [broker_id], epoch).get(broker_id, [])
-        full = self._propagator.full(image, [broker_id], epoch)[broker_id]
-        channel.queue.extend([*deletions, *full])
+    async def _exchange(self, channel: _Channel, connection: BrokerConnection, queued: Queued) -> None:
+        request = queued.request
+        if channel.lacks_response and not self._as_kafka(Difference.DELETION_REQUESTS):
+            request = repeatable(request)
+        version, response_class = _FORMS[request.API_KEY]
+        self._missed.on_sent(channel.broker_id, request, queued.position)
+        channel.lacks_response = True
+        with trio.fail_after(self._request_timeout_ms / 1000):
+            response = await connection.ask(request, version, response_class)
+        channel.lacks_response = False
+        self._missed.on_response(channel.broker_id, request, response, queued.position)
+        sequel = None if response.error_code else queued.sequel
+        if is_rejected_full(request, response) and not self._as_kafka(Difference.STRAY_REPLICA):
+            incremental = replace(request, type=RequestType.INCREMENTAL)
+            sequel = Queued(incremental, queued.position, queued.is_large, replaces_full=True)
+        else:
+            channel.errors.log_response(request, response, replaces_full=queued.replaces_full)
+        if channel.queue and channel.queue[0] is queued:
+            channel.queue.popleft()
+            if sequel is not None:
+                channel.queue.appendleft(sequel)
+
+    async def _begin_large_request(self) -> trio.Event:
+        """Wait for the turn of a large request. Returns the event that ends the turn early."""
+
+        async def end_turn() -> None:
+            with trio.move_on_after(LARGE_REQUEST_TURN_MS / 1000):
+                await has_ended.wait()
+            self._large_requests.release()
+
+        assert self._nursery is not None
+        has_ended = trio.Event()
+        await self._large_requests.acquire()
+        self._nursery.start_soon(end_turn)
+        return has_ended
 
 
-_FORMS: Final[dict[type[ControlRequest], tuple[int, type[ControlResponse]]]] = {
-    LeaderAndIsrRequestData: (LEADER_AND_ISR_VERSION, LeaderAndIsrResponseData),
-    UpdateMetadataRequestData: (UPDATE_METADATA_VERSION, UpdateMetadataResponseData),
-    StopReplicaRequestData: (STOP_REPLICA_VERSION, StopReplicaResponseData),
+def _is_registered(image: MetadataImage, channel: _Channel) -> bool:
+    broker = image.brokers.get(channel.broker_id)
+    return broker is not None and broker.epoch == channel.epoch
+
+
+_FORMS: Final[dict[int, tuple[int, type[ControlResponse]]]] = {
+    ApiKey.LEADER_AND_ISR: (LEADER_AND_ISR_VERSION, LeaderAndIsrResponseData),
+    ApiKey.UPDATE_METADATA: (UPDATE_METADATA_VERSION, UpdateMetadataResponseData),
+    ApiKey.STOP_REPLICA: (STOP_REPLICA_VERSION, StopReplicaResponseData),
 }
 """The version in which each request is sent, and its response."""
-
-
-def _log_errors(broker_id: int, request: ControlRequest, body: ControlResponse) -> None:
-    api = type(body).__name__.removesuffix("ResponseData")
-    if body.error_code:
-        log.warning("Broker %d rejected %s: %s", broker_id, api, error_name(body.error_code))
-    if isinstance(request, LeaderAndIsrRequestData) and isinstance(body, LeaderAndIsrResponseData):
-        names = {each.topic_id: each.topic_name for each in request.topic_states}
-        for topic in body.topics:
-            for each in topic.partition_errors:
-                if each.error_code:
-                    name = f"{names.get(topic.topic_id, 'an unknown topic')}-{each.partition_index}"
-                    log.warning("Broker %d: %s of partition %s: %s", broker_id, api, name, error_name(each.error_code))

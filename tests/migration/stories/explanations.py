@@ -51,7 +51,7 @@ class Explanations:
         requests = pykraft["requests"].get(self._returned, [])
         lost = {each for each in self._removed if each[0] == self._returned}
         self._removed -= lost
-        while requests and _is_deletion(requests[0]) and _stopped(requests[0], self._returned) <= lost:
+        while requests and _deletes(requests[0]) and _stopped(requests[0], self._returned) <= lost:
             del requests[0]
 
     def _full_requests(self, kafka, pykraft):
@@ -138,6 +138,11 @@ def _is_deletion(request):
     return bool(states) and all(DELETED in (each.get("leader"), each["leader_epoch"]) for each in states)
 
 
+def _deletes(request):
+    """Whether a request deletes a topic, or a replica that was moved."""
+    return request["api"] == "StopReplica" or _is_deletion(request)
+
+
 def _stopped(request, broker):
     topics = request["topic_states"] if request["api"] == "StopReplica" else ()
     return {
@@ -149,6 +154,14 @@ def _as_full(kafkas, pykrafts):
     """Kafka's first UpdateMetadata and its LeaderAndIsr have the content of pykraft's FULL requests."""
     kafkas[:] = [each | {"type": FULL} for each in kafkas if each is kafkas[0] or each["api"] == "LeaderAndIsr"]
     pykrafts[:] = [each for each in pykrafts if each["topic_states"]]
+    if pykrafts[1:] and pykrafts[1] == _topic_ids(pykrafts[0]):
+        del pykrafts[1]
+
+
+def _topic_ids(full):
+    """Return the request that follows a FULL UpdateMetadata: each topic once more, with its first partition."""
+    topics = [each | {"partition_states": each["partition_states"][:1]} for each in full["topic_states"]]
+    return full | {"type": INCREMENTAL, "topic_states": topics}
 
 
 def _keep_changed(request, changed):

@@ -1,0 +1,49 @@
+"""A copy of the parts of an image from which the requests to ZooKeeper-mode brokers are built.
+
+The image itself changes with the next record. An excerpt does not, so its requests can be built later, or in a thread.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Self
+
+from pykraft.image.delta import MetadataDelta
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import BrokerRegistration, TopicImage
+from pykraft.protocol.uuids import Uuid
+
+
+@dataclass(frozen=True, slots=True)
+class ImageExcerpt:
+    """The brokers of an image, and all or some of its partitions. The attributes are those of MetadataImage."""
+
+    epoch: int
+    brokers: Mapping[int, BrokerRegistration]
+    leader_counts: Mapping[int, int]
+    topics_by_id: Mapping[Uuid, TopicImage]
+
+    @classmethod
+    def with_all_topics(cls, image: MetadataImage) -> Self:
+        """Copy every partition."""
+        topics = image.topics_by_id.values()
+        return cls._of(image, {each.id: TopicImage(each.name, each.id, each.partitions.copy()) for each in topics})
+
+    @classmethod
+    def of_change(cls, image: MetadataImage, delta: MetadataDelta) -> Self:
+        """Copy the partitions that `delta` has changed on the way to `image`."""
+        topics = {}
+        for topic_id, change in delta.topics.items():
+            if change.removed is None:
+                states = image.topics_by_id[topic_id].partitions
+                topics[topic_id] = TopicImage(change.name, topic_id, {each: states[each] for each in change.partitions})
+        return cls._of(image, topics)
+
+    @classmethod
+    def _of(cls, image: MetadataImage, topics: Mapping[Uuid, TopicImage]) -> Self:
+        return cls(image.epoch, dict(image.brokers), dict(image.leader_counts), topics)
+
+    @property
+    def partition_count(self) -> int:
+        return sum(len(topic.partitions) for topic in self.topics_by_id.values())

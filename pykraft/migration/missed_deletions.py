@@ -1,0 +1,140 @@
+"""The deletions that each ZooKeeper-mode broker has not confirmed: its lost replicas, and deleted topics. Pure.
+
+FULL requests do not replace them: brokers before 3.6.1 conclude nothing from those, and later ones reject a FULL
+LeaderAndIsr while one of their logs has no topic id. The old log would then keep a new topic from using its name.
+
+A `position` is the place of a change in the order in which brokers get the changes. StopReplica names no topic id, so
+only positions tell whether a request settles a loss, or belongs to an earlier topic of that name.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from pykraft.image.delta import MetadataDelta, TopicDelta
+from pykraft.migration.propagator import (
+    EPOCH_DURING_DELETE,
+    ControlRequest,
+    Image,
+    LostReplica,
+    is_deletion,
+    lost_replicas,
+)
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.message import Message
+from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrRequestData
+from pykraft.protocol.messages.stop_replica_response import StopReplicaResponseData
+from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData
+from pykraft.protocol.uuids import Uuid
+
+
+class _LostTopic(NamedTuple):
+    """A broker's lost replicas of one topic: for each partition, the position of the loss and the replica."""
+
+    name: str
+    partitions: dict[int, tuple[int, LostReplica]]
+
+
+@dataclass(slots=True)
+class _Broker:
+    informed_position: int
+    """The broker has responded to the UpdateMetadata for each topic that was deleted up to this position."""
+    lost: dict[Uuid, _LostTopic] = field(default_factory=dict)
+    """By topic id, oldest first."""
+
+
+class MissedDeletions:
+    """Keeps up to `topics_max` topics for each broker, and drops the oldest ones beyond that."""
+
+    def __init__(self, topics_max: int) -> None:
+        self._topics_max = topics_max
+        self._brokers: dict[int, _Broker] = {}
+        self._deleted: deque[tuple[int, TopicDelta]] = deque(maxlen=topics_max)
+
+    def set_brokers(self, broker_ids: Collection[int], position: int) -> None:
+        """Set the brokers that are registered in ZooKeeper mode. In KRaft mode, a broker reads deletions in the log."""
+        self._brokers = {each: self._brokers.get(each) or _Broker(position) for each in broker_ids}
+
+    def on_change(self, image: Image, delta: MetadataDelta, position: int) -> None:
+        """Note the deletions of a change that has led to `image`."""
+        for topic_id, change in delta.topics.items():
+            if change.removed is not None:
+                self._deleted.append((position, change))
+            for replica in lost_replicas(image, topic_id, change):
+                if (broker := self._brokers.get(replica.broker_id)) is None:
+                    continue
+                if topic_id not in broker.lost:
+                    broker.lost[topic_id] = _LostTopic(change.name, {})
+                    if len(broker.lost) > self._topics_max:
+                        del broker.lost[next(iter(broker.lost))]
+                broker.lost[topic_id].partitions[replica.partition] = position, replica
+
+    def on_sent(self, broker_id: int, request: ControlRequest, position: int) -> None:
+        """Forget the earlier losses of the partitions in a LeaderAndIsr, before its response: the broker may have
+        created their logs, which a StopReplica would delete."""
+        if isinstance(request, LeaderAndIsrRequestData) and self._brokers[broker_id].lost:
+            started = {
+                (topic.topic_name, state.partition_index)
+                for topic in request.topic_states
+                for state in topic.partition_states
+            }
+            self._forget(broker_id, started, position)
+
+    def on_response(self, broker_id: int, request: ControlRequest, response: Message, position: int) -> None:
+        """Forget what a broker has confirmed. A replica whose StopReplica it has rejected stays."""
+        if isinstance(request, UpdateMetadataRequestData):
+            # Also after a rejection: later requests follow, and a deletion would then remove a newer topic's offsets.
+            if request.topic_states and is_deletion(request.topic_states[0]):
+                self._brokers[broker_id].informed_position = position
+        elif isinstance(response, StopReplicaResponseData) and not response.error_code:
+            stopped = {
+                (topic.topic_name, state.partition_index)
+                for topic in request.topic_states
+                for state in topic.partition_states
+            }
+            failed = {
+                (each.topic_name, each.partition_index)
+                for each in response.partition_errors
+                if each.error_code not in (ErrorCode.NONE, ErrorCode.FENCED_LEADER_EPOCH)  # The log is a newer one.
+            }
+            self._forget(broker_id, stopped - failed, position)
+
+    def _forget(self, broker_id: int, partitions: set[tuple[str, int]], position: int) -> None:
+        lost, names = self._brokers[broker_id].lost, {name for name, _ in partitions}
+        for topic_id in [topic_id for topic_id, topic in lost.items() if topic.name in names]:
+            name, kept = lost[topic_id]
+            for number, (lost_at, _) in list(kept.items()):
+                if lost_at <= position and (name, number) in partitions:
+                    del kept[number]
+            if not kept:
+                del lost[topic_id]
+
+    def replicas_to_stop(self, image: Image, broker_id: int) -> list[LostReplica]:
+        """Return the replicas that a broker has to delete before it gets the full metadata of `image`.
+
+        A replica that the broker has to host again keeps its log. Of several topics with one name, the broker can have
+        only the oldest one's log.
+        """
+        found: dict[tuple[str, int], LostReplica] = {}
+        for topic_id, (name, partitions) in self._brokers[broker_id].lost.items():
+            topic = image.topics_by_id.get(topic_id)
+            for number, (_, replica) in partitions.items():
+                state = None if topic is None else topic.partitions.get(number)
+                if replica.leader_epoch == EPOCH_DURING_DELETE or state is None or broker_id not in state.replicas:
+                    found.setdefault((name, number), replica)
+        return list(found.values())
+
+    def deleted_topics(self, broker_id: int) -> list[TopicDelta]:
+        """Return the deleted topics that a broker may still have in its metadata, oldest first."""
+        informed_position = self._brokers[broker_id].informed_position
+        return [change for position, change in self._deleted if position > informed_position]
+
+    def unconfirmed(self, broker_id: int) -> Iterator[tuple[str, int, Uuid]]:
+        """Yield topic, partition and topic id of a broker's lost replicas: of deleted topics, then moved ones."""
+        lost = self._brokers[broker_id].lost if broker_id in self._brokers else {}
+        replicas = [(topic_id, each) for topic_id, topic in lost.items() for _, each in topic.partitions.values()]
+        for topic_id, replica in sorted(replicas, key=lambda pair: pair[1].leader_epoch != EPOCH_DURING_DELETE):
+            yield replica.topic_name, replica.partition, topic_id

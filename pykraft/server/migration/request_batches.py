@@ -1,0 +1,94 @@
+"""Builds the requests of one change, or of the full metadata, for several ZooKeeper-mode brokers at once.
+
+A large batch is built and encoded in a worker thread, so that the event loop stays free for heartbeats and the quorum.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+import trio
+from msgspec.structs import replace
+
+from pykraft.controller.migration_differences import Difference
+from pykraft.image.delta import MetadataDelta
+from pykraft.migration.image_excerpt import ImageExcerpt
+from pykraft.migration.propagator import ControlRequest, Missed, Propagator, RequestType, topic_ids
+from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData, UpdateMetadataTopicState
+from pykraft.server.migration.encoded_topics import TopicEncoder
+
+SMALL_BATCH_PARTITIONS_MAX: Final = 5_000
+"""A batch with more partitions is large."""
+
+
+class Queued(NamedTuple):
+    """A request that waits for a broker. `position` is that of its batch."""
+
+    request: ControlRequest
+    position: int
+    is_large: bool = False
+    sequel: Queued | None = None
+    """The request that follows at once if the broker accepts this one."""
+    replaces_full: bool = False
+    """Whether this is the INCREMENTAL form of a FULL LeaderAndIsr that the broker has rejected."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Batch:
+    """The input of the requests for `delta`, or for the full metadata if that is None.
+
+    `position` is the place in the order of the changes. Full metadata has the position of the last change in it.
+    """
+
+    position: int
+    zk_controller_epoch: int
+    image: ImageExcerpt
+    delta: MetadataDelta | None
+    missed: Mapping[int, Missed] = field(default_factory=dict)
+
+    @property
+    def is_full(self) -> bool:
+        return self.delta is None
+
+    @property
+    def is_empty(self) -> bool:
+        return self.delta is not None and not self.delta.topics and not self.delta.brokers
+
+    async def build(self, propagator: Propagator, broker_ids: Sequence[int]) -> dict[int, list[Queued]]:
+        """Return the requests for each of these brokers that gets any."""
+        if self._partition_count() <= SMALL_BATCH_PARTITIONS_MAX:
+            return self._build(propagator, broker_ids, False)
+        return await trio.to_thread.run_sync(self._build, propagator, broker_ids, True, abandon_on_cancel=True)
+
+    def _partition_count(self) -> int:
+        missed = self.missed.values()
+        most_missed = max((each.topics for each in missed), key=len, default=())
+        changes = most_missed if self.delta is None else self.delta.topics.values()
+        deleted = sum(len(change.removed.partitions) for change in changes if change.removed is not None)
+        return self.image.partition_count + deleted + sum(len(each.replicas) for each in missed)
+
+    def _build(self, propagator: Propagator, broker_ids: Sequence[int], is_large: bool) -> dict[int, list[Queued]]:
+        encoder = TopicEncoder()
+
+        def queued(request: ControlRequest) -> Queued:
+            is_worth_encoding = is_large or self.is_full
+            return Queued(encoder.prepare(request) if is_worth_encoding else request, self.position, is_large)
+
+        epoch = self.zk_controller_epoch
+        if self.delta is not None:
+            changes = propagator.delta(self.image, self.delta, broker_ids, epoch)
+            return {broker_id: [*map(queued, requests)] for broker_id, requests in changes.items()}
+        built: dict[int, list[Queued]] = {}
+        ids: list[UpdateMetadataTopicState] = []
+        deletions = propagator.missed(self.image, self.missed, epoch)
+        for broker_id, (first, *others) in propagator.full(self.image, broker_ids, epoch).items():
+            assert isinstance(first, UpdateMetadataRequestData)
+            metadata = queued(first)
+            if first.topic_states and not propagator.differences.as_kafka(Difference.FULL_REQUESTS):
+                ids = ids or topic_ids(first.topic_states)
+                sequel = queued(replace(first, type=RequestType.INCREMENTAL, topic_states=ids))
+                metadata = metadata._replace(sequel=sequel)
+            built[broker_id] = [*map(queued, deletions[broker_id]), metadata, *map(queued, others)]
+        return built
