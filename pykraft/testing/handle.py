@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Literal, Never, TypeVar, cast, overload
 from pykraft.controller.errors import ApiError
 from pykraft.faults.crash import CrashRule, crash_rule
 from pykraft.faults.disk import DiskRule, disk_rule
-from pykraft.faults.errors import FaultError, check_broker_id, check_count, not_a_broker
+from pykraft.faults.errors import FaultError, check_broker_id, check_count
 from pykraft.faults.mistakes import explained
 from pykraft.faults.requests import Api, RequestFaults, RequestRule, When, match_requests, request_rule
 from pykraft.faults.rule import Rules, RuleT
@@ -574,7 +574,7 @@ class Handle(SetUpCalls):
 
         check_broker_id(node_id, "node_id")
         if node_id in self._state.history.controller_ids:
-            log.warning("%s", not_a_broker(node_id, self._state.history.controller_ids))
+            log.warning("%s", self._state.history.not_a_broker(node_id))
         directory = self._state.broker_directory(node_id)
         properties = broker_properties(self._threads[0].node.services, directory, node_id, mode, overrides)
         self._state.history.external_broker_ids.add(node_id)

@@ -8,10 +8,11 @@ import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from pykraft.faults.changes import Changes
-from pykraft.faults.errors import FaultError
+from pykraft.faults.errors import FaultError, not_a_broker
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import BrokerRegistration
 from pykraft.journal.journal import Journal
@@ -45,6 +46,8 @@ class History:
 
     def __init__(self, controller_ids: Iterable[int], journal: Journal | None) -> None:
         self.controller_ids = frozenset(controller_ids)
+        self.not_a_broker: Callable[[int], FaultError] = partial(not_a_broker, controller_ids=self.controller_ids)
+        """Returns the error for a broker with a controller's id."""
         self.external_broker_ids: set[int] = set()
         self.changes = Changes()
         self.journal = Journal() if journal is None else journal

@@ -14,9 +14,10 @@ from pykraft.broker.broker import SimulatedBroker, running, server_of
 from pykraft.broker.mode import BrokerMode, is_zookeeper_mode
 from pykraft.common.address import HostPort
 from pykraft.controller.releases import Release
-from pykraft.faults.errors import FaultError, check_broker_id, not_a_broker, unknown
+from pykraft.faults.errors import FaultError, check_broker_id, unknown
 from pykraft.testing.blocks import explained_block
 from pykraft.testing.handle import Handle, group_of
+from pykraft.testing.history import History
 from pykraft.testing.quorum_handle import Quorum
 
 log = logging.getLogger(__name__)
@@ -84,7 +85,7 @@ def simulated_brokers(
         address = controller.leader.address
     if isinstance(brokers, int):
         brokers = free_broker_ids(controller, brokers)
-    ids = _checked_ids(list(brokers), history.controller_ids, fetches=settings.get("fetches", True))
+    ids = _checked_ids(list(brokers), history, fetches=settings.get("fetches", True))
     keys = {(cluster, each): each for each in ids}
     if release is None:
         release = str(controller.read(lambda image: Release.of_metadata_version(image.metadata_version)))
@@ -134,12 +135,12 @@ def _check_settings(settings: Iterable[str]) -> None:
             raise unknown("option of simulated brokers", name, [*others, *known])
 
 
-def _checked_ids(ids: list[int], controller_ids: frozenset[int], *, fetches: bool) -> list[int]:
+def _checked_ids(ids: list[int], history: History, *, fetches: bool) -> list[int]:
     """Raises FaultError. A broker that does not fetch may have a controller's id, as a combined node has in Kafka."""
     for each, times in Counter(ids).items():
         check_broker_id(each)
-        if fetches and each in controller_ids:
-            raise not_a_broker(each, controller_ids)
+        if fetches and each in history.controller_ids:
+            raise history.not_a_broker(each)
         if times > 1:
             raise FaultError(f"broker {each} is listed twice: start a second incarnation with a second call")
     return ids
