@@ -84,7 +84,7 @@ class Found(NamedTuple):
 def candidates(
     log: StoredLog, first: int | None = None, last: int | None = None, progress: Progress | None = None
 ) -> Candidates:
-    """Return the points between `first` and `last`, both included.
+    """Return the points between `first` and `last`, both included. `last` is one even inside a batch.
 
     Raises NotALogError when there is none or the log has no `last`, and as `batches` does.
     """
@@ -117,6 +117,8 @@ def candidates(
         is_new = not points or offset > points[-1]
         if not is_open and is_new and (first is None or offset >= first) and (last is None or offset <= last):
             points.append(offset)
+        elif not is_open and last is not None and header.base_offset <= last < offset:
+            points.append(last)
         if last is not None and offset >= last:
             break
     else:

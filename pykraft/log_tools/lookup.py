@@ -1,20 +1,26 @@
-"""Looks up what a recorded log implies: its files, cluster id and last leader, and the offset at a time."""
+"""Looks up what a recorded log implies: its files, cluster id, last leader, registrations, and offset at a time."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from pykraft.log.batch import ControlRecordType
 from pykraft.log.checkpoint import BOOTSTRAP_NAME
+from pykraft.log.errors import CorruptLogError
 from pykraft.log.meta_properties import read_meta_properties
 from pykraft.log_tools.locate import base_offset, log_root
-from pykraft.log_tools.points import resolve
-from pykraft.log_tools.reader import NotALogError, Point, StoredLog
+from pykraft.log_tools.points import Window, resolve
+from pykraft.log_tools.reader import NotALogError, Point, StoredLog, decoded
 from pykraft.log_tools.text.source import files_as_read
+from pykraft.log_tools.until import image_at
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
+from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 
 SUFFIXES: Final = (".log", ".checkpoint")
+_REGISTRATION: Final = bytes([RegisterBrokerRecord.API_KEY])
 
 
 def files_at(path: Path) -> list[Path]:
@@ -42,7 +48,7 @@ def offset_at(log: StoredLog, point: Point | None) -> int | None:
     if point is None:
         return None
     found = resolve(log, point)
-    return found if isinstance(found, int) else log.image(found).offset
+    return found if isinstance(found, int) else image_at(log, point).offset
 
 
 def cluster_id(log: StoredLog) -> str | None:
@@ -52,10 +58,22 @@ def cluster_id(log: StoredLog) -> str | None:
 
 
 def last_leader(log: StoredLog) -> int | None:
-    """Return the node id in the last LeaderChange record, if any. Raises LogError, OSError."""
+    """Return the node id in the last LeaderChange record before any damage, if any. Raises LogError, OSError."""
     found = None
-    for _, _, batch in log.batches(no_ops="last"):
-        if ControlRecordType.LEADER_CHANGE in batch.control_types:
-            value = batch.values[batch.control_types.index(ControlRecordType.LEADER_CHANGE)]
-            found = LeaderChangeMessage.decode(value, int.from_bytes(value[:2], "big")).leader_id
+    with suppress(CorruptLogError):  # A replay may end before it.
+        for _, _, batch in log.batches(no_ops="last"):
+            if ControlRecordType.LEADER_CHANGE in batch.control_types:
+                value = batch.values[batch.control_types.index(ControlRecordType.LEADER_CHANGE)]
+                found = LeaderChangeMessage.decode(value, int.from_bytes(value[:2], "big")).leader_id
     return None if found == -1 else found  # The text of an older kafka-dump-log does not name the leader.
+
+
+def registrations(log: StoredLog, broker_id: int, after: int, last: int) -> Iterator[RegisterBrokerRecord]:
+    """Yield a broker's registrations in the batches after an offset and through another. Raises LogError, OSError."""
+    if after >= last:
+        return
+    for path, position, batch in Window(after + 1, last).batches(log, None, log.place_of(after + 1)):
+        for offset, value in enumerate(() if batch.control_types else batch.values, batch.header.base_offset):
+            record = decoded(value, path, offset, position) if value[1:2] == _REGISTRATION else None
+            if isinstance(record, RegisterBrokerRecord) and record.broker_id == broker_id:
+                yield record

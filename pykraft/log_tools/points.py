@@ -56,6 +56,11 @@ def resolve(log: StoredLog, point: Point) -> int | datetime:
     return _resolved(point, partial(end_of, log))
 
 
+def milliseconds(moment: datetime) -> int:
+    """Return a time with a zone in ms since 1970."""
+    return (moment - _EPOCH) // _MILLISECOND
+
+
 def _resolved(point: Point, end: Callable[[], End]) -> int | datetime:
     if isinstance(point, datetime):
         return point if point.tzinfo is not None else point.replace(tzinfo=UTC)
@@ -99,7 +104,7 @@ class Window(NamedTuple):
         for name, point in (("first", start), ("last", until)):
             if point is not None:
                 found = _resolved(point, end)
-                edges |= {name: found} if isinstance(found, int) else {f"{name}_ms": (found - _EPOCH) // _MILLISECOND}
+                edges |= {name: found} if isinstance(found, int) else {f"{name}_ms": milliseconds(found)}
         window = cls(**edges)
         if window.first > window.last or window.first_ms > window.last_ms:
             raise PointError(f"the range is empty: {start} is after {until}")

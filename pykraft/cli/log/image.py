@@ -15,11 +15,13 @@ from pykraft.cli.log.common import log_argument, log_path, opened, skip_unknown_
 from pykraft.cli.pipes import only_prints
 from pykraft.cli.progress import Bar
 from pykraft.common.documents import read_json
+from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.difference import ABSENT, Difference, differences
 from pykraft.log_tools.image_json import image_to_json
 from pykraft.log_tools.json_text import json_text
-from pykraft.log_tools.points import resolve
+from pykraft.log_tools.reader import StoredLog
 from pykraft.log_tools.secrets import json_without_secrets
+from pykraft.log_tools.until import image_at, warn_of_open_transaction, warn_of_partial_topic
 
 # Every record changes these, so they do not count as a difference.
 _MOVES_ALWAYS: Final = (("offset",), ("epoch",))
@@ -52,10 +54,17 @@ def run_image(options: argparse.Namespace) -> int:
     """Print the metadata image."""
     with Bar("replay") as bar:
         log = opened(options, has_history=options.until is not None)
-        until = None if options.until is None else resolve(log, options.until)
-        image = log.image(until, salvage=options.salvage, progress=bar)
+        image = _image_at(log, options.until, bar, salvage=options.salvage)
     print(_formatted(image_to_json(image), compact=options.compact))
     return DONE
+
+
+def _image_at(log: StoredLog, point: str | None, bar: Bar, *, salvage: bool = False) -> MetadataImage:
+    image = image_at(log, point, salvage=salvage, progress=bar)
+    if point is not None:
+        warn_of_open_transaction(image, image.offset)
+        warn_of_partial_topic(log, image.offset)
+    return image
 
 
 def _formatted(content: object, *, compact: bool) -> str:
@@ -105,7 +114,7 @@ def _image(options: argparse.Namespace, text: str) -> dict[str, Any]:
         return read_json(Path(path), "an image from `pykraft log image`", _decode_image)
     with Bar("replay") as bar:
         log = opened(options, log_path(path))
-        return image_to_json(log.image(resolve(log, point) if point else None, progress=bar))
+        return image_to_json(_image_at(log, point or None, bar))
 
 
 def _decode_image(data: bytes) -> dict[str, Any]:

@@ -13,10 +13,10 @@ from pykraft.common.address import AddressError, HostPort
 from pykraft.common.blocking import run_blocking
 from pykraft.config.errors import ConfigError
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.log_tools.points import resolve
 from pykraft.log_tools.reader import Point, Progress, StoredLog
 from pykraft.log_tools.recorded import RecordedLog
 from pykraft.log_tools.text.source import coverage_of
+from pykraft.log_tools.until import end_of_topic_creation, image_at, warn_of_open_transaction
 from pykraft.testing.from_log.excerpt import RecordedState, completed
 
 if TYPE_CHECKING:
@@ -44,6 +44,7 @@ def recorded_state(
 ) -> RecordedState:
     """Return the metadata at the end of a log or at `until`, without an open transaction; or that of a ZooKeeper dump.
 
+    A topic that is being created at `until` has all its partitions.
     Raises ConfigError, LogError, NodeRequestError, ZnodeError, OSError.
     """
     if isinstance(source, MetadataImage) or (isinstance(source, str | os.PathLike) and _is_dump(Path(source))):
@@ -56,7 +57,11 @@ def recorded_state(
         return RecordedState(run_blocking(image_of_dump, Path(source)))
     with tempfile.TemporaryDirectory(prefix="pykraft-") as directory:
         log = opened(source, Path(directory), skip_unknown=skip_unknown, security=security)
-        image = log.image(None if until is None else resolve(log, until), progress=progress)
+        image = image_at(log, until, progress=progress)
+        if until is not None:
+            warn_of_open_transaction(image, image.offset)
+            if not image.in_transaction and (end := end_of_topic_creation(log, image.offset)) > image.offset:
+                log.advance(image, end)
         if image.in_transaction and image.last_stable_offset >= 0:
             image = log.image(image.last_stable_offset)
         return completed(image, coverage_of(log.root))

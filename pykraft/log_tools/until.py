@@ -1,0 +1,139 @@
+"""The cluster at a point that a user has given, and warnings about the changes that this point does not show.
+
+`log history`, `diagnose` and `bisect` print the offset or the time of one record. That record may be in the middle of
+a batch, of a topic's creation or of a transaction, and a time without milliseconds is the beginning of its second.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from contextlib import suppress
+from datetime import datetime
+from itertools import takewhile
+from typing import Final
+
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.log.batch import Batch
+from pykraft.log.errors import CorruptLogError
+from pykraft.log.no_ops import NO_OP_VALUE
+from pykraft.log_tools.errors import RecordError
+from pykraft.log_tools.points import BEFORE_END, milliseconds, resolve
+from pykraft.log_tools.reader import Point, Progress, StoredLog, time_text
+from pykraft.protocol.records.clear_elr_record import ClearElrRecord
+from pykraft.protocol.records.config_record import ConfigRecord
+from pykraft.protocol.records.partition_record import PartitionRecord
+from pykraft.protocol.records.topic_record import TopicRecord
+
+CLOCK_SKEW_MS_MAX: Final = 60_000
+"""How far beyond a time the log is searched for earlier records, which a leader with a slow clock writes."""
+_WHOLE_SECOND: Final = re.compile(r"(?:.*[T ])?\d\d:\d\d:\d\d(?:Z|[+-][\d:]+)?")
+_TOPIC, _PARTITION = (bytes([each.API_KEY]) for each in (TopicRecord, PartitionRecord))
+_CONFIGS: Final = frozenset(bytes([each.API_KEY]) for each in (ConfigRecord, ClearElrRecord))
+"""The records between a new topic and its partitions. With ELR, a ClearElrRecord follows min.insync.replicas."""
+_KIND: Final = slice(1, 2)
+
+log = logging.getLogger(__name__)
+
+
+def image_at(
+    source: StoredLog, point: Point | None, *, salvage: bool = False, progress: Progress | None = None
+) -> MetadataImage:
+    """Return the image at a point, or at the end. Warns if a time leaves out changes that are printed with that time.
+
+    Raises like `StoredLog.image`.
+    """
+    found = None if point is None else resolve(source, point)
+    image = source.image(found, salvage=salvage, progress=progress)
+    if isinstance(found, datetime) and not BEFORE_END.fullmatch(str(point)):
+        is_whole_second = isinstance(point, str) and _WHOLE_SECOND.fullmatch(point)
+        last_ms = milliseconds(found) + (999 if is_whole_second else 0)
+        if (later := _last_change_by(source, image.offset, last_ms)) is not None:
+            log.warning(
+                "%s stands for offset %d, which is before a change at %s: to include that change, give offset %d",
+                point,
+                image.offset,
+                time_text(later.header.max_timestamp_ms),
+                later.header.next_offset - 1,
+            )
+    return image
+
+
+def _last_change_by(source: StoredLog, after: int, last_ms: int) -> Batch | None:
+    """Return the last batch after an offset that changes something, and is not newer than a time."""
+    found = None
+    if source.segments and after + 1 >= source.start_offset:
+        with suppress(CorruptLogError, RecordError):  # The point may have been chosen to end before the damage.
+            for logged in source.batches(start=source.place_of(after + 1), is_live=True):
+                time_ms = logged.batch.header.max_timestamp_ms
+                if time_ms > last_ms + CLOCK_SKEW_MS_MAX:
+                    break
+                if time_ms <= last_ms and logged.batch.values != [NO_OP_VALUE]:
+                    found = logged.batch
+    return found
+
+
+def image_of_whole_batch(source: StoredLog, offset: int | None) -> MetadataImage:
+    """Return the image at the end of the batch that holds an offset, which is as close as a broker gets to that offset.
+
+    If a later record of the batch cannot be applied, this warns and ends before the batch. Raises like
+    `StoredLog.image`.
+    """
+    image = source.image(offset)
+    if offset is None or (batch := _batch_that_continues(source, offset)) is None:
+        return image
+    try:
+        source.advance(image, batch.header.next_offset - 1)
+    except RecordError as error:
+        if not batch.header.base_offset:
+            raise
+        image = source.image(batch.header.base_offset - 1)
+        log.warning("offset %d is left out with its batch, and the end is offset %d: %s", offset, image.offset, error)
+    return image
+
+
+def end_of_topic_creation(source: StoredLog, offset: int) -> int:
+    """Return the offset of a new topic's last partition if `offset` is in that creation, and otherwise `offset`.
+
+    Raises OSError.
+    """
+    batch = _batch_that_continues(source, offset)
+    if batch is None or batch.control_types:
+        return offset
+    kinds = [value[_KIND] for value in batch.values]
+    index = offset - batch.header.base_offset
+    begin = next((each for each in range(index, -1, -1) if kinds[each] not in {*_CONFIGS, _PARTITION}), None)
+    if begin is None or kinds[begin] != _TOPIC:
+        return offset
+    configs = len([*takewhile(_CONFIGS.__contains__, kinds[begin + 1 :])])
+    partitions = len([*takewhile(_PARTITION.__eq__, kinds[begin + 1 + configs :])])
+    return max(offset, batch.header.base_offset + begin + configs + partitions) if partitions else offset
+
+
+def _batch_that_continues(source: StoredLog, offset: int) -> Batch | None:
+    """Return the intact batch that holds an offset and also later ones, if any. Reads no batch after it."""
+    snapshots = source.starting_points(offset)
+    if not source.segments or offset < source.start_offset or (snapshots and source.gap_before(snapshots[0])):
+        return None
+    with suppress(CorruptLogError, RecordError):  # A snapshot can stand for a damaged batch.
+        for logged in source.batches(start=source.place_of(offset), is_live=True):
+            if (last := logged.batch.header.next_offset - 1) >= offset:
+                return logged.batch if last > offset else None
+    return None
+
+
+def warn_of_open_transaction(image: MetadataImage, offset: int) -> None:
+    """Warn if an offset belongs to the transaction that is open in an image."""
+    if offset > image.last_stable_offset and image.in_transaction:
+        log.warning(
+            "offset %d is inside the transaction that begins at offset %d: its changes are not visible to brokers"
+            " yet. `pykraft log history` lists them at the offset at which the transaction ends",
+            offset,
+            image.transaction_start_offset,
+        )
+
+
+def warn_of_partial_topic(source: StoredLog, offset: int) -> None:
+    """Warn if the image at an offset lacks partitions of the topic that is being created there. Raises OSError."""
+    if (end := end_of_topic_creation(source, offset)) > offset:
+        log.warning("offset %d is inside the creation of a topic: for all its partitions, give offset %d", offset, end)
