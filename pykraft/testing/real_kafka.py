@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import logging
+import re
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass, field
@@ -11,6 +13,7 @@ from typing import Any, Final, Literal, TypeAlias, TypeVar, cast
 from weakref import WeakSet
 
 from pykraft.broker.mode import BrokerMode, is_zookeeper_mode
+from pykraft.controller.releases import Release
 from pykraft.errors import PykraftError
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab, Node, ZooKeeperNode, new_cluster_id
@@ -22,7 +25,8 @@ from pykraft.testing.broker_properties import voters_of
 from pykraft.testing.controller_handle import Controller
 from pykraft.testing.handle import Handle, group_of
 from pykraft.testing.quorum_handle import Quorum
-from pykraft.testing.replay_handle import Replay
+from pykraft.testing.recorded_broker import DEFAULT_LISTENER, BrokerPlace
+from pykraft.testing.replay_handle import NO_ZOOKEEPER_MODE, Replay, broker_place
 from pykraft.testing.simulated_group import free_broker_ids
 from pykraft.testing.start import controller as run_controller
 
@@ -32,6 +36,9 @@ START_TIMEOUT_S: Final = 120.0
 labs: Final[WeakSet[Lab]] = WeakSet()
 """The labs of all clusters and ZooKeeper servers, for the report of a failed test."""
 KAFKA_CONTROLLER_ID: Final = 1
+_LISTENER_KEYS: Final = ("listeners", "inter.broker.listener.name", "listener.security.protocol.map")
+
+log = logging.getLogger(__name__)
 
 
 class NoKafkaError(PykraftError):
@@ -106,7 +113,8 @@ def kafka_cluster(
         release: Their Kafka release.
         mode: `kraft`, or `zk` or `zookeeper` for ZooKeeper mode.
         controller: In KRaft mode, a running `Controller` or `Quorum`, `pykraft` for a new one, or `kafka` for Apache
-            Kafka's.
+            Kafka's. The brokers of a `Replay` get the listener and the directories of its `broker_properties`, and
+            the setting `node_id` starts one under a recorded id.
         **overrides: Broker settings with `_` for `.`.
 
     Raises NoKafkaError, LabError, and ValueError for an unknown mode or controller.
@@ -116,6 +124,8 @@ def kafka_cluster(
         raise ValueError(f"kind is not a broker setting: use mode={overrides['kind']!r}")
     if not isinstance(controller, Handle) and controller not in ("pykraft", "kafka"):
         raise ValueError(f"controller={controller!r}: use 'pykraft', 'kafka' or a running Controller or Quorum")
+    if is_zookeeper and isinstance(controller, Replay):
+        raise ValueError(f"mode={mode!r}: {NO_ZOOKEEPER_MODE}")
     if is_zookeeper and isinstance(controller, Handle):
         raise ValueError(
             f"controller={controller!r}: ZooKeeper-mode brokers elect their own controller. For brokers that migrate to"
@@ -141,10 +151,15 @@ def kafka_cluster(
             else:
                 handle = stack.enter_context(run_controller(release=jars.release(version)))
             cluster = KafkaCluster(lab, handle)
-            ids, taken = free_broker_ids(handle, brokers), group_of(handle).state.history.external_broker_ids
+            ids, taken = _broker_ids(handle, brokers, extra), group_of(handle).state.history.external_broker_ids
+            stack.callback(taken.difference_update, set(ids) - taken)
             taken.update(ids)
-            stack.callback(taken.difference_update, ids)
-            _add_brokers(cluster, ids, handle.cluster_id, voters_of(group_of(handle).threads[0].node.services), extra)
+            voters = voters_of(group_of(handle).threads[0].node.services)
+            if isinstance(handle, Replay):
+                _warn_of_old_release(handle, version)
+                cluster.brokers = [_broker_of_replay(lab, broker_place(handle, each), voters, extra) for each in ids]
+            else:
+                _add_brokers(cluster, ids, handle.cluster_id, voters, extra)
         for broker in cluster.brokers:
             broker.process.wait_log(STARTED, START_TIMEOUT_S)
         if not isinstance(controller, Replay):  # A recorded log does not list these brokers.
@@ -172,6 +187,51 @@ def _add_brokers(cluster: KafkaCluster, ids: list[int], cluster_id: str, voters:
         _format(cluster.lab.folder / f"broker-{broker_id}/data", cluster_id, broker_id)
         broker = cluster.lab.kraft_broker(broker_id, cluster_id, voters, extra=extra, wait=False)
         cluster.brokers.append(broker)
+
+
+def _broker_ids(handle: Controller | Quorum, brokers: int, extra: dict[str, object]) -> list[int]:
+    """Return free ids, or for a replay the node.id in the settings. Raises ValueError, FaultError."""
+    given = str(extra.get("node.id"))
+    if not isinstance(handle, Replay) or not given.isdecimal():
+        return free_broker_ids(handle, brokers)
+    if brokers > 1:
+        raise ValueError(f"node_id={given} is the id of one broker: start each of the {brokers} with a call of its own")
+    history = group_of(handle).state.history
+    if int(given) in history.controller_ids:
+        raise history.not_a_broker(int(given))
+    return [int(given)] * brokers
+
+
+def _warn_of_old_release(handle: Replay, version: str) -> None:
+    recorded = handle.read(lambda image: image.metadata_version)
+    if (needed := Release.of_metadata_version(recorded)) > Release.from_text(version):
+        log.warning("Kafka %s lacks the log's metadata.version %s: give release='%s'", version, recorded.text, needed)
+
+
+def _broker_of_replay(lab: Lab, place: BrokerPlace, voters: str, extra: dict[str, object]) -> Node:
+    """Start a broker with the listener and the directories of `Replay.broker_properties`, unless `extra` has others."""
+    data, shared = lab.folder / f"broker-{place.node_id}/data", dict[str, object]()
+    if "log.dirs" in extra:
+        _format(data, place.cluster_id, place.node_id)  # Or the lab would format the caller's directories.
+    else:
+        shared["log.dirs"] = place.format_directories(data)
+    if not _needs_default_listeners(extra):
+        shared |= {**place.listener_settings(), "advertised.listeners": None}
+    elif place.listener_name != DEFAULT_LISTENER:
+        log.warning("The broker's Metadata lists recorded brokers only at a listener named %s.", place.listener_name)
+    settings = shared | extra
+    broker = lab.kraft_broker(place.node_id, place.cluster_id, voters, extra=settings, wait=False)
+    if first := re.match(r"[^,]*:(\d+)", str(settings.get("listeners"))):
+        broker.port = int(first[1])
+    return broker
+
+
+def _needs_default_listeners(extra: dict[str, object]) -> bool:
+    """Return whether a caller's settings build on the listeners that brokers have with any other controller."""
+    values = [extra[key] or DEFAULT_LISTENER for key in _LISTENER_KEYS if key in extra]
+    values.append(extra.get("advertised.listeners") or "")
+    names = {each.partition(":")[0].strip().upper() for value in values for each in str(value).split(",")}
+    return not names.isdisjoint({DEFAULT_LISTENER, "SASL_PLAINTEXT"})
 
 
 def _format(data: Path, cluster_id: str, node_id: int) -> None:

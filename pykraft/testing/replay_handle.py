@@ -4,19 +4,22 @@ from __future__ import annotations
 
 import math
 import random
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, NoReturn, TypeAlias
 
 from msgspec.structs import replace
 
-from pykraft.broker.mode import BrokerMode
+from pykraft.broker.mode import BrokerMode, is_zookeeper_mode
 from pykraft.broker.replayed_brokers import services_for_clients
+from pykraft.common import real_time
 from pykraft.common.address import HostPort
 from pykraft.config.errors import ConfigError
 from pykraft.controller.releases import DEFAULT_RELEASE, Release
 from pykraft.faults.errors import FaultError, check_broker_id, unknown
+from pykraft.image.metadata_image import MetadataImage
 from pykraft.journal.journal import Journal
 from pykraft.lab.ports import free_port
 from pykraft.log_tools import lookup
@@ -26,23 +29,28 @@ from pykraft.log_tools.history import Selection
 from pykraft.log_tools.reader import Point, StoredLog
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
-from pykraft.protocol.uuids import random_uuid, uuid_to_text
+from pykraft.protocol.uuids import Uuid, random_uuid, uuid_to_text
 from pykraft.server.events import Emit
 from pykraft.server.node import Node
 from pykraft.server.replay.addresses import LOOPBACK
 from pykraft.server.replay.changes import NO_CHANGES
-from pykraft.server.replay.server import LISTENER_NAME, ReplayServer, ReplaySettings
+from pykraft.server.replay.server import ReplayServer, ReplaySettings
 from pykraft.testing.blocks import explained_block
 from pykraft.testing.broker_properties import BrokerProperties
 from pykraft.testing.cluster_layout import first_controller_id
 from pykraft.testing.controller_handle import Controller
 from pykraft.testing.errors import RejectedError, WaitTimeoutError
 from pykraft.testing.from_log.source import LogSource, opened
+from pykraft.testing.recorded_broker import BrokerPlace, listener_name
 from pykraft.testing.start import directory_or_temporary, node_of, running
 
 WAIT_TIMEOUT_S: Final = 30.0
 HEARTBEAT_INTERVAL_MS: Final = 100
 """A heartbeat tells what the broker has applied, so a step waits for one."""
+LISTED_CHANGES_MAX: Final = 10
+NO_ZOOKEEPER_MODE: Final = (
+    "a ZooKeeper-mode broker does not fetch the metadata log, and a replay sends it no metadata: use a KRaft broker"
+)
 _KINDS_OF_THE_DIAGNOSIS: Final = {"offline-partition": "partition-offline", "fenced-broker": "broker-fenced"}
 _SUBJECTS: Final = (*Selection._fields, "kind")
 
@@ -58,7 +66,8 @@ class Replay(Controller):
     Rules, the journal, `read`, `wait` and `ui` are those of a controller, for the part of the log that is released.
     Set-up methods raise RejectedError. `step`, `advance` and `play` release whole batches and transactions, and return
     their changes as `log history` words them. With `wait_for`, a broker id or several, they return only when these
-    brokers have fetched and applied the records, and raise WaitTimeoutError after `timeout_s`.
+    brokers have fetched and applied the records, and raise WaitTimeoutError after `timeout_s`, as for a broker that
+    the records have killed.
     """
 
     def __init__(
@@ -86,6 +95,7 @@ class Replay(Controller):
         node, config = node_of(directory, str(release), node_id, cluster_id, *address)
         super().__init__(replace(node, stand_in=server.run), config, journal=journal, emit=emit, on_start=on_start)
         self._state.history.external_broker_ids.update(server.last.brokers)
+        self._state.history.not_a_broker = partial(_id_conflict, server.last, option="node_id=")
 
     def __repr__(self) -> str:
         return f"<replay of {self._log.root} at {self.address}>"
@@ -161,12 +171,15 @@ class Replay(Controller):
         changes: list[Change] = []
         self._group.call(lambda _: self._server.release(offset(), pace, changes.append))
         last, stable = self.read(lambda image: (image.offset, image.last_stable_offset))
+        followers, released_s = self._server.followers, real_time.monotonic()
 
         def lacks() -> list[str]:
-            return [lack for each in brokers if (lack := self._server.followers.lack(each, last, stable))]
+            return [lack for each in brokers if (lack := followers.lack(each, last, stable, released_s))]
 
         if not self._group.wait_for(lambda: not lacks(), timeout_s) and (found := lacks()):
-            raise WaitTimeoutError(f"offset {last} is released, but after {timeout_s} s {'; '.join(found)}")
+            raise WaitTimeoutError(
+                f"offset {last} is released, but after {timeout_s} s {'; '.join(found)}{_listing(changes)}"
+            )
         return changes
 
     def broker_properties(
@@ -174,22 +187,32 @@ class Replay(Controller):
     ) -> BrokerProperties:
         """Return the properties of a broker that follows the replay, as for a controller.
 
-        Its listener has the name that the recorded brokers have, so that its Metadata lists them. In an isolated
-        replay a broker with a recorded id listens where the log places that node.
+        Its listener has the name that the recorded brokers have, so that its Metadata lists them. A broker with a
+        recorded id gets a log directory for each recorded one, and in an isolated replay it listens where the log
+        places that node. Raises ConfigError for ZooKeeper mode.
         """
         check_broker_id(node_id, "node_id")
-        brokers = self._server.last.brokers
-        like = brokers.get(node_id) or next(iter(brokers.values()), None)
-        name = next((each.name for each in like.listeners if each.name != LISTENER_NAME), None) if like else None
-        name = name or "PLAINTEXT"
-        port = self._server.addresses.hand_over(node_id) if self._is_isolated else free_port()
-        own: dict[str, Any] = {
-            "listeners": f"{name}://{LOOPBACK}:{port}",
-            "inter_broker_listener_name": name,
-            "listener_security_protocol_map": f"{name}:PLAINTEXT,{LISTENER_NAME}:PLAINTEXT",
-            "broker_heartbeat_interval_ms": HEARTBEAT_INTERVAL_MS,
-        }
+        if is_zookeeper_mode(mode):
+            raise ConfigError(f"mode={mode!r}: {NO_ZOOKEEPER_MODE}")
+        place = self._place_of(node_id)
+        own: dict[str, Any] = {**place.listener_settings(), "broker.heartbeat.interval.ms": HEARTBEAT_INTERVAL_MS}
+        given = {name.replace("_", "."): value for name, value in overrides.items()}
+        if "log.dirs" not in given:
+            own["log.dirs"] = place.format_directories(self._state.broker_directory(node_id))
+        own = {key.replace(".", "_"): value for key, value in own.items() if key not in given}
         return super().broker_properties(node_id, mode=mode, **own | overrides)
+
+    def _place_of(self, node_id: int) -> BrokerPlace:
+        last = self._server.last
+        offset, released = self.read(lambda image: (image.offset, dict(image.brokers)))
+        brokers, current = {**last.brokers, **released}, released.get(node_id)
+        directory_ids: Sequence[Uuid] = () if current is None else current.directories
+        if not directory_ids:  # The broker registers later, or gets directory ids with an upgrade.
+            later = lookup.registrations(self._log, node_id, offset, last.offset)
+            directory_ids = next((each.log_dirs for each in later if each.log_dirs), ())
+        name = listener_name(brokers.get(node_id), brokers.values())
+        port = self._server.addresses.hand_over(node_id) if self._is_isolated else free_port()
+        return BrokerPlace(self.cluster_id, node_id, name, port, directory_ids)
 
     def fence(self, broker: int, *, hold: bool = False) -> NoReturn:
         """Raise RejectedError: only the recorded log fences brokers."""
@@ -197,6 +220,37 @@ class Replay(Controller):
 
     def _set_up(self, subject: str, request: Message) -> NoReturn:
         raise RejectedError(f"{subject}: {NO_CHANGES}", ErrorCode.NOT_CONTROLLER)
+
+
+def broker_place(handle: Replay, node_id: int) -> BrokerPlace:
+    """Return a real broker's place in a replay, by its current or else its next registration. Frees its port."""
+    return handle._place_of(node_id)  # noqa: SLF001 - hidden from users, not from this module
+
+
+def excluded_broker(handle: Replay, option: str) -> FaultError | None:
+    """Return the error for a recorded broker that has the replay's node id, if there is one. `option` sets that id."""
+    last = handle._server.last  # noqa: SLF001 - hidden from users, not from this module
+    return _id_conflict(last, handle.node_id, option=option) if handle.node_id in last.brokers else None
+
+
+def _id_conflict(last: MetadataImage, node_id: int, *, option: str) -> FaultError:
+    """Return the error for a broker with the replay's node id. `option` sets that id, and `last` is the last image."""
+    also = " and of a recorded broker, as in the log of a combined node" if node_id in last.brokers else ""
+    free_id = first_controller_id([node_id, *last.brokers, *last.controllers])
+    return FaultError(
+        f"{node_id} is the node id of the replay{also}. A broker cannot have the id of its controller: to run broker"
+        f" {node_id}, start the replay with {option}{free_id}"
+    )
+
+
+def _listing(changes: Sequence[Change]) -> str:
+    """Return the end of a wait's error, which names the changes that the call has released."""
+    if not changes:
+        return ""
+    lines = [f"  {each.offset}: {each.text}" for each in changes[:LISTED_CHANGES_MAX]]
+    if more := len(changes) - len(lines):
+        lines.append(f"  and {more} more")
+    return "\n".join([". This call has released:", *lines])
 
 
 def offset_of(log: StoredLog, point: Point, name: str) -> int:
@@ -229,10 +283,11 @@ def replay(
     Args:
         log: A path as for `pykraft.open_log`, or the `HOST:PORT` of a running controller, whose log is copied.
         start: The offset or time at which the replay begins; by default the first state of the log.
-        until: The offset or time at which it ends; by default the end of the log.
+        until: The offset or time with whose batch it ends; by default the end of the log.
         isolate: With False, the addresses that `hosts` does not map stay as recorded.
         hosts: Maps a recorded host or `host:port` to another.
-        node_id: The controller's id; by default the recorded one, if the log has it.
+        node_id: The controller's id; by default that of the log's last leader. No broker can have the same id, so
+            give another to run the broker of a combined node.
         cluster_id: By default the recorded one, if the log has it.
         host: The address at which the replay listens.
         port: Its port, or 0 for a free one.

@@ -1,7 +1,9 @@
 """Compares the Metadata of a broker that follows a replay with the image of the recorded log."""
 
+from pykraft.log.batch import ControlRecordType
 from pykraft.protocol.messages.metadata_request import MetadataRequestData
 from pykraft.protocol.messages.metadata_response import MetadataResponseData
+from pykraft.protocol.messages.voters_record import VotersRecord
 from pykraft.transport import BlockingConnection
 
 WAIT_S = 90
@@ -38,3 +40,14 @@ def follow(replay, log, ports):
         for broker_id, port in ports.items():
             assert metadata_at(port) == metadata_of(log.image(replay.offset)), (broker_id, replay.offset)
     return steps
+
+
+def voter_sets(log):
+    """Return the voters of each VotersRecord in a log's snapshots and segments."""
+    snapshots = (batch for each in log.reader.checkpoints for batch in log.reader.snapshot_batches(each.path))
+    return [
+        VotersRecord.decode(value, 0).voters
+        for batch in (*snapshots, *(each.batch for each in log.reader.batches()))
+        for kind, value in zip(batch.control_types, batch.values, strict=False)
+        if kind == ControlRecordType.KRAFT_VOTERS
+    ]

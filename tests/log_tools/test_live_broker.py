@@ -76,6 +76,7 @@ def _metadata(port: int) -> MetadataResponseData:
         time.sleep(0.1)
 
 
+@pytest.mark.nightly
 def test_a_broker_agrees_with_the_image_after_each_step(lab: Lab) -> None:
     """Broker 99 only watches. Broker 11 is in the log, so it also leads and follows, with peers that do not respond."""
     log = open_log(DATA / "incident/follower")

@@ -105,7 +105,7 @@ async def test_refusals() -> None:
         assert (await fetched(client, 200)).diverging_epoch.end_offset == 155
         assert (await fetched(client, 155, wait_ms=-1)).error_code == ErrorCode.NONE
         versions = await client.ask(ApiVersionsRequestData(client_software_name="x", client_software_version="1"), 4)
-        assert [key.api_key for key in versions.api_keys] == [1, 18, 59, 62, 63, 58, 46, *CHANGES]
+        assert [key.api_key for key in versions.api_keys] == [1, 18, 59, 62, 63, 58, 46, *CHANGES, 73]
         assert versions.finalized_features[0].max_version_level == 21
         await client.ask(ApiVersionsRequestData(), 0)
         created = await client.ask(CreateTopicsRequestData([CreatableTopic("new", 1, 1)]), 7)

@@ -29,7 +29,7 @@ from pykraft.server.node import Node
 from pykraft.server.replay.server import ReplaySettings
 from pykraft.testing.http.replay import REPLAY
 from pykraft.testing.http.serve import ControlSettings, serve_handle
-from pykraft.testing.replay_handle import Replay
+from pykraft.testing.replay_handle import Replay, excluded_broker
 
 NOT_ISOLATED: Final = (
     "Brokers will connect to the recorded addresses of their peers and of the voters, which may be production's."
@@ -66,7 +66,7 @@ async def serve(options: argparse.Namespace) -> None:
 
         async def run(emit: Emit, on_start: Callable[[Node], None] | None = None) -> None:
             def make(emit: Emit) -> Replay:
-                return Replay(
+                replay = Replay(
                     recorded,
                     directory / "served",
                     settings,
@@ -77,6 +77,9 @@ async def serve(options: argparse.Namespace) -> None:
                     emit=emit,
                     on_start=on_start,
                 )
+                if (conflict := excluded_broker(replay, "--node-id ")) is not None:
+                    log.warning("%s", conflict)
+                return replay
 
             await serve_handle(make, control, emit, fault_plan=options.faults, tables=[REPLAY])
 

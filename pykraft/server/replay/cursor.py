@@ -31,9 +31,9 @@ class Released(NamedTuple):
 
 
 class Cursor:
-    """Releases whole batches and whole transactions up to `last_offset`. `image` is the cluster as brokers get it.
+    """Releases whole batches and whole transactions up to `last_offset`, which is the end of a batch.
 
-    All methods raise LogError and OSError.
+    `image` is the cluster as brokers get it. All methods raise LogError and OSError.
     """
 
     def __init__(
@@ -71,8 +71,10 @@ class Cursor:
                 self.skip_idle(start)
                 self.release()
             return
+        begin = self._unit_offset
         while self._next is not None and not (self.image.features or self.image.brokers):
             self.release()
+        self._unit_offset = begin  # The user has passed none of these records.
 
     @property
     def offset(self) -> int:
@@ -159,10 +161,9 @@ class Cursor:
         return history(self._recorded, selection, Window(self.offset + 1, self.last_offset))
 
     def _take(self) -> LoggedBatch | None:
-        """Read the next batch, unless the replay ends before its last record."""
+        """Read the next batch, unless the replay has ended."""
         is_over = self.image.offset >= self.last_offset  # What follows may be damaged.
         logged = None if is_over else next(self._batches, None)
-        if logged is None or logged.batch.header.next_offset - 1 > self.last_offset:
+        if logged is None:
             self.last_offset = self.image.offset
-            return None
         return logged

@@ -2,40 +2,65 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, NamedTuple
 
 from pykraft.common import real_time
 
 SILENCE_S: Final = 9.0
-"""After this time without a heartbeat, which is Kafka's session timeout, only a broker's Fetch requests count."""
+"""After this time without a heartbeat, which is Kafka's session timeout, a broker's continued Fetch requests count."""
+
+
+class Report(NamedTuple):
+    """An offset in a broker's request, and the monotonic time of that request."""
+
+    offset: int
+    time_s: float
 
 
 class Followers:
     """The offsets that brokers report. The server's thread notes them, and any thread may read them."""
 
     def __init__(self) -> None:
-        self._fetch_offsets: dict[int, int] = {}
-        self._heartbeats: dict[int, tuple[int, float]] = {}
+        self._fetches: dict[int, Report] = {}
+        self._repeated_fetches: dict[int, Report] = {}
+        self._heartbeats: dict[int, Report] = {}
 
     def fetched(self, broker_id: int, fetch_offset: int) -> None:
         """Note a Fetch."""
-        self._fetch_offsets[broker_id] = fetch_offset
+        fetch, earlier = Report(fetch_offset, real_time.monotonic()), self._fetches.get(broker_id)
+        if earlier is not None:
+            self._repeated_fetches[broker_id] = Report(min(earlier.offset, fetch_offset), fetch.time_s)
+        self._fetches[broker_id] = fetch
 
     def applied(self, broker_id: int, offset: int) -> None:
         """Note the last offset that a broker has applied, from its heartbeat."""
-        self._heartbeats[broker_id] = offset, real_time.monotonic()
+        self._heartbeats[broker_id] = Report(offset, real_time.monotonic())
 
-    def lack(self, broker_id: int, offset: int, stable_offset: int) -> str | None:
+    def lack(self, broker_id: int, offset: int, stable_offset: int, since_s: float) -> str | None:
         """Say what a broker lacks of the log through an offset, or return None if it has fetched and applied it.
 
         A broker applies records some time after it has fetched them, and not past `stable_offset` in a transaction.
+        A reader that has never registered need only fetch them. A broker whose heartbeats have ceased must show that
+        it has survived them: with a further Fetch, after the monotonic time `since_s`.
         """
-        fetch_offset = self._fetch_offsets.get(broker_id)
-        if fetch_offset is None:
-            return f"broker {broker_id} has sent no Fetch; those that have are {sorted(self._fetch_offsets)}"
-        if fetch_offset <= offset:
-            return f"broker {broker_id} has fetched only through offset {fetch_offset - 1}"
-        applied, heard_s = self._heartbeats.get(broker_id, (stable_offset, 0.0))
-        if applied < stable_offset and real_time.monotonic() - heard_s < SILENCE_S:
-            return f"broker {broker_id} has fetched it, and has applied only offset {applied}"
-        return None
+        fetch, heartbeat = self._fetches.get(broker_id), self._heartbeats.get(broker_id)
+        if fetch is None:
+            return f"broker {broker_id} has sent no Fetch; those that have are {sorted(self._fetches)}"
+        if fetch.offset <= offset:
+            lack = f"has fetched only through offset {fetch.offset - 1}"
+        elif (
+            heartbeat is None
+            or heartbeat.offset >= stable_offset
+            or self._goes_on_fetching(broker_id, offset, max(since_s, heartbeat.time_s + SILENCE_S))
+        ):
+            return None
+        else:
+            lack = f"has fetched it, and has applied only offset {heartbeat.offset}"
+        silent_s = real_time.monotonic() - max(fetch.time_s, (heartbeat or fetch).time_s)
+        silence = f", and has sent no Fetch or heartbeat for {silent_s:.0f} s" if silent_s >= SILENCE_S else ""
+        return f"broker {broker_id} {lack}{silence}"
+
+    def _goes_on_fetching(self, broker_id: int, offset: int, since_s: float) -> bool:
+        """Return whether a broker's last two Fetch requests were past an offset, and the last came after a time."""
+        repeated = self._repeated_fetches.get(broker_id)
+        return repeated is not None and repeated.offset > offset and repeated.time_s >= since_s

@@ -1,8 +1,8 @@
 """Serves a recorded metadata log to live brokers, to which it looks like an active controller.
 
 Fetch and FetchSnapshot return the recorded batches that have been released. A registration gets the epoch that the log
-has for the broker, a heartbeat gets what the broker wants. Nothing is ever written: the changes that brokers forward
-are rejected. A second listener serves admin clients.
+has for the broker, a heartbeat gets what the broker wants, and AssignReplicasToDirs is acknowledged. Nothing is ever
+written: the changes that brokers forward are rejected. A second listener serves admin clients.
 """
 
 from __future__ import annotations
@@ -28,9 +28,12 @@ from pykraft.image.model import Endpoint
 from pykraft.log_tools.changes import Change
 from pykraft.log_tools.errors import PointError
 from pykraft.log_tools.reader import StoredLog
+from pykraft.log_tools.until import image_of_whole_batch, warn_of_open_transaction
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages import assign_replicas_to_dirs_response as assigned
 from pykraft.protocol.messages import describe_quorum_response as described
+from pykraft.protocol.messages.assign_replicas_to_dirs_request import AssignReplicasToDirsRequestData
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData
 from pykraft.protocol.messages.broker_registration_request import BrokerRegistrationRequestData
@@ -69,6 +72,7 @@ OFFERED: Final = (
     ApiKey.ENVELOPE,
     ApiKey.LIST_PARTITION_REASSIGNMENTS,
     *CHANGES,
+    ApiKey.ASSIGN_REPLICAS_TO_DIRS,
 )
 LISTENER_NAME: Final = "CONTROLLER"
 BATCHES_AT_ONCE: Final = 64
@@ -79,7 +83,8 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class ReplaySettings:
-    """What to serve. The log is released through `start` at once, or else to its first state, and ends with `until`.
+    """What to serve. The log is released through `start` at once, or else to its first state, and ends with the
+    batch that holds `until`.
 
     With a `pace` the rest follows from the first Fetch on, at that multiple of the recorded speed. `hosts` and
     `isolate` are as for `Addresses`.
@@ -223,6 +228,21 @@ class RecordedBrokers:
         )
 
 
+async def _acknowledge_directories(
+    context: RequestContext, request: AssignReplicasToDirsRequestData
+) -> assigned.AssignReplicasToDirsResponseData:
+    """A broker with several directories reports where it has put each new replica, until that succeeds."""
+    directories = [assigned.DirectoryData(each.id) for each in request.directories]
+    for directory, reported in zip(directories, request.directories, strict=True):
+        directory.topics = [
+            assigned.TopicData(
+                topic.topic_id, [assigned.PartitionData(each.partition_index) for each in topic.partitions]
+            )
+            for topic in reported.topics
+        ]
+    return assigned.AssignReplicasToDirsResponseData(directories=directories)
+
+
 class ReplayServer:
     """Runs in place of a controller, and has the members of a `Node` that a test's handle and the page use.
 
@@ -243,11 +263,16 @@ class ReplayServer:
         """`for_clients` returns the services of the listener for admin clients. Raises LogError, OSError."""
         self._for_clients = for_clients
         self.clients_address = HostPort(LOOPBACK, 0)
-        self.last = recorded.image(settings.until)
-        if settings.start is not None and settings.start > self.last.offset:
-            raise PointError(f"the replay cannot start at offset {settings.start}: it ends with {self.last.offset}")
+        self.last = image_of_whole_batch(recorded, settings.until)
+        until = self.last.offset if settings.until is None else settings.until
+        if settings.start is not None and settings.start > until:
+            raise PointError(f"the replay cannot start at offset {settings.start}: it ends with {until}")
+        if settings.until is not None:
+            warn_of_open_transaction(self.last, until)
         self.followers = Followers()
-        self.addresses = Addresses(settings.hosts, isolate=settings.isolate, listener_name=LISTENER_NAME)
+        self.addresses = Addresses(
+            settings.hosts, self.last.brokers, isolate=settings.isolate, listener_name=LISTENER_NAME
+        )
         self._recorded, self._settings = recorded, settings
         self._has_run = False
 
@@ -268,6 +293,7 @@ class ReplayServer:
             (clients_socket,) = await bind(*self.clients_address)
             self.clients_address = HostPort(*stack.enter_context(clients_socket.socket).getsockname())
             own = self.addresses.own = HostPort(node.host, sockets[0].socket.getsockname()[1])
+            self.addresses.own_id = config.node_id
             self.address, self.cluster_id, self._emit = str(own), node.cluster_id or "", emit
             self.bound_settings = msgspec.structs.replace(node, port=own.port)
             if not self._has_run:
@@ -338,6 +364,7 @@ class ReplayServer:
         own = {
             ApiKey.BROKER_REGISTRATION: Handler(brokers.register, top_level_code),
             ApiKey.BROKER_HEARTBEAT: Handler(brokers.heartbeat, top_level_code),
+            ApiKey.ASSIGN_REPLICAS_TO_DIRS: Handler(_acknowledge_directories, top_level_code),
         }
         services = Services(
             config=config,

@@ -1,0 +1,59 @@
+"""The listener and the log directories with which a real broker takes its place in a replay."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from pykraft.image.model import BrokerRegistration
+from pykraft.log.meta_properties import MetaProperties, read_meta_properties, write_meta_properties
+from pykraft.protocol.uuids import Uuid
+from pykraft.server.replay.addresses import LOOPBACK
+from pykraft.server.replay.server import LISTENER_NAME
+
+DEFAULT_LISTENER: Final = "PLAINTEXT"
+
+
+class BrokerPlace(NamedTuple):
+    """A broker's place in a replay. An observer, whose id the log does not have, has no `directory_ids`."""
+
+    cluster_id: str
+    node_id: int
+    listener_name: str
+    port: int
+    directory_ids: Sequence[Uuid]
+
+    def listener_settings(self) -> dict[str, str]:
+        """Return the settings of one listener, which has no TLS or SASL whatever its name."""
+        name = self.listener_name
+        return {
+            "listeners": f"{name}://{LOOPBACK}:{self.port}",
+            "inter.broker.listener.name": name,
+            "listener.security.protocol.map": f"{name}:PLAINTEXT,{LISTENER_NAME}:PLAINTEXT",
+        }
+
+    def format_directories(self, first: Path) -> str:
+        """Format `first`, and a directory beside it for each further recorded id, and return them as log.dirs.
+
+        A directory that is formatted already stays as it is. Raises LogError, OSError.
+        """
+        paths = [first, *(first.with_name(f"{first.name}-{n}") for n in range(2, len(self.directory_ids) + 1))]
+        formatted = {path: found.directory_id for path in paths if (found := read_meta_properties(path)) is not None}
+        free_ids = (each for each in self.directory_ids if each not in formatted.values())
+        for path in paths:
+            if path not in formatted:
+                path.mkdir(parents=True, exist_ok=True)
+                write_meta_properties(path, MetaProperties(self.cluster_id, self.node_id, next(free_ids, None)))
+        return ",".join(map(str, paths))
+
+
+def listener_name(own: BrokerRegistration | None, brokers: Iterable[BrokerRegistration]) -> str:
+    """Return the name of the listener that most recorded brokers have, among those of a broker's `own` registration.
+
+    A broker's Metadata lists only the brokers and leaders that have the listener at which the request has arrived.
+    """
+    counts = Counter(listener.name for broker in brokers for listener in broker.listeners)
+    names = [*counts] if own is None else [each.name for each in own.listeners]
+    return max((each for each in names if each != LISTENER_NAME), key=counts.__getitem__, default=DEFAULT_LISTENER)
