@@ -7,15 +7,19 @@ import pytest
 
 from pykraft import open_log
 from pykraft.common import real_time
+from pykraft.common.address import HostPort
 from pykraft.config.errors import ConfigError
 from pykraft.config.properties import Properties
 from pykraft.lab import jars
 from pykraft.lab.cluster import Lab
 from pykraft.lab.process import Process
 from pykraft.log.meta_properties import MetaProperties, read_meta_properties, write_meta_properties
+from pykraft.protocol.api import response_class
+from pykraft.protocol.messages import assign_replicas_to_dirs_request as assign
 from pykraft.server.replay import followers
 from pykraft.server.replay.followers import SILENCE_S, Followers
 from pykraft.testing import FaultError, WaitTimeoutError, kafka_cluster, real_kafka, replay, simulated_brokers
+from pykraft.transport import BlockingConnection
 from tests.command import started
 from tests.log_tools.following import WAIT_S, voter_sets
 from tests.log_tools.samples import DATA
@@ -99,6 +103,19 @@ def test_the_callers_directories_and_formatted_ones_stay(tmp_path):
         write_meta_properties(first, MetaProperties(r.cluster_id, 1, ids[1]))
         shutil.rmtree(second)
         assert directory_ids(r.broker_properties(1)["log.dirs"]) == ids[::-1]
+
+
+def test_a_brokers_choice_of_directories_is_acknowledged_and_changes_nothing():
+    with replay(SHAPES / "two-disks", start=12) as r:
+        topic_id = r.read(lambda image: image.topics_by_name["orders"].id)
+        topics = [assign.TopicData(topic_id, [assign.PartitionData(0)])]
+        request = assign.AssignReplicasToDirsRequestData(1, 6, [assign.DirectoryData(b"d" * 16, topics)])
+        with BlockingConnection(*HostPort.parse(r.address), "test", WAIT_S) as connection:
+            response = connection.ask(request, 0, response_class(request.API_KEY))
+        [directory], offset = response.directories, r.offset
+    [topic] = directory.topics
+    assert (response.error_code, directory.id, topic.topic_id, offset) == (0, b"d" * 16, topic_id, 12)
+    assert [(each.partition_index, each.error_code) for each in topic.partitions] == [(0, 0)]
 
 
 def test_the_error_for_the_id_of_a_combined_node_has_a_remedy_that_works(settings_of, caplog):
