@@ -166,3 +166,15 @@ def test_a_broker_that_serves_only_first_partitions_passes_the_other_rules(tmp_p
     (result,) = trio.run(run_cases, tmp_path, "Z-STP-01", mutant, 5.0, 1.0).results
     assert result.verdict == "pass"
     assert result.reason.startswith("ran without further partitions")
+
+
+def test_the_delay_of_a_response_does_not_count_against_the_broker(tmp_path):
+    """The longest delay, of 3.5 quiet periods, is longer than the timeout."""
+    (result,) = trio.run(run_cases, tmp_path, "B-FLT-03", None, 2.0, 0.6).results
+    assert result.verdict == "pass"
+
+
+def test_the_transient_errors_of_a_registration_are_those_that_kafka_returns(tmp_path, caplog):
+    (result,) = trio.run(run_cases, tmp_path, "B-REG-07").results
+    assert result.verdict == "pass"
+    assert "COORDINATOR_LOAD_IN_PROGRESS" not in caplog.text

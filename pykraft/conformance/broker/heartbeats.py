@@ -290,9 +290,8 @@ async def no_burst(broker: Broker) -> None:
 
     await broker.serving()
     usual = await count(broker.requests.latest)
-    rule = broker.on("BrokerHeartbeat", delay_s=2 * broker.settings.quiet_s, times=2)
-    await broker.fired(rule)  # Each delay gets a timeout of its own.
-    late = await broker.fired(rule, 2)
+    delay_s = 2 * broker.settings.quiet_s
+    late = await broker.fired(broker.on("BrokerHeartbeat", delay_s=delay_s, times=2), 2, delay_s=delay_s)
     # A burst can be over before the wait for its first heartbeat returns.
     found = await count(await broker.next("BrokerHeartbeat", late))
     if found >= 2 * usual + BURST_MIN:  # A busy machine may have slowed down the first count.

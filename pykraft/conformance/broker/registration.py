@@ -161,7 +161,7 @@ async def not_controller(broker: Broker) -> None:
 )
 async def other_errors(broker: Broker) -> None:
     await broker.registering()
-    for error in ("REQUEST_TIMED_OUT", "UNKNOWN_SERVER_ERROR", "COORDINATOR_LOAD_IN_PROGRESS"):
+    for error in ("REQUEST_TIMED_OUT", "UNKNOWN_SERVER_ERROR"):
         rejected = await broker.fired(broker.on("BrokerRegistration", error=error))
         await broker.next("BrokerRegistration", rejected)
 

@@ -433,24 +433,32 @@ class Broker:
 
         await self.until(found, f"a metadata Fetch with FetchOffset above {offset}")
 
-    async def fired(self, rule: AsyncRule, times: int = 1) -> Request:
-        """Wait until a rule has fired `times` times, and return that request once it is done. Raises FailedError."""
+    async def fired(self, rule: AsyncRule, times: int = 1, *, delay_s: float = 0.0) -> Request:
+        """Wait until a rule has fired `times` times, and return that request once it is done. Raises FailedError.
 
-        def found(number: int) -> Request | None:
-            if len(rule.requests) < number:
-                return None
+        The timeout is for the broker's request alone. The rule's `delay_s` is the suite's own time.
+        """
+
+        def arrived(number: int) -> bool | None:
+            return len(rule.requests) >= number or None
+
+        def done(number: int) -> Request | None:
             sent = rule.requests[number - 1].sent
             newest = reversed(list(self.controller.journal))
             request = next((request for request in newest if request.sent is sent), None)
             return request if request is not None and request.duration_s else None
 
         expected = f"request {times} that matches {rule.sync.description}"
-        return [await self.until(partial(found, number), expected) for number in range(1, times + 1)][-1]
+        found = []
+        for number in range(1, times + 1):
+            await self.until(partial(arrived, number), expected)
+            found.append(await self.until(partial(done, number), expected, delay_s + self.settings.timeout_s))
+        return found[-1]
 
     async def retried(self, api: str, times: int = 1, **fault: Any) -> Request:
         """Apply a fault to the next requests of an API, and return the one that follows them. Raises FailedError."""
-        rule = self.on(api, times=times, **fault)
-        following = [await self.next(api, await self.fired(rule, number)) for number in range(1, times + 1)]
+        fired = partial(self.fired, self.on(api, times=times, **fault), delay_s=fault.get("delay_s", 0.0))
+        following = [await self.next(api, await fired(number)) for number in range(1, times + 1)]
         return following[-1]
 
     async def heartbeats(self, count: int) -> list[Request]:
