@@ -80,6 +80,20 @@ def test_the_case_of_the_rule_fails(controller, case_id):
     assert not (problem := unrelated_to({}, result)), "\n".join([problem, *details(result, "")])
 
 
+def test_a_controller_that_accepts_a_retried_registration_only_on_the_same_connection_fails(controller):
+    first_peers = {}
+
+    def is_on_another_connection(request):
+        return first_peers.setdefault(request.message.incarnation_id, request.sent.peer) != request.sent.peer
+
+    controller.on(
+        "BrokerRegistration", when=is_on_another_connection, error="DUPLICATE_BROKER_REGISTRATION", times=None
+    )
+    result = run_case([controller], RELEASE, BY_ID["C-REG-20"], attempts=1)
+    assert result.verdict is Verdict.FAIL
+    assert "DUPLICATE_BROKER_REGISTRATION" in "\n".join(details(result, ""))
+
+
 @pytest.mark.expiry
 def test_a_controller_that_empties_an_isr_when_sessions_expire_fails(monkeypatch):
     def empties_the_isr(ctx, broker_id):

@@ -518,7 +518,7 @@ async def at_the_same_time(controller: Controller) -> None:
     Level.MUST,
     "a registration can be retried after its response was lost",
     rule="A controller must accept the same registration a second time and then unfence the broker, because a broker "
-    "retries when the response is lost.",
+    "retries on a new connection when the response is lost.",
     apis="BrokerRegistration, BrokerHeartbeat",
     source="ClusterControlManager.registerBroker",
     mutant=REJECTED,
@@ -528,7 +528,10 @@ async def response_was_lost(controller: Controller) -> None:
     await broker.register()
     if controller.is_varied:
         await controller.fenced_broker()
+        await controller.disconnect()
         expect(await broker.register(), error_code=ErrorCode.NONE)
+    await controller.disconnect()
     await broker.serve()
     if controller.is_varied:  # A retry can also arrive late, while the broker has a session.
+        await controller.disconnect()
         await broker.serve()

@@ -327,6 +327,12 @@ class Controller:
         yield connection
         idle.append(connection)
 
+    async def disconnect(self) -> None:
+        """Close the idle connections of `send`, so that its next request comes on a new one."""
+        idle = self._connections.pop(self.address, [])
+        for connection in idle:
+            await connection.stream.aclose()
+
     async def _send_on(self, connection: WireConnection, request: Message, version: int) -> Any:
         response = await self._renewals.watch(
             request, version, partial(self._silence.send, connection, request, version)
