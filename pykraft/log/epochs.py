@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
+from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -107,6 +108,18 @@ class EpochCache:
         """The file's content, with `pending` as an additional entry when it is given."""
         rows = [*self.entries(), *([pending] if pending else [])]
         return "".join([f"0\n{len(rows)}\n", *(f"{epoch} {start}\n" for epoch, start in rows)])
+
+    def end_of_epoch(self, epoch: int, log_end_offset: int, snapshots: Sequence[OffsetAndEpoch]) -> OffsetAndEpoch:
+        """Where the largest epoch <= `epoch` ends in a metadata log with these snapshots: (end offset, that epoch).
+
+        For an epoch newer than all, (log end, last epoch); for one older than all, (log start, `epoch`) or
+        the snapshot the log starts with. Kafka: `KafkaMetadataLog.endOffsetForEpoch`.
+        """
+        found = self.end_offset_for(epoch, log_end_offset)
+        if found is None:
+            without_records = snapshots[-1].epoch if snapshots else 0
+            return OffsetAndEpoch(log_end_offset, without_records if self.latest is None else self.latest)
+        return snapshots[0] if snapshots and found == (snapshots[0].offset, epoch) else found
 
     def write(self, directory: Path, pending: tuple[int, int] | None = None) -> None:
         """Replaces the file in `directory` unless it has this content already; OSError."""

@@ -6,6 +6,7 @@ Source: raft/src/main/java/org/apache/kafka/raft/ReplicatedLog.java (`validateOf
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple, Protocol, TypeAlias
 
 
@@ -23,6 +24,10 @@ class LogFacts(Protocol):
     @property
     def last_epoch(self) -> int:
         """Leader epoch of the last record or, in an empty log, of the latest snapshot, else 0."""
+
+    @property
+    def snapshots(self) -> Sequence[tuple[int, int]]:
+        """The snapshots kept, oldest first."""
 
     @property
     def earliest_snapshot(self) -> tuple[int, int] | None:

@@ -6,6 +6,8 @@ depends on it happens. Times are ms since 1970 from a clock that never goes back
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from itertools import takewhile
 from typing import TypeAlias
 
 import msgspec
@@ -30,6 +32,7 @@ Token: TypeAlias = int
 
 RaftRequest: TypeAlias = (
     FetchRequestData
+    | FetchSnapshotRequestData
     | VoteRequestData
     | BeginQuorumEpochRequestData
     | EndQuorumEpochRequestData
@@ -37,6 +40,7 @@ RaftRequest: TypeAlias = (
 )
 RaftResponse: TypeAlias = (
     FetchResponseData
+    | FetchSnapshotResponseData
     | VoteResponseData
     | BeginQuorumEpochResponseData
     | EndQuorumEpochResponseData
@@ -78,7 +82,7 @@ class ResponseReceived(msgspec.Struct, frozen=True):
     """The response to a request that this node sent with `SendRequest`."""
 
     request_id: int
-    response: RaftResponse | FetchSnapshotResponseData
+    response: RaftResponse
 
 
 class RequestFailed(msgspec.Struct, frozen=True):
@@ -142,7 +146,7 @@ class HighWatermarkAdvanced(msgspec.Struct, frozen=True):
 
 
 class Reply(msgspec.Struct, frozen=True):
-    """Respond to a request."""
+    """Respond to a request. The caller adds the chunk of a FetchSnapshot (see `pykraft.raft.snapshot_requests`)."""
 
     token: Token
     response: RaftResponse
@@ -151,7 +155,7 @@ class Reply(msgspec.Struct, frozen=True):
 class ReplyFetch(msgspec.Struct, frozen=True):
     """Respond to a Fetch with whole batches from `offset`, at most `max_bytes` beyond the first.
 
-    They go into the only partition of `response`.
+    The caller reads them while the node goes on, and sends the result of `with_records`.
     """
 
     token: Token
@@ -159,22 +163,43 @@ class ReplyFetch(msgspec.Struct, frozen=True):
     offset: int
     max_bytes: int
 
+    def with_records(self, records: bytes, epoch: int) -> FetchResponseData:
+        """Return the response with the records that were read. `epoch` is the node's epoch after the read.
+
+        In a later epoch the log may hold another leader's records, which must not go out under this one (KAFKA-18723).
+        """
+        partition = self.response.responses[0].partitions[0]
+        if partition.current_leader.leader_epoch == epoch:
+            partition.records = records
+        else:
+            partition.high_watermark = -1
+        return self.response
+
 
 class SendRequest(msgspec.Struct, frozen=True):
     """Send a request to another node at `endpoint`, then report `ResponseReceived` or `RequestFailed`."""
 
     voter_id: int
     request_id: int
-    request: RaftRequest | FetchSnapshotRequestData
+    request: RaftRequest
     endpoint: Endpoint | None = None
 
 
 class AppendFetched(msgspec.Struct, frozen=True):
-    """Append the whole batches that a leader sent, up to the first one of an epoch after `epoch`; then report
-    `LogFlushed`, also when they do not continue the log."""
+    """Append the whole batches that a leader sent, as far as `accepted_count` says; then report `LogFlushed`, also
+    when none is accepted."""
 
     records: bytes
     epoch: int
+
+    def accepted_count(self, base_offset: int, epochs: Iterable[int], log_end_offset: int) -> int:
+        """Return how many of the batches to append, which begin at `base_offset` and have these leader epochs.
+
+        They must continue the log. Those of an epoch after the follower's are left out (KAFKA-18723).
+        """
+        if base_offset != log_end_offset:
+            return 0
+        return sum(1 for _ in takewhile(lambda epoch: epoch <= self.epoch, epochs))
 
 
 class StoreSnapshot(msgspec.Struct, frozen=True):

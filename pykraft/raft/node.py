@@ -15,8 +15,8 @@ The protocol has these RPCs:
 - **Fetch.** A replica sends its log end offset and last epoch, which acknowledges everything before that offset. The
   leader responds with records and the high watermark, with the offset where the logs diverge, or with a snapshot id.
   Any other node responds with the leader it knows. A leader resigns if no majority fetches from it (check-quorum).
-- **FetchSnapshot.** A replica that is behind the leader's log start offset downloads a snapshot in chunks. The node
-  sends this request; `pykraft.server.handlers.fetch_snapshot` serves it.
+- **FetchSnapshot.** A replica that is behind the leader's log start offset downloads a snapshot in chunks. The leader
+  serves them before its first commit, which may need that replica, and counts the requests for check-quorum.
 - **DescribeQuorum.** The leader reports the progress of the voters and observers to admin clients.
 
 Every response carries the sender's epoch and leader, and a node that sees a later epoch moves to it. A leader starts
@@ -52,7 +52,7 @@ from pykraft.protocol.messages.quorum_state_data import Voter as StoredVoter
 from pykraft.protocol.messages.vote_request import VoteRequestData
 from pykraft.protocol.messages.vote_response import VoteResponseData
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
-from pykraft.raft import events, requests, responses
+from pykraft.raft import events, requests, responses, snapshot_requests
 from pykraft.raft.config import RECOVER_QUORUM, QuorumConfig, VoterSetError
 from pykraft.raft.divergence import LogFacts, Valid, fetch_verdict
 from pykraft.raft.events import Effect, Event, RaftRequest, RaftResponse, Reply, RequestReceived
@@ -149,12 +149,25 @@ class RaftNode:
             return self._me.id
         return None if self._state.voted_key is None else self._state.voted_key.id
 
+    def leads_epoch(self, epoch: int) -> bool:
+        """Return whether this node is the leader of `epoch`, and so may append records of that epoch."""
+        return self.role is Role.LEADER and self.epoch == epoch
+
+    @property
+    def has_committed_as_leader(self) -> bool:
+        """Whether this node leads, and the first record of its epoch is committed."""
+        return isinstance(self._state, LeaderState) and self._state.high_watermark is not None
+
+    @property
+    def follows(self) -> bool:
+        """Whether another node leads, and is known."""
+        return self.leader_id not in (None, self._me.id)
+
     @property
     def has_live_leader(self) -> bool:
         """Whether this node leads and has committed in its epoch, or follows a leader that responds to its fetches."""
-        if isinstance(self._state, LeaderState):
-            return self._state.high_watermark is not None
-        return isinstance(self._state, FollowerState) and self._state.has_fetched_from_leader
+        has_fetched = isinstance(self._state, FollowerState) and self._state.has_fetched_from_leader
+        return has_fetched or self.has_committed_as_leader
 
     @property
     def leader_address(self) -> Endpoint | None:
@@ -546,7 +559,7 @@ class RaftNode:
             return self.leader_address
         return self._config.address_among(self._endpoints_of(node_id))
 
-    def _next_request(self) -> tuple[Collection[int], Callable[[int], RaftRequest | FetchSnapshotRequestData]]:
+    def _next_request(self) -> tuple[Collection[int], Callable[[int], RaftRequest]]:
         """Return the destinations of the role's request, and a function that builds the request for one of them."""
         state, me, epoch = self._state, self._me, self.epoch
         cluster_id, endpoints = self._config.cluster_id, self._config.endpoints
@@ -593,7 +606,7 @@ class RaftNode:
         if is_unsupported and self.role is Role.PROSPECTIVE:
             self._become_candidate()  # The voter's release has no pre-votes.
 
-    def _on_response(self, node_id: int, response: RaftResponse | FetchSnapshotResponseData) -> None:
+    def _on_response(self, node_id: int, response: RaftResponse) -> None:
         partition = _partition(response)
         if isinstance(response, FetchSnapshotResponseData) and (partition is None or partition.error_code):
             # The leader has a newer snapshot, which the next Fetch names. Kafka sets the top-level error code.
@@ -696,6 +709,8 @@ class RaftNode:
             case FetchRequestData():
                 self._on_fetch(event, request)
                 return
+            case FetchSnapshotRequestData():
+                response = self._on_fetch_snapshot(event, request)
             case DescribeQuorumRequestData():
                 response = self._on_describe_quorum(event, request)
             case VoteRequestData():
@@ -816,11 +831,20 @@ class RaftNode:
         response = responses.fetch(leader, error, log_start_offset=self._log.start_offset)
         self._effects.append(Reply(event.token, response))
 
+    def _on_fetch_snapshot(
+        self, event: RequestReceived, request: FetchSnapshotRequestData
+    ) -> FetchSnapshotResponseData:
+        response = snapshot_requests.admit(
+            request, self._config.cluster_id, self._leader(event, 1), self._leader_only_error, self._log.snapshots
+        )
+        if snapshot_requests.admitted(response) is not None and isinstance(self._state, LeaderState):
+            key = ReplicaKey(request.replica_id, request.topics[0].partitions[0].replica_directory_id)
+            self._state.fetched_snapshot(key, self._now_ms)
+        return response
+
     def _leader_only_error(self, epoch: int) -> ErrorCode:
-        if epoch < self.epoch:
-            return ErrorCode.FENCED_LEADER_EPOCH
-        if epoch > self.epoch:
-            return ErrorCode.UNKNOWN_LEADER_EPOCH
+        if error := responses.leader_epoch_error(epoch, self.epoch):
+            return error
         if self.role is not Role.LEADER:
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
         return ErrorCode.BROKER_NOT_AVAILABLE if self._is_shutting_down else ErrorCode.NONE
@@ -956,7 +980,7 @@ def _persist_once(effects: list[Effect]) -> list[Effect]:
     return [states[-1], *(effect for effect in effects if not isinstance(effect, events.PersistQuorumState))]
 
 
-def _partition(response: RaftResponse | FetchSnapshotResponseData) -> Any:
+def _partition(response: RaftResponse) -> Any:
     """Return the metadata partition of a response; None if it has a top-level error or no partition."""
     topics: Sequence[Any] = response.responses if isinstance(response, FetchResponseData) else response.topics
     if response.error_code or not topics or not topics[0].partitions:

@@ -50,6 +50,13 @@ def node_endpoints(leader: Leader, node_endpoint: Callable[..., T]) -> list[T]:
     return [node_endpoint(node_id=leader.id, host=host, port=port)]
 
 
+def leader_epoch_error(requested: int, own: int) -> ErrorCode:
+    """Return the error for a request that names another leader epoch than that of this node, or NONE."""
+    if requested == own:
+        return ErrorCode.NONE
+    return ErrorCode.FENCED_LEADER_EPOCH if requested < own else ErrorCode.UNKNOWN_LEADER_EPOCH
+
+
 class _Partition(Protocol):
     @property
     def partition_index(self) -> int: ...

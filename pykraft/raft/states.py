@@ -132,7 +132,7 @@ class ReplicaProgress(msgspec.Struct):
     """The offsets and fetch times (ms since 1970) of one replica, -1 for unknown.
 
     `latest_fetch` is the token of its latest Fetch, and `sent_high_watermark` the one in its last response, None before
-    the first.
+    the first. `last_snapshot_fetch_ms` counts only for check-quorum: as in Kafka, DescribeQuorum does not show it.
     """
 
     key: ReplicaKey
@@ -142,6 +142,7 @@ class ReplicaProgress(msgspec.Struct):
     leader_end_at_last_fetch: int = -1
     latest_fetch: int = -1
     sent_high_watermark: int | None = None
+    last_snapshot_fetch_ms: int = -1
 
     def fetched(self, offset: int, leader_end_offset: int, now_ms: int) -> None:
         """The replica fetched from `offset`, so it holds everything before.
@@ -208,8 +209,10 @@ class LeaderState:
         return [voter.key for voter in sorted(others, key=lambda voter: -voter.end_offset)]
 
     def majority_fetch_ms(self) -> int:
-        """Return the latest time since which a majority, the leader included, has fetched; -1 for never."""
-        times = sorted(voter.last_fetch_ms for voter in self._voters.values() if voter.key.id != self.leader_id)
+        """Return the latest time since which a majority, the leader included, has fetched records or a chunk of a
+        snapshot; -1 for never."""
+        others = (voter for voter in self._voters.values() if voter.key.id != self.leader_id)
+        times = sorted(max(voter.last_fetch_ms, voter.last_snapshot_fetch_ms) for voter in others)
         return times[-(len(self._voters) // 2 + (self.leader_id not in self._voters))]
 
     def observers(self, now_ms: int) -> list[ReplicaProgress]:
@@ -245,6 +248,11 @@ class LeaderState:
         self._observers[key] = observer
         observer.fetched(offset, leader_end_offset, now_ms)
         return False
+
+    def fetched_snapshot(self, key: ReplicaKey, now_ms: int) -> None:
+        """Another replica sent a valid FetchSnapshot."""
+        if (voter := self._voter(key)) is not None:
+            voter.last_snapshot_fetch_ms = now_ms
 
     def replica(self, key: ReplicaKey) -> ReplicaProgress | None:
         """The progress of a replica that has fetched; None for an anonymous one."""

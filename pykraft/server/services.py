@@ -95,7 +95,7 @@ class Quorum(Protocol):
         """Where clients of this listener reach the leader, None when that is unknown."""
 
     async def ask(self, request: RaftRequest, api_version: int, listener: str) -> RaftResponse:
-        """Handle a Fetch, Vote, BeginQuorumEpoch, EndQuorumEpoch or DescribeQuorum; a Fetch may wait."""
+        """Handle a request of the quorum's protocol; a Fetch may wait. The response to a FetchSnapshot has no chunk."""
 
     async def change_voters(
         self,

@@ -19,13 +19,12 @@ from pykraft.log.batch import Batch, decode_batch, encode_control_batch
 from pykraft.log.metadata_log import MetadataLog
 from pykraft.protocol.message import Message
 from pykraft.raft.events import Effect, HighWatermarkAdvanced, LeaderChanged
-from pykraft.raft.roles import Role
 from pykraft.server.migration.broker_channels import BrokerConnection
 from pykraft.server.migration.session import Migration
 from pykraft.server.node import LEADER_CHANGES_MAX, Node
+from pykraft.server.quorum.commits import require_leader, wait_committed
 from pykraft.server.quorum.driver import QuorumDriver
 from pykraft.server.unsent import UnsentResponses
-from pykraft.server.writer import LeadershipLostError
 from pykraft.simulator.disk import Disk, Record
 from pykraft.simulator.invariants import InvariantError, Invariants
 from pykraft.simulator.process import ClientWrites, Process, Waits, World
@@ -87,9 +86,11 @@ class SimulatedLog:
         """The timestamp of the first batch of each leader epoch."""
         return {epoch: next(self.iter_batches(offset)).header.max_timestamp_ms for epoch, offset in self.epochs}
 
-    def iter_batches(self, position: int = 0, *, progress: object = None, skip_no_ops: bool = False) -> Iterator[Batch]:
+    def iter_batches(
+        self, position: int = 0, *, progress: object = None, skip_no_ops: bool = False, end_offset: int | None = None
+    ) -> Iterator[Batch]:
         """The whole batches from an offset on."""
-        for offset in range(position, self.end_offset):
+        for offset in range(position, self.end_offset if end_offset is None else end_offset):
             batch = self._batches[self._disk.records[offset].value]
             if batch is not None:
                 yield batch
@@ -164,7 +165,7 @@ class Controller(Process):
 
     @property
     def follows(self) -> bool:
-        return self.quorum.leader_id not in (None, self.node_id)
+        return self.quorum.follows
 
     @property
     def voter_ids(self) -> tuple[int, ...]:
@@ -191,24 +192,17 @@ class Controller(Process):
         """As `QuorumDriver.append`."""
         decoded = [decode_batch(each) for each in batches]
         epoch, end_offset = decoded[0].header.leader_epoch, decoded[-1].header.next_offset
-        self._check_leads(epoch)
+        require_leader(self.quorum, epoch)
         value = self._around.new_value()
         self._written[value] = decoded
         self.take(ClientWrites(value))
         self._around.act(self)
-        while (self.high_watermark or 0) < end_offset:
-            self._check_leads(epoch)
-            await self._progress.wait()
-        self._check_leads(epoch)
-
-    def _check_leads(self, epoch: int) -> None:
-        if self.quorum.epoch != epoch or self.quorum.role is not Role.LEADER:
-            raise LeadershipLostError(f"controller {self.node_id} does not lead epoch {epoch} any more")
+        await wait_committed(self.quorum, epoch, end_offset, self.wait_progress)
 
     def _write(self, value: int) -> Waits:
         batches = self._written.pop(value)
         first, epoch = batches[0].header.base_offset, batches[0].header.leader_epoch
-        if self.quorum.epoch != epoch or self.quorum.role is not Role.LEADER:
+        if not self.quorum.leads_epoch(epoch):
             return None
         if first != self.disk.end_offset:
             raise InvariantError(f"node {self.node_id} writes at {first}, and its log ends at {self.disk.end_offset}")

@@ -5,9 +5,11 @@ from __future__ import annotations
 import random
 import struct
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
+from operator import attrgetter
 from typing import Final, NamedTuple
 
+from pykraft.log.epochs import EpochCache, OffsetAndEpoch
 from pykraft.protocol.messages.quorum_state_data import QuorumStateData
 
 _OFFSET: Final = struct.Struct(">q")
@@ -42,19 +44,23 @@ class Disk:
         return self.records[-1].epoch if self.records else 0
 
     @property
-    def earliest_snapshot(self) -> tuple[int, int] | None:
-        return (self.start_offset, self.records[self.start_offset - 1].epoch) if self.start_offset else None
+    def snapshots(self) -> list[OffsetAndEpoch]:
+        start = self.start_offset
+        return [OffsetAndEpoch(start, self.records[start - 1].epoch)] if start else []
+
+    @property
+    def earliest_snapshot(self) -> OffsetAndEpoch | None:
+        return next(iter(self.snapshots), None)
 
     latest_snapshot = earliest_snapshot
 
-    def end_offset_for_epoch(self, epoch: int) -> tuple[int, int]:
+    def end_offset_for_epoch(self, epoch: int) -> OffsetAndEpoch:
         """As `LogFacts.end_offset_for_epoch`."""
-        if epoch > self.last_epoch:
-            return self.end_offset, self.last_epoch
-        count = bisect_right(self.records, epoch, key=lambda record: record.epoch)
-        if count <= self.start_offset:
-            return self.earliest_snapshot or (0, epoch)
-        return count, self.records[count - 1].epoch
+        epochs, offset = EpochCache(), self.start_offset
+        while offset < self.end_offset:
+            epochs.assign(self.records[offset].epoch, offset)
+            offset = bisect_right(self.records, self.records[offset].epoch, offset + 1, key=attrgetter("epoch"))
+        return epochs.end_of_epoch(epoch, self.end_offset, self.snapshots)
 
     def crash(self, rng: random.Random) -> None:
         """The power fails: of what was not flushed, any beginning is left."""
@@ -67,6 +73,6 @@ def encode(offset: int, records: Iterable[Record]) -> bytes:
     return _OFFSET.pack(offset) + b"".join(_RECORD.pack(*record) for record in records)
 
 
-def decode(data: bytes) -> tuple[int, Iterator[Record]]:
+def decode(data: bytes) -> tuple[int, list[Record]]:
     """What `encode` was given."""
-    return _OFFSET.unpack_from(data)[0], map(Record._make, _RECORD.iter_unpack(data[_OFFSET.size :]))
+    return _OFFSET.unpack_from(data)[0], [*map(Record._make, _RECORD.iter_unpack(data[_OFFSET.size :]))]

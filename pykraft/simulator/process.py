@@ -8,14 +8,11 @@ from collections.abc import Callable, Generator, Sequence
 from functools import partial
 from typing import Final, NamedTuple, Protocol, TypeAlias
 
-from pykraft.protocol.errors import ErrorCode
-from pykraft.protocol.messages import fetch_snapshot_response
-from pykraft.protocol.messages.fetch_snapshot_request import FetchSnapshotRequestData
-from pykraft.protocol.messages.fetch_snapshot_response import FetchSnapshotResponseData
+from pykraft.protocol.messages.fetch_snapshot_response import FetchSnapshotResponseData, PartitionSnapshot
 from pykraft.protocol.messages.vote_request import VoteRequestData
 from pykraft.protocol.messages.vote_response import VoteResponseData
 from pykraft.protocol.uuids import ZERO_UUID, Uuid
-from pykraft.raft import voter_changes
+from pykraft.raft import snapshot_requests, voter_changes
 from pykraft.raft.config import QuorumConfig
 from pykraft.raft.events import (
     AppendControlRecords,
@@ -51,7 +48,6 @@ API_VERSION: Final = 1
 
 SNAPSHOT_PIECE_BYTES: Final = 200
 
-Response: TypeAlias = RaftResponse | FetchSnapshotResponseData
 Waits: TypeAlias = Generator[int, None, Event | None]
 """Gives the times, in ms, for which a process waits for its disk; returns what happens to it next."""
 
@@ -144,17 +140,14 @@ class Process:
         self._world = world
         self._invariants = invariants
         self._events: deque[Event | ClientWrites | ChangesVoters] = deque([Started()])
-        self._asked: dict[int, tuple[RaftRequest, Callable[[Response], None]]] = {}
+        self._asked: dict[int, tuple[RaftRequest, Callable[[RaftResponse], None]]] = {}
         self._unacknowledged: deque[tuple[int, Record]] = deque()
         self._tokens = 0
         self._received = b""
         """Of a snapshot."""
 
-    def ask(self, request: RaftRequest | FetchSnapshotRequestData, reply: Callable[[Response], None]) -> None:
+    def ask(self, request: RaftRequest, reply: Callable[[RaftResponse], None]) -> None:
         """A request has come; `reply` carries the response back."""
-        if isinstance(request, FetchSnapshotRequestData):
-            reply(self._snapshot(request))
-            return
         self._tokens += 1
         self._asked[self._tokens] = request, reply
         self.take(RequestReceived(self._tokens, request, api_version=API_VERSION))
@@ -226,16 +219,17 @@ class Process:
                     if kind == KRAFT_VOTERS:
                         self._world.voter_sets[record.value] = VoterSet.decode(value)
                 return (yield from self._append(written))
-            case AppendFetched(data, epoch):
+            case AppendFetched(data):
                 offset, fetched = decode(data)
-                if offset != self.disk.end_offset:
+                count = effect.accepted_count(offset, (record.epoch for record in fetched), self.disk.end_offset)
+                if not count:
                     return LogFlushed(self.disk.end_offset)
-                return (yield from self._append([record for record in fetched if record.epoch <= epoch]))
+                return (yield from self._append(fetched[:count]))
             case StoreSnapshot(end_offset, _, position, data, is_last):
                 yield self._world.disk_ms(self)
                 self._received = self._received[:position] + data
                 if is_last:
-                    self.disk.records, self.disk.start_offset = list(decode(self._received)[1]), end_offset
+                    self.disk.records, self.disk.start_offset = decode(self._received)[1], end_offset
                     self._invariants.writes(self.node_id, 0, self.disk.records)
                 return LogFlushed(self.disk.end_offset, _voters_in(self._world, self.disk.records) if is_last else ())
             case TruncateLog(end_offset):
@@ -265,6 +259,8 @@ class Process:
                     self._invariants.votes(self.node_id, self.quorum.epoch, self.node_id)
                 self._world.send(self, effect)
             case Reply(token, response):
+                if isinstance(response, FetchSnapshotResponseData) and (chunk := snapshot_requests.admitted(response)):
+                    self._read_chunk(chunk)
                 self._answer(token, response)
             case ReplyFetch():
                 # Reading holds nobody up, and the node may have another role when it is done.
@@ -282,24 +278,11 @@ class Process:
 
     def _answer_fetch(self, effect: ReplyFetch) -> None:
         records = self.disk.records[effect.offset : effect.offset + self._world.records_in_answer_max]
-        effect.response.responses[0].partitions[0].records = encode(effect.offset, records)
-        self._answer(effect.token, effect.response)
+        self._answer(effect.token, effect.with_records(encode(effect.offset, records), self.quorum.epoch))
 
-    def _snapshot(self, request: FetchSnapshotRequestData) -> FetchSnapshotResponseData:
-        """A piece of the latest snapshot, if that is asked for."""
-        m, asked = fetch_snapshot_response, request.topics[0].partitions[0]
-        leader = m.LeaderIdAndEpoch(-1 if self.quorum.leader_id is None else self.quorum.leader_id, self.quorum.epoch)
-        piece = m.PartitionSnapshot(current_leader=leader)
-        wanted = asked.snapshot_id.end_offset, asked.snapshot_id.epoch
-        if self.quorum.role is not Role.LEADER:
-            piece.error_code = ErrorCode.NOT_LEADER_OR_FOLLOWER
-        elif wanted != self.disk.latest_snapshot:
-            piece.error_code = ErrorCode.SNAPSHOT_NOT_FOUND
-        else:
-            content = encode(0, self.disk.records[: wanted[0]])
-            piece.snapshot_id, piece.size, piece.position = m.SnapshotId(*wanted), len(content), asked.position
-            piece.unaligned_records = content[asked.position : asked.position + SNAPSHOT_PIECE_BYTES]
-        return m.FetchSnapshotResponseData(topics=[m.TopicSnapshot(partitions=[piece])])
+    def _read_chunk(self, partition: PartitionSnapshot) -> None:
+        content, position = encode(0, self.disk.records[: partition.snapshot_id.end_offset]), partition.position
+        snapshot_requests.add_chunk(partition, len(content), content[position : position + SNAPSHOT_PIECE_BYTES])
 
     def clean(self) -> None:
         """Keep what is committed only in a snapshot from now on."""

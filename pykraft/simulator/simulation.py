@@ -11,12 +11,12 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from pykraft.errors import PykraftError
-from pykraft.raft.events import RequestFailed, ResponseReceived, SendRequest, Tick
+from pykraft.raft.events import RaftResponse, RequestFailed, ResponseReceived, SendRequest, Tick
 from pykraft.raft.requests import is_pre_vote
 from pykraft.raft.voter_set import ReplicaKey, VoterNode, VoterSet
 from pykraft.simulator.disk import Disk
 from pykraft.simulator.invariants import InvariantError, Invariants
-from pykraft.simulator.process import ChangesVoters, ClientWrites, Process, Response, directory_id
+from pykraft.simulator.process import ChangesVoters, ClientWrites, Process, directory_id
 
 FAULTS_MS: Final = 8_000
 """How long there are faults."""
@@ -178,7 +178,7 @@ class Simulation:
     def send(self, process: Process, effect: SendRequest) -> None:
         """Carry a request to another node, and its response back."""
 
-        def answered(response: Response) -> None:
+        def answered(response: RaftResponse) -> None:
             self._carry(effect.voter_id, process, ResponseReceived(effect.request_id, response))
             self._maybe_crash(self._nodes[effect.voter_id])
 

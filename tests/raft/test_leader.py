@@ -2,8 +2,9 @@
 
 import pytest
 
+from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import vote_response
-from pykraft.raft import events, voter_changes
+from pykraft.raft import events, requests, voter_changes
 from pykraft.raft.node import REMOVED_LEADER_GRACE_MS
 from pykraft.raft.roles import Role
 from pykraft.raft.voter_set import RecordedVoters, ReplicaKey, VoterNode, VoterSet
@@ -16,9 +17,9 @@ ELECTED_MS = 60_000
 
 
 class Leader:
-    """The leader of two voters, whose log is committed."""
+    """The leader of two voters, whose log is committed if it `commits`."""
 
-    def __init__(self):
+    def __init__(self, *, commits=True):
         self.log = samples.FactLog([1])
         self.node = samples.node(self.log, voters=(), recorded=(RecordedVoters(0, VOTERS),))
         self.node.step(events.Started(), 0)
@@ -27,8 +28,9 @@ class Leader:
         response = vote_response.VoteResponseData(topics=[vote_response.TopicData(partitions=[vote])])
         effects = self.node.step(events.ResponseReceived(sent.request_id, response), ELECTED_MS)
         samples.carry_out(self.node, self.log, effects, ELECTED_MS)
-        self.fetch_the_end(FOLLOWER)
-        assert self.node.high_watermark == self.log.end_offset
+        if commits:
+            self.fetch_the_end(FOLLOWER)
+            assert self.node.high_watermark == self.log.end_offset
 
     def append(self, voters=None):
         recorded = () if voters is None else (RecordedVoters(self.log.end_offset, voters),)
@@ -78,3 +80,32 @@ def test_a_flush_without_news_leaves_a_fetch_waiting():
     assert leader.node.step(events.LogFlushed(leader.log.end_offset), ELECTED_MS) == []
     effects = leader.node.step(events.LogFlushed(leader.log.append(leader.node.epoch)), ELECTED_MS)
     assert [reply.token for reply in of(events.ReplyFetch, effects)] == [OBSERVER]
+
+
+SNAPSHOT = (1, 1)
+
+
+def fetch_snapshot(leader, replica_id, now_ms, snapshot=SNAPSHOT):
+    """Return the error code of the response."""
+    request = requests.fetch_snapshot(None, ReplicaKey(replica_id), leader.node.epoch, snapshot, 0)
+    (reply,) = of(events.Reply, leader.node.step(samples.received(request, version=1), now_ms))
+    return reply.response.topics[0].partitions[0].error_code
+
+
+def test_a_leader_serves_a_snapshot_before_its_first_commit():
+    leader = Leader(commits=False)
+    leader.log.snapshots = [SNAPSHOT]
+    assert fetch_snapshot(leader, FOLLOWER, ELECTED_MS) == ErrorCode.NONE
+    assert not leader.node.has_committed_as_leader
+
+
+@pytest.mark.parametrize(
+    ("replica_id", "snapshot", "role"),
+    [(FOLLOWER, SNAPSHOT, Role.LEADER), (OBSERVER, SNAPSHOT, Role.RESIGNED), (FOLLOWER, (9, 1), Role.RESIGNED)],
+)
+def test_only_the_download_of_a_voter_counts_for_check_quorum(replica_id, snapshot, role):
+    leader = Leader(commits=False)
+    leader.log.snapshots = [SNAPSHOT]
+    fetch_snapshot(leader, replica_id, ELECTED_MS + 2_900, snapshot)
+    leader.node.step(events.Tick(), ELECTED_MS + 5_800)
+    assert leader.node.role is role

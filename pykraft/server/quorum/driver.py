@@ -34,13 +34,13 @@ from pykraft.raft.node import RaftNode
 from pykraft.raft.roles import Role
 from pykraft.raft.voter_set import Endpoint, VoterNode, VoterSet
 from pykraft.server.clock import without_pauses
+from pykraft.server.quorum.commits import require_leader, wait_committed
 from pykraft.server.quorum.recorded_quorum import voters_in, voters_in_snapshot
 from pykraft.server.quorum.statistics import QuorumStatistics
 from pykraft.server.quorum.voter_changes import VoterChanges, VoterClient, VoterRequest
 from pykraft.server.quorum.voter_connections import UnknownRequestError, VoterUnreachableError
 from pykraft.server.services import MetadataWriter
 from pykraft.server.unsent import UnsentResponses
-from pykraft.server.writer import LeadershipLostError
 
 log = logging.getLogger(__name__)
 
@@ -153,7 +153,7 @@ class QuorumDriver:
     @property
     def leads(self) -> bool:
         """Whether this node leads, and the first record of its epoch is committed."""
-        return self._quorum.role is Role.LEADER and self._quorum.high_watermark is not None
+        return self._quorum.has_committed_as_leader
 
     @property
     def has_live_leader(self) -> bool:
@@ -163,7 +163,7 @@ class QuorumDriver:
     @property
     def follows(self) -> bool:
         """Whether another node leads, and is known."""
-        return self.leader_id not in (None, self.node_id)
+        return self._quorum.follows
 
     @property
     def kraft_version(self) -> int:
@@ -263,7 +263,7 @@ class QuorumDriver:
                 await self._step(events.Tick())
 
     async def ask(self, request: RaftRequest, api_version: int, listener: str) -> RaftResponse:
-        """Handle a Fetch, Vote, BeginQuorumEpoch, EndQuorumEpoch or DescribeQuorum; a Fetch may wait."""
+        """Handle a request of the quorum's protocol; a Fetch may wait. The response to a FetchSnapshot has no chunk."""
         if isinstance(request, FetchRequestData):
             arrived = _Waiting()
             self._admit(arrived)
@@ -295,7 +295,7 @@ class QuorumDriver:
         first, begun_ms = read_header(batches[0]), self._now_ms()
         epoch = first.leader_epoch
         async with self._appending:
-            self._check_leads(epoch)
+            require_leader(self._quorum, epoch)
             end_offset = await trio.to_thread.run_sync(self._log.append, batches)
         self.statistics.appended_records.record(end_offset - first.base_offset, begun_ms)
         voters = voters_in(batches)
@@ -304,16 +304,9 @@ class QuorumDriver:
             self._notify_progress()
             if self.has_others:
                 self.has_grown.set()
-        while (self.high_watermark or 0) < end_offset:
-            self._check_leads(epoch)
-            await self._progress.wait()
-        self._check_leads(epoch)
+        await wait_committed(self._quorum, epoch, end_offset, self.wait_progress)
         now_ms = self._now_ms()
         self.statistics.commit_latency_ms.record(now_ms - begun_ms, now_ms)
-
-    def _check_leads(self, epoch: int) -> None:
-        if self._quorum.epoch != epoch or self._quorum.role is not Role.LEADER:
-            raise LeadershipLostError(f"this node does not lead epoch {epoch} any more")
 
     async def wait_progress(self) -> None:
         """Wait until more is committed, or the leader changes."""
@@ -419,8 +412,8 @@ class QuorumDriver:
                 self._notify_progress()
             case events.SendRequest():
                 self._spawn(self._send_request, effect)
-            case events.AppendFetched(records, epoch):
-                return await self._append_fetched(records, epoch)
+            case events.AppendFetched():
+                return await self._append_fetched(effect)
             case events.TruncateLog(end_offset):
                 log.info("Truncating the log to offset %d: it diverges from the leader's log.", end_offset)
                 async with self._appending:
@@ -468,15 +461,15 @@ class QuorumDriver:
             await self._step(events.ResponseReceived(effect.request_id, response))
         self._notify_progress()
 
-    async def _append_fetched(self, records: bytes, epoch: int) -> LogFlushed:
+    async def _append_fetched(self, effect: events.AppendFetched) -> LogFlushed:
         """Append the fetched batches if they continue the log and none is corrupt."""
         async with self._appending:
             try:
-                batches = _valid_batches(records, epoch)
+                batches = _accepted_batches(effect, self._log.end_offset)
             except CorruptBatchError as damage:
                 log.warning("The leader sent corrupt records (%s); fetching them again.", damage)
                 batches = []
-            if batches and read_header(batches[0]).base_offset == self._log.end_offset:
+            if batches:
                 count = read_header(batches[-1]).next_offset - self._log.end_offset
                 self.statistics.fetched_records.record(count, self._now_ms())
                 return LogFlushed(await trio.to_thread.run_sync(self._log.append, batches), voters_in(batches))
@@ -505,25 +498,22 @@ class QuorumDriver:
 
     async def _with_records(self, effect: ReplyFetch) -> FetchResponseData:
         """Add the records to a response. The latest are in the page cache; older ones are read in a worker thread."""
-        partition = effect.response.responses[0].partitions[0]
+        records = b""
         is_tail = self._log.end_offset - effect.offset <= TAIL_RECORDS_MAX
         try:
             if is_tail:
                 bytes_max = min(effect.max_bytes, self._unsent.records_bytes_max)
-                partition.records = self._log.read(effect.offset, bytes_max)
+                records = self._log.read(effect.offset, bytes_max)
             else:
                 async with self._unsent.reading:
                     bytes_max = min(effect.max_bytes, self._unsent.records_bytes_max)
-                    partition.records = await trio.to_thread.run_sync(self._log.read, effect.offset, bytes_max)
+                    records = await trio.to_thread.run_sync(self._log.read, effect.offset, bytes_max)
         except OffsetOutOfRangeError:
             log.debug("offset %d was removed meanwhile: the replica gets a snapshot with its next Fetch", effect.offset)
         except CorruptLogError as damage:
             log.error("%s", damage)
-            partition.error_code = ErrorCode.KAFKA_STORAGE_ERROR
-        if partition.current_leader.leader_epoch != self.epoch:
-            # The log may hold another leader's records by now, which must not go out under this epoch (KAFKA-18723).
-            partition.records, partition.high_watermark = b"", -1
-        return effect.response
+            effect.response.responses[0].partitions[0].error_code = ErrorCode.KAFKA_STORAGE_ERROR
+        return effect.with_records(records, self.epoch)
 
 
 def _shortest_reason(error: BaseException) -> str:
@@ -539,15 +529,16 @@ async def _end_node(error: Exception) -> None:
     raise error
 
 
-def _valid_batches(records: bytes, epoch: int) -> list[bytes]:
-    """Return the fetched batches up to those of `epoch`. Raises CorruptBatchError."""
-    records = whole_batches(records)
-    found = []
-    for position, header in iter_headers(records):
+def _accepted_batches(effect: events.AppendFetched, log_end_offset: int) -> list[bytes]:
+    """Return the fetched batches that are to be appended. Raises CorruptBatchError."""
+    records = whole_batches(effect.records)
+    found = list(iter_headers(records))
+    if not found:
+        return []
+    for position, header in found:
         check_crc(records, header, position)
-        if header.leader_epoch <= epoch:
-            found.append(records[position : position + header.size])
-    return found
+    count = effect.accepted_count(found[0][1].base_offset, (header.leader_epoch for _, header in found), log_end_offset)
+    return [records[position : position + header.size] for position, header in found[:count]]
 
 
 def _shift_timestamps(response: DescribeQuorumResponseData, ahead_ms: int) -> None:
