@@ -40,8 +40,9 @@ from pykraft.protocol.messages.broker_registration_request import BrokerRegistra
 from pykraft.protocol.messages.broker_registration_response import BrokerRegistrationResponseData
 from pykraft.protocol.messages.fetch_request import FetchRequestData
 from pykraft.protocol.messages.fetch_response import FetchResponseData
+from pykraft.protocol.messages.fetch_snapshot_request import FetchSnapshotRequestData
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
-from pykraft.raft import responses, voter_set
+from pykraft.raft import responses, snapshot_requests, voter_set
 from pykraft.raft.divergence import Valid, Verdict, fetch_verdict
 from pykraft.raft.events import RaftRequest, RaftResponse
 from pykraft.raft.requests import FETCH_BYTES_MAX
@@ -132,7 +133,10 @@ class ServedQuorum:
         self._moved = trio.Event()
 
     async def ask(self, request: RaftRequest, api_version: int, listener: str) -> RaftResponse:
-        """Return the response to a Fetch. No other request of the quorum is offered; only the page describes it."""
+        """Respond to a Fetch or FetchSnapshot. No other request of the quorum is offered; the page describes it."""
+        if isinstance(request, FetchSnapshotRequestData):
+            leader = self._leader if api_version >= 1 else msgspec.structs.replace(self._leader, endpoint=None)
+            return snapshot_requests.admit(request, self._cluster_id, leader, self._epoch_error, self._log.snapshots)
         if not isinstance(request, FetchRequestData):
             unknown = described.PartitionData(error_code=ErrorCode.NOT_LEADER_OR_FOLLOWER)
             return described.DescribeQuorumResponseData(topics=[described.TopicData(partitions=[unknown])])
@@ -141,9 +145,7 @@ class ServedQuorum:
         if not responses.fetches_metadata_partition(request):
             return FetchResponseData(error_code=ErrorCode.INVALID_REQUEST)
         wanted = request.topics[0].partitions[0]
-        if wanted.current_leader_epoch != self.epoch:
-            is_old = wanted.current_leader_epoch < self.epoch
-            error = ErrorCode.FENCED_LEADER_EPOCH if is_old else ErrorCode.UNKNOWN_LEADER_EPOCH
+        if error := self._epoch_error(wanted.current_leader_epoch):
             return self._response(api_version, error)
         verdict = fetch_verdict(self._log, wanted.fetch_offset, wanted.last_fetched_epoch)
         if not isinstance(verdict, Valid):
@@ -164,6 +166,9 @@ class ServedQuorum:
 
     async def upgrade_kraft_version(self, writer: MetadataWriter) -> None:
         raise _no_changes()
+
+    def _epoch_error(self, epoch: int) -> ErrorCode:
+        return responses.leader_epoch_error(epoch, self.epoch)
 
     def _response(self, api_version: int, error: ErrorCode, verdict: Verdict | None = None) -> FetchResponseData:
         leader = self._leader if api_version >= 17 else msgspec.structs.replace(self._leader, endpoint=None)
