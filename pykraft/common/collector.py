@@ -1,8 +1,18 @@
-"""Spares the garbage collector long-lived objects, but only in a process that belongs to pykraft."""
+"""Keeps the garbage collector's pauses short by sparing it long-lived objects, in a process that belongs to pykraft.
+
+In a user's process nothing is excluded from collections: its cycles would never go.
+"""
 
 from __future__ import annotations
 
 import gc
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+FROZEN_OBJECTS_MIN: Final = 50_000
+"""So many objects that have outlived a collection or a load are excluded from later ones. An excluded object is still
+freed with its last reference; only a cycle among them stays, so this must be rare."""
 
 _owns_process = False
 
@@ -13,7 +23,22 @@ def own_process() -> None:
     _owns_process = True
 
 
-def freeze() -> None:
-    """Exclude all existing objects from collections. In a user's process, do nothing: its cycles would never go."""
-    if _owns_process:
+def freeze_survivors(phase: str, info: dict[str, int]) -> None:
+    """For `gc.callbacks`: exclude the survivors of a full collection from later ones, if they are many."""
+    if phase == "stop" and info["generation"] == 2 and _owns_process and len(gc.get_objects(2)) >= FROZEN_OBJECTS_MIN:
         gc.freeze()
+
+
+@contextmanager
+def paused() -> Iterator[None]:
+    """Collect nothing during a block that creates lasting objects and no garbage, and exclude them if they are many."""
+    if not gc.isenabled():
+        yield
+        return
+    gc.disable()
+    try:
+        yield
+        if _owns_process and gc.get_count()[0] >= FROZEN_OBJECTS_MIN:
+            gc.freeze()
+    finally:
+        gc.enable()

@@ -75,7 +75,7 @@ class SnapshotCursor:
         self._producer_ids = image.producer_ids
         self._keys = {name: list(getattr(image, "topics_by_id" if name == "topics" else name)) for name in KEYED}
         self._changed = MetadataDelta()
-        self._image = image
+        self.image = image
         self._records = self._all()
 
     def add_delta(self, delta: MetadataDelta) -> None:
@@ -89,7 +89,7 @@ class SnapshotCursor:
         """The next records, in order; none at the end. `image` is the current one; all its deltas must be added."""
         if image.in_transaction:
             raise ValueError(f"a transaction is open since offset {image.transaction_start_offset}")
-        self._image = image
+        self.image = image
         return list(islice(self._records, records_max))
 
     def _all(self) -> Iterator[ApiMessageAndVersion]:
@@ -113,7 +113,7 @@ class SnapshotCursor:
         """(key, value) of one part of the image, as it was when the cursor was created."""
         for key in self._keys[name]:
             changed = getattr(self._changed, name)
-            value = changed[key] if key in changed else getattr(self._image, name)[key]
+            value = changed[key] if key in changed else getattr(self.image, name)[key]
             yield key, value
 
     def _require(self, supported: bool, what: str) -> None:
@@ -177,11 +177,11 @@ class SnapshotCursor:
     def _original_topic(self, topic_id: Uuid) -> tuple[str, list[tuple[int, PartitionRegistration]]]:
         changed = self._changed.topics.get(topic_id)
         if changed is None:
-            topic: TopicImage = self._image.topics_by_id[topic_id]
+            topic: TopicImage = self.image.topics_by_id[topic_id]
             return topic.name, sorted(topic.partitions.items())
         if changed.removed is not None:
             return changed.name, sorted(changed.partitions_before().items())
-        current = self._image.topics_by_id[topic_id]
+        current = self.image.topics_by_id[topic_id]
         original = {**current.partitions, **changed.partitions}
         return current.name, sorted((number, state) for number, state in original.items() if state is not None)
 

@@ -207,19 +207,9 @@ class MetadataLog:
             return sum(segment.size for segment in self._segments)
 
     def end_offset_for_epoch(self, epoch: int) -> OffsetAndEpoch:
-        """Where the largest epoch <= `epoch` ends: (end offset, that epoch).
-
-        For an epoch newer than all, (log end, last epoch); for one older than all, (log start, `epoch`) or
-        the snapshot the log starts with. Kafka: `KafkaMetadataLog.endOffsetForEpoch`.
-        """
+        """Where the largest epoch <= `epoch` ends: (end offset, that epoch), as `EpochCache.end_of_epoch`."""
         with self._state_guard:
-            found = self._epochs.end_offset_for(epoch, self._end_offset)
-            if found is None:
-                return OffsetAndEpoch(self._end_offset, self.last_epoch)
-            earliest = self.earliest_snapshot
-            if earliest is not None and found == (earliest.offset, epoch):
-                return earliest
-            return found
+            return self._epochs.end_of_epoch(epoch, self._end_offset, self._snapshots)
 
     def append(self, batches: Sequence[bytes]) -> int:
         """Writes whole batches, the first at `end_offset`; returns the new end offset once all are on disk.
@@ -284,22 +274,36 @@ class MetadataLog:
         return data
 
     def iter_batches(
-        self, from_offset: int | None = None, progress: Progress | None = None, *, skip_no_ops: bool = False
+        self,
+        from_offset: int | None = None,
+        progress: Progress | None = None,
+        *,
+        skip_no_ops: bool = False,
+        end_offset: int | None = None,
     ) -> Iterator[Batch]:
-        """Every batch from the one that holds `from_offset` (default: the start) to the current end.
+        """Every batch from the one that holds `from_offset` (default: the start) to the current end, or to before the
+        one that holds `end_offset`. The log may be truncated from there on meanwhile.
 
         Checks every field again: `CorruptLogError`. `progress` counts bytes. With `skip_no_ops` only the first and
-        last batch of a run of NoOpRecords are yielded.
+        last batch of a run of NoOpRecords are yielded. Raises `OffsetOutOfRangeError`, also for a segment that was
+        removed meanwhile.
         """
         if from_offset is None:
             from_offset = self.start_offset
+        if end_offset is not None and end_offset <= from_offset:
+            return
         with self._state_guard:
-            end_offset = self._end_offset
-            if from_offset == end_offset and not self._closed:
+            if from_offset == self._end_offset and not self._closed:
                 return
-            first = self._segments.index(self._segment_of(from_offset))
-            plan = [(segment, 0, segment.size) for segment in self._segments[first:]]
-            plan[0] = (plan[0][0], plan[0][0].position_of(from_offset), plan[0][2])
+            first = self._segment_of(from_offset)
+            last, last_stop = self._segments[-1], self._segments[-1].size
+            if end_offset is not None and end_offset < self._end_offset:
+                last = self._segment_of(end_offset)
+                last_stop = last.position_of(end_offset)
+            plan = [
+                (each, each.position_of(from_offset) if each is first else 0, last_stop if each is last else each.size)
+                for each in self._segments[self._segments.index(first) : self._segments.index(last) + 1]
+            ]
         total, done = sum(stop - start for _, start, stop in plan), 0
         for segment, start, stop in plan:
             fd = self._borrow(segment)
@@ -345,11 +349,17 @@ class MetadataLog:
         )
 
     def add_snapshot(self, writer: CheckpointWriter) -> None:
-        """Finishes a snapshot and adds it to those of the log. Raises `LogWriteError`, `LogClosedError`."""
+        """Finishes a snapshot and adds it to those of the log, unless the log has come to start after it.
+
+        Raises `LogWriteError`, `LogClosedError`.
+        """
         with self._append_guard:
             if self._closed:
                 writer.abandon()
                 raise LogClosedError(f"{self.directory} is closed")
+            if writer.snapshot.offset < self._start_offset:
+                writer.abandon()
+                return
             writer.finish()
             self._snapshots = sorted({*self._snapshots, writer.snapshot}, key=lambda each: each.order)
 
@@ -446,6 +456,8 @@ class MetadataLog:
         with self._state_guard:
             if self._closed:
                 raise LogClosedError(f"{self.directory} is closed")
+            if segment.fd < 0:
+                raise OffsetOutOfRangeError(segment.base_offset, self._start_offset, self._end_offset)
             return os.dup(segment.fd)
 
     def _segment_of(self, offset: int) -> Segment:

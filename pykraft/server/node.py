@@ -18,7 +18,6 @@ from pykraft.common.written_files import naming
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.controller.authorizer import Authorizer
 from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.controller.configs.unsupported import drop_unsupported_configs
 from pykraft.controller.controller_registration import missing_registration
 from pykraft.controller.log_lines import LogLine
 from pykraft.controller.migration_differences import ReproducedError
@@ -43,6 +42,7 @@ from pykraft.server.diagnostics import diagnostic, run_diagnostic
 from pykraft.server.events import Emit, with_ready
 from pykraft.server.gated_disk import gated_disk
 from pykraft.server.gauges import Gauges
+from pykraft.server.image_loader import FollowsImage, ImageLoader
 from pykraft.server.maintenance import run_maintenance
 from pykraft.server.network.connection_limits import ConnectionLimits, ListenError
 from pykraft.server.network.listener import BoundListener, bind
@@ -51,7 +51,7 @@ from pykraft.server.problem_reports import reporting_differences
 from pykraft.server.quorum.driver import QuorumDriver
 from pykraft.server.quorum.formation import Membership, Origin, open_membership
 from pykraft.server.quorum.leader_watch import watch_leader
-from pykraft.server.quorum.leadership import FollowsImage, LeadershipTask
+from pykraft.server.quorum.leadership import LeadershipTask
 from pykraft.server.quorum.standby import Standby
 from pykraft.server.quorum.statistics import QuorumStatistics
 from pykraft.server.quorum.voter_connections import VoterConnections
@@ -61,7 +61,7 @@ from pykraft.server.responder import controller_listener
 from pykraft.server.services import Services
 from pykraft.server.settings import WILDCARD_HOSTS, AdditionalListener, NodeSettings
 from pykraft.server.snapshots import Snapshots
-from pykraft.server.storage import GrownImage, Storage, replay
+from pykraft.server.storage import Storage
 from pykraft.server.unsent import UnsentResponses
 from pykraft.server.writer import Writer
 
@@ -111,8 +111,10 @@ class Node:
         self._quorum = quorum
         self._endpoints = endpoints
         self._emit = emit = diagnostic("reporting an event", emit)
+        self._followers: list[FollowsImage] = []
+        self._loader = ImageLoader(log, config.release, self._followers)
         self.writer = Writer(
-            config=config, cluster_id=cluster_id, rng=rng, log=quorum, reload=self._load, now_ms=now_ms
+            config=config, cluster_id=cluster_id, rng=rng, log=quorum, reload=self._loader.reload, now_ms=now_ms
         )
         endpoint = endpoints[0]
         self.refusals = Refusals(config.node_id, cluster_id, f"{endpoint.host}:{endpoint.port}", emit, directory_id)
@@ -134,12 +136,10 @@ class Node:
             unsent=unsent,
             gate=gate,
         )
-        self._followers: list[FollowsImage] = []
         self.add_followers(services.features, services.authorizer)
         if config.release.has_mutation_quotas:
             self.add_followers(services.mutation_quotas)
         self.writer.subscribe(Announcer(emit))
-        self.writer.subscribe(GrownImage())
         self.migration = None if migration is None else migration(services, rng, emit)
         if self.migration is not None:
             self.migration.note_start(log)
@@ -181,6 +181,10 @@ class Node:
             started = LogLine.STARTED.text(node_id=node_id)
             log.info("%s: node %d of cluster %s at %s", started, node_id, self.cluster_id, self.address)
 
+    async def load_snapshot(self) -> None:
+        """Load the latest snapshot, which is committed, so that its ACLs and credentials apply to the first request."""
+        await self.writer.follow(partial(self._loader.catch_up, end_offset=0))
+
     async def run(
         self,
         nursery: trio.Nursery,
@@ -207,9 +211,8 @@ class Node:
             endpoints=self._endpoints,
             data_directory=self.log.directory.parent,
             opened=self.log,
-            load=self._load,
+            loader=self._loader,
             writer=self.writer,
-            followers=self._followers,
             report_ready=on_ready,
             on_change=self._on_leader_change,
             emit=self._emit,
@@ -228,11 +231,9 @@ class Node:
         if not self._quorum.has_others:
             await self._quorum.has_grown.wait()
         await Standby(
-            opened=self.log,
             quorum=self._quorum,
             writer=self.writer,
-            load=self._load,
-            followers=self._followers,
+            loader=self._loader,
             missing_registration=self._missing_registration,
         ).run()
 
@@ -245,11 +246,6 @@ class Node:
         if self.migration is not None:
             timestamps_ms = self.log.epoch_timestamps_ms() if leader_id == self.services.config.node_id else {}
             self.migration.runner.leader_changed(leader_id, epoch, self.log.epochs, timestamps_ms)
-
-    def _load(self, delta_from: int | None = None, end_offset: int | None = None) -> MetadataImage:
-        image = replay(self.log, delta_from, end_offset=end_offset)
-        drop_unsupported_configs(image, self.services.config.release)
-        return image
 
 
 async def run_node(
@@ -344,6 +340,8 @@ async def _serve(
     metrics = _metrics(gauges, quorum) if metrics_sockets else None
     on_response = None if metrics is None else diagnostic("the metrics", metrics.record_request)
     listener = controller_listener(node.services, limits, on_response)
+    if quorum.has_others:  # The only voter loads its whole log at once, and listens afterwards.
+        await node.load_snapshot()
     hands_over = True
     async with trio.open_nursery() as base:
         try:

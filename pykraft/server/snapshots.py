@@ -21,7 +21,7 @@ from pykraft.image.snapshot import SnapshotCursor, UnwritableMetadataError
 from pykraft.log.checkpoint import CheckpointWriter, checkpoint_name
 from pykraft.log.disk import DiskOperation, DiskStep
 from pykraft.log.epochs import OffsetAndEpoch
-from pykraft.log.errors import LogError
+from pykraft.log.errors import LogError, OffsetOutOfRangeError
 from pykraft.log.metadata_log import MetadataLog
 from pykraft.protocol.record_frame import ApiMessageAndVersion, encode_record
 from pykraft.server.writer import Writer
@@ -105,11 +105,16 @@ class Snapshots:
         cursor = self._cursor
         assert cursor is not None
         point = OffsetAndEpoch(cursor.offset + 1, cursor.epoch)
-        if point in self._log.snapshots:
+        if point in self._log.snapshots or point.offset < self._log.start_offset:
             return
         log.info("Creating new KRaft snapshot file %s because %s.", checkpoint_name(point), reason)
         control_records = self._control_records(point.offset)
-        file = await trio.to_thread.run_sync(self._log.begin_snapshot, point, self._now_ms(), control_records)
+        try:
+            file = await trio.to_thread.run_sync(self._log.begin_snapshot, point, self._now_ms(), control_records)
+        except (ValueError, OffsetOutOfRangeError):
+            if point.offset >= self._log.start_offset:
+                raise
+            return  # The leader's snapshot has replaced the log meanwhile.
         try:
             while records := await self._take(cursor):
                 await self._on_disk(DiskStep.SNAPSHOT, partial(_append, file, records))
@@ -120,11 +125,11 @@ class Snapshots:
             file.abandon()
 
     async def _take(self, cursor: SnapshotCursor) -> list[ApiMessageAndVersion]:
-        """The next records of the snapshot; none at its end, or when leadership was lost, which cancels it."""
+        """The next records of the snapshot; none at its end, or after a change of the leader, which cancels it."""
 
         def take(image: MetadataImage) -> list[ApiMessageAndVersion] | None:
-            if image.epoch != cursor.epoch:
-                # The image was loaded again: what changed in between was never published.
+            if image is not cursor.image or image.epoch != cursor.epoch:
+                # Not all changes are published when an image is loaded again, or when a new leader takes over with it.
                 self._cursor = None
                 return []
             return None if image.in_transaction else cursor.take(image, CHUNK_RECORDS)

@@ -2,27 +2,20 @@
 
 from __future__ import annotations
 
-import gc
 import logging
 import sys
 from collections.abc import Callable
-from itertools import repeat
 from pathlib import Path
 from random import Random
 from typing import Final
 
 import msgspec
 
-from pykraft.common import collector, real_time
+from pykraft.common import real_time
 from pykraft.common.terminal import show_status
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.errors import PykraftError
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.replay import apply_values
-from pykraft.log.batch import Batch
-from pykraft.log.checkpoint import DAMAGED_SUFFIX, checkpoint_name, iter_checkpoint
-from pykraft.log.epochs import OffsetAndEpoch
+from pykraft.log.checkpoint import DAMAGED_SUFFIX, checkpoint_name
 from pykraft.log.meta_properties import MetaProperties, read_meta_properties, write_meta_properties
 from pykraft.log.metadata_log import LogConfig, MetadataLog
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
@@ -32,8 +25,6 @@ log = logging.getLogger(__name__)
 
 PROGRESS_AFTER_S: Final = 2.0
 PROGRESS_INTERVAL_S: Final = 0.2
-FROZEN_PARTITIONS_MIN: Final = 10_000
-"""From this many partitions on, the image is excluded from garbage collection, to avoid pauses at any time."""
 
 
 class StorageError(PykraftError):
@@ -157,72 +148,6 @@ def _check_cluster_id(text: str) -> None:
     except ValueError:
         if not text or not text.isprintable() or text != text.strip():
             raise StorageError(f"cluster id {text!r}: give the id that the brokers have") from None
-
-
-def replay(opened: MetadataLog, delta_from: int | None = None, *, end_offset: int | None = None) -> MetadataImage:
-    """The image from the latest snapshot and the log after it, up to `end_offset` if given; its delta starts after
-    offset `delta_from`, the last one of a batch, and is empty without it.
-
-    Raises CorruptLogError, ProtocolError, ReplayError.
-    """
-    image = MetadataImage()
-    collects = gc.isenabled()
-    # Loading creates many objects and no garbage: a collection would only take time.
-    gc.disable()
-    try:
-        snapshot = opened.latest_snapshot
-        start_offset = opened.start_offset
-        # That of everything before offset 0 has no metadata yet, but what the log is to begin with: see bootstrap.py.
-        if snapshot is not None and snapshot.offset > 0:
-            start_offset = _load_snapshot(image, opened, snapshot)
-        image.take_delta()
-        progress = Progress("Loading the metadata log")
-        for batch in opened.iter_batches(start_offset, progress=progress, skip_no_ops=end_offset is None):
-            if end_offset is not None and batch.header.next_offset > end_offset:
-                break
-            apply_batch(image, batch)
-            if delta_from is None or image.offset <= delta_from:
-                image.take_delta()
-        if image.partition_count >= FROZEN_PARTITIONS_MIN:
-            collector.freeze()
-    finally:
-        if collects:
-            gc.enable()
-    return image
-
-
-class GrownImage:
-    """A publisher that excludes an image from garbage collection again when its partitions have doubled: a collection
-    that looks at 100 000 new ones takes 0.1 s."""
-
-    def __init__(self) -> None:
-        self._freeze_at = FROZEN_PARTITIONS_MIN
-
-    def __call__(self, image: MetadataImage, delta: MetadataDelta) -> None:
-        if image.partition_count >= self._freeze_at:
-            collector.freeze()
-            self._freeze_at = 2 * image.partition_count
-
-
-def _load_snapshot(image: MetadataImage, opened: MetadataLog, snapshot: OffsetAndEpoch) -> int:
-    """Apply a snapshot and return the offset after it. All of its records have its last offset, as in Kafka."""
-    last_offset = snapshot.offset - 1
-    log.info("Loading snapshot %s.", checkpoint_name(snapshot))
-    for batch in iter_checkpoint(opened.directory / checkpoint_name(snapshot)):
-        if not batch.header.is_control:
-            apply_values(image, batch.values, repeat(last_offset), snapshot.epoch)
-            image.take_delta()
-    image.offset, image.epoch = last_offset, snapshot.epoch
-    return snapshot.offset
-
-
-def apply_batch(image: MetadataImage, batch: Batch) -> None:
-    """Apply one batch of the log; a control record only moves the offset."""
-    header = batch.header
-    if header.is_control:
-        image.offset, image.epoch = header.next_offset - 1, header.leader_epoch
-    else:
-        apply_values(image, batch.values, range(header.base_offset, header.next_offset), header.leader_epoch)
 
 
 class Progress:

@@ -9,7 +9,7 @@ pykraft.server.scheduler decides the order, and which work runs in a worker thre
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from random import Random
 from typing import Any, Protocol, TypeAlias, TypeVar
@@ -47,6 +47,9 @@ GROUP_BYTES_MAX = 8 * 1024 * 1024
 
 T = TypeVar("T")
 Publisher: TypeAlias = Callable[[MetadataImage, MetadataDelta], None]
+CatchUp: TypeAlias = Callable[[MetadataImage, Callable[[], None]], Awaitable[MetadataImage]]
+"""Gets the writer's image, which has only committed records, and a function that publishes the changes of that image.
+Returns it with further committed records, or a new image."""
 
 
 class CommitLog(Protocol):
@@ -82,9 +85,9 @@ def _too_large(values: Sequence[bytes]) -> ApiError:
 class Writer:
     """Owns the image of the active controller; rejects operations with NOT_CONTROLLER while this node is not active.
 
-    `log` takes its batches. `reload(offset, end_offset)` replays the log before `end_offset` into a new image whose
-    delta starts after `offset`; it is called when the image holds what is not in the log, or may be lost. `now_ms` is
-    the wall clock, in ms since 1970; everything else uses trio's clock.
+    `log` takes its batches. `reload` is `ImageLoader.reload`; it is called when the image holds what is not in the log,
+    or may be lost. So whoever gets the writer's lock finds only committed records in the image. `now_ms` is the wall
+    clock, in ms since 1970; everything else uses trio's clock.
     """
 
     def __init__(
@@ -94,7 +97,7 @@ class Writer:
         cluster_id: str,
         rng: Random,
         log: CommitLog,
-        reload: Callable[[int, int], MetadataImage],
+        reload: Callable[[int, int | None], Awaitable[MetadataImage]],
         now_ms: Callable[[], int],
     ) -> None:
         self._image = MetadataImage()
@@ -121,12 +124,12 @@ class Writer:
         """Which brokers are alive; only operations change it."""
         return self._heartbeats
 
-    async def lead(self, image: MetadataImage, epoch: int, next_offset: int) -> None:
-        """Accept operations from now on, as the active controller of `epoch`, on an image at `next_offset` - 1."""
+    async def lead(self, catch_up: CatchUp, epoch: int) -> None:
+        """Accept operations as the active controller of `epoch`, once `catch_up` has applied the whole log."""
         async with self._lock:
-            self._image, self._epoch, self._next_offset = image, epoch, next_offset
-            self._published_offset = image.offset
-            self._heartbeats.activate(image, monotonic_ms())
+            await self._adopt(catch_up(self._image, self._publish_changes))
+            self._epoch, self._next_offset = epoch, self._image.offset + 1
+            self._heartbeats.activate(self._image, monotonic_ms())
             self.last_append_s = trio.current_time()
 
     @property
@@ -138,13 +141,11 @@ class Writer:
         """Reject operations from now on, also those in flight: another leader may have decided their outcome."""
         self._epoch = None
 
-    async def follow(self, update: Callable[[MetadataImage], MetadataImage]) -> None:
-        """Bring the image to what another leader has committed: `update` gets the image and returns the new one, with
-        the delta between them. Does nothing while this node is active."""
+    async def follow(self, catch_up: CatchUp) -> None:
+        """Bring the image to what another leader has committed. Does nothing while this node is active."""
         async with self._lock:
             if self._epoch is None:
-                self._image = update(self._image)
-                self._publish_changes()
+                await self._adopt(catch_up(self._image, self._publish_changes))
 
     @property
     def next_offset(self) -> int:
@@ -152,8 +153,8 @@ class Writer:
         return self._next_offset
 
     def subscribe(self, publisher: Publisher) -> None:
-        """Call `publisher` after each commit that changed something, never while a transaction is open. Responses wait
-        for it, so it must do longer work in a task of its own."""
+        """Call `publisher` after each commit that changed something, never with changes of an open transaction in the
+        image. Responses wait for it, so it must do longer work in a task of its own."""
         self._publishers.append(publisher)
 
     async def write(
@@ -179,6 +180,9 @@ class Writer:
         Raises ApiError, also for unexpected errors (UNKNOWN_SERVER_ERROR) and once the writer has stopped
         (NOT_CONTROLLER).
         """
+        if self._epoch is None:  # The queue may be waiting for a load, and a term must begin with its activation.
+            await trio.lowlevel.checkpoint()
+            raise not_controller()
         deadline_s = None if timeout_ms is None else trio.current_time() + timeout_ms / 1000
         task = Task(
             name or _name(op), Scheduling.QUEUED, op, None, runs_in_premigration, deadline_s, on_timeout, raises
@@ -341,8 +345,19 @@ class Writer:
         log.exception("%s: its records do not apply (%s); loading the image from the log again", task.name, error)
         task.error = ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, str(error))
         await self._append_batches()
-        self._image = self._reload(self._published_offset, self._next_offset)
+        if self._epoch is None:
+            await self._discard_uncommitted()
+            return
+        self._image = await self._reload(self._next_offset, self._published_offset)
         self._heartbeats.activate(self._image, monotonic_ms())
+
+    async def _discard_uncommitted(self) -> None:
+        """Replace the image of a deposed leader with that of the published records."""
+        await self._adopt(self._reload(self._published_offset + 1, None))
+
+    async def _adopt(self, loading: Awaitable[MetadataImage]) -> None:
+        self._image = await loading
+        self._publish_changes()
 
     async def _append_batches(self) -> None:
         if not self._batches:
@@ -366,12 +381,12 @@ class Writer:
             await self._append_batches()
         if self._epoch is None:
             self._batches, self._batches_bytes = [], 0
-            if not self._is_settled:
-                self._image = self._reload(self._published_offset, self._published_offset + 1)
             for task in self._ran:
                 task.reject()
             self._scheduler.reject_unfinished()
             self._ran.clear()
+            if not self._is_settled:
+                await self._discard_uncommitted()
             return
         self._publish_changes()
         for task in self._ran:
@@ -379,7 +394,9 @@ class Writer:
         self._ran.clear()
 
     def _publish_changes(self) -> None:
-        delta = self._image.take_delta()
+        # Publishers take the new values from the image, so earlier changes wait for a transaction that has changed it.
+        uncommitted = self._image.transaction_changes
+        delta = self._image.take_delta() if uncommitted is None or uncommitted.is_empty else None
         self._published_offset = self._image.offset
         if delta is not None:
             for publish in self._publishers:

@@ -1,5 +1,6 @@
 """A pytest plugin for the tests of 0.9.0 and earlier, which expect some internal names at their former places."""
 
+import inspect
 import sys
 from types import SimpleNamespace
 
@@ -7,6 +8,7 @@ import pytest
 
 
 def pytest_sessionstart():
+    adapt_loading()
     from pykraft.common.java import numbers, text, znode_paths
     from pykraft.config import values
     from pykraft.migration import passwords
@@ -30,3 +32,29 @@ def _no_topic_ids_for_counted_requests(request, monkeypatch):
         from pykraft.server.migration.request_batches import Queued
 
         monkeypatch.setattr(Queued, "sequel", None)
+
+
+def adapt_loading():
+    """Up to 0.9.0 a writer was given an image to lead with, and loaded another one without yielding."""
+    from pykraft.server import image_loader, storage
+    from pykraft.server.writer import Writer
+
+    storage.replay, storage.GrownImage, storage.FROZEN_PARTITIONS_MIN = image_loader.replay, None, None
+    init, lead = Writer.__init__, Writer.lead
+
+    def init_as_before(self, *, reload, **options):
+        async def reload_async(end_offset, delta_from):
+            return reload(end_offset - 1 if delta_from is None else delta_from, end_offset)
+
+        init(self, reload=reload if inspect.iscoroutinefunction(reload) else reload_async, **options)
+
+    async def lead_as_before(self, image, epoch, next_offset=None):
+        async def given(*_):
+            image.take_delta()
+            return image
+
+        await lead(self, image if next_offset is None else given, epoch)
+        if next_offset is not None:
+            self._next_offset = next_offset
+
+    Writer.__init__, Writer.lead = init_as_before, lead_as_before

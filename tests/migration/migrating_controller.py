@@ -203,22 +203,26 @@ async def migrating_controller(
 ) -> AsyncIterator[MigratingController]:
     """Run writer and runner on a log; `lead` activates and tells the runner so."""
     log = log if log is not None else Log()
-    image = log.image(epoch)
     config = ControllerConfig(
         node_id=node_id,
         metadata_version=metadata_version,
         zookeeper_connect="zk:2181",
         zookeeper_metadata_migration_enable=True,
     )
+
+    async def reload(*_):
+        return log.image(epoch)
+
     writer = Writer(
         config=config,
         cluster_id="cluster",
         rng=Random(1),
         log=log,
-        reload=lambda offset, end_offset: log.image(epoch),
+        reload=reload,
         now_ms=lambda: 1_000,
     )
-    await writer.lead(image, epoch, len(log.records))
+    await writer.lead(reload, epoch)
+    image = await writer.read(lambda image: image)
     events: list[dict[str, Any]] = []
 
     def emit(event: str, **fields: object) -> None:

@@ -1,5 +1,6 @@
-"""After a change of leader, the authorizer has exactly the ACLs that are in effect in the log."""
+"""A standby takes over with its image, and its authorizer has exactly the ACLs that are in effect in the log."""
 
+from itertools import pairwise
 from random import Random
 
 import pytest
@@ -8,9 +9,12 @@ import trio.testing
 
 from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, Authorizer, PatternType
 from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER, ControllerConfig
+from pykraft.controller.errors import ApiError
+from pykraft.controller.releases import Release
 from pykraft.image.metadata_version import FEATURE_NAME, MetadataVersion
 from pykraft.image.model import Endpoint
 from pykraft.log.batch import decode_batch, encode_batch
+from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.abort_transaction_record import AbortTransactionRecord
 from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
@@ -19,10 +23,12 @@ from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.records.remove_access_control_entry_record import RemoveAccessControlEntryRecord
 from pykraft.raft.events import LeaderChanged
+from pykraft.server import image_loader
+from pykraft.server.image_loader import ImageLoader, replay
 from pykraft.server.quorum.leadership import LeadershipTask
 from pykraft.server.quorum.standby import Standby
-from pykraft.server.storage import replay
 from pykraft.server.writer import Writer
+from tests.server.writer_harness import config, configs, writes
 
 NODE_ID = 1
 CONFIG = ControllerConfig(node_id=NODE_ID, authorizer_class_name=STANDARD_AUTHORIZER)
@@ -45,19 +51,21 @@ class Voter:
     latest_snapshot = None
     voter_ids = (NODE_ID,)
 
-    def __init__(self, directory):
+    def __init__(self, directory, release=CONFIG.release):
         self.batches, self.progress, self.authorizer = [], trio.Event(), Authorizer(CONFIG)
+        loader = ImageLoader(self, release, [self.authorizer])
         self.writer = Writer(
-            config=CONFIG, cluster_id="cluster", rng=Random(1), log=self, reload=self.load, now_ms=lambda: 1
+            config=CONFIG, cluster_id="cluster", rng=Random(1), log=self, reload=loader.reload, now_ms=lambda: 1
         )
         self.writer.subscribe(self.authorizer.update)
-        shared = {"opened": self, "writer": self.writer, "load": self.load, "followers": [self.authorizer]}
+        shared = {"writer": self.writer, "loader": loader}
         self.standby = Standby(quorum=self, missing_registration=lambda _: None, **shared)
         self.leadership = LeadershipTask(
             node_id=NODE_ID,
             incarnation_id=bytes(16),
             endpoints=[Endpoint("CONTROLLER", "localhost", 1, 0)],
             data_directory=directory,
+            opened=self,
             report_ready=lambda: None,
             on_change=lambda *_: None,
             emit=lambda *_, **__: None,
@@ -65,11 +73,9 @@ class Voter:
         )
         self.fetch(FeatureLevelRecord(name=FEATURE_NAME, feature_level=MetadataVersion.IBP_3_9_IV0.value))
 
-    def load(self, delta_from=None, end_offset=None):
-        return replay(self, delta_from, end_offset=end_offset)
-
-    def iter_batches(self, offset, **_):
-        return [batch for batch in self.batches if batch.header.next_offset > offset]
+    def iter_batches(self, offset, end_offset=None, **_):
+        end_offset = self.end_offset if end_offset is None else end_offset
+        return [batch for batch in self.batches if offset < batch.header.next_offset <= end_offset]
 
     def announcement(self):
         return None
@@ -84,6 +90,10 @@ class Voter:
         for record in records:
             values = [encode_record(record, 0)]
             self.commit([encode_batch(values, base_offset=self.end_offset, leader_epoch=1, timestamp_ms=1)])
+
+    def fetch_batch(self, count):
+        values = [encode_record(*config(f"name-{number}")) for number in range(count)]
+        self.commit([encode_batch(values, base_offset=self.end_offset, leader_epoch=1, timestamp_ms=1)])
 
     def commit(self, batches):
         self.batches += map(decode_batch, batches)
@@ -112,7 +122,7 @@ async def test_a_new_leader_forgets_the_acls_of_the_transaction_that_it_aborts(t
     await voter.follow(nursery)
     voter.fetch(BeginTransactionRecord(), GRANT)
     await voter.lead()
-    assert not voter.load().acls
+    assert not replay(voter).acls
     assert not voter.is_granted
 
 
@@ -141,3 +151,75 @@ async def test_a_standby_that_catches_up_while_it_becomes_the_leader_removes_an_
     assert voter.writer.is_active
     assert not voter.is_granted
     assert "failed" not in caplog.text
+
+
+async def test_an_acl_that_an_open_transaction_removes_is_granted_after_its_abort(tmp_path, nursery):
+    voter = Voter(tmp_path)
+    await voter.follow(nursery)
+    voter.fetch(GRANT, BeginTransactionRecord(), RemoveAccessControlEntryRecord(id=GRANT.id))
+    await trio.testing.wait_all_tasks_blocked()
+    await voter.lead()
+    assert voter.is_granted
+
+
+@pytest.fixture
+def applied(monkeypatch):
+    """The number of records that the loader has applied in each step."""
+    counts, apply_values = [], image_loader.apply_values
+
+    def counting(image, values, *rest):
+        counts.append(len(values))
+        apply_values(image, values, *rest)
+
+    monkeypatch.setattr(image_loader, "apply_values", counting)
+    return counts
+
+
+async def test_a_new_leader_applies_only_the_rest_of_its_log(tmp_path, nursery, applied):
+    voter = Voter(tmp_path)
+    voter.fetch_batch(500)
+    await voter.follow(nursery)
+    applied.clear()
+    voter.fetch(GRANT)
+    await voter.lead()
+    assert applied == [1]
+    assert voter.is_granted
+    assert len(await voter.writer.read(configs)) == 500
+
+
+async def test_a_new_leader_drops_the_configs_that_its_release_does_not_have(tmp_path, nursery):
+    voter = Voter(tmp_path, Release(4, 4))
+    await voter.follow(nursery)
+    voter.fetch(config("message.format.version", "2.8").message, config("retention.ms").message)
+    await voter.lead()
+    assert await voter.writer.read(configs) == {"retention.ms": "1"}
+
+
+@pytest.mark.parametrize("is_start", [True, False])
+async def test_other_tasks_run_while_one_large_batch_is_applied(tmp_path, nursery, applied, monkeypatch, is_start):
+    monkeypatch.setattr(image_loader, "SLICE_RECORDS", 10)
+    voter, seen = Voter(tmp_path), [0]
+    if not is_start:
+        await voter.follow(nursery)
+    voter.fetch_batch(500)
+    if is_start:
+        await nursery.start(voter.writer.run)
+        nursery.start_soon(voter.standby.run)
+    while seen[-1] <= 500:
+        await trio.lowlevel.checkpoint()
+        seen.append(sum(applied))
+    assert max(after - before for before, after in pairwise(seen)) <= 21
+
+
+async def test_a_loading_node_rejects_changes_at_once_and_hides_half_a_batch(tmp_path, nursery, applied, monkeypatch):
+    monkeypatch.setattr(image_loader, "SLICE_RECORDS", 10)
+    voter = Voter(tmp_path)
+    await voter.follow(nursery)
+    voter.fetch_batch(500)
+    while sum(applied) < 10:
+        await trio.lowlevel.checkpoint()
+    with pytest.raises(ApiError) as rejected:
+        await voter.writer.write(writes(config("a")))
+    assert rejected.value.code is ErrorCode.NOT_CONTROLLER
+    assert sum(applied) < 500
+    assert len(await voter.writer.read(configs)) == 500

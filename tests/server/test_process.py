@@ -22,8 +22,8 @@ from pykraft.log.metadata_log import MetadataLog
 from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.protocol.messages.create_topics_request import CreatableTopic, CreateTopicsRequestData
+from pykraft.server.image_loader import replay
 from pykraft.server.node import Node
-from pykraft.server.storage import replay
 from tests.command import DEADLINE_S, PYKRAFT, Running, started
 from tests.server.client import Client, connected, fetch, registration
 

@@ -29,12 +29,12 @@ from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
 from pykraft.server import snapshots as snapshots_module
+from pykraft.server.image_loader import replay
 from pykraft.server.node import Node
 from pykraft.server.snapshots import Snapshots
-from pykraft.server.storage import replay
 from pykraft.testing import serve_controller
 from tests.server.client import Client, connected, fetch, register
-from tests.server.writer_harness import Harness, config, configs, writes
+from tests.server.writer_harness import Harness, config, configs, with_image, writes
 from tests.waiting import async_until
 
 BYTES_KEY = "metadata_log_max_record_bytes_between_snapshots"
@@ -71,7 +71,7 @@ async def keeping(tmp_path: Path, **config: Any) -> AsyncIterator[Keeper]:
         # The log has no LeaderChange batch here: the writer's batches have epoch 1, and so must the image.
         image = MetadataImage()
         image.epoch = 1
-        await keeper.writer.lead(image, 1, 0)
+        await keeper.writer.lead(with_image(image), 1)
         await nursery.start(keeper.writer.run)
         nursery.start_soon(keeper.snapshots.run)
         await trio.testing.wait_all_tasks_blocked()
@@ -165,7 +165,7 @@ async def test_it_is_given_up_when_leadership_is_lost(tmp_path: Path, monkeypatc
         assert await keeper.writer.read(keeper.snapshots._begin)
         message = LeaderChangeMessage(leader_id=1).encode(0)
         keeper.log.append([encode_control_batch([(2, message)], base_offset=10, leader_epoch=2, timestamp_ms=1)])
-        await keeper.writer.lead(replay(keeper.log), 2, 11)
+        await keeper.writer.lead(with_image(replay(keeper.log)), 2)
         await keeper.snapshots._write("the test says so")
         assert keeper.log.snapshots == []
         assert list(keeper.log.directory.glob("*.checkpoint*")) == []

@@ -10,8 +10,6 @@ from random import Random
 import pytest
 
 from pykraft.controller.configs.controller_config import ControllerConfig
-from pykraft.image.delta import MetadataDelta
-from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ConfigResource
 from pykraft.log.batch import encode_batch, encode_control_batch
 from pykraft.log.meta_properties import MetaProperties, read_meta_properties, write_meta_properties
@@ -19,7 +17,8 @@ from pykraft.log.metadata_log import MetadataLog
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.uuids import uuid_from_text
-from pykraft.server.storage import GrownImage, Progress, StorageError, open_storage, replay
+from pykraft.server.image_loader import replay
+from pykraft.server.storage import Progress, StorageError, open_storage
 
 CONFIG = ControllerConfig()
 
@@ -118,13 +117,3 @@ def test_progress_is_silent_elsewhere(capsys: pytest.CaptureFixture[str]) -> Non
     now[0] = 9.0
     progress(1, 2)
     assert capsys.readouterr().err == ""
-
-
-def test_a_large_image_is_no_work_for_the_garbage_collector(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Once for each time that it has doubled."""
-    frozen: list[int] = []
-    image, grown = MetadataImage(), GrownImage()
-    monkeypatch.setattr("pykraft.common.collector.freeze", lambda: frozen.append(image.partition_count))
-    for image.partition_count in (9_999, 10_000, 10_001, 19_999, 25_000, 49_999, 50_000):
-        grown(image, MetadataDelta())
-    assert frozen == [10_000, 25_000, 50_000]

@@ -26,10 +26,10 @@ from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
 from pykraft.protocol.records.unregister_broker_record import UnregisterBrokerRecord
 from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 from pykraft.server import writer as writer_module
+from pykraft.server.image_loader import replay
 from pykraft.server.scheduler import SLICES_IN_A_ROW_MAX, Scheduling, is_large_request
-from pykraft.server.storage import replay
 from pykraft.server.writer import LeadershipLostError, WriterStoppedError
-from tests.server.writer_harness import TOPIC, Harness, config, configs, writes
+from tests.server.writer_harness import TOPIC, Harness, config, configs, with_image, writes
 
 
 @pytest.fixture
@@ -325,7 +325,7 @@ async def test_who_resigns_refuses_and_may_lead_again(harness: Harness, nursery:
         await trio.testing.wait_all_tasks_blocked()
         harness.gate.set()
     assert refused == [ErrorCode.NOT_CONTROLLER] * 2
-    await writer.lead(replay(harness.log), 2, harness.log.end_offset)
+    await writer.lead(with_image(replay(harness.log)), 2)
     assert await writer.write(writes(config("again"))) == 1
     assert [decode_batch(batch).header.leader_epoch for batches in harness.appends for batch in batches] == [1, 2]
 
@@ -406,7 +406,7 @@ async def test_a_later_epoch_does_not_finish_an_operation_whose_records_were_los
         if ctx.next_offset == 1:  # This slice is not committed, and the node is elected again before the next one.
             harness.gate = trio.Event()
             harness.failure = LeadershipLostError("another node leads")
-            nursery.start_soon(writer.lead, MetadataImage(), 2, 1)
+            nursery.start_soon(writer.lead, with_image(replay(harness.log)), 2)
             nursery.start_soon(open_gate)
             return ControllerResult(None, [config("lost")], rest=lambda _: ControllerResult("success"))
         return ControllerResult(None, [config("first")], rest=time_slice)

@@ -17,7 +17,7 @@ from pykraft.image.model import ConfigResource
 from pykraft.log.metadata_log import MetadataLog
 from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.protocol.records.config_record import ConfigRecord
-from pykraft.server.storage import replay
+from pykraft.server.image_loader import replay
 from pykraft.server.writer import Writer
 
 TOPIC = 2
@@ -41,13 +41,13 @@ class Harness:
             cluster_id="c",
             rng=Random(1),
             log=self,
-            reload=lambda offset, end_offset: replay(self.log, offset, end_offset=end_offset),
+            reload=self._reload,
             now_ms=lambda: 1_700_000_000_000,
         )
         self.writer.subscribe(self._publish)
 
     async def start(self, nursery: trio.Nursery) -> Writer:
-        await self.writer.lead(MetadataImage(), 1, 0)
+        await self.writer.lead(with_image(MetadataImage()), 1)
         await nursery.start(self.writer.run)
         return self.writer
 
@@ -58,8 +58,20 @@ class Harness:
         self.appends.append(list(batches))
         self.log.append(batches)
 
+    async def _reload(self, end_offset, delta_from):
+        return replay(self.log, delta_from, end_offset=end_offset)
+
     def _publish(self, image: MetadataImage, delta: MetadataDelta) -> None:
         self.published.append((image.offset, delta))
+
+
+def with_image(image):
+    """Return a catch-up that gives the writer this image."""
+
+    async def catch_up(*_):
+        return image
+
+    return catch_up
 
 
 def config(name: str, value: str | None = "1", topic: str = "t") -> ApiMessageAndVersion:

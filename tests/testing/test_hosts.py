@@ -139,7 +139,7 @@ async def test_the_blocking_handle_in_a_trio_test():
 
 
 def test_a_large_image_does_not_freeze_the_tests_objects(monkeypatch):
-    monkeypatch.setattr("pykraft.server.storage.FROZEN_PARTITIONS_MIN", 1)
+    monkeypatch.setattr("pykraft.common.collector.FROZEN_OBJECTS_MIN", 0)
     monkeypatch.setattr("pykraft.common.collector._owns_process", False)
     with patch.object(gc, "freeze") as freeze, cluster(1) as c:
         c.create_topic("orders")

@@ -8,7 +8,7 @@ from pykraft.log.metadata_log import MetadataLog
 from pykraft.migration.avoided_problems import wrongly_replayed
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from pykraft.protocol.records.remove_user_scram_credential_record import RemoveUserScramCredentialRecord
-from pykraft.server.storage import replay
+from pykraft.server.image_loader import replay
 
 _API_KEY: Final = slice(1, 2)
 """The place of the record's type in its frame."""

@@ -8,7 +8,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Protocol
 
 import trio
 
@@ -17,7 +16,6 @@ from pykraft.controller.controller_registration import own_registration
 from pykraft.controller.errors import ApiError
 from pykraft.controller.log_lines import LogLine
 from pykraft.controller.migration_differences import OWN_WAY, Difference, Differences
-from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import Endpoint, ZkMigrationState
 from pykraft.log.errors import LogError
@@ -27,43 +25,19 @@ from pykraft.protocol.uuids import Uuid
 from pykraft.raft.events import LeaderChanged
 from pykraft.server.bootstrap import activate
 from pykraft.server.events import Emit
+from pykraft.server.image_loader import ImageLoader
+from pykraft.server.scheduler import not_controller
 from pykraft.server.storage import StorageError
 from pykraft.server.writer import Writer
 
 log = logging.getLogger(__name__)
 
 
-class FollowsImage(Protocol):
-    """State derived from the image: loaded when this node becomes leader, updated with each published change."""
-
-    def load(self, image: MetadataImage) -> None: ...
-
-    def update(self, image: MetadataImage, delta: MetadataDelta) -> None: ...
-
-
-class Load(Protocol):
-    """Replays the log into a new image."""
-
-    def __call__(self, *, end_offset: int | None = None) -> MetadataImage: ...
-
-
-def load_followers(followers: Sequence[FollowsImage], image: MetadataImage, load: Load) -> None:
-    """Load the followers with an image, without the records of an open transaction.
-
-    These are published at the end of the transaction. An abort publishes nothing, so a follower would keep them.
-    """
-    if image.in_transaction:
-        image = load(end_offset=image.transaction_start_offset)
-    for follower in followers:
-        follower.load(image)
-
-
 class LeadershipTask:
-    """Loads the image and activates when this node becomes leader; stops the writer when it no longer is.
+    """Takes over with the standby's image when this node becomes leader; stops the writer when it no longer is.
 
-    `load` replays the log. `followers` are loaded before the first operation of a term. `report_ready` is called once,
-    when the node has become the active controller for the first time; `on_change` is called with each change once it
-    has taken effect here.
+    `report_ready` is called once, when the node has become the active controller for the first time; `on_change` is
+    called with each change once it has taken effect here.
     """
 
     def __init__(
@@ -74,9 +48,8 @@ class LeadershipTask:
         endpoints: Sequence[Endpoint],
         data_directory: Path,
         opened: MetadataLog,
-        load: Load,
+        loader: ImageLoader,
         writer: Writer,
-        followers: Sequence[FollowsImage],
         report_ready: Callable[[], None],
         on_change: Callable[[int | None, int], None],
         emit: Emit,
@@ -87,9 +60,8 @@ class LeadershipTask:
         self._endpoints = endpoints
         self._data_directory = data_directory
         self._log = opened
-        self._load = load
+        self._loader = loader
         self._writer = writer
-        self._followers = followers
         self._report_ready = report_ready
         self._on_change = on_change
         self._emit = emit
@@ -116,7 +88,7 @@ class LeadershipTask:
                 continue  # That epoch is over: the log may end with uncommitted records of another leader.
             else:
                 try:
-                    await self._lead(change.epoch)
+                    await self._lead(change.epoch, changes)
                 except EarlyFinalizationError:
                     self._differences.on_avoided(
                         Difference.EARLY_FINALIZATION, "a start without the migration settings"
@@ -137,15 +109,20 @@ class LeadershipTask:
                 task_status.started()
                 started = True
 
-    async def _lead(self, epoch: int) -> None:
-        image = self._load()
-        image.take_delta()
-        end_offset = self._log.end_offset
-        log.info("%s, next write offset %d.", LogLine.BECOMING_ACTIVE.text(epoch=epoch), end_offset)
-        if image.zk_migration_state is not ZkMigrationState.NONE:
-            log.info("The migration state in the log is %s.", image.zk_migration_state.name)
-        await self._writer.lead(image, epoch, end_offset)
-        load_followers(self._followers, image, self._load)  # Until now the standby could publish changes to them.
+    async def _lead(self, epoch: int, changes: trio.MemoryReceiveChannel[LeaderChanged]) -> None:
+        end_offset = self._log.end_offset  # All is committed, and the next append in this epoch is the writer's.
+
+        async def take_over(image: MetadataImage, publish: Callable[[], None]) -> MetadataImage:
+            image = await self._loader.take_over(image, publish, end_offset)
+            log.info("%s, next write offset %d.", LogLine.BECOMING_ACTIVE.text(epoch=epoch), end_offset)
+            if image.zk_migration_state is not ZkMigrationState.NONE:
+                log.info("The migration state in the log is %s.", image.zk_migration_state.name)
+            return image
+
+        await self._writer.lead(take_over, epoch)
+        if changes.statistics().current_buffer_used:  # The epoch has ended during the load, whose result is kept.
+            self._writer.resign()
+            raise not_controller()
         await self._writer.write(
             lambda ctx: activate(ctx, self._data_directory),
             name="completeActivation",

@@ -6,7 +6,7 @@ Source: metadata/.../image/loader/MetadataLoader.java, core/.../ControllerRegist
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Final
 
 import trio
@@ -15,14 +15,12 @@ from msgspec.structs import replace
 from pykraft.controller.releases import EVERY_FEATURE
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ControllerRegistration
-from pykraft.log.metadata_log import MetadataLog
 from pykraft.protocol.errors import error_name
 from pykraft.protocol.message import Message
 from pykraft.protocol.messages import controller_registration_request
+from pykraft.server.image_loader import ImageLoader
 from pykraft.server.quorum.driver import QuorumDriver
-from pykraft.server.quorum.leadership import FollowsImage, Load, load_followers
 from pykraft.server.quorum.voter_connections import VoterUnreachableError
-from pykraft.server.storage import apply_batch
 from pykraft.server.writer import Writer
 
 log = logging.getLogger(__name__)
@@ -37,28 +35,21 @@ LAST_REGISTRATION_BACKOFF_S: Final = 0.1
 class Standby:
     """Replays the committed log while another node leads.
 
-    `load` replays the log; `followers` are loaded with each new image, and get its changes from the writer.
     `missing_registration` returns this node's registration unless the image has it.
     """
 
     def __init__(
         self,
         *,
-        opened: MetadataLog,
         quorum: QuorumDriver,
         writer: Writer,
-        load: Load,
-        followers: Sequence[FollowsImage],
+        loader: ImageLoader,
         missing_registration: Callable[[MetadataImage], ControllerRegistration | None],
     ) -> None:
-        self._log = opened
         self._quorum = quorum
         self._writer = writer
-        self._load = load
-        self._followers = followers
+        self._loader = loader
         self._missing_registration = missing_registration
-        self._followed: MetadataImage | None = None
-        """The image as it was left here; the writer has another one after it has led."""
 
     async def run(self) -> None:
         """Follow the committed log until cancelled, and then make the last registration if this node was removed."""
@@ -67,7 +58,7 @@ class Standby:
                 nursery.start_soon(self._announce)
                 while True:
                     high_watermark = self._quorum.high_watermark
-                    await self._writer.follow(self._update)
+                    await self._writer.follow(self._catch_up)
                     if high_watermark == self._quorum.high_watermark:
                         await self._quorum.wait_progress()
         finally:
@@ -84,7 +75,7 @@ class Standby:
         if not await self._quorum.is_removed():
             return
         node_id = self._quorum.node_id
-        known = self._load(end_offset=self._quorum.high_watermark or 0).controllers.get(node_id)
+        known = (await self._loader.load(self._quorum.high_watermark or 0)).controllers.get(node_id)
         if known is None or known.features == EVERY_FEATURE:
             return
         log.info("Controller %d is not a voter: updating its registration before it shuts down.", node_id)
@@ -101,19 +92,8 @@ class Standby:
             LAST_REGISTRATION_TIMEOUT_S,
         )
 
-    def _update(self, image: MetadataImage) -> MetadataImage:
-        committed = self._quorum.high_watermark or 0
-        if image is not self._followed or image.offset + 1 < self._log.start_offset:
-            # What this node wrote as the leader may not have been committed.
-            image = self._load(end_offset=committed)
-            load_followers(self._followers, image, self._load)
-        elif image.offset + 1 < committed:
-            for batch in self._log.iter_batches(image.offset + 1):
-                if batch.header.next_offset > committed:
-                    break
-                apply_batch(image, batch)
-        self._followed = image
-        return image
+    async def _catch_up(self, image: MetadataImage, publish: Callable[[], None]) -> MetadataImage:
+        return await self._loader.catch_up(image, publish, self._quorum.high_watermark or 0)
 
     async def _announce(self) -> None:
         """Keep this controller's registration and its entry in the voter set up to date."""

@@ -1,0 +1,191 @@
+"""Builds a node's image from its log, in slices between which the event loop serves the quorum.
+
+Source: metadata/.../image/loader/MetadataLoader.java.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Generator, Sequence
+from contextlib import closing
+from itertools import repeat
+from typing import Final, Protocol, TypeAlias
+
+import trio
+
+from pykraft.common import collector
+from pykraft.controller.configs.unsupported import drop_unsupported_configs
+from pykraft.controller.releases import Release
+from pykraft.image.delta import MetadataDelta
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.replay import apply_values
+from pykraft.log.batch import Batch
+from pykraft.log.checkpoint import checkpoint_name, iter_checkpoint
+from pykraft.log.epochs import OffsetAndEpoch
+from pykraft.log.errors import OffsetOutOfRangeError
+from pykraft.log.metadata_log import MetadataLog
+from pykraft.server.storage import Progress
+
+log = logging.getLogger(__name__)
+
+SLICE_RECORDS: Final = 1_000
+"""How many records are applied before other tasks run: about 10 ms. A request needs a dozen turns of the event loop."""
+
+_Steps: TypeAlias = Generator[int]
+"""Does a part of some work for each item, which is the number of records in that part."""
+
+
+class FollowsImage(Protocol):
+    """State derived from the image: loaded with each new image, updated with each published change."""
+
+    def load(self, image: MetadataImage) -> None: ...
+
+    def update(self, image: MetadataImage, delta: MetadataDelta) -> None: ...
+
+
+class ImageLoader:
+    """Loads the image of one node, and applies further committed records to it.
+
+    The writer calls it under its lock. Every `end_offset` must be committed: the quorum may truncate the rest of the
+    log meanwhile. All methods raise CorruptLogError, ProtocolError and ReplayError.
+    """
+
+    def __init__(self, opened: MetadataLog, release: Release, followers: Sequence[FollowsImage]) -> None:
+        self._log = opened
+        self._release = release
+        self._followers = followers
+        self._has_loaded = False
+
+    async def catch_up(self, image: MetadataImage, publish: Callable[[], None], end_offset: int) -> MetadataImage:
+        """Return the image of all records before `end_offset`, with calls of `publish` between some of its batches.
+
+        That is `image`, which has only committed records, unless it is the empty one of a start or the log no longer
+        has the records that follow it.
+        """
+        if not self._has_loaded or image.offset + 1 < self._log.start_offset:
+            return await self.reload(end_offset)
+        if image.offset + 1 >= end_offset:
+            return image
+        slices = _Slices()
+        try:
+            for batch in self._log.iter_batches(image.offset + 1, skip_no_ops=True, end_offset=end_offset):
+                for count in _apply_batch(image, batch):
+                    if slices.is_full(count):
+                        if image.offset + 1 == batch.header.next_offset:
+                            publish()
+                        await trio.lowlevel.checkpoint()
+        except OffsetOutOfRangeError:
+            return await self.reload(end_offset)  # The leader's snapshot has replaced the log meanwhile.
+        return image
+
+    async def take_over(self, image: MetadataImage, publish: Callable[[], None], end_offset: int) -> MetadataImage:
+        """As `catch_up`, for a new leader: the image then equals a newly loaded one."""
+        current = await self.catch_up(image, publish, end_offset)
+        if current is image:
+            drop_unsupported_configs(current, self._release)
+        return current
+
+    async def reload(self, end_offset: int, delta_from: int | None = None) -> MetadataImage:
+        """Return a new image. The followers are loaded with it, or else get its delta after offset `delta_from`.
+
+        They are loaded without the records of an open transaction. These are published at its end, and an abort
+        publishes nothing, so a follower would keep them.
+        """
+        image = stable = await self.load(end_offset, delta_from)
+        if delta_from is None:
+            if image.transaction_start_offset is not None:
+                stable = await self.load(image.transaction_start_offset)
+            for follower in self._followers:
+                follower.load(stable)
+        self._has_loaded = True
+        return image
+
+    async def load(self, end_offset: int, delta_from: int | None = None) -> MetadataImage:
+        """As `replay`, without the configs that the release does not support."""
+        while True:
+            image, snapshot, slices = MetadataImage(), self._log.latest_snapshot, _Slices()
+            try:
+                with closing(_load(image, self._log, snapshot, delta_from, end_offset)) as steps:
+                    for count in steps:
+                        if slices.is_full(count):
+                            await trio.lowlevel.checkpoint()
+            except (OffsetOutOfRangeError, FileNotFoundError):
+                if self._log.latest_snapshot == snapshot:
+                    raise
+                log.info("A newer snapshot has replaced the files that were being loaded.")
+            else:
+                drop_unsupported_configs(image, self._release)
+                return image
+
+
+class _Slices:
+    """Counts records in slices of SLICE_RECORDS."""
+
+    def __init__(self) -> None:
+        self._count = 0
+
+    def is_full(self, count: int) -> bool:
+        """Add records, and return whether they end a slice."""
+        self._count += count
+        if self._count < SLICE_RECORDS:
+            return False
+        self._count = 0
+        return True
+
+
+def replay(opened: MetadataLog, delta_from: int | None = None, *, end_offset: int | None = None) -> MetadataImage:
+    """The image from the latest snapshot and the log after it, up to `end_offset` if given; its delta starts after
+    offset `delta_from`, the last one of a batch, and is empty without it. Blocks, so it is not for a running voter.
+
+    Raises CorruptLogError, ProtocolError, ReplayError.
+    """
+    image = MetadataImage()
+    for _ in _load(image, opened, opened.latest_snapshot, delta_from, end_offset):
+        pass
+    return image
+
+
+def _load(
+    image: MetadataImage,
+    opened: MetadataLog,
+    snapshot: OffsetAndEpoch | None,
+    delta_from: int | None,
+    end_offset: int | None,
+) -> _Steps:
+    with collector.paused():
+        # That of everything before offset 0 has no metadata yet, but what the log is to begin with: see bootstrap.py.
+        if snapshot is not None and snapshot.offset > 0:
+            yield from _apply_snapshot(image, opened, snapshot)
+        progress = Progress("Loading the metadata log")
+        for batch in opened.iter_batches(image.offset + 1, progress=progress, skip_no_ops=True, end_offset=end_offset):
+            yield from _apply_batch(image, batch)
+            if delta_from is None or image.offset <= delta_from:
+                image.take_delta()
+
+
+def _apply_snapshot(image: MetadataImage, opened: MetadataLog, snapshot: OffsetAndEpoch) -> _Steps:
+    """All records of a snapshot have its last offset, as in Kafka."""
+    last_offset = snapshot.offset - 1
+    log.info("Loading snapshot %s.", checkpoint_name(snapshot))
+    for batch in iter_checkpoint(opened.directory / checkpoint_name(snapshot)):
+        if batch.header.is_control:
+            continue
+        for first in range(0, len(batch.values), SLICE_RECORDS):
+            values = batch.values[first : first + SLICE_RECORDS]
+            apply_values(image, values, repeat(last_offset), snapshot.epoch)
+            image.take_delta()
+            yield len(values)
+    image.offset, image.epoch = last_offset, snapshot.epoch
+
+
+def _apply_batch(image: MetadataImage, batch: Batch) -> _Steps:
+    """A control record only moves the offset."""
+    header = batch.header
+    if header.is_control:
+        image.offset, image.epoch = header.next_offset - 1, header.leader_epoch
+        yield 1
+        return
+    for first in range(0, len(batch.values), SLICE_RECORDS):
+        values = batch.values[first : first + SLICE_RECORDS]
+        apply_values(image, values, range(header.base_offset + first, header.next_offset), header.leader_epoch)
+        yield len(values)
