@@ -1,0 +1,471 @@
+"""Plays a seed's faults on a quorum of real servers, and checks that it recovers and that its images are right.
+
+The nodes are those of `run_node`, with their listeners, handlers and files. They share one event loop and its virtual
+clock. The work of their threads is done in that loop, between random delays, so that a seed repeats its story.
+"""
+
+import os
+import shutil
+from contextlib import suppress
+from functools import partial
+from random import Random
+from types import SimpleNamespace
+
+import trio
+import trio.testing
+from msgspec.structs import replace
+
+from pykraft.common.address import HostPort
+from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
+from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER
+from pykraft.controller.errors import ApiError
+from pykraft.controller.result import ControllerResult
+from pykraft.errors import root_causes
+from pykraft.gate import Gate, NoResponseError
+from pykraft.lab.ports import free_port
+from pykraft.log import metadata_log
+from pykraft.protocol.api import ApiKey
+from pykraft.protocol.record_frame import ApiMessageAndVersion
+from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
+from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
+from pykraft.protocol.records.config_record import ConfigRecord
+from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
+from pykraft.protocol.records.remove_access_control_entry_record import RemoveAccessControlEntryRecord
+from pykraft.raft.roles import Role
+from pykraft.server import image_loader, node, snapshots, unsent
+from pykraft.server.clock import monotonic_ms
+from pykraft.server.scheduler import not_controller
+from pykraft.server.settings import Formation, InitialController
+from pykraft.testing.start import node_of
+from pykraft.transport import KafkaRequest
+from tests.image.contents import contents
+from tests.situations import reached
+
+HOST = "127.0.0.1"
+CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
+START_MS = 1_700_000_000_000
+STEPS = 6
+ELECTIONS_MAX = 12
+"""How many epochs the voters of a majority may go through before a change commits."""
+WAIT_S_MAX = 60
+POLL_S = 0.1
+TOPIC = 2
+ACL_TOPICS = [f"granted-{number}" for number in range(4)]
+SETTINGS = {
+    "metadata_log_segment_ms": 1_000,
+    "metadata_log_max_record_bytes_between_snapshots": 1_500,
+    "metadata_max_retention_bytes": 1,
+    "controller_quorum_retry_backoff_ms": 200,  # Kafka's 20 ms would spend most of the time on refused connections.
+    "broker_session_timeout_ms": 9_000,
+    "authorizer_class_name": STANDARD_AUTHORIZER,
+    "super_users": "User:ANONYMOUS",
+}
+
+
+class NoCommitError(AssertionError):
+    """A majority could talk, and committed nothing."""
+
+
+class WrongImageError(AssertionError):
+    """The image of a node is not that of the committed log."""
+
+
+def play(seed, directory, patch):
+    """Play a story and return its notes. `patch` is pytest's monkeypatch.
+
+    Raises NoCommitError, WrongImageError, or the error of a node.
+    """
+    with patch.context() as during:
+        story = Story(seed, directory, during)
+        try:
+            trio.run(story.run, clock=trio.testing.MockClock(autojump_threshold=0))
+        except BaseExceptionGroup as errors:
+            error = root_causes(errors)[0]
+            error.add_note("\n".join([f"seed {seed}:", *story.notes]))
+            raise error from None
+    return story.notes
+
+
+class Wire(Gate):
+    """The network of one life of a voter: it delays the requests that the voter sends, and loses those across a cut."""
+
+    wants_disk = False
+
+    def __init__(self, story, voter):
+        super().__init__(self._carry)
+        self._story, self._voter = story, voter
+        self.is_killed = False
+
+    async def _carry(self, message, deliver):
+        if not isinstance(message, KafkaRequest) or message.is_incoming:
+            return await deliver(message)
+        peer = self._story.by_address[message.peer]
+        peers_wire = peer.wire
+        await self._pass(peer, peers_wire)
+        if int.from_bytes(message.frame[:2]) == ApiKey.FETCH_SNAPSHOT:
+            reached("a download before the leader's first commit", peer.role is Role.LEADER and not peer.quorum.leads)
+            await trio.sleep(self._story.chunk_s)
+        response = await deliver(message)
+        await self._pass(peer, peers_wire)
+        return response
+
+    async def _pass(self, peer, peers_wire):
+        await trio.sleep(self._story.delay_s())
+        if self.is_killed or peers_wire.is_killed:
+            raise NoResponseError(closes=True)
+        if self._voter.is_cut_off or peer.is_cut_off:
+            await trio.sleep_forever()
+
+
+class Voter:
+    """A node id with its address and disk. `node` is None unless it runs."""
+
+    def __init__(self, story, node_id, directory):
+        self.id, self.port, self.directory = node_id, free_port(), directory / str(node_id)
+        self.is_cut_off = False
+        self.node = self.log = self.wire = self._scope = self._ended = None
+        self._story = story
+
+    def __str__(self):
+        if self.node is None:
+            return f"{self.id}: down"
+        return (
+            f"{self.id}: {self.role.value}{', cut off' * self.is_cut_off}, log {self.log.start_offset} to"
+            f" {self.log.end_offset}, high watermark {self.quorum.high_watermark}, applied {self.applied_offset}"
+        )
+
+    @property
+    def applied_offset(self):
+        return -1 if self.node is None else self.node.writer._published_offset
+
+    @property
+    def is_up(self):
+        return self._scope is not None
+
+    @property
+    def can_talk(self):
+        return self.is_up and not self.is_cut_off
+
+    @property
+    def quorum(self):
+        return self.node.services.quorum
+
+    @property
+    def role(self):
+        return None if self.node is None else self.quorum.role
+
+    @property
+    def is_active(self):
+        return self.node is not None and self.node.writer.is_active
+
+    def start(self, nursery):
+        self.wire, self._scope, self._ended = Wire(self._story, self), trio.CancelScope(), trio.Event()
+        nursery.start_soon(self._live, self._scope)
+
+    async def _live(self, scope):
+        story = self._story
+        options = SETTINGS | story.voter_settings | {"seed": story.rng.getrandbits(32)}
+        settings, config = node_of(self.directory, story.release, self.id, CLUSTER_ID, HOST, self.port, **options)
+        with scope:
+            await node.run_node(config, replace(settings, formation=story.formation), self._on_event, self.wire)
+        self._ended.set()
+
+    def _on_event(self, event, **fields):
+        if event == "leader":
+            self._story.on_leader(self, fields["epoch"])
+
+    async def stop(self, *, is_killed):
+        self.wire.is_killed, self.node = is_killed, None
+        self._scope.cancel()
+        await self._ended.wait()
+        self.wire.is_killed, self.node, self._scope = True, None, None
+
+
+class Story:
+    """The quorum of a seed, a client that changes its metadata all the time, and the faults."""
+
+    def __init__(self, seed, directory, patch):
+        self.rng = rng = Random(seed)
+        self.notes = []
+        self.voters = [Voter(self, node_id, directory) for node_id in range(1, rng.choice((2, 3, 3, 3, 5)) + 1)]
+        self.by_address = {f"{HOST}:{each.port}": each for each in self.voters}
+        self.release = rng.choice(("3.9-IV0", "4.1-IV1"))  # The second has pre-votes.
+        self._chunk_s = rng.choice((0, 0.8))  # With the second, a download outlasts check-quorum.
+        self._slice_s = rng.choice((0, 0.05, 0.3))  # With the last, a load outlasts an election.
+        self._is_static = rng.random() < 0.7
+        if self._is_static:
+            self.formation = Formation()
+            voters = ",".join(f"{each.id}@{address}" for address, each in self.by_address.items())
+            self.voter_settings = {"controller_quorum_voters": voters}
+        else:
+            initial = (InitialController(v.id, HostPort(HOST, v.port), bytes([v.id]) * 16) for v in self.voters)
+            self.formation = Formation(initial_controllers=tuple(initial))
+            self.voter_settings = {"controller_quorum_bootstrap_servers": ",".join(self.by_address)}
+        self._acknowledged = 0
+        """The number of the last change that the client knows to be committed."""
+        self._attempted = 0
+        self._is_in_transaction = self._is_paused = False
+        self._published = {}
+        """By offset, the first node that published an image there, and that image's contents."""
+        self._failure = self._nursery = None
+        self._speed_up(seed, patch)
+
+    def _speed_up(self, seed, patch):
+        """Make a small log behave as a large one, and take the machine's threads, disk and scheduler out."""
+        story = self
+
+        class WatchedNode(node.Node):
+            def __init__(self, config, **options):
+                super().__init__(config, **options)
+                voter = story.voters[config.node_id - 1]
+                voter.node, voter.log = self, self.log
+                self.writer.subscribe(partial(story._compare_with_others, voter))
+
+        async def run_sync(function, *arguments, abandon_on_cancel=False, **_):
+            await trio.lowlevel.checkpoint_if_cancelled()
+            with trio.CancelScope(shield=not abandon_on_cancel):
+                await trio.sleep(self.delay_s())
+                result = function(*arguments)
+                await trio.sleep(self.delay_s())
+                return result
+
+        slow = SimpleNamespace(lowlevel=SimpleNamespace(checkpoint=partial(trio.sleep, self._slice_s)))
+        patch.setattr(node, "Node", WatchedNode)
+        patch.setattr(node, "wall_clock", lambda: lambda: START_MS + monotonic_ms())
+        patch.setattr(image_loader, "trio", slow)
+        patch.setattr(image_loader, "SLICE_RECORDS", 3)
+        patch.setattr(snapshots, "CHUNK_RECORDS", 10)
+        patch.setattr(snapshots, "CLEAN_INTERVAL_MS", 1_000)
+        patch.setattr(unsent, "RECORDS_BYTES_MAX", 400 if self._chunk_s else 2_000)
+        patch.setattr(unsent, "RECORDS_BYTES_MIN", 1)
+        patch.setattr(trio.to_thread, "run_sync", run_sync)
+        patch.setattr(os, "fsync", lambda _: None)
+        patch.setattr(metadata_log, "sync_data", lambda _: None)
+        patch.setattr(trio._core._run, "_ALLOW_DETERMINISTIC_SCHEDULING", True)
+        trio._core._run._r.seed(seed)
+
+    def delay_s(self):
+        """The time of a message or of a disk: mostly none, since each wait of the virtual clock costs real time."""
+        return self.rng.uniform(0, 0.15) if self.rng.random() < 0.05 else 0
+
+    @property
+    def chunk_s(self):
+        """The time for a chunk of a snapshot. While others commit, the retention would overtake a slow download."""
+        return 0 if self._is_paused else self._chunk_s
+
+    def _note(self, text):
+        self.notes.append(f"{trio.current_time():7.2f} s  {text}")
+
+    async def run(self):
+        async with trio.open_nursery() as self._nursery:
+            self._note(f"{len(self.voters)} {'static' if self._is_static else 'dynamic'} voters of {self.release}")
+            self._nursery.start_soon(self._change_for_ever)
+            await self._heal()
+            await self._require_commit()
+            faults = [self._kill, self._cut_off, self._cut_off, self._leave_behind, self._lose_disk]
+            for _ in range(STEPS):
+                await trio.sleep(self.rng.uniform(0, 1))
+                has_returns = not self._has_majority or self.rng.random() < 0.3
+                await (self._bring_back if has_returns else self.rng.choice(faults))()
+                if self._has_majority and self.rng.random() < 0.7:
+                    await self._require_commit()
+                else:
+                    await trio.sleep(self.rng.uniform(0, 5))
+            await self._heal()
+            await self._require_commit()
+            await self._require_caught_up()
+            for voter in self.voters:
+                voter.wire.is_killed = True
+            self._nursery.cancel_scope.cancel()
+
+    # Faults
+
+    @property
+    def _has_majority(self):
+        return sum(each.can_talk for each in self.voters) > len(self.voters) // 2
+
+    @property
+    def _leader(self):
+        active = [each for each in self.voters if each.is_active and each.can_talk]
+        return max(active, key=lambda each: each.quorum.epoch, default=None)
+
+    def _victim(self):
+        leader = self._leader
+        is_leader = leader is not None and self.rng.random() < 0.6
+        reached("a leader is lost during a transaction", is_leader and self._is_in_transaction)
+        return leader if is_leader else self.rng.choice([each for each in self.voters if each.can_talk])
+
+    async def _kill(self, voter=None):
+        voter, is_killed = voter or self._victim(), self.rng.random() < 0.8
+        self._note(f"{'kill' if is_killed else 'stop'} {voter.id}")
+        await voter.stop(is_killed=is_killed)
+
+    async def _cut_off(self, voter=None):
+        voter = voter or self._victim()
+        self._note(f"cut off {voter.id}")
+        voter.is_cut_off = True
+
+    async def _bring_back(self, voter=None):
+        away = [each for each in self.voters if not each.can_talk]
+        if away:
+            voter = voter or self.rng.choice(away)
+            self._note(f"bring back {voter.id}")
+            voter.is_cut_off = False
+            if not voter.is_up:
+                voter.start(self._nursery)
+
+    async def _heal(self):
+        for voter in self.voters:
+            if not voter.can_talk:
+                await self._bring_back(voter)
+
+    async def _leave_behind(self):
+        """Keep a voter away until the leader's log starts after its own."""
+        await self._heal()
+        await self._require_commit()
+        behind = self._victim()
+        if len(self.voters) == 2 or behind.log is None:
+            return
+        await self.rng.choice((self._kill, self._cut_off))(behind)
+        await self._require_commit()
+        await self._until(lambda: self._leader and self._leader.log.start_offset > behind.log.end_offset)
+        reached("a voter is behind the leader's first segment")
+        await self._make_needed(behind)
+
+    async def _lose_disk(self):
+        """A static voter that loses its disk may vote again, which is safe only if the others know all that it knew."""
+        await self._heal()
+        await self._require_commit()
+        await self._require_caught_up()
+        leader = self._leader
+        if not self._is_static or leader is None:
+            return
+        voter = self.rng.choice([each for each in self.voters if each is not leader])
+        quorum, others = voter.quorum, [each for each in self.voters if each is not voter]
+        await self._kill(voter)
+        await trio.sleep(1)
+        end_offset, epoch = voter.log.end_offset, quorum.epoch
+        is_stable = leader.quorum.leads and all(each.quorum.epoch == epoch for each in others)
+        if is_stable and all(each.log.last_epoch == epoch and each.log.end_offset >= end_offset for each in others):
+            self._note(f"{voter.id} loses its disk")
+            reached("a voter loses its disk")
+            shutil.rmtree(voter.directory)
+        await self._make_needed(voter)
+
+    async def _make_needed(self, voter):
+        """Bring a voter back, mostly after so many others are lost that no majority is without it."""
+        if self.rng.random() < 0.8:
+            while self._has_majority:
+                await self.rng.choice((self._kill, self._cut_off))()
+            await trio.sleep(self.rng.uniform(0, 5))
+        await self._bring_back(voter)
+
+    # The client
+
+    async def _change_for_ever(self):
+        while True:
+            await trio.sleep(self.rng.uniform(0, 0.6))
+            # A leader that is cut off gets changes too, until it notices.
+            active = [each.node.writer for each in self.voters if each.is_active]
+            if active and not self._is_paused:
+                with suppress(ApiError), trio.move_on_after(WAIT_S_MAX):
+                    await self._change(self.rng.choice(active))
+                self._is_in_transaction = False
+
+    async def _change(self, writer):
+        self._attempted = number = self._attempted + 1
+        if self.rng.random() < 0.7:
+            await writer.write(partial(self._records, number, False))
+        else:
+            await writer.write(lambda ctx: _result(BeginTransactionRecord()))
+            self._is_in_transaction = True
+            for _ in range(2):
+                await writer.write(partial(self._records, number, True))
+                await trio.sleep(self.rng.uniform(0, 0.6))
+            await writer.write(lambda ctx: _in_transaction(ctx, _result(EndTransactionRecord())))
+        self._acknowledged = number
+
+    def _records(self, number, is_in_transaction, ctx):
+        """Note the number of the change, set some of a few configs, and grant or revoke an ACL."""
+        names = ["last", *self.rng.sample([f"key-{each}" for each in range(30)], self.rng.randint(1, 5))]
+        records = [ConfigRecord(TOPIC, "changes", name, str(number)) for name in names]
+        topic = self.rng.choice(ACL_TOPICS)
+        acl_id = topic.encode().ljust(16)
+        if acl_id in ctx.image.acls:
+            records.append(RemoveAccessControlEntryRecord(acl_id))
+        else:
+            grant = PatternType.LITERAL, "User:app", "*", AclOperation.READ, AclPermission.ALLOW
+            records.append(AccessControlEntryRecord(acl_id, AclResourceType.TOPIC, topic, *grant))
+        return _in_transaction(ctx, _result(*records)) if is_in_transaction else _result(*records)
+
+    # Checks
+
+    async def _until(self, condition):
+        """Wait for what a majority brings about. Raises NoCommitError."""
+        epochs, deadline_s = set(), trio.current_time() + WAIT_S_MAX
+        while self._failure is None and not condition():
+            epochs.update(each.quorum.epoch for each in self.voters if each.can_talk and each.node is not None)
+            if len(epochs) > ELECTIONS_MAX or trio.current_time() > deadline_s:
+                raise NoCommitError("\n".join([f"no progress in the epochs {sorted(epochs)}", *map(str, self.voters)]))
+            await trio.sleep(POLL_S)
+        if self._failure is not None:
+            raise self._failure
+
+    async def _require_commit(self):
+        attempted = self._attempted
+        await self._until(lambda: self._acknowledged > attempted)
+
+    async def _require_caught_up(self):
+        """Every node applies what is committed by now."""
+        offset, self._is_paused = max(self._published), True
+        await self._until(lambda: all(each.applied_offset >= offset for each in self.voters))
+        self._is_paused = False
+
+    def _compare_with_others(self, voter, image, _):
+        """A publisher, whose errors the writer would only log."""
+        if not image.in_transaction:
+            own = contents(image)
+            first_id, first = self._published.setdefault(image.offset, (voter.id, own))
+            if own != first and self._failure is None:
+                self._failure = WrongImageError(f"at offset {image.offset}, {voter.id} has {own}, {first_id} {first}")
+
+    def on_leader(self, voter, epoch):
+        self._note(f"{voter.id} is active in epoch {epoch}")
+        if voter.node is not None:
+            self._nursery.start_soon(self._check_leader, voter.node, epoch, self._acknowledged)
+
+    async def _check_leader(self, leader, epoch, acknowledged):
+        def check(image):
+            if not leader.writer.is_active or image.epoch != epoch or image.in_transaction:
+                return
+            reached("a new leader's image is compared with its log")
+            own, loaded = contents(image), contents(image_loader.replay(leader.log, end_offset=image.offset + 1))
+            if own != loaded:
+                raise WrongImageError(f"the leader of epoch {epoch} has {own}, and its log {loaded}")
+            is_newest = all(each.node is None or each.quorum.epoch <= epoch for each in self.voters)
+            if is_newest and int(image.topic_configs("changes").get("last", 0)) < acknowledged:
+                raise WrongImageError(f"the leader of epoch {epoch} lacks change {acknowledged}")
+            authorize = partial(leader.services.authorizer.authorize, "User:app", HOST, AclOperation.READ)
+            allowed = {topic for topic in ACL_TOPICS if authorize(AclResourceType.TOPIC, topic)}
+            if allowed != {acl.resource_name for acl in image.acls.values()}:
+                raise WrongImageError(f"the authorizer of epoch {epoch} allows {allowed}, and the image has {own}")
+
+        def check_in_writer(image):
+            try:
+                check(image)
+            except WrongImageError as error:
+                self._failure = self._failure or error
+
+        with suppress(ApiError):
+            await leader.writer.read(check_in_writer)
+
+
+def _result(*records):
+    return ControllerResult(None, [ApiMessageAndVersion(each, 0) for each in records])
+
+
+def _in_transaction(ctx, result):
+    """The result, unless a later term of the same node has aborted the transaction."""
+    if not ctx.image.in_transaction:
+        raise not_controller()
+    return result

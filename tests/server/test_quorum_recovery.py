@@ -1,0 +1,86 @@
+"""A quorum of real servers commits whenever a majority can talk, and each leader's image is that of its log."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from pykraft import testing
+from pykraft.image.errors import ReplayError
+from pykraft.protocol.errors import ErrorCode
+from pykraft.raft.node import RaftNode
+from pykraft.raft.states import LeaderState
+from pykraft.server.writer import Writer
+from tests.profile import NIGHTLY, seeds
+from tests.server.quorum_stories import NoCommitError, WrongImageError, play
+from tests.waiting import until
+
+pytestmark = pytest.mark.integration
+
+PARTS = 20 if NIGHTLY else 1
+
+
+@pytest.mark.reaches(
+    "a leader is lost during a transaction",
+    "a voter is behind the leader's first segment",
+    "a voter loses its disk",
+    "a download before the leader's first commit",
+    "a new leader's image is compared with its log",
+)
+@pytest.mark.parametrize("part", range(PARTS))
+def test_a_majority_commits_and_its_images_are_right(part, tmp_path, monkeypatch):
+    for seed in seeds(10, nightly=600)[part::PARTS]:
+        play(seed, tmp_path / str(seed), monkeypatch)
+
+
+def a_snapshot_is_served_only_after_the_first_commit(patch):
+    usual = RaftNode._on_fetch_snapshot
+
+    def on_fetch_snapshot(self, event, request):
+        response = usual(self, event, request)
+        if not self.has_committed_as_leader:
+            response.topics[0].partitions[0].error_code = ErrorCode.NOT_LEADER_OR_FOLLOWER
+        return response
+
+    patch.setattr(RaftNode, "_on_fetch_snapshot", on_fetch_snapshot)
+
+
+def a_download_does_not_count_for_check_quorum(patch):
+    patch.setattr(LeaderState, "fetched_snapshot", lambda *_: None)
+
+
+def a_deposed_leader_keeps_its_image(patch):
+    async def keep(self):
+        self._publish_changes()
+
+    patch.setattr(Writer, "_discard_uncommitted", keep)
+
+
+@pytest.mark.parametrize(
+    ("mistake", "error", "first_seed"),
+    [
+        (a_snapshot_is_served_only_after_the_first_commit, NoCommitError, 1),
+        (a_download_does_not_count_for_check_quorum, NoCommitError, 1),
+        (a_deposed_leader_keeps_its_image, (WrongImageError, ReplayError), 2),
+    ],
+)
+def test_a_mistake_is_found(mistake, error, first_seed, tmp_path, monkeypatch):
+    """`first_seed` finds it today. Another order of steps makes another story of each seed, so more are tried."""
+    mistake(monkeypatch)
+
+    def search():
+        for seed in range(first_seed, first_seed + 40):
+            play(seed, tmp_path / str(seed), monkeypatch)
+
+    with pytest.raises(error):
+        search()
+
+
+def test_a_new_leader_serves_its_snapshot_to_the_voter_that_it_needs():
+    with testing.quorum(3, metadata_log_max_snapshot_interval_ms=500) as quorum:
+        kept, _, empty = quorum.controllers.values()
+        until(lambda: list(kept.data_directory.rglob("0*[1-9]*.checkpoint")), "a snapshot", deadline_s=60)
+        quorum.stop()
+        (empty.data_directory / "__cluster_metadata-0").rename(empty.data_directory.with_name("lost"))
+        with ThreadPoolExecutor(2) as pool:  # A start waits for a majority.
+            list(pool.map(lambda each: each.start(), (kept, empty)))
+        assert quorum.wait_leader(timeout_s=60).node_id == kept.node_id
