@@ -9,6 +9,8 @@ from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final, NamedTuple, TypeAlias
 
+import trio
+
 from pykraft.migration.client_entities import SCRAM_CODES
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.migration.zk_contents import (
@@ -32,6 +34,9 @@ TOPICS_PER_READ_MAX: Final = 500
 
 PARTITIONS_PER_READ_MAX: Final = 1_000
 """Partition states read at once, except where one topic has more; also the size of one step of the copy."""
+
+ZNODES_PER_TURN: Final = 1_000
+"""Znodes of users or ACLs that are decoded before other tasks run."""
 
 _Unreadable: TypeAlias = dict[str, ZnodeError] | None
 """Collects the errors of znodes by path. With None they are raised."""
@@ -188,11 +193,17 @@ async def _read_configs(
     port: ZooKeeperPort, wanted: Sequence[str], unreadable: _Unreadable
 ) -> dict[str, dict[str, str]]:
     configs: dict[str, dict[str, str]] = {}
-    for path, found in await _read(port, wanted):
+    for number, (path, found) in enumerate(await _read(port, wanted), 1):
+        await _end_turn_at(number)
         configs[path] = {}
         with _noted_in(unreadable):
             configs[path] = znodes.decode_config(path, found.data)
     return configs
+
+
+async def _end_turn_at(number: int) -> None:
+    if number % ZNODES_PER_TURN == 0:
+        await trio.lowlevel.checkpoint()
 
 
 async def _read(port: ZooKeeperPort, wanted: Sequence[str]) -> list[tuple[str, DataResult]]:
@@ -212,7 +223,8 @@ async def _read_acls(port: ZooKeeperPort, unreadable: _Unreadable) -> dict[AclRe
                 resource = AclResource(resource_type, name, pattern)
                 resources[paths.acl_resource(pattern, type_, name)] = resource
     acls: dict[AclResource, list[acl_znodes.AclEntry]] = {}
-    for path, found in await _read(port, list(resources)):
+    for number, (path, found) in enumerate(await _read(port, list(resources)), 1):
+        await _end_turn_at(number)
         acls[resources[path]] = []
         with _noted_in(unreadable):
             acls[resources[path]] = acl_znodes.decode_acl_entries(path, found.data)
