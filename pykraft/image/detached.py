@@ -11,7 +11,7 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import TopicImage
+from pykraft.image.model import ResourceType, TopicImage
 
 T = TypeVar("T")
 
@@ -25,6 +25,17 @@ def detached(value: T) -> T:
     Immutable parts are shared. Objects of other classes are returned as they are.
     """
     copied: T = _copied(value, {})
+    return copied
+
+
+def without_topics(image: MetadataImage) -> MetadataImage:
+    """Return what ZooKeeper stores of an image besides topics and their configs, which stays as it is when the image
+    changes. This is much quicker than `detached`."""
+    copied = MetadataImage()
+    copied.configs = {key: dict(each) for key, each in image.configs.items() if key.type != ResourceType.TOPIC}
+    copied.client_quotas = {entity: dict(quotas) for entity, quotas in image.client_quotas.items()}
+    copied.acls, copied.scram = dict(image.acls), dict(image.scram)
+    copied.delegation_tokens, copied.producer_ids = dict(image.delegation_tokens), image.producer_ids
     return copied
 
 

@@ -15,6 +15,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
+from functools import cache
+from itertools import filterfalse
 from typing import Final
 
 from pykraft.common.java.znode_paths import is_znode_name
@@ -56,6 +58,10 @@ DUAL_WRITE_PRODUCER_BROKER: Final = -1
 """The owner of a producer id block that a KRaft controller writes."""
 STATE_WRITES_MAX: Final = 1_000
 """How often the state of one partition is written in a row; the next reconcile goes on from there."""
+
+# Calling an enum takes several times as long as building the entry.
+_operation: Final = cache(acl_znodes.Operation)
+_permission: Final = cache(acl_znodes.PermissionType)
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,7 +146,7 @@ class ZkPlanner:
         for resource in image.configs:
             if resource.type not in (ResourceType.TOPIC, ResourceType.BROKER):
                 self.differences.fail_as_kafka(Difference.CLIENT_METRICS, f"the subscription {resource.name}")
-        for name in sorted({acl.resource_name for acl in image.acls.values() if not is_znode_name(acl.resource_name)}):
+        for name in sorted(filterfalse(is_znode_name, {acl.resource_name for acl in image.acls.values()})):
             self.differences.fail_as_kafka(Difference.ACL_WITH_SLASH, f"the ACL of {name}")
         entities = EntityPlanner(image, self.differences)
         return [
@@ -390,7 +396,8 @@ class ZkPlanner:
         }
         if not touched:
             return []
-        wanted = _entries_by_resource(image.acls.values())
+        names = {resource.name for resource in touched}
+        wanted = _entries_by_resource([acl for acl in image.acls.values() if acl.resource_name in names])
         return [_write_acls(resource, wanted.get(resource, [])) for resource in sorted(touched)]
 
     # -- delegation tokens ---------------------------------------------------------------------------------------
@@ -528,19 +535,17 @@ def _resource(acl: Acl) -> AclResource | None:
 
 
 def _entries_by_resource(acls: Iterable[Acl]) -> dict[AclResource, list[AclEntry]]:
-    result: dict[AclResource, list[AclEntry]] = {}
+    by_pattern: dict[tuple[int, int, str], list[Acl]] = {}
     for acl in acls:
-        resource = _resource(acl)
-        if resource is not None:
-            result.setdefault(resource, []).append(
-                AclEntry(
-                    acl.principal,
-                    acl.host,
-                    acl_znodes.Operation(acl.operation),
-                    acl_znodes.PermissionType(acl.permission_type),
-                )
-            )
-    return result
+        by_pattern.setdefault((acl.resource_type, acl.pattern_type, acl.resource_name), []).append(acl)
+    return {
+        resource: [
+            AclEntry(each.principal, each.host, _operation(each.operation), _permission(each.permission_type))
+            for each in alike
+        ]
+        for alike in by_pattern.values()
+        if (resource := _resource(alike[0])) is not None
+    }
 
 
 def _write_acls(resource: AclResource, entries: list[AclEntry]) -> ZkOperation:

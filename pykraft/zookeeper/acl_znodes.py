@@ -6,6 +6,7 @@ core kafka.server.DelegationTokenManagerZk.
 
 import enum
 from collections.abc import Iterable
+from functools import lru_cache
 from typing import Final, Self
 
 import msgspec
@@ -13,6 +14,9 @@ import msgspec
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.paths import PatternType
 from pykraft.zookeeper.znodes import ZnodeError, decode_json, decode_text, encode_json
+
+NAMES_CACHED_MAX: Final = 100
+"""Each ACL has two names to read, and a cluster has few different ones."""
 
 
 class _NamedCode(enum.IntEnum):
@@ -24,6 +28,7 @@ class _NamedCode(enum.IntEnum):
         return self.name.title().replace("_", "")
 
     @classmethod
+    @lru_cache(maxsize=NAMES_CACHED_MAX)
     def from_name(cls, name: str) -> Self:
         """Read `znode_name` in any case, as SecurityUtils does. Raises ValueError for an unknown name."""
         for member in cls:
