@@ -18,6 +18,8 @@ from typing import Any, Final
 
 from pykraft.lab import jars
 
+CACHE: Final = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "pykraft", "bench")
+"""Where generated input is kept between runs."""
 IMPLEMENTATIONS = ("pykraft", "kafka")
 AS_INSTALLED: Final = ("-XX:SharedArchiveFile=",)
 """For a JVM whose start is measured: without the archive of Kafka's classes that the lab makes."""
@@ -73,10 +75,10 @@ class Figure:
         }
 
 
-def parser(description: str) -> argparse.ArgumentParser:
+def parser(description: str, runs: int = 3) -> argparse.ArgumentParser:
     """The options every benchmark has."""
     result = argparse.ArgumentParser(description=description)
-    result.add_argument("--runs", type=int, default=3, help="runs of each implementation, alternating (3)")
+    result.add_argument("--runs", type=int, default=runs, help=f"runs of each implementation, alternating ({runs})")
     result.add_argument("--only", choices=IMPLEMENTATIONS, help="measure one implementation only")
     result.add_argument("--kafka", default=jars.DEFAULT_VERSION, metavar="VERSION", help="release of Kafka (3.9.1)")
     result.add_argument("--json", action="store_true", help="the figures as JSON on stdout")

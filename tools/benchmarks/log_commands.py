@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 from pykraft import open_log
 from pykraft.lab import jars, tools
 from pykraft.lab.errors import LabError
-from tools.benchmarks.compare import Figure, progress
+from tools.benchmarks.compare import CACHE, Figure, progress
 from tools.benchmarks.log_week import cached_week, write_idle_week
 
 RATIOS_MAX: Final = {
@@ -51,7 +51,6 @@ class Cost(NamedTuple):
 
 def week_options(options: argparse.ArgumentParser) -> None:
     """Add the options of the week."""
-    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "pykraft", "bench")
     option = options.add_argument
     option("--weeks", type=float, default=1.0, help="length of the generated log, such as 0.1 (1)")
     option(
@@ -60,7 +59,7 @@ def week_options(options: argparse.ArgumentParser) -> None:
         default=True,
         help="also measure image with hourly snapshots, which take 370 MB a week (yes)",
     )
-    option("--cache", type=Path, default=cache, metavar="DIR", help="where generated weeks are kept (%(default)s)")
+    option("--cache", type=Path, default=CACHE, metavar="DIR", help="where generated weeks are kept (%(default)s)")
     option("--cpu", action="store_true", help="compare processor time on the week, for a busy machine")
 
 

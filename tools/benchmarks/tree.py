@@ -43,27 +43,34 @@ _EMPTY_PATHS = [
 Nodes = Iterator[tuple[str, bytes]]
 
 
-def _compact(content: object) -> bytes:
+def compact(content: object) -> bytes:
     return json.dumps(content, separators=(",", ":")).encode()
+
+
+def of_empty_cluster(cluster_id: str, brokers: int) -> Nodes:
+    """(path, data) of the znodes of a cluster without topics, parents first."""
+    yield from ((path, b"") for path in _EMPTY_PATHS)
+    yield "/cluster/id", compact({"version": "1", "id": cluster_id})
+    yield "/controller_epoch", b"1"
+    block = {"version": 1, "broker": 0, "block_start": "0", "block_end": "999"}
+    yield "/latest_producer_id_block", compact(block)
+    for broker in range(brokers):
+        yield f"/brokers/ids/{broker}", _registration(broker)
 
 
 def nodes(partitions: int, cluster_id: str) -> Nodes:
     """(path, data) of every znode, parents first: topics of 25 partitions with one config each, on 3 brokers."""
     rng = random.Random(partitions)
-    yield from ((path, b"") for path in _EMPTY_PATHS)
-    yield "/cluster/id", _compact({"version": "1", "id": cluster_id})
-    yield "/controller_epoch", b"1"
-    block = {"version": 1, "broker": 0, "block_start": "0", "block_end": "999"}
-    yield "/latest_producer_id_block", _compact(block)
-    for broker in range(BROKERS):
-        yield f"/brokers/ids/{broker}", _registration(broker)
+    yield from of_empty_cluster(cluster_id, BROKERS)
     for first in range(0, partitions, PARTITIONS_PER_TOPIC):
         count = min(PARTITIONS_PER_TOPIC, partitions - first)
-        yield from _topic(f"bench-{first // PARTITIONS_PER_TOPIC:05}", count, uuid_to_text(random_uuid(rng)))
+        assignment = [[(partition + step) % BROKERS for step in range(REPLICATION)] for partition in range(count)]
+        name = f"bench-{first // PARTITIONS_PER_TOPIC:05}"
+        yield from of_topic(name, uuid_to_text(random_uuid(rng)), assignment, {"retention.ms": "86400000"})
 
 
 def _registration(broker: int) -> bytes:
-    return _compact(
+    return compact(
         {
             "version": 5,
             "host": "127.0.0.1",
@@ -77,14 +84,13 @@ def _registration(broker: int) -> bytes:
     )
 
 
-def _topic(name: str, partitions: int, topic_id: str) -> Nodes:
-    replicas = {
-        str(partition): [(partition + step) % BROKERS for step in range(REPLICATION)] for partition in range(partitions)
-    }
+def of_topic(name: str, topic_id: str, assignment: list[list[int]], configs: dict[str, str]) -> Nodes:
+    """The znodes of a topic. `assignment` has the replicas of each partition."""
+    replicas = {str(partition): assigned for partition, assigned in enumerate(assignment)}
     root = f"/brokers/topics/{name}"
     yield (
         root,
-        _compact(
+        compact(
             {
                 "version": 3,
                 "topic_id": topic_id,
@@ -98,20 +104,22 @@ def _topic(name: str, partitions: int, topic_id: str) -> Nodes:
     for partition, assigned in replicas.items():
         yield f"{root}/partitions/{partition}", b""
         state = {"controller_epoch": 1, "leader": assigned[0], "version": 1, "leader_epoch": 0, "isr": assigned}
-        yield f"{root}/partitions/{partition}/state", _compact(state)
-    yield f"/config/topics/{name}", _compact({"version": 1, "config": {"retention.ms": "86400000"}})
+        yield f"{root}/partitions/{partition}/state", compact(state)
+    yield f"/config/topics/{name}", compact({"version": 1, "config": configs})
 
 
 def load(connect: str, partitions: int) -> str:
-    """Write a tree into an empty ZooKeeper (HOST:PORT), many creates to a multi; returns its cluster id.
-
-    Raises LabError when something is there already.
-    """
+    """Write the tree of `nodes` into an empty ZooKeeper (HOST:PORT); returns its cluster id. Raises LabError."""
     cluster_id = new_cluster_id()
+    write(connect, nodes(partitions, cluster_id))
+    return cluster_id
+
+
+def write(connect: str, source: Nodes) -> None:
+    """Create znodes in a ZooKeeper (HOST:PORT), many to a multi. Raises LabError when one is there already."""
     client = zookeeper_client(connect)
     client.start(timeout=ANSWER_TIMEOUT_S)
     try:
-        source = nodes(partitions, cluster_id)
         in_flight: deque[object] = deque()
         while operations := list(islice(source, MULTI_OPERATIONS)):
             multi = client.transaction()
@@ -125,7 +133,6 @@ def load(connect: str, partitions: int) -> str:
     finally:
         client.stop()
         client.close()
-    return cluster_id
 
 
 def _check(answer: object) -> None:

@@ -1,0 +1,121 @@
+"""The migration of a large cluster and of a tenth of it, from a real ZooKeeper: pykraft's quorum beside Kafka's.
+
+Three controllers with default timeouts. Each row has the wall time, and the processor time of the three together.
+Every run begins with the copy; --size, --only, --changes 0, --returns 0 and --kills 0 leave out the rest.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import sys
+from contextlib import nullcontext
+from pathlib import Path
+from typing import Final
+
+from pykraft.lab import jars
+from tools.benchmarks.compare import CACHE, Figure, alternating_runs, parser, progress, report, work_folder
+from tools.benchmarks.large_cluster import Cost, LargeCluster, migrated
+from tools.benchmarks.large_tree import SIZES, Size, cached_zookeeper
+
+FIRST_COMMIT: Final = "failover until the next commit"
+FIRST_COMMIT_RATIO_MAX: Final = 1.25
+TURN_MS_MAX: Final = 500
+GROWTH_MAX: Final = 12
+"""How many times as much the large cluster may cost as a tenth of it."""
+FOR_EACH_BROKER: Final = "all brokers have metadata"
+"""Rows with these words send full metadata to every broker, so their growth is that of the cost for one broker."""
+WARM_UP_CHANGES: Final = 5
+
+
+class Results:
+    """The figures of one size."""
+
+    def __init__(self, size: Size) -> None:
+        self.size = size
+        self.wall: dict[str, Figure] = {}
+        self.processor: dict[str, Figure] = {}
+        self.memory = Figure(f"{size.name}: peak memory of a controller", "MB", ratio_max=1.0)
+        self.elections = Figure(f"{size.name}: changes of the leader without a kill", "count")
+        self.turn = Figure(f"{size.name}: longest turn of the event loop, processor", "ms", value_max=TURN_MS_MAX)
+
+    @property
+    def figures(self) -> list[Figure]:
+        timed = [figure for row in self.wall for figure in (self.wall[row], self.processor[row])]
+        return [*timed, self.memory, self.elections, self.turn]
+
+    def add(self, impl: str, cluster: LargeCluster, costs: dict[str, Cost]) -> None:
+        for row, cost in costs.items():
+            name, goal = f"{self.size.name}: {row}", FIRST_COMMIT_RATIO_MAX if row == FIRST_COMMIT else 1.0
+            self.wall.setdefault(row, Figure(name, "ms", goal)).values[impl].append(cost.wall_s * 1000)
+            processor = self.processor.setdefault(row, Figure(f"{name}, processor", "ms"))
+            processor.values[impl].append(cost.processor_s * 1000)
+            progress(f"{impl:<8}{name:<52}{cost.wall_s:9.3f} s, processor {cost.processor_s:8.3f} s")
+        if longest := max(cluster.long_turns(), default=None):
+            self.turn.values[impl] = [max([longest[0], *self.turn.values[impl]])]
+            progress(f"{'':<8}longest turn: {longest[0]:.0f} ms in {longest[1]}")
+
+
+def main() -> int:
+    """Measure and report."""
+    options = parser(__doc__.splitlines()[0], runs=1)
+    option = options.add_argument
+    option("--size", choices=SIZES, help="measure one size only")
+    option("--changes", type=int, default=15, metavar="N", help="changes of a config and of an ACL in a run (15)")
+    option("--returns", type=int, default=1, metavar="N", help="restarts of a broker in a run (1)")
+    option("--kills", type=int, default=10, metavar="N", help="failovers in a row in a run (10)")
+    option("--cache", type=Path, default=CACHE, metavar="DIR", help="where ZooKeeper's data is kept (%(default)s)")
+    option("--keep", type=Path, metavar="DIR", help="a new directory that keeps the logs and data of the runs")
+    args = options.parse_args()
+    jars.ensure(args.kafka, progress)
+    sizes = [Results(size) for size in SIZES.values() if args.size in (None, size.name)]
+    loads = [os.getloadavg()[0]]
+    for results in sizes:
+        for run, impl in alternating_runs(args):
+            kept = args.keep and args.keep / f"{results.size.name}-{impl}-{run + 1}"
+            with nullcontext(kept) if kept else work_folder() as folder:
+                _measure(args, impl, folder, results)
+            loads.append(os.getloadavg()[0])
+    figures = [figure for results in sizes for figure in results.figures]
+    if len(sizes) > 1:
+        figures += _growth(*sizes)
+    notes = {"load average before and after each run": ", ".join(f"{each:.1f}" for each in loads)}
+    return report("migration of a large cluster", figures, as_json=args.json, notes=notes)
+
+
+def _measure(args: argparse.Namespace, impl: str, folder: Path, results: Results) -> None:
+    data = cached_zookeeper(args.cache, results.size, args.kafka)
+    with migrated(folder, data, results.size, impl, args.kafka) as (cluster, costs):
+        cluster.wait_quiet()
+        results.add(impl, cluster, costs)
+        for number in range(WARM_UP_CHANGES + args.changes if args.changes else 0):
+            costs = cluster.change(number)
+            results.add(impl, cluster, costs if number >= WARM_UP_CHANGES else {})
+        for number in range(args.kills):
+            costs = cluster.fail_over(number)
+            cluster.wait_quiet()
+            results.add(impl, cluster, costs)
+        for _ in range(args.returns):
+            costs = cluster.restart_broker()
+            cluster.wait_quiet()
+            results.add(impl, cluster, costs)
+        results.memory.values[impl].append(cluster.peak_memory_mb)
+        results.elections.values[impl].append(cluster.terms - 1 - args.kills)
+
+
+def _growth(tenth: Results, large: Results) -> list[Figure]:
+    """How many times the processor time and the memory of the tenth the large cluster takes."""
+    pairs = {row: (tenth.processor[row], large.processor[row]) for row in large.processor}
+    figures = []
+    for row, (small, big) in (pairs | {"peak memory": (tenth.memory, large.memory)}).items():
+        divisor = large.size.brokers / tenth.size.brokers if FOR_EACH_BROKER in row else 1
+        figure = Figure(f"large / tenth: {row}{', for each' if divisor > 1 else ''}", "times", value_max=GROWTH_MAX)
+        for impl, values in big.values.items():
+            if values and small.median(impl):
+                figure.values[impl].append(big.median(impl) / small.median(impl) / divisor)
+        figures.append(figure)
+    return figures
+
+
+if __name__ == "__main__":
+    sys.exit(main())
