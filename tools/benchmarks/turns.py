@@ -55,6 +55,6 @@ class _Collections:
 if __name__ == "__main__":
     from pykraft.cli.main import main
 
-    trio.run = partial(trio.run, instruments=[_Turns()])
+    trio.run = partial(trio.run, instruments=[_Turns()])  # type: ignore[assignment]  # The command has no hook.
     gc.callbacks.append(_Collections())
     sys.exit(main())
