@@ -201,6 +201,6 @@ def a_claim_does_not_record_its_log(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(claim.Recording, "ops", lambda *arguments: [])
 
 
-@mutant(3, scenario="backups", violation="still writes in WAIT_FOR_CONTROLLER_QUORUM")
+@mutant(2, scenario="backups", violation="still writes in WAIT_FOR_CONTROLLER_QUORUM")
 def a_refusal_binds_the_newest_log_too(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(refused_logs, "is_refused", lambda *arguments: True)
