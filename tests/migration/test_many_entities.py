@@ -8,6 +8,7 @@ import trio
 
 from pykraft.client import zk_reader
 from pykraft.image.detached import without_topics
+from pykraft.image.metadata_version import MetadataVersion
 from pykraft.migration import zk_planner
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration.zk_planner import ZkPlanner
@@ -88,3 +89,16 @@ async def test_other_tasks_run_while_many_znodes_are_decoded(monkeypatch, nurser
             await trio.lowlevel.checkpoint()
             assert len(decoded) - seen[-1] <= 20
             seen.append(len(decoded))
+
+
+async def test_what_a_copy_without_a_transaction_has_left_is_removed_in_slices(monkeypatch, autojump_clock):
+    monkeypatch.setattr(jobs, "LEFTOVER_RECORDS_PER_WRITE_MAX", 2)
+    async with migrating_controller(zookeeper().connect()) as c:
+        monkeypatch.setattr(MetadataVersion, "is_metadata_transaction_supported", False)
+        await c.write(*(acl(number, "left") for number in range(1, 6)))
+        removed = []
+        c.writer.subscribe(lambda _, delta: removed.append(sum(map(bool, delta.acls.values()))))
+        await c.register_brokers(0, 1)
+        await c.until_written()
+        assert [count for count in removed if count] == [2, 2, 1]
+        assert "left" not in {each.resource_name for each in c.image.acls.values()}
