@@ -35,6 +35,8 @@ def paused() -> Iterator[None]:
     if not gc.isenabled():
         yield
         return
+    if _owns_process:
+        gc.collect()  # Frozen garbage would stay, with what it refers to, such as the image that is being replaced.
     gc.disable()
     try:
         yield

@@ -5,7 +5,7 @@ Source: metadata/src/main/java/org/apache/kafka/image/MetadataImage.java and the
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from itertools import islice
 from typing import Any, Final
 
@@ -92,7 +92,11 @@ class SnapshotCursor:
         self.image = image
         return list(islice(self._records, records_max))
 
-    def _all(self) -> Iterator[ApiMessageAndVersion]:
+    def close(self) -> None:
+        """Give no more records. An unfinished cursor is in a reference cycle, which keeps its image in memory."""
+        self._records.close()
+
+    def _all(self) -> Generator[ApiMessageAndVersion]:
         yield from self._of_features()
         yield from self._of_nodes()
         for topic_id in self._keys["topics"]:

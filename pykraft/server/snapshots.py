@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from functools import partial
 from typing import Final
 
@@ -69,8 +70,10 @@ class Snapshots:
                 if reason is None or not await self._writer.read(self._begin):
                     continue
                 self._reset()
+                assert self._cursor is not None
                 try:
-                    await self._write(reason)
+                    with closing(self._cursor):
+                        await self._write(reason)
                 except (LogError, OSError, UnwritableMetadataError) as error:
                     log.error("The snapshot was not written: %s", error)
                 finally:

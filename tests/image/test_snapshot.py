@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import weakref
 from typing import Any
 
 import pytest
@@ -300,3 +301,12 @@ def test_a_snapshot_has_a_topic_that_is_changed_and_deleted_after_its_offset() -
     image.apply(RemoveTopicRecord(topic_id=topic_id(0)), 11, 1)
     cursor.add_delta(image.take_delta())
     assert snapshot_contents(through_bytes(cursor.take(image, 100))) == expected
+
+
+def test_a_closed_cursor_frees_its_image_without_a_collection():
+    image = image_of([level(MetadataVersion.IBP_3_9_IV0), broker(1), broker(2)])
+    cursor, alive = SnapshotCursor(image), weakref.ref(image)
+    assert cursor.take(image, 1)
+    cursor.close()
+    del image, cursor
+    assert alive() is None
