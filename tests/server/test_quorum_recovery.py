@@ -28,7 +28,7 @@ PARTS = 20 if NIGHTLY else 1
 )
 @pytest.mark.parametrize("part", range(PARTS))
 def test_a_majority_commits_and_its_images_are_right(part, tmp_path, monkeypatch):
-    for seed in seeds(10, nightly=600)[part::PARTS]:
+    for seed in seeds(25, nightly=600)[part::PARTS]:
         play(seed, tmp_path / str(seed), monkeypatch)
 
 
