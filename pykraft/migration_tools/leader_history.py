@@ -1,4 +1,4 @@
-"""Where in the metadata log the copy ended, the active controller took over, and partition leaders changed. Pure."""
+"""Where in the metadata log the copy ended, the active controller took over, and partitions changed. Pure."""
 
 from __future__ import annotations
 
@@ -12,13 +12,15 @@ from pykraft.protocol.uuids import Uuid
 
 
 class LeaderHistory:
-    """`leader_changes` has the offset of the last new leader epoch in each topic, the latest last. The reader of the
-    log sets `epoch_start_offset`, from which on the records are known to be the active controller's."""
+    """`leader_changes` has the offset of the last new leader epoch in each topic, the latest last, and `changes`
+    that of the last change of any of its partitions. The reader of the log sets `epoch_start_offset`, from which on the
+    records are known to be the active controller's. All records of a snapshot have its last offset."""
 
     def __init__(self) -> None:
         self.copy_offset = -1
         self.epoch_start_offset = 0
         self.leader_changes: dict[Uuid, int] = {}
+        self.changes: dict[Uuid, int] = {}
 
     def add(self, record: Message, offset: int) -> None:
         """Note the next record of the log."""
@@ -27,6 +29,9 @@ class LeaderHistory:
                 self.copy_offset = offset
             case RemoveTopicRecord():
                 self.leader_changes.pop(record.topic_id, None)
-            case PartitionRecord() | PartitionChangeRecord() if record.leader != NO_LEADER_CHANGE:
-                self.leader_changes.pop(record.topic_id, None)
-                self.leader_changes[record.topic_id] = offset
+                self.changes.pop(record.topic_id, None)
+            case PartitionRecord() | PartitionChangeRecord():
+                self.changes[record.topic_id] = offset
+                if record.leader != NO_LEADER_CHANGE:
+                    self.leader_changes.pop(record.topic_id, None)
+                    self.leader_changes[record.topic_id] = offset

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import PartitionRegistration
 from pykraft.migration_tools.links import Link
 from pykraft.migration_tools.orchestrator.broker_views import BrokerView, PartitionView
@@ -72,6 +73,29 @@ def sampled_topics(status: StatusFacts) -> list[str]:
     return list(islice((topics[topic_id].name for topic_id in ids if topic_id in topics), SAMPLED_TOPICS_MAX))
 
 
+def all_topics(status: StatusFacts) -> list[str]:
+    """Return all topics, with those last that have changed last: a broker may lack these for only a moment."""
+    changes = status.history.changes
+    topics = sorted(status.image.topics_by_id.values(), key=lambda topic: changes.get(topic.id, -1))
+    return [topic.name for topic in topics]
+
+
+def changed_topics(status: StatusFacts, since_offset: int) -> set[str]:
+    """Return the topics with a partition that has changed at this offset or later, or may have in a snapshot."""
+    topics, changes = status.image.topics_by_id, status.history.changes
+    return {topic.name for topic in topics.values() if changes.get(topic.id, since_offset) >= since_offset}
+
+
+def hosted_topics(image: MetadataImage) -> dict[int, set[str]]:
+    """Return the topics of which each broker has a replica."""
+    hosted: dict[int, set[str]] = {}
+    for topic in image.topics_by_name.values():
+        for partition in topic.partitions.values():
+            for broker_id in partition.replicas:
+                hosted.setdefault(broker_id, set()).add(topic.name)
+    return hosted
+
+
 def symptoms(status: StatusFacts, broker_id: int, view: BrokerView | None, topics: Sequence[str]) -> Iterator[Symptom]:
     """Yield what a running broker lacks. `view` is its view of `topics`, or None if it cannot be queried."""
     registration = status.image.brokers.get(broker_id)
@@ -104,8 +128,8 @@ def is_outdated(broker_id: int, known: PartitionView | None, partition: Partitio
     """Whether a broker lacks the state of a partition. The log is read first, so a broker may be ahead of it."""
     if known is None or known.leader_epoch < partition.leader_epoch:
         return True
-    expected = PartitionView(partition.leader_epoch, frozenset(partition.isr), partition.leader == broker_id)
-    return known.leader_epoch == partition.leader_epoch and known != expected
+    is_equal = known.is_leader == (partition.leader == broker_id) and known.isr == set(partition.isr)
+    return known.leader_epoch == partition.leader_epoch and not is_equal
 
 
 def is_proven(status: StatusFacts, broker_id: int, view: BrokerView | None) -> bool:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import heapq
+import math
 from collections.abc import Callable, Mapping, Sequence
+from functools import cache, partial
 from typing import Final, NamedTuple
 
 import trio
@@ -24,6 +27,10 @@ from pykraft.migration_tools.status import StatusFacts
 from pykraft.zookeeper.port import ZooKeeperPort
 
 CONCURRENT_QUERIES_MAX: Final = 10
+PARTITIONS_IN_FLIGHT_MAX: Final = 30_000
+"""Fewer queries run at once in a large cluster: each response takes memory, and uses up the timeouts of the others."""
+SYMPTOMS_MAX: Final = 100
+"""Of one broker. The oldest are kept."""
 NO_NEWS: Final = "no leader is known to have changed since this controller took over"
 
 
@@ -38,11 +45,19 @@ class LagLimits(NamedTuple):
 
 
 class _Report(NamedTuple):
-    """A broker's view and symptoms. `gap` says why it was not queried about all topics."""
+    """A broker's symptoms, and the part of its view that a rollback needs. `gap` says why the view is incomplete."""
 
     view: BrokerView | None
     symptoms: Sequence[Symptom]
     gap: str = ""
+    is_proven: bool = False
+
+
+class _UpToDate(NamedTuple):
+    """The last offset of which an incarnation of a broker has shown that it knows all partitions."""
+
+    broker_epoch: int
+    offset: int
 
 
 class FollowingCheck:
@@ -53,6 +68,7 @@ class FollowingCheck:
         self._limits = limits or LagLimits()
         self._leader_epoch = -1
         self._since_s: dict[int, dict[Symptom, float]] = {}
+        self._up_to_date: dict[int, _UpToDate] = {}
 
     async def added_to(
         self,
@@ -73,14 +89,15 @@ class FollowingCheck:
             return state
         if status.leader_epoch != self._leader_epoch:
             self._leader_epoch = status.leader_epoch
-            self._since_s = {}
+            self._since_s, self._up_to_date = {}, {}
         restarting = {node.node_id for node in nodes if node.mode is Mode.KRAFT or node in repeated}
         brokers = self._brokers(await advertised_listeners(port, state, dict.fromkeys(restarting, Mode.KRAFT)))
-        reports = await self._reports(brokers, status, nodes, following.sampled_topics(status))
+        sample = following.sampled_topics(status)
+        reports = await self._reports(brokers, status, {node.node_id: sample for node in nodes})
         needs_all_topics = not forward and (not restarting or any(report.symptoms for report in reports.values()))
-        if needs_all_topics and len(status.image.topics_by_name) > following.SAMPLED_TOPICS_MAX:
-            reports = await self._reports(brokers, status, nodes, list(status.image.topics_by_name))
-        found = self._following(status, nodes, reports)
+        if needs_all_topics and len(status.image.topics_by_name) > len(sample):
+            reports = await self._complete_reports(brokers, status, reports, sample)
+        found = self._following(nodes, reports)
         if forward or not found.lags:
             return replace(state, following=found)
         views = {broker_id: report.view for broker_id, report in reports.items() if report.view is not None}
@@ -105,34 +122,73 @@ class FollowingCheck:
         for node in state.nodes:
             if node.runs and node.node_id in listeners:
                 try:
-                    views[node.node_id] = await brokers.view(node.node_id, list(image.topics_by_name))
+                    view = await brokers.view(node.node_id, list(image.topics_by_name))
+                    views[node.node_id] = rollback_risks.own_part(image, node.node_id, view)
                 except NodeRequestError:
                     registration = image.brokers.get(node.node_id)
                     if registration is None or registration.fenced:
                         raise
         return sorted(await rollback_risks.unreplicated(brokers, image, views, restarting=()))
 
-    async def _reports(
-        self, brokers: Brokers, status: StatusFacts, nodes: Sequence[NodeState], topics: Sequence[str]
+    async def _complete_reports(
+        self, brokers: Brokers, status: StatusFacts, sampled: Mapping[int, _Report], sample: Sequence[str]
     ) -> dict[int, _Report]:
+        """Query the brokers about each topic of which they may have an outdated state, and about their replicas.
+
+        A broker that follows the controller can be wrong only about a topic that has changed since the copy, or since
+        the broker last knew all. That includes a partition that was moved away from it. Any other broker is asked
+        about every topic.
+        """
+        every_topic, hosted = following.all_topics(status), following.hosted_topics(status.image)
+        changed_since = cache(partial(following.changed_topics, status))
+
+        def doubtful_topics(broker_id: int) -> Sequence[str]:
+            own = hosted.get(broker_id, set()).union(sample)
+            changed = changed_since(self._first_unchecked_offset(status, broker_id))
+            return every_topic if len(changed) == len(every_topic) else sorted(own | changed)
+
+        asked = {broker_id: doubtful_topics(broker_id) for broker_id, report in sampled.items() if _follows(report)}
+        reports = await self._reports(brokers, status, asked)
+        had_all = {broker_id for broker_id, topics in asked.items() if len(topics) == len(every_topic)}
+        reports = {id_: report for id_, report in reports.items() if _follows(report) or id_ in had_all}
+        reports |= await self._reports(brokers, status, dict.fromkeys(sampled.keys() - reports.keys(), every_topic))
+        self._up_to_date = {
+            broker_id: _UpToDate(status.image.brokers[broker_id].epoch, status.image.offset)
+            for broker_id, report in reports.items()
+            if _follows(report)
+        }
+        return dict(sorted(reports.items()))
+
+    def _first_unchecked_offset(self, status: StatusFacts, broker_id: int) -> int:
+        checked = self._up_to_date.get(broker_id)
+        if checked is not None and checked.broker_epoch == status.image.brokers[broker_id].epoch:
+            return checked.offset + 1
+        return status.history.copy_offset
+
+    async def _reports(
+        self, brokers: Brokers, status: StatusFacts, topics: Mapping[int, Sequence[str]]
+    ) -> dict[int, _Report]:
+        """Query each broker about its `topics`."""
         reports = {}
-        limiter = trio.CapacityLimiter(CONCURRENT_QUERIES_MAX)
+        most = max(topics.values(), key=len, default=())
+        partitions = sum(len(status.image.topics_by_name[name].partitions) for name in most)
+        limiter = trio.CapacityLimiter(min(CONCURRENT_QUERIES_MAX, 1 + PARTITIONS_IN_FLIGHT_MAX // (partitions + 1)))
 
         async def query(broker_id: int) -> None:
-            patience_s = 0 if self._since_s.get(broker_id) else self._limits.in_flight_s
+            since_s = self._since_s.get(broker_id, {})
             async with limiter:
                 reports[broker_id] = await async_poll(
-                    lambda: _report(brokers, status, broker_id, topics),
-                    patience_s,
+                    lambda: _report(brokers, status, broker_id, topics[broker_id], since_s),
+                    0 if since_s else self._limits.in_flight_s,
                     until=lambda report: not report.symptoms,
                 )
 
         async with trio.open_nursery() as nursery:
-            for node in nodes:
-                nursery.start_soon(query, node.node_id)
+            for broker_id in topics:
+                nursery.start_soon(query, broker_id)
         return dict(sorted(reports.items()))
 
-    def _following(self, status: StatusFacts, nodes: Sequence[NodeState], reports: Mapping[int, _Report]) -> Following:
+    def _following(self, nodes: Sequence[NodeState], reports: Mapping[int, _Report]) -> Following:
         now_s = trio.current_time()
         self._since_s = {
             broker_id: {symptom: self._since_s.get(broker_id, {}).get(symptom, now_s) for symptom in report.symptoms}
@@ -147,7 +203,7 @@ class FollowingCheck:
                 lasted_s = now_s - since_s[oldest]
                 limit_s = self._limits.starting_s if node.is_starting else self._limits.cut_off_s
                 lags[node.node_id] = Lag(oldest, lasted_s >= limit_s, lasted_s >= self._limits.beyond_doubt_s)
-            elif not following.is_proven(status, node.node_id, report.view):
+            elif not report.is_proven:
                 unproven[node.node_id] = report.gap or NO_NEWS
         unqueried = {broker_id: report.gap for broker_id, report in reports.items() if report.gap}
         return Following(lags=lags, unproven=unproven, unqueried=unqueried)
@@ -176,10 +232,21 @@ def _restarting_again(state: ClusterState) -> list[NodeState]:
     return [node for node in running if node.is_due or (node.is_starting and without_effect(state, node))]
 
 
-async def _report(brokers: Brokers, status: StatusFacts, broker_id: int, topics: Sequence[str]) -> _Report:
+def _follows(report: _Report) -> bool:
+    """Whether a broker has responded in full, without a symptom, and gets its metadata from a KRaft controller."""
+    return report.view is not None and bool(report.view.has_kraft_controller) and not (report.symptoms or report.gap)
+
+
+async def _report(
+    brokers: Brokers, status: StatusFacts, broker_id: int, topics: Sequence[str], since_s: Mapping[Symptom, float]
+) -> _Report:
+    """Query a broker. `since_s` has the symptoms of its last report, and when each began."""
     try:
         view = await brokers.view(broker_id, topics)
+        gap = f"the plan's login may not describe {some(sorted(view.hidden))}" if view.hidden else ""
     except NodeRequestError as error:
-        return _Report(None, list(following.symptoms(status, broker_id, None, topics)), str(error))
-    gap = f"the plan's login may not describe {some(sorted(view.hidden))}" if view.hidden else ""
-    return _Report(view, list(following.symptoms(status, broker_id, view, topics)), gap)
+        view, gap = None, str(error)
+    found = following.symptoms(status, broker_id, view, topics)
+    oldest = heapq.nsmallest(SYMPTOMS_MAX, found, key=lambda symptom: since_s.get(symptom, math.inf))
+    is_proven = not oldest and following.is_proven(status, broker_id, view)
+    return _Report(view and rollback_risks.own_part(status.image, broker_id, view), oldest, gap, is_proven)

@@ -31,6 +31,17 @@ class _Succession(NamedTuple):
     successor: int
 
 
+def own_part(image: MetadataImage, broker_id: int, view: BrokerView) -> BrokerView:
+    """Return the part of a view that `unreplicated` reads: the broker's replicas, and all that it acts as leader of."""
+
+    def is_replica(name: str, number: int) -> bool:
+        partition = image.topics_by_name[name].partitions.get(number)
+        return partition is not None and broker_id in partition.replicas
+
+    own = {key: known for key, known in view.partitions.items() if known.is_leader or is_replica(*key)}
+    return view._replace(partitions=own)
+
+
 async def unreplicated(
     brokers: Brokers, image: MetadataImage, views: Mapping[int, BrokerView], restarting: Collection[int]
 ) -> dict[str, int]:
