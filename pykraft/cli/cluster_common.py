@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 from pathlib import Path
@@ -12,7 +13,7 @@ from pykraft.config.kafka_config import KafkaConfig
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.reader import StoredLog
 from pykraft.migration_tools import zk_survey as survey
-from pykraft.migration_tools.status_facts import leaders_image
+from pykraft.migration_tools.status_facts import LeadersLog
 from pykraft.security.zookeeper import ZooKeeperSecurity
 from pykraft.zookeeper.port import ZooKeeperPort
 
@@ -82,11 +83,15 @@ def image_options(parser: argparse.ArgumentParser, *, data: bool = True) -> None
     command_config_option(parser)
 
 
-async def read_image(options: argparse.Namespace) -> MetadataImage:
-    """Read the image from --data (its controller may run) or --bootstrap-controller.
+def image_reader(options: argparse.Namespace) -> Callable[[], Awaitable[MetadataImage]]:
+    """Return a function that reads the current image from --data (its controller may run) or --bootstrap-controller.
 
-    Raises LogError, NodeRequestError.
+    From a controller it fetches only the new records. The function raises LogError, NodeRequestError.
     """
-    if options.data is not None:
+    if options.data is None:
+        return LeadersLog(options.bootstrap_controller, client_security(options)).image
+
+    async def read_directory() -> MetadataImage:
         return StoredLog.at(options.data).image()
-    return await leaders_image(options.bootstrap_controller, client_security(options))
+
+    return read_directory

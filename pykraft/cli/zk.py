@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 
 from pykraft.cli.argument_types import seconds
-from pykraft.cli.cluster_common import check_security_files, image_options, read_image, zookeeper, zookeeper_option
+from pykraft.cli.cluster_common import check_security_files, image_options, image_reader, zookeeper, zookeeper_option
 from pykraft.cli.common import CHECK_FAILED, DONE, add_commands, alias, in_trio, json_option, say
 from pykraft.cli.pipes import only_prints
 from pykraft.common.terminal import one_line
@@ -19,7 +19,7 @@ from pykraft.migration.operations import ZkOperation
 from pykraft.migration.passwords import password_encoder
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration.znode_secrets import znode_text
-from pykraft.migration_tools.zk_survey import Compare, missing_operations, overwritten_values
+from pykraft.migration_tools.zk_comparison import Compare, missing_operations, overwritten_values
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.dump import FORMAT, dump_tree, tree_to_json, typed_line
 from pykraft.zookeeper.errors import ZkCode
@@ -110,7 +110,7 @@ def _add_diff(parser: argparse.ArgumentParser) -> None:
         type=seconds,
         default=TIMEOUT_S,
         metavar="SECONDS",
-        help="wait at most this long for ZooKeeper to catch up with the log (default: %(default)g)",
+        help="read the znodes that differ again for this long, since a write may be in flight (default: %(default)g)",
     )
     alias(parser, "--timeout", "--settle")
     json_option(parser, "print one JSON object for each difference")
@@ -123,8 +123,10 @@ async def run_diff(options: argparse.Namespace) -> int:
     properties = KafkaConfig.of({}) if options.properties is None else KafkaConfig.read(options.properties)
     passwords = password_encoder(properties.get("password.encoder.secret", ""), properties.known) or PlainPasswords()
 
+    read_image = image_reader(options)
+
     async def read(compare: Compare) -> list[ZkOperation]:
-        return compare(await read_image(options))
+        return compare(await read_image())
 
     async with zookeeper(options) as port:
         operations = await missing_operations(port, read, passwords, options.timeout)

@@ -5,9 +5,9 @@ Which znodes, and how they are converted: core kafka.zk.ZkMigrationClient and ka
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
 import trio
 
@@ -38,6 +38,7 @@ PARTITIONS_PER_READ_MAX: Final = 1_000
 ZNODES_PER_TURN: Final = 1_000
 """Znodes of users or ACLs that are decoded before other tasks run."""
 
+K = TypeVar("K")
 _Unreadable: TypeAlias = dict[str, ZnodeError] | None
 """Collects the errors of znodes by path. With None they are raised."""
 
@@ -134,18 +135,12 @@ async def read_others(port: ZooKeeperPort, passwords: PasswordEncoder, *, strict
     contents = ZkContents()
     contents.pending_deletions = await children(port, paths.DELETE_TOPICS)
     unreadable = None if strict else contents.unreadable
-    contents.broker_configs = await _read_configs(port, await _below(port, paths.CONFIG_BROKERS), unreadable)
-    for path, configs in list(contents.broker_configs.items()):
-        contents.broker_configs[path] = {}
-        with _noted_in(unreadable):
-            contents.broker_configs[path] = decode_passwords(path, configs, passwords)
+    brokers = await _below(port, paths.CONFIG_BROKERS)
+    contents.broker_configs = await _read_broker_configs(port, brokers, passwords, unreadable)
     contents.client_entities = await _read_configs(port, await _client_entity_paths(port), unreadable)
-    (block,) = await get_data_many(port, [paths.PRODUCER_ID_BLOCK])
-    with _noted_in(unreadable):
-        found = data_of(paths.PRODUCER_ID_BLOCK, block)
-        contents.producer_ids = None if found is None else znodes.decode_producer_id_block(found.data)
-    contents.acls = await _read_acls(port, unreadable)
-    contents.delegation_tokens = await _read_tokens(port, unreadable)
+    contents.producer_ids = await _read_producer_ids(port, unreadable)
+    contents.acls = await _read_acls(port, await _acl_resources(port), unreadable)
+    contents.delegation_tokens = await _read_tokens(port, await _below(port, paths.DELEGATION_TOKENS), unreadable)
     return contents
 
 
@@ -157,6 +152,51 @@ async def read_contents(port: ZooKeeperPort, passwords: PasswordEncoder, *, stri
     async for chunk in read_topics(port, [*names, *sorted(orphans)], passwords, strict=strict):
         contents.topics |= chunk
     return contents
+
+
+async def read_again(
+    port: ZooKeeperPort, passwords: PasswordEncoder, contents: ZkContents, outdated: Collection[str]
+) -> None:
+    """Renew the znodes at the `outdated` paths in a result of `read_contents` that is not strict.
+
+    All znodes of a topic are read together.
+    """
+
+    def below(*parents: str) -> list[str]:
+        prefixes = tuple(f"{parent}/" for parent in parents)
+        return sorted(path for path in outdated if path.startswith(prefixes))
+
+    unreadable = contents.unreadable
+    brokers, tokens = below(paths.CONFIG_BROKERS), below(paths.DELEGATION_TOKENS)
+    entities = below(paths.CONFIG_USERS, paths.CONFIG_CLIENTS, paths.CONFIG_IPS)
+    resources = {
+        path: _acl_resource(pattern, path) for pattern in PatternType for path in below(paths.acl_store(pattern))
+    }
+    _forget(unreadable, outdated)
+    _forget(contents.broker_configs, brokers)
+    _forget(contents.client_entities, entities)
+    _forget(contents.acls, resources.values())
+    _forget(contents.delegation_tokens, map(_last_name, tokens))
+    contents.broker_configs |= await _read_broker_configs(port, brokers, passwords, unreadable)
+    contents.client_entities |= await _read_configs(port, entities, unreadable)
+    contents.acls |= await _read_acls(port, resources, unreadable)
+    contents.delegation_tokens |= await _read_tokens(port, tokens, unreadable)
+    if paths.PRODUCER_ID_BLOCK in outdated:
+        contents.producer_ids = await _read_producer_ids(port, unreadable)
+    if below(paths.DELETE_TOPICS):
+        contents.pending_deletions = await children(port, paths.DELETE_TOPICS)
+    topics = sorted(set(filter(None, map(paths.topic_of, outdated))))
+    async for chunk in read_topics(port, topics, passwords, strict=False):
+        contents.topics |= chunk
+
+
+def _forget(held: dict[K, Any], keys: Iterable[K]) -> None:
+    for key in keys:
+        held.pop(key, None)
+
+
+def _last_name(path: str) -> str:
+    return path.rpartition("/")[2]
 
 
 @contextmanager
@@ -206,6 +246,24 @@ async def _end_turn_at(number: int) -> None:
         await trio.lowlevel.checkpoint()
 
 
+async def _read_broker_configs(
+    port: ZooKeeperPort, wanted: Sequence[str], passwords: PasswordEncoder, unreadable: _Unreadable
+) -> dict[str, dict[str, str]]:
+    decoded: dict[str, dict[str, str]] = {}
+    for path, configs in (await _read_configs(port, wanted, unreadable)).items():
+        decoded[path] = {}
+        with _noted_in(unreadable):
+            decoded[path] = decode_passwords(path, configs, passwords)
+    return decoded
+
+
+async def _read_producer_ids(port: ZooKeeperPort, unreadable: _Unreadable) -> znodes.ProducerIdBlock | None:
+    for _, found in await _read(port, [paths.PRODUCER_ID_BLOCK]):
+        with _noted_in(unreadable):
+            return znodes.decode_producer_id_block(found.data)
+    return None
+
+
 async def _read(port: ZooKeeperPort, wanted: Sequence[str]) -> list[tuple[str, DataResult]]:
     """Read the data of the znodes that exist among these paths."""
     results = await get_data_many(port, wanted) if wanted else []
@@ -213,7 +271,8 @@ async def _read(port: ZooKeeperPort, wanted: Sequence[str]) -> list[tuple[str, D
     return [(path, data) for path, data in found if data is not None]
 
 
-async def _read_acls(port: ZooKeeperPort, unreadable: _Unreadable) -> dict[AclResource, list[acl_znodes.AclEntry]]:
+async def _acl_resources(port: ZooKeeperPort) -> dict[str, AclResource]:
+    """List the resources that have a znode of ACLs, by its path."""
     resources: dict[str, AclResource] = {}
     for pattern in PatternType:
         for type_ in await children(port, paths.acl_store(pattern)):
@@ -222,6 +281,17 @@ async def _read_acls(port: ZooKeeperPort, unreadable: _Unreadable) -> dict[AclRe
             for name in await children(port, paths.acl_resource_type(pattern, type_)):
                 resource = AclResource(resource_type, name, pattern)
                 resources[paths.acl_resource(pattern, type_, name)] = resource
+    return resources
+
+
+def _acl_resource(pattern: PatternType, path: str) -> AclResource:
+    type_, name = path.split("/")[-2:]
+    return AclResource(acl_znodes.RESOURCE_TYPES[type_], name, pattern)
+
+
+async def _read_acls(
+    port: ZooKeeperPort, resources: Mapping[str, AclResource], unreadable: _Unreadable
+) -> dict[AclResource, list[acl_znodes.AclEntry]]:
     acls: dict[AclResource, list[acl_znodes.AclEntry]] = {}
     for number, (path, found) in enumerate(await _read(port, list(resources)), 1):
         await _end_turn_at(number)
@@ -231,10 +301,12 @@ async def _read_acls(port: ZooKeeperPort, unreadable: _Unreadable) -> dict[AclRe
     return acls
 
 
-async def _read_tokens(port: ZooKeeperPort, unreadable: _Unreadable) -> dict[str, acl_znodes.DelegationToken]:
+async def _read_tokens(
+    port: ZooKeeperPort, wanted: Sequence[str], unreadable: _Unreadable
+) -> dict[str, acl_znodes.DelegationToken]:
     tokens = {}
-    for path, found in await _read(port, await _below(port, paths.DELEGATION_TOKENS)):
-        token_id = path.rpartition("/")[2]
+    for path, found in await _read(port, wanted):
+        token_id = _last_name(path)
         with _noted_in(unreadable):
             if (token := acl_znodes.decode_delegation_token(token_id, found.data)) is not None:
                 tokens[token_id] = token
@@ -244,16 +316,14 @@ async def _read_tokens(port: ZooKeeperPort, unreadable: _Unreadable) -> dict[str
 async def scram_users(port: ZooKeeperPort) -> list[str]:
     """The users that have a SCRAM credential."""
     configs = await _read_configs(port, await _below(port, paths.CONFIG_USERS), {})
-    return [
-        paths.desanitize(path.rpartition("/")[2]) for path, held in configs.items() if held.keys() & SCRAM_CODES.keys()
-    ]
+    return [paths.desanitize(_last_name(path)) for path, held in configs.items() if held.keys() & SCRAM_CODES.keys()]
 
 
 async def broker_addresses(port: ZooKeeperPort) -> dict[int, str]:
     """The brokers registered in `/brokers/ids`, each with its endpoints as text, "" where they cannot be read."""
     addresses = {}
     for path, found in await _read(port, await _below(port, paths.BROKER_IDS)):
-        name = path.rpartition("/")[2]
+        name = _last_name(path)
         if not name.isdecimal():
             continue
         try:

@@ -81,6 +81,10 @@ class LeadersLog:
         self.epoch_starts = epoch_starts
         return quorum, image
 
+    async def image(self) -> MetadataImage:
+        """Return the committed image, as `read` does. Raises NodeRequestError."""
+        return (await self.read())[1]
+
     async def before_snapshot(self, offsets: Collection[int], image: MetadataImage) -> list[EpochStart]:
         """Return the records at those `offsets` that a snapshot has hidden from `read`. Raises NodeRequestError.
 
@@ -145,11 +149,6 @@ class LeadersLog:
 
 def _first_record(batch: BatchHeader) -> EpochStart:
     return EpochStart(batch.leader_epoch, batch.base_offset, batch.max_timestamp_ms)
-
-
-async def leaders_image(controllers: Sequence[str], security: ClientSecurity | None = None) -> MetadataImage:
-    """Read the committed image from the leader among `controllers`, each HOST:PORT. Raises NodeRequestError."""
-    return (await LeadersLog(controllers, security).read())[1]
 
 
 async def status_facts(

@@ -1,28 +1,20 @@
-"""Reads ZooKeeper for `pykraft migration preflight` and `status`, and for `pykraft zk`. Writes nothing."""
+"""Reads ZooKeeper for `pykraft migration preflight` and `status`, and for `pykraft zk dump`. Writes nothing."""
 
 from __future__ import annotations
 
 import logging
-import socket
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, suppress
-from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 from msgspec.structs import replace
 
 from pykraft.client.quorum import NodeRequestError, connected
-from pykraft.client.zk_reader import children, read_assigned, read_contents, scram_users, state_from
-from pykraft.common.polling import async_poll
+from pykraft.client.zk_reader import children, read_assigned, scram_users, state_from
 from pykraft.config.kafka_config import KafkaConfig
-from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration import claim_record, refused_logs
-from pykraft.migration.operations import ZkOperation
-from pykraft.migration.rollback_losses import rollback_losses
-from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords, SecretFormError, ZkContents
-from pykraft.migration.zk_planner import ZkPlanner
-from pykraft.migration.znode_secrets import znode_text
+from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration_tools.effective_config import ALL_BROKERS, requested_session_ms
 from pykraft.migration_tools.preflight import Survey
 from pykraft.migration_tools.preflight_znode_acls import FIXED_PATHS, closed_paths, needed_permissions, with_equal_acls
@@ -40,8 +32,6 @@ from pykraft.zookeeper.znodes import BrokerRegistration
 ZOOKEEPER_TIMEOUT_MS: Final = 15_000
 PROBE_MS_MIN: Final = 6_000
 """A shorter session leaves too little time to connect, and no controller gets a shorter one by default."""
-SETTLE_PAUSE_S: Final = 0.5
-Compare: TypeAlias = Callable[[MetadataImage], list[ZkOperation]]
 _PROTOCOLS_WITHOUT_TLS: Final = ("PLAINTEXT", "SASL_PLAINTEXT")
 
 
@@ -118,58 +108,6 @@ async def granted_sessions(
         if requested is not None and requested not in granted and not config.is_set("process.roles"):
             granted[requested] = await port.granted_session_ms(min(max(requested, PROBE_MS_MIN), znodes.INT32_MAX))
     return granted
-
-
-async def missing_operations(
-    port: ZooKeeperPort,
-    read: Callable[[Compare], Awaitable[list[ZkOperation]]],
-    passwords: PasswordEncoder,
-    settle_s: float,
-) -> list[ZkOperation]:
-    """Return how the metadata that a broker would read from ZooKeeper differs from the image.
-
-    These are the writes that would repair ZooKeeper, and then the differences that no write repairs. `read` applies a
-    function to the current image. A write may be in flight, so both sides are read again for up to `settle_s` while
-    one is missing. Raises as `read` does, ZooKeeperError.
-    """
-    interfaces: list[str] = []
-    with suppress(OSError):  # A service without netlink sockets cannot list them.
-        interfaces = [name for _, name in socket.if_nameindex()]
-
-    async def compare() -> list[ZkOperation]:
-        contents = await read_contents(port, passwords, strict=False)
-        return await read(partial(_differences, contents, passwords, interfaces))
-
-    def lacks_no_write(found: list[ZkOperation]) -> bool:
-        return not any(operation.ops for operation in found)
-
-    return await async_poll(compare, settle_s, until=lacks_no_write, interval_s=SETTLE_PAUSE_S)
-
-
-async def overwritten_values(port: ZooKeeperPort, operations: Iterable[ZkOperation]) -> dict[str, str]:
-    """Return the data, without secrets, of the znodes that these operations would change. Raises ZooKeeperError."""
-    wanted = [op.path for operation in operations for op in operation.ops]
-    results = await get_data_many(port, wanted) if wanted else []
-    return {
-        path: znode_text(path, result.data)
-        for path, result in zip(wanted, results, strict=True)
-        if isinstance(result, DataResult) and result.data
-    }
-
-
-def _differences(
-    contents: ZkContents, passwords: PasswordEncoder, interfaces: list[str], image: MetadataImage
-) -> list[ZkOperation]:
-    # Not the versions: Kafka's controllers write a state once for all changes that they see at a time.
-    writes = ZkPlanner(image.epoch, passwords, with_versions=False, tidies=False).reconcile(image, contents)
-    return [*(_with_read_error(each, contents) for each in writes), *rollback_losses(image, interfaces)]
-
-
-def _with_read_error(operation: ZkOperation, contents: ZkContents) -> ZkOperation:
-    """Say why a secret cannot be compared, since both values are shown as hidden."""
-    error = contents.unreadable.get(operation.ops[0].path)
-    is_about_form = error is not None and isinstance(error.__cause__, SecretFormError)
-    return replace(operation, problem=str(error)) if is_about_form else operation
 
 
 async def zookeeper_facts(port: ZooKeeperPort, *, before_copy: bool, ask_timeout_s: float) -> ZooKeeperFacts:

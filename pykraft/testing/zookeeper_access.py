@@ -12,6 +12,7 @@ from pykraft.common.blocking import run_blocking
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration_tools import zk_survey as survey
+from pykraft.migration_tools.zk_comparison import Compare, missing_operations
 from pykraft.security.zookeeper import IN_PLAINTEXT, ZooKeeperSecurity
 from pykraft.testing.controller_handle import Controller
 from pykraft.zookeeper.dump import ZnodeDump, load_tree
@@ -62,11 +63,11 @@ def differences(c: Controller, zookeeper: ZooKeeper, *, settle_s: float = 0.0) -
     Raises ControllerError, ZooKeeperError.
     """
 
-    async def read(compare: survey.Compare) -> list[ZkOperation]:
+    async def read(compare: Compare) -> list[ZkOperation]:
         return await trio.to_thread.run_sync(c.read, compare)
 
     async def missing() -> list[ZkOperation]:
         async with connected(zookeeper) as port:
-            return await survey.missing_operations(port, read, PlainPasswords(), settle_s)
+            return await missing_operations(port, read, PlainPasswords(), settle_s)
 
     return [f"{each.type.value} {each.subject}" for each in run_blocking(missing)]

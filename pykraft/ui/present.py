@@ -17,6 +17,7 @@ from pykraft.migration.operations import ZkOperation
 from pykraft.migration.znode_secrets import znode_text
 from pykraft.migration_tools import zk_survey as survey
 from pykraft.migration_tools.status import ZooKeeperFacts
+from pykraft.migration_tools.zk_comparison import missing_operations
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.describe_quorum_response import DescribeQuorumResponseData, PartitionData
 from pykraft.raft.requests import describe_quorum
@@ -166,9 +167,7 @@ async def _compared(node: Node, migration: Migration) -> ZooKeeperView:
     facts = await survey.zookeeper_facts(port, before_copy=before_copy, ask_timeout_s=ASK_TIMEOUT_S)
     if state is not ZkMigrationState.MIGRATION:
         return ZooKeeperView(facts)
-    found = await survey.missing_operations(
-        port, partial(writer.read, scheduling=Scheduling.THREAD), migration.passwords, 0
-    )
+    found = await missing_operations(port, partial(writer.read, scheduling=Scheduling.THREAD), migration.passwords, 0)
     wanted = _wanted(found)
     stored = await get_data_many(port, [*wanted])
     znodes = [

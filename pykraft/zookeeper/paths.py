@@ -122,6 +122,11 @@ def topic_config(name: str) -> str:
     return f"{CONFIG_TOPICS}/{name}"
 
 
+def topic_of(path: str) -> str | None:
+    """The topic whose assignment, partition or config is at `path`; None for any other znode."""
+    return path.split("/")[3] if path.startswith((f"{BROKER_TOPICS}/", f"{CONFIG_TOPICS}/")) else None
+
+
 def broker_config(broker: int | None) -> str:
     """Dynamic config of one broker; with None the default for all of them."""
     return f"{CONFIG_BROKERS}/{DEFAULT_ENTITY if broker is None else broker}"

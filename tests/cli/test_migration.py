@@ -32,7 +32,7 @@ from pykraft.log_tools.reader import StoredLog
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.migration_tools import zk_survey as survey
 from pykraft.migration_tools.status import StatusFacts, ZooKeeperFacts, metrics
-from pykraft.migration_tools.status_facts import CONTROLLER_TIMEOUT_S, leaders_image
+from pykraft.migration_tools.status_facts import CONTROLLER_TIMEOUT_S, LeadersLog
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
@@ -211,7 +211,7 @@ def test_the_log_is_read_from_a_live_controller_with_and_without_a_snapshot(run:
             for segment in directory.glob("*.log"):
                 segment.unlink()
         with migrated(data) as controller:
-            read = image_to_json(trio.run(leaders_image, [controller.address]))
+            read = image_to_json(trio.run(LeadersLog([controller.address]).image))
             own = controller.read(image_to_json)
         for each in (read, own):
             del each["offset"]
@@ -231,7 +231,7 @@ def test_a_log_is_read_on_from_the_middle_of_a_batch(tmp_path: Path) -> None:
 
     with migrated(append(tmp_path / "data", *COPIED, zk_broker(1))) as controller:
         pieces = image_to_json(trio.run(read, controller.address))
-        whole = image_to_json(trio.run(leaders_image, [controller.address]))
+        whole = image_to_json(trio.run(LeadersLog([controller.address]).image))
     # The controller goes on to write records that change nothing.
     assert pieces | {"offset": 0} == whole | {"offset": 0}
 

@@ -12,7 +12,7 @@ from pykraft.migration.operations import FENCE_BYTES_MAX, split
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration.zk_planner import ZkPlanner
 from pykraft.migration_tools.orchestrator.checks import both_values
-from pykraft.migration_tools.zk_survey import missing_operations
+from pykraft.migration_tools.zk_comparison import missing_operations
 from pykraft.protocol.records.remove_user_scram_credential_record import RemoveUserScramCredentialRecord
 from pykraft.server.problem_reports import reporting_differences
 from pykraft.zookeeper.port import request_bytes

@@ -23,7 +23,7 @@ from pykraft.migration.passwords import password_encoder
 from pykraft.migration.states import EMPTY
 from pykraft.migration.zk_planner import ZkPlanner
 from pykraft.migration.zk_records import other_records, topic_records
-from pykraft.migration_tools import zk_survey
+from pykraft.migration_tools import zk_comparison, zk_survey
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.client_quota_record import ClientQuotaRecord
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
@@ -209,7 +209,7 @@ class Migrations:
         async def read(compare):
             return compare(self.image)
 
-        missing = await zk_survey.missing_operations(port, read, self.passwords, 0)
+        missing = await zk_comparison.missing_operations(port, read, self.passwords, 0)
         names = (operation.subject.split("/") for operation in missing if operation.ops)
         return {group(tuple(None if name == "<default>" else unquote(name) for name in parts)) for parts in names}
 

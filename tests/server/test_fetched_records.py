@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from pykraft.log.batch import iter_headers
-from pykraft.migration_tools.status_facts import leaders_image
+from pykraft.migration_tools.status_facts import LeadersLog
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.frame import decode_request_header, decode_response, encode_response
 from pykraft.server.node import Node
@@ -56,7 +56,7 @@ async def test_the_last_batch_can_be_cut_off(nursery: trio.Nursery, tmp_path: Pa
     leader = await leader_with_records(nursery, tmp_path)
     spoiled = Spoiled(cut_off)
     leader.services.gate.interceptors = (spoiled,)
-    image = await leaders_image([leader.address])
+    image = await LeadersLog([leader.address]).image()
     assert list(image.brokers) == [1]
     assert spoiled.times > 0
     spoiled.times = 0

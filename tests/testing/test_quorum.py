@@ -12,7 +12,7 @@ import trio
 import pykraft.testing
 from pykraft.client.handover import read_facts
 from pykraft.client.quorum import NodeRequestError, call_election
-from pykraft.migration_tools.status_facts import leaders_image
+from pykraft.migration_tools.status_facts import LeadersLog
 from pykraft.testing import Quorum
 from pykraft.testing.quorum_handle import HOST, QUICK, free_ports
 from tests.waiting import until
@@ -76,7 +76,7 @@ def test_without_a_majority_nothing_is_acknowledged(kraft_quorum: Quorum) -> Non
         each.wait(lambda image: set(image.topics_by_name) == topics)
 
 
-@pytest.mark.parametrize("read", [leaders_image, read_facts])
+@pytest.mark.parametrize("read", [lambda addresses: LeadersLog(addresses).image(), read_facts])
 def test_the_log_of_a_leader_without_a_high_watermark_is_not_taken_for_empty(read: Any) -> None:
     def just_elected(_request: object, answer: Any) -> None:
         answer.topics[0].partitions[0].high_watermark = -1

@@ -8,7 +8,7 @@ import json
 from pykraft.cli.cluster_common import (
     check_security_files,
     image_options,
-    read_image,
+    image_reader,
     zookeeper,
     zookeeper_option,
 )
@@ -52,7 +52,7 @@ async def _finalize(options: argparse.Namespace) -> int:
     if options.delete_controller and options.zookeeper is None:
         raise UsageError("--delete-controller needs --zookeeper")
     check_security_files(options)
-    image, deleted = await read_image(options), None
+    image, deleted = await image_reader(options)(), None
     can_compare = options.zookeeper is not None and image.zk_migration_state is ZkMigrationState.MIGRATION
     is_older_log = can_compare and await _is_older_log(options)
     result = await finalize(image, options.data, force=options.force, is_older_log=is_older_log)

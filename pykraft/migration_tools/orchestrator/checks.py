@@ -19,14 +19,14 @@ from pykraft.migration.passwords import CIPHER_SETTING, password_encoder
 from pykraft.migration.preconditions import has_metadata
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration.znode_secrets import znode_text
-from pykraft.migration_tools import zk_survey as survey
 from pykraft.migration_tools.controller_certificates import presented_certificate, stored_certificates
 from pykraft.migration_tools.findings import Acceptances
 from pykraft.migration_tools.orchestrator.cluster_files import ClusterFiles
 from pykraft.migration_tools.orchestrator.gates import missing_id
 from pykraft.migration_tools.preflight_properties import other_version
 from pykraft.migration_tools.setting_readers import IBP, SECRET
-from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S, LeadersLog
+from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S
+from pykraft.migration_tools.zk_comparison import Compare, missing_operations, overwritten_values
 from pykraft.security.client import ClientSecurity
 from pykraft.transport import open_stream
 from pykraft.zookeeper.port import Create, SetData, ZooKeeperPort
@@ -35,11 +35,6 @@ MISSING_SETTLE_S: Final = 10.0
 """How long ZooKeeper and the log are compared again while they differ: a write may be in flight."""
 VALUES_SHOWN_MAX: Final = 3
 VALUE_CHARACTERS_MAX: Final = 300
-
-
-async def committed_image(log: LeadersLog) -> MetadataImage:
-    """Return the image of the quorum's leader. Raises NodeRequestError."""
-    return (await log.read())[1]
 
 
 async def missing_writes(
@@ -56,14 +51,14 @@ async def missing_writes(
     An ACL that only the log can hold does not count on the way `forward`, since KRaft-mode brokers apply it.
     """
 
-    async def read(compare: survey.Compare) -> list[ZkOperation]:
+    async def read(compare: Compare) -> list[ZkOperation]:
         found = compare(await read_image())
         if forward:
             found = [each for each in found if each.type is not ZkOperationType.LOG_ONLY_ACL]
         return found if acceptances is None else _unaccepted(found, acceptances)
 
     passwords = password_encoder(controller.known.get(SECRET, ""), controller.known) or PlainPasswords()
-    missing = await survey.missing_operations(port, read, passwords, MISSING_SETTLE_S if settle_s is None else settle_s)
+    missing = await missing_operations(port, read, passwords, MISSING_SETTLE_S if settle_s is None else settle_s)
     others = [each for each in missing if each.type is not ZkOperationType.UPDATE_BROKER_CONFIG]
     unknown = [key for key in (SECRET, CIPHER_SETTING) if key in controller.unknown]
     if unknown and others != missing:
@@ -74,7 +69,7 @@ async def missing_writes(
 async def both_values(port: ZooKeeperPort, missing: Sequence[ZkOperation]) -> list[str]:
     """Return lines about the first differences, with ZooKeeper's value and the log's."""
     shown = missing[:VALUES_SHOWN_MAX]
-    held = await survey.overwritten_values(port, shown)
+    held = await overwritten_values(port, shown)
     lines = []
     for operation in shown:
         if operation.problem:

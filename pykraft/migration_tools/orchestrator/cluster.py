@@ -269,7 +269,7 @@ class PlannedCluster:
         if port is not None and is_dual_write and is_compared and modes != {Mode.ZOOKEEPER}:
             missing, unchecked = await checks.missing_writes(
                 port,
-                partial(checks.committed_image, self.log),
+                self.log.image,
                 self.controller,
                 None,
                 self.acceptances,

@@ -1,0 +1,118 @@
+"""Compares ZooKeeper with the metadata log while both change, for `pykraft zk diff` and the checks of a migration.
+
+The two cannot be read at one moment. A znode that has once been seen equal to the log has every change from before the
+comparison began. So a difference counts only if the same znode differs at every reading.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import suppress
+from typing import Final, TypeAlias
+
+import trio
+from msgspec.structs import replace
+
+from pykraft.client.zk_reader import read_again, read_contents
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.migration.operations import ZkOperation, ZkOperationType
+from pykraft.migration.rollback_losses import rollback_losses
+from pykraft.migration.zk_contents import PasswordEncoder, SecretFormError, ZkContents
+from pykraft.migration.zk_planner import ZkPlanner
+from pykraft.migration.znode_secrets import znode_text
+from pykraft.zookeeper import paths
+from pykraft.zookeeper.ops import get_data_many
+from pykraft.zookeeper.port import Create, DataResult, ZooKeeperPort
+
+FIRST_PAUSE_S: Final = 0.02
+PAUSE_S_MAX: Final = 0.5
+"""The pause before each further reading doubles up to this."""
+Compare: TypeAlias = Callable[[MetadataImage], list[ZkOperation]]
+
+
+async def missing_operations(
+    port: ZooKeeperPort,
+    read: Callable[[Compare], Awaitable[list[ZkOperation]]],
+    passwords: PasswordEncoder,
+    settle_s: float,
+) -> list[ZkOperation]:
+    """Return how the metadata that a broker would read from ZooKeeper differs from the image.
+
+    These are the writes that would repair ZooKeeper, and then the differences that no write repairs. `read` applies a
+    function to the current image, and may leave out differences. The znodes that differ are read again at least once,
+    and until `settle_s` after the first reading. Raises as `read` does, ZooKeeperError.
+    """
+    comparison = _Comparison(await read_contents(port, passwords, strict=False), passwords)
+    found = await read(comparison.differences)
+    deadline_s, pause_s = trio.current_time() + settle_s, FIRST_PAUSE_S
+    while any(operation.ops for operation in found):
+        await trio.sleep(pause_s)
+        await read_again(port, passwords, comparison.contents, comparison.differing or ())
+        found = await read(comparison.differences)
+        if trio.current_time() >= deadline_s:
+            break
+        pause_s = min(2 * pause_s, PAUSE_S_MAX)
+    return found
+
+
+async def overwritten_values(port: ZooKeeperPort, operations: Iterable[ZkOperation]) -> dict[str, str]:
+    """Return the data, without secrets, of the znodes that these operations would change. Raises ZooKeeperError."""
+    wanted = [op.path for operation in operations for op in operation.ops]
+    results = await get_data_many(port, wanted) if wanted else []
+    return {
+        path: znode_text(path, result.data)
+        for path, result in zip(wanted, results, strict=True)
+        if isinstance(result, DataResult) and result.data
+    }
+
+
+class _Comparison:
+    """`differing` has the znodes that have differed from each image so far, and is None before the first."""
+
+    def __init__(self, contents: ZkContents, passwords: PasswordEncoder) -> None:
+        self.contents = contents
+        self.differing: set[str] | None = None
+        self._passwords = passwords
+        self._interfaces: list[str] = []
+        with suppress(OSError):  # A service without netlink sockets cannot list them.
+            self._interfaces = [name for _, name in socket.if_nameindex()]
+
+    def differences(self, image: MetadataImage) -> list[ZkOperation]:
+        """Compare the contents with a later image."""
+        # Not the versions: Kafka's controllers write a state once for all changes that they see at a time.
+        planner = ZkPlanner(image.epoch, self._passwords, with_versions=False, tidies=False)
+        if self.differing is None:
+            writes = planner.reconcile(image, self.contents)
+            self.differing = _written_paths(writes)
+        else:
+            writes = list(_of_znodes(self._planned_again(planner, image, self.differing), self.differing))
+            self.differing &= _written_paths(writes)
+        return [*map(self._with_read_error, writes), *rollback_losses(image, self._interfaces)]
+
+    def _planned_again(self, planner: ZkPlanner, image: MetadataImage, differing: set[str]) -> list[ZkOperation]:
+        topics = {paths.topic_of(path) for path in differing}
+        return [
+            *planner.pending_deletions(self.contents.pending_deletions),
+            *planner.reconcile_topics(image, filter(None, topics), self.contents.topics),
+            *(planner.reconcile_others(image, self.contents) if None in topics else ()),
+        ]
+
+    def _with_read_error(self, operation: ZkOperation) -> ZkOperation:
+        """Say why a secret cannot be compared, since both values are shown as hidden."""
+        error = self.contents.unreadable.get(operation.ops[0].path)
+        is_about_form = error is not None and isinstance(error.__cause__, SecretFormError)
+        return replace(operation, problem=str(error)) if is_about_form else operation
+
+
+def _written_paths(operations: Iterable[ZkOperation]) -> set[str]:
+    """Return the znodes that the operations change, without their notifications."""
+    ops = (op for operation in operations for op in operation.ops)
+    return {op.path for op in ops if not (isinstance(op, Create) and op.sequential)}
+
+
+def _of_znodes(operations: Iterable[ZkOperation], wanted: set[str]) -> Iterator[ZkOperation]:
+    """Yield the operations that change one of these znodes. The partitions of a topic count one by one."""
+    for operation in operations:
+        if ops := tuple(op for op in operation.ops if op.path in wanted):
+            yield replace(operation, ops=ops) if operation.type is ZkOperationType.UPDATE_PARTITION else operation
