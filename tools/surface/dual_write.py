@@ -81,14 +81,14 @@ def store_claims() -> None:
             assert m.zk_diff(timeout_s=TIMEOUT_S) == []
             m.controllers.stop()
             shutil.copytree(directory, name)
-            Path(f"{name}.json").write_bytes(trio.run(_raw_dump, m.zookeeper.connect()))
+            Path(f"{name}.json").write_bytes(trio.run(_raw_dump, m.zookeeper))
             m.controllers.start()
 
 
-async def _raw_dump(port: Any) -> bytes:
+async def _raw_dump(zookeeper: Any) -> bytes:
     from pykraft.zookeeper.dump import dump_tree, tree_to_json
 
-    return tree_to_json(await dump_tree(port))
+    return tree_to_json(await dump_tree(zookeeper.connect()))
 
 
 def _store_znodes(migration: Any, name: str, *paths: str) -> None:
