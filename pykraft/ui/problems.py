@@ -35,7 +35,7 @@ def diagnosis(found: Diagnosis, address: ClusterAddress) -> Element:
         scope = " with these topics" if address.topic else ""
         text = f"{title}{scope} at this moment. Not checked: {found.unchecked}."
         head = e("p", text, title=f"Checked: {found.checked}.", class_="healthy")
-    if not found.problems:
+    if not (shown := found.summarized()):
         return head
     items = [
         e(
@@ -45,9 +45,9 @@ def diagnosis(found: Diagnosis, address: ClusterAddress) -> Element:
             e("small", *_with_code(shortened(problem.explanation.repair, TEXT_MAX)), *_history(problem, address)),
             class_=problem.kind.tone or problem.kind.level,
         )
-        for problem in found.problems[:PROBLEMS_MAX]
+        for problem in shown[:PROBLEMS_MAX]
     ]
-    if left := len(found.problems) - len(items):
+    if left := len(shown) - len(items):
         items.append(e("li", e("small", *_with_code(f"{and_more(left)}; `pykraft log diagnose` prints all"))))
     return e("div", head, e("ul", *items, aria_label=title, tabindex=0), class_="problems")
 

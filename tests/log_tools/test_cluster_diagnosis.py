@@ -1,6 +1,7 @@
 """`log diagnose` beyond partitions: disks, addresses, restarts, controllers, risks. Partly on logs of Kafka's own."""
 
 import json
+from random import Random
 
 import pytest
 
@@ -300,3 +301,42 @@ def test_a_throttle_is_named_as_the_cause(log, diagnosed):
     log.add(config(2, "a", "follower.replication.throttled.replicas", "*"), change("a", 0, isr=[1]))
     log.add(config(4, "2", "follower.replication.throttled.rate", "1000"))
     assert "throttled.rate of broker 2 is 1000" in diagnosed(log.path, 1)["under-replicated"]["text"]
+
+
+def rebalance(path, *, is_throttled):
+    """Move one replica of each of 200 partitions among 30 brokers. Broker 31 is fenced, and is the target of one."""
+    log, rng = Log(path, range(1, 32)), Random(1)
+    chosen = [rng.sample(range(1, 31), 4) for _ in range(200)]
+    chosen[7][3] = 31
+    log.add(*topic("orders", *(each[:3] for each in chosen)), broker(31, fenced=1))
+    if is_throttled:
+        log.add(config(2, "orders", "leader.replication.throttled.replicas", "*"))
+        log.add(*(config(4, str(key), "leader.replication.throttled.rate", str(1000 + key)) for key in range(1, 31)))
+    moves = enumerate(chosen)
+    log.add(
+        *(change("orders", n, replicas=ids, adding_replicas=ids[3:], removing_replicas=ids[:1]) for n, ids in moves)
+    )
+    log.add(NoOpRecord(), after_s=3600)
+    return chosen
+
+
+@pytest.mark.parametrize("is_throttled", [False, True])
+def test_a_rebalance_is_one_problem_that_names_a_fenced_broker(is_throttled, tmp_path, capsys):
+    chosen = rebalance(tmp_path, is_throttled=is_throttled)
+    assert main(["log", "diagnose", str(tmp_path)]) == 1
+    (line,) = [line for line in capsys.readouterr().out.splitlines() if "unfinished reassignment" in line]
+    assert (line.startswith("200 partitions"), "broker 31 is fenced" in line) == (True, True)
+    assert ("throttle" in line) == is_throttled
+    entries = [each for each in objects(capsys, "diagnose", tmp_path, code=1) if each["kind"] == "stuck-reassignment"]
+    assert len(entries) == 200
+    assert all(f": broker {chosen[each['partition']][3]} is " in each["text"] for each in entries)
+
+
+@pytest.mark.parametrize(("kind", "fields"), [("under-replicated", {}), ("offline-partition", {"leader": -1})])
+def test_the_partitions_of_many_fenced_brokers_are_one_problem(kind, fields, tmp_path):
+    log, fenced = Log(tmp_path, range(1, 7)), range(2, 7)
+    log.add(*topic("a", *([1, key] for key in fenced)), *(broker(key, fenced=1) for key in fenced))
+    log.add(*(change("a", n, isr=[key if fields else 1], **fields) for n, key in enumerate(fenced)))
+    found = diagnose(StoredLog.at(tmp_path), Window(), None, 1)
+    (problem,) = [each for each in found.summarized() if each.explanation.kind == kind]
+    assert (len(problem.subjects), "brokers 2, 3, 4, 5 and 6 are fenced" in problem.explanation.cause) == (5, True)

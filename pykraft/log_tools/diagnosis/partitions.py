@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Sequence
-from typing import Final
+from typing import Final, Literal, NamedTuple
 
 from pykraft.common.wording import counted, listed
 from pykraft.image.model import NO_LEADER, ConfigResource, PartitionRegistration, ResourceType
@@ -27,9 +27,29 @@ _CANNOT_LEAD: Final = (
     "Check the log directories of {who}, and run `kafka-leader-election --election-type preferred`.",
 )
 
-_Replicas = tuple[tuple[int, str, str], ...]
-"""Brokers, each with the reason that its replica is not in sync and the repair. Both texts follow the broker's name;
-in the repair that name is the field `who`."""
+_THROTTLED: Final = "running but not in sync under a replication throttle"
+SIMILAR_PROBLEMS_MAX: Final = 3
+"""More problems that differ only in their brokers get one summary."""
+
+
+class _Replica(NamedTuple):
+    """A broker, the reason that its replica is not in sync, and the repair. Both texts follow the broker's name; in
+    the repair that name is the field `who`. `in_general` replaces a reason that names another broker in a summary."""
+
+    broker: int
+    state: str
+    repair: str
+    in_general: str = ""
+
+
+_Replicas = tuple[_Replica, ...]
+
+
+class _Family(NamedTuple):
+    """The problems that differ only in their brokers, and the replicas of all of them."""
+
+    members: set[Explanation]
+    replicas: set[_Replica]
 
 
 def partition_problems(moment: Moment) -> Iterable[Problem]:
@@ -48,7 +68,7 @@ def partition_problems(moment: Moment) -> Iterable[Problem]:
             continue  # No number of replicas would have helped.
         span = duration(end.time_ms - began.last.time_ms) if began.last.time_ms else ""
         builder.add(Subject(began.last, topic, number), _past_outage, leader, began.times, span, departure)
-    return builder.found.values()
+    return builder.problems()
 
 
 def assumption(setting: MinIsr) -> str | None:
@@ -59,19 +79,47 @@ def assumption(setting: MinIsr) -> str | None:
 class _Builder:
     def __init__(self, moment: Moment) -> None:
         self._moment, self._image = moment, moment.image
-        self.found: dict[Explanation, Problem] = {}
+        self._families: dict[tuple[Callable[..., Explanation], tuple[Hashable, ...]], _Family] = {}
+        self._found: dict[Explanation, Problem] = {}
         self._by_facts: dict[Hashable, Problem] = {}
         self._shared = {key: each for each in shared_addresses(moment.image) for key in each.brokers}
 
-    def add(self, subject: Subject, explain: Callable[..., Explanation], *facts: Hashable) -> None:
-        """Add a partition to the problem that `explain` describes from the facts."""
+    def problems(self) -> list[Problem]:
+        """Return what was added, with the summaries of large families."""
+        summaries: dict[Explanation, Explanation] = {}
+        for (summarize, facts), family in self._families.items():
+            if len(family.members) > SIMILAR_PROBLEMS_MAX:
+                general = {
+                    _Replica(each.broker, each.in_general or each.state, each.repair) for each in family.replicas
+                }
+                summaries |= dict.fromkeys(family.members, summarize(tuple(sorted(general)), *facts))
+        return [problem._replace(summary=summaries.get(words)) for words, problem in self._found.items()]
+
+    def add(self, subject: Subject, explain: Callable[..., Explanation], *facts: Hashable) -> Explanation | None:
+        """Add a partition of a chosen topic to the problem that `explain` describes from the facts."""
         if subject.topic not in self._moment.topics:
-            return
+            return None
         problem = self._by_facts.get((explain, facts))
         if problem is None:
             explanation = explain(*facts)
-            problem = self._by_facts[explain, facts] = self.found.setdefault(explanation, explanation.of())
+            problem = self._by_facts[explain, facts] = self._found.setdefault(explanation, explanation.of())
         problem.subjects.append(subject)
+        return problem.explanation
+
+    def _add_to_family(
+        self, member: Explanation | None, summarize: Callable[..., Explanation], replicas: _Replicas, *facts: Hashable
+    ) -> None:
+        """Note that `summarize` explains a problem together with all others that have these facts."""
+        if member is not None and replicas:
+            family = self._families.setdefault((summarize, facts), _Family(set(), set()))
+            family.members.add(member)
+            family.replicas.update(replicas)
+
+    def _add_lagging(
+        self, subject: Subject, explain: Callable[..., Explanation], replicas: _Replicas, *facts: Hashable
+    ) -> None:
+        """Add a problem whose explanation also holds for the replicas of many partitions."""
+        self._add_to_family(self.add(subject, explain, replicas, *facts), explain, replicas, *facts)
 
     def examine(self, health: PartitionHealth) -> None:
         """Add the worst state of a partition, and its reassignment."""
@@ -85,34 +133,37 @@ class _Builder:
             if health.under_min_isr:
                 settings, leader = self._moment.health.partitions.min_isr, self._image.brokers.get(state.leader)
                 is_sure = leader is not None and not leader.is_migrating_zk_broker and highest_level(leader) is not None
-                facts = (
-                    len(state.isr),
-                    settings.configured(topic, state.leader, self._image),
-                    settings.effective(topic, state, self._image),
-                )
-                self.add(Subject(since, topic, number), _under_min_isr, missing, *facts, is_sure)
+                configured = settings.configured(topic, state.leader, self._image)
+                replicas = len(state.isr) + len(missing)
+                too_few = replicas if replicas < settings.effective(topic, state, self._image) else None
+                facts = len(state.isr), configured, too_few, is_sure
+                self._add_lagging(Subject(since, topic, number), _under_min_isr, missing, *facts)
             else:
-                self.add(Subject(since, topic, number), _under_replicated, missing)
+                self._add_lagging(Subject(since, topic, number), _under_replicated, missing)
         if health.reassigning:
             waiting = self._replicas(health, [each for each in target_replicas(state) if each not in state.isr])
-            self.add(Subject(health.reassigning, topic, number), _reassigning, waiting, bool(health.offline))
+            self._add_lagging(Subject(health.reassigning, topic, number), _reassigning, waiting, bool(health.offline))
 
     def _examine_offline(self, health: PartitionHealth, since: Mark) -> None:
         state, brokers = health.state, self._moment.health.brokers.health
         last = sorted({*(state.isr or state.elr or state.last_known_elr or (health.last_leader,))} - {NO_LEADER})
         blocked = tuple(
-            (key, *(_EMPTIED if key in health.emptied else self._obstacle(key, state) or _CANNOT_LEAD)) for key in last
+            _Replica(key, *(_EMPTIED if key in health.emptied else self._obstacle(key, state) or _CANNOT_LEAD))
+            for key in last
         )
         others, running = [], []
         for key in sorted({*state.replicas} - {*last}):
             obstacle = self._obstacle(key, state)
             is_back = key in brokers and brokers[key].since > since
-            others.append((key, *(obstacle or (f"{'back' if is_back else 'running'} but not in sync", ""))))
+            others.append(_Replica(key, *(obstacle or (f"{'back' if is_back else 'running'} but not in sync", ""))))
             running += [] if obstacle else [key]
-        self.add(Subject(since, health.topic, health.number), _offline, blocked, tuple(others), tuple(running))
+        added = self.add(Subject(since, health.topic, health.number), _offline, blocked, tuple(others), tuple(running))
+        self._add_to_family(added, _many_offline, blocked, bool(running))
 
     def _replicas(self, health: PartitionHealth, ids: Sequence[int]) -> _Replicas:
-        return tuple((key, *(self._obstacle(key, health.state) or self._slowness(key, health))) for key in sorted(ids))
+        return tuple(
+            _Replica(key, *(self._obstacle(key, health.state) or self._slowness(key, health))) for key in sorted(ids)
+        )
 
     def _obstacle(self, key: int, state: PartitionRegistration) -> tuple[str, str] | None:
         """Return why a replica cannot work at all, and the repair."""
@@ -132,12 +183,12 @@ class _Builder:
             )
         return None
 
-    def _slowness(self, key: int, health: PartitionHealth) -> tuple[str, str]:
-        """Return what the log shows of a running follower that is not in sync, and the repair."""
+    def _slowness(self, key: int, health: PartitionHealth) -> tuple[str, str, str]:
+        """Return the texts of a `_Replica` for a running follower that is not in sync."""
         leader, image = health.state.leader, self._image
         if (shared := self._shared.get(leader)) is not None:
             cause = f"cut off from its leader, since {brokers_text(shared.brokers)} share the address {shared.address}"
-            return cause, "Give each broker its own address in advertised.listeners."
+            return cause, "Give each broker its own address in advertised.listeners.", ""
         for side, broker in enumerate((leader, key)):
             rates = (
                 image.configs.get(ConfigResource(ResourceType.BROKER, each), {}).get(THROTTLE_RATES[side])
@@ -147,15 +198,15 @@ class _Builder:
                 rate := next(filter(None, rates), None)
             ):
                 cause = f"running but not in sync, and {THROTTLE_RATES[side]} of broker {broker} is {rate}"
-                return cause, "If {who} cannot catch up, raise or remove the throttle."
-        return "running but not in sync", "If {who} cannot catch up, check replica fetchers, throttles and disks."
+                return cause, "If {who} cannot catch up, raise or remove the throttle.", _THROTTLED
+        return "running but not in sync", "If {who} cannot catch up, check replica fetchers, throttles and disks.", ""
 
 
-def _grouped(replicas: _Replicas, field: int) -> list[tuple[str, list[int]]]:
-    found: dict[str, list[int]] = {}
+def _grouped(replicas: _Replicas, field: Literal["state", "repair"]) -> list[tuple[str, list[int]]]:
+    found: dict[str, set[int]] = {}
     for each in replicas:
-        found.setdefault(str(each[field]), []).append(each[0])
-    return sorted(found.items())
+        found.setdefault(getattr(each, field), set()).add(each.broker)
+    return sorted((text, sorted(ids)) for text, ids in found.items())
 
 
 def _are(ids: Sequence[object]) -> str:
@@ -164,21 +215,21 @@ def _are(ids: Sequence[object]) -> str:
 
 def _states(replicas: _Replicas, noun: Callable[..., str] = brokers_text) -> str:
     """Say why replicas are not in sync, such as `brokers 1 and 2 are fenced; 3 is back but not in sync`."""
-    groups = enumerate(_grouped(replicas, 1))
+    groups = enumerate(_grouped(replicas, "state"))
     return "; ".join(f"{(listed if at else noun)(ids)} {_are(ids)} {state}" for at, (state, ids) in groups)
 
 
 def _repairs(replicas: _Replicas) -> str:
-    return " ".join(repair.format(who=brokers_text(ids)) for repair, ids in reversed(_grouped(replicas, 2)))
+    return " ".join(repair.format(who=brokers_text(ids)) for repair, ids in reversed(_grouped(replicas, "repair")))
 
 
 def _offline(last: _Replicas, others: _Replicas, running: tuple[int, ...]) -> Explanation:
     causes, repair = ["no replica is known to be in sync"], "Start all replicas."
     if last:
         role = "was the last in-sync replica" if len(last) == 1 else "were the last in-sync replicas"
-        states = " or ".join(state for state, _ in _grouped(last, 1))
+        states = " or ".join(state for state, _ in _grouped(last, "state"))
         causes, repair = (
-            [f"{brokers_text([each[0] for each in last])} {role} and {_are(last)} {states}"],
+            [f"{brokers_text([each.broker for each in last])} {role} and {_are(last)} {states}"],
             _repairs(last),
         )
     if others:
@@ -191,14 +242,25 @@ def _offline(last: _Replicas, others: _Replicas, running: tuple[int, ...]) -> Ex
     return Explanation("offline-partition", "{has} been offline since {when}", "; ".join(causes), repair)
 
 
-def _under_min_isr(missing: _Replicas, in_sync: int, setting: MinIsr, needed: int, is_sure: bool) -> Explanation:
+def _many_offline(last: _Replicas, has_running_replica: bool) -> Explanation:
+    repair = _repairs(last)
+    if has_running_replica:
+        repair += f" If that is impossible, {_UNCLEAN_ELECTION} elects a replica that runs and can lose messages."
+    cause = f"their last in-sync replicas cannot lead: {_states(last)}"
+    return Explanation("offline-partition", "{has} been offline since {when}", cause, repair)
+
+
+def _under_min_isr(
+    missing: _Replicas, in_sync: int, setting: MinIsr, too_few: int | None, is_sure: bool
+) -> Explanation:
+    """`too_few` is the replication factor, if that is below the minimum."""
     needs = f"{MIN_ISR} is {'assumed to be ' if setting.is_assumed else ''}{setting.value}"
     cause = f"{needs} and {counted(in_sync, 'replica')} {'is' if in_sync == 1 else 'are'} in sync"
     predicate, repair = "{has} rejected writes with acks=all since {when}", _repairs(missing)
     if missing:
         cause += f"; {_states(missing)}"
-    if in_sync + len(missing) < needed:
-        repair = f"Lower the topic's {MIN_ISR} or add replicas: the replication factor is {in_sync + len(missing)}."
+    if too_few is not None:
+        repair = f"Lower the topic's {MIN_ISR} or add replicas: the replication factor is {too_few}."
         predicate += "" if is_sure or missing else ", if the leader is older than Kafka 3.7"
     return Explanation("under-min-isr", predicate, cause, repair, assumption(setting))
 
@@ -216,7 +278,7 @@ def _reassigning(waiting: _Replicas, is_offline: bool) -> Explanation:
         cause, repair = "there is no leader to copy from", "Bring the partition online first."
     elif not waiting:
         cause, repair = "all target replicas are in sync, but it has not completed", cancel
-    elif all(state.startswith("running") for _, state, _ in waiting):
+    elif all(each.state.startswith("running") for each in waiting):
         cause += "; the log does not show the progress of the copy"
     return Explanation("stuck-reassignment", "{has} had an unfinished reassignment since {when}", cause, repair)
 

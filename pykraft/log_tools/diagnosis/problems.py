@@ -157,10 +157,14 @@ class Explanation(NamedTuple):
 
 
 class Problem(NamedTuple):
-    """A cause, and the subjects of one kind that suffer from it."""
+    """A cause, and the subjects of one kind that suffer from it.
+
+    Problems that differ only in their brokers share a `summary`, which explains them together.
+    """
 
     explanation: Explanation
     subjects: list[Subject]
+    summary: Explanation | None = None
 
     @property
     def kind(self) -> Kind:

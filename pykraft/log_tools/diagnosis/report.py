@@ -59,12 +59,21 @@ class Diagnosis(NamedTuple):
         return "No problem found" if self.is_conclusive else "Cannot tell whether there is a problem"
 
     def of_level(self, level: str) -> list[Problem]:
-        """Return the problems of one level."""
-        return [each for each in self.problems if each.kind.level == level]
+        """Return the `summarized` problems of one level."""
+        return [each for each in self.summarized() if each.kind.level == level]
+
+    def summarized(self) -> list[Problem]:
+        """Return the problems as people read them: those that share a summary are one."""
+        singles = [each for each in self.problems if each.summary is None]
+        merged: dict[Explanation, Problem] = {}
+        for each in self.problems:
+            if each.summary is not None:
+                merged.setdefault(each.summary, each.summary.of()).subjects.extend(each.subjects)
+        return _sorted([*singles, *merged.values()])
 
     def findings(self, *, with_risks: bool = False) -> list[Finding]:
         """Return a finding for each subject of each problem, and on request of each risk and past fault."""
-        problems = self.problems if with_risks else self.of_level(PROBLEM)
+        problems = (each for each in self.problems if with_risks or each.kind.level == PROBLEM)
         return [finding for problem in problems for finding in problem.findings(self.timestamp_ms)]
 
 
@@ -132,7 +141,10 @@ def _of_excerpt(
     lacks = f"at least {counted(max(missing, coverage.unread), 'record')}" if coverage.is_exact else "offsets or times"
     if coverage.seems_idle:
         return found._replace(
-            problems=[Problem(_if_idle(each.explanation), each.subjects) for each in found.problems],
+            problems=[
+                Problem(_if_idle(each.explanation), each.subjects, each.summary and _if_idle(each.summary))
+                for each in found.problems
+            ],
             lacks=counted(missing, "record"),
             unchecked="outages of the quorum, and whether the missing records are NoOpRecords, as their times suggest",
         )
