@@ -257,3 +257,11 @@ def test_without_the_authorizer_the_acls_of_a_log_deny_no_user():
     with cluster(from_log=image, security="sasl_plaintext", **PATIENT) as c, closing(Clients("", "g")) as clients:
         topics = clients.confluent_admin(c.client_settings("librdkafka")).list_topics(timeout=WAIT_S).topics
         assert topics.keys() == image.topics_by_name.keys()
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("record_bytes", "is_warned"), [(500, False), (10**8, True)])
+def test_a_cluster_that_will_need_gigabytes_says_so(record_bytes, is_warned, monkeypatch, caplog):
+    monkeypatch.setattr("pykraft.testing.from_log.shape.IMAGE_BYTES_PER_RECORD", record_bytes)
+    with cluster(from_log=INCIDENT):
+        assert ("GB of memory" in caplog.text) == is_warned

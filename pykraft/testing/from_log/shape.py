@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
@@ -30,10 +31,15 @@ from pykraft.image.model import (
 from pykraft.security.settings import ANONYMOUS
 from pykraft.testing.cluster_layout import SESSION_TIMEOUT_MS, BrokerPlace, broker_places, release_named
 
+log = logging.getLogger(__name__)
+
 REPLICAS_PER_MS: Final = 3
 """The brokers share one thread, which loads at least this many replicas in a millisecond, also on a busy machine."""
 LOAD_PATIENCE: Final = 20
 """A start fails only if the loading takes this many times as long."""
+IMAGE_BYTES_PER_RECORD: Final = 500
+"""Each broker keeps its own image, as Kafka's do."""
+MEMORY_WARNING_BYTES: Final = 1_000_000_000
 _OF_THE_MACHINE: Final = (
     "listeners",
     "advertised.listeners",
@@ -102,11 +108,25 @@ class Shape:
         Raises DescriptorLimitError.
         """
         require_descriptors(2 * len(brokers) * (len(brokers) + 3), f"{len(brokers)} brokers that replicate")
+        self._warn_of_memory()
         behind = self._out_of_sync()
         for key, broker in brokers.items():
             parts = clients_of(broker)
             parts.lifecycle.take_directories(self.brokers[key].directories)
             parts.replicas.held = behind.get(key, set())
+
+    def _warn_of_memory(self) -> None:
+        image = self.image
+        configs = sum(map(len, self.configs.values()))
+        records = len(image.topics_by_id) + image.partition_count + configs + len(self.acls) + len(image.client_quotas)
+        needed_bytes = len(self.brokers) * records * IMAGE_BYTES_PER_RECORD
+        if needed_bytes >= MEMORY_WARNING_BYTES:
+            log.warning(
+                "The cluster will need at least %.1f GB of memory: each of %d brokers keeps all %s metadata records",
+                needed_bytes / 1e9,
+                len(self.brokers),
+                f"{records:,}",
+            )
 
     def _out_of_sync(self) -> dict[int, set[TopicPartition]]:
         """Return the replicas outside the ISR of each running broker. A fenced broker catches up when it starts."""
