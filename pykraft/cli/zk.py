@@ -19,6 +19,7 @@ from pykraft.migration.operations import ZkOperation
 from pykraft.migration.passwords import password_encoder
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration.znode_secrets import znode_text
+from pykraft.migration_tools.read_progress import ReportingPort
 from pykraft.migration_tools.zk_comparison import Compare, missing_operations, overwritten_values
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.dump import FORMAT, dump_tree, tree_to_json, typed_line
@@ -66,7 +67,7 @@ async def run_dump(options: argparse.Namespace) -> int:
     denied: dict[str, ZkCode] = {}
     root = parse_path(options.path or "/")
     async with zookeeper(options) as port:
-        tree = await dump_tree(port, [root], with_acls=options.raw, refused=denied)
+        tree = await dump_tree(ReportingPort(port, say), [root], with_acls=options.raw, refused=denied)
     if not tree and not denied:
         say(f"found no znodes at {root}: check --path, and the chroot in --zookeeper")
     if options.raw:
@@ -129,7 +130,7 @@ async def run_diff(options: argparse.Namespace) -> int:
         return compare(await read_image())
 
     async with zookeeper(options) as port:
-        operations = await missing_operations(port, read, passwords, options.timeout)
+        operations = await missing_operations(ReportingPort(port, say), read, passwords, options.timeout)
         held = await overwritten_values(port, operations)
         if await get_data(port, paths.REASSIGN_PARTITIONS) is not None:
             say(

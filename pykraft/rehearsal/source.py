@@ -5,7 +5,7 @@ The real ZooKeeper is only read. No command of the plan runs, and no node or con
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -26,10 +26,15 @@ from pykraft.migration_tools.orchestrator.managed_node import ManagedNode
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode, NodeProperties, parse
 from pykraft.migration_tools.orchestrator.plan import Plan
 from pykraft.migration_tools.preflight import Survey, check_zookeeper
+from pykraft.migration_tools.read_progress import ReportingPort
 from pykraft.migration_tools.setting_readers import SECRET
 from pykraft.testing.migration.local_copy import LocalCopy, default_files
 from pykraft.zookeeper.dump import TreeDump, dump_tree
 
+ZNODE_ACLS_NOT_CHECKED: Final = (
+    "with --dump, the ACLs of the znodes are not checked: `pykraft migration preflight --zookeeper` shows whether they"
+    " let the controllers write"
+)
 _ABOUT_RUNNING_BROKERS: Final = frozenset({Code.NO_BROKERS, Code.NO_CONTROLLER})
 """A rehearsal starts its own brokers, so a dump needs no registrations."""
 
@@ -49,11 +54,11 @@ class Source:
         return "".join(self.plan.zookeeper.partition("/")[1:]).rstrip("/")
 
 
-async def read_zookeeper(plan: Plan, directory: Path) -> Survey:
+async def read_zookeeper(plan: Plan, directory: Path, report: Callable[[str], None]) -> Survey:
     """Read Kafka's znodes, and the agents' reports. Raises SecurityError, UserFileError, ZooKeeperError."""
     security = zookeeper_security(plan, directory)
     async with zk_survey.zookeeper(plan.zookeeper, security) as port:
-        survey = await zk_survey.survey(port, security)
+        survey = await zk_survey.survey(ReportingPort(port, report), security)
         reports = await dump_tree(port, [znodes.REPORTS]) if plan.agents else {}
     return msgspec.structs.replace(survey, tree=survey.tree | reports)
 

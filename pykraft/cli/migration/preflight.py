@@ -11,13 +11,14 @@ from pathlib import Path
 import msgspec
 
 from pykraft.cli.cluster_common import zookeeper, zookeeper_option, zookeeper_security
-from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, in_trio, json_option
+from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, in_trio, json_option, say
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.properties import Properties
 from pykraft.migration_tools.controller_certificates import stored_certificates
 from pykraft.migration_tools.findings import Acceptances, Finding, Severity
 from pykraft.migration_tools.preflight import SurveyedCluster, check_zookeeper
 from pykraft.migration_tools.preflight_properties import check_properties
+from pykraft.migration_tools.read_progress import ReportingPort
 from pykraft.migration_tools.zk_survey import granted_sessions, survey
 
 
@@ -62,7 +63,7 @@ async def _preflight(options: argparse.Namespace) -> int:
     facts = SurveyedCluster()
     if options.zookeeper is not None:
         async with zookeeper(options) as port:
-            found = await survey(port, zookeeper_security(options))
+            found = await survey(ReportingPort(port, say), zookeeper_security(options))
             granted_ms = await granted_sessions(port, files.values())
         findings, facts = check_zookeeper(found, _controller(files.values()))
         facts.granted_ms = granted_ms

@@ -20,7 +20,7 @@ from pykraft.migration_tools.orchestrator.runner import Outcome
 from pykraft.migration_tools.orchestrator.steps import FINALIZED
 from pykraft.migration_tools.preflight import Survey
 from pykraft.rehearsal.rehearse import NOT_COMPARED, real_lab, rehearse, simulated_lab
-from pykraft.rehearsal.source import load_source, read_zookeeper
+from pykraft.rehearsal.source import ZNODE_ACLS_NOT_CHECKED, load_source, read_zookeeper
 from pykraft.zookeeper.dump import tree_from_json
 
 TIMEOUT_S: Final = 120.0
@@ -72,7 +72,7 @@ def _rehearse(options: argparse.Namespace) -> int:
     check_plan(options.faults)
     plan = read_plan(options.plan)
     if options.dump is None:
-        survey = trio.run(read_zookeeper, plan, options.plan.parent)
+        survey = trio.run(read_zookeeper, plan, options.plan.parent, say_with_time)
     else:
         tree = read_json(options.dump, "a raw ZooKeeper dump", partial(tree_from_json, source=str(options.dump)))
         survey = Survey(tree=tree)
@@ -82,6 +82,8 @@ def _rehearse(options: argparse.Namespace) -> int:
     else:
         lab = real_lab(source, options.release, pykraft=options.pykraft, like_kafka=options.like_kafka)
         not_compared = []
+    if options.dump is not None:
+        not_compared.append(ZNODE_ACLS_NOT_CHECKED)
     result = rehearse(source, lab, options.until, say_with_time, options.timeout)
     if options.json:
         findings = msgspec.to_builtins(source.findings)
