@@ -31,7 +31,7 @@ from pykraft.migration_tools.status import (
     is_of_another_log,
     is_written_to_zookeeper,
 )
-from pykraft.migration_tools.zk_survey import zookeeper_facts
+from pykraft.migration_tools.zk_survey import ReadStored, stored_metadata, zookeeper_facts
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
 from pykraft.security.client import ClientSecurity
@@ -158,6 +158,7 @@ async def status_facts(
     expected: frozenset[int] = frozenset(),
     lag_max: int = DUAL_WRITE_LAG_MAX,
     with_history: bool = False,
+    read_stored: ReadStored = stored_metadata,
 ) -> StatusFacts:
     """Read the state of the quorum from `log`, and the state of ZooKeeper if there is a `port`.
 
@@ -166,7 +167,9 @@ async def status_facts(
     """
 
     async def read() -> StatusFacts:
-        return replace(await _read_once(log, port, with_history=with_history), expected=expected, lag_max=lag_max)
+        return replace(
+            await _read_once(log, port, read_stored, with_history=with_history), expected=expected, lag_max=lag_max
+        )
 
     facts = await read()
     if facts.zookeeper is None:
@@ -189,13 +192,17 @@ async def with_copy_checked(facts: StatusFacts, port: ZooKeeperPort) -> StatusFa
     return facts
 
 
-async def _read_once(log: LeadersLog, port: ZooKeeperPort | None, *, with_history: bool) -> StatusFacts:
+async def _read_once(
+    log: LeadersLog, port: ZooKeeperPort | None, read_stored: ReadStored, *, with_history: bool
+) -> StatusFacts:
     quorum, image = await log.read()
     zookeeper, other_cluster_id, is_log_behind = None, None, False
     before_snapshot: list[EpochStart] = []
     if port is not None:
         before_copy = image.zk_migration_state is ZkMigrationState.PRE_MIGRATION
-        zookeeper = await zookeeper_facts(port, before_copy=before_copy, ask_timeout_s=BROKER_TIMEOUT_S)
+        zookeeper = await zookeeper_facts(
+            port, before_copy=before_copy, ask_timeout_s=BROKER_TIMEOUT_S, read_stored=read_stored
+        )
     # ZooKeeper was written while the log was read: what counts is the offset that it has afterwards.
     stored = None if zookeeper is None else zookeeper.migration
     unwritten = log.unwritten(-1 if stored is None else stored.kraft_metadata_offset)

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
-from typing import Final
+from typing import Final, NamedTuple, TypeAlias
 
 import trio
 from msgspec.structs import replace
 
 from pykraft.client.quorum import NodeRequestError, connected
-from pykraft.client.zk_reader import children, read_assigned, scram_users, state_from
+from pykraft.client.zk_reader import Assigned, children, read_assigned, scram_users, state_from
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.migration import claim_record, refused_logs
 from pykraft.migration.zk_contents import PlainPasswords
@@ -33,6 +33,17 @@ ZOOKEEPER_TIMEOUT_MS: Final = 15_000
 PROBE_MS_MIN: Final = 6_000
 """A shorter session leaves too little time to connect, and no controller gets a shorter one by default."""
 _PROTOCOLS_WITHOUT_TLS: Final = ("PLAINTEXT", "SASL_PLAINTEXT")
+
+
+class StoredMetadata(NamedTuple):
+    """The topics, users and tokens in ZooKeeper, as far as they can keep the copy from beginning."""
+
+    assigned: Assigned
+    scram_users: Sequence[str]
+    tokens: Sequence[str]
+
+
+ReadStored: TypeAlias = Callable[[ZooKeeperPort], Awaitable[StoredMetadata]]
 
 
 def zookeeper(
@@ -110,7 +121,15 @@ async def granted_sessions(
     return granted
 
 
-async def zookeeper_facts(port: ZooKeeperPort, *, before_copy: bool, ask_timeout_s: float) -> ZooKeeperFacts:
+async def stored_metadata(port: ZooKeeperPort) -> StoredMetadata:
+    """Read the assignments of all topics, and the SCRAM users and delegation tokens. Raises ZnodeError."""
+    assigned = await read_assigned(port, PlainPasswords())
+    return StoredMetadata(assigned, await scram_users(port), await children(port, paths.DELEGATION_TOKENS))
+
+
+async def zookeeper_facts(
+    port: ZooKeeperPort, *, before_copy: bool, ask_timeout_s: float, read_stored: ReadStored = stored_metadata
+) -> ZooKeeperFacts:
     """Read ZooKeeper for a status. Assignments and brokers are queried only with `before_copy`. Raises ZnodeError."""
     controller = await get_data(port, paths.CONTROLLER)
     stored = await get_data(port, paths.MIGRATION)
@@ -132,15 +151,15 @@ async def zookeeper_facts(port: ZooKeeperPort, *, before_copy: bool, ask_timeout
     if not before_copy:
         return facts
     not_ready, silent = await _query_brokers(brokers, ask_timeout_s)
-    assigned = await read_assigned(port, PlainPasswords())
+    assigned, users, tokens = await read_stored(port)
     return replace(
         facts,
         not_ready=not_ready,
         silent=silent,
         replicas=assigned.replicas,
         topics_without_id=assigned.topics_without_id,
-        scram_users=await scram_users(port),
-        tokens=await children(port, paths.DELEGATION_TOKENS),
+        scram_users=users,
+        tokens=tokens,
         reassigning=assigned.reassigning,
     )
 

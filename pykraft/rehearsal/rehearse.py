@@ -5,17 +5,18 @@ from __future__ import annotations
 import logging
 import sys
 import tempfile
-from collections.abc import Iterator
-from contextlib import AbstractContextManager, closing, contextmanager
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, ParamSpec, TypeVar
 
 from pykraft.common.blocking import run_blocking
 from pykraft.faults.plan import load_plan
 from pykraft.lab.cluster import Lab
 from pykraft.migration.preconditions import RESTART_BROKERS
 from pykraft.migration_tools.findings import blockers
+from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
 from pykraft.migration_tools.orchestrator.runner import Outcome, PhaseTotals, Reporter, RunResult
 from pykraft.migration_tools.orchestrator.steps import GOALS
 from pykraft.rehearsal import simulated_behaviour
@@ -30,7 +31,10 @@ from pykraft.testing.zookeeper_access import connected
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.dump import TreeDump, ZnodeDump, load_tree
 from pykraft.zookeeper.fake.server import FakeZooKeeper
+from pykraft.zookeeper.znodes import ZnodeError, decode_controller
 
+P = ParamSpec("P")
+T = TypeVar("T")
 NOT_COMPARED: Final = (
     "simulated brokers hold no messages and serve no clients, so end offsets, advertised addresses and the responses to"
     " requests are not compared; --release runs real brokers"
@@ -87,8 +91,43 @@ def simulated_lab(source: Source, faults: Path | None = None, *, like_kafka: boo
                 accept=source.plan.accept,
                 poll_interval_s=SIMULATED_POLL_INTERVAL_S,
                 is_compared=True,
-                observe=partial(simulated_behaviour.observe, zookeeper, nodes),
+                adapt=partial(_use_simulated_readers, zookeeper, nodes, has_faults=faults is not None),
             )
+
+
+def _use_simulated_readers(
+    zookeeper: FakeZooKeeper, nodes: SimulatedNodes, cluster: PlannedCluster, *, has_faults: bool
+) -> None:
+    """Observe simulated nodes. Without faults, the metadata in ZooKeeper is read only once before the copy."""
+    read_znodes = partial(simulated_behaviour.read_zookeeper, zookeeper)
+    if has_faults:
+        cluster.behaviour.observe = partial(simulated_behaviour.observe, read_znodes, nodes)
+        return
+    cluster.behaviour.observe = partial(simulated_behaviour.observe, _once_before_claim(zookeeper, read_znodes), nodes)
+    cluster.behaviour.read_topic_ids = _once_before_claim(zookeeper, cluster.behaviour.read_topic_ids)
+    cluster.read_stored = _once_before_claim(zookeeper, cluster.read_stored)
+    cluster.read_partitions = _once_before_claim(zookeeper, cluster.read_partitions)
+
+
+def _once_before_claim(zookeeper: FakeZooKeeper, read: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]:
+    """Repeat the first result of `read` until a KRaft controller claims ZooKeeper: simulated brokers change nothing."""
+    kept: list[T] = []
+
+    async def read_or_repeat(*arguments: P.args, **options: P.kwargs) -> T:
+        if _is_claimed(zookeeper):
+            kept.clear()
+            return await read(*arguments, **options)
+        if not kept:
+            kept.append(await read(*arguments, **options))
+        return kept[0]
+
+    return read_or_repeat
+
+
+def _is_claimed(zookeeper: FakeZooKeeper) -> bool:
+    with suppress(KeyError, ZnodeError):
+        return decode_controller(zookeeper.get(paths.CONTROLLER)).is_kraft
+    return False
 
 
 @contextmanager

@@ -6,10 +6,10 @@ controller's metadata and file.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from functools import partial
-from typing import Final
+from functools import cache, partial
+from typing import Final, TypeAlias
 
 import trio
 
@@ -45,18 +45,27 @@ _DEFAULTS: Final = {
 """The settings that decide the responses of a controller, with Kafka's defaults."""
 
 
-async def observe(zookeeper: FakeZooKeeper, nodes: SimulatedNodes, target: Target) -> Observation:
+Aspects: TypeAlias = tuple[dict[str, Facts], Facts]
+"""The aspects, and the dynamic configs by broker id."""
+
+
+async def read_zookeeper(zookeeper: FakeZooKeeper) -> Aspects:
+    """Read topics, configs, ACLs, quotas and SCRAM users. Raises ZnodeError, ZooKeeperError."""
+    async with connected(zookeeper) as port:
+        return _in_zookeeper(await read_contents(port, PlainPasswords(), strict=False))
+
+
+async def observe(read_znodes: Callable[[], Awaitable[Aspects]], nodes: SimulatedNodes, target: Target) -> Observation:
     """Observe topics, configs, ACLs, quotas and SCRAM users. Raises NodeRequestError, ZnodeError, ZooKeeperError."""
     controller = None
     if not target.controllers:
-        async with connected(zookeeper) as port:
-            facts, dynamic = _in_zookeeper(await read_contents(port, PlainPasswords(), strict=False))
+        facts, dynamic = await read_znodes()
     elif (controller := nodes.leader) is None:
         raise NodeRequestError("no controller is active")
     else:
         facts, dynamic = await trio.to_thread.run_sync(controller.read, _in_image)
     settings = partial(_settings, nodes, dynamic)
-    facts[Aspect.BROKER_CONFIG] = {str(broker_id): settings(broker_id) for broker_id in target.brokers}
+    facts = facts | {Aspect.BROKER_CONFIG: {str(broker_id): settings(broker_id) for broker_id in target.brokers}}
     if controller is not None:
         facts[Aspect.CONTROLLER_CONFIG] = {"": settings(controller.node_id)}
     return Observation(listener="simulated", facts=facts)
@@ -64,9 +73,19 @@ async def observe(zookeeper: FakeZooKeeper, nodes: SimulatedNodes, target: Targe
 
 def _settings(nodes: SimulatedNodes, dynamic: Facts, node_id: int) -> dict[str, str]:
     file = nodes.config(node_id)
-    values = {key: file.get(key, default) for key, default in _DEFAULTS.items()}
+    values = {key: file[key] for key in file if key in _DEFAULTS}
     values |= dynamic.get("", {}) | dynamic.get(str(node_id), {})
-    return {key: _meaning(key, value) for key, value in values.items() if not readers.is_secret(key, value)}
+    return {key: meaning for key, meaning in (_default_meanings() | _meanings(values)).items() if meaning is not None}
+
+
+@cache
+def _default_meanings() -> dict[str, str | None]:
+    return _meanings(_DEFAULTS)
+
+
+def _meanings(values: Mapping[str, str]) -> dict[str, str | None]:
+    """Return the value of each setting as Kafka describes it, and None for a secret."""
+    return {key: None if readers.is_secret(key, value) else _meaning(key, value) for key, value in values.items()}
 
 
 def _meaning(key: str, value: str) -> str:
@@ -88,8 +107,7 @@ def _topic_facts(topics: Mapping[str, tuple[str, Mapping[int, list[int]]]], conf
     }
 
 
-def _in_zookeeper(contents: ZkContents) -> tuple[dict[str, Facts], Facts]:
-    """Return the aspects, and the dynamic configs by broker id."""
+def _in_zookeeper(contents: ZkContents) -> Aspects:
     topics = {
         name: (topic.assignment.topic_id or "", topic.assignment.partitions)
         for name, topic in contents.topics.items()
@@ -116,8 +134,7 @@ def _in_zookeeper(contents: ZkContents) -> tuple[dict[str, Facts], Facts]:
     return facts, {paths.entity_name(path.rpartition("/")[2]) or "": configs for path, configs in dynamic}
 
 
-def _in_image(image: MetadataImage) -> tuple[dict[str, Facts], Facts]:
-    """Return the aspects, and the dynamic configs by broker id."""
+def _in_image(image: MetadataImage) -> Aspects:
 
     def configs(kind: ResourceType) -> Facts:
         return {resource.name: dict(held) for resource, held in image.configs.items() if resource.type == kind}

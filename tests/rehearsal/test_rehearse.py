@@ -9,7 +9,7 @@ import pytest
 from pykraft.cli.main import main
 from pykraft.config.properties import Properties
 from pykraft.migration import zk_records
-from pykraft.migration_tools.orchestrator import behaviour_check, runner
+from pykraft.migration_tools.orchestrator import behaviour_check, partitions, runner
 from pykraft.testing.migration.local_copy import LocalCopy
 from pykraft.testing.migration.ports import Ports
 
@@ -122,3 +122,19 @@ def test_port_of_a_stopped_node_cannot_be_taken():
         other.bind(address)
     ports.release(1)
     socket.create_server(address).close()
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("has_faults", [False, True])
+def test_znodes_are_read_once_before_the_copy_unless_faults_can_change_them(
+    tmp_path, real_nodes, rehearse, monkeypatch, has_faults
+):
+    readings, read = [], partitions.partitions_in_zookeeper
+    monkeypatch.setattr(partitions, "partitions_in_zookeeper", lambda *args: readings.append(None) or read(*args))
+    arguments = write_cluster(tmp_path, real_nodes)
+    if has_faults:
+        (tmp_path / "faults.toml").write_text('[[on]]\napi = "DeleteTopics"\ndelay_s = 1\n')
+        arguments = [*arguments, "--faults", str(tmp_path / "faults.toml")]
+    code, result, log = rehearse(arguments, "--until", "quorum", "--timeout", "60")
+    assert (code, len(readings) > 1) == (0, has_faults), log
+    assert any("ACLs of the znodes" in text for text in result["not_compared"])

@@ -39,13 +39,21 @@ def expand_isrs(
     image: MetadataImage, leader_id: int, broker_id: int, version: int
 ) -> m.AlterPartitionRequestData | None:
     """Build a leader's request that adds a broker to the ISRs it is missing from; None if there are none."""
+    return isr_expansions(image, broker_id, {leader_id: version}).get(leader_id)
+
+
+def isr_expansions(
+    image: MetadataImage, broker_id: int, versions: Mapping[int, int]
+) -> dict[int, m.AlterPartitionRequestData]:
+    """Build the requests of `expand_isrs` for several leaders. `versions` has each leader's AlterPartition version."""
     epochs = {each.id: each.epoch for each in image.brokers.values()}
-    changes = {
-        TopicPartition(topic.id, number): (state, {each: epochs.get(each, -1) for each in (*state.isr, broker_id)})
-        for topic in image.topics_by_name.values()
-        for number, state in topic.partitions.items()
-        if state.leader == leader_id and broker_id in state.replicas and broker_id not in state.isr
+    changes: dict[int, dict[TopicPartition, tuple[PartitionRegistration, dict[int, int]]]] = {}
+    for topic in image.topics_by_name.values():
+        for number, state in topic.partitions.items():
+            if broker_id in state.replicas and broker_id not in state.isr and state.leader in versions:
+                isr = {each: epochs.get(each, -1) for each in (*state.isr, broker_id)}
+                changes.setdefault(state.leader, {})[TopicPartition(topic.id, number)] = state, isr
+    return {
+        leader_id: alter_partition_request(leader_id, epochs[leader_id], own, versions[leader_id], image)
+        for leader_id, own in changes.items()
     }
-    return (
-        alter_partition_request(leader_id, image.brokers[leader_id].epoch, changes, version, image) if changes else None
-    )

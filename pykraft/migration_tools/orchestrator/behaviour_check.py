@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from enum import Enum, auto
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 import msgspec
 
@@ -40,6 +40,7 @@ CONFIRM_S: Final = 10.0
 """How long a difference has to last. A broker that has just started may lack the latest metadata."""
 CONFIRM_PAUSE_S: Final = 2.0
 UNREACHABLE_ID: Final = f"{Code.NOT_COMPARED}:unreachable"
+ReadTopicIds: TypeAlias = Callable[[ZooKeeperPort], Awaitable[dict[str, str]]]
 
 
 class Occasion(Enum):
@@ -60,10 +61,11 @@ class Nodes(NamedTuple):
 
 
 class BehaviourCheck:
-    """The comparisons of one orchestrator. `observe` may be replaced where the brokers are simulated."""
+    """The comparisons of one orchestrator. `observe` and `read_topic_ids` may be replaced for simulated brokers."""
 
     def __init__(self, logins: Logins, acceptances: Acceptances) -> None:
         self.observe: Callable[[Target], Awaitable[Observation]] = partial(observe, logins)
+        self.read_topic_ids: ReadTopicIds = _topic_ids
         self._acceptances = acceptances
         self._baseline: Baseline | None = None
 
@@ -108,7 +110,7 @@ class BehaviourCheck:
         has_baseline = baseline is not None and bool(baseline.observation.listener)
         if not has_baseline and not can_stop:
             return []
-        target = await _target(port, state, nodes)
+        target = await _target(port, state, nodes, self.read_topic_ids)
         if can_stop and not (is_begun and has_baseline):
             now = await self.observe(target)
             baseline = Baseline(observation=now, recorded_s=real_time.time(), is_late=is_begun)
@@ -124,7 +126,8 @@ class BehaviourCheck:
                 fallen=[each for each in changed if each.aspect == Aspect.END_OFFSET],
             )
         if port is not None and can_stop and occasion is not Occasion.DRY_RUN:
-            await write_baseline(port, baseline)
+            if baseline != self._baseline:
+                await write_baseline(port, baseline)
             self._baseline = baseline
         if can_stop:
             found += review.wrong_id_findings(now)
@@ -162,7 +165,9 @@ def _is_kraft_in_charge(state: ClusterState) -> bool:
     return state.is_final or (holder is not None and holder.is_kraft)
 
 
-async def _target(port: ZooKeeperPort | None, state: ClusterState, nodes: Nodes) -> Target:
+async def _target(
+    port: ZooKeeperPort | None, state: ClusterState, nodes: Nodes, read_topic_ids: ReadTopicIds
+) -> Target:
     """Return what to observe. A broker that is ahead of the others describes the cluster, so that a difference shows
     after the first restart of a stage. The configs of all topics are read only between stages."""
     modes = _broker_modes(state)
@@ -179,7 +184,7 @@ async def _target(port: ZooKeeperPort | None, state: ClusterState, nodes: Nodes)
     return Target(
         brokers,
         controllers=nodes.controllers if is_kraft else (),
-        zookeeper_ids={} if is_kraft or port is None else await _topic_ids(port),
+        zookeeper_ids={} if is_kraft or port is None else await read_topic_ids(port),
         with_topic_configs=len(set(modes.values())) == 1,
     )
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -61,6 +61,7 @@ DAY_S: Final = 86_400
 T = TypeVar("T")
 Connect: TypeAlias = Callable[[], AbstractAsyncContextManager[ZooKeeperPort]]
 """Opens a connection to ZooKeeper."""
+ReadPartitions: TypeAlias = Callable[[ZooKeeperPort, Mapping[int, KafkaConfig]], Awaitable[list[partitions.Partition]]]
 
 
 class PlannedCluster:
@@ -97,6 +98,9 @@ class PlannedCluster:
             self._broker_login = _from_file(plan, directory, "broker_command_config", ClientSecurity.of_client)
         self.behaviour = BehaviourCheck(Logins(self._broker_login, self.security), self.acceptances)
         self.following: FollowingCheck | None = FollowingCheck(partial(ListeningBrokers, self._broker_login))
+        self.read_stored: survey.ReadStored = survey.stored_metadata
+        self.read_partitions: ReadPartitions = partitions.partitions_in_zookeeper
+        """These two read all topics from ZooKeeper. They may be replaced where those cannot change."""
         self.partitions: list[partitions.Partition] = []
         self.warnings: list[str] = []
         """Every later poll reports these warnings."""
@@ -249,13 +253,19 @@ class PlannedCluster:
         self.log = self.log or LeadersLog(controller_addresses(self.controller), self.security)
         try:
             status = await status_facts(
-                self.log, port, expected=frozenset(self.plan.brokers.hosts), with_history=not forward
+                self.log,
+                port,
+                expected=frozenset(self.plan.brokers.hosts),
+                with_history=not forward,
+                read_stored=self.read_stored,
             )
             zookeeper = status.zookeeper
         except NodeRequestError as error:
             problem = error
             if port is not None:
-                zookeeper = await survey.zookeeper_facts(port, before_copy=True, ask_timeout_s=BROKER_TIMEOUT_S)
+                zookeeper = await survey.zookeeper_facts(
+                    port, before_copy=True, ask_timeout_s=BROKER_TIMEOUT_S, read_stored=self.read_stored
+                )
         self.partitions = await self._read_partitions(port, status)
         missing, blockers, warnings = list[ZkOperation](), list[str](), list[str]()
         # Both read all of ZooKeeper: skip them during a rolling restart of the brokers.
@@ -322,7 +332,7 @@ class PlannedCluster:
     ) -> list[partitions.Partition]:
         if status is not None and status.image.zk_migration_state is not ZkMigrationState.PRE_MIGRATION:
             return partitions.partitions_in_log(status.image, self.brokers)
-        return [] if port is None else await partitions.partitions_in_zookeeper(port, self.brokers)
+        return [] if port is None else await self.read_partitions(port, self.brokers)
 
     async def _poll_nodes(self) -> dict[int, bool]:
         """Refresh the settings of all nodes, and return whether each node runs."""
@@ -410,6 +420,12 @@ class PlannedCluster:
             changes.append(NodeChange(phase.name, node, phase.mode, differences(texts[node.node_id], text), commands))
             texts[node.node_id] = text
         return changes
+
+    def check_changes(self, state: ClusterState, phases: Sequence[Phase]) -> None:
+        """Raise SettingsError now if a later change up to the end of `phases` is impossible."""
+        files = self.files
+        for phase, node in changes_left(state, phases):
+            files.text_for(node.node_id, phase.mode)
 
     def differences(self, node_id: int, mode: Mode) -> list[str]:
         """Return the settings that a node loses and gains in another mode, one per line. Raises SettingsError."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from enum import IntEnum, StrEnum
+from functools import lru_cache
 from typing import Final
 
 import msgspec
@@ -44,6 +45,8 @@ _QUORUM_KEYS: Final = (VOTERS, BOOTSTRAP_SERVERS, CONTROLLER_LISTENERS)
 _ID_KEYS: Final = ("broker.id", "node.id")
 _ID_GENERATION: Final = "broker.id.generation.enable"
 _LISTENER_KEYS: Final = ("listeners", "advertised.listeners")
+FILES_KEPT_MAX: Final = 4_096
+"""Each poll needs the files of all nodes, and most are as before. This many parsed or rewritten files are kept."""
 
 
 class Kind(StrEnum):
@@ -86,7 +89,7 @@ class NodeProperties(msgspec.Struct, frozen=True):
     def text_for(self, mode: Mode, given: Mapping[str, str], zookeeper: str) -> str:
         """Return the file for another mode, as `in_mode` does. Raises SettingsError."""
         before = self.text if self.before is None else self.before
-        return in_mode(mode, self.kind, self.text, before, given, zookeeper)
+        return _kept_in_mode(mode, self.kind, self.text, before, tuple(given.items()), zookeeper)
 
     def original(self) -> str:
         """Return the file from before the migration, with the edits that the user has made since."""
@@ -100,6 +103,7 @@ class NodeProperties(msgspec.Struct, frozen=True):
         return NodeProperties(self.kind, _published(self.text), before, self.is_due)
 
 
+@lru_cache(maxsize=FILES_KEPT_MAX)
 def parse(text: str) -> KafkaConfig:
     """Parse the file of a node, whose config providers cannot be asked. Raises ConfigError."""
     return KafkaConfig.of_other_machine(Properties(text))
@@ -186,7 +190,15 @@ def in_mode(mode: Mode, kind: Kind, now: str, before: str, given: Mapping[str, s
         raise SettingsError(str(error)) from error
 
 
-def _split(now: str, before: str) -> tuple[str, dict[str, str]]:
+@lru_cache(maxsize=FILES_KEPT_MAX)
+def _kept_in_mode(
+    mode: Mode, kind: Kind, now: str, before: str, given: tuple[tuple[str, str], ...], zookeeper: str
+) -> str:
+    return in_mode(mode, kind, now, before, dict(given), zookeeper)
+
+
+@lru_cache(maxsize=FILES_KEPT_MAX)
+def _split(now: str, before: str) -> tuple[str, Mapping[str, str]]:
     """Separate the added settings from a file, unless the original file has them too."""
     return (now, {}) if without_added(before)[1] else without_added(now)
 
@@ -307,6 +319,7 @@ def _listener_name(entry: str) -> str:
 # -- rollback ------------------------------------------------------------------------------------------------------
 
 
+@lru_cache(maxsize=FILES_KEPT_MAX)
 def _reverted(kind: Kind, now: str, before: str) -> str:
     """Return `now`, which has no block of added settings, without the changes of the migration."""
     if now == before:

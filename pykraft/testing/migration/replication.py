@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from typing import Final, Protocol, TypeAlias
@@ -10,7 +11,7 @@ from typing import Final, Protocol, TypeAlias
 from pykraft.broker.broker import SimulatedBroker, server_of
 from pykraft.broker.metadata.zk_replica_rules import PartitionName, ReplicaRules
 from pykraft.broker.metadata.zk_replicas import SimulatedReplicas
-from pykraft.broker.replication.isr import expand_isrs
+from pykraft.broker.replication.isr import isr_expansions
 from pykraft.common.polling import poll
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.image.metadata_image import MetadataImage
@@ -131,12 +132,15 @@ class FromImage:
     def catch_up(self, node_id: int, brokers: Mapping[int, SimulatedBroker], *, wait: bool) -> None:
         if node_id not in self._catching_up or (controller := self._leader()) is None:
             return
-        for leader_id, broker in brokers.items():
-            if leader_id != node_id and broker.running:
-                version = server_of(broker).channel.version(ApiKey.ALTER_PARTITION)
-                wanted = partial(expand_isrs, leader_id=leader_id, broker_id=node_id, version=version)
-                if (request := controller.read(wanted)) is not None:
-                    broker.ask(request)
+        versions = {
+            leader_id: server_of(broker).channel.version(ApiKey.ALTER_PARTITION)
+            for leader_id, broker in brokers.items()
+            if leader_id != node_id and broker.running
+        }
+        requests = controller.read(partial(isr_expansions, broker_id=node_id, versions=versions))
+        # The controller commits requests that arrive together as one change, of which it tells every broker once.
+        with ThreadPoolExecutor(len(requests) or 1) as pool:
+            list(pool.map(lambda leader_id: brokers[leader_id].ask(requests[leader_id]), requests))
         if not controller.read(partial(_count_behind, node_id, None)):
             self._catching_up.discard(node_id)
 

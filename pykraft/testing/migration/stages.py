@@ -14,8 +14,6 @@ from pykraft.common.blocking import run_blocking
 from pykraft.common.polling import async_poll
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration.operations import ZkOperation
-from pykraft.migration_tools.behaviour.observation import Observation
-from pykraft.migration_tools.behaviour.observer import Target
 from pykraft.migration_tools.orchestrator import checks
 from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
 from pykraft.migration_tools.orchestrator.executor import Executor
@@ -38,8 +36,8 @@ WATCH_INTERVAL_S: Final = 0.1
 class Stages:
     """The changes of mode of `nodes`, for any thread that runs no trio. `accept` is that of a plan.
 
-    The cluster's behaviour is compared between the restarts only if it `is_compared`, by default with requests to the
-    brokers, or else with `observe`.
+    The cluster's behaviour is compared between the restarts only if it `is_compared`. `adapt` gets each new view of
+    the cluster, and may replace its readers.
     """
 
     def __init__(
@@ -49,11 +47,11 @@ class Stages:
         accept: Sequence[str] = (),
         poll_interval_s: float | None = None,
         is_compared: bool = False,
-        observe: Callable[[Target], Awaitable[Observation]] | None = None,
+        adapt: Callable[[PlannedCluster], None] = lambda cluster: None,
     ) -> None:
         self.nodes = nodes
         self._accept, self._poll_interval_s = tuple(accept), poll_interval_s
-        self._is_compared, self._observe = is_compared, observe
+        self._is_compared, self._adapt = is_compared, adapt
 
     def run(
         self,
@@ -149,8 +147,7 @@ class Stages:
     ) -> T:
         cluster = cluster_class(self.nodes, (*self._accept, *accept))
         cluster.is_compared = self._is_compared
-        if self._observe is not None:
-            cluster.behaviour.observe = self._observe
+        self._adapt(cluster)
         cluster.check_files()
 
         async def run() -> T:
