@@ -316,7 +316,8 @@ class ControllerConfig(msgspec.Struct, frozen=True):
         reasons = list(invalid_values(given, keys, self.release))
         if reasons and strict:
             raise ConfigError(reasons[0])
-        if "process.roles" in given:  # Other configurations rely on pykraft's defaults and are not meant for Kafka.
+        # Without roles, a configuration relies on pykraft's defaults. That of a broker or a combined node is refused.
+        if "process.roles" in given and "broker" not in given.known.get("process.roles", ""):
             reasons += tolerated(given, self.release)
         reasons += out_of_range(given, given, self.release)
         if warn:
