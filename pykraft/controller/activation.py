@@ -162,10 +162,10 @@ def _is_to_be_finalized(ctx: OperationContext, image: MetadataImage, state: ZkMi
             f" log has {version.text}: set it to false"
         )
     if ctx.migration_enabled and state is ZkMigrationState.NONE:
-        raise ActivationError(
-            f"{LogLine.CREATED_IN_KRAFT_MODE.text()} Set zookeeper.metadata.migration.enable=false,"
-            " or give the controller the empty data directory of a new cluster"
-        )
+        remedy = "Set zookeeper.metadata.migration.enable=false"
+        if not (image.brokers or image.topics_by_name):
+            remedy += ", or give the controller the empty data directory of a new cluster"
+        raise ActivationError(f"{LogLine.CREATED_IN_KRAFT_MODE.text()} {remedy}")
     finalizes = state is ZkMigrationState.MIGRATION and version.is_migration_supported and not ctx.migration_enabled
     is_forced = is_enabled(ctx.config.properties.get(FINALIZE_FORCE, ""))
     if finalizes and not is_forced and not ctx.config.like_kafka:

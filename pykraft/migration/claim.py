@@ -198,8 +198,9 @@ def refuse_if_rolled_back(
     who = "a ZooKeeper controller" if holder is None else f"broker {holder.broker_id} as the ZooKeeper controller"
     return ClaimRefusal(
         f"the migration was rolled back: {who} has been active since /migration was last written, and continuing from"
-        " this metadata log would undo all changes since then, new topics included. To start a new migration, stop this"
-        " controller, delete /migration and start with an empty data directory. To continue anyway, rewrite"
+        " this metadata log would undo all changes since then, new topics included. Only if no broker is in KRaft"
+        " mode can you start a new migration: note what `pykraft zk diff` finds only in this log, stop this controller,"
+        " delete /migration and start with an empty data directory. To continue anyway, rewrite"
         " /migration with its current content"
     )
 

@@ -49,13 +49,18 @@ def has_metadata(image: MetadataImage) -> bool:
     return image.offset >= 0 and bool(image.features)
 
 
+def is_in_use(image: MetadataImage) -> bool:
+    """Whether an empty data directory in place of this log would lose a broker or a topic."""
+    return bool(image.brokers or image.topics_by_name)
+
+
 def no_migration_possible(image: MetadataImage) -> str | None:
     """Why a migration is impossible with this log."""
     if image.zk_migration_state is ZkMigrationState.NONE:
         return (
             "the metadata log belongs to a cluster that was created in KRaft mode (ZkMigrationState NONE): start"
-            " with zookeeper.metadata.migration.enable=false, or with an empty data directory"
-        )
+            " with zookeeper.metadata.migration.enable=false"
+        ) + ("" if is_in_use(image) else ", or with an empty data directory")
     if image.zk_migration_state is ZkMigrationState.POST_MIGRATION:
         return (
             "the migration is finalized (ZkMigrationState POST_MIGRATION), ZooKeeper is no longer updated:"
@@ -80,7 +85,9 @@ def left_from_another_attempt(image: MetadataImage, stored: ZkMigrationLeadershi
     if image.zk_migration_state is ZkMigrationState.MIGRATION and stored.kraft_controller_epoch < 0:
         return (
             "this metadata log holds the copy of an earlier migration, but znode /migration was deleted since, as in a"
-            " rollback: start with an empty data directory, which begins a new copy"
+            " rollback. Only if a broker is the controller again and no broker is in KRaft mode,"
+            " start with an empty data directory, which begins a new copy. Otherwise keep this directory, and roll back"
+            " with `pykraft migration rollback`"
         )
     return None
 
