@@ -44,6 +44,7 @@ KINDS: Final = {
     "under-replicated": Kind(PROBLEM, WARN, "under-replicated"),
     **dict.fromkeys(
         (
+            "voter-without-migration",
             "empty-cluster", "outdated-copy", "open-transaction", "unfinished-migration", "stale-controller",
             "unregistered-voter", "two-voters", "shared-voter-address",
             "leftover-broker", "stuck-shutdown", "listener-mismatch", "loopback-address",

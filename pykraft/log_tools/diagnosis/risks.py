@@ -50,6 +50,7 @@ def cluster_risks(moment: Moment, voters: set[int]) -> Iterator[Problem]:
         yield Explanation("empty-cluster", "has no broker and no topic", cause, repair).of(Subject(moment.undated))
     if image.zk_migration_state in (ZkMigrationState.PRE_MIGRATION, ZkMigrationState.MIGRATION):
         yield _migration(image).of(Subject(moment.health.migration_since))
+        yield from _finalizing_voters(moment, voters)
     else:
         yield from release_risks(moment, voters)
     gone = {key for key in map(broker_of, image.configs) if key is not None} - image.brokers.keys()
@@ -58,6 +59,20 @@ def cluster_risks(moment: Moment, voters: set[int]) -> Iterator[Problem]:
         yield Explanation("leftover-config", "{is} not registered, but {has} configs", cause, repair).of(
             *map(moment.broker, gone)
         )
+
+
+def _finalizing_voters(moment: Moment, voters: set[int]) -> Iterator[Problem]:
+    image = moment.image
+    old = sorted(key for key, each in image.brokers.items() if each.is_migrating_zk_broker)
+    unready = sorted(key for key in voters & image.controllers.keys() if not image.controllers[key].zk_migration_ready)
+    if image.zk_migration_state is ZkMigrationState.MIGRATION and old and unready:
+        yield Explanation(
+            "voter-without-migration",
+            "{has} registered without the migration settings",
+            f"an election of such a voter can finalize the migration, while {brokers_text(old)}"
+            f" {'are' if len(old) > 1 else 'is'} still in ZooKeeper mode",
+            "Stop each now, and start it with zookeeper.metadata.migration.enable=true and zookeeper.connect.",
+        ).of(*(Subject(moment.undated, controller=key) for key in unready))
 
 
 def _migration(image: MetadataImage) -> Explanation:
