@@ -13,7 +13,7 @@ from pykraft.config.kafka_config import KafkaConfig
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.log_tools.reader import StoredLog
 from pykraft.migration_tools import zk_survey as survey
-from pykraft.migration_tools.status_facts import LeadersLog
+from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.security.zookeeper import ZooKeeperSecurity
 from pykraft.zookeeper.port import ZooKeeperPort
 

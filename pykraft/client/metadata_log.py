@@ -213,6 +213,9 @@ class LogReader:
         """The first offset of the latest leader epoch, or the end of the snapshot if that is later."""
         self.first_batches: list[BatchHeader] = []
         """The header of the first batch that was read of each leader epoch, since the last snapshot that was read."""
+        self.batch: BatchHeader | None = None
+        """The header of the batch whose records `on_record` gets, and None for those of a snapshot."""
+        self.snapshot_end_offset = 0
 
     async def read(self, node: NodeClient, facts: QuorumFacts) -> MetadataImage:
         """Return the image at the high watermark of `facts`; a later read may change it. Raises NodeRequestError."""
@@ -243,7 +246,7 @@ class LogReader:
 
     def _apply(self, data: bytes, high_watermark: int) -> None:
         for batch in iter_batches(whole_batches(data)):
-            header = batch.header
+            header = self.batch = batch.header
             if header.leader_epoch != self._epoch:
                 self.epoch_start_offset = header.base_offset
             if not self.first_batches or self.first_batches[-1].leader_epoch != header.leader_epoch:
@@ -265,9 +268,10 @@ class LogReader:
         with tempfile.TemporaryDirectory(prefix="pykraft-") as directory:
             end = OffsetAndEpoch(snapshot.end_offset, snapshot.epoch)
             path = await save_snapshot(node, leader_epoch, end, Path(directory))
+            self.batch = None
             self._image = replay_snapshot(iter_checkpoint(path), snapshot, self._on_record)
         self.next_offset, self._epoch = snapshot.end_offset, snapshot.epoch
-        self.epoch_start_offset = snapshot.end_offset
+        self.epoch_start_offset = self.snapshot_end_offset = snapshot.end_offset
         self.first_batches = []
 
 

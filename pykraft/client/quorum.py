@@ -6,9 +6,10 @@ A SASL_PLAINTEXT listener responds to ApiVersions without authentication, too.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
+from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 import trio
@@ -49,13 +50,18 @@ class RejectedError(NodeRequestError):
 
 
 class QuorumFacts(NamedTuple):
-    """The quorum as its leader sees it; `voters` and `observers` map node ids to log end offsets."""
+    """The quorum as its leader sees it; `voters` and `observers` map node ids to log end offsets.
+
+    `last_fetch_ms` has the time of each voter's last Fetch, -1 before its first. `now_ms` is from the same clock.
+    """
 
     leader_id: int
     leader_epoch: int
     high_watermark: int
     voters: dict[int, int]
     observers: dict[int, int]
+    last_fetch_ms: Mapping[int, int] = MappingProxyType({})
+    now_ms: int = -1
 
 
 class Controllers(NamedTuple):
@@ -181,7 +187,15 @@ async def connected_to_leader(
 
 
 async def _describe_quorum(node: NodeClient) -> tuple[QuorumFacts | None, list[str]]:
-    """Send DescribeQuorum; return the leader's facts, or else None and the addresses of the other controllers."""
+    """Return the leader's facts, or else None and the addresses of the other controllers."""
+    if (facts := await described_quorum(node)) is not None:
+        return facts, []
+    others = await describe_controllers(node)
+    return None, [] if others is None else others.addresses
+
+
+async def described_quorum(node: NodeClient) -> QuorumFacts | None:
+    """Send DescribeQuorum, and return None if the node is not the leader. Raises NodeRequestError."""
     response = await node.ask(describe_quorum(), describe_quorum_response.DescribeQuorumResponseData)
     found = [partition for topic in response.topics for partition in topic.partitions]
     if ErrorCode.CLUSTER_AUTHORIZATION_FAILED in (response.error_code, *(each.error_code for each in found)):
@@ -189,8 +203,7 @@ async def _describe_quorum(node: NodeClient) -> tuple[QuorumFacts | None, list[s
     if response.error_code not in (ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER):
         raise NodeRequestError(f"{node.address} rejects DescribeQuorum with {error_name(response.error_code)}")
     if response.error_code or not found or found[0].error_code:
-        others = await describe_controllers(node)
-        return None, [] if others is None else others.addresses
+        return None
     partition = found[0]
     return QuorumFacts(
         partition.leader_id,
@@ -198,7 +211,9 @@ async def _describe_quorum(node: NodeClient) -> tuple[QuorumFacts | None, list[s
         partition.high_watermark,
         {voter.replica_id: voter.log_end_offset for voter in partition.current_voters},
         {observer.replica_id: observer.log_end_offset for observer in partition.observers},
-    ), []
+        {voter.replica_id: voter.last_fetch_timestamp for voter in partition.current_voters},
+        max((voter.last_caught_up_timestamp for voter in partition.current_voters), default=-1),
+    )
 
 
 async def describe_controllers(node: NodeClient) -> Controllers | None:

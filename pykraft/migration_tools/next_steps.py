@@ -21,6 +21,10 @@ BEFORE_FAILOVER: Final = (
 )
 """The conditions of any advice to restart a broker, or the active controller during dual write."""
 _BETWEEN_RESTARTS: Final = "restart a broker only while no partition is under-replicated"
+_PROVE_DUAL_WRITE: Final = (
+    "first prove that dual write works, which an idle cluster does not show: set a topic's config to a new value, and"
+    " go on only if `pykraft migration status --max-lag 0` with these options then says `on track`"
+)
 
 
 def into_migration_mode(image: MetadataImage, voters: Iterable[int], brokers: Iterable[int], last: int | None) -> Steps:
@@ -39,10 +43,11 @@ def into_migration_mode(image: MetadataImage, voters: Iterable[int], brokers: It
     )
 
 
-def into_kraft_mode(brokers: Sequence[int]) -> Steps:
-    """Restart brokers of migration mode in KRaft mode."""
+def into_kraft_mode(brokers: Sequence[int], *, is_first: bool) -> Steps:
+    """Restart brokers of migration mode in KRaft mode. A restart that `is_first` needs proof of dual write."""
     number = str(brokers[0]) if len(brokers) == 1 else "(its broker.id)"
     return (
+        *([_PROVE_DUAL_WRITE] if is_first else []),
         f"change the server.properties of {_rolling_restart(brokers)}:",
         "  process.roles=broker",
         f"  node.id={number}",

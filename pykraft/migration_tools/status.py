@@ -16,26 +16,12 @@ import msgspec
 
 from pykraft.common.wording import some
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import NO_LEADER_CHANGE, ResourceType, ZkMigrationState
+from pykraft.image.model import ZkMigrationState
 from pykraft.migration import claim_record, preconditions, refused_logs
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.migration_tools import next_steps
 from pykraft.migration_tools.leader_history import LeaderHistory
 from pykraft.migration_tools.links import Link
-from pykraft.protocol.message import Message
-from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
-from pykraft.protocol.records.client_quota_record import ClientQuotaRecord
-from pykraft.protocol.records.config_record import ConfigRecord
-from pykraft.protocol.records.delegation_token_record import DelegationTokenRecord
-from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
-from pykraft.protocol.records.partition_record import PartitionRecord
-from pykraft.protocol.records.producer_ids_record import ProducerIdsRecord
-from pykraft.protocol.records.remove_access_control_entry_record import RemoveAccessControlEntryRecord
-from pykraft.protocol.records.remove_delegation_token_record import RemoveDelegationTokenRecord
-from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
-from pykraft.protocol.records.remove_user_scram_credential_record import RemoveUserScramCredentialRecord
-from pykraft.protocol.records.topic_record import TopicRecord
-from pykraft.protocol.records.user_scram_credential_record import UserScramCredentialRecord
 from pykraft.zookeeper.znodes import Controller
 
 QUORUM_LAG_MAX: Final = 100
@@ -43,6 +29,9 @@ QUORUM_LAG_MAX: Final = 100
 
 DUAL_WRITE_LAG_MAX: Final = 1_000
 """Records that ZooKeeper may lag behind the log before dual writes count as blocked."""
+
+STANDSTILL_S: Final = 30.0
+"""Dual write stands still if ZooKeeper has lacked a change for so long, and /migration has not moved in that time."""
 
 UNKNOWN_EPOCH: Final = -1
 _AFTER_EVERY_RECORD: Final = refused_logs.EpochStart(sys.maxsize, sys.maxsize, sys.maxsize)
@@ -58,20 +47,6 @@ _OLDER_LOG: Final = (
 _NEEDS_ELECTION: Final = (
     "if the active controller logs 'Missing apiVersion from nodes' instead, trigger a controller election while all"
     " controllers run, as `pykraft migration run` does"
-)
-
-_WRITTEN_TO_ZOOKEEPER: Final = (
-    TopicRecord,
-    RemoveTopicRecord,
-    PartitionRecord,
-    ClientQuotaRecord,
-    ProducerIdsRecord,
-    UserScramCredentialRecord,
-    RemoveUserScramCredentialRecord,
-    AccessControlEntryRecord,
-    RemoveAccessControlEntryRecord,
-    DelegationTokenRecord,
-    RemoveDelegationTokenRecord,
 )
 
 
@@ -118,12 +93,15 @@ _blocked, _unknown = partial(_Result, StageState.BLOCKED), partial(_Result, Stag
 
 class ZooKeeperFacts(msgspec.Struct, frozen=True, kw_only=True):
     """The state of ZooKeeper. `brokers` maps registered brokers to their addresses. `not_ready` lists brokers whose
-    ApiVersions response lacks ZkMigrationReady, `silent` the unreachable brokers with the reason. `replicas` names one
-    partition for each broker that has replicas. Nothing about topics and users is read after the copy.
+    ApiVersions response lacks ZkMigrationReady, `ready` those whose has it, and `silent` the unreachable ones with the
+    reason. `replicas` names one partition for each broker that has replicas.
+
+    Nothing about topics and users is read after the copy.
     `migration` and `cluster_id` are None if their znodes do not exist. `refusal` names the logs that were refused."""
 
     brokers: Mapping[int, str] = {}
     not_ready: Sequence[int] = ()
+    ready: Sequence[int] = ()
     silent: Mapping[int, str] = {}
     replicas: Mapping[int, str] = {}
     topics_without_id: Sequence[str] = ()
@@ -150,6 +128,10 @@ class StatusFacts(msgspec.Struct, frozen=True, kw_only=True):
     `is_log_behind` says that ZooKeeper names an epoch or a record which the log lacked when it was read afterwards.
     `epoch_starts` has the first record that was read of each epoch. `before_snapshot` has the older records at the
     `identifying_offsets`, as far as the leader still has them. `copy_failure` says why a copy that is due fails.
+
+    `is_lag_confirmed` says that the znodes lack one of the `unwritten` records, and `stands_still` that /migration has
+    not moved for STANDSTILL_S before one. `silent_voters` has the seconds since the last Fetch of those that seem dead.
+    `allows_unready_voters` is for a test that runs a voter without the migration settings on purpose.
     """
 
     image: MetadataImage
@@ -169,6 +151,10 @@ class StatusFacts(msgspec.Struct, frozen=True, kw_only=True):
     epoch_starts: Sequence[refused_logs.EpochStart] = ()
     before_snapshot: Sequence[refused_logs.EpochStart] = ()
     copy_failure: str | None = None
+    is_lag_confirmed: bool = True
+    stands_still: bool = False
+    silent_voters: Mapping[int, float] = {}
+    allows_unready_voters: bool = False
 
 
 def has_claimed_zookeeper(facts: StatusFacts) -> bool:
@@ -263,14 +249,9 @@ def contradicts(image: MetadataImage, zookeeper: ZooKeeperFacts) -> bool:
     return image.zk_migration_state is ZkMigrationState.MIGRATION and not (is_copied and is_claimed)
 
 
-def is_written_to_zookeeper(record: Message) -> bool:
-    """Whether a record changes something that ZooKeeper holds too."""
-    if isinstance(record, ConfigRecord):
-        return record.resource_type in (ResourceType.TOPIC, ResourceType.BROKER)
-    if isinstance(record, PartitionChangeRecord):
-        changed = (record.isr, record.replicas, record.adding_replicas, record.removing_replicas)
-        return any(field is not None for field in changed) or record.leader != NO_LEADER_CHANGE
-    return isinstance(record, _WRITTEN_TO_ZOOKEEPER)
+def is_dual_write_working(facts: StatusFacts) -> bool:
+    """Whether the stage dual-write is done."""
+    return _dual_write(facts).state is StageState.DONE
 
 
 def stages(facts: StatusFacts, if_unknown: str = "") -> list[StageStatus]:
@@ -341,15 +322,16 @@ def finalize_gates(image: MetadataImage) -> list[str]:
 
 
 def _quorum(facts: StatusFacts) -> _Result:
-    behind = {voter: lag for voter, lag in facts.voters.items() if lag > QUORUM_LAG_MAX}
-    if not behind:
+    behind = {voter: f"is {lag} records behind" for voter, lag in facts.voters.items() if lag > QUORUM_LAG_MAX}
+    silent = {voter: f"has not fetched for {seconds:.0f} s" for voter, seconds in facts.silent_voters.items()}
+    if not (behind or silent):
         return _done(f"controller {facts.leader_id} is the leader, voters {_listed(facts.voters)} have caught up")
-    texts = ", ".join(f"{voter} is {lag} records behind" for voter, lag in sorted(behind.items()))
+    texts = ", ".join(f"{voter} {text}" for voter, text in sorted((silent | behind).items()))
     return _blocked(f"controller {texts}: start it, or {Link.CONTROLLER_TO_CONTROLLER.advice}")
 
 
 def _controllers(facts: StatusFacts) -> _Result:
-    image = facts.image
+    image, state = facts.image, facts.image.zk_migration_state
     in_zookeeper = {} if facts.zookeeper is None else facts.zookeeper.brokers
     if facts.zookeeper is not None and is_of_other_cluster(facts):
         own = f"the cluster id {facts.other_cluster_id}" if facts.other_cluster_id else "another cluster id"
@@ -357,24 +339,55 @@ def _controllers(facts: StatusFacts) -> _Result:
             f"the controllers have {own}, and reject the brokers of this ZooKeeper, whose /cluster/id is"
             f" {facts.zookeeper.cluster_id}: {_other_cluster_remedy(facts.image, facts.zookeeper)}"
         )
+    if state is ZkMigrationState.NONE:
+        return _blocked(_created_in_kraft_mode(image))
+    if state is ZkMigrationState.POST_MIGRATION:
+        return _done(f"ZkMigrationState is {state.name}")
     if clash := sorted(facts.voters.keys() & (image.brokers.keys() | in_zookeeper.keys())):
-        return _blocked(
-            f"{_listed(clash)} is the id of a controller and of a broker: give the controller an id that no broker has,"
-            " and an empty data directory"
-        )
-    if image.zk_migration_state is ZkMigrationState.NONE:
-        return _blocked(preconditions.no_migration_possible(image) or "")
-    if image.zk_migration_state is not ZkMigrationState.PRE_MIGRATION:
-        return _done(f"ZkMigrationState is {image.zk_migration_state.name}")
+        remedy = "give the controller an id that no broker has, and an empty data directory"
+        if state is ZkMigrationState.MIGRATION:
+            remedy = "stop that broker, and keep the controller's data directory, which has the cluster's metadata"
+        return _blocked(f"{_listed(clash)} is the id of a controller and of a broker: {remedy}")
+    if state is ZkMigrationState.MIGRATION:
+        return _controllers_in_dual_write(facts)
     reason = preconditions.quorum_not_ready(image, facts.voters)
     if reason is not None:
         return _blocked(reason)
     return _done(f"controllers {_listed(facts.voters)} are ready to migrate")
 
 
+def _created_in_kraft_mode(image: MetadataImage) -> str:
+    fact = "the metadata log belongs to a cluster that was created in KRaft mode (ZkMigrationState NONE)"
+    if preconditions.is_in_use(image):
+        return f"{fact}: there is nothing to migrate. If you meant other controllers, check --bootstrap-controller"
+    return (
+        f"{fact}, and has no broker and no topic. To migrate with these controllers, stop them, set"
+        " zookeeper.metadata.migration.enable=true and zookeeper.connect, and format an empty data directory for each"
+    )
+
+
+def _controllers_in_dual_write(facts: StatusFacts) -> _Result:
+    unready, zk = _voters_with(facts, migration_settings=False), broker_ids(facts.image, zk=True)
+    if unready and zk and not facts.allows_unready_voters:
+        return _blocked(
+            f"controller {_listed(unready)} runs without the migration settings while {_named(zk)} in ZooKeeper mode."
+            " Its election can finalize the migration, which cannot be rolled back: stop it now, and start it with"
+            " zookeeper.metadata.migration.enable=true and zookeeper.connect"
+        )
+    return _done(f"ZkMigrationState is {facts.image.zk_migration_state.name}")
+
+
+def _voters_with(facts: StatusFacts, *, migration_settings: bool) -> list[int]:
+    """Return the voters that have registered with these settings, or without. Before 3.7 none registers."""
+    registered = facts.image.controllers
+    return [
+        id_ for id_ in facts.voters if id_ in registered and registered[id_].zk_migration_ready == migration_settings
+    ]
+
+
 def _other_cluster_remedy(image: MetadataImage, zookeeper: ZooKeeperFacts) -> str:
     check = "check the addresses of the controllers and of ZooKeeper, with its chroot"
-    if image.brokers or image.topics_by_name:
+    if preconditions.is_in_use(image):
         return f"{check}. These controllers serve another cluster, so keep their data directories"
     return (
         f"{check}. If they are right, stop the controllers, and format an empty data directory for each with"
@@ -407,6 +420,12 @@ def _brokers(facts: StatusFacts) -> _Result:
         return _blocked(
             f"{_named(not_ready)} running without zookeeper.metadata.migration.enable=true",
             _into_migration_mode(facts, zookeeper, not_ready),
+        )
+    if unconnected := [id_ for id_ in zookeeper.ready if id_ not in image.brokers]:
+        return _blocked(
+            f"{_named(unconnected)} running with zookeeper.metadata.migration.enable=true, but not registered with the"
+            f" controllers. Unless it is still starting, read its log, and {Link.BROKER_TO_CONTROLLER.advice}. A broker"
+            " that had registered before the controllers were formatted again needs a restart"
         )
     reason = preconditions.brokers_not_registered(image, zookeeper.brokers) or preconditions.replicas_not_registered(
         image, zookeeper.replicas
@@ -544,10 +563,13 @@ def _dual_write(facts: StatusFacts) -> _Result:
             f" {facts.leader_epoch}. That is normal for a moment after a failover. If it lasts, read the controller's"
             f" log, and {Link.CONTROLLER_TO_ZOOKEEPER.advice}"
         )
-    if facts.unwritten > facts.lag_max:
+    offsets = f"/migration is at offset {stored.kraft_metadata_offset}, the log at {image.offset}"
+    if facts.is_lag_confirmed and (facts.stands_still or facts.unwritten > facts.lag_max):
+        still = f", and nothing was written for {STANDSTILL_S:g} s" if facts.stands_still else ""
         return _blocked(
-            f"ZooKeeper is {facts.unwritten} records behind (/migration is at offset {stored.kraft_metadata_offset},"
-            f" the log at {image.offset}): check that ZooKeeper is up, and check the active controller's log"
+            f"ZooKeeper is {facts.unwritten} records behind{still} ({offsets}). Restart no broker. Read the active"
+            " controller's log: it may still be catching up, as in the sync after a failover. If its writes fail, check"
+            f" that ZooKeeper is up; if they still fail, restart that controller. {next_steps.BEFORE_FAILOVER}"
         )
     return _done(f"controller {holder.broker_id} writes to ZooKeeper, {facts.unwritten} records behind")
 
@@ -575,7 +597,7 @@ def _kraft_brokers(facts: StatusFacts) -> _Result:
         )
     if zk or not kraft:
         detail = f"{_named(zk)} in ZooKeeper mode, {_named(kraft)} in KRaft mode"
-        return _waiting(detail, next_steps.into_kraft_mode(zk) if zk else ())
+        return _waiting(detail, next_steps.into_kraft_mode(zk, is_first=not kraft) if zk else ())
     return _done(f"{_named(kraft)} in KRaft mode, none in ZooKeeper mode")
 
 
@@ -592,7 +614,13 @@ def _brokers_after_finalizing(image: MetadataImage, zk: Sequence[int], kraft: Se
 
 def _finalized(facts: StatusFacts) -> _Result:
     if facts.image.zk_migration_state is ZkMigrationState.POST_MIGRATION:
-        return _done("ZkMigrationState is POST_MIGRATION")
+        detail = "ZkMigrationState is POST_MIGRATION"
+        if left := _voters_with(facts, migration_settings=True):
+            detail += (
+                f"; controller {_listed(left)} still has the migration settings, and may not start without ZooKeeper:"
+                " remove zookeeper.* and restart it"
+            )
+        return _done(detail)
     detail = f"ZkMigrationState is {facts.image.zk_migration_state.name}"
     if finalize_gates(facts.image):
         detail += "; comes after kraft-brokers, and a rollback is possible until then"

@@ -2,153 +2,43 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+import math
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
 import trio
 from msgspec.structs import replace
 
-from pykraft.client.metadata_log import FetchError, LogReader, fetch
-from pykraft.client.quorum import NodeRequestError, QuorumFacts, connected_to_leader, describe_controllers
-from pykraft.image.metadata_image import MetadataImage
+from pykraft.common.polling import async_poll
 from pykraft.image.model import ZkMigrationState
-from pykraft.log.batch import BatchHeader, iter_headers, whole_batches
-from pykraft.log.errors import LogError
+from pykraft.migration.operations import ZkOperation
 from pykraft.migration.refused_logs import EpochStart
 from pykraft.migration.zk_contents import PlainPasswords
-from pykraft.migration_tools.directory_history import DirectoryHistory
-from pykraft.migration_tools.leader_history import LeaderHistory
-from pykraft.migration_tools.past_registrations import whole_history
+from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.migration_tools.status import (
     DUAL_WRITE_LAG_MAX,
+    STANDSTILL_S,
     StatusFacts,
     contradicts,
     has_claimed_zookeeper,
     identifying_offsets,
     is_ahead_of_log,
     is_copy_due,
+    is_dual_write_working,
     is_of_another_log,
-    is_written_to_zookeeper,
 )
+from pykraft.migration_tools.zk_comparison import Compare, UnknownSecrets, missing_operations
 from pykraft.migration_tools.zk_survey import ReadStored, stored_metadata, zookeeper_facts
-from pykraft.protocol.errors import ErrorCode
-from pykraft.protocol.message import Message
-from pykraft.security.client import ClientSecurity
 from pykraft.server.migration.jobs import check_copy
 from pykraft.zookeeper.errors import RequestFailedError
 from pykraft.zookeeper.port import ZooKeeperPort
 from pykraft.zookeeper.znodes import ZnodeError
 
-CONTROLLER_TIMEOUT_S: Final = 60.0
-"""The limit for all reads from one controller, including its log."""
 BROKER_TIMEOUT_S: Final = 5.0
 READ_AGAIN_AFTER_S: Final = 0.5
-"""The time that a controller gets to claim ZooKeeper after its election, or to record a copy in /migration."""
-
-
-class LeadersLog:
-    """The committed metadata log of the quorum at `controllers`, each HOST:PORT. Later reads fetch only new records."""
-
-    def __init__(self, controllers: Sequence[str], security: ClientSecurity | None = None) -> None:
-        self._controllers, self._security = controllers, security
-        self._reader: LogReader | None = None
-        self._for_zookeeper: list[int] = []
-        self.directories = DirectoryHistory()
-        self.leaders = LeaderHistory()
-        self.epoch_starts: list[EpochStart] = []
-        self._accepted_id: tuple[str, int] | None = None
-        """A cluster id, and the epoch whose leader has accepted it."""
-        self._before_snapshot: dict[int, EpochStart | None] = {}
-        """The records that were fetched by their offsets; None for one that the leader has deleted."""
-
-    async def read(self) -> tuple[QuorumFacts, MetadataImage]:
-        """Return the quorum's state and the committed image, which later reads update. Raises NodeRequestError."""
-        reader, self._reader = self._reader, None  # After an error, start over: the quorum may have been replaced.
-        async with connected_to_leader(self._controllers, CONTROLLER_TIMEOUT_S, self._security) as (node, quorum):
-            if reader is None or quorum.high_watermark < reader.next_offset:
-                self._for_zookeeper.clear()
-                self.directories = DirectoryHistory()
-                self.leaders = LeaderHistory()
-                self._accepted_id = None
-                reader = LogReader(self._remember)
-            image = await reader.read(node, quorum)
-        self._reader = reader
-        self.leaders.epoch_start_offset = reader.epoch_start_offset
-        epoch_starts = [_first_record(header) for header in reader.first_batches]
-        if not epoch_starts or epoch_starts != self.epoch_starts:
-            self._before_snapshot.clear()  # This may be another log.
-        self.epoch_starts = epoch_starts
-        return quorum, image
-
-    async def image(self) -> MetadataImage:
-        """Return the committed image, as `read` does. Raises NodeRequestError."""
-        return (await self.read())[1]
-
-    async def before_snapshot(self, offsets: Collection[int], image: MetadataImage) -> list[EpochStart]:
-        """Return the records at those `offsets` that a snapshot has hidden from `read`. Raises NodeRequestError.
-
-        The result is in order, and begins after the last of these offsets that the leader has deleted.
-        """
-        first_read = self.epoch_starts[0].offset if self.epoch_starts else image.offset + 1
-        found: list[EpochStart] = []
-        for offset in sorted((each for each in offsets if 0 < each < first_read), reverse=True):
-            if offset not in self._before_snapshot:
-                self._before_snapshot[offset] = await self._record_at(offset, image.epoch)
-            if (record := self._before_snapshot[offset]) is None:
-                break
-            found.insert(0, record)
-        return found
-
-    async def _record_at(self, offset: int, newest_epoch: int) -> EpochStart | None:
-        """A Fetch that names the newest epoch gets a snapshot only for deleted records, or from the log's start."""
-        async with connected_to_leader(self._controllers, CONTROLLER_TIMEOUT_S, self._security) as (node, now):
-            try:
-                partition = await fetch(node, now.leader_epoch, offset, newest_epoch, 0)
-                headers = iter_headers(whole_batches(partition.records or b""))
-                return next((_first_record(header) for _, header in headers), None)
-            except (FetchError, LogError) as error:
-                raise NodeRequestError(f"the metadata log of {node.address} cannot be read: {error}") from error
-
-    async def other_cluster_id(self, cluster_id: str, quorum: QuorumFacts) -> str | None:
-        """Return None if the quorum has this cluster id, and otherwise its own. Raises NodeRequestError.
-
-        Every release checks the id of a Fetch first. The result is empty if the controllers do not describe their
-        cluster, as before 3.7.
-        """
-        if self._accepted_id == (cluster_id, quorum.leader_epoch):
-            return None
-        async with connected_to_leader(self._controllers, CONTROLLER_TIMEOUT_S, self._security) as (node, now):
-            try:
-                await fetch(node, now.leader_epoch, now.high_watermark, now.leader_epoch, 0, cluster_id)
-            except FetchError as error:
-                if error.error_code == ErrorCode.INCONSISTENT_CLUSTER_ID:
-                    described = await describe_controllers(node)
-                    return "" if described is None or described.error_code else described.cluster_id
-        self._accepted_id = cluster_id, quorum.leader_epoch
-        return None
-
-    async def read_history(self, image: MetadataImage) -> None:
-        """Complete `directories` up to the last image, if a snapshot has hidden records. Raises NodeRequestError."""
-        if self.directories.has_unread_past and self.directories.unknown(image):
-            whole = await whole_history(self._controllers, self._security, image.offset + 1) or self.directories
-            whole.supersede(self.directories)
-            self.directories = whole
-
-    def _remember(self, record: Message, offset: int) -> None:
-        self.directories.add(record, offset)
-        self.leaders.add(record, offset)
-        if is_written_to_zookeeper(record):
-            self._for_zookeeper.append(offset)
-
-    def unwritten(self, written_to: int) -> int:
-        """Count the records after this offset that ZooKeeper must receive. The offset must never decrease."""
-        self._for_zookeeper = [offset for offset in self._for_zookeeper if offset > written_to]
-        return len(self._for_zookeeper)
-
-
-def _first_record(batch: BatchHeader) -> EpochStart:
-    return EpochStart(batch.leader_epoch, batch.base_offset, batch.max_timestamp_ms)
+"""The time that a controller gets to claim ZooKeeper after its election, to record a copy, or to end a write."""
+WATCH_INTERVAL_S: Final = 1.0
 
 
 async def status_facts(
@@ -159,26 +49,92 @@ async def status_facts(
     lag_max: int = DUAL_WRITE_LAG_MAX,
     with_history: bool = False,
     read_stored: ReadStored = stored_metadata,
+    on_watch: Callable[[str], None] | None = None,
 ) -> StatusFacts:
     """Read the state of the quorum from `log`, and the state of ZooKeeper if there is a `port`.
 
     `expected` and `lag_max` are copied to the result. Only `with_history` are the records before the newest snapshot
     searched for formatted directories. Raises NodeRequestError, ZnodeError, ZooKeeperError.
+
+    A standstill of dual write shows only to a `log` that has seen /migration for STANDSTILL_S: the time of that
+    znode's last change is from another clock than the log's. With `on_watch`, which gets a notice, this call goes on
+    until that is decided, if ZooKeeper lacks a change that is as old.
     """
 
     async def read() -> StatusFacts:
-        return replace(
-            await _read_once(log, port, read_stored, with_history=with_history), expected=expected, lag_max=lag_max
-        )
+        facts = await _read_once(log, port, read_stored, with_history=with_history)
+        return replace(facts, expected=expected, lag_max=lag_max)
 
-    facts = await read()
-    if facts.zookeeper is None:
-        return facts
-    is_failing_over = facts.image.zk_migration_state is ZkMigrationState.MIGRATION and not has_claimed_zookeeper(facts)
-    if is_failing_over or facts.is_log_behind or contradicts(facts.image, facts.zookeeper):
-        await trio.sleep(READ_AGAIN_AFTER_S)  # The migration may have gone on meanwhile.
+    async def read_and_confirm() -> StatusFacts:
         facts = await read()
-    return facts
+        if port is None or facts.zookeeper is None:
+            return facts
+        is_failing_over = _is_copied(facts) and not has_claimed_zookeeper(facts)
+        if is_failing_over or facts.is_log_behind or contradicts(facts.image, facts.zookeeper):
+            await trio.sleep(READ_AGAIN_AFTER_S)  # The migration may have gone on meanwhile.
+            facts = await read()
+        if facts.is_log_behind:  # A deposed leader finds a later claim too, and nothing is wrong with its log.
+            await log.prove_leader()
+            facts = await read()
+        if not _needs_comparison(facts, log):
+            return facts
+        differences = await _compare_znodes(log, port, facts)
+        return _with_differences(await read(), log, differences)
+
+    def is_decided(now: StatusFacts) -> bool:
+        has_moved = _stored_offset(now) != stored_offset
+        return has_moved or not now.is_lag_confirmed or not is_dual_write_working(now)
+
+    facts = await read_and_confirm()
+    stored_offset = _stored_offset(facts)
+    if on_watch is None or is_decided(facts) or log.oldest_change_age_s() < STANDSTILL_S:
+        return facts
+    on_watch(f"ZooKeeper lacks a change: watching for up to {STANDSTILL_S:g} s whether dual write goes on")
+    return await async_poll(read_and_confirm, math.inf, until=is_decided, interval_s=WATCH_INTERVAL_S)
+
+
+def _is_copied(facts: StatusFacts) -> bool:
+    return facts.image.zk_migration_state is ZkMigrationState.MIGRATION
+
+
+def _stored_offset(facts: StatusFacts) -> int:
+    stored = None if facts.zookeeper is None else facts.zookeeper.migration
+    return -1 if stored is None else stored.kraft_metadata_offset
+
+
+def _needs_comparison(facts: StatusFacts, log: LeadersLog) -> bool:
+    """Whether the lag may block dual write or cannot be counted, and no recent comparison has confirmed it."""
+    unwritten = log.unwritten
+    if not (unwritten.changes or unwritten.hidden) or not _is_copied(facts) or _stored_offset(facts) < 0:
+        return False
+    if facts.is_lag_confirmed and trio.current_time() - unwritten.compared_s < STANDSTILL_S:
+        return False
+    is_old = facts.stands_still or log.oldest_change_age_s() >= STANDSTILL_S
+    return is_old or facts.unwritten > facts.lag_max or bool(unwritten.hidden)
+
+
+async def _compare_znodes(log: LeadersLog, port: ZooKeeperPort, facts: StatusFacts) -> int:
+    """Count the differences that the unwritten changes explain."""
+
+    async def read(compare: Compare) -> list[ZkOperation]:
+        image = await log.image()
+        return log.unwritten.lacking(compare(image), image)
+
+    offset = facts.image.offset
+    try:
+        differences = len(await missing_operations(port, read, UnknownSecrets(), READ_AGAIN_AFTER_S))
+    except RequestFailedError:  # The znodes of users and tokens may be closed to this reader.
+        if facts.unwritten <= facts.lag_max:
+            raise
+        differences = facts.unwritten
+    log.unwritten.note_comparison(differences, offset, trio.current_time())
+    return differences
+
+
+def _with_differences(facts: StatusFacts, log: LeadersLog, differences: int) -> StatusFacts:
+    """Add the result of a comparison. Where a snapshot hides changes, each difference counts as one."""
+    lag = max(len(log.unwritten.changes), differences if log.unwritten.hidden else 0)
+    return replace(facts, unwritten=lag, is_lag_confirmed=lag > 0 and differences > 0)
 
 
 async def with_copy_checked(facts: StatusFacts, port: ZooKeeperPort) -> StatusFacts:
@@ -205,7 +161,10 @@ async def _read_once(
         )
     # ZooKeeper was written while the log was read: what counts is the offset that it has afterwards.
     stored = None if zookeeper is None else zookeeper.migration
-    unwritten = log.unwritten(-1 if stored is None else stored.kraft_metadata_offset)
+    log.unwritten.observe(-1 if stored is None else stored.kraft_metadata_offset, trio.current_time())
+    is_dual_write = image.zk_migration_state is ZkMigrationState.MIGRATION
+    if is_dual_write and stored is not None and stored.kraft_metadata_offset >= 0:
+        await log.read_hidden_changes(image)
     if zookeeper is not None and image.zk_migration_state is not ZkMigrationState.POST_MIGRATION:
         if zookeeper.cluster_id is not None:
             other_cluster_id = await log.other_cluster_id(zookeeper.cluster_id, quorum)
@@ -216,12 +175,13 @@ async def _read_once(
         before_snapshot = await log.before_snapshot(identifying_offsets(zookeeper), image)
     if with_history:
         await log.read_history(image)
-    return StatusFacts(
+    facts = StatusFacts(
         image=image,
         leader_id=quorum.leader_id,
         voters={voter: max(0, quorum.high_watermark - end) for voter, end in quorum.voters.items()},
         zookeeper=zookeeper,
-        unwritten=unwritten,
+        silent_voters=log.silent_voters,
+        stands_still=log.unwritten.is_unmoved_since(trio.current_time() - STANDSTILL_S),
         formatted=log.directories.formatted(image),
         maybe_formatted=log.directories.unknown(image),
         leader_epoch=quorum.leader_epoch,
@@ -232,3 +192,4 @@ async def _read_once(
         epoch_starts=log.epoch_starts,
         before_snapshot=before_snapshot,
     )
+    return _with_differences(facts, log, log.unwritten.differences)

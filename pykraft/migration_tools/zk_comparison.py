@@ -56,6 +56,26 @@ async def missing_operations(
     return found
 
 
+class UnknownSecrets:
+    """The `PasswordEncoder` of a reader without the brokers' secret: each encrypted value equals any in the log."""
+
+    def encode(self, password: str) -> str:
+        return password
+
+    def decode(self, encoded: str) -> str:
+        return _AnyText(encoded)
+
+
+class _AnyText(str):
+    __slots__ = ()
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, str)
+
+    def __hash__(self) -> int:
+        return 0
+
+
 async def overwritten_values(port: ZooKeeperPort, operations: Iterable[ZkOperation]) -> dict[str, str]:
     """Return the data, without secrets, of the znodes that these operations would change. Raises ZooKeeperError."""
     wanted = [op.path for operation in operations for op in operation.ops]

@@ -155,6 +155,7 @@ async def zookeeper_facts(
     return replace(
         facts,
         not_ready=not_ready,
+        ready=sorted(brokers.keys() - {*not_ready, *silent}),
         silent=silent,
         replicas=assigned.replicas,
         topics_without_id=assigned.topics_without_id,

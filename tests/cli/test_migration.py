@@ -31,8 +31,8 @@ from pykraft.log_tools.image_json import image_to_json
 from pykraft.log_tools.reader import StoredLog
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.migration_tools import zk_survey as survey
+from pykraft.migration_tools.leaders_log import CONTROLLER_TIMEOUT_S, LeadersLog
 from pykraft.migration_tools.status import StatusFacts, ZooKeeperFacts, metrics
-from pykraft.migration_tools.status_facts import CONTROLLER_TIMEOUT_S, LeadersLog
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.protocol.record_frame import encode_record
 from pykraft.protocol.records.feature_level_record import FeatureLevelRecord

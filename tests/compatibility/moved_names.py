@@ -12,7 +12,7 @@ def pytest_sessionstart():
     from pykraft.common.java import numbers, text, znode_paths
     from pykraft.config import values
     from pykraft.migration import passwords
-    from pykraft.migration_tools import status_facts, zk_comparison, zk_survey
+    from pykraft.migration_tools import leaders_log, status_facts, zk_comparison, zk_survey
     from pykraft.server.migration import runner
     from pykraft.zookeeper.fake import tree
 
@@ -22,6 +22,7 @@ def pytest_sessionstart():
     tree.valid_path = znode_paths.is_znode_path
     passwords.CIPHER_ALGORITHM, _, passwords.KEY_LENGTH_BITS, passwords.ITERATIONS = passwords.SecretForm()
     zk_survey.missing_operations = zk_comparison.missing_operations
+    status_facts.CONTROLLER_TIMEOUT_S = leaders_log.CONTROLLER_TIMEOUT_S
     status_facts.leaders_image = lambda addresses: status_facts.LeadersLog(addresses).image()
     # These gave the advice that guessed. With them, the other tests of their test modules can run.
     sys.modules["pykraft.cli.error_advice"] = SimpleNamespace(advised=lambda parser, message: message)

@@ -8,8 +8,9 @@ import trio
 
 from pykraft.cli.main import main
 from pykraft.log_tools.recovery import repairs
+from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.migration_tools.orchestrator import release
-from pykraft.migration_tools.status_facts import LeadersLog, status_facts
+from pykraft.migration_tools.status_facts import status_facts
 from pykraft.protocol.record_frame import encode_record
 from pykraft.server import snapshots
 from pykraft.testing import controller, kafka_migration, simulated_brokers

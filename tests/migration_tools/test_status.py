@@ -115,3 +115,30 @@ def test_only_an_unfenced_zookeeper_mode_broker_blocks_a_finalized_migration(fen
     image = image_of(ZkMigrationState.POST_MIGRATION, broker(10, zk=False), broker(11, zk=True, fenced=fenced))
     facts = StatusFacts(image=image, leader_id=1, voters={1: 0, 2: 5_000})
     assert verdict(stages(facts)) == expected
+
+
+def test_the_first_restart_in_kraft_mode_needs_a_change_that_reaches_zookeeper():
+    image = image_of(ZkMigrationState.MIGRATION, broker(10, zk=True), broker(11, zk=True))
+    assert "--max-lag 0" in stage_of(StageName.KRAFT_BROKERS, image, **CLAIMED).steps[0]
+
+
+def test_a_broker_that_has_the_flag_and_has_not_registered_is_not_told_to_set_it():
+    found = stage_of(StageName.BROKERS, image_of(ZkMigrationState.PRE_MIGRATION), brokers={10: "a"}, ready=[10])
+    assert (found.state, "broker-to-controller connection" in found.detail, found.steps) == ("blocked", True, ())
+
+
+@pytest.mark.parametrize(
+    ("state", "brokers", "advises_to_erase"),
+    [
+        (ZkMigrationState.NONE, [], True),
+        (ZkMigrationState.NONE, [broker(10, zk=False)], False),
+        (ZkMigrationState.PRE_MIGRATION, [broker(2, zk=True)], True),
+        (ZkMigrationState.MIGRATION, [broker(2, zk=False)], False),
+        (ZkMigrationState.POST_MIGRATION, [broker(2, zk=False)], False),
+    ],
+)
+def test_an_empty_directory_is_advised_only_for_a_log_without_the_clusters_metadata(state, brokers, advises_to_erase):
+    found = stage_of(StageName.CONTROLLERS, image_of(state, *brokers))
+    assert ("empty data directory" in found.detail) == advises_to_erase
+    assert (found.state is StageState.DONE) == (state is ZkMigrationState.POST_MIGRATION)
+    assert ("migration.enable=true" in found.detail) == (not brokers)

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration.states import ZkMigrationLeadershipState
 from pykraft.migration_tools import status_facts
+from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.migration_tools.status import StageName, StageState, ZooKeeperFacts, stages
 from pykraft.zookeeper.znodes import Controller
 from tests.migration_tools.images import image_of
@@ -39,7 +40,7 @@ async def test_only_a_contradiction_that_lasts_blocks_a_stage(reads, blocked, mo
     async def read_zookeeper(port, **options):
         return next(results)
 
-    log = status_facts.LeadersLog([])
+    log = LeadersLog([])
     monkeypatch.setattr(log, "read", read_log)
     monkeypatch.setattr(status_facts, "zookeeper_facts", read_zookeeper)
     found = stages(await status_facts.status_facts(log, port=object()))

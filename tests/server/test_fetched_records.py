@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from pykraft.log.batch import iter_headers
-from pykraft.migration_tools.status_facts import LeadersLog
+from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.frame import decode_request_header, decode_response, encode_response
 from pykraft.server.node import Node

@@ -12,7 +12,7 @@ import trio
 import pykraft.testing
 from pykraft.client.handover import read_facts
 from pykraft.client.quorum import NodeRequestError, call_election
-from pykraft.migration_tools.status_facts import LeadersLog
+from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.testing import Quorum
 from pykraft.testing.quorum_handle import HOST, QUICK, free_ports
 from tests.waiting import until

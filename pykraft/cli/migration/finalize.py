@@ -16,8 +16,8 @@ from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, client_security, 
 from pykraft.image.model import ZkMigrationState
 from pykraft.log_tools.reader import StoredLog
 from pykraft.migration_tools.finalize import delete_controller_znode, finalize, image_and_epoch_starts, is_older_than
+from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.migration_tools.status import identifying_offsets
-from pykraft.migration_tools.status_facts import LeadersLog
 from pykraft.migration_tools.zk_survey import zookeeper_facts
 from pykraft.zookeeper.errors import ZooKeeperError
 from pykraft.zookeeper.znodes import ZnodeError
@@ -99,5 +99,13 @@ async def _is_older_log(options: argparse.Namespace) -> bool:
     if options.data is not None:
         return is_older_than(facts, *image_and_epoch_starts(StoredLog.at(options.data)))
     log = LeadersLog(options.bootstrap_controller, client_security(options))
-    _, image = await log.read()
-    return is_older_than(facts, image, log.epoch_starts, await log.before_snapshot(identifying_offsets(facts), image))
+
+    async def is_older() -> bool:
+        image = await log.image()
+        before_snapshot = await log.before_snapshot(identifying_offsets(facts), image)
+        return is_older_than(facts, image, log.epoch_starts, before_snapshot)
+
+    if not await is_older():
+        return False
+    await log.prove_leader()  # The log of a deposed leader is older too.
+    return await is_older()

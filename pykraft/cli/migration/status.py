@@ -13,8 +13,10 @@ import msgspec
 from pykraft.cli.argument_types import seconds
 from pykraft.cli.cluster_common import check_security_files, image_options, node_ids, zookeeper, zookeeper_option
 from pykraft.cli.common import CANNOT_RUN, CHECK_FAILED, DONE, alias, client_security, in_trio, json_option, say
+from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.migration_tools.status import (
     DUAL_WRITE_LAG_MAX,
+    STANDSTILL_S,
     StageName,
     StatusFacts,
     broker_ids,
@@ -22,7 +24,7 @@ from pykraft.migration_tools.status import (
     stages,
     verdict,
 )
-from pykraft.migration_tools.status_facts import LeadersLog, status_facts, with_copy_checked
+from pykraft.migration_tools.status_facts import status_facts, with_copy_checked
 from pykraft.migration_tools.waiting import wait_for_stage
 
 WAIT_TIMEOUT_S: Final = 600.0
@@ -42,7 +44,8 @@ def _add_shared(parser: argparse.ArgumentParser) -> None:
         type=int,
         default=DUAL_WRITE_LAG_MAX,
         metavar="RECORDS",
-        help="report dual-write as blocked if ZooKeeper lags the metadata log by more records (default: %(default)s)",
+        help="report dual-write as blocked if ZooKeeper lags the metadata log by more records. Any lag blocks it"
+        f" once nothing was written for {STANDSTILL_S:g} s (default: %(default)s)",
     )
     json_option(parser)
 
@@ -83,7 +86,7 @@ def add_wait(parser: argparse.ArgumentParser) -> None:
 
 
 async def _status(options: argparse.Namespace) -> int:
-    facts = await _read(options)
+    facts = await _read(options, _leaders_log(options))
     found = stages(facts, IF_UNKNOWN)
     if options.json:
         print(_json(facts))
@@ -98,7 +101,8 @@ async def _status(options: argparse.Namespace) -> int:
 
 async def _wait(options: argparse.Namespace) -> int:
     check_security_files(options)
-    facts, detail = await wait_for_stage(partial(_read, options), options.until, options.timeout, say, IF_UNKNOWN)
+    read = partial(_read, options, _leaders_log(options))
+    facts, detail = await wait_for_stage(read, options.until, options.timeout, say, IF_UNKNOWN)
     if facts is None:
         say(f"{options.until} was not done within {options.timeout:g} s: {detail}")
         return CHECK_FAILED
@@ -106,10 +110,13 @@ async def _wait(options: argparse.Namespace) -> int:
     return DONE
 
 
-async def _read(options: argparse.Namespace) -> StatusFacts:
-    log = LeadersLog(options.bootstrap_controller, client_security(options))
+def _leaders_log(options: argparse.Namespace) -> LeadersLog:
+    return LeadersLog(options.bootstrap_controller, client_security(options))
+
+
+async def _read(options: argparse.Namespace, log: LeadersLog) -> StatusFacts:
     async with nullcontext() if options.zookeeper is None else zookeeper(options) as port:
-        facts = await status_facts(log, port, expected=options.broker_list, lag_max=options.max_lag)
+        facts = await status_facts(log, port, expected=options.broker_list, lag_max=options.max_lag, on_watch=say)
         return facts if port is None else await with_copy_checked(facts, port)
 
 

@@ -22,6 +22,7 @@ from pykraft.migration_tools import zk_survey as survey
 from pykraft.migration_tools.behaviour.observer import Logins
 from pykraft.migration_tools.effective_config import ONLY_FILES, EffectiveConfig, LiveSettings
 from pykraft.migration_tools.findings import Acceptances, Finding, Severity
+from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.migration_tools.orchestrator import checks, partitions, shared_hosts
 from pykraft.migration_tools.orchestrator.behaviour_check import BehaviourCheck, Nodes, Occasion, advertised_listeners
 from pykraft.migration_tools.orchestrator.broker_views import ListeningBrokers
@@ -47,7 +48,7 @@ from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, 
 from pykraft.migration_tools.orchestrator.steps import FORWARD, Phase, Step, changes_left, is_new
 from pykraft.migration_tools.preflight import check_zookeeper
 from pykraft.migration_tools.status import StatusFacts
-from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S, LeadersLog, status_facts
+from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S, status_facts
 from pykraft.migration_tools.tasks import background_tasks
 from pykraft.security.client import ClientSecurity
 from pykraft.security.zookeeper import ZooKeeperSecurity
@@ -258,6 +259,7 @@ class PlannedCluster:
                 expected=frozenset(self.plan.brokers.hosts),
                 with_history=not forward,
                 read_stored=self.read_stored,
+                on_watch=(lambda notice: None) if forward else None,  # The runner reports a poll that takes long.
             )
             zookeeper = status.zookeeper
         except NodeRequestError as error:

@@ -12,6 +12,7 @@ import trio
 
 from pykraft.client.quorum import call_election, connected_to_leader
 from pykraft.migration_tools import zk_survey as survey
+from pykraft.migration_tools.leaders_log import CONTROLLER_TIMEOUT_S
 from pykraft.migration_tools.orchestrator import leaderships, partitions, placeholders
 from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
 from pykraft.migration_tools.orchestrator.last_change import begun_change
@@ -22,7 +23,6 @@ from pykraft.migration_tools.orchestrator.release import Release
 from pykraft.migration_tools.orchestrator.shell import in_shell
 from pykraft.migration_tools.orchestrator.state import NodeState
 from pykraft.migration_tools.orchestrator.steps import Action, Step
-from pykraft.migration_tools.status_facts import CONTROLLER_TIMEOUT_S
 from pykraft.migration_tools.tasks import background_tasks
 from pykraft.protocol.errors import ErrorCode, error_name
 from pykraft.protocol.messages.unregister_broker_request import UnregisterBrokerRequestData

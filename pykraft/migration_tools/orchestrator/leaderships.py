@@ -15,9 +15,9 @@ import msgspec
 from pykraft.client.quorum import NodeRequestError, connected_to_leader
 from pykraft.common.polling import async_poll
 from pykraft.common.wording import some
+from pykraft.migration_tools.leaders_log import CONTROLLER_TIMEOUT_S, LeadersLog
 from pykraft.migration_tools.orchestrator.partitions import Partition, partitions_in_log
 from pykraft.migration_tools.orchestrator.znodes import LastChange
-from pykraft.migration_tools.status_facts import CONTROLLER_TIMEOUT_S, LeadersLog
 from pykraft.protocol.errors import ErrorCode, error_name
 from pykraft.protocol.messages.elect_leaders_request import ElectLeadersRequestData, TopicPartitions
 from pykraft.protocol.messages.elect_leaders_response import ElectLeadersResponseData

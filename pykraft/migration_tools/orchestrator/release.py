@@ -17,9 +17,10 @@ from pykraft.common.polling import async_poll
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration import claim_record, refused_logs
 from pykraft.migration.zk_contents import PlainPasswords
+from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.migration_tools.next_steps import BEFORE_BROKER_RESTART
 from pykraft.migration_tools.orchestrator.progress import Reporter
-from pykraft.migration_tools.status_facts import LeadersLog, status_facts
+from pykraft.migration_tools.status_facts import status_facts
 from pykraft.protocol.uuids import uuid_to_text
 from pykraft.zookeeper import paths, znodes
 from pykraft.zookeeper.errors import ZooKeeperError

@@ -372,8 +372,8 @@ def _unfinished_stages(state: ClusterState, phase: Phase) -> tuple[Reason, ...]:
     wanted = {*phase.done}
     if (moving := reassigning(state.status)) and state.accepts(finding_id(Code.REASSIGNMENT, *moving)):
         wanted.discard(StageName.REASSIGNMENTS)
-    # `lag_problems` reports a leader that has not claimed ZooKeeper, with an id.
-    status = msgspec.structs.replace(state.status, leader_epoch=UNKNOWN_EPOCH)
+    # `lag_problems` reports a leader that has not claimed ZooKeeper, with an id, and `health_problems` a dead voter.
+    status = msgspec.structs.replace(state.status, leader_epoch=UNKNOWN_EPOCH, silent_voters={})
     reasons = [
         (Wait.STAGE if stage.state is StageState.WAITING else Wait.BLOCKED_STAGE)(**msgspec.structs.asdict(stage))
         for stage in stages(status)

@@ -43,6 +43,14 @@ class InjectedFaults:
         """Whether a rule may keep the log of running controllers from being read."""
         return any(isinstance(rule, RequestRule) and rule.match.api in _OF_QUORUM for rule in self._lasting_rules())
 
+    def excuse_status(self, state: ClusterState) -> ClusterState:
+        """Return a state in which no stage is blocked by a test's own voter without the migration settings, or by a
+        standstill of dual write that a rule causes."""
+        if state.status is None:
+            return state
+        stands_still = state.status.stands_still and not self._blocks_zookeeper()
+        return replace(state, status=replace(state.status, allows_unready_voters=True, stands_still=stands_still))
+
     def excuse_lags(self, state: ClusterState, *, forward: bool) -> ClusterState:
         """Return a state in which no step waits for a broker that a fault has cut off.
 

@@ -16,7 +16,7 @@ from pykraft.faults.errors import FaultError
 from pykraft.faults.migration import state_named
 from pykraft.image.detached import detached
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.migration_tools.status_facts import LeadersLog
+from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.protocol.api import response_class
 from pykraft.protocol.errors import EncodeError
 from pykraft.protocol.message import Message

@@ -65,7 +65,8 @@ class FixtureCluster(LocalCluster):
 
     async def poll(self, *, forward: bool, acquire_lock: bool = True) -> ClusterState:
         faults = InjectedFaults(self._local_nodes.groups[Kind.CONTROLLER])
-        state = faults.excuse_lags(await super().poll(forward=forward, acquire_lock=acquire_lock), forward=forward)
+        state = faults.excuse_status(await super().poll(forward=forward, acquire_lock=acquire_lock))
+        state = faults.excuse_lags(state, forward=forward)
         needs_log = state.is_log_unread and not state.accepts(Code.LOG_UNREADABLE)
         if needs_log and (state.has_no_controller or faults.may_hide_log()):  # Otherwise an election ends the wait.
             return await self._compared_with_disks(state)

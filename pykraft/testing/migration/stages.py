@@ -14,6 +14,7 @@ from pykraft.common.blocking import run_blocking
 from pykraft.common.polling import async_poll
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration.operations import ZkOperation
+from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.migration_tools.orchestrator import checks
 from pykraft.migration_tools.orchestrator.cluster import PlannedCluster
 from pykraft.migration_tools.orchestrator.executor import Executor
@@ -21,7 +22,7 @@ from pykraft.migration_tools.orchestrator.node_properties import Mode, controlle
 from pykraft.migration_tools.orchestrator.runner import Approver, Reporter, Runner, RunResult, approve_all
 from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, not_registered
 from pykraft.migration_tools.orchestrator.steps import GOALS
-from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S, LeadersLog, status_facts
+from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S, status_facts
 from pykraft.migration_tools.tasks import background_tasks
 from pykraft.migration_tools.zk_survey import registration_facts
 from pykraft.testing.errors import ControllerError, WaitTimeoutError

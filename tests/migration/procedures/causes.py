@@ -242,6 +242,7 @@ CAUSES = (
         lambda it: it.image.zk_migration_state is ZkMigrationState.NONE,
         _start_empty,
     ),
+    Cause("finalizing-voter", "controllers", "without the migration settings", _has_no_driver, _enable_migration),
     Cause("controller-not-ready", "controllers", "is not ready to migrate", _has_no_driver, _enable_migration),
     Cause(
         "broker-not-ready",

@@ -116,6 +116,14 @@ class Cluster:
         if self.quorum.leader is not None:
             await self.quorum.restart(NODE_ID + index, has_migration)
 
+    async def restart_standby(self, has_migration):
+        if self.quorum.leader is not None:
+            await self.quorum.restart(max(self.quorum.states.keys() - {self.quorum.leader}), has_migration)
+
+    async def idle_until_a_snapshot(self):
+        if self.quorum.leader is not None:
+            await self.quorum.idle_until_a_snapshot()
+
     async def failover(self):
         if self.quorum.leader is not None:
             await self.quorum.restart(self.quorum.leader, True)

@@ -31,9 +31,10 @@ def first_znodes():
     return znodes | {f"{paths.CONFIG_USERS}/{user}": config(CREDENTIAL).encode() for user in USERS}
 
 
-def draw_story(seed):
+def draw_story(seed, voters=None):
     rng = Random(f"procedure {seed}")
-    voters = rng.choice([1, 1, 3])
+    drawn = rng.choice([1, 1, 3])
+    voters = voters or drawn
     sections = []
     if rng.random() < 0.7:
         stage = rng.choices(STAGES, [1, 5, 2, 2])[0]
@@ -138,7 +139,7 @@ _RESTORE = [["restore-disks"], ["start-controllers", True]]
 
 def draw_misleading_story(seed):
     """Draw a story for Kafka's way or pykraft's, with one more mistake after which a cluster can look healthy."""
-    story = draw_story(seed)
+    story = draw_story(seed, voters=3 if seed % 5 == 4 else None)
     rng = Random(f"misleading {seed}")
     steps = [step for step in story["steps"] if step != ["leader-dies"] or rng.random() < 0.2]
 
@@ -161,4 +162,9 @@ def draw_misleading_story(seed):
                 ["unregister-broker"],
                 ["start-spare-broker", "zookeeper"],
             ]
-    return story | {"steps": steps, "like_kafka": like_kafka}
+        case 4:
+            steps.insert(in_dual_write, ["restart-standby", False])
+    for _ in range(2 * story["has_frequent_snapshots"]):
+        steps.insert(rng.randrange(len(steps)), ["idle-until-a-snapshot"])
+    deletes_segments = story["has_frequent_snapshots"] and rng.random() < 0.5
+    return story | {"steps": steps, "like_kafka": like_kafka, "deletes_segments": deletes_segments}

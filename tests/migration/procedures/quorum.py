@@ -38,6 +38,9 @@ class Quorum:
         }
         if story["has_frequent_snapshots"]:
             self._settings["metadata.log.max.record.bytes.between.snapshots"] = 256
+        self._deletes_segments = story.get("deletes_segments", False)
+        if self._deletes_segments:
+            self._settings |= {"metadata.log.segment.ms": 1, "metadata.max.retention.bytes": 0}
         self._nodes = {}
         self._incarnations = {}
         self._ended_incarnations = {None}
@@ -98,6 +101,18 @@ class Quorum:
         for _ in range(records - 1):
             await self._send(self.leader, request)
         await self.send(request)
+
+    async def idle_until_a_snapshot(self):
+        """Afterwards the leader's snapshot is newer than the last change, and it may have deleted the records."""
+        offset, directory = self.image.offset, self._directory / "disks" / str(self.leader) / METADATA_DIRECTORY
+
+        def offsets(suffix):
+            return [int(each.name[:20]) for each in directory.glob(f"*.{suffix}")]
+
+        while max(offsets("checkpoint"), default=0) <= offset + 3:
+            await self.idle(2)
+        while self._deletes_segments and min(offsets("log"), default=0) <= offset + 1:
+            await self.idle(2)
 
     async def settle(self):
         """Wait until two polls in a row find the same log and the same states."""

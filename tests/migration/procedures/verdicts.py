@@ -7,6 +7,7 @@ leaves the story and follows the advice, which must lose no topic.
 import argparse
 import io
 import json
+import math
 import tempfile
 from contextlib import asynccontextmanager, redirect_stdout
 from functools import partial
@@ -19,14 +20,17 @@ import trio
 from pykraft.cli.migration import status as command
 from pykraft.lab.jars import DEFAULT_VERSION
 from pykraft.migration_tools import status_facts, zk_survey
+from pykraft.migration_tools.leaders_log import LeadersLog
+from pykraft.server import snapshots
 from pykraft.testing import admin
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.znodes import ZnodeError
 from tests.migration.procedures.causes import CAUSES, Operator
 from tests.migration.procedures.cluster import started_cluster
 from tests.migration.procedures.comparison import SYNCS
-from tests.migration.procedures.controllers import PykraftNode
+from tests.migration.procedures.controllers import NO_DRIVER, PykraftNode
 from tests.migration.procedures.recording import first_zookeeper
+from tests.migration.stories.controllers import HOUR_MS
 
 ADVICE_ROUNDS_MAX = 8
 
@@ -61,6 +65,9 @@ def judge(story):
         tempfile.TemporaryDirectory() as directory,
         mock.patch.object(zk_survey, "zookeeper", read_only),
         mock.patch.object(status_facts, "READ_AGAIN_AFTER_S", 0),
+        mock.patch.object(status_facts, "STANDSTILL_S", math.inf),
+        mock.patch.object(LeadersLog, "oldest_change_age_s", return_value=0),
+        mock.patch.object(snapshots, "CLEAN_INTERVAL_MS", 50 if story.get("deletes_segments") else HOUR_MS),
     ):
         result = trio.run(run, Path(directory))
     if isinstance(result, WrongVerdictError):
@@ -82,6 +89,7 @@ class _Judge:
     async def follow(self, story):
         steps = story["steps"]
         self._is_claim_hidden = story["like_kafka"] and story["has_frequent_snapshots"]
+        self._is_claim_hidden |= story.get("deletes_segments", False)
         patience = story.get("patience", self._operator.rng.randrange(len(steps)))
         for number, step in enumerate(steps):
             await self._operator.take(*step)
@@ -114,7 +122,12 @@ class _Judge:
         if status["zk_migration_state"] == "PRE_MIGRATION":
             blind_spot = self._why_no_copy()
         else:
-            blind_spot = await self._probe(is_dual_write=status["zk_migration_state"] == "MIGRATION")
+            is_dual_write = status["zk_migration_state"] == "MIGRATION"
+            if is_dual_write and status["brokers"]["zk"] and NO_DRIVER in self._quorum.states.values():
+                self._fail("healthy, but the election of a standby would finalize the migration")
+            blind_spot = await self._probe(is_dual_write=is_dual_write)
+            if is_dual_write and blind_spot is None and status["dual_write_lag"]:
+                self._fail(f"a lag of {status['dual_write_lag']} at rest, although dual write works")
         self.seen.add(f"cannot see {blind_spot}" if blind_spot else verdict)
         return []
 
@@ -153,8 +166,9 @@ class _Judge:
             return "a fenced broker"
         state = self._operator.driver_state
         is_lagging = state == SYNCS or (is_unwritten and state == "DUAL_WRITE")
-        if is_lagging and (await self._status("--max-lag", "0"))["verdict"] == "blocked":
-            return "a small lag"
+        with mock.patch.object(status_facts, "STANDSTILL_S", 0):
+            if is_lagging and (await self._status())["verdict"] == "blocked":
+                return "a standstill before the first change"
         if self._operator.has_restored and self._is_claim_hidden:
             return "an older log behind a snapshot"
         return self._fail(f"healthy, but a new topic misses brokers {unreached}{' and ZooKeeper' * is_unwritten}")

@@ -11,9 +11,10 @@ from pykraft.cli.main import main
 from pykraft.log.metadata_log import MetadataLog
 from pykraft.migration import claim_record, refused_logs
 from pykraft.migration_tools import zk_survey
+from pykraft.migration_tools.leaders_log import LeadersLog
 from pykraft.migration_tools.orchestrator import checks
 from pykraft.migration_tools.status import has_older_log
-from pykraft.migration_tools.status_facts import LeadersLog, status_facts
+from pykraft.migration_tools.status_facts import status_facts
 from pykraft.testing import WaitTimeoutError
 from pykraft.zookeeper.errors import ConnectTimeoutError
 from tests.testing.migration.backups import (

@@ -1,0 +1,74 @@
+"""Tells the leader of a quorum from a deposed one that has not resigned yet, as behind a network partition."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+import trio
+
+from pykraft.client.quorum import (
+    NodeRequestError,
+    QuorumFacts,
+    connected,
+    describe_controllers,
+    described_quorum,
+)
+from pykraft.common.polling import async_poll
+from pykraft.security.client import ClientSecurity
+
+TIMEOUT_S: Final = 5.0
+"""For the fetches of the voters, which come twice a second, and for the response of another controller."""
+
+
+async def proven_leader(addresses: Sequence[str], security: ClientSecurity | None) -> str:
+    """Return the address of a leader from which a majority fetches after this call began. Raises NodeRequestError.
+
+    No other node can have been elected before that. All controllers are asked at once: one that is off costs no time.
+    """
+    proven: list[str] = []
+    asked = set(addresses)
+
+    async def prove(address: str) -> None:
+        with suppress(NodeRequestError):
+            if await _has_majority(address, security):
+                proven.append(address)
+                nursery.cancel_scope.cancel()
+
+    async def prove_those_named_by(address: str) -> None:
+        with suppress(NodeRequestError):
+            async with connected(address, TIMEOUT_S, security) as node:
+                named = await describe_controllers(node)
+            for other in set(() if named is None else named.addresses) - asked:
+                asked.add(other)
+                nursery.start_soon(prove, other)
+
+    async with trio.open_nursery() as nursery:
+        for address in addresses:
+            nursery.start_soon(prove, address)
+            nursery.start_soon(prove_those_named_by, address)
+    if not proven:
+        raise NodeRequestError(
+            "ZooKeeper names a later leader, and no majority of the voters fetches from the controller that says it"
+            " leads, so it may have been replaced: name all voters, and check the network between them"
+        )
+    return proven[0]
+
+
+async def _has_majority(address: str, security: ClientSecurity | None) -> bool:
+    async with connected(address, 2 * TIMEOUT_S, security) as node:
+        if (first := await described_quorum(node)) is None:
+            return False
+        is_decided = partial(_is_decided, first)
+        last = await async_poll(partial(described_quorum, node), TIMEOUT_S, until=is_decided)
+    return last is not None and last.leader_epoch == first.leader_epoch and is_decided(last)
+
+
+def _is_decided(first: QuorumFacts, now: QuorumFacts | None) -> bool:
+    """Whether the leader has resigned since `first`, or a majority has fetched from it."""
+    if now is None:
+        return True
+    fetched = {voter for voter, time_ms in now.last_fetch_ms.items() if time_ms > first.last_fetch_ms.get(voter, -1)}
+    return len(fetched | {now.leader_id}) > len(now.voters) // 2

@@ -1,0 +1,195 @@
+"""Follows the committed metadata log of a quorum, and keeps what a migration's status needs of its history."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterator, Sequence
+from typing import Final
+
+from pykraft.client.leader_proof import proven_leader
+from pykraft.client.metadata_log import FetchError, LogReader, fetch
+from pykraft.client.quorum import NodeRequestError, QuorumFacts, connected_to_leader, describe_controllers
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.log.batch import Batch, BatchHeader, iter_batches, whole_batches
+from pykraft.log.errors import LogError
+from pykraft.migration.refused_logs import EpochStart
+from pykraft.migration_tools.directory_history import DirectoryHistory
+from pykraft.migration_tools.leader_history import LeaderHistory
+from pykraft.migration_tools.past_registrations import whole_history
+from pykraft.migration_tools.unwritten import Change, Unwritten, subject_of
+from pykraft.protocol.errors import ErrorCode, ProtocolError
+from pykraft.protocol.message import Message
+from pykraft.protocol.record_frame import decode_record
+from pykraft.security.client import ClientSecurity
+
+CONTROLLER_TIMEOUT_S: Final = 60.0
+"""The limit for all reads from one controller, including its log."""
+HIDDEN_RECORDS_MAX: Final = 500_000
+"""If a snapshot hides more records after the offset in /migration, they are not fetched."""
+VOTER_SILENCE_S_MAX: Final = 10.0
+"""A healthy voter fetches twice a second."""
+
+
+class LeadersLog:
+    """The committed metadata log of the quorum at `controllers`, each HOST:PORT. Later reads fetch only new records."""
+
+    def __init__(self, controllers: Sequence[str], security: ClientSecurity | None = None) -> None:
+        self._controllers, self._security = controllers, security
+        self._reader: LogReader | None = None
+        self.unwritten = Unwritten()
+        self.silent_voters: dict[int, float] = {}
+        """The seconds since the last Fetch of each voter that has not fetched for VOTER_SILENCE_S_MAX."""
+        self._quorum: QuorumFacts | None = None
+        self.directories = DirectoryHistory()
+        self.leaders = LeaderHistory()
+        self.epoch_starts: list[EpochStart] = []
+        self._accepted_id: tuple[str, int] | None = None
+        """A cluster id, and the epoch whose leader has accepted it."""
+        self._before_snapshot: dict[int, EpochStart | None] = {}
+        """The records that were fetched by their offsets; None for one that the leader has deleted."""
+
+    async def read(self) -> tuple[QuorumFacts, MetadataImage]:
+        """Return the quorum's state and the committed image, which later reads update. Raises NodeRequestError."""
+        reader, self._reader = self._reader, None  # After an error, start over: the quorum may have been replaced.
+        async with connected_to_leader(self._controllers, CONTROLLER_TIMEOUT_S, self._security) as (node, quorum):
+            if reader is None or quorum.high_watermark < reader.next_offset:
+                self.unwritten = Unwritten()
+                self.directories = DirectoryHistory()
+                self.leaders = LeaderHistory()
+                self._accepted_id = None
+                reader = LogReader(lambda record, offset: self._remember(record, offset, reader))
+            first_unread = reader.next_offset
+            image = await reader.read(node, quorum)
+        self._reader, self._quorum = reader, quorum
+        if reader.snapshot_end_offset > first_unread:
+            self.unwritten.hide(range(first_unread, reader.snapshot_end_offset))
+        self.leaders.epoch_start_offset = reader.epoch_start_offset
+        epoch_starts = [_first_record(header) for header in reader.first_batches]
+        if not epoch_starts or epoch_starts != self.epoch_starts:
+            self._before_snapshot.clear()  # This may be another log.
+        self.epoch_starts = epoch_starts
+        self.silent_voters = _silent_voters(quorum, epoch_starts[-1].timestamp_ms if epoch_starts else quorum.now_ms)
+        return quorum, image
+
+    async def prove_leader(self) -> None:
+        """Read from a leader that a majority follows from now on. Raises NodeRequestError."""
+        leader = await proven_leader(self._controllers, self._security)
+        self._controllers = list(dict.fromkeys([leader, *self._controllers]))
+
+    async def image(self) -> MetadataImage:
+        """Return the committed image, as `read` does. Raises NodeRequestError."""
+        return (await self.read())[1]
+
+    async def before_snapshot(self, offsets: Collection[int], image: MetadataImage) -> list[EpochStart]:
+        """Return the records at those `offsets` that a snapshot has hidden from `read`. Raises NodeRequestError.
+
+        The result is in order, and begins after the last of these offsets that the leader has deleted.
+        """
+        first_read = self.epoch_starts[0].offset if self.epoch_starts else image.offset + 1
+        found: list[EpochStart] = []
+        for offset in sorted((each for each in offsets if 0 < each < first_read), reverse=True):
+            if offset not in self._before_snapshot:
+                batches = await self._batches_at(offset, image.epoch)
+                self._before_snapshot[offset] = _first_record(batches[0].header) if batches else None
+            if (record := self._before_snapshot[offset]) is None:
+                break
+            found.insert(0, record)
+        return found
+
+    async def _batches_at(self, offset: int, newest_epoch: int) -> list[Batch]:
+        """A Fetch that names the newest epoch gets a snapshot only for deleted records, or from the log's start."""
+        async with connected_to_leader(self._controllers, CONTROLLER_TIMEOUT_S, self._security) as (node, now):
+            try:
+                partition = await fetch(node, now.leader_epoch, offset, newest_epoch, 0)
+                return list(iter_batches(whole_batches(partition.records or b"")))
+            except (FetchError, LogError) as error:
+                raise NodeRequestError(f"the metadata log of {node.address} cannot be read: {error}") from error
+
+    async def other_cluster_id(self, cluster_id: str, quorum: QuorumFacts) -> str | None:
+        """Return None if the quorum has this cluster id, and otherwise its own. Raises NodeRequestError.
+
+        Every release checks the id of a Fetch first. The result is empty if the controllers do not describe their
+        cluster, as before 3.7.
+        """
+        if self._accepted_id == (cluster_id, quorum.leader_epoch):
+            return None
+        async with connected_to_leader(self._controllers, CONTROLLER_TIMEOUT_S, self._security) as (node, now):
+            try:
+                await fetch(node, now.leader_epoch, now.high_watermark, now.leader_epoch, 0, cluster_id)
+            except FetchError as error:
+                if error.error_code == ErrorCode.INCONSISTENT_CLUSTER_ID:
+                    described = await describe_controllers(node)
+                    return "" if described is None or described.error_code else described.cluster_id
+        self._accepted_id = cluster_id, quorum.leader_epoch
+        return None
+
+    async def read_history(self, image: MetadataImage) -> None:
+        """Complete `directories` up to the last image, if a snapshot has hidden records. Raises NodeRequestError."""
+        if self.directories.has_unread_past and self.directories.unknown(image):
+            whole = await whole_history(self._controllers, self._security, image.offset + 1) or self.directories
+            whole.supersede(self.directories)
+            self.directories = whole
+
+    async def read_hidden_changes(self, image: MetadataImage) -> None:
+        """Fetch the unwritten records that a snapshot has hidden, if the leader has them. Raises NodeRequestError."""
+        hidden, changes = self.unwritten.hidden, list[Change]()
+        if not 0 < len(hidden) <= HIDDEN_RECORDS_MAX:
+            return
+        offset = hidden.start
+        while offset < hidden.stop:
+            if not (batches := await self._batches_at(offset, image.epoch)):
+                return
+            changes += (each for batch in batches for each in _changes_in(batch) if offset <= each.offset < hidden.stop)
+            offset = batches[-1].header.next_offset
+        self.unwritten.reveal(changes)
+
+    def oldest_change_age_s(self) -> float:
+        """Return for how long the active controller has had the oldest unwritten change, by its own clock.
+
+        The result is infinite if a snapshot hides that.
+        """
+        if self.unwritten.hidden or self._quorum is None:
+            return math.inf
+        if not self.unwritten.changes:
+            return 0.0
+        _, epoch, since_ms, _ = self.unwritten.changes[0]
+        if epoch != self._quorum.leader_epoch:
+            if len(self.epoch_starts) <= 1:
+                return math.inf
+            since_ms = self.epoch_starts[-1].timestamp_ms
+        return (self._quorum.now_ms - since_ms) / 1000
+
+    def _remember(self, record: Message, offset: int, reader: LogReader | None) -> None:
+        self.directories.add(record, offset)
+        self.leaders.add(record, offset)
+        if reader is not None and reader.batch is not None and (change := _change(record, offset, reader.batch)):
+            self.unwritten.changes.append(change)
+
+
+def _change(record: Message, offset: int, batch: BatchHeader) -> Change | None:
+    subject = subject_of(record)
+    return None if subject is None else Change(offset, batch.leader_epoch, batch.max_timestamp_ms, subject)
+
+
+def _changes_in(batch: Batch) -> Iterator[Change]:
+    """Raises NodeRequestError."""
+    for offset, value in enumerate(() if batch.header.is_control else batch.values, batch.header.base_offset):
+        try:
+            change = _change(decode_record(value).message, offset, batch.header)
+        except ProtocolError as error:
+            raise NodeRequestError(f"offset {offset} of the metadata log cannot be read: {error}") from error
+        if change is not None:
+            yield change
+
+
+def _silent_voters(quorum: QuorumFacts, leads_since_ms: int) -> dict[int, float]:
+    silences_s = {
+        voter: (quorum.now_ms - (leads_since_ms if fetch_ms < 0 else fetch_ms)) / 1000
+        for voter, fetch_ms in quorum.last_fetch_ms.items()
+        if voter != quorum.leader_id
+    }
+    return {voter: silence_s for voter, silence_s in silences_s.items() if silence_s > VOTER_SILENCE_S_MAX}
+
+
+def _first_record(batch: BatchHeader) -> EpochStart:
+    return EpochStart(batch.leader_epoch, batch.base_offset, batch.max_timestamp_ms)

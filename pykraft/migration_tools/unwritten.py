@@ -1,0 +1,130 @@
+"""The records of the metadata log that ZooKeeper has yet to get, and for how long /migration has stood still. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final, NamedTuple, TypeAlias
+
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import NO_LEADER_CHANGE, ResourceType
+from pykraft.migration.operations import ZkOperation
+from pykraft.migration.operations import ZkOperationType as Type
+from pykraft.protocol.message import Message
+from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
+from pykraft.protocol.records.client_quota_record import ClientQuotaRecord
+from pykraft.protocol.records.config_record import ConfigRecord
+from pykraft.protocol.records.delegation_token_record import DelegationTokenRecord
+from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
+from pykraft.protocol.records.partition_record import PartitionRecord
+from pykraft.protocol.records.producer_ids_record import ProducerIdsRecord
+from pykraft.protocol.records.remove_access_control_entry_record import RemoveAccessControlEntryRecord
+from pykraft.protocol.records.remove_delegation_token_record import RemoveDelegationTokenRecord
+from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
+from pykraft.protocol.records.remove_user_scram_credential_record import RemoveUserScramCredentialRecord
+from pykraft.protocol.records.topic_record import TopicRecord
+from pykraft.protocol.records.user_scram_credential_record import UserScramCredentialRecord
+from pykraft.protocol.uuids import Uuid
+from pykraft.zookeeper import paths
+
+Subject: TypeAlias = Uuid | str | tuple[Type, ...]
+"""What a record changes in ZooKeeper: a topic by its id or its name, or else the znodes of these types of writes."""
+
+_ACLS: Final = Type.UPDATE_ACL, Type.DELETE_ACL
+_TOKENS: Final = Type.UPDATE_DELEGATION_TOKEN, Type.DELETE_DELEGATION_TOKEN
+_SUBJECTS: Final[dict[type[Message], Subject]] = {
+    RemoveTopicRecord: (Type.DELETE_TOPIC,),
+    ClientQuotaRecord: (Type.UPDATE_CLIENT_QUOTA,),
+    UserScramCredentialRecord: (Type.UPDATE_CLIENT_QUOTA,),
+    RemoveUserScramCredentialRecord: (Type.UPDATE_CLIENT_QUOTA,),
+    ProducerIdsRecord: (Type.UPDATE_PRODUCER_ID,),
+    AccessControlEntryRecord: _ACLS,
+    RemoveAccessControlEntryRecord: _ACLS,
+    DelegationTokenRecord: _TOKENS,
+    RemoveDelegationTokenRecord: _TOKENS,
+}
+
+
+class Change(NamedTuple):
+    """A record that changes something that ZooKeeper holds too. The time is that of the leader of `epoch`."""
+
+    offset: int
+    epoch: int
+    timestamp_ms: int
+    subject: Subject
+
+
+def subject_of(record: Message) -> Subject | None:
+    """Return what a record changes in ZooKeeper, or None if ZooKeeper does not hold that."""
+    match record:
+        case TopicRecord() | PartitionRecord():
+            return record.topic_id
+        case PartitionChangeRecord():
+            lists = (record.isr, record.replicas, record.adding_replicas, record.removing_replicas)
+            is_mirrored = any(each is not None for each in lists) or record.leader != NO_LEADER_CHANGE
+            return record.topic_id if is_mirrored else None
+        case ConfigRecord(resource_type=ResourceType.TOPIC):
+            return record.resource_name
+        case ConfigRecord(resource_type=ResourceType.BROKER):
+            return Type.UPDATE_BROKER_CONFIG, Type.DELETE_BROKER_CONFIG
+    return _SUBJECTS.get(type(record))
+
+
+class Unwritten:
+    """The `changes` after the offset in /migration, oldest first. Those at the `hidden` offsets were not read, because
+    a snapshot stood for them.
+
+    A change may need no write, as a config that is set to its present value. pykraft's controller then leaves
+    /migration alone. So only a comparison of the znodes shows that ZooKeeper lacks something; `differences` counts what
+    the last one has found.
+    """
+
+    def __init__(self) -> None:
+        self.changes: list[Change] = []
+        self.hidden = range(0)
+        self.differences = 0
+        self.compared_s = 0.0
+        self._stored_offset: int | None = None
+        self._unmoved_since_s: float | None = None
+
+    def hide(self, offsets: range) -> None:
+        """Note that a snapshot has replaced the records at these offsets."""
+        self.hidden = range(self.hidden.start if self.hidden else offsets.start, offsets.stop)
+        self.changes = [each for each in self.changes if each.offset not in self.hidden]
+
+    def reveal(self, changes: Sequence[Change]) -> None:
+        """Add the changes at the hidden offsets."""
+        self.changes, self.hidden = sorted([*changes, *self.changes], key=lambda each: each.offset), range(0)
+
+    def forget_through(self, offset: int) -> None:
+        """Note that ZooKeeper has all changes up to an offset."""
+        self.changes = [each for each in self.changes if each.offset > offset]
+        self.hidden = range(max(self.hidden.start, offset + 1), self.hidden.stop)
+
+    def observe(self, stored_offset: int, now_s: float) -> None:
+        """Note the offset that /migration had after the log was read. `now_s` is from the observer's own clock."""
+        self.forget_through(stored_offset)
+        if stored_offset != self._stored_offset or not (self.changes or self.hidden):
+            self._stored_offset, self._unmoved_since_s, self.differences = stored_offset, None, 0
+        if self._unmoved_since_s is None and (self.changes or self.hidden):
+            self._unmoved_since_s = now_s
+
+    def note_comparison(self, differences: int, offset: int, now_s: float) -> None:
+        """Note the result of a comparison that began when the log ended at `offset`."""
+        self.differences, self.compared_s = differences, now_s
+        if not differences:
+            self.forget_through(offset)
+            self._unmoved_since_s = None
+
+    def is_unmoved_since(self, time_s: float) -> bool:
+        """Return whether /migration has been seen to stay before a change since this time."""
+        return self._unmoved_since_s is not None and self._unmoved_since_s <= time_s
+
+    def lacking(self, operations: Iterable[ZkOperation], image: MetadataImage) -> list[ZkOperation]:
+        """Return the writes that the changes may call for. Another program may have caused the other differences."""
+        writes = [operation for operation in operations if operation.ops]
+        if self.hidden:
+            return writes
+        subjects = {each.subject for each in self.changes}
+        topics = {topic.name for id_, topic in image.topics_by_id.items() if id_ in subjects} | subjects
+        types = {type_ for subject in subjects if isinstance(subject, tuple) for type_ in subject}
+        return [each for each in writes if each.type in types or paths.topic_of(each.ops[0].path) in topics]

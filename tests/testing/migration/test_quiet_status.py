@@ -1,0 +1,209 @@
+"""`pykraft migration status` is true of a cluster in which time passes and nothing changes."""
+
+import json
+from contextlib import ExitStack, asynccontextmanager
+
+import pytest
+
+from pykraft import testing
+from pykraft.cli.main import main
+from pykraft.client import leader_proof
+from pykraft.migration_tools import leaders_log, status_facts, zk_survey
+from pykraft.raft.requests import end_quorum_epoch
+from pykraft.raft.voter_set import ReplicaKey
+from tests.waiting import until
+from tools.surface.samples import send_request
+
+pytestmark = pytest.mark.integration
+SNAPSHOTS = {"metadata.log.max.snapshot.interval.ms": 1000}
+DEADLINE_S = 60
+
+
+@pytest.fixture
+def migrated(monkeypatch):
+    """Start a simulated migration, whose ZooKeeper the commands find at any --zookeeper."""
+    with ExitStack() as stack:
+
+        def start(stage, **options):
+            m = stack.enter_context(testing.kafka_migration(simulated=True, topics={"orders": 2}, **options))
+            m.advance(stage)
+
+            @asynccontextmanager
+            async def connect(*_, **__):
+                yield (port := m.zookeeper.connect())
+                port.close()
+
+            monkeypatch.setattr(zk_survey, "zookeeper", connect)
+            return m
+
+        yield start
+
+
+@pytest.fixture
+def status(capsys):
+    def read(m, *options, address=None):
+        capsys.readouterr()
+        nodes = "--bootstrap-controller", address or m.controller.address, "--zookeeper", "zk"
+        main(["migration", "status", *nodes, "--json", *options])
+        printed = capsys.readouterr()
+        assert printed.out, printed.err
+        found = json.loads(printed.out)
+        return found | {each["stage"]: each for each in found["stages"]}
+
+    return read
+
+
+def idle_until_a_snapshot(m):
+    offset, (directory,) = m.controller.read(lambda image: image.offset), m.controllers.log_dirs
+
+    def has_snapshot():
+        return any(int(each.name[:20]) > offset + 2 for each in directory.glob("*/*.checkpoint"))
+
+    until(has_snapshot, "there is a later snapshot", deadline_s=DEADLINE_S)
+
+
+def stop_dual_write(m):
+    """Kafka's controller never learns the new version of the znode, as after a write whose response was lost."""
+    m.zookeeper.set("/migration", m.zookeeper.get("/migration"))
+
+
+def restart_a_standby(m, mode):
+    standby = max(set(m.controllers.node_ids) - {m.controller.leader.node_id})
+    m.controllers[standby].restart(mode)
+    m.controller.wait(lambda image: image.controllers[standby].zk_migration_ready == (mode == "migration"), DEADLINE_S)
+    return standby
+
+
+@pytest.mark.parametrize("records_max", [leaders_log.HIDDEN_RECORDS_MAX, 0])
+def test_a_snapshot_is_no_lag_and_hides_none(records_max, migrated, status, monkeypatch):
+    monkeypatch.setattr(leaders_log, "HIDDEN_RECORDS_MAX", records_max)
+    m = migrated("dual-write", like_kafka=True, controller_settings=SNAPSHOTS, password_encoder_secret="s")
+    m.controller.alter_configs({"listener.name.tls.ssl.key.password": "changeit"}, broker=1)
+    assert m.zk_diff(timeout_s=DEADLINE_S) == []
+    idle_until_a_snapshot(m)
+    found = status(m, "--max-lag", "0")
+    assert (found["verdict"], found["dual_write_lag"]) == ("on track", 0)
+    stop_dual_write(m)
+    m.controller.alter_configs({"retention.ms": 5}, topic="orders")
+    idle_until_a_snapshot(m)
+    found = status(m, "--max-lag", "0")
+    assert (found["verdict"], found["dual_write_lag"]) == ("blocked", 1)
+
+
+def test_a_migration_goes_on_after_a_quiet_hour(migrated):
+    m = migrated("kraft-brokers", controller_settings=SNAPSHOTS)
+    m.controller.create_topic("large", partitions=1100)
+    assert m.zk_diff(timeout_s=DEADLINE_S) == []
+    idle_until_a_snapshot(m)
+    m.advance("finalized", timeout_s=DEADLINE_S)
+
+
+def test_dual_write_that_stands_still_is_blocked_until_a_failover(migrated, status, monkeypatch):
+    m = migrated("dual-write", like_kafka=True)
+    stop_dual_write(m)
+    m.controller.alter_configs({"retention.ms": 5}, topic="orders")
+    monkeypatch.setattr(status_facts, "STANDSTILL_S", 3600)
+    assert (status(m)["verdict"], status(m, "--max-lag", "0")["verdict"]) == ("on track", "blocked")
+    monkeypatch.setattr(status_facts, "STANDSTILL_S", 0.3)
+    found = status(m)
+    assert (found["dual-write"]["state"], found["kraft-brokers"]["steps"]) == ("blocked", [])
+    nodes = "--bootstrap-controller", m.controller.address, "--zookeeper", "zk"
+    assert main(["migration", "wait", "--until", "dual-write", "--timeout", "2", *nodes]) == 1
+    m.controllers.restart()
+    assert main(["migration", "wait", "--until", "dual-write", "--timeout", str(DEADLINE_S), *nodes]) == 0
+
+
+def test_an_old_change_is_no_standstill_while_migration_moves(migrated, status, monkeypatch):
+    m = migrated("dual-write", like_kafka=True)
+    stop_dual_write(m)
+    for value in range(3):
+        m.controller.alter_configs({"retention.ms": value}, topic="orders")
+    monkeypatch.setattr(leaders_log.LeadersLog, "oldest_change_age_s", lambda _: 3600)
+
+    def move(_notice):
+        stored = json.loads(m.zookeeper.get("/migration"))
+        m.zookeeper.set(
+            "/migration", json.dumps(stored | {"kraft_metadata_offset": stored["kraft_metadata_offset"] + 1})
+        )
+
+    monkeypatch.setattr("pykraft.cli.migration.status.say", move)
+    found = status(m)
+    assert (found["verdict"], found["dual_write_lag"] > 0) == ("on track", True)
+
+
+def test_records_that_need_no_write_are_no_lag(migrated, status, monkeypatch):
+    monkeypatch.setattr(status_facts, "STANDSTILL_S", 0)
+    m = migrated("dual-write")
+
+    def assert_is_no_lag():
+        m.controller.wait(lambda _: m.zookeeper.get("/config/topics/orders").count(b"retention.ms"), DEADLINE_S)
+        stored = json.loads(m.zookeeper.get("/migration"))["kraft_metadata_offset"]
+        found = status(m, "--max-lag", "0")
+        assert (found["verdict"], found["dual_write_lag"], found["zookeeper_offset"]) == ("on track", 0, stored)
+        return stored
+
+    m.zookeeper.create("/config/clients/by-another-program", '{"version":1,"config":{"producer_byte_rate":"5"}}')
+    other_write = m.controller.on_zookeeper("set", "/config/topics/orders", hold=True)
+    m.controller.alter_configs({"retention.ms": 5}, topic="orders")
+    other_write.wait(timeout_s=DEADLINE_S)
+    m.controller.create_topic("brief")
+    m.controller.delete_topic("brief")
+    deleted_at = m.controller.read(lambda image: image.offset)
+    other_write.release()
+    assert assert_is_no_lag() < deleted_at
+    m.controller.alter_configs({"retention.ms": 5}, topic="orders")
+    assert assert_is_no_lag() < deleted_at
+
+
+def test_a_voter_that_could_finalize_is_named_and_stops_no_test(migrated, status, capsys):
+    m = migrated("dual-write", controllers=3, like_kafka=True)
+    standby = restart_a_standby(m, "kraft")
+    found = status(m)
+    assert (found["verdict"], f"controller {standby} " in found["controllers"]["detail"]) == ("blocked", True)
+    main(["log", "diagnose", "--bootstrap-controller", m.controller.address, "--json", "--risks"])
+    findings = map(json.loads, capsys.readouterr().out.splitlines())
+    assert [each["controller"] for each in findings if each["kind"] == "voter-without-migration"] == [standby]
+    m.advance("kraft-brokers")
+    assert status(m)["verdict"] == "on track"
+    m.advance("finalized")
+    standby = restart_a_standby(m, "migration")
+    found = status(m)
+    assert (found["verdict"], f"controller {standby} " in found["finalized"]["detail"]) == ("complete", True)
+
+
+def test_a_voter_that_could_finalize_stops_no_rollback(migrated):
+    m = migrated("dual-write", controllers=3, like_kafka=True)
+    restart_a_standby(m, "kraft")
+    m.rollback()
+    assert {broker.mode for broker in m.brokers} == {"zookeeper"}
+
+
+def test_a_dead_voter_is_named_and_a_deposed_leader_has_no_older_log(migrated, status, monkeypatch, capsys):
+    m = migrated("dual-write", controllers=3, controller_settings={"controller.quorum.fetch.timeout.ms": 600_000})
+    quorum, old = m.controller, m.controller.leader
+    successor, third = (each for each in quorum.controllers.values() if each is not old)
+    quorum.partition([old.node_id], [successor.node_id, third.node_id])
+    monkeypatch.setattr(leaders_log, "VOTER_SILENCE_S_MAX", 1)
+    until(
+        lambda: f"{third.node_id} has not fetched" in status(m, address=old.address)["quorum"]["detail"],
+        "named",
+        deadline_s=DEADLINE_S,
+    )
+    monkeypatch.setattr(leaders_log, "VOTER_SILENCE_S_MAX", 600)
+    stored = json.loads(m.zookeeper.get("/migration"))
+    resign = end_quorum_epoch(quorum.cluster_id, old.node_id, old.leader_epoch, [ReplicaKey(successor.node_id)], {})
+    for each in third, successor:
+        send_request(each.address, resign, 1)
+    m.zookeeper.wait(
+        lambda zk: json.loads(zk.get("/migration"))["kraft_metadata_epoch"] > stored["kraft_metadata_epoch"], DEADLINE_S
+    )
+    addresses = ",".join(each.address for each in (old, successor, third))
+    found = status(m, address=addresses)
+    assert (found["leader_id"] != old.node_id, found["dual-write"]["state"]) == (True, "done")
+    main(["migration", "finalize", "--bootstrap-controller", addresses, "--zookeeper", "zk"])
+    assert "older-log" not in capsys.readouterr().out
+    monkeypatch.setattr(leader_proof, "TIMEOUT_S", 1)
+    successor.kill()
+    third.kill()
+    assert main(["migration", "status", "--bootstrap-controller", addresses, "--zookeeper", "zk"]) == 2
+    assert "may have been replaced" in capsys.readouterr().err
