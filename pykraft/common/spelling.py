@@ -20,10 +20,11 @@ _UNITS: Final = {
 }
 
 
-def nearest(word: str, known: Iterable[str]) -> str | None:
+def nearest(word: str, known: Iterable[str], *, completes: bool = True) -> str | None:
     """Return the known word that `word` is probably a misspelling of, or None if no known word is close.
 
-    Case and separators are ignored. A list with commas is no misspelling of one of its items.
+    Case and separators are ignored. A list with commas is no misspelling of one of its items. If it
+    `completes`, the beginning of only one known word counts too.
     """
     names, given = {bare(name): name for name in known}, bare(word)
     if not given or "," in word:
@@ -33,7 +34,7 @@ def nearest(word: str, known: Iterable[str]) -> str | None:
     # The ratio is low for a slip in a short word, and for the beginning of a long word.
     slips = [name for name in names if _is_one_slip_apart(given, name)]
     longer = [name for name in names if len(given) >= PREFIX_CHARACTERS_MIN and name.startswith(given)]
-    candidates = slips or longer
+    candidates = slips or (longer if completes else [])
     return names[candidates[0]] if len(candidates) == 1 else None
 
 

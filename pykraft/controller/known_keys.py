@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Final
 
 from pykraft.common.spelling import nearest, unit_note
@@ -18,7 +18,7 @@ from pykraft.security.support import ALL as SECURITY_SETTINGS
 KNOWN: Final = frozenset({*BROKER_CONFIGS, FINALIZE_FORCE, PROVIDERS, *SETTINGS, *SECURITY_SETTINGS})
 
 
-def check_keys(keys: Iterable[str], *, others: Iterable[str] = (), separator: str = ".") -> None:
+def check_keys(keys: Iterable[str], *, others: Collection[str] = (), separator: str = ".") -> None:
     """Refuse keys that no controller or broker of Kafka has.
 
     `separator` stands for the dots of Kafka's keys; `others` are words that could have been meant too. Raises
@@ -31,6 +31,7 @@ def check_keys(keys: Iterable[str], *, others: Iterable[str] = (), separator: st
         if dotted.startswith("group.consumer.") and dotted in broker_definitions(RELEASES[-1]):
             continue
         words = [*others, *(name.replace(".", separator) for name in KNOWN)]
-        meant = nearest(key, words)
+        # Some setting begins with almost any word, as config.providers does with `config`.
+        meant = nearest(key, words, completes=False) or nearest(key, others)
         hint = f"did you mean {meant}{unit_note(key, meant)}?" if meant else "it would have no effect"
         raise UnknownSettingError(key, hint)

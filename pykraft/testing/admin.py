@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from msgspec.structs import asdict
 
+from pykraft.config.setting_text import setting_texts
 from pykraft.controller.authorizer import AclOperation, AclResourceType
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, REPLICATION_QUOTAS
 from pykraft.controller.errors import DEFAULT_MESSAGES, ApiError
@@ -168,13 +169,7 @@ def _texts(configs: Mapping[str, object]) -> dict[str, str | None]:
     """Write the values as Kafka's configuration does."""
     if not isinstance(configs, Mapping):
         raise FaultError(f"configs={configs!r}: give a dict, such as {{'retention.ms': 60000}}")
-
-    def text(value: object) -> str:
-        if isinstance(value, list | tuple):
-            return ",".join(map(text, value))
-        return str(value).lower() if isinstance(value, bool) else str(value)
-
-    return {key: None if value is None else text(value) for key, value in configs.items()}
+    return setting_texts(configs)
 
 
 def _check_broker_keys(keys: Iterable[str]) -> None:

@@ -11,6 +11,7 @@ from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.config.listeners import SecurityProtocol
 from pykraft.config.properties import properties_text
+from pykraft.config.setting_text import setting_texts
 from pykraft.controller.known_keys import check_keys
 from pykraft.lab.cluster import free_port
 from pykraft.log.meta_properties import MetaProperties, write_meta_properties
@@ -76,8 +77,12 @@ def broker_properties(
             "zookeeper.metadata.migration.enable": "true",
             "inter.broker.protocol.version": config.metadata_version.text,
         }
-    for name, value in overrides.items():
-        properties[name.replace("_", ".")] = str(value).lower() if isinstance(value, bool) else str(value)
+    texts = setting_texts({name.replace("_", "."): value for name, value in overrides.items()})
+    for key, text in texts.items():
+        if text is None:
+            properties.pop(key, None)
+        else:
+            properties[key] = text
     for directory in map(Path, KafkaConfig.of(properties).log_directories):
         directory.mkdir(parents=True, exist_ok=True)
         if is_kraft and not (directory / "meta.properties").exists():

@@ -14,6 +14,7 @@ from pykraft.common.address import PORT_MAX
 from pykraft.config.errors import ConfigError
 from pykraft.config.kafka_config import KafkaConfig, listener_prefix
 from pykraft.config.listeners import SecurityProtocol
+from pykraft.config.setting_text import setting_texts
 from pykraft.controller.configs.broker_definitions import BROKER_CONFIGS, REPLICATION_QUOTAS
 from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER
 from pykraft.controller.releases import Release
@@ -188,7 +189,8 @@ def dotted_settings(overrides: Mapping[str, object], listener: str | None = None
         own = next((each for each in prefixes if dotted.startswith(each.replace("_", "."))), "")
         return own + dotted[len(own) :]
 
-    return {key(name): str(each).lower() if isinstance(each, bool) else str(each) for name, each in overrides.items()}
+    texts = setting_texts({key(name): value for name, value in overrides.items()})
+    return {name: text for name, text in texts.items() if text is not None}
 
 
 def is_of_listeners(key: str) -> bool:

@@ -13,6 +13,7 @@ from typing import Any, Final, Literal, TypeAlias, TypeVar, cast
 from weakref import WeakSet
 
 from pykraft.broker.mode import BrokerMode, is_zookeeper_mode
+from pykraft.config.setting_text import setting_texts
 from pykraft.controller.releases import Release
 from pykraft.errors import PykraftError
 from pykraft.lab import jars
@@ -132,7 +133,7 @@ def kafka_cluster(
             " a KRaft controller, use kafka_migration"
         )
     version = require_kafka(release)
-    extra = {name.replace("_", "."): value for name, value in overrides.items()}
+    extra: dict[str, object] = {**setting_texts({name.replace("_", "."): each for name, each in overrides.items()})}
     with ExitStack() as stack:
         lab = stack.enter_context(Lab(folder, version))
         labs.add(lab)

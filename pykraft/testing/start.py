@@ -18,6 +18,7 @@ import trio
 from msgspec.structs import replace
 
 from pykraft.config.errors import ConfigError
+from pykraft.config.setting_text import setting_texts
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.known_keys import check_keys
 from pykraft.server.node import Node, run_node
@@ -160,9 +161,9 @@ def _config(
     if zookeeper is not None:
         properties["zookeeper.connect"] = zookeeper if isinstance(zookeeper, str) else "in-memory"
         properties["zookeeper.metadata.migration.enable"] = "true"
-    for name, value in overrides.items():
-        text = str(value).lower() if isinstance(value, bool) else str(value)
-        properties[name.replace("_", ".")] = text
+    texts = setting_texts({name.replace("_", "."): value for name, value in overrides.items()})
+    properties |= {key: text for key, text in texts.items() if text is not None}
+    for name in overrides:
         if argument := _SET_BY_ARGUMENT.get(name.replace("_", ".")):
             log.warning("%s has no effect on a controller in a test: give %s", name, argument)
     return ControllerConfig.from_properties(properties, release)

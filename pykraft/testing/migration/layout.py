@@ -14,6 +14,7 @@ from pykraft.client.zk_reader import read_assigned
 from pykraft.common.blocking import run_blocking
 from pykraft.common.documents import read_json
 from pykraft.config.properties import Properties, properties_text
+from pykraft.config.setting_text import setting_texts
 from pykraft.controller.known_keys import check_keys
 from pykraft.controller.secrets import HIDDEN
 from pykraft.faults.errors import FaultError, check_count
@@ -88,10 +89,7 @@ def kafka_settings(
     """
     if is_checked:
         check_keys(given, others=options, separator="_")
-    settings = {
-        name.replace("_", "."): None if value is None else str(value).lower() if isinstance(value, bool) else str(value)
-        for name, value in given.items()
-    }
+    settings = setting_texts({name.replace("_", "."): value for name, value in given.items()})
     if own := sorted(settings.keys() & _OWN_KEYS):
         raise FaultError(f"{own[0]}: the migration sets this for each node and stage, so leave it out")
     return settings

@@ -1,0 +1,34 @@
+"""Turns the Python value of a setting into the text that Kafka reads."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from collections.abc import Set as AbstractSet
+from numbers import Number
+from typing import Final
+
+from pykraft.config.errors import ConfigError
+
+_SEPARATORS: Final = {"super.users": ";"}
+"""A principal may have commas. Source: StandardAuthorizer.getConfiguredSuperUsers."""
+
+
+def setting_text(key: str, value: object) -> str:
+    """Return a value as in a properties file. The items of a list are joined with the separator of the setting `key`.
+
+    Raises ConfigError for a value that has no text but Python's `repr`, such as a dict.
+    """
+    if isinstance(value, bool):
+        return str(value).lower()
+    has_own_text = type(value).__str__ is not object.__str__ and not isinstance(value, bytes | bytearray)
+    if has_own_text or isinstance(value, Number):
+        return str(value)
+    if isinstance(value, list | tuple | range | AbstractSet):
+        items = [setting_text(key, item) for item in value]
+        return _SEPARATORS.get(key, ",").join(sorted(items) if isinstance(value, AbstractSet) else items)
+    raise ConfigError(f"{key}: give a text, a number, a bool, a path or a list of them, not {type(value).__name__}")
+
+
+def setting_texts(settings: Mapping[str, object]) -> dict[str, str | None]:
+    """Return the `setting_text` of each value. None stays: that setting is not set. Raises ConfigError."""
+    return {key: None if value is None else setting_text(key, value) for key, value in settings.items()}
