@@ -20,7 +20,9 @@ class MissingExtraError(PykraftError):
 def require_extra(package: str, extra: str, needed_by: str) -> None:
     """Raise MissingExtraError unless `package` can be imported. `needed_by` names the setting, flag or command."""
     if find_spec(package) is None:
-        raise MissingExtraError(f"{needed_by} needs the package {package}: pip install 'pykraft[{extra}]'")
+        raise MissingExtraError(
+            f"{needed_by} needs the package {package}: install pykraft again with the extra [{extra}]"
+        )
 
 
 def is_expected(error: BaseException) -> bool:

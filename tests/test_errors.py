@@ -35,5 +35,7 @@ def test_a_bug_beside_an_expected_error_keeps_its_traceback():
 def test_a_missing_package_is_named_with_its_extra(monkeypatch):
     require_extra("trio", "tls", "--tls")
     monkeypatch.setitem(sys.modules, "trio", None)
-    with pytest.raises(MissingExtraError, match=r"^--tls needs the package trio: pip install 'pykraft\[tls\]'$"):
+    with pytest.raises(
+        MissingExtraError, match=r"^--tls needs the package trio: install pykraft again with the extra \[tls\]$"
+    ):
         require_extra("trio", "tls", "--tls")

@@ -59,4 +59,4 @@ def test_without_shtab_it_says_what_to_install(
     with pytest.raises(SystemExit) as ended:
         main(["--print-completion", "bash"])
     assert ended.value.code == 2
-    assert "pip install 'pykraft[completion]'" in capsys.readouterr().err
+    assert "install pykraft again with the extra [completion]" in capsys.readouterr().err

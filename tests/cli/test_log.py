@@ -132,7 +132,7 @@ def test_a_closed_pipe_is_quiet(tmp_path: Path) -> None:
 
 def test_verify(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["log", "verify", str(CONTROLLER_DATA)]) == 0
-    assert capsys.readouterr() == ("", "1 files, 98 batches, 155 records: no findings\n")
+    assert capsys.readouterr() == ("", "1 file, 98 batches, 155 records: no findings\n")
     path = tmp_path / SEGMENT
     path.write_bytes(CONTROLLER_LOG.read_bytes()[:-1])
     assert main(["log", "verify", str(path)]) == 1

@@ -11,6 +11,8 @@ from pykraft.lab.security import Security
 
 def test_a_missing_package_is_named_before_anything_starts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "puresasl", None)
-    with pytest.raises(MissingExtraError, match=r"a cluster with sasl_ssl needs .*: pip install 'pykraft\[tls\]'"):
+    with pytest.raises(
+        MissingExtraError, match=r"a cluster with sasl_ssl needs .*: install pykraft again with the extra \[tls\]"
+    ):
         Security(tmp_path, "sasl_ssl")
     assert Security(tmp_path, "ssl").zookeeper_login is None

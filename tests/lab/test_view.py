@@ -155,7 +155,9 @@ def test_a_picture_needs_rich(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
     assert isinstance(make_view(json=False, svg=None), PlainView)
     assert isinstance(make_view(json=True, svg=tmp_path / "run.svg"), Dashboard)
     monkeypatch.setitem(sys.modules, "rich", None)
-    with pytest.raises(MissingExtraError, match=r"--svg needs the package rich: pip install 'pykraft\[lab\]'"):
+    with pytest.raises(
+        MissingExtraError, match=r"--svg needs the package rich: install pykraft again with the extra \[lab\]"
+    ):
         make_view(json=False, svg=tmp_path / "run.svg")
 
 
@@ -165,4 +167,4 @@ def test_a_terminal_without_rich_gets_plain_lines_and_the_name_of_the_extra(caps
     assert capsys.readouterr().out == ""
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     assert isinstance(make_view(json=False, svg=None), PlainView)
-    assert "pip install 'pykraft[lab]'" in capsys.readouterr().out
+    assert "install pykraft again with the extra [lab]" in capsys.readouterr().out

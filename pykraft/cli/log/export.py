@@ -19,7 +19,7 @@ def add_export(parser: argparse.ArgumentParser) -> None:
         "Query the tables, for example with\n"
         "  duckdb -c \"select leader, count(*) from 'tables/partition_record.parquet' group by all\"\n"
         "The tables include secrets, so only their owner may read them.\n"
-        "Requires pyarrow: pip install 'pykraft[parquet]'."
+        "Requires pyarrow, which comes with pykraft's extra [parquet]."
     )
     log_argument(parser, live=True)
     parser.add_argument("--parquet", type=Path, required=True, metavar="DIR", help="write DIR/RECORD_TYPE.parquet")

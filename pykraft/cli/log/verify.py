@@ -7,6 +7,7 @@ import argparse
 from pykraft.cli.common import CHECK_FAILED, DONE, json_option, say
 from pykraft.cli.log.common import log_argument, opened
 from pykraft.cli.progress import Bar
+from pykraft.common.wording import counted
 from pykraft.log_tools.json_text import json_text
 from pykraft.log_tools.text.source import require_binary
 from pykraft.log_tools.verify import Verifier
@@ -39,5 +40,6 @@ def run_verify(options: argparse.Namespace) -> int:
             else:
                 print(f"{path}: offset {'unknown' if offset is None else offset}, byte {position}: {text}")
     files = len(log.segments) + len(log.checkpoints)
-    say(f"{files} files, {verifier.batches} batches, {verifier.records} records: {found or 'no'} findings")
+    checked = counted(files, "file"), counted(verifier.batches, "batch", "batches"), counted(verifier.records, "record")
+    say(f"{', '.join(checked)}: {counted(found, 'finding') if found else 'no findings'}")
     return CHECK_FAILED if found else DONE
