@@ -117,7 +117,7 @@ def _partitions(partitions: Sequence[PartitionView], count: int) -> Iterator[Ele
 
 
 def _causes(view: ClientsView) -> set[int | None]:
-    return {each.fault_number for each in view.findings}
+    return {each.fault_number for each in (*view.findings, *view.occurrences)}
 
 
 def _fault_list(view: ClientsView) -> Element:
@@ -177,8 +177,11 @@ def _timeline(view: ClientsView) -> Iterator[Element]:
             for at, height in heights.items()
         )
         yield _lane(label, shapes, "chart", f"≤ {top:,}/s")
-    for kind in dict.fromkeys(each.kind for each in view.findings):
-        yield _lane(kind, (bar(each.what, each.at_s, each.at_s, "bad") for each in view.findings if each.kind == kind))
+    marks: dict[str, dict[int, FindingView]] = {}
+    for finding in (*view.findings, *view.occurrences):  # Of those that would overlap, the first is drawn.
+        marks.setdefault(finding.kind, {}).setdefault(int(place(finding.at_s) / WIDTH_PERCENT_MIN), finding)
+    for kind, drawn in marks.items():
+        yield _lane(kind, (bar(each.what, each.at_s, each.at_s, "bad") for each in drawn.values()))
     tick_s = next((each for each in _TICKS_S if total_s / each <= 12), _TICKS_S[-1])
     ticks = range(0, math.ceil(total_s * 0.97), tick_s)
     yield _lane("", (e("text", f"{each} s", x=percent(place(each)), y="1em") for each in ticks), "axis")

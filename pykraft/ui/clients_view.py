@@ -77,3 +77,5 @@ class ClientsView(NamedTuple):
     tone: str | None = None
     checks: Sequence[tuple[str, str]] = ()
     """The results other than failures, each with a text that names its kinds."""
+    occurrences: Sequence[FindingView] = ()
+    """The findings before those with one remedy were merged. The timeline and the causes show these too."""

@@ -85,6 +85,7 @@ def _with_run(view: ClientsView, run: ChaosDriver) -> ClientsView:
         tone=tone(report),
         checks=check_rows(report),
         findings=[_finding(finding) for finding in merged(report.findings)],
+        occurrences=[_finding(finding) for finding in report.findings],
         rates={label: [each[second] for second in seconds] for label, each in counts.items() if each},
     )
 
