@@ -31,7 +31,7 @@ RELAXED: Final = frozenset(
     C-ISR-08 C-ISR-10
     """.split()  # noqa: SIM905 - a table
 )
-"""The cases that accept more than in an earlier release. A list from then fails only a --strict run for them."""
+"""The cases that accept more than in an earlier release. A list from then must not fail a run for them."""
 RELAXED_GROUP: Final = "C-MIG"
 """Its steps share one reader of ZooKeeper, and one set of quotas, so that holds for all of them."""
 
@@ -59,7 +59,7 @@ class KnownFailures:
         listed = {} if rewrite and not path.exists() else _read(path)
         return cls(listed, is_strict=not rewrite, accepts_new_failures=rewrite)
 
-    def apply(self, result: Result, wider_ids: Collection[str] = (), *, forgives_relaxed: bool = True) -> None:
+    def apply(self, result: Result, wider_ids: Collection[str] = ()) -> None:
         """Change the verdict of a known failure, and of a listed case that passes. A wider id covers the case too."""
         notes = [self.listed[id_] for id_ in (result.id, *wider_ids) if id_ in self.listed]
         is_listed = bool(notes)
@@ -68,7 +68,7 @@ class KnownFailures:
         elif result.verdict is Verdict.PASS and is_listed and self.is_strict:
             is_relaxed = result.id in RELAXED or result.group == RELAXED_GROUP
             passes = "passes, maybe because its rule was relaxed" if is_relaxed else "passes"
-            result.verdict = Verdict.WARN if is_relaxed and forgives_relaxed else Verdict.FAIL
+            result.verdict = Verdict.WARN if is_relaxed else Verdict.FAIL
             result.reason = (
                 f"the case {passes}, but is a known failure: remove it from the list, or use --rewrite-known"
             )

@@ -230,7 +230,7 @@ async def _run_groups(
             if found[-1].reason == NO_CONNECTION:
                 found[-1].cause = unreachable = f"{UNREACHABLE} since {_last_cases([*results, *found])}"
             else:  # No list excuses the loss of the target, which keeps all later cases from running.
-                known.apply(found[-1], forgives_relaxed=not selection.strict)
+                known.apply(found[-1])
             if (ended := target.take_exit()) is not None:
                 loss = f"target ended by itself during or before {_last_cases([*results, *found])}"
                 watcher.exited(f"The {loss}: {ended}")

@@ -54,13 +54,13 @@ def test_a_listed_case_that_passes_since_its_rule_was_relaxed_is_a_warning(case_
     assert (passed.verdict, RELAXED - cases.keys()) == (Verdict.WARN, set())
 
 
-@pytest.mark.parametrize(("strict", "code"), [(False, 0), (True, 1)])
-async def test_strict_fails_a_listed_case_that_passes_since_its_rule_was_relaxed(tmp_path, monkeypatch, strict, code):
+@pytest.mark.parametrize("strict", [False, True])
+async def test_no_run_fails_for_a_listed_case_that_passes_since_its_rule_was_relaxed(tmp_path, monkeypatch, strict):
     monkeypatch.setattr(known, "RELAXED", {"C-MUP-01"})
     path = tmp_path / "known.txt"
     path.write_text("C-MUP-01\n")
     selection = Selection(run=["C-MUP-01"], strict=strict)
-    assert await run_suite([GROUP], Nothing("other"), selection, Output(known_failures=path), []) == code
+    assert await run_suite([GROUP], Nothing("other"), selection, Output(known_failures=path), []) == 0
 
 
 async def test_an_unknown_id_in_the_list_is_an_error(tmp_path: Path) -> None:

@@ -55,7 +55,7 @@ def add_run_options(parser: argparse.ArgumentParser, group: str, timeout_s: floa
     add_report_options(
         parser,
         "file with the ids of expected failures, one per line; a listed case that passes fails the run, or"
-        " without --strict only warns if its rule was relaxed. Without the file,"
+        " only warns if its rule was relaxed. Without the file,"
         " an Apache Kafka target uses a built-in list, whose cases may also pass",
         "also print passed and skipped cases, and every failure with its requests and responses",
     )
