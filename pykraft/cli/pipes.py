@@ -90,7 +90,15 @@ def _copy(source: int, target: int, is_over: threading.Event) -> None:
                 return
         elif data := os.read(source, _CHUNK_BYTES):
             with suppress(OSError):
-                while data:
-                    data = data[os.write(target, data) :]
+                _write_all(target, data)
         else:
             return
+
+
+def _write_all(target: int, data: bytes) -> None:
+    """Any process that shares the pipe can have made it non-blocking. Raises OSError if its reader has gone."""
+    while data:
+        try:
+            data = data[os.write(target, data) :]
+        except BlockingIOError:
+            select.select([], [target], [])

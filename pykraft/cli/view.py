@@ -43,7 +43,10 @@ def export_page(path: Path, page: export.Exportable[Any], size: int, unit: str) 
     """Write a page of `size` `unit`s to a file. Raises NothingToShowError, LogError, OSError."""
     with Bar("write") as bar:
         text = export.exported(page, bar)
-    write_whole(path, text.encode())
+    try:
+        write_whole(path, text.encode())
+    except BrokenPipeError:  # The reader of /dev/stdout has all that it wants.
+        return DONE
     say(f"{path} has the latest {min(size, export.STEPS_MAX):,} of {size:,} {unit}")
     return DONE
 

@@ -8,6 +8,7 @@ metadata is the format version.
 from __future__ import annotations
 
 import os
+from collections.abc import Iterable
 from contextlib import ExitStack, suppress
 from importlib import import_module
 from pathlib import Path
@@ -15,8 +16,9 @@ from typing import Any, Final
 
 from pykraft.common.written_files import naming
 from pykraft.errors import require_extra
+from pykraft.log.errors import CorruptLogError
 from pykraft.log.files import open_private
-from pykraft.log_tools.errors import warn_once
+from pykraft.log_tools.errors import RecordError, warn_once
 from pykraft.log_tools.reader import Progress, StoredLog
 from pykraft.log_tools.record_text import type_name
 from pykraft.protocol.layout import Field, layout
@@ -44,7 +46,8 @@ _TYPES: Final = {
 def export_parquet(log: StoredLog, directory: Path, progress: Progress | None = None) -> dict[str, int]:
     """Write the tables and return the number of rows of each.
 
-    A failure removes the tables that were begun. Raises MissingExtraError, CorruptLogError, OSError.
+    A damaged log leaves whole tables of the records before the damage. Any other failure removes the tables that were
+    begun. Raises MissingExtraError, CorruptLogError, OSError.
     """
     require_extra("pyarrow", "parquet", "export --parquet")
     arrow, parquet = import_module("pyarrow"), import_module("pyarrow.parquet")
@@ -53,19 +56,27 @@ def export_parquet(log: StoredLog, directory: Path, progress: Progress | None = 
     directory.mkdir(parents=True, exist_ok=True)
     tables: dict[str, _Table] = {}
     with naming(directory, also_reads=True), ExitStack() as unfinished:
-        for record in log.excerpt_records() if log.is_excerpt else log.records(progress):
-            name = type_name(type(record.message).__name__).lower()
-            table = tables.get(name)
-            if table is None:
-                path = directory / f"{name}.parquet"
-                unfinished.callback(path.unlink, missing_ok=True)
-                table = tables[name] = _Table(arrow, parquet, path, type(record.message))
-                unfinished.callback(table.abandon)
-            table.add((record.offset, record.epoch, record.timestamp_ms, record.version), record.message)
-        for table in tables.values():
-            table.close()
-        unfinished.pop_all()
+        try:
+            for record in log.excerpt_records() if log.is_excerpt else log.records(progress):
+                name = type_name(type(record.message).__name__).lower()
+                table = tables.get(name)
+                if table is None:
+                    path = directory / f"{name}.parquet"
+                    unfinished.callback(path.unlink, missing_ok=True)
+                    table = tables[name] = _Table(arrow, parquet, path, type(record.message))
+                    unfinished.callback(table.abandon)
+                table.add((record.offset, record.epoch, record.timestamp_ms, record.version), record.message)
+        except (CorruptLogError, RecordError):
+            _finish(tables.values(), unfinished)
+            raise
+        _finish(tables.values(), unfinished)
     return {name: table.rows for name, table in sorted(tables.items())}
+
+
+def _finish(tables: Iterable[_Table], unfinished: ExitStack) -> None:
+    for table in tables:
+        table.close()
+    unfinished.pop_all()
 
 
 class _Table:

@@ -10,6 +10,7 @@ import pytest
 from pykraft.testing import controller
 from tests.command import DEADLINE_S, PYKRAFT
 from tests.log_tools.samples import CONTROLLER_DATA
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -25,7 +26,7 @@ def without_reader(*words, with_stderr=False):
 
 
 def test_a_verdict_stays_if_only_the_last_flush_fails():
-    assert without_reader("log", "diff", f"{CONTROLLER_DATA}@80", f"{CONTROLLER_DATA}@120") == (1, b"")
+    assert without_reader("log", "diff", f"{CONTROLLER_DATA}@83", f"{CONTROLLER_DATA}@120") == (1, b"")
 
 
 def test_an_error_stays_an_error_without_a_reader_of_stderr(tmp_path):
@@ -55,3 +56,20 @@ def test_following_an_idle_journal_ends(tmp_path):
     path = tmp_path / "idle.journal"
     path.write_text('{"type": "journal", "format": 1, "time_ms": 0, "writer": "test"}\n')
     assert without_reader("journal", "follow", path) == (0, b"")
+
+
+def test_a_page_that_is_exported_to_a_pipe_may_lose_its_reader():
+    assert without_reader("log", "view", CONTROLLER_DATA, "--export", "/dev/stdout") == (0, b"")
+
+
+def test_a_chaos_run_loses_no_output_in_a_pipe_that_does_not_block(tmp_path):
+    done = tmp_path / "done"
+    application = f"import os; [os.write(1, b'%099d\\n' % n) for n in range(1000)]; open({str(done)!r}, 'w')"
+    reader, writer = os.pipe()
+    os.set_blocking(writer, False)
+    command = [*PYKRAFT, "chaos", "--brokers", "1", "--", sys.executable, "-c", application]
+    with subprocess.Popen(command, stdout=writer), open(reader, "rb") as pipe:
+        os.close(writer)
+        until(done.exists, "the application has written more than a pipe holds", deadline_s=DEADLINE_S)
+        lines = pipe.read().splitlines()
+    assert sum(len(line) == 99 and line.isdigit() for line in lines) == 1000

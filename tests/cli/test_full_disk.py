@@ -12,6 +12,7 @@ from pykraft.cli.log import edit
 from pykraft.cli.main import main
 from pykraft.testing import controller
 from tests.command import DEADLINE_S, PYKRAFT
+from tests.log_tools.logs import Log, topic
 from tests.log_tools.samples import CONTROLLER_DATA
 
 pytestmark = pytest.mark.integration
@@ -62,3 +63,13 @@ def test_a_controller_that_cannot_start_names_its_directory(tmp_path, is_formatt
             pass
     said = on_full_disk("controller", "--listen", "127.0.0.1:0", "--data", tmp_path, room_bytes=10)
     assert any("CRITICAL" in line and str(tmp_path) in line for line in said.splitlines()), said
+
+
+def test_a_damaged_log_is_no_failed_write_and_keeps_its_tables(tmp_path):
+    parquet, log = pytest.importorskip("pyarrow.parquet"), Log(tmp_path / "log")
+    for number in range(30):
+        log.add(*topic(f"topic-{number}", [1, 2]))
+    (segment,) = log.path.glob("*.log")
+    segment.write_bytes(segment.read_bytes().replace(b"topic-25", b"topic-xx"))
+    assert main(["log", "export", str(log.path), "--parquet", str(tmp_path / "out")]) == 2
+    assert parquet.read_table(tmp_path / "out" / "topic_record.parquet").num_rows == 25
