@@ -324,9 +324,12 @@ class SimulatedBroker(Explained):
         def is_fenced_in(image: MetadataImage) -> bool:
             return self.broker_id in image.brokers and image.brokers[self.broker_id].fenced
 
-        is_outdated = not self.fenced and self._state.read_controller(is_fenced_in)
-        if is_outdated is None:  # Only the missing heartbeats can tell.
-            is_outdated = begun_s - lifecycle.fenced_as_of_s > self.heartbeat_interval_s
+        is_outdated = not self.fenced and self._read_controller(is_fenced_in)
+        if (
+            is_outdated is None
+        ):  # Only the missing heartbeats can tell, and none is answered while no controller serves.
+            may_be_fenced = self._state.has_been_away or self._state.read_controller is None
+            is_outdated = may_be_fenced and begun_s - lifecycle.fenced_as_of_s > self.heartbeat_interval_s
         self.wait(lambda _: not self.fenced and (not is_outdated or lifecycle.fenced_as_of_s >= begun_s), timeout_s)
 
     def ask(self, request: Message, timeout_s: float = REQUEST_TIMEOUT_S) -> Any:
@@ -360,7 +363,7 @@ class SimulatedBroker(Explained):
         """
         self.wait_unfenced(timeout_s)
         if self.fetches and not self.is_metadata_stale:  # Metadata from before its absence has it in every ISR.
-            offset = self._state.read_controller(self._offset_if_out_of_sync)
+            offset = self._read_controller(self._offset_if_out_of_sync)
             if offset is None:
                 self.wait(lambda _: self.is_cut_off or not self._state.has_missed_metadata, timeout_s)
             else:
@@ -376,6 +379,10 @@ class SimulatedBroker(Explained):
                 if request is not None:
                     leader.ask(request)
         self.wait(lambda _: all(self.broker_id in each.isr for each in self.partitions.values()), timeout_s)
+
+    def _read_controller(self, function: Callable[[MetadataImage], int]) -> int | None:
+        read = self._state.read_controller
+        return None if read is None else read(function)
 
     def _offset_if_out_of_sync(self, image: MetadataImage) -> int:
         partitions = (each for topic in image.topics_by_name.values() for each in topic.partitions.values())

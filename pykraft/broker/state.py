@@ -92,6 +92,8 @@ class BrokerState:
     is_metadata_stale: bool = field(init=False, default=False)
     has_missed_metadata: bool = field(init=False, default=False)
     """Whether the broker was cut off, and has not fetched up to the controller's high watermark since."""
+    has_been_away: bool = field(init=False, default=False)
+    """Whether the broker was cut off or silent, and has had no response to a heartbeat since."""
     metadata_log: FollowedLog = field(init=False, default_factory=FollowedLog, repr=False)
     zk_replicas: SimulatedReplicas = field(init=False, default_factory=SimulatedReplicas, repr=False)
     listener_setup: ListenerSetup = field(init=False, default_factory=ListenerSetup, repr=False)
@@ -99,10 +101,11 @@ class BrokerState:
     """Awaited with the transactional id between a coordinator's decision to commit and its markers."""
     draw_controller: Callable[[Collection[int]], int | None] | None = field(init=False, default=None, repr=False)
     """Chooses among the unfenced brokers. A cluster sets this, since a broker alone does not know which others run."""
-    read_controller: Callable[[Callable[[MetadataImage], Any]], Any] = field(
-        init=False, default_factory=lambda: lambda _: None, repr=False
+    read_controller: Callable[[Callable[[MetadataImage], Any]], Any] | None = field(
+        init=False, default=None, repr=False
     )
-    """Reads the controller's image without a request, which would meet a test's rules. Returns None if it cannot."""
+    """Reads the controller's image without a request, which would meet a test's rules. Returns None while no controller
+    serves. A broker that was constructed with an address has no such function."""
 
     @property
     def is_zk_broker(self) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Final, TypeVar
@@ -15,6 +16,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
 from pykraft.server.node import Node
+from pykraft.server.node_thread import NodeThread
 from pykraft.testing import admin
 from pykraft.testing.controller_thread import ControllerThread
 from pykraft.testing.errors import (
@@ -97,6 +99,8 @@ class ControllerGroup:
                 return await node.writer.read(function)
             return None
 
+        if isinstance(threading.current_thread(), NodeThread):  # The condition of a `wait` runs in a controller.
+            return None
         with suppress(ControllerEndedError, ApiError):
             if (thread := self.serving()) is not None:
                 return thread.call(read)

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import time
 from functools import partial
 
 import pytest
 
-from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, running
+from pykraft.broker.broker import SimulatedBroker, SimulatedBrokerError, running, server_of
 from pykraft.common.address import HostPort
 from pykraft.server import snapshots
 from pykraft.testing import controller, simulated_brokers
 from tests import waiting
+from tests.waiting import until
 
 until = partial(waiting.until, deadline_s=15.0, poll_s=0.01)
 
@@ -184,3 +186,29 @@ def test_catch_up_of_a_constructed_broker_waits_for_the_metadata_that_it_has_mis
             second.wait_unfenced(60)
             with pytest.raises(SimulatedBrokerError, match="timed out"):  # No leader adds the broker to the ISR.
                 second.catch_up(1)
+
+
+@pytest.mark.integration
+def test_the_waits_return_for_an_unfenced_broker_while_no_controller_serves():
+    with controller() as c, simulated_brokers(c, 1, heartbeat_interval_s=0.05) as (broker,):
+        lifecycle = server_of(broker).lifecycle
+        assert c.wait(lambda _: broker.wait_unfenced(5) is None)
+        c.kill()
+        until(lambda: time.monotonic() - lifecycle.fenced_as_of_s > 0.2, "heartbeats are missing", deadline_s=60)
+        broker.wait_unfenced(5)
+        broker.catch_up(5)
+
+
+@pytest.mark.integration
+@pytest.mark.expiry
+def test_a_broker_that_was_fenced_while_it_was_away_waits_for_a_controller():
+    with (
+        controller(broker_session_timeout_ms=1000) as c,
+        simulated_brokers(c, [2], heartbeat_interval_s=0.1) as (broker,),
+    ):
+        broker.silent = True
+        c.wait(lambda image: image.brokers[2].fenced, timeout_s=60)
+        c.kill()
+        broker.silent = False
+        with pytest.raises(SimulatedBrokerError, match="timed out"):
+            broker.wait_unfenced(0.2)

@@ -63,7 +63,7 @@ class ControllerChannel:
 
     def cut_off(self) -> None:
         """Close all connections to the controller, and open none until `reconnect`."""
-        self._broker.is_cut_off = self._broker.has_missed_metadata = True
+        self._broker.is_cut_off = self._broker.has_missed_metadata = self._broker.has_been_away = True
         for connection in self._connections:
             connection.cancel()
 

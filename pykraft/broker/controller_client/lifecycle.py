@@ -124,7 +124,9 @@ class BrokerLifecycle:
                 if await self._register(connection):
                     continue
                 wait_s = backoff_s
-            elif not broker.silent or self.is_shutting_down:
+            elif broker.silent and not self.is_shutting_down:
+                broker.has_been_away = True
+            else:
                 had_caught_up = self._has_caught_up
                 response = await self._heartbeat(connection)
                 if response.should_shut_down and self.is_shutting_down:
@@ -174,6 +176,7 @@ class BrokerLifecycle:
         self._channel.require_leader(response.error_code)
         if not response.error_code:
             broker.fenced, self.fenced_as_of_s = response.is_fenced, sent_s
+            broker.has_been_away = False
             self._has_caught_up |= response.is_caught_up
             if not response.is_fenced:
                 self._unfenced.set()
