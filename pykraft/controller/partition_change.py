@@ -166,46 +166,66 @@ class PartitionChangeBuilder:
         replicas = partition.replicas if replicas is None else replicas
         removing = partition.removing_replicas if removing is None else removing
         adding = partition.adding_replicas if adding is None else adding
-        if removing or adding:
-            needed: tuple[int, ...] | None = adding
-            if self._release.completes_reassignment_with_all_in_sync:
-                needed = None
-            elif self._release.completes_smaller_set_with_all_in_sync and len(adding) < len(removing):
-                # A replica may be marked as added and as removed, by two reassignments: then this one does not end.
-                needed = (*adding, *(replica for replica in replicas if replica not in removing))
-            completed = completed_reassignment(replicas, removing, isr, needed)
-            if completed is not None:
-                replicas, isr = completed
-                removing = adding = ()
+        if (removing or adding) and (completed := self._completed_reassignment(replicas, removing, adding, isr)):
+            (replicas, isr), removing, adding = completed, (), ()
 
+        record = PartitionChangeRecord(partition_id=number, topic_id=topic_id)
         elr = partition.elr
         if self._elr_enabled:
-            least = self.min_isr(topic_id) if min_isr is None else min_isr
-            elr = () if len(isr) >= least else _eligible(partition, isr, unclean_shutdown)
-        record = PartitionChangeRecord(partition_id=number, topic_id=topic_id)
+            elr = self._target_elr(topic_id, partition, isr, unclean_shutdown, min_isr)
         isr, elr = self._elect(record, partition, replicas, isr, elr, election)
-        if record.isr is not None or not self._elr_enabled:
-            elr = ()
-        if elr != partition.elr:
-            record.eligible_leader_replicas = list(elr)
-        if record.isr is None and (isr or self._elr_enabled) and isr != partition.isr:
-            record.isr = list(isr)
-        is_moved = removing != partition.removing_replicas or adding != partition.adding_replicas
-        in_sync = record.isr if self._keeps_epoch_when_last_isr_member_stays else isr
-        self._bump_leader_epoch(record, partition, replicas, in_sync, is_moved=is_moved)
+        self._set_isr_and_elr(record, partition, isr, elr)
+        _set_assignment(record, partition, replicas, removing, adding)
+        self._bump_leader_epoch(record, partition, replicas, isr)
         if self._elr_enabled:
             _keep_last_leader(record, partition)
-        if replicas != partition.replicas:
-            record.replicas = list(replicas)
         if self._directories_supported:
             self._assign_directories(record, partition, replicas, directories)
-        if removing != partition.removing_replicas:
-            record.removing_replicas = list(removing)
-        if adding != partition.adding_replicas:
-            record.adding_replicas = list(adding)
         if leader_recovery_state is not None and leader_recovery_state != partition.leader_recovery_state:
             record.leader_recovery_state = leader_recovery_state
         return None if _changes_nothing(record) else ApiMessageAndVersion(record, self._record_version)
+
+    def _completed_reassignment(
+        self, replicas: tuple[int, ...], removing: tuple[int, ...], adding: tuple[int, ...], isr: tuple[int, ...]
+    ) -> tuple[tuple[int, ...], tuple[int, ...]] | None:
+        """Apply `completed_reassignment` with the replicas that this release needs in sync."""
+        needed: tuple[int, ...] | None = adding
+        if self._release.completes_reassignment_with_all_in_sync:
+            needed = None
+        elif self._release.completes_smaller_set_with_all_in_sync and len(adding) < len(removing):
+            # A replica may be marked as added and as removed, by two reassignments: then this one does not end.
+            needed = (*adding, *(replica for replica in replicas if replica not in removing))
+        return completed_reassignment(replicas, removing, isr, needed)
+
+    def _target_elr(
+        self,
+        topic_id: Uuid,
+        partition: PartitionRegistration,
+        isr: tuple[int, ...],
+        unclean_shutdown: int | None,
+        min_isr: int | None,
+    ) -> tuple[int, ...]:
+        """While the ISR is too small, its former members and those of the ELR that lost nothing are eligible."""
+        if len(isr) >= (self.min_isr(topic_id) if min_isr is None else min_isr):
+            return ()
+        return tuple(sorted({*partition.elr, *partition.isr}.difference(isr, (unclean_shutdown,))))
+
+    def _set_isr_and_elr(
+        self,
+        record: PartitionChangeRecord,
+        partition: PartitionRegistration,
+        isr: tuple[int, ...],
+        elr: tuple[int, ...],
+    ) -> None:
+        """Write what has changed. An unclean election has set the ISR already, and leaves no replica eligible."""
+        is_unclean = record.isr is not None
+        if is_unclean or not self._elr_enabled:
+            elr = ()
+        if elr != partition.elr:
+            record.eligible_leader_replicas = list(elr)
+        keeps_last_member = not isr and not self._elr_enabled
+        if not (is_unclean or keeps_last_member) and isr != partition.isr:
+            record.isr = list(isr)
 
     def _elect(
         self,
@@ -277,23 +297,24 @@ class PartitionChangeBuilder:
         record: PartitionChangeRecord,
         partition: PartitionRegistration,
         replicas: tuple[int, ...],
-        in_sync: Iterable[int] | None,
-        *,
-        is_moved: bool,
+        isr: tuple[int, ...],
     ) -> None:
         """Start a new leader epoch under the same leader where followers or brokers need to notice the change.
 
         That is always so when a replica leaves the replica list; when one leaves the ISR, below 3.6-IV0 (KAFKA-15021)
-        and while LeaderAndIsr may be sent to brokers in ZooKeeper mode (KAFKA-15109). `in_sync` is the ISR, None for
-        one that does not change. With brokers that ignore LeaderAndIsr of an equal leader epoch it is so for every
+        and while LeaderAndIsr may be sent to brokers in ZooKeeper mode (KAFKA-15109). The record must
+        have its ISR and replicas. With brokers that ignore LeaderAndIsr of an equal leader epoch it is so for every
         change of the ISR, of the replicas and of a reassignment; Kafka leaves that out, and an ISR that such a broker
         does not learn of is never restored.
         """
         if record.leader != NO_LEADER_CHANGE:
             return
+        in_sync = record.isr if self._keeps_epoch_when_last_isr_member_stays else isr
         left_replicas = replicas is not partition.replicas and not set(partition.replicas) <= set(replicas)
         left_isr = self._bumps_epoch_on_isr_shrink and in_sync is not None and not set(partition.isr) <= set(in_sync)
-        unheard = self._bumps_epoch_on_all and (record.isr is not None or replicas != partition.replicas or is_moved)
+        unheard = self._bumps_epoch_on_all and any(
+            each is not None for each in (record.isr, record.replicas, record.removing_replicas, record.adding_replicas)
+        )
         if left_replicas or left_isr or unheard:
             record.leader = partition.leader
 
@@ -329,9 +350,19 @@ def _changes_nothing(record: PartitionChangeRecord) -> bool:
     )
 
 
-def _eligible(partition: PartitionRegistration, isr: tuple[int, ...], unclean_shutdown: int | None) -> tuple[int, ...]:
-    """Compute the ELR while the ISR is too small: former members of the ISR or ELR that have lost no records."""
-    return tuple(sorted({*partition.elr, *partition.isr}.difference(isr, (unclean_shutdown,))))
+def _set_assignment(
+    record: PartitionChangeRecord,
+    partition: PartitionRegistration,
+    replicas: tuple[int, ...],
+    removing: tuple[int, ...],
+    adding: tuple[int, ...],
+) -> None:
+    if replicas != partition.replicas:
+        record.replicas = list(replicas)
+    if removing != partition.removing_replicas:
+        record.removing_replicas = list(removing)
+    if adding != partition.adding_replicas:
+        record.adding_replicas = list(adding)
 
 
 def _keep_last_leader(record: PartitionChangeRecord, partition: PartitionRegistration) -> None:

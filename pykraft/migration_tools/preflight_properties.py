@@ -619,20 +619,39 @@ def _together(
     if facts.has_acls:
         yield from _unused_acls(brokers, controllers)
     in_zookeeper_mode = {name: broker for name, broker in layers.items() if not roles[name]}
-    for finding in BrokerSettings(to_carry_over(in_zookeeper_mode)).check(controllers):
-        # Unless ZooKeeper was asked, the controllers' value may be the one that it grants.
-        if facts.granted_ms or (finding.code, finding.subject) != (Code.CONTROLLER_VALUE, BROKER_SESSION_TIMEOUT):
-            yield finding
+    yield from _carried_over(in_zookeeper_mode, controllers, facts)
     yield from check_plugins(controllers)
     yield from check_dynamic_configs(layers, facts.live)
     yield from check_access(brokers, controllers, client, facts)
     versions = _each(brokers, lambda config: config.get(IBP) or None)
     if in_zookeeper_mode or not brokers:
-        levels = [
-            each for each in map(parse_version, versions.values()) if each and each >= MetadataVersion.IBP_3_4_IV0
-        ]
-        running = {name: broker.running for name, broker in in_zookeeper_mode.items()}
-        yield from check_releases(facts, running, min(map(Release.of_metadata_version, levels), default=None))
+        yield from _release_limits(in_zookeeper_mode, versions, facts)
+    yield from _not_the_same(files, versions)
+    yield from _other_metadata_versions(controllers, versions)
+    yield from _other_inter_broker_listeners(brokers, controllers)
+
+
+def _carried_over(
+    in_zookeeper_mode: Mapping[str, EffectiveConfig], controllers: Mapping[str, KafkaConfig], facts: SurveyedCluster
+) -> Iterator[Finding]:
+    """The controllers need some of the brokers' settings."""
+    for finding in BrokerSettings(to_carry_over(in_zookeeper_mode)).check(controllers):
+        # Unless ZooKeeper was asked, the controllers' value may be the one that it grants.
+        if facts.granted_ms or (finding.code, finding.subject) != (Code.CONTROLLER_VALUE, BROKER_SESSION_TIMEOUT):
+            yield finding
+
+
+def _release_limits(
+    in_zookeeper_mode: Mapping[str, EffectiveConfig], versions: Mapping[str, str], facts: SurveyedCluster
+) -> Iterator[Finding]:
+    """The oldest of the brokers' `versions` decides what the controllers can copy."""
+    levels = [each for each in map(parse_version, versions.values()) if each and each >= MetadataVersion.IBP_3_4_IV0]
+    running = {name: broker.running for name, broker in in_zookeeper_mode.items()}
+    yield from check_releases(facts, running, min(map(Release.of_metadata_version, levels), default=None))
+
+
+def _not_the_same(files: Mapping[str, KafkaConfig], versions: Mapping[str, str]) -> Iterator[Finding]:
+    """Some settings must be equal in all files that have them."""
     shared = {
         VOTERS: (_each(files, _voters_text), "the same controllers, in every file"),
         IBP: (versions, "the same on every broker; the controllers' metadata.version must equal it"),
@@ -645,6 +664,9 @@ def _together(
         if len({parse_version(value) or value if key == IBP else value for value in names}) > 1:
             shown = (f"{'…' if key == SECRET else value} in {', '.join(names[value])}" for value in names)
             yield blocker(Code.NOT_THE_SAME, key, f"differs: {some(sorted(shown))}", f"set {wanted}")
+
+
+def _other_metadata_versions(controllers: Mapping[str, KafkaConfig], versions: Mapping[str, str]) -> Iterator[Finding]:
     for controller, version in _each(controllers, lambda config: config.get(IBP) or None).items():
         other = [value for value in dict.fromkeys(versions.values()) if parse_version(value) != parse_version(version)]
         if other:
@@ -654,6 +676,11 @@ def _together(
                 f"{IBP}={version} is the metadata.version, the brokers have {some(other)}",
                 "use the same version everywhere: a broker registers only with a controller at its own version",
             )
+
+
+def _other_inter_broker_listeners(
+    brokers: Mapping[str, KafkaConfig], controllers: Mapping[str, KafkaConfig]
+) -> Iterator[Finding]:
     listeners = set(_each(brokers, lambda config: config.inter_broker_listener_name).values())
     for controller, listener in _each(controllers, lambda config: config.inter_broker_listener_name).items():
         if listeners and listener not in listeners:

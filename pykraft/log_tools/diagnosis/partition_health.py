@@ -119,7 +119,7 @@ class PartitionTracker:
         `on_drop` is called with a follower that a leader which stays has left out of an ISR.
         """
         under_replicated, conditions, highest = self._under_replicated, self._conditions, self.min_isr.highest.get
-        led_until_ms, dropped, dropped_ms = self.led_until_ms, NO_LEADER, 0
+        led_until_ms, last_dropped, last_drop_ms = self.led_until_ms, NO_LEADER, 0
         for offset, time_ms, topic, number, before, after in steps:
             isr, leader, was = after.isr, after.leader, before.isr
             size, is_plain = (
@@ -136,12 +136,15 @@ class PartitionTracker:
                 if is_plain and size == len(after.replicas):  # The most frequent change: all are in sync again.
                     under_replicated.pop((topic.id, number), None)
                     continue
-            elif (time_ms != dropped_ms or dropped in isr or dropped not in was) and after.replicas == before.replicas:
-                for dropped in was:
-                    if dropped not in isr:
-                        on_drop(dropped, Mark(offset, time_ms))
-                        dropped_ms = time_ms
-                        break
+            else:
+                # A follower leaves many ISRs at one moment, and `on_drop` needs only the first of them.
+                repeats_last_drop = time_ms == last_drop_ms and last_dropped in was and last_dropped not in isr
+                if not repeats_last_drop and after.replicas == before.replicas:
+                    for follower in was:
+                        if follower not in isr:
+                            last_dropped, last_drop_ms = follower, time_ms
+                            on_drop(follower, Mark(offset, time_ms))
+                            break
             if not is_plain or size < highest(topic.name, _UNKNOWN) or leader not in was:
                 self.add(topic, number, before, after, image, Mark(offset, time_ms))
             elif size < len(after.replicas):

@@ -11,7 +11,7 @@ import random
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -143,45 +143,20 @@ class _Content:
 def recover(inputs: Inputs, target: Path, wanted: Identity, progress: Progress | None = None) -> Recovery:
     """Write the data directory `target` from the most advanced log. Raises RecoveryError, LogError, OSError."""
     require_new(target)
-    logs, names = inputs.logs, inputs.names
-    for log, name in zip(logs, names, strict=True):
-        data = log_directory(log).resolve().parent
-        _check_input(data if data == Path(name).resolve() else log.root.resolve(), data, name, target)
-    for data, name in inputs.directories.items():
-        _check_input(data, data, name, target)
+    logs = inputs.logs
+    _check_inputs(inputs, target)
     metas = {data: meta for data in inputs.directories if (meta := read_meta_properties(data))}
-    cluster_ids = {str(data): meta.cluster_id for data, meta in metas.items()}
-    cluster_ids |= {f"{disk.path} of node {disk.node_id}": disk.cluster_id for disk in inputs.surveyed}
-    cluster_id = _cluster_id(cluster_ids, wanted.cluster_id)
-    try:
-        copies, images = compare_with_images(logs, names, progress)
-        if any(each.conflict for each in copies):
-            raise ConflictError(copies)
-        if foreign := next((copy for copy in copies if copy.diverges_within_epoch), None):
-            raise RecoveryError(f"{foreign.log} {foreign.text}: name the copies of one history")
-        ranked = sorted(range(len(logs)), key=lambda at: (-copies[at].last_epoch, -copies[at].last_offset))
-        log, best = logs[ranked[0]], copies[ranked[0]]
-        image, content = images[ranked[0]] or log.image(), _Content(log, progress)
-    except (DamagedLogError, RecordError) as damage:
-        raise RecoveryError(
-            f"{damage.path} cannot be read at offset {damage.offset}: {damage.reason}; leave this copy out"
-            f" ({_LEAVING_OUT}), or copy it and {_repair(logs, damage.path, damage.position)}"
-        ) from damage
-    if best.last_offset < 0 or not image.features:
-        raise RecoveryError(f"{best.log} has no cluster to recover: name a whole __cluster_metadata-0 with records")
+    cluster_id = _cluster_id(_cluster_ids(metas, inputs.surveyed), wanted.cluster_id)
+    copies, images, ranked, image, content = _most_advanced(inputs, progress)
+    log, best = logs[ranked[0]], copies[ranked[0]]
     owners = [read_meta_properties(log_directory(logs[at]).parent) for at in ranked]
     voter_ids = content.voter_ids or sorted(image.controllers)
     node_id = _node_id(wanted.node_id, owners, voter_ids, image)
     key = ReplicaKey(node_id, random_uuid(random.SystemRandom()))
     voter = _voter(key, wanted.endpoint, content.voters)
-    epoch = max(*(each.last_epoch for each in copies), *map(_stored_epoch, logs)) + EPOCH_STEP
-    if epoch >= LEADER_EPOCH_MAX:
-        raise RecoveryError(f"no epoch is left above {epoch - EPOCH_STEP}: leave out the quorum-state that has it")
-    open_transaction, values = image.transaction_start_offset, []
-    if open_transaction is not None:
-        abort = AbortTransactionRecord(reason="the quorum was recovered")
-        image.apply(abort, best.last_offset + 1, epoch)
-        values.append(encode_record(abort, 0))
+    epoch = _new_epoch(logs, copies)
+    open_transaction = image.transaction_start_offset
+    values = _abort_transaction(image, best.last_offset + 1, epoch)
     disks = without_repetitions([*inputs.surveyed, *read_disks(metas, progress)])
     deleted = _deleted_topics(image, disks, logs, copies, progress)
     plan, report = decide(image, disks, inputs.lost_brokers, deleted)
@@ -193,7 +168,6 @@ def recover(inputs: Inputs, target: Path, wanted: Identity, progress: Progress |
         # Without voters, the file fits any controller.quorum.voters.
         write_quorum_state(directory, QuorumStateData(leader_epoch=epoch), 0 if voter is None else 1)
     write_meta_properties(target, MetaProperties(cluster_id, node_id, key.directory_id))
-    unsure = [each for each, copy in zip(images, copies, strict=True) if each and copy.state in ("diverged", "unknown")]
     migration = image.zk_migration_state
     size_bytes = sum(path.stat().st_size for path in (target / METADATA_DIRECTORY).iterdir())
     new_log = NewLog(str(target.absolute()), node_id, size_bytes, saved_mark(batches, plan))
@@ -216,12 +190,80 @@ def recover(inputs: Inputs, target: Path, wanted: Identity, progress: Progress |
         migration_state=migration.name,
         missing_brokers=sorted(image.brokers.keys() - {each.node_id for each in owners if each}),
         combined_nodes=sorted(image.brokers.keys() & {*voter_ids, *image.controllers, node_id}),
-        lacking_topics=sorted({name for each in unsure for name in each.topics_by_name} - image.topics_by_name.keys()),
+        lacking_topics=_lacking_topics(image, copies, images),
         disks=report,
         saved_mark=new_log.saved_mark,
         hosts=hosts(image, disks, plan, new_log, inputs.lost_brokers) if has_partitions(image) else [],
         cautions=cautions(image, disks, plan),
     )
+
+
+def _check_inputs(inputs: Inputs, target: Path) -> None:
+    for log, name in zip(inputs.logs, inputs.names, strict=True):
+        data = log_directory(log).resolve().parent
+        _check_input(data if data == Path(name).resolve() else log.root.resolve(), data, name, target)
+    for data, name in inputs.directories.items():
+        _check_input(data, data, name, target)
+
+
+def _cluster_ids(metas: Mapping[Path, MetaProperties], surveyed: Sequence[Disk]) -> dict[str, str | None]:
+    """Return the cluster id of each data directory and surveyed disk, by its name in an error."""
+    cluster_ids = {str(data): meta.cluster_id for data, meta in metas.items()}
+    return cluster_ids | {f"{disk.path} of node {disk.node_id}": disk.cluster_id for disk in surveyed}
+
+
+class _Compared(NamedTuple):
+    """The `copies` with their `images`, their places with the most advanced first, and what that one holds."""
+
+    copies: list[Copy]
+    images: Sequence[MetadataImage | None]
+    ranked: list[int]
+    image: MetadataImage
+    content: _Content
+
+
+def _most_advanced(inputs: Inputs, progress: Progress | None) -> _Compared:
+    """Compare the copies. Raises RecoveryError unless they are of one history, which has a cluster."""
+    logs, names = inputs.logs, inputs.names
+    try:
+        copies, images = compare_with_images(logs, names, progress)
+        if any(each.conflict for each in copies):
+            raise ConflictError(copies)
+        if foreign := next((copy for copy in copies if copy.diverges_within_epoch), None):
+            raise RecoveryError(f"{foreign.log} {foreign.text}: name the copies of one history")
+        ranked = sorted(range(len(logs)), key=lambda at: (-copies[at].last_epoch, -copies[at].last_offset))
+        log, best = logs[ranked[0]], copies[ranked[0]]
+        image, content = images[ranked[0]] or log.image(), _Content(log, progress)
+    except (DamagedLogError, RecordError) as damage:
+        raise RecoveryError(
+            f"{damage.path} cannot be read at offset {damage.offset}: {damage.reason}; leave this copy out"
+            f" ({_LEAVING_OUT}), or copy it and {_repair(logs, damage.path, damage.position)}"
+        ) from damage
+    if best.last_offset < 0 or not image.features:
+        raise RecoveryError(f"{best.log} has no cluster to recover: name a whole __cluster_metadata-0 with records")
+    return _Compared(copies, images, ranked, image, content)
+
+
+def _new_epoch(logs: Sequence[StoredLog], copies: Sequence[Copy]) -> int:
+    epoch = max(*(each.last_epoch for each in copies), *map(_stored_epoch, logs)) + EPOCH_STEP
+    if epoch >= LEADER_EPOCH_MAX:
+        raise RecoveryError(f"no epoch is left above {epoch - EPOCH_STEP}: leave out the quorum-state that has it")
+    return epoch
+
+
+def _abort_transaction(image: MetadataImage, offset: int, epoch: int) -> list[bytes]:
+    """End an open transaction in the image, and return the record that does so, if there is one."""
+    if image.transaction_start_offset is None:
+        return []
+    abort = AbortTransactionRecord(reason="the quorum was recovered")
+    image.apply(abort, offset, epoch)
+    return [encode_record(abort, 0)]
+
+
+def _lacking_topics(image: MetadataImage, copies: Sequence[Copy], images: Sequence[MetadataImage | None]) -> list[str]:
+    """Return the topics that are only in copies which have, or may have, diverged."""
+    unsure = [each for each, copy in zip(images, copies, strict=True) if each and copy.state in ("diverged", "unknown")]
+    return sorted({name for each in unsure for name in each.topics_by_name} - image.topics_by_name.keys())
 
 
 def _apply_and_check(image: MetadataImage, disks: Sequence[Disk], plan: Plan, deleted: set[Uuid]) -> None:
