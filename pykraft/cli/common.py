@@ -124,7 +124,7 @@ class Parser(argparse.ArgumentParser):
     def __init__(self, **settings: Any) -> None:
         super().__init__(**settings)
         self.formatter_class = HelpFormatter
-        self.source: tuple[str, str] | None = None
+        self.source: str | None = None
         """The module in pykraft.cli and the function in it that adds the arguments; None once they are added."""
         self.words: Sequence[str] = ()
         """The part of the command line that this parser got."""
@@ -134,7 +134,7 @@ class Parser(argparse.ArgumentParser):
     def load(self) -> None:
         """Import the module of `source` and add the arguments, unless that was done."""
         if self.source is not None:
-            (module, function), self.source = self.source, None
+            (module, function), self.source = self.source.split(":"), None
             getattr(import_module(f"pykraft.cli.{module}"), function)(self)
 
     def chosen(self) -> Parser:
@@ -210,9 +210,12 @@ def add_commands(parser: argparse.ArgumentParser, summaries: Mapping[str, str]) 
 
 
 def add_subcommands(parser: argparse.ArgumentParser, subcommands: Mapping[str, tuple[str, str]]) -> None:
-    """Add subcommands that load at dispatch: name -> (module in pykraft.cli with `add_NAME(parser)`, summary)."""
+    """Add subcommands that load at dispatch: name -> (`MODULE:FUNCTION` in pykraft.cli, summary).
+
+    The function adds the arguments to the parser that it gets.
+    """
     for name, command in add_commands(parser, {name: summary for name, (_, summary) in subcommands.items()}).items():
-        command.source = subcommands[name][0], f"add_{name}"
+        command.source = subcommands[name][0]
 
 
 def group_commands(parser: argparse.ArgumentParser, groups: Mapping[str, Container[str]]) -> None:

@@ -107,7 +107,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         if arguments is KIND:
             command.epilog += "".join(f"\n\nOptions of {kind}: {', '.join(kind_named(kind).words)}" for kind in KINDS)
         if arguments is FAULT:
-            command.source = "faults", "describe_faults"
+            command.source = "faults:describe_faults"
         for argument, settings in arguments.items():
             command.add_argument(argument, **settings)
         command.add_argument(

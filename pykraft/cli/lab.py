@@ -39,10 +39,10 @@ from pykraft.rehearsal.lab_migration import LabMigration, Settings
 
 KAFKA: Final = "kafka"
 SUBCOMMANDS: Final = {
-    "migrate": ("lab", "start a ZooKeeper cluster, migrate it to KRaft under load, and check the result"),
-    "up": ("lab", "start a cluster, leave it running, and print its bootstrap.servers and processes"),
-    "down": ("lab", "stop a cluster that was left running; its directory is kept"),
-    "launcher": ("lab", "write a jar with which Kafka's own start script runs pykraft as the controller"),
+    "migrate": ("lab:add_migrate", "start a ZooKeeper cluster, migrate it to KRaft under load, and check the result"),
+    "up": ("lab:add_up", "start a cluster, leave it running, and print its bootstrap.servers and processes"),
+    "down": ("lab:add_down", "stop a cluster that was left running; its directory is kept"),
+    "launcher": ("lab:add_launcher", "write a jar with which Kafka's own start script runs pykraft as the controller"),
 }
 
 

@@ -13,8 +13,8 @@ from pykraft.scenarios.cluster import scenario_cluster
 from pykraft.scenarios.scenario import ScenarioError, ScenarioRun, ScenarioStep, scenarios
 
 SUBCOMMANDS: Final = {
-    "list": ("scenario", "list the scenarios"),
-    "run": ("scenario", "run a scenario and print its steps"),
+    "list": ("scenario:add_list", "list the scenarios"),
+    "run": ("scenario:add_run", "run a scenario and print its steps"),
 }
 
 

@@ -125,16 +125,6 @@ def ensure(version: str = DEFAULT_VERSION, progress: Progress = lambda _: None) 
     return class_path(version)
 
 
-def ensure_more(version: str, folder: str, wanted: Sequence[tuple[str, ...]]) -> str:
-    """Like `ensure`, for other artifacts, which are kept in the subdirectory `folder` of the release.
-
-    Each of `wanted` is (group, artifact, version) with an optional classifier.
-    """
-    home = cache_folder() / version / folder
-    _ensure(version, home, lambda _: None, wanted)
-    return f"{home / 'libs'}/*"
-
-
 @contextmanager
 def locked(path: Path) -> Iterator[None]:
     """Hold an exclusive lock on the file `path` during the block."""

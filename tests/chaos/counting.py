@@ -18,6 +18,7 @@ from pykraft.lab.jvm import jvm_command
 from pykraft.lab.process import Process
 from pykraft.testing import cluster
 from tests.chaos.runs import HERE
+from tests.lab.helpers import ensure_more
 from tests.waiting import until
 
 CUSTOMERS, PARTITIONS = 7, 2
@@ -25,7 +26,7 @@ PATIENCE_S = 180
 
 
 def streams_command(directory, servers, version=jars.DEFAULT_VERSION):
-    streams = jars.ensure_more(version, "streams", [("org.apache.kafka", "kafka-streams", version)])
+    streams = ensure_more(version, "streams", [("org.apache.kafka", "kafka-streams", version)])
     libraries = f"{jars.ensure(version)}{os.pathsep}{streams}"
     class_path = f"{libraries}{os.pathsep}{jars.compile_sources(version, HERE / 'streams', libraries)}"
     arguments = [servers, str(directory / "state")]

@@ -11,6 +11,7 @@ import pytest
 
 from pykraft.lab import jars
 from tests.chaos.runs import HERE, findings, java_application, kinds, python_application, verdict_of
+from tests.lab.helpers import ensure_more
 
 pytestmark = [pytest.mark.nightly, pytest.mark.integration, pytest.mark.timeout(900)]
 PATIENCE = ("--catch-up", 20)
@@ -51,9 +52,7 @@ def test_kafka_python_3106_an_idle_consumer_stops_after_a_change_of_the_leader(t
 @pytest.mark.oracle
 @pytest.mark.parametrize(("release", "expected"), [("3.0.0", True), ("3.1.0", False)])
 def test_kafka_13488_a_producer_stops_when_a_topic_returns_with_a_lower_epoch(tmp_path, release, expected):
-    client = jars.ensure_more(
-        jars.DEFAULT_VERSION, f"clients-{release}", [("org.apache.kafka", "kafka-clients", release)]
-    )
+    client = ensure_more(jars.DEFAULT_VERSION, f"clients-{release}", [("org.apache.kafka", "kafka-clients", release)])
     options = ("--schedule", "recreated-topic", "--override", "auto.create.topics.enable=false", *PATIENCE)
     [run] = verdict_of(tmp_path, java_application(tmp_path, client), *options, topic="orders:1")["runs"]
     # The producer falls silent, and on the wire that leaves the kind unchecked.

@@ -13,6 +13,7 @@ from pykraft.lab.process import Process
 from pykraft.testing import cluster
 from tests.chaos.counting import PATIENCE_S, Committed, counts_after, streams_command
 from tests.chaos.runs import HERE, verdict_of
+from tests.lab.helpers import ensure_more
 
 pytestmark = [pytest.mark.nightly, pytest.mark.oracle, pytest.mark.timeout(900)]
 
@@ -25,7 +26,7 @@ def test_streams_counts_exactly_while_brokers_and_coordinators_are_killed(tmp_pa
 
 def spring_command(directory, servers):
     version = jars.DEFAULT_VERSION
-    spring = jars.ensure_more(version, "spring", [("org.springframework.kafka", "spring-kafka", "3.3.10")])
+    spring = ensure_more(version, "spring", [("org.springframework.kafka", "spring-kafka", "3.3.10")])
     libraries = f"{jars.ensure(version)}:{spring}"
     class_path = f"{libraries}:{jars.compile_sources(version, HERE / 'spring', libraries)}"
     return jvm_command(version, directory, "Copier", [servers], class_path=class_path, heap_mb=96, log_level="WARN")
@@ -44,7 +45,7 @@ def test_two_instances_have_no_finding_with_three_restarts(tmp_path, command):
 def connect_worker(directory, servers, port):
     """Return a distributed worker that has Kafka's connectors for files."""
     version, converter = jars.DEFAULT_VERSION, "org.apache.kafka.connect.storage.StringConverter"
-    files = jars.ensure_more(version, "connect-file", [("org.apache.kafka", "connect-file", version)])
+    files = ensure_more(version, "connect-file", [("org.apache.kafka", "connect-file", version)])
     settings = {
         "bootstrap.servers": servers,
         "group.id": "connect",

@@ -17,6 +17,7 @@ from tests.clients.members import SESSION_MS, Consumer, RawGroup
 from tests.clients.outcomes import eventually, only, settle
 from tests.clients.targets import DEADLINE_S, SETTINGS
 from tests.jvm import quick_java
+from tests.lab.helpers import ensure_more
 from tests.waiting import until
 
 VERSION = "4.4.0"
@@ -318,7 +319,7 @@ def test_the_java_consumer_and_kafka_consumer_groups(target, clients, group, top
 @pytest.mark.nightly
 @pytest.mark.pykraft_only
 def test_javas_share_and_streams_groups_fail_with_the_reason(target, topic, tmp_path):
-    streams = jars.ensure_more(VERSION, "streams", [("org.apache.kafka", "kafka-streams", VERSION)])
+    streams = ensure_more(VERSION, "streams", [("org.apache.kafka", "kafka-streams", VERSION)])
     source, class_path = Path(__file__).with_name("OtherGroups.java"), f"{jars.ensure(VERSION)}{os.pathsep}{streams}"
     command = [*quick_java(), "-cp", class_path, source, target.bootstrap_servers, topic]
     done = subprocess.run([*command, tmp_path], capture_output=True, text=True, timeout=3 * DEADLINE_S, check=False)

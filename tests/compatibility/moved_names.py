@@ -11,12 +11,15 @@ def pytest_sessionstart():
     adapt_loading()
     from pykraft.common.java import numbers, text, znode_paths
     from pykraft.config import values
+    from pykraft.lab import jars
     from pykraft.migration import passwords
     from pykraft.migration_tools import leaders_log, status_facts, zk_comparison, zk_survey
     from pykraft.server.migration import runner
     from pykraft.zookeeper.fake import tree
+    from tests.lab.helpers import ensure_more
 
     sys.modules["pykraft.protocol.java_double"] = numbers
+    jars.ensure_more = ensure_more
     values.split_like_java = text.split
     runner.CHANGES_MAX = None  # Tests lower it, but no change waits for the driver any more.
     tree.valid_path = znode_paths.is_znode_path

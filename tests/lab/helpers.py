@@ -10,9 +10,19 @@ def require_whole(accounts):
         raise LabError(f"messages were lost, duplicated, reordered or not acknowledged: {accounts}")
 
 
+def ensure_more(version, folder, wanted):
+    """Like `jars.ensure`, for other artifacts, which are kept in the subdirectory `folder` of the release.
+
+    Each of `wanted` is (group, artifact, version) with an optional classifier.
+    """
+    home = jars.cache_folder() / version / folder
+    jars._ensure(version, home, lambda _: None, wanted)
+    return f"{home / 'libs'}/*"
+
+
 def ensure_metadata_shell(version=jars.DEFAULT_VERSION):
     """Return the class path of `kafka-metadata-shell`, which is a separate artifact and part of a download."""
     if version in downloads.downloads():
         return jars.class_path(version)
     wanted = [("org.apache.kafka", "kafka-shell", version), *jars._logging(version)]
-    return jars.ensure_more(version, "metadata-shell", wanted)
+    return ensure_more(version, "metadata-shell", wanted)

@@ -9,6 +9,7 @@ from tempfile import TemporaryDirectory
 from typing import Final
 
 from pykraft.lab import jars
+from tests.lab.helpers import ensure_more
 
 HERE: Final = Path(__file__).parent
 
@@ -117,4 +118,4 @@ def _test_jars(version: str) -> str:
     junit = ("org.junit.platform", "junit-platform-console-standalone", JUNIT[version])
     wanted += [junit, *LIBRARIES]
     folder = f"tests-{hashlib.sha256(repr(wanted).encode()).hexdigest()[:8]}"  # Another list is fetched anew.
-    return f"{jars.ensure_more(version, folder, wanted)}:{jars.ensure_more(version, 'tests-kerberos', KERBEROS)}"
+    return f"{ensure_more(version, folder, wanted)}:{ensure_more(version, 'tests-kerberos', KERBEROS)}"

@@ -9,6 +9,7 @@ from pathlib import Path
 from pykraft.lab import jars
 from pykraft.lab.errors import LabError
 from pykraft.lab.prepare import prepare
+from tests.lab.helpers import ensure_more
 from tests.suite.class_paths import KERBEROS
 
 REQUIREMENTS = Path(__file__).with_name("requirements.txt")
@@ -45,11 +46,11 @@ def install_source(source, opt, progress):
         shutil.copytree(source / name, home / name)
     _link_release(version, home, progress)
     tools = [("org.apache.kafka", module, version) for module in ("trogdor", "kafka-shell")]
-    _link_jars(jars.ensure_more(version, "system-tools", tools), home / "libs")
+    _link_jars(ensure_more(version, "system-tools", tools), home / "libs")
     tests = [("org.apache.kafka", module, version, "test") for module in ("kafka_2.13", "kafka-clients")]
     test_libraries = home / "core/build/dependant-testlibs"
-    _link_jars(jars.ensure_more(version, "system-tests", tests), test_libraries, "*-test.jar")
-    _link_jars(jars.ensure_more(version, "tests-kerberos", KERBEROS), test_libraries)
+    _link_jars(ensure_more(version, "system-tests", tests), test_libraries, "*-test.jar")
+    _link_jars(ensure_more(version, "tests-kerberos", KERBEROS), test_libraries)
 
 
 def install_older_release(source, opt, version, progress):

@@ -8,12 +8,12 @@ from typing import Final
 from pykraft.cli.common import add_subcommands
 
 SUBCOMMANDS: Final = {
-    "controller": ("conformance.controller", "test a running KRaft controller"),
-    "broker": ("conformance.broker", "test a broker, with pykraft as its controller"),
-    "endpoint": ("conformance.endpoint", "test a broker, proxy or mock through the client protocol"),
-    "list": ("conformance.cases", "print the id, level and title of every test case"),
-    "matrix": ("conformance.matrix", "compare several reports in one table"),
-    "replay": ("conformance.replay", "send the recorded requests of a case again"),
+    "controller": ("conformance.controller:add_controller", "test a running KRaft controller"),
+    "broker": ("conformance.broker:add_broker", "test a broker, with pykraft as its controller"),
+    "endpoint": ("conformance.endpoint:add_endpoint", "test a broker, proxy or mock through the client protocol"),
+    "list": ("conformance.cases:add_list", "print the id, level and title of every test case"),
+    "matrix": ("conformance.matrix:add_matrix", "compare several reports in one table"),
+    "replay": ("conformance.replay:add_replay", "send the recorded requests of a case again"),
 }
 
 

@@ -8,12 +8,18 @@ from typing import Final
 from pykraft.cli.common import add_subcommands
 
 SUBCOMMANDS: Final = {
-    "show": ("journal.show", "print the requests, one line each, or as JSON"),
-    "follow": ("journal.show", "print the requests and keep printing new ones, like tail -f"),
-    "view": ("journal.view", "browse the requests and responses, with their fields and bytes, in a web browser"),
-    "stats": ("journal.show", "print request counts, errors and latencies by broker and API"),
-    "diff": ("journal.diff", "compare the requests and responses of two journals"),
-    "replay": ("journal.replay", "send the requests to another controller and print where its responses differ"),
+    "show": ("journal.show:add_show", "print the requests, one line each, or as JSON"),
+    "follow": ("journal.show:add_follow", "print the requests and keep printing new ones, like tail -f"),
+    "view": (
+        "journal.view:add_view",
+        "browse the requests and responses, with their fields and bytes, in a web browser",
+    ),
+    "stats": ("journal.show:add_stats", "print request counts, errors and latencies by broker and API"),
+    "diff": ("journal.diff:add_diff", "compare the requests and responses of two journals"),
+    "replay": (
+        "journal.replay:add_replay",
+        "send the requests to another controller and print where its responses differ",
+    ),
 }
 
 

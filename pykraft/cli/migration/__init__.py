@@ -11,16 +11,19 @@ from typing import Final
 from pykraft.cli.common import add_subcommands
 
 SUBCOMMANDS: Final = {
-    "preflight": ("migration.preflight", "check whether a migration can begin"),
-    "status": ("migration.status", "show the state of every stage of a migration"),
-    "wait": ("migration.status", "wait until a stage is done"),
-    "finalize": ("migration.finalize", "finalize a migration, or check whether that is possible"),
-    "plan": ("migration.plan", "write a migration plan for `run`"),
-    "rehearse": ("migration.rehearse", "rehearse the migration on a local copy of the cluster's metadata"),
-    "run": ("migration.run", "migrate the cluster of a plan, with rolling restarts"),
-    "rollback": ("migration.run", "roll a migration back to ZooKeeper, unless it is finalized"),
-    "back": ("migration.run", "the same as rollback"),
-    "agent": ("migration.agent", "run on each node's host, so that the migration needs no ssh from a central machine"),
+    "preflight": ("migration.preflight:add_preflight", "check whether a migration can begin"),
+    "status": ("migration.status:add_status", "show the state of every stage of a migration"),
+    "wait": ("migration.status:add_wait", "wait until a stage is done"),
+    "finalize": ("migration.finalize:add_finalize", "finalize a migration, or check whether that is possible"),
+    "plan": ("migration.plan:add_plan", "write a migration plan for `run`"),
+    "rehearse": ("migration.rehearse:add_rehearse", "rehearse the migration on a local copy of the cluster's metadata"),
+    "run": ("migration.run:add_run", "migrate the cluster of a plan, with rolling restarts"),
+    "rollback": ("migration.run:add_rollback", "roll a migration back to ZooKeeper, unless it is finalized"),
+    "back": ("migration.run:add_back", "the same as rollback"),
+    "agent": (
+        "migration.agent:add_agent",
+        "run on each node's host, so that the migration needs no ssh from a central machine",
+    ),
 }
 
 

@@ -124,12 +124,20 @@ class Parser:
 
     def read(self, lines: Iterable[str]) -> Iterator[None]:
         """Take the lines of a text, and yield after each entry."""
+        handlers = {
+            "segment": self._on_segment,
+            "snapshot": self._on_snapshot,
+            "batch": self._on_batch,
+            "record": self._on_record,
+            "payload": self._on_payload,
+            "json": self._on_json,
+        }
         for kind, parts in entries(lines):
             text = _unwrapped(parts)
             self.unplaced += max(0, len(_DATA.findall(text)) - (kind in ("record", "payload", "json")))
             self.unplaced += sum(map(_is_stump, parts))
             if kind != "other":
-                getattr(self, f"_on_{kind}")(text)
+                handlers[kind](text)
             if kind in ("batch", "payload") and any(map(_ELLIPSIS.fullmatch, parts[1:])):
                 self._end_batch(None)
             yield
