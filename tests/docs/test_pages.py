@@ -5,7 +5,7 @@
   incident/ has the logs of tests/data/incident.
 - `sh`: the commands and options exist. They need a cluster, as their first line says, or would change the checkout.
   Those that need a controller with the control interface run against one.
-- `go`, `java`: parts of docs/examples, which test_recipes.py runs, unless they begin with `// not run`.
+- `go`, `java`: parts of docs/examples, which test_recipes.py runs.
 - `toml`: a file of fault rules, or a schedule.
 """
 
@@ -239,7 +239,7 @@ def test_a_running_controller_takes_the_commands_shown(tmp_path: Path) -> None:
 @pytest.mark.parametrize("language", ["go", "java"])
 def test_go_and_java_blocks_are_parts_of_the_examples_that_run(language: str) -> None:
     sources = [path.read_text("utf-8") for path in (ROOT / "docs/examples").rglob(f"*.{language}")]
-    found = [block for page in PAGES.values() for block in blocks(page, language) if not block.startswith("// not run")]
+    found = [block for page in PAGES.values() for block in blocks(page, language)]
     assert found
     assert [block for block in found if not any(block in source for source in sources)] == []
 
