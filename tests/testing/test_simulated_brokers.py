@@ -12,7 +12,6 @@ from pykraft.common.address import HostPort
 from pykraft.server import snapshots
 from pykraft.testing import controller, simulated_brokers
 from tests import waiting
-from tests.waiting import until
 
 until = partial(waiting.until, deadline_s=15.0, poll_s=0.01)
 
@@ -194,7 +193,7 @@ def test_the_waits_return_for_an_unfenced_broker_while_no_controller_serves():
         lifecycle = server_of(broker).lifecycle
         assert c.wait(lambda _: broker.wait_unfenced(5) is None)
         c.kill()
-        until(lambda: time.monotonic() - lifecycle.fenced_as_of_s > 0.2, "heartbeats are missing", deadline_s=60)
+        until(lambda: time.monotonic() - lifecycle.fenced_as_of_s > 0.2, "heartbeats are missing")
         broker.wait_unfenced(5)
         broker.catch_up(5)
 

@@ -423,12 +423,6 @@ class PlannedCluster:
             texts[node.node_id] = text
         return changes
 
-    def check_changes(self, state: ClusterState, phases: Sequence[Phase]) -> None:
-        """Raise SettingsError now if a later change up to the end of `phases` is impossible."""
-        files = self.files
-        for phase, node in changes_left(state, phases):
-            files.text_for(node.node_id, phase.mode)
-
     def differences(self, node_id: int, mode: Mode) -> list[str]:
         """Return the settings that a node loses and gains in another mode, one per line. Raises SettingsError."""
         return differences(self.settings[node_id].text, self.text_for(node_id, mode))

@@ -141,7 +141,7 @@ def has_generated_id(broker: KafkaConfig) -> bool:
 
 def differences(now: str, then: str) -> list[str]:
     """Return the settings that a change removes (`-`) and adds (`+`), one per line, with secrets masked."""
-    old, new = Properties(now), Properties(then)
+    old, new = parse(now).written, parse(then).written
     lines = []
     for key in sorted(old.keys() | new.keys()):
         if old.get(key) != new.get(key):

@@ -298,7 +298,7 @@ class Runner:
                 left = {(node.node_id, phase.mode) for phase, node in changes_left(state, self._phases)}
                 progress.total = len(self._tries.keys() | left)
             if step.action is Action.CHANGE and not step.is_urgent:
-                self._cluster.check_changes(state, self._phases)
+                self._cluster.changes(state, self._phases)  # Raises now if a later change is impossible.
             is_restarting = step.action is Action.RESTORE_LEADERS or any(node.is_starting for node in state.nodes)
             if not (self._tries and is_restarting):  # These belong to the step before.
                 progress.phase = step.phase
