@@ -135,24 +135,25 @@ def test_records_that_need_no_write_are_no_lag(migrated, status, monkeypatch):
     monkeypatch.setattr(status_facts, "STANDSTILL_S", 0)
     m = migrated("dual-write")
 
-    def assert_is_no_lag():
-        m.controller.wait(lambda _: m.zookeeper.get("/config/topics/orders").count(b"retention.ms"), DEADLINE_S)
-        stored = json.loads(m.zookeeper.get("/migration"))["kraft_metadata_offset"]
+    def stored_offset():
+        return json.loads(m.zookeeper.get("/migration"))["kraft_metadata_offset"]
+
+    def lag():
         found = status(m, "--max-lag", "0")
-        assert (found["verdict"], found["dual_write_lag"], found["zookeeper_offset"]) == ("on track", 0, stored)
-        return stored
+        return found["verdict"], found["dual_write_lag"], found["zookeeper_offset"]
 
     m.zookeeper.create("/config/clients/by-another-program", '{"version":1,"config":{"producer_byte_rate":"5"}}')
     other_write = m.controller.on_zookeeper("set", "/config/topics/orders", hold=True)
     m.controller.alter_configs({"retention.ms": 5}, topic="orders")
     other_write.wait(timeout_s=DEADLINE_S)
+    altered_at = m.controller.read(lambda image: image.offset)
     m.controller.create_topic("brief")
     m.controller.delete_topic("brief")
-    deleted_at = m.controller.read(lambda image: image.offset)
     other_write.release()
-    assert assert_is_no_lag() < deleted_at
+    until(lambda: stored_offset() == altered_at, "the config is written", deadline_s=DEADLINE_S)
+    assert lag() == ("on track", 0, altered_at)
     m.controller.alter_configs({"retention.ms": 5}, topic="orders")
-    assert assert_is_no_lag() < deleted_at
+    assert lag() == ("on track", 0, altered_at)
 
 
 def test_a_voter_that_could_finalize_is_named_and_stops_no_test(migrated, status, capsys):
