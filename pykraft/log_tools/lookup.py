@@ -14,6 +14,7 @@ from pykraft.log.meta_properties import read_meta_properties
 from pykraft.log_tools.locate import base_offset, log_root
 from pykraft.log_tools.points import Window, resolve
 from pykraft.log_tools.reader import NotALogError, Point, StoredLog, decoded
+from pykraft.log_tools.record_bytes import KIND
 from pykraft.log_tools.text.source import files_as_read
 from pykraft.log_tools.until import image_at
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
@@ -74,6 +75,6 @@ def registrations(log: StoredLog, broker_id: int, after: int, last: int) -> Iter
         return
     for path, position, batch in Window(after + 1, last).batches(log, None, log.place_of(after + 1)):
         for offset, value in enumerate(() if batch.control_types else batch.values, batch.header.base_offset):
-            record = decoded(value, path, offset, position) if value[1:2] == _REGISTRATION else None
+            record = decoded(value, path, offset, position) if value[KIND] == _REGISTRATION else None
             if isinstance(record, RegisterBrokerRecord) and record.broker_id == broker_id:
                 yield record

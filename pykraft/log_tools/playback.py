@@ -28,25 +28,18 @@ from pykraft.log.joined import Joined
 from pykraft.log_tools.formatting import clock
 from pykraft.log_tools.points import NEVER, Window
 from pykraft.log_tools.reader import LoggedBatch, NotALogError, Place, Progress, Replay, StoredLog
+from pykraft.log_tools.record_bytes import CLEAR_ELR_KIND, KIND, TOPIC_KIND, new_partitions
 from pykraft.log_tools.text.coverage import Coverage
 from pykraft.log_tools.text.parser import UNKNOWN
 from pykraft.log_tools.text.source import coverage_of
 from pykraft.protocol.messages.leader_change_message import LeaderChangeMessage
-from pykraft.protocol.records.clear_elr_record import ClearElrRecord
-from pykraft.protocol.records.config_record import ConfigRecord
-from pykraft.protocol.records.partition_record import PartitionRecord
-from pykraft.protocol.records.topic_record import TopicRecord
 from pykraft.protocol.uuids import Uuid
 from pykraft.raft.voter_set import VoterSet
 
 log = logging.getLogger(__name__)
 
-KIND: Final = slice(1, 2)
-"""The API key in the bytes of a record."""
 PARTITION: Final = slice(3, 23)
 """The partition id and the topic id in the bytes of a PartitionRecord."""
-_TOPIC, _PARTITION, _CONFIG = (bytes([each.API_KEY]) for each in (TopicRecord, PartitionRecord, ConfigRecord))
-_CLEAR_ELR: Final = bytes([ClearElrRecord.API_KEY])
 
 Batches: TypeAlias = Callable[[Place], Iterable[LoggedBatch]]
 """Gives the batches of a log from a place on, such as those of a log that still grows."""
@@ -134,20 +127,16 @@ class RecordPlayer:
                 return None
             return Step(0, offset, self.time_ms, MetadataDelta(), election, image, voters)
         kind = values[offset - base][KIND]
-        if kind == _CLEAR_ELR:  # The only record whose effect depends on an index that lists leave stale.
+        if kind == CLEAR_ELR_KIND:  # The only record whose effect depends on an index that lists leave stale.
             image.with_elr = {
                 TopicPartition(topic.id, number)
                 for topic in image.topics_by_id.values()
                 for number, state in topic.partitions.items()
                 if state.elr or state.last_known_elr
             }
-        if kind == _TOPIC:
-            for later in range(offset + 1, min(base + len(values), last + 1)):
-                value = values[later - base]
-                if value[KIND] == _PARTITION:
-                    offsets[value[PARTITION]] = end = later
-                elif value[KIND] != _CONFIG or end > offset:
-                    break
+        if kind == TOPIC_KIND:
+            for index in new_partitions(values, offset - base, min(len(values), last + 1 - base)):
+                offsets[values[index][PARTITION]] = end = base + index
         first = offset if image.transaction_start_offset is None else image.transaction_start_offset
         delta = self._replay.apply(logged, end)
         if delta is None:

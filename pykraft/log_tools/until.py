@@ -10,7 +10,6 @@ import logging
 import re
 from contextlib import suppress
 from datetime import datetime
-from itertools import takewhile
 from typing import Final
 
 from pykraft.image.metadata_image import MetadataImage
@@ -20,18 +19,11 @@ from pykraft.log.no_ops import NO_OP_VALUE
 from pykraft.log_tools.errors import RecordError
 from pykraft.log_tools.points import BEFORE_END, milliseconds, resolve
 from pykraft.log_tools.reader import Point, Progress, StoredLog, time_text
-from pykraft.protocol.records.clear_elr_record import ClearElrRecord
-from pykraft.protocol.records.config_record import ConfigRecord
-from pykraft.protocol.records.partition_record import PartitionRecord
-from pykraft.protocol.records.topic_record import TopicRecord
+from pykraft.log_tools.record_bytes import KIND, TOPIC_KIND, new_partitions
 
 CLOCK_SKEW_MS_MAX: Final = 60_000
 """How far beyond a time the log is searched for earlier records, which a leader with a slow clock writes."""
 _WHOLE_SECOND: Final = re.compile(r"(?:.*[T ])?\d\d:\d\d:\d\d(?:Z|[+-][\d:]+)?")
-_TOPIC, _PARTITION = (bytes([each.API_KEY]) for each in (TopicRecord, PartitionRecord))
-_CONFIGS: Final = frozenset(bytes([each.API_KEY]) for each in (ConfigRecord, ClearElrRecord))
-"""The records between a new topic and its partitions. With ELR, a ClearElrRecord follows min.insync.replicas."""
-_KIND: Final = slice(1, 2)
 
 log = logging.getLogger(__name__)
 
@@ -100,14 +92,11 @@ def end_of_topic_creation(source: StoredLog, offset: int) -> int:
     batch = _batch_that_continues(source, offset)
     if batch is None or batch.control_types:
         return offset
-    kinds = [value[_KIND] for value in batch.values]
-    index = offset - batch.header.base_offset
-    begin = next((each for each in range(index, -1, -1) if kinds[each] not in {*_CONFIGS, _PARTITION}), None)
-    if begin is None or kinds[begin] != _TOPIC:
+    base, values = batch.header.base_offset, batch.values
+    topic = next((index for index in range(offset - base, -1, -1) if values[index][KIND] == TOPIC_KIND), None)
+    if topic is None or not (partitions := new_partitions(values, topic, len(values))):
         return offset
-    configs = len([*takewhile(_CONFIGS.__contains__, kinds[begin + 1 :])])
-    partitions = len([*takewhile(_PARTITION.__eq__, kinds[begin + 1 + configs :])])
-    return max(offset, batch.header.base_offset + begin + configs + partitions) if partitions else offset
+    return max(offset, base + partitions[-1])
 
 
 def _batch_that_continues(source: StoredLog, offset: int) -> Batch | None:

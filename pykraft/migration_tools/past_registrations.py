@@ -17,8 +17,8 @@ from pykraft.client.metadata_log import FetchError
 from pykraft.client.quorum import NodeRequestError, connected_to_leader
 from pykraft.log.batch import Batch
 from pykraft.log.errors import LogError
-from pykraft.log_tools.playback import KIND
 from pykraft.log_tools.reader import StoredLog
+from pykraft.log_tools.record_bytes import KIND
 from pykraft.migration_tools.directory_history import DirectoryHistory
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.record_frame import decode_record

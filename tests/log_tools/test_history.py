@@ -10,6 +10,7 @@ import pykraft
 from pykraft.cli.main import main
 from pykraft.protocol.records.abort_transaction_record import AbortTransactionRecord
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
+from pykraft.protocol.records.clear_elr_record import ClearElrRecord
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
 from tests.command import PYKRAFT
@@ -47,6 +48,23 @@ def log(tmp_path):
 )
 def test_each_selected_change_has_the_offset_of_its_record(words, offsets, log, capsys):
     assert [each["offset"] for each in objects(capsys, "history", log.path, *words.split())] == offsets
+
+
+def test_a_new_topic_is_one_change_although_kafka_clears_its_eligible_leader_replicas_first():
+    found = list(pykraft.open_log(DATA / "shapes/one-combined").history(topic="orders", until=20))
+    assert [(each.offset, each.text) for each in found] == [
+        (14, "Topic orders created, 1 partition"),
+        (14, "Config of topic orders, min.insync.replicas: 1"),
+    ]
+
+
+def test_the_cleared_replicas_of_another_topic_are_no_part_of_a_new_topic(tmp_path):
+    log = Log(tmp_path)
+    log.add(*topic("a", [1, 2]))
+    log.add(change("a", 0, isr=[1], eligible_leader_replicas=[2]))
+    created, partition = topic("ab", [1])
+    cleared = log.add(created, ClearElrRecord("a"), partition) - 1
+    assert list(pykraft.open_log(tmp_path).history(topic="a"))[-1].offset == cleared
 
 
 def test_a_change_has_old_and_new_values_but_no_secret(log, capsys):

@@ -16,8 +16,8 @@ from pykraft.image.model import DIRECTORY_UNASSIGNED, PartitionRegistration, Res
 from pykraft.image.records import partition_record
 from pykraft.log.batch import Batch
 from pykraft.log.errors import CorruptLogError
-from pykraft.log_tools.playback import KIND
 from pykraft.log_tools.reader import Progress, StoredLog
+from pykraft.log_tools.record_bytes import KIND
 from pykraft.log_tools.recovery.errors import RecoveryError
 from pykraft.log_tools.recovery.survey import Replica
 from pykraft.protocol.record_frame import ApiMessageAndVersion, decode_record

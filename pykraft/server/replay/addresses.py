@@ -9,6 +9,7 @@ from pykraft.common.address import HostPort
 from pykraft.common.ports import HeldPort
 from pykraft.log.batch import Batch, ControlRecordType
 from pykraft.log_tools.edit import mapped_address
+from pykraft.log_tools.record_bytes import KIND
 from pykraft.protocol.messages.voters_record import Endpoint, KRaftVersionFeature, Voter, VotersRecord
 from pykraft.protocol.record_frame import decode_record, encode_record
 from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
@@ -18,7 +19,6 @@ from pykraft.raft.voter_set import RECORDED
 
 LOOPBACK: Final = "127.0.0.1"
 _REGISTRATIONS: Final = {bytes([each.API_KEY]) for each in (RegisterBrokerRecord, RegisterControllerRecord)}
-_KIND: Final = slice(1, 2)
 _OWN_DIRECTORY_ID: Final = b"pykraft's replay"
 
 
@@ -61,7 +61,7 @@ class Addresses:
             pairs = zip(batch.control_types, batch.values, strict=True)
             values = [self._voters(each) if kind == ControlRecordType.KRAFT_VOTERS else each for kind, each in pairs]
         elif self._isolate or self._hosts:
-            values = [self._registration(each) if each[_KIND] in _REGISTRATIONS else each for each in batch.values]
+            values = [self._registration(each) if each[KIND] in _REGISTRATIONS else each for each in batch.values]
         else:
             return batch
         return batch._replace(values=values)
