@@ -27,7 +27,7 @@ from pykraft.testing.controller_handle import Controller
 from pykraft.testing.handle import Handle, group_of
 from pykraft.testing.quorum_handle import Quorum
 from pykraft.testing.recorded_broker import DEFAULT_LISTENER, BrokerPlace
-from pykraft.testing.replay_handle import NO_ZOOKEEPER_MODE, Replay, broker_place
+from pykraft.testing.replay_handle import NO_ZOOKEEPER_MODE, Replay, broker_place, last_image
 from pykraft.testing.simulated_group import free_broker_ids
 from pykraft.testing.start import controller as run_controller
 
@@ -204,7 +204,7 @@ def _broker_ids(handle: Controller | Quorum, brokers: int, extra: dict[str, obje
 
 
 def _warn_of_old_release(handle: Replay, version: str) -> None:
-    recorded = handle.read(lambda image: image.metadata_version)
+    recorded = last_image(handle).metadata_version
     if (needed := Release.of_metadata_version(recorded)) > Release.from_text(version):
         log.warning("Kafka %s lacks the log's metadata.version %s: give release='%s'", version, recorded.text, needed)
 

@@ -227,9 +227,14 @@ def broker_place(handle: Replay, node_id: int) -> BrokerPlace:
     return handle._place_of(node_id)  # noqa: SLF001 - hidden from users, not from this module
 
 
+def last_image(handle: Replay) -> MetadataImage:
+    """Return the cluster at the end of a replay, however much of it is released."""
+    return handle._server.last  # noqa: SLF001 - hidden from users, not from this module
+
+
 def excluded_broker(handle: Replay, option: str) -> FaultError | None:
     """Return the error for a recorded broker that has the replay's node id, if there is one. `option` sets that id."""
-    last = handle._server.last  # noqa: SLF001 - hidden from users, not from this module
+    last = last_image(handle)
     return _id_conflict(last, handle.node_id, option=option) if handle.node_id in last.brokers else None
 
 

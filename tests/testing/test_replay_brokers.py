@@ -16,12 +16,14 @@ from pykraft.lab.process import Process
 from pykraft.log.meta_properties import MetaProperties, read_meta_properties, write_meta_properties
 from pykraft.protocol.api import response_class
 from pykraft.protocol.messages import assign_replicas_to_dirs_request as assign
+from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.server.replay import followers
 from pykraft.server.replay.followers import SILENCE_S, Followers
 from pykraft.testing import FaultError, WaitTimeoutError, kafka_cluster, real_kafka, replay, simulated_brokers
 from pykraft.transport import BlockingConnection
 from tests.command import started
 from tests.log_tools.following import WAIT_S, voter_sets
+from tests.log_tools.logs import Log
 from tests.log_tools.samples import DATA
 
 pytestmark = pytest.mark.integration
@@ -82,6 +84,18 @@ def test_a_release_that_is_older_than_the_log_gets_a_warning(settings_of, caplog
         assert not caplog.text
         settings_of(r)
         assert "release='4.4'" in caplog.text
+
+
+def test_a_release_that_is_older_than_a_later_upgrade_gets_a_warning(settings_of, tmp_path, caplog):
+    (tmp_path / "log").mkdir()
+    log = Log(tmp_path / "log")
+    upgrade = log.add(FeatureLevelRecord("metadata.version", 25))
+    with replay(log.path, until=upgrade - 1) as r:
+        settings_of(r)
+    assert not caplog.text
+    with replay(log.path) as r:
+        settings_of(r)
+    assert "release='4.0'" in caplog.text
 
 
 def test_a_recorded_broker_gets_the_directories_of_its_current_or_next_registration(tmp_path):
