@@ -47,7 +47,8 @@ def test_equal_causes_are_grouped(log, capsys):
     assert main(["log", "diagnose", str(log.path)]) == 1
     printed = capsys.readouterr().out
     assert (
-        "2 partitions have been under-replicated since 12:00:02: broker 2 is fenced.\n  Partitions: a-0,1\n" in printed
+        "2 partitions have been under-replicated since 12:00:02.000: broker 2 is fenced.\n  Partitions: a-0,1\n"
+        in printed
     )
     assert f"Assumed {MIN_ISR}=1" in printed
 

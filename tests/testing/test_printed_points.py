@@ -85,7 +85,21 @@ def test_the_offset_and_time_of_bisect_work_everywhere_and_in_bisect(capsys):
         assert_included_everywhere(capsys, INCIDENT, point, OFFLINE)
 
 
-def test_a_whole_second_of_diagnose_names_the_offset_that_includes_its_changes(capsys, caplog):
+def test_the_times_in_the_printed_diagnosis_include_their_changes(capsys, caplog):
+    assert main(["log", "diagnose", str(INCIDENT)]) == 1
+    headline, *lines = capsys.readouterr().out.splitlines()
+    offsets = {
+        clock(each.timestamp_ms or 0, with_ms=True): each.offset for each in open_log(INCIDENT).diagnose(risks=True)
+    }
+    times = re.findall(r"(?:since|(?<!last) at) (\d\d:\d\d:[\d.]+)", "\n".join(lines))
+    points = {re.search(r", (.*) UTC", headline)[1]: 434} | {each: offsets[each] for each in times}
+    assert "08:10:48.738" in points
+    for point, offset in points.items():
+        assert_included_everywhere(capsys, INCIDENT, point, offset)
+    assert not caplog.text
+
+
+def test_a_whole_second_names_the_offset_that_includes_its_changes(capsys, caplog):
     [finding] = [each for each in open_log(INCIDENT).diagnose() if each.offset == OFFLINE]
     second = re.search(r"since (\S+):", finding.text)[1]
     with replay(INCIDENT) as r:

@@ -104,7 +104,7 @@ def _of_quorum(options: argparse.Namespace) -> Diagnosis:
 
 def _headline(found: Diagnosis) -> str:
     where = f" at offset {found.offset}" if found.offset >= 0 else ""
-    when = f", {clock(found.timestamp_ms, with_day=True)} UTC" if found.timestamp_ms > 0 else ""
+    when = f", {clock(found.timestamp_ms, with_day=True, with_ms=True)} UTC" if found.timestamp_ms > 0 else ""
     excerpt = f", in an excerpt that lacks {found.lacks}. Not checked: {found.unchecked}" if found.lacks else ""
     return f"{found.verdict}{where}{when}{excerpt}."
 

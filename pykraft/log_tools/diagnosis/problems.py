@@ -71,11 +71,11 @@ class Mark(NamedTuple):
     offset: int
     time_ms: int
 
-    def text(self, now_ms: int) -> str:
+    def text(self, now_ms: int, *, with_ms: bool = False) -> str:
         """Return the time, with its day if that is not the day of `now_ms`."""
         if not self.time_ms:
             return f"offset {self.offset} or earlier"
-        return clock(self.time_ms, with_day=self.time_ms // DAY_MS != now_ms // DAY_MS)
+        return clock(self.time_ms, with_day=self.time_ms // DAY_MS != now_ms // DAY_MS, with_ms=with_ms)
 
 
 class Repeats(NamedTuple):
@@ -173,24 +173,25 @@ class Problem(NamedTuple):
         return KINDS[self.explanation.kind]
 
     def text(self, now_ms: int) -> str:
-        """Return one sentence for all subjects."""
+        """Return one sentence for all subjects. Its time has milliseconds, so that `--until` includes the change."""
         first = min(self.subjects, key=lambda each: each.since)
+        when = first.since.text(now_ms, with_ms=True)
         if len(self.subjects) == 1:
-            return self._sentence(first.name, first.since, now_ms)
+            return self._sentence(first.name, when)
         name = counted(len(self.subjects), first.noun)
         if first.topic is None:
             name = f"{first.noun.capitalize()}s {listed(sorted(getattr(each, first.noun) for each in self.subjects))}"
-        return self._sentence(name, first.since, now_ms, is_plural=True)
+        return self._sentence(name, when, is_plural=True)
 
     def findings(self, now_ms: int) -> Iterator[Finding]:
-        """Yield a finding for each subject."""
+        """Yield a finding for each subject. Its text has whole seconds, since `timestamp_ms` has the exact time."""
         kind, _, _, repair, assumed = self.explanation
         for each in sorted(self.subjects, key=lambda subject: subject[1:]):
             yield Finding(
                 kind,
                 each.since.offset,
                 each.since.time_ms or None,
-                self._sentence(each.name, each.since, now_ms),
+                self._sentence(each.name, each.since.text(now_ms)),
                 repair,
                 each.topic,
                 each.partition,
@@ -208,8 +209,6 @@ class Problem(NamedTuple):
                 found.setdefault(each.topic, []).extend([] if each.partition is None else [each.partition])
         return sorted(((topic, sorted(each)) for topic, each in found.items()), key=lambda pair: (len(pair[1]), pair))
 
-    def _sentence(self, name: str, since: Mark, now_ms: int, *, is_plural: bool = False) -> str:
+    def _sentence(self, name: str, when: str, *, is_plural: bool = False) -> str:
         verbs = {"has": "have", "is": "are"} if is_plural else {"has": "has", "is": "is"}
-        return (
-            f"{name} {self.explanation.predicate.format(when=since.text(now_ms), **verbs)}: {self.explanation.cause}."
-        )
+        return f"{name} {self.explanation.predicate.format(when=when, **verbs)}: {self.explanation.cause}."
