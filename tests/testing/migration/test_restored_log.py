@@ -252,7 +252,12 @@ def test_the_newest_log_goes_on_after_it_has_deleted_its_beginning(kafka_migrati
 
 
 @pytest.mark.integration
-@pytest.mark.kafka_migration(simulated=True, topics={"orders": 1}, controllers=3)
+@pytest.mark.kafka_migration(
+    simulated=True,
+    topics={"orders": 1},
+    controllers=3,
+    controller_settings={"controller.quorum.fetch.timeout.ms": 5_000},
+)  # The copied quorum-state may name the voter that starts last as the leader.
 def test_the_advice_keeps_the_newest_log_even_if_its_voter_starts_last(kafka_migration, tmp_path):
     m = kafka_migration
     restore_a_backup(m, tmp_path)
