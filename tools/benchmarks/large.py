@@ -50,7 +50,7 @@ class Results:
             self.wall.setdefault(row, Figure(name, "ms", goal)).values[impl].append(cost.wall_s * 1000)
             processor = self.processor.setdefault(row, Figure(f"{name}, processor", "ms"))
             processor.values[impl].append(cost.processor_s * 1000)
-            progress(f"{impl:<8}{name:<52}{cost.wall_s:9.3f} s, processor {cost.processor_s:8.3f} s")
+            progress(f"{impl:<8}{name:<52}{cost}")
         if longest := max(cluster.long_turns(), default=None):
             self.turn.values[impl] = [max([longest[0], *self.turn.values[impl]])]
             progress(f"{'':<8}longest turn: {longest[0]:.0f} ms in {longest[1]}")

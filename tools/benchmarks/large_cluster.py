@@ -33,6 +33,7 @@ from pykraft.transport import BlockingConnection
 from pykraft.zookeeper import paths
 from tools.benchmarks import large_tree, turns
 from tools.benchmarks.admin_cluster import JVM_OPTIONS
+from tools.benchmarks.compare import progress
 from tools.benchmarks.failover import commits
 from tools.benchmarks.large_tree import CLUSTER_ID, Size
 from tools.benchmarks.start import resident_mb
@@ -40,7 +41,8 @@ from tools.benchmarks.start import resident_mb
 CONTROLLERS: Final = 3
 HEARTBEAT_INTERVAL_S: Final = 2.0
 """Kafka's default."""
-TIMEOUT_S: Final = 600.0
+TIMEOUT_S: Final = 1_200.0
+REPORT_INTERVAL_S: Final = 30.0
 POLL_S: Final = 0.02
 QUIET_SHARE: Final = 0.15
 """The controllers are quiet when together they use less than this share of a core for QUIET_S."""
@@ -54,6 +56,9 @@ class Cost(NamedTuple):
 
     wall_s: float
     processor_s: float
+
+    def __str__(self) -> str:
+        return f"{self.wall_s:.3f} s, processor {self.processor_s:.3f} s"
 
     def since(self, earlier: Cost) -> Cost:
         return Cost(self.wall_s - earlier.wall_s, self.processor_s - earlier.processor_s)
@@ -230,13 +235,18 @@ class LargeCluster:
     def _wait(self, conditions: dict[str, Callable[[], bool]]) -> dict[str, Cost]:
         """Return the moment at which each condition first held."""
         moments: dict[str, Cost] = {}
-        deadline_s = time.monotonic() + TIMEOUT_S
+        begun = self.now()
+        deadline_s, next_report_s = begun.wall_s + TIMEOUT_S, begun.wall_s + REPORT_INTERVAL_S
         while missing := [name for name in conditions if name not in moments]:
             if time.monotonic() > deadline_s:
                 raise LabError(f"timed out after {TIMEOUT_S:.0f} s waiting for {', '.join(missing)}")
             time.sleep(POLL_S)
             self._watch.poll()
             moments |= {name: self.now() for name in missing if conditions[name]()}
+            if time.monotonic() > next_report_s:
+                next_report_s += REPORT_INTERVAL_S
+                reached = [f"{name} after {moment.since(begun)}" for name, moment in moments.items()]
+                progress(f"{'':<8}waiting for {missing[0]}; so far: {', '.join(reached) or 'nothing'}")
         return {name: moments[name] for name in conditions}
 
 
