@@ -60,6 +60,9 @@ class MissedDeletions:
 
     def on_change(self, image: Image, delta: MetadataDelta, position: int) -> None:
         """Note the deletions of a change that has led to `image`."""
+        informed_position = min((each.informed_position for each in self._brokers.values()), default=position)
+        while self._deleted and self._deleted[0][0] <= informed_position:
+            self._deleted.popleft()
         for topic_id, change in delta.topics.items():
             if change.removed is not None:
                 self._deleted.append((position, change))

@@ -8,7 +8,8 @@ Source: core/src/main/scala/kafka/controller/ControllerChannelManager.scala (Kaf
 3. A pending StopReplica is forgotten once a later LeaderAndIsr for that name and partition has been sent, even without
    a response. StopReplica has no topic id, and would delete the newer log. No log is ever deleted on a guess.
 4. Nothing older follows the full metadata. A broker gets it after a claim, when it returns, and instead of more than
-   QUEUED_REQUESTS_MAX requests. It is built and encoded once for the brokers that need it together.
+   QUEUED_REQUESTS_MAX requests. It is built and encoded once for the brokers that need it together. Only a claim
+   discards it, so a broker makes progress however many changes arrive meanwhile.
 5. An accepted FULL UpdateMetadata is followed by the topic ids, which it can erase at the broker.
 6. A request without a response is repeated until the broker responds or its registration changes, but not while the
    controller has no ZooKeeper: the broker may be waiting for it too, and each copy would take one of its threads.
@@ -71,6 +72,7 @@ UNSENT_PARTS_MAX = 1_000
 
 PARTITIONS_PER_STEP_MAX = 1_000
 """Changed partitions for which requests are built at once."""
+BATCHES_PER_STEP_MAX: Final = 20
 MISSED_DELETIONS_MAX = 10_000
 """Topics whose deletion or lost replicas are kept for one broker; beyond that the oldest are dropped."""
 
@@ -109,6 +111,8 @@ class _Channel:
     """Whether the broker could get the full metadata now. For an unreachable broker alone, it is not built."""
     full_position: int = -1
     """The position of the last full metadata, which has replaced all changes up to there."""
+    dropped_position: int = -1
+    """The position of the last change whose requests were dropped. Only full metadata from there on replaces them."""
     lacks_response: bool = False
     wake: trio.Event = field(default_factory=trio.Event)
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
@@ -120,12 +124,19 @@ class _Channel:
         if not self.takes(batch):
             return
         if batch.is_full:
-            self.needs_full, self.is_waiting_for_full, self.full_position = False, False, batch.position
+            self.needs_full = batch.position < self.dropped_position
+            self.is_waiting_for_full, self.full_position = False, batch.position
         elif len(self.queue) + len(requests) > QUEUED_REQUESTS_MAX:
-            self.resend_everything()
+            self.drop_changes(batch.position)
             log.info("Broker %d is too far behind: it gets all metadata instead of its queued requests", self.broker_id)
             return
         self.queue.extend(requests)
+        self.wake.set()
+
+    def drop_changes(self, position: int) -> None:
+        """Give up the changes up to `position`. The queued requests of earlier full metadata stay."""
+        self.queue = deque(each for each in self.queue if each.position == self.full_position)
+        self.needs_full, self.dropped_position = True, position
         self.wake.set()
 
     def resend_everything(self) -> None:
@@ -203,7 +214,9 @@ class BrokerChannels:
         """Send a change to the brokers; a broker that appeared with this change gets all metadata."""
         self._unsent.extend(self._batches(image, delta, delta.parts(PARTITIONS_PER_STEP_MAX), zk_controller_epoch))
         if len(self._unsent) > UNSENT_PARTS_MAX:
-            self.publish_full(image, zk_controller_epoch)
+            self._unsent = deque(each for each in self._unsent if each[0].is_full)
+            for channel in self._channels.values():
+                channel.drop_changes(self._position)
         self._more.set()
 
     def hold_delta(self, image: MetadataImage, delta: MetadataDelta, zk_controller_epoch: int) -> None:
@@ -241,8 +254,12 @@ class BrokerChannels:
             yield Batch(self._position, zk_controller_epoch, excerpt, part), channels
 
     def _add_full(self, image: MetadataImage) -> None:
-        """Add one batch for all brokers that need the full metadata, behind the changes up to `image`."""
-        channels = [each for each in self._channels.values() if each.needs_full and _is_registered(image, each)]
+        """Add one batch for all brokers that need the full metadata, behind the changes up to `image`.
+
+        A broker with queued requests has to wait: a LeaderAndIsr among them can still settle a missed deletion.
+        """
+        needy = (each for each in self._channels.values() if each.needs_full and not each.queue)
+        channels = [each for each in needy if _is_registered(image, each)]
         if not channels:
             return
         missed = {
@@ -268,7 +285,7 @@ class BrokerChannels:
             while self._unsent or self._is_full_due:
                 await self._writer.read(self._add_full_if_due, Scheduling.LOW_PRIORITY)
                 if self._unsent:
-                    await self._build_oldest()
+                    await self._build_some()
                 elif self._is_full_due:  # The image has another incarnation of the broker, or a claim has intervened.
                     await trio.sleep(RETRY_PAUSE_MS / 1000)
 
@@ -276,11 +293,20 @@ class BrokerChannels:
         if self._is_full_due:
             self._add_full(image)
 
+    async def _build_some(self) -> None:
+        """Build one step's worth of batches. With only one, a backlog would not shrink while the writer is busy."""
+        partitions = 0
+        for _ in range(BATCHES_PER_STEP_MAX):
+            if not self._unsent or partitions >= PARTITIONS_PER_STEP_MAX:
+                return
+            partitions += self._unsent[0][0].partition_count
+            await self._build_oldest()
+
     async def _build_oldest(self) -> None:
         batch, channels = oldest = self._unsent[0]
         targets = {each.broker_id: each for each in channels if self._is_open(each) and each.takes(batch)}
         built = await batch.build(self._propagator, list(targets)) if targets else {}
-        if self._unsent and self._unsent[0] is oldest:  # A claim or its end may have replaced the batch meanwhile.
+        if self._unsent and self._unsent[0] is oldest:  # The batch may have been dropped meanwhile.
             self._unsent.popleft()
             for broker_id, channel in targets.items():
                 channel.put(batch, built.get(broker_id, []))

@@ -58,11 +58,13 @@ class Batch:
 
     async def build(self, propagator: Propagator, broker_ids: Sequence[int]) -> dict[int, list[Queued]]:
         """Return the requests for each of these brokers that gets any."""
-        if self._partition_count() <= SMALL_BATCH_PARTITIONS_MAX:
+        if self.partition_count <= SMALL_BATCH_PARTITIONS_MAX:
             return self._build(propagator, broker_ids, False)
         return await trio.to_thread.run_sync(self._build, propagator, broker_ids, True, abandon_on_cancel=True)
 
-    def _partition_count(self) -> int:
+    @property
+    def partition_count(self) -> int:
+        """A measure of the work that the requests take."""
         missed = self.missed.values()
         most_missed = max((each.topics for each in missed), key=len, default=())
         changes = most_missed if self.delta is None else self.delta.topics.values()

@@ -1,0 +1,286 @@
+"""The invariants of the channels to ZooKeeper-mode brokers, with a scripted broker and a virtual clock."""
+
+import pytest
+import trio
+
+from pykraft.migration.propagator import RequestType
+from pykraft.protocol.api import ApiKey, response_class
+from pykraft.protocol.errors import ErrorCode
+from pykraft.protocol.messages import leader_and_isr_response as led
+from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrRequestData
+from pykraft.protocol.messages.stop_replica_response import StopReplicaPartitionError, StopReplicaResponseData
+from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord
+from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
+from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
+from pykraft.protocol.uuids import ZERO_UUID
+from pykraft.server.migration import broker_channels
+from pykraft.zookeeper.port import SessionState
+from tests.migration.zk_sides import topic, topic_id
+from tests.server.scripted_broker import SHRINK, register, started
+
+MOVE_AWAY = PartitionChangeRecord(topic_id=topic_id(1), partition_id=0, replicas=[0], isr=[0], leader=0)
+MOVE_BACK = PartitionChangeRecord(topic_id=topic_id(1), partition_id=0, replicas=[0, 1])
+DELETE = RemoveTopicRecord(topic_id=topic_id(1))
+FENCE = BrokerRegistrationChangeRecord(broker_id=1, broker_epoch=5, fenced=1)
+FULL = "U2 U1 L2"
+
+
+def publish(cluster, *changes):
+    """Commit one change after the other, without a turn for the channels. A list is one change."""
+    for each in changes:
+        cluster.channels.publish_delta(*cluster.commit(*(each if isinstance(each, list) else [each])))
+
+
+def rejecting(api, error, request_type=None):
+    def respond(request):
+        if api == request.API_KEY and request_type in (None, getattr(request, "type", None)):
+            return response_class(api)(error_code=error)
+        return None
+
+    return respond
+
+
+def stops(cluster):
+    """Return topic, partition and leader epoch of each replica that the broker was told to delete."""
+    return [
+        (each.topic_name, state.partition_index, state.leader_epoch)
+        for request in cluster.attempts
+        if request.API_KEY == ApiKey.STOP_REPLICA
+        for each in request.topic_states
+        for state in each.partition_states
+    ]
+
+
+def warnings(caplog):
+    return [each.message for each in caplog.records if each.levelname == "WARNING"]
+
+
+def old_log(number=1):
+    errors = [led.LeaderAndIsrPartitionError(error_code=ErrorCode.INCONSISTENT_TOPIC_ID)]
+    return led.LeaderAndIsrResponseData(topics=[led.LeaderAndIsrTopicError(topic_id(number), errors)])
+
+
+# -- lost replicas -------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("later", "expected"), [(DELETE, "U1 S U1"), (MOVE_BACK, "U1 S L1 U1")])
+async def test_a_moved_replica_is_stopped_whatever_happens_before_its_requests_are_built(nursery, later, expected):
+    cluster = await started(nursery)
+    publish(cluster, MOVE_AWAY, later)
+    assert (await cluster.sent(), stops(cluster)) == (expected, [("t", 0, 4)])
+
+
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ([MOVE_AWAY], [("t", 0, 4)]),
+        ([MOVE_AWAY, DELETE], [("t", 0, 4)]),
+        ([MOVE_AWAY, MOVE_BACK], []),
+        ([DELETE, topic(3, "t")], [("t", 0, -2)]),
+        ([DELETE, topic(3, "t"), RemoveTopicRecord(topic_id=topic_id(3)), topic(4, "t")], [("t", 0, -2)]),
+    ],
+    ids=["moved", "moved and deleted", "moved back", "recreated", "recreated twice"],
+)
+async def test_a_returning_broker_first_stops_the_replicas_that_are_not_its_own_any_more(nursery, changes, expected):
+    cluster = await started(nursery)
+    publish(cluster, FENCE, *changes, register(6))
+    sent = await cluster.sent()
+    assert (stops(cluster), sent.startswith("S"), sent.endswith(FULL)) == (expected, bool(expected), True)
+    publish(cluster, register(7))
+    assert await cluster.sent() == FULL
+
+
+async def test_no_change_follows_the_full_metadata_that_has_it(nursery, monkeypatch):
+    """The StopReplica of the old topic would delete the new one's log."""
+    monkeypatch.setattr(broker_channels, "QUEUED_REQUESTS_MAX", 4)
+    cluster = await started(nursery)
+    publish(cluster, SHRINK, SHRINK, SHRINK, DELETE, topic(3, "t"))
+    assert await cluster.sent() == f"S U1 {FULL}"
+
+
+@pytest.mark.parametrize("limit", ["QUEUED_REQUESTS_MAX", "UNSENT_PARTS_MAX"])
+async def test_too_many_changes_do_not_discard_the_full_metadata_that_a_broker_is_getting(nursery, monkeypatch, limit):
+    """Under a steady load, the broker would never get as far as its LeaderAndIsr."""
+    cluster = await started(nursery)
+    monkeypatch.setattr(broker_channels, limit, 4)
+    cluster.is_responding = trio.Event()
+    publish(cluster, register(6))
+    await cluster.sent()
+    publish(cluster, *[SHRINK] * 4, DELETE)
+    await cluster.sent()
+    cluster.is_responding.set()
+    assert await cluster.sent() == f"{FULL} S U1 {FULL}"
+
+
+async def test_a_held_change_does_not_follow_the_full_metadata_that_has_it(nursery, monkeypatch):
+    monkeypatch.setattr(broker_channels, "QUEUED_REQUESTS_MAX", 1)
+    cluster = await started(nursery, like_kafka=True)
+    for change in [SHRINK], [DELETE], topic(3, "t"):
+        cluster.channels.hold_delta(*cluster.commit(*change))
+    cluster.channels.release_held(is_lost=False)
+    assert await cluster.sent() == "U0 L2 U2"
+    monkeypatch.setattr(broker_channels, "QUEUED_REQUESTS_MAX", 10)
+    cluster.channels.release_held(is_lost=False)
+    assert await cluster.sent() == ""
+
+
+@pytest.mark.parametrize(
+    ("response", "is_kept"),
+    [
+        (StopReplicaResponseData(ErrorCode.STALE_BROKER_EPOCH), True),
+        (StopReplicaResponseData(0, [StopReplicaPartitionError("t", 0, ErrorCode.KAFKA_STORAGE_ERROR)]), True),
+        (StopReplicaResponseData(0, [StopReplicaPartitionError("t", 0, ErrorCode.FENCED_LEADER_EPOCH)]), False),
+    ],
+)
+async def test_a_rejected_stop_replica_waits_for_the_next_full_metadata(nursery, response, is_kept):
+    cluster = await started(nursery)
+    cluster.respond = lambda request: response if request.API_KEY == ApiKey.STOP_REPLICA else None
+    publish(cluster, DELETE)
+    assert await cluster.sent() == "S U1"
+    publish(cluster, register(6))
+    assert await cluster.sent() == (f"S {FULL}" if is_kept else FULL)
+
+
+async def test_a_pending_stop_replica_is_forgotten_when_a_later_leader_and_isr_is_sent_without_a_response(nursery):
+    def respond(request):
+        if request.API_KEY == ApiKey.LEADER_AND_ISR:
+            raise trio.BrokenResourceError
+        return rejecting(ApiKey.STOP_REPLICA, ErrorCode.STALE_BROKER_EPOCH)(request)
+
+    cluster = await started(nursery)
+    cluster.respond = respond
+    publish(cluster, DELETE, topic(3, "t"))
+    assert await cluster.sent() == "S U1 L1"
+    cluster.respond = lambda request: None
+    publish(cluster, register(6))
+    assert await cluster.sent() == FULL
+
+
+async def test_the_requests_for_an_earlier_topic_do_not_settle_the_deletion_of_a_later_one(nursery):
+    def respond(request):
+        if len(stops(cluster)) > 1:
+            raise trio.BrokenResourceError
+
+    cluster = await started(nursery)
+    cluster.respond = respond
+    publish(cluster, DELETE, topic(3, "t"), RemoveTopicRecord(topic_id=topic_id(3)))
+    assert await cluster.sent() == "S U1 L1 U1 S"
+    cluster.respond = lambda request: None
+    publish(cluster, register(6))
+    assert await cluster.sent() == f"S U1 {FULL}"
+
+
+# -- topic ids -----------------------------------------------------------------------------------------------------
+
+
+async def test_the_topic_ids_follow_a_full_update_metadata(nursery):
+    full, ids, _ = (await started(nursery)).attempts
+    assert [(each.topic_name, each.topic_id) for each in ids.topic_states] == [("t", topic_id(1)), ("u", topic_id(2))]
+    assert [each.partition_states for each in ids.topic_states] == [t.partition_states[:1] for t in full.topic_states]
+    assert (ids.live_brokers, ids.broker_epoch) == (full.live_brokers, full.broker_epoch)
+
+
+async def test_no_topic_ids_follow_a_rejected_update_metadata(nursery):
+    """The broker would take the first partition of each topic for the whole topic."""
+    cluster = await started(nursery)
+    cluster.respond = rejecting(ApiKey.UPDATE_METADATA, ErrorCode.UNKNOWN_SERVER_ERROR)
+    publish(cluster, register(6))
+    assert await cluster.sent() == "U2 L2"
+
+
+async def test_a_repeated_deletion_has_no_topic_id(nursery, autojump_clock):
+    def lose_the_response(request):
+        if request.API_KEY == ApiKey.UPDATE_METADATA:
+            cluster.respond = lambda request: None
+            raise trio.BrokenResourceError
+
+    cluster = await started(nursery)
+    cluster.respond = lose_the_response
+    publish(cluster, DELETE)
+    await trio.sleep(1)
+    assert [each.topic_states[0].topic_id for each in cluster.received[1:]] == [topic_id(1), ZERO_UUID]
+
+
+# -- rejections ----------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("second_response", "named"),
+    [
+        (led.LeaderAndIsrResponseData(), "stray replicas"),
+        (led.LeaderAndIsrResponseData(ErrorCode.UNKNOWN_SERVER_ERROR), "does not serve them"),
+        (old_log(), "does not serve t-0"),
+    ],
+)
+async def test_a_rejected_full_leader_and_isr_is_sent_once_more_as_incremental(nursery, caplog, second_response, named):
+    cluster = await started(nursery)
+    cluster.respond = rejecting(ApiKey.LEADER_AND_ISR, ErrorCode.UNKNOWN_SERVER_ERROR, RequestType.FULL)
+    cluster.leader_and_isr = second_response
+    publish(cluster, register(6))
+    assert await cluster.sent() == f"{FULL} L1"
+    full, incremental = (LeaderAndIsrRequestData.decode(each.encode(7), 7) for each in cluster.attempts[-2:])
+    full.type = RequestType.INCREMENTAL
+    assert incremental == full
+    cluster.channels.publish_full(cluster.image, 6)
+    assert await cluster.sent() == f"{FULL} L1"
+    [warning] = warnings(caplog)
+    assert all(each in warning for each in ("Broker 1", "UNKNOWN_SERVER_ERROR", "partition.metadata", named))
+
+
+@pytest.mark.parametrize(
+    ("like_kafka", "error", "expected"),
+    [(False, ErrorCode.STALE_BROKER_EPOCH, FULL), (True, ErrorCode.UNKNOWN_SERVER_ERROR, "U0 L2 U2")],
+)
+async def test_another_rejection_is_not_repeated_and_neither_is_one_under_kafka(
+    nursery, caplog, like_kafka, error, expected
+):
+    cluster = await started(nursery, like_kafka=like_kafka)
+    cluster.respond = rejecting(ApiKey.LEADER_AND_ISR, error)
+    cluster.channels.publish_full(cluster.image, 6)
+    assert (await cluster.sent(), [error.name in each for each in warnings(caplog)]) == (expected, [True])
+
+
+async def test_an_old_log_under_a_new_topics_name_gets_one_warning(nursery, caplog):
+    cluster = await started(nursery)
+    cluster.leader_and_isr = old_log()
+    publish(cluster, SHRINK, SHRINK)
+    assert await cluster.sent() == "L1 U1 L1 U1"
+    [warning] = warnings(caplog)
+    assert all(each in warning for each in ("Broker 1", "t-0", "INCONSISTENT_TOPIC_ID", "log.dirs"))
+
+
+async def test_the_errors_of_many_partitions_are_counted(nursery, caplog):
+    cluster = await started(nursery)
+    errors = [led.LeaderAndIsrPartitionError(partition_index=each, error_code=56) for each in range(25)]
+    cluster.leader_and_isr = led.LeaderAndIsrResponseData(topics=[led.LeaderAndIsrTopicError(topic_id(1), errors)])
+    publish(cluster, SHRINK)
+    await cluster.sent()
+    assert (len(warnings(caplog)), "15 more partitions: KAFKA_STORAGE_ERROR" in warnings(caplog)[-1]) == (11, True)
+
+
+# -- an outage of ZooKeeper ----------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("like_kafka", "copies"), [(False, 1), (True, 10)])
+async def test_an_unanswered_request_is_repeated_only_with_zookeeper(nursery, autojump_clock, like_kafka, copies):
+    cluster = await started(nursery, like_kafka=like_kafka)
+    cluster.zookeeper.update(SessionState.SUSPENDED)
+    cluster.is_responding, cluster.attempts = trio.Event(), []
+    publish(cluster, topic(3, "new"))
+    await trio.sleep(290)
+    cluster.zookeeper.update(SessionState.EXPIRED)
+    await trio.sleep(1)
+    assert len(cluster.attempts) == copies
+    cluster.zookeeper.update(SessionState.CONNECTED)
+    cluster.is_responding.set()
+    assert await cluster.sent() == "L1 U1"
+
+
+async def test_without_zookeeper_an_idle_connection_is_replaced_before_a_request(nursery, autojump_clock):
+    """Brokers close idle connections, and the request would not be repeated."""
+    cluster = await started(nursery)
+    for state, connections in (SessionState.CONNECTED, 1), (SessionState.SUSPENDED, 2):
+        await trio.sleep(600)
+        cluster.zookeeper.update(state)
+        publish(cluster, SHRINK)
+        assert (await cluster.sent(), len(cluster.connections)) == ("L1 U1", connections)

@@ -1,0 +1,86 @@
+"""What ZooKeeper-mode brokers get from a whole controller after a rejection, a move, an outage and a failover."""
+
+from functools import partial
+
+import pytest
+
+from pykraft.migration.propagator import RequestType, is_deletion
+from tests import waiting
+
+TIMEOUT_S = 60
+until = partial(waiting.until, deadline_s=TIMEOUT_S)
+
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.kafka_migration(simulated=True, topics={"orders": 1}, controller_settings={"request.timeout.ms": 1000}),
+]
+
+
+@pytest.fixture
+def m(kafka_migration):
+    kafka_migration.advance("dual-write")
+    return kafka_migration
+
+
+def answered(c, api):
+    return [each.message for each in c.requests(api, broker=2) if each.response is not None]
+
+
+def names(requests):
+    return {topic.topic_name for request in requests for topic in request.topic_states}
+
+
+def settle(c, name):
+    """Broker 2 has had all earlier requests when it knows a new topic."""
+    c.create_topic(name, assignments=[[1]])
+    until(lambda: name in names(answered(c, "UpdateMetadata")), f"broker 2 knows {name}")
+
+
+def test_a_broker_that_rejects_every_full_leader_and_isr_rejoins_the_isr(m):
+    c = m.controller
+    m.broker(2).stop()
+    c.wait(lambda image: image.topics_by_name["orders"].partitions[0].isr == (1,), timeout_s=TIMEOUT_S)
+    c.on("LeaderAndIsr", broker=2, type=RequestType.FULL.value, error="UNKNOWN_SERVER_ERROR", times=None)
+    m.broker(2).start()
+    c.wait(lambda image: 2 in image.topics_by_name["orders"].partitions[0].isr, timeout_s=TIMEOUT_S)
+
+
+def test_a_moved_replica_is_stopped_although_its_topic_is_deleted_next(m):
+    c, topics = m.controller, {f"topic{number}" for number in range(30)}
+    for name in topics:
+        c.create_topic(name, assignments=[[1, 2]])
+    settle(c, "created")
+    for name in topics:
+        c.reassign(name, 0, [1])
+        c.delete_topic(name)
+    settle(c, "deleted")
+    assert names(answered(c, "StopReplica")) == topics
+
+
+def test_a_broker_that_waits_for_zookeeper_gets_no_copy_of_the_request_until_it_is_back(m, caplog):
+    caplog.set_level("INFO", "pykraft.server.migration.broker_channels")
+    c = m.controller
+    settle(c, "before")
+    m.zookeeper.stop()
+    blocked = c.on("LeaderAndIsr", broker=2, topic_states={"topic_name": "new"}, hold=True, times=None)
+    c.create_topic("new", assignments=[[2]])
+    until(lambda: "trying again when ZooKeeper is back" in caplog.text, "the request has timed out")
+    assert len(blocked.requests) == 1
+    m.zookeeper.start()
+    until(lambda: len(blocked.requests) > 1, "the request is repeated")
+    blocked.release()
+
+
+def test_the_id_of_a_topic_that_was_created_again_during_a_failover_follows_the_full_request(m):
+    c = m.controller
+    c.migration.hold(before="SYNC_KRAFT_TO_ZK")
+    c.restart()
+    c.migration.wait_held(timeout_s=TIMEOUT_S)
+    c.delete_topic("orders")
+    c.create_topic("orders", assignments=[[2, 1]])
+    c.migration.go()
+    c.migration.wait("DUAL_WRITE", timeout_s=TIMEOUT_S)
+    settle(c, "after")
+    last = [each for each in answered(c, "UpdateMetadata") if "orders" in names([each])][-1]
+    ids = [each.topic_id for each in last.topic_states if each.topic_name == "orders" and not is_deletion(each)]
+    assert (last.type, ids) == (RequestType.INCREMENTAL, [c.read(lambda image: image.topics_by_name["orders"].id)])
