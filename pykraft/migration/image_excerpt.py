@@ -41,6 +41,17 @@ class ImageExcerpt:
         return cls._of(image, topics)
 
     @classmethod
+    def unchanged_of_brokers(cls, image: MetadataImage, delta: MetadataDelta, broker_ids: set[int]) -> Self:
+        """Copy the partitions that have a replica on one of these brokers, and that `delta` has not changed."""
+        topics: dict[Uuid, TopicImage] = {}
+        for topic in image.topics_by_id.values():
+            changed = delta.topics[topic.id].partitions if topic.id in delta.topics else ()
+            for number, state in topic.partitions.items():
+                if not broker_ids.isdisjoint(state.replicas) and number not in changed:
+                    topics.setdefault(topic.id, TopicImage(topic.name, topic.id, {})).partitions[number] = state
+        return cls._of(image, topics)
+
+    @classmethod
     def _of(cls, image: MetadataImage, topics: Mapping[Uuid, TopicImage]) -> Self:
         return cls(image.epoch, dict(image.brokers), dict(image.leader_counts), topics)
 

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from pykraft.controller.migration_differences import OWN_WAY, Difference, Differences
 from pykraft.image.delta import MetadataDelta, TopicDelta
 from pykraft.image.metadata_image import MetadataImage
-from pykraft.image.model import BrokerRegistration, PartitionRegistration, TopicImage
+from pykraft.image.model import NO_LEADER, BrokerRegistration, PartitionRegistration, TopicImage
 from pykraft.migration.image_excerpt import ImageExcerpt
 from pykraft.protocol.messages.leader_and_isr_request import (
     LeaderAndIsrLiveLeader,
@@ -152,10 +152,27 @@ class Propagator:
         by_count: dict[int, list[UpdateMetadataTopicState]] = {}
         for broker_id, (replicas, topics) in missed.items():
             if len(topics) not in by_count:
-                by_count[len(topics)] = _without_deleted_ids(map(batch.deleted_metadata, topics))
+                by_count[len(topics)] = [
+                    _for_any_cache(each) for each in map(batch.deleted_metadata, topics) if is_deletion(each)
+                ]
             batch.add_stops([broker_id], _stops(replicas))
             batch.add_partitions(broker_id, {}, by_count[len(topics)], RequestType.INCREMENTAL)
         return batch.requests
+
+    def refresh(self, image: ImageExcerpt, broker_ids: Iterable[int], zk_controller_epoch: int) -> ControlRequests:
+        """An UpdateMetadata with the partitions of an excerpt, whose offline replicas have changed."""
+        batch = _Batch(self, image, zk_controller_epoch)
+        states = batch.all_metadata()
+        for broker_id in broker_ids:
+            batch.add_partitions(broker_id, {}, states, RequestType.INCREMENTAL)
+        return batch.requests
+
+    def no_longer_offline(self, image: Image, delta: MetadataDelta) -> set[int]:
+        """Return the brokers that a change has unfenced, and whose replicas were reported as offline until then."""
+        if self.differences.as_kafka(Difference.FENCED_BROKER_LISTED):
+            return set()
+        were_offline = (broker_id for broker_id, before in delta.brokers.items() if before is None or before.fenced)
+        return {each for each in were_offline if each in image.brokers and not image.brokers[each].fenced}
 
     def needs_all_topics(self, image: Image, delta: MetadataDelta) -> bool:
         """Whether the requests for a change also have partitions that it leaves as they are."""
@@ -178,17 +195,21 @@ def is_deletion(topic: UpdateMetadataTopicState) -> bool:
 
 
 def repeatable(request: ControlRequest) -> ControlRequest:
-    """Return a request for a broker that may have applied it before: deleted topics have no id in it.
-
-    ZkMetadataCache would store that id, and keep it for good, if it has no partition of the topic any more.
-    """
+    """Return the form of a request for a broker that may have applied it before."""
     if not isinstance(request, UpdateMetadataRequestData) or not any(map(is_deletion, request.topic_states)):
         return request
-    return replace(request, topic_states=_without_deleted_ids(request.topic_states))
+    states = [_for_any_cache(topic) if is_deletion(topic) else topic for topic in request.topic_states]
+    return replace(request, topic_states=states)
 
 
-def _without_deleted_ids(states: Iterable[UpdateMetadataTopicState]) -> list[UpdateMetadataTopicState]:
-    return [replace(topic, topic_id=ZERO_UUID) if is_deletion(topic) else topic for topic in states]
+def _for_any_cache(deleted: UpdateMetadataTopicState) -> UpdateMetadataTopicState:
+    """Return a topic's deletion for a broker that may not have the topic: it also adds and deletes one partition again.
+
+    ZkMetadataCache stores the id of a deleted topic too, and removes it only together with a last partition. Without an
+    id, the request would hide the partitions of an older topic of that name from the next FULL request.
+    """
+    first = deleted.partition_states[0]
+    return replace(deleted, partition_states=[*deleted.partition_states, replace(first, leader=NO_LEADER), first])
 
 
 def lost_replicas(image: Image, topic_id: Uuid, change: TopicDelta) -> Iterator[LostReplica]:

@@ -299,7 +299,7 @@ async def test_c41_c42_a_deletion_that_a_broker_missed_goes_first_when_it_is_bac
         (stopped,) = stop.topic_states[0].partition_states
         assert (stopped.leader_epoch, stopped.delete_partition, stop.broker_epoch) == (-2, True, 11)
         (unlearnt,) = unlearn.topic_states
-        assert (unlearnt.topic_name, unlearnt.topic_id, unlearnt.partition_states[0].leader) == ("t", bytes(16), -2)
+        assert (unlearnt.topic_id, unlearnt.partition_states[0].leader) == (TOPIC, -2)
         assert [[topic.topic_id for topic in each.topic_states] for each in everything] == [[again], [again]]
 
         cluster.register(epoch=12)

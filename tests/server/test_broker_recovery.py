@@ -11,8 +11,8 @@ from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrRequest
 from pykraft.protocol.messages.stop_replica_response import StopReplicaPartitionError, StopReplicaResponseData
 from pykraft.protocol.records.broker_registration_change_record import BrokerRegistrationChangeRecord
 from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
+from pykraft.protocol.records.register_broker_record import RegisterBrokerRecord
 from pykraft.protocol.records.remove_topic_record import RemoveTopicRecord
-from pykraft.protocol.uuids import ZERO_UUID
 from pykraft.server.migration import broker_channels
 from pykraft.zookeeper.port import SessionState
 from tests.migration.zk_sides import topic, topic_id
@@ -170,6 +170,19 @@ async def test_the_requests_for_an_earlier_topic_do_not_settle_the_deletion_of_a
     assert await cluster.sent() == f"S U1 {FULL}"
 
 
+@pytest.mark.parametrize("has_responded", [False, True])
+async def test_the_term_can_end_while_a_channel_is_about_to_run(nursery, has_responded):
+    cluster = await started(nursery)
+    if has_responded:
+        cluster.respond = lambda request: cluster.channels.stop_all()
+        publish(cluster, DELETE)
+    else:
+        publish(cluster, SHRINK)
+        await cluster.channels._build_some()
+        cluster.channels.stop_all()
+    assert await cluster.sent() == ("S" if has_responded else "")
+
+
 # -- topic ids -----------------------------------------------------------------------------------------------------
 
 
@@ -188,7 +201,9 @@ async def test_no_topic_ids_follow_a_rejected_update_metadata(nursery):
     assert await cluster.sent() == "U2 L2"
 
 
-async def test_a_repeated_deletion_has_no_topic_id(nursery, autojump_clock):
+async def test_a_repeated_or_missed_deletion_has_a_partition_to_remove_with_the_id(nursery, autojump_clock):
+    """Kafka's broker would keep the id of a topic that it does not have."""
+
     def lose_the_response(request):
         if request.API_KEY == ApiKey.UPDATE_METADATA:
             cluster.respond = lambda request: None
@@ -198,7 +213,35 @@ async def test_a_repeated_deletion_has_no_topic_id(nursery, autojump_clock):
     cluster.respond = lose_the_response
     publish(cluster, DELETE)
     await trio.sleep(1)
-    assert [each.topic_states[0].topic_id for each in cluster.received[1:]] == [topic_id(1), ZERO_UUID]
+    publish(cluster, FENCE, RemoveTopicRecord(topic_id=topic_id(2)), register(6))
+    assert await cluster.sent() == "S U1 U1 S U1 U2 L2"
+    deletions = [each.topic_states[0] for each in cluster.attempts[3:-2] if each.API_KEY == ApiKey.UPDATE_METADATA]
+    assert [(each.topic_id, [state.leader for state in each.partition_states]) for each in deletions] == [
+        (topic_id(1), [-2]),
+        (topic_id(1), [-2, -1, -2]),
+        (topic_id(2), [-2, -2, -1, -2]),
+    ]
+
+
+# -- offline replicas ----------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("is_zk_broker", [True, False])
+async def test_the_replicas_of_a_broker_are_no_longer_offline_once_it_is_unfenced(nursery, is_zk_broker):
+    """Their partitions do not change before the broker has caught up."""
+
+    def offline():
+        updates = (each for each in cluster.attempts if each.API_KEY == ApiKey.UPDATE_METADATA)
+        topics = [topic for each in updates for topic in each.topic_states if topic.topic_name == "v"]
+        return topics[-1].partition_states[0].offline_replicas
+
+    cluster = await started(nursery)
+    fenced = RegisterBrokerRecord(broker_id=2, broker_epoch=9, is_migrating_zk_broker=is_zk_broker)
+    publish(cluster, fenced, topic(3, "v", replicas=[1, 2], isr=[1], leader=1))
+    assert (await cluster.sent(), offline()) == ("U0 L1 U1", [2])
+    publish(cluster, BrokerRegistrationChangeRecord(broker_id=2, broker_epoch=9, fenced=-1))
+    assert (await cluster.sent(), offline()) == ("U0 U1", [])
+    assert [each.topic_name for each in cluster.attempts[-1].topic_states] == ["v"]
 
 
 # -- rejections ----------------------------------------------------------------------------------------------------

@@ -241,7 +241,7 @@ class BrokerChannels:
     def _batches(
         self, image: MetadataImage, delta: MetadataDelta, parts: Iterable[MetadataDelta], zk_controller_epoch: int
     ) -> Iterator[_Unbuilt]:
-        """Note a change that has led to `image`, and yield a batch for each of its parts."""
+        """Note a change that has led to `image`, and yield its batches: with `like_kafka`, one for each part."""
         self._zk_controller_epoch = zk_controller_epoch
         self._sync(image)
         channels = list(self._channels.values())
@@ -252,6 +252,10 @@ class BrokerChannels:
             needs_all = self._propagator.needs_all_topics(image, part)
             excerpt = ImageExcerpt.with_all_topics(image) if needs_all else ImageExcerpt.of_change(image, part)
             yield Batch(self._position, zk_controller_epoch, excerpt, part), channels
+        if returned := self._propagator.no_longer_offline(image, delta):
+            excerpt = ImageExcerpt.unchanged_of_brokers(image, delta, returned)
+            if excerpt.topics_by_id:
+                yield Batch(self._position, zk_controller_epoch, excerpt, MetadataDelta(), is_refresh=True), channels
 
     def _add_full(self, image: MetadataImage) -> None:
         """Add one batch for all brokers that need the full metadata, behind the changes up to `image`.
@@ -415,10 +419,12 @@ class BrokerChannels:
         if channel.lacks_response and not self._as_kafka(Difference.DELETION_REQUESTS):
             request = repeatable(request)
         version, response_class = _FORMS[request.API_KEY]
+        await trio.lowlevel.checkpoint_if_cancelled()  # A task that was already woken outlives its closed channel.
         self._missed.on_sent(channel.broker_id, request, queued.position)
         channel.lacks_response = True
         with trio.fail_after(self._request_timeout_ms / 1000):
             response = await connection.ask(request, version, response_class)
+        await trio.lowlevel.checkpoint_if_cancelled()
         channel.lacks_response = False
         self._missed.on_response(channel.broker_id, request, response, queued.position)
         sequel = None if response.error_code else queued.sequel

@@ -21,6 +21,8 @@ from pykraft.server.migration.encoded_topics import TopicEncoder
 
 SMALL_BATCH_PARTITIONS_MAX: Final = 5_000
 """A batch with more partitions is large."""
+SHARED_PARTITIONS_MIN: Final = 100
+"""From this size on, it pays to encode the topics of a change once for all brokers."""
 
 
 class Queued(NamedTuple):
@@ -40,6 +42,7 @@ class Batch:
     """The input of the requests for `delta`, or for the full metadata if that is None.
 
     `position` is the place in the order of the changes. Full metadata has the position of the last change in it.
+    A batch that `is_refresh` only sends the partitions of `image` to the brokers' caches once more.
     """
 
     position: int
@@ -47,6 +50,7 @@ class Batch:
     image: ImageExcerpt
     delta: MetadataDelta | None
     missed: Mapping[int, Missed] = field(default_factory=dict)
+    is_refresh: bool = False
 
     @property
     def is_full(self) -> bool:
@@ -73,14 +77,17 @@ class Batch:
 
     def _build(self, propagator: Propagator, broker_ids: Sequence[int], is_large: bool) -> dict[int, list[Queued]]:
         encoder = TopicEncoder()
+        is_worth_encoding = self.is_full or self.partition_count >= SHARED_PARTITIONS_MIN
 
         def queued(request: ControlRequest) -> Queued:
-            is_worth_encoding = is_large or self.is_full
             return Queued(encoder.prepare(request) if is_worth_encoding else request, self.position, is_large)
 
         epoch = self.zk_controller_epoch
         if self.delta is not None:
-            changes = propagator.delta(self.image, self.delta, broker_ids, epoch)
+            if self.is_refresh:
+                changes = propagator.refresh(self.image, broker_ids, epoch)
+            else:
+                changes = propagator.delta(self.image, self.delta, broker_ids, epoch)
             return {broker_id: [*map(queued, requests)] for broker_id, requests in changes.items()}
         built: dict[int, list[Queued]] = {}
         ids: list[UpdateMetadataTopicState] = []

@@ -69,8 +69,12 @@ class Explanations:
                 _as_full(requests, pykraft["requests"][broker])
                 continue
             requests[0]["topic_states"] = []
+            unchanged = deepcopy(requests[-1]) if self._returned and requests[1:] else None
             for request in requests[1:]:
-                _keep_changed(request, self._facts["changed"])
+                _keep(request, lambda partition: partition in self._facts["changed"])
+            if unchanged:  # The returning broker's replicas are no longer offline.
+                _keep(unchanged, lambda partition: partition not in self._facts["changed"])
+                requests.append(unchanged)
             requests[1:] = [each for each in requests[1:] if each["topic_states"]]
 
     def _deletion_requests(self, kafka, _pykraft):
@@ -139,8 +143,14 @@ def _is_deletion(request):
 
 
 def _deletes(request):
-    """Whether a request deletes a topic, or a replica that was moved."""
-    return request["api"] == "StopReplica" or _is_deletion(request)
+    """Whether a request only deletes replicas, or topics: then the last state of each partition is a deletion."""
+    if request["api"] == "StopReplica":
+        return True
+    topics = request["topic_states"]
+    last = {
+        (each["topic_id"], state["partition_index"]): state for each in topics for state in each["partition_states"]
+    }
+    return bool(last) and all(state["leader"] == DELETED for state in last.values())
 
 
 def _stopped(request, broker):
@@ -164,11 +174,11 @@ def _topic_ids(full):
     return full | {"type": INCREMENTAL, "topic_states": topics}
 
 
-def _keep_changed(request, changed):
-    """Leave only the partitions in a request whose state the operation has changed."""
+def _keep(request, is_kept):
+    """Leave only some partitions in a request. `is_kept` gets the topic id and the number of each."""
     for topic in request["topic_states"]:
         topic["partition_states"] = [
-            each for each in topic["partition_states"] if [topic["topic_id"], each["partition_index"]] in changed
+            each for each in topic["partition_states"] if is_kept([topic["topic_id"], each["partition_index"]])
         ]
     request["topic_states"] = [topic for topic in request["topic_states"] if topic["partition_states"]]
     if "live_leaders" in request:
