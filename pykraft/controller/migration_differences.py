@@ -45,12 +45,13 @@ class Difference(Enum):
     STRAY_REPLICA = Entry(
         "A broker that returns, or begins to shut down, gets an INCREMENTAL LeaderAndIsr of its partitions, and all"
         " brokers get an UpdateMetadata before and after that.",
-        "Only a broker that returns gets all metadata, in FULL requests, from which it finds its stray replicas.",
+        "Only a broker that returns gets all metadata: first a StopReplica for the replicas that it has lost, and then"
+        " FULL requests, from which it finds other stray replicas.",
         "the broker keeps the replicas that were deleted or moved while it was away",
     )
     FENCED_BROKER_LISTED = Entry(
         "UpdateMetadata lists every registered broker as live.",
-        "A fenced broker that leads nothing is left out, and its replicas are offline.",
+        "A fenced broker that leads nothing is left out, and its replicas are offline until it is unfenced.",
         "ZooKeeper-mode brokers still give its address to clients, at times as the controller's",
     )
     ZOOKEEPER_FIRST = Entry(
@@ -251,7 +252,8 @@ class Difference(Enum):
     FULL_REQUESTS = Entry(
         "A new controller sends UpdateMetadata of type UNKNOWN, then a FULL LeaderAndIsr and a FULL UpdateMetadata, of"
         " which it leaves out those without partitions.",
-        "It sends a FULL UpdateMetadata and then a FULL LeaderAndIsr, also empty ones.",
+        "It sends a FULL UpdateMetadata, the topic ids once more, and a FULL LeaderAndIsr, also an empty one. A FULL"
+        " LeaderAndIsr that gets UNKNOWN_SERVER_ERROR is sent once more, as INCREMENTAL.",
     )
     DELETION_REQUESTS = Entry(
         "For a deleted topic, UpdateMetadata comes before StopReplica, has no topic id, and lists the registered"
@@ -271,15 +273,16 @@ class Difference(Enum):
     MERGED_CHANGES = Entry(
         "If a topic's deletion and its creation are handled as one change, the new replicas are deleted. A failed"
         " write also loses the changes that were merged with it.",
-        "StopReplica comes first.",
+        "StopReplica comes first, and the deletion has its own UpdateMetadata.",
         "the brokers can delete the replicas of the new topic",
         not_reproduced=_RACE,
     )
     REPLAYED_LOG = Entry(
         "A restarted controller reads the log after its snapshot as one change. It can then write the configs of a"
         " deleted topic to ZooKeeper again, and remove other users' SCRAM credentials from ZooKeeper if one was"
-        " deleted. Creating that topic again can stop dual write.",
-        "A restart does not change the metadata.",
+        " deleted. Creating that topic again can stop dual write. A broker that starts in KRaft mode has the same bug,"
+        " under any controller.",
+        "A restart of the controller does not change the metadata.",
         "a restart before the next snapshot can remove valid SCRAM credentials from ZooKeeper, and can write a deleted"
         " topic's config there again",
         not_reproduced="It depends on Kafka's last snapshot, and on a race at its start.",

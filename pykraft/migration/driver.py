@@ -4,9 +4,10 @@ Source: KRaftMigrationDriver.java (Kafka 3.9), states and transitions as there. 
 committed image, and returns effects. ZooKeeper work runs elsewhere, one job at a time, and its result comes back as an
 event. Deliberate differences from Kafka, most of which `like_kafka` undoes (see `Difference`):
 
-* In DUAL_WRITE brokers are sent changes at once, not after ZooKeeper was written: however long ZooKeeper is away,
-  partitions get their leaders. A broker that reads a topic's config from ZooKeeper before it is there is corrected by
-  the change notification that comes with it, which a new topic has even if its config is empty.
+* In DUAL_WRITE brokers are sent changes at once, not after ZooKeeper was written, so partitions get new leaders while
+  ZooKeeper is away. That ends for a broker that is given a new replica: it waits for the topic's config, and takes no
+  further change until ZooKeeper is back. A broker that reads the config before it is written is corrected by the
+  change notification that comes with it, which a new topic has even if its config is empty.
 * What changes while a write runs is kept as one merged delta, and a write that failed, for whatever reason, is
   followed by a reconcile of everything: nothing is lost, and what has to be remembered does not grow.
 * A claim that another controller took away ends the term: INACTIVE until the next KRaft leader change.
