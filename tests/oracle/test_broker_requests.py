@@ -11,7 +11,10 @@ import pytest
 import trio
 import trio.testing
 
+from pykraft.migration import propagator
+from pykraft.migration.missed_deletions import MissedDeletions
 from pykraft.server.migration import broker_channels
+from pykraft.server.migration.request_batches import Queued
 from tests.oracle.zk_brokers.process import kafkas_brokers
 from tests.oracle.zk_brokers.story import Story
 from tests.profile import seeds
@@ -63,3 +66,20 @@ def run_story(java, tmp_path, monkeypatch, caplog):
 def test_every_broker_ends_with_the_replicas_and_the_metadata_of_the_log(run_story, tmp_path):
     found = [f"seed {seed}: {line}" for seed in seeds(30, nightly=200) for line in run_story(seed)[:3]]
     assert not found, "\n".join([*found, f"The stories are in {tmp_path}."])
+
+
+MISTAKES = {
+    "no INCREMENTAL request follows a rejection": (broker_channels, "is_rejected_full", lambda *_: False, "replica"),
+    "no topic ids follow": (Queued, "sequel", None, "topic id"),
+    "lost replicas are forgotten": (MissedDeletions, "replicas_to_stop", lambda *_: [], "old log"),
+    "a LeaderAndIsr settles no loss": (MissedDeletions, "on_sent", lambda *_: None, "deleted log"),
+    "a deletion is sent as it is": (propagator, "_for_any_cache", lambda deleted: deleted, "topic id"),
+}
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("name", MISTAKES)
+def test_a_mistake_is_found(run_story, monkeypatch, name):
+    *change, kind = MISTAKES[name]
+    monkeypatch.setattr(*change)
+    assert any(f": {kind}: " in line for seed in range(200) for line in run_story(seed))
