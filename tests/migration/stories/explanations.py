@@ -86,7 +86,10 @@ class Explanations:
                     state["offline_replicas"] = [b for b in state["replicas"] if b not in state["offline_replicas"]]
                 requests.reverse()
 
-    def _fenced_broker_listed(self, kafka, _pykraft):
+    def _fenced_broker_listed(self, kafka, pykraft):
+        for broker, requests in pykraft["requests"].items():
+            if len(requests) > len(kafka["requests"][broker]) and self._ends_offline_replicas(requests[-1]):
+                del requests[-1]  # Kafka sends these partitions only if the broker returns in ZooKeeper mode.
         fenced = self._facts["fenced"]
         for request in (each for requests in kafka["requests"].values() for each in requests):
             if request["api"] == "UpdateMetadata":
@@ -94,6 +97,19 @@ class Explanations:
                 for state in _states(request):
                     offline = {*fenced, *state["offline_replicas"]}
                     state["offline_replicas"] = [each for each in state["replicas"] if each in offline]
+
+    def _ends_offline_replicas(self, request):
+        """Whether a request is an UpdateMetadata with just the unchanged partitions of the broker that returns."""
+        if self._returned is None or request["api"] != "UpdateMetadata":
+            return False
+        returned = int(self._returned)
+        return all(
+            returned in state["replicas"]
+            and returned not in state["offline_replicas"]
+            and [topic["topic_id"], state["partition_index"]] not in self._facts["changed"]
+            for topic in request["topic_states"]
+            for state in topic["partition_states"]
+        ) and bool(request["topic_states"])
 
     def _escaped_address(self, kafka, _pykraft):
         if znode := kafka["znodes"].pop(f"{paths.CONFIG_IPS}/%3A%3A1", None):
