@@ -102,7 +102,9 @@ class LargeCluster:
     def __init__(self, size: Size, quorum: Quorum, zookeeper: str, client: KazooClient) -> None:
         self._quorum, self._client = quorum, client
         self._received = ReceivedMetadata(size)
-        addresses = [(HOST, node.port) for node in quorum.nodes.values()]
+        self.zookeeper = zookeeper
+        self.controller_ports = {node_id: node.port for node_id, node in quorum.nodes.items()}
+        addresses = [(HOST, port) for port in self.controller_ports.values()]
         self.brokers = [
             SimulatedBroker(
                 broker_id,

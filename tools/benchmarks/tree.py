@@ -55,7 +55,7 @@ def of_empty_cluster(cluster_id: str, brokers: int) -> Nodes:
     block = {"version": 1, "broker": 0, "block_start": "0", "block_end": "999"}
     yield "/latest_producer_id_block", compact(block)
     for broker in range(brokers):
-        yield f"/brokers/ids/{broker}", _registration(broker)
+        yield f"/brokers/ids/{broker}", registration(9092 + broker)
 
 
 def nodes(partitions: int, cluster_id: str) -> Nodes:
@@ -69,15 +69,16 @@ def nodes(partitions: int, cluster_id: str) -> Nodes:
         yield from of_topic(name, uuid_to_text(random_uuid(rng)), assignment, {"retention.ms": "86400000"})
 
 
-def _registration(broker: int) -> bytes:
+def registration(port: int) -> bytes:
+    """The znode of a broker that listens at this port."""
     return compact(
         {
             "version": 5,
             "host": "127.0.0.1",
-            "port": 9092 + broker,
+            "port": port,
             "jmx_port": -1,
             "timestamp": "1700000000000",
-            "endpoints": [f"PLAINTEXT://127.0.0.1:{9092 + broker}"],
+            "endpoints": [f"PLAINTEXT://127.0.0.1:{port}"],
             "listener_security_protocol_map": {"PLAINTEXT": "PLAINTEXT"},
             "features": {},
         }

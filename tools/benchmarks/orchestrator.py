@@ -1,0 +1,154 @@
+"""A rollback's poll and a rehearsal of a cluster with many brokers, beside those of an earlier commit.
+
+The poll is `migration rollback --dry-run` in dual write, on a real ZooKeeper. Each figure is that of the whole command.
+"""
+
+from __future__ import annotations
+
+import argparse
+import compileall
+import os
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from pykraft.lab import jars
+from pykraft.lab.cluster import HOST
+from pykraft.lab.facts import zookeeper_client
+from pykraft.migration_tools.leaders_log import LeadersLog
+from pykraft.zookeeper.dump import ZnodeDump, tree_to_json
+from tools.benchmarks import large_tree, tree
+from tools.benchmarks.compare import CACHE, Figure, progress, report, work_folder
+from tools.benchmarks.large_cluster import LargeCluster, migrated
+from tools.benchmarks.large_listeners import Listeners
+from tools.benchmarks.large_tree import Size
+from tools.commits import ROOT, unpack
+
+BASELINE: Final = "f14c3a7a"
+"""Release 0.9.0."""
+PROCESSOR_RATIO_MAX: Final = 0.4
+MEMORY_RATIO_MAX: Final = 1 / 3
+PARTS: Final = ("poll", "rehearsal")
+
+
+class Command:
+    """A `pykraft migration` command, and its figures with the package of each tree."""
+
+    def __init__(self, name: str, trees: Mapping[str, Path], memory_ratio_max: float | None = None) -> None:
+        self._name, self._trees = name, trees
+        self.processor = Figure(f"{name}, processor time", "s", PROCESSOR_RATIO_MAX, baseline="before")
+        self.memory = Figure(f"{name}, peak memory", "MB", memory_ratio_max, baseline="before")
+
+    def measure(self, folder: Path, arguments: Sequence[str]) -> None:
+        """Run the command in `folder` with each package. Exits with 2 if it fails."""
+        for name, source in self._trees.items():
+            command = [sys.executable, "-m", "pykraft", "migration", *arguments]
+            environment, output = os.environ | {"PYTHONPATH": str(source)}, folder / "output"
+            with output.open("w") as file:
+                process = subprocess.Popen(command, cwd=folder, env=environment, stdout=file, stderr=file)
+                _, status, usage = os.wait4(process.pid, 0)
+            if status:
+                progress(f"{self._name} of {name} has failed:\n{output.read_text()[-2000:]}")
+                raise SystemExit(2)
+            self.processor.values[name].append(usage.ru_utime + usage.ru_stime)
+            self.memory.values[name].append(usage.ru_maxrss / 1024)
+            progress(f"{self._name} of {name}: {self.processor.values[name][-1]:.1f} s")
+
+
+def _write_plan(folder: Path, zookeeper: str, brokers: int) -> None:
+    lines = [f'zookeeper = "{zookeeper}"']
+    for kind, ids in ("controller", range(3000, 3003)), ("broker", range(brokers)):
+        commands = ["restart", "check", *(("format", "stop") if kind == "controller" else ())]
+        lines += [f"[{kind}s]", f'properties = "{kind}-{{id}}.properties"', *(f'{each} = "true"' for each in commands)]
+        lines += [f"[{kind}s.hosts]", *(f'{node_id} = "{kind}-{node_id}"' for node_id in ids)]
+    (folder / "plan.toml").write_text("\n".join(lines))
+
+
+def _write_files_in_migration_mode(folder: Path, cluster: LargeCluster, broker_ports: Mapping[int, int]) -> None:
+    voters = ",".join(f"{node_id}@{HOST}:{port}" for node_id, port in cluster.controller_ports.items())
+    shared = [
+        "zookeeper.metadata.migration.enable=true",
+        f"zookeeper.connect={cluster.zookeeper}",
+        f"controller.quorum.voters={voters}",
+        "controller.listener.names=CONTROLLER",
+        "listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT",
+    ]
+    for node_id, port in cluster.controller_ports.items():
+        own = ["process.roles=controller", f"node.id={node_id}", f"listeners=CONTROLLER://{HOST}:{port}"]
+        (folder / f"controller-{node_id}.properties").write_text("\n".join(own + shared))
+    for node_id, port in broker_ports.items():
+        own = [f"broker.id={node_id}", f"listeners=PLAINTEXT://{HOST}:{port}"]
+        (folder / f"broker-{node_id}.properties").write_text("\n".join(own + shared))
+
+
+def _advertise(zookeeper: str, ports: Mapping[int, int]) -> None:
+    client = zookeeper_client(zookeeper)
+    client.start()
+    for broker_id, port in ports.items():
+        client.set(f"/brokers/ids/{broker_id}", tree.registration(port))
+    client.stop()
+    client.close()
+
+
+async def _poll(poll: Command, folder: Path, cluster: LargeCluster, runs: int) -> None:
+    image = await LeadersLog([f"{HOST}:{port}" for port in cluster.controller_ports.values()]).image()
+    listeners = Listeners(image)
+    async with trio.open_nursery() as nursery:
+        await listeners.start(nursery)
+        _advertise(cluster.zookeeper, listeners.ports)
+        _write_plan(folder, cluster.zookeeper, len(listeners.ports))
+        _write_files_in_migration_mode(folder, cluster, listeners.ports)
+        for _ in range(runs):
+            await trio.to_thread.run_sync(poll.measure, folder, ["rollback", "plan.toml", "--dry-run"])
+        nursery.cancel_scope.cancel()
+
+
+def _measure_poll(trees: Mapping[str, Path], size: Size, runs: int) -> list[Figure]:
+    poll = Command("a rollback's poll", trees, MEMORY_RATIO_MAX)
+    jars.ensure(jars.DEFAULT_VERSION, progress)
+    data = large_tree.cached_zookeeper(CACHE, size, jars.DEFAULT_VERSION)
+    with work_folder() as folder, migrated(folder / "lab", data, size, "pykraft", jars.DEFAULT_VERSION) as (cluster, _):
+        trio.run(_poll, poll, folder, cluster, runs)
+    return [poll.processor, poll.memory]
+
+
+def _measure_rehearsal(trees: Mapping[str, Path], size: Size, runs: int) -> list[Figure]:
+    rehearsal = Command("a rehearsal", trees)
+    znodes = {path: ZnodeDump(data, 0, ephemeral=False) for path, data in large_tree.nodes(size)}
+    with work_folder() as folder:
+        (folder / "dump.json").write_bytes(tree_to_json(znodes))
+        _write_plan(folder, f"{HOST}:1", size.brokers)
+        for _ in range(runs):
+            rehearsal.measure(folder, ["rehearse", "plan.toml", "--dump", "dump.json"])
+    return [rehearsal.processor, rehearsal.memory]
+
+
+def main() -> int:
+    """Measure and report."""
+    options = argparse.ArgumentParser(description=__doc__)
+    option = options.add_argument
+    option("--part", choices=PARTS, help="measure one part only")
+    option("--commit", default=BASELINE, help="the commit to compare with (%(default)s)")
+    option("--brokers", type=int, default=100, metavar="N", help="(100)")
+    option("--topics", type=int, default=3_000, metavar="N", help="topics of three partitions (3000)")
+    option("--runs", type=int, default=1, metavar="N", help="runs of each commit, alternating (1)")
+    option("--json", action="store_true", help="the figures as JSON on stdout")
+    args = options.parse_args()
+    size = Size("cluster", args.brokers, args.topics, acls=0, users=0, kafka_heap_mb=0)
+    figures = []
+    with work_folder() as folder:
+        trees = {"pykraft": ROOT, "before": unpack(args.commit, folder, "pykraft")}
+        for source in trees.values():
+            compileall.compile_dir(source / "pykraft", quiet=1)
+        for part, measure in zip(PARTS, (_measure_poll, _measure_rehearsal), strict=True):
+            if args.part in (None, part):
+                figures += measure(trees, size, args.runs)
+    return report(f"the orchestrator beside {args.commit}", figures, as_json=args.json)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
