@@ -54,5 +54,5 @@ def test_groups_of_rows(tmp_path: Path) -> None:
 
 
 def test_without_pyarrow(tmp_path: Path) -> None:
-    with mock.patch.dict(sys.modules, pyarrow=None), pytest.raises(MissingExtraError, match="pip install"):
+    with mock.patch.dict(sys.modules, pyarrow=None), pytest.raises(MissingExtraError, match=r"the extra \[parquet\]"):
         export.export_parquet(StoredLog.at(CONTROLLER_LOG), tmp_path)

@@ -80,7 +80,7 @@ def test_options_that_java_ignores_get_a_warning(files, caplog):
 
 def test_the_missing_extra_is_named(monkeypatch):
     monkeypatch.setattr(errors, "find_spec", lambda name: None)
-    with pytest.raises(errors.MissingExtraError, match=r"pykraft\[kerberos\]"):
+    with pytest.raises(errors.MissingExtraError, match=r"the extra \[kerberos\]"):
         client(BY_CACHE)
 
 
