@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from pykraft.broker.broker import SimulatedBroker, running, server_of
+from pykraft.broker.broker import SimulatedBroker, join, running, server_of
 from pykraft.common.address import HostPort
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.migration_tools.orchestrator.leaderships import ELECTION_ZNODE
@@ -48,6 +48,8 @@ class SimulatedBrokers:
         self._paths, self._zookeeper, self._leader, self._options = dict(paths), zookeeper, leader, dict(options)
         self._replication = replication
         self._brokers: dict[int, SimulatedBroker] = {}
+        self._first: SimulatedBroker | None = None
+        """All brokers run in the thread of this one: a hundred threads would spend their time competing for the GIL."""
         self._stopped: set[int] = set()
         self._controlled: object = None
         self._stack = ExitStack()
@@ -101,9 +103,13 @@ class SimulatedBrokers:
             leader.fence(node_id)  # The broker was killed: its successor would wait for the session timeout.
         if node_id in self._brokers:
             broker.start()
-        else:
-            self._brokers[node_id] = broker
+            return
+        self._brokers[node_id] = broker
+        if self._first is None:
             self._stack.enter_context(running([broker]))
+            self._first = broker
+        else:
+            join(broker, self._first)
 
     def wait_started(self, node_id: int, timeout_s: float) -> None:
         if node_id in self._brokers:
