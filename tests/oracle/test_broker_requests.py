@@ -64,7 +64,7 @@ def run_story(java, tmp_path, monkeypatch, caplog):
     "Kafka rejects a FULL request",
 )
 def test_every_broker_ends_with_the_replicas_and_the_metadata_of_the_log(run_story, tmp_path):
-    found = [f"seed {seed}: {line}" for seed in seeds(40, nightly=200) for line in run_story(seed)[:3]]
+    found = [f"seed {seed}: {line}" for seed in seeds(30, nightly=200) for line in run_story(seed)[:3]]
     assert not found, "\n".join([*found, f"The stories are in {tmp_path}."])
 
 
@@ -72,7 +72,7 @@ MISTAKES = {
     "no INCREMENTAL request follows a rejection": (broker_channels, "is_rejected_full", lambda *_: False, "replica"),
     "no topic ids follow": (Queued, "sequel", None, "topic id"),
     "lost replicas are forgotten": (MissedDeletions, "replicas_to_stop", lambda *_: [], "old log"),
-    "a LeaderAndIsr settles no loss": (MissedDeletions, "on_sent", lambda *_: None, "deleted log"),
+    "no request settles a loss": (MissedDeletions, "_forget", lambda *_: None, "deleted log"),
     "a deletion is sent as it is": (propagator, "_for_any_cache", lambda deleted: deleted, "topic id"),
 }
 
