@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import json
+from collections.abc import Callable
 from contextlib import nullcontext
 from functools import partial
 from typing import Final
@@ -86,7 +87,7 @@ def add_wait(parser: argparse.ArgumentParser) -> None:
 
 
 async def _status(options: argparse.Namespace) -> int:
-    facts = await _read(options, _leaders_log(options))
+    facts = await _read(options, _leaders_log(options), say)
     found = stages(facts, IF_UNKNOWN)
     if options.json:
         print(_json(facts))
@@ -101,10 +102,18 @@ async def _status(options: argparse.Namespace) -> int:
 
 async def _wait(options: argparse.Namespace) -> int:
     check_security_files(options)
-    read = partial(_read, options, _leaders_log(options))
-    facts, detail = await wait_for_stage(read, options.until, options.timeout, say, IF_UNKNOWN)
+    reasons: list[str] = []
+
+    def report(reason: str) -> None:
+        reasons.append(reason)
+        say(reason)
+
+    # The watch for a standstill takes long and decides no other stage, but the JSON has the whole verdict.
+    is_watched = options.until == StageName.DUAL_WRITE or options.json
+    read = partial(_read, options, _leaders_log(options), report if is_watched else None)
+    facts, detail = await wait_for_stage(read, options.until, options.timeout, report, IF_UNKNOWN)
     if facts is None:
-        say(f"{options.until} was not done within {options.timeout:g} s: {detail}")
+        say(f"{options.until} was not done within {options.timeout:g} s: {reasons[-1] if reasons else detail}")
         return CHECK_FAILED
     print(_json(facts) if options.json else f"{options.until}: {detail}")
     return DONE
@@ -114,9 +123,9 @@ def _leaders_log(options: argparse.Namespace) -> LeadersLog:
     return LeadersLog(options.bootstrap_controller, client_security(options))
 
 
-async def _read(options: argparse.Namespace, log: LeadersLog) -> StatusFacts:
+async def _read(options: argparse.Namespace, log: LeadersLog, on_watch: Callable[[str], None] | None) -> StatusFacts:
     async with nullcontext() if options.zookeeper is None else zookeeper(options) as port:
-        facts = await status_facts(log, port, expected=options.broker_list, lag_max=options.max_lag, on_watch=say)
+        facts = await status_facts(log, port, expected=options.broker_list, lag_max=options.max_lag, on_watch=on_watch)
         return facts if port is None else await with_copy_checked(facts, port)
 
 

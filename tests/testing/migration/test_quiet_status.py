@@ -113,6 +113,22 @@ def test_dual_write_that_stands_still_is_blocked_until_a_failover(migrated, stat
     assert main(["migration", "wait", "--until", "dual-write", "--timeout", str(DEADLINE_S), *nodes]) == 0
 
 
+def test_only_a_wait_for_dual_write_watches_it_and_says_so_at_its_timeout(migrated, monkeypatch, capsys):
+    m = migrated("dual-write", like_kafka=True)
+    stop_dual_write(m)
+    m.controller.alter_configs({"retention.ms": 5}, topic="orders")
+    monkeypatch.setattr(status_facts, "STANDSTILL_S", 3600)
+    monkeypatch.setattr(leaders_log.LeadersLog, "oldest_change_age_s", lambda _: 3600)
+    wait = "migration", "wait", "--bootstrap-controller", m.controller.address, "--zookeeper", "zk", "--until"
+    assert main([*wait, "copy", "--timeout", "20"]) == 0
+
+    def has_timed_out_in_the_watch():
+        assert main([*wait, "dual-write", "--timeout", "2"]) == 1
+        return "within 2 s: ZooKeeper lacks a change" in capsys.readouterr().err
+
+    until(has_timed_out_in_the_watch, "the timeout names the watch", deadline_s=DEADLINE_S)
+
+
 def test_an_old_change_is_no_standstill_while_migration_moves(migrated, status, monkeypatch):
     m = migrated("dual-write", like_kafka=True)
     stop_dual_write(m)
