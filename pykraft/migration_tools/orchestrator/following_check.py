@@ -137,7 +137,7 @@ class FollowingCheck:
 
         A broker that follows the controller can be wrong only about a topic that has changed since the copy, or since
         the broker last knew all. That includes a partition that was moved away from it. Any other broker is asked
-        about every topic.
+        about every topic, and so, once, is one that has restarted in migration mode since the copy.
         """
         every_topic, hosted = following.all_topics(status), following.hosted_topics(status.image)
         changed_since = cache(partial(following.changed_topics, status))
@@ -160,10 +160,12 @@ class FollowingCheck:
         return dict(sorted(reports.items()))
 
     def _first_unchecked_offset(self, status: StatusFacts, broker_id: int) -> int:
-        checked = self._up_to_date.get(broker_id)
-        if checked is not None and checked.broker_epoch == status.image.brokers[broker_id].epoch:
+        checked, registration = self._up_to_date.get(broker_id), status.image.brokers[broker_id]
+        if checked is not None and checked.broker_epoch == registration.epoch:
             return checked.offset + 1
-        return status.history.copy_offset
+        # A broker's epoch is the offset of its registration. After a restart it may have got only the later changes.
+        may_lack_the_copy = registration.is_migrating_zk_broker and registration.epoch > status.history.copy_offset
+        return 0 if may_lack_the_copy else status.history.copy_offset
 
     async def _reports(
         self, brokers: Brokers, status: StatusFacts, topics: Mapping[int, Sequence[str]]

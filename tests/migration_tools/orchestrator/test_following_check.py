@@ -4,6 +4,7 @@ from collections import Counter
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
 from pykraft.config.kafka_config import KafkaConfig
 from pykraft.image.model import ZkMigrationState
@@ -79,7 +80,7 @@ class Site:
 
     async def view(self, broker_id, topics):
         self.asked[broker_id] += len(topics)
-        return BrokerView(True, True, {(name, 0): self.known[broker_id][name, 0] for name in topics})
+        return BrokerView(True, True, {key: known for key, known in self.known[broker_id].items() if key[0] in topics})
 
     async def end_offsets(self, broker_id, leader_epochs):
         return {
@@ -131,6 +132,21 @@ async def test_a_broker_that_still_leads_a_partition_that_was_moved_away_is_foun
     if has_snapshot:
         site.hide_history()
     assert (await site.poll()).at_risk == {"t0-0": former}
+
+
+async def test_a_broker_that_has_got_only_changes_since_its_restart_is_found(autojump_clock):
+    site = Site()
+    await site.poll()
+    site.append(replace(broker(10, zk=True), broker_epoch=site.status.image.offset + 1))
+    for name in following.hosted_topics(site.status.image)[10]:
+        site.change(name, leader=site.partition(name).leader)
+    unchanged = next(key for key in site.known[10] if 10 not in site.partition(key[0]).replicas)
+    known = site.known[10].pop(unchanged)
+    assert f"{unchanged[0]}-0" in (await site.poll()).lags[10].symptom.text
+    site.known[10][unchanged] = known
+    assert not (await site.poll()).lags
+    await site.poll()
+    assert site.asked[10] < TOPICS
 
 
 async def test_healthy_brokers_are_asked_about_all_topics_only_once_and_only_behind_a_snapshot():
