@@ -120,9 +120,9 @@ async def _compare_znodes(log: LeadersLog, port: ZooKeeperPort, facts: StatusFac
         image = await log.image()
         return log.unwritten.lacking(compare(image), image)
 
-    offset = facts.image.offset
+    offset, topics = facts.image.offset, log.unwritten.only_topics(facts.image)
     try:
-        differences = len(await missing_operations(port, read, UnknownSecrets(), READ_AGAIN_AFTER_S))
+        differences = len(await missing_operations(port, read, UnknownSecrets(), READ_AGAIN_AFTER_S, topics=topics))
     except RequestFailedError:  # The znodes of users and tokens may be closed to this reader.
         if facts.unwritten <= facts.lag_max:
             raise

@@ -119,12 +119,22 @@ class Unwritten:
         """Return whether /migration has been seen to stay before a change since this time."""
         return self._unmoved_since_s is not None and self._unmoved_since_s <= time_s
 
+    def only_topics(self, image: MetadataImage) -> set[str] | None:
+        """Return the names of the changed topics, or None if other znodes may need a write too."""
+        if self.hidden or any(isinstance(each.subject, tuple) for each in self.changes):
+            return None
+        return self._topics(image)
+
+    def _topics(self, image: MetadataImage) -> set[str]:
+        subjects = {each.subject for each in self.changes}
+        by_name = {subject for subject in subjects if isinstance(subject, str)}
+        return by_name | {topic.name for id_, topic in image.topics_by_id.items() if id_ in subjects}
+
     def lacking(self, operations: Iterable[ZkOperation], image: MetadataImage) -> list[ZkOperation]:
         """Return the writes that the changes may call for. Another program may have caused the other differences."""
         writes = [operation for operation in operations if operation.ops]
         if self.hidden:
             return writes
-        subjects = {each.subject for each in self.changes}
-        topics = {topic.name for id_, topic in image.topics_by_id.items() if id_ in subjects} | subjects
-        types = {type_ for subject in subjects if isinstance(subject, tuple) for type_ in subject}
+        topics = self._topics(image)
+        types = {type_ for each in self.changes if isinstance(each.subject, tuple) for type_ in each.subject}
         return [each for each in writes if each.type in types or paths.topic_of(each.ops[0].path) in topics]

@@ -7,7 +7,7 @@ comparison began. So a difference counts only if the same znode differs at every
 from __future__ import annotations
 
 import socket
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from typing import Final, TypeAlias
 
@@ -36,14 +36,22 @@ async def missing_operations(
     read: Callable[[Compare], Awaitable[list[ZkOperation]]],
     passwords: PasswordEncoder,
     settle_s: float,
+    *,
+    topics: Collection[str] | None = None,
 ) -> list[ZkOperation]:
     """Return how the metadata that a broker would read from ZooKeeper differs from the image.
 
     These are the writes that would repair ZooKeeper, and then the differences that no write repairs. `read` applies a
     function to the current image, and may leave out differences. The znodes that differ are read again at least once,
-    and until `settle_s` after the first reading. Raises as `read` does, ZooKeeperError.
+    and until `settle_s` after the first reading. With `topics`, only their znodes are read and compared. Raises as
+    `read` does, ZooKeeperError.
     """
-    comparison = _Comparison(await read_contents(port, passwords, strict=False), passwords)
+    if topics is None:
+        contents = await read_contents(port, passwords, strict=False)
+    else:
+        contents = ZkContents()
+        await read_again(port, passwords, contents, [paths.topic(name) for name in topics])
+    comparison = _Comparison(contents, passwords, topics)
     found = await read(comparison.differences)
     deadline_s, pause_s = trio.current_time() + settle_s, FIRST_PAUSE_S
     while any(operation.ops for operation in found):
@@ -90,8 +98,8 @@ async def overwritten_values(port: ZooKeeperPort, operations: Iterable[ZkOperati
 class _Comparison:
     """`differing` has the znodes that have differed from each image so far, and is None before the first."""
 
-    def __init__(self, contents: ZkContents, passwords: PasswordEncoder) -> None:
-        self.contents = contents
+    def __init__(self, contents: ZkContents, passwords: PasswordEncoder, topics: Collection[str] | None) -> None:
+        self.contents, self._topics = contents, topics
         self.differing: set[str] | None = None
         self._passwords = passwords
         self._interfaces: list[str] = []
@@ -103,7 +111,10 @@ class _Comparison:
         # Not the versions: Kafka's controllers write a state once for all changes that they see at a time.
         planner = ZkPlanner(image.epoch, self._passwords, with_versions=False, tidies=False)
         if self.differing is None:
-            writes = planner.reconcile(image, self.contents)
+            if self._topics is None:
+                writes = planner.reconcile(image, self.contents)
+            else:
+                writes = planner.reconcile_topics(image, self._topics, self.contents.topics)
             self.differing = _written_paths(writes)
         else:
             writes = list(_of_znodes(self._planned_again(planner, image, self.differing), self.differing))

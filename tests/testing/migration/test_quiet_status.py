@@ -11,6 +11,7 @@ from pykraft.client import leader_proof
 from pykraft.migration_tools import leaders_log, status_facts, zk_survey
 from pykraft.raft.requests import end_quorum_epoch
 from pykraft.raft.voter_set import ReplicaKey
+from pykraft.zookeeper.fake.server import Fault, FaultKind, On
 from tests.waiting import until
 from tools.surface.samples import send_request
 
@@ -170,6 +171,22 @@ def test_records_that_need_no_write_are_no_lag(migrated, status, monkeypatch):
     assert lag() == ("on track", 0, altered_at)
     m.controller.alter_configs({"retention.ms": 5}, topic="orders")
     assert lag() == ("on track", 0, altered_at)
+
+
+def test_a_change_of_a_topic_is_judged_without_the_closed_znodes_of_users(migrated, status):
+    m = migrated("dual-write")
+    m.controller.alter_configs({"retention.ms": 5}, topic="orders")
+    assert m.zk_diff(timeout_s=DEADLINE_S) == []
+    closed = m.zookeeper.inject(Fault(FaultKind.NO_AUTH, On.READ, "/config/users", times=100))
+    m.controller.alter_configs({"retention.ms": 5}, topic="orders")
+    found = status(m, "--max-lag", "0")
+    assert (found["verdict"], found["dual_write_lag"]) == ("on track", 0)
+    write = m.controller.on_zookeeper("set", "/config/topics/orders", hold=True)
+    m.controller.alter_configs({"retention.ms": 6}, topic="orders")
+    assert status(m, "--max-lag", "0")["verdict"] == "blocked"
+    write.release()
+    assert closed.times == 100
+    closed.times = 0
 
 
 def test_a_voter_that_could_finalize_is_named_and_stops_no_test(migrated, status, capsys):
