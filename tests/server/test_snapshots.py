@@ -29,7 +29,7 @@ from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
 from pykraft.server import snapshots as snapshots_module
-from pykraft.server.image_loader import replay
+from pykraft.server.image_loader import ImageLoader, replay
 from pykraft.server.node import Node
 from pykraft.server.snapshots import Snapshots
 from pykraft.testing import serve_controller
@@ -43,6 +43,7 @@ DEADLINE_S = 10
 until = partial(async_until, deadline_s=DEADLINE_S)
 LARGE = "x" * 50
 """A config value that is large enough for a snapshot to be due."""
+FETCHED = OffsetAndEpoch(30, 1)
 
 
 def has_snapshot(log: MetadataLog, offset: int) -> bool:
@@ -169,6 +170,60 @@ async def test_it_is_given_up_when_leadership_is_lost(tmp_path: Path, monkeypatc
         await keeper.snapshots._write("the test says so")
         assert keeper.log.snapshots == []
         assert list(keeper.log.directory.glob("*.checkpoint*")) == []
+
+
+class FetchingStandby(Keeper):
+    """A standby that has ten configs and has begun a snapshot of them. Its leader has a snapshot of 20 others."""
+
+    async def begin(self, nursery, leader_directory):
+        async with keeping(leader_directory, **{BYTES_KEY: 10**9}) as leader:
+            await leader.fill(10)
+            self.log.append([batch for batches in leader.appends for batch in batches])
+            await leader.fill(20, "2")
+            assert await leader.writer.read(leader.snapshots._begin)
+            await leader.snapshots._write("the test says so")
+        self.fetched = (leader.log.directory / checkpoint_name(FETCHED)).read_bytes()
+        self.loader = ImageLoader(self.log, ControllerConfig().release, [])
+        await nursery.start(self.writer.run)
+        await self.catch_up()
+        assert await self.writer.read(self.snapshots._begin)
+
+    async def catch_up(self):
+        await self.writer.follow(partial(self.loader.catch_up, end_offset=self.log.end_offset))
+
+    def fetch(self):
+        self.log.receive_snapshot(FETCHED, 0, self.fetched, is_last=True)
+
+
+@pytest.mark.parametrize("step", [None, "begin_snapshot", "add_snapshot"])
+async def test_it_is_given_up_when_the_leaders_snapshot_replaces_the_log(tmp_path, nursery, monkeypatch, step):
+    standby = FetchingStandby(tmp_path / "standby")
+    await standby.begin(nursery, tmp_path / "leader")
+    if step is None:
+        standby.fetch()
+    else:
+        perform = getattr(standby.log, step)
+
+        def after_the_fetch(*arguments):
+            standby.fetch()
+            return perform(*arguments)
+
+        monkeypatch.setattr(standby.log, step, after_the_fetch)
+    await standby.snapshots._write("the test says so")
+    assert standby.log.snapshots == [FETCHED]
+    assert [each.name for each in standby.log.directory.glob("*.checkpoint*")] == [checkpoint_name(FETCHED)]
+
+
+async def test_it_takes_no_records_from_the_image_of_the_leaders_snapshot(tmp_path, nursery, monkeypatch):
+    monkeypatch.setattr(snapshots_module, "CHUNK_RECORDS", 1)
+    standby = FetchingStandby(tmp_path / "standby")
+    await standby.begin(nursery, tmp_path / "leader")
+    cursor = standby.snapshots._cursor
+    standby.fetch()
+    await standby.catch_up()
+    assert await standby.writer.read(lambda image: (image.offset + 1, image.epoch)) == (FETCHED.offset, cursor.epoch)
+    assert await standby.snapshots._take(cursor) == []
+    assert standby.snapshots._cursor is None
 
 
 async def test_a_disk_that_refuses_is_said_and_tried_again(
