@@ -62,6 +62,9 @@ class Task(msgspec.Struct, Generic[T], eq=False):
     on_timeout: Callable[[OperationContext], SessionChange] | None = None
     raises: tuple[type[Exception], ...] = ()
     inline_if: Callable[[OperationContext], bool] | None = None
+    epoch: int | None = None
+    """The leader epoch in which an operation was submitted. It runs in no other: another leader may have changed what
+    its caller relies on, such as an open transaction."""
     response: T | None = None
     error: Exception | None = None
     records: list[tuple[int, int]] = msgspec.field(default_factory=list)

@@ -187,6 +187,7 @@ class Writer:
         task = Task(
             name or _name(op), Scheduling.QUEUED, op, None, runs_in_premigration, deadline_s, on_timeout, raises
         )
+        task.epoch = self._epoch
         if is_large_request.get():
             task.scheduling = Scheduling.THREAD
         elif inline_if is not None:
@@ -241,7 +242,7 @@ class Writer:
 
     async def _run_operation(self, task: Task[Any], operation: Operation[Any]) -> None:
         epoch = self._epoch
-        if epoch is None:
+        if epoch is None or epoch != task.epoch:
             task.error = not_controller()
             return
         ctx = self._context()

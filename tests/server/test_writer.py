@@ -420,6 +420,31 @@ async def test_a_later_epoch_does_not_finish_an_operation_whose_records_were_los
     assert rejected.value.code is ErrorCode.NOT_CONTROLLER
 
 
+async def test_a_later_epoch_does_not_run_an_operation_that_was_queued_in_an_earlier_one(harness, nursery):
+    writer = await harness.start(nursery)
+    harness.gate, harness.failure = trio.Event(), LeadershipLostError("another node leads")
+    rejected = {}
+
+    async def write(name):
+        try:
+            await writer.write(writes(config(name)))
+        except ApiError as error:
+            rejected[name] = error.code
+
+    async def elected_again(*_):
+        harness.failure = None
+        return replay(harness.log)
+
+    async with trio.open_nursery() as tasks:
+        # A deposed leader holds the writer while it loads its log, which can take longer than two elections.
+        for start in (partial(write, "in flight"), partial(write, "queued"), partial(writer.lead, elected_again, 3)):
+            tasks.start_soon(start)
+            await trio.testing.wait_all_tasks_blocked()
+        harness.gate.set()
+    assert rejected == dict.fromkeys(["in flight", "queued"], ErrorCode.NOT_CONTROLLER)
+    assert await writer.write(writes(config("activation"))) == 0
+
+
 def names(image: MetadataImage) -> list[str]:
     return sorted(configs(image))
 
