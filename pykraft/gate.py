@@ -8,13 +8,17 @@ respond. No other part of pykraft does any of this.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextvars import ContextVar
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 from pykraft.errors import root_causes
 
 MessageT = TypeVar("MessageT")
 AnswerT = TypeVar("AnswerT")
+
+is_sequel: Final[ContextVar[bool]] = ContextVar("is_sequel", default=False)
+"""Whether the request that this task sends to a broker only completes the FULL request before it."""
 
 
 class NoResponseError(Exception):

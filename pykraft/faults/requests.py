@@ -26,7 +26,7 @@ from pykraft.faults.options import FREQUENCY, Delay, description, frequency, tak
 from pykraft.faults.rule import Rule, Rules, RulesInForce
 from pykraft.faults.scope import AMONG_VOTERS, Scope
 from pykraft.faults.topics import check_selection, concerns
-from pykraft.gate import NoResponseError, OneWayRequestError
+from pykraft.gate import NoResponseError, OneWayRequestError, is_sequel
 from pykraft.journal.request import Request, RequestT, ResponseT, decode_response_to_with_version
 from pykraft.protocol.api import ApiKey, api_name, request_class, response_class
 from pykraft.protocol.errors import ErrorCode, ProtocolError
@@ -304,7 +304,10 @@ def _corruption(name: object, api: ApiKey | None) -> Corruption:
 
 
 class RequestFaults:
-    """The interceptor that applies `rules` to the requests of a node."""
+    """The interceptor that applies `rules` to the requests of a node.
+
+    A FULL request and its sequel are one request to the rules: the sequel neither uses up a rule nor undoes a fault.
+    """
 
     def __init__(
         self, rules: RulesInForce, node_id: int | None = None, is_standby: Callable[[], bool] = lambda: False
@@ -312,12 +315,19 @@ class RequestFaults:
         self._rules = rules
         self._node_id = node_id
         self._is_standby = is_standby
+        self._last_fired: dict[int | None, RequestRule] = {}
+        """For each broker, the rule that has fired on the last request to it."""
 
     async def __call__(self, message: Any, /, deliver: Deliver) -> Any:
         if not isinstance(message, KafkaRequest):
             return await deliver(message)
-        if len(self._rules):
-            answer = await self._inject(message, partial(self._inject, deliver=deliver, standing=True), standing=False)
+        past_standing_rules = partial(self._inject, deliver=deliver, standing=True)
+        if not message.is_incoming and not is_sequel.get():
+            self._last_fired.pop(message.broker_id, None)
+        if is_sequel.get():
+            answer = await self._inject_again(message, past_standing_rules)
+        elif len(self._rules):
+            answer = await self._inject(message, past_standing_rules, standing=False)
         else:
             answer = await deliver(message)
         if not message.is_incoming and self._is_cut(message):
@@ -341,26 +351,38 @@ class RequestFaults:
         if rule is None:
             return await deliver(message)
         message.faults.append(rule.description)
+        if not message.is_incoming and not standing:
+            self._last_fired[message.broker_id] = rule
         try:
+            await Delay(rule.action.delay_s, rule.action.hold).wait(rule)
             request.answer = await _apply(rule, request, deliver)
         finally:
             # Once this task waits again: the journal has the response then, too.
             trio.lowlevel.current_trio_token().run_sync_soon(rule.finish)
         return request.answer
 
+    async def _inject_again(self, sequel: KafkaRequest, deliver: Deliver) -> Any:
+        """Give a sequel the fault of its FULL request if that rule matches it too, without a count or another delay."""
+        rule = self._last_fired.get(sequel.broker_id)
+        request: Request = Request(sequel, real_time.time_ms(), node_id=self._node_id, at_standby=self._is_standby())
+        if rule is None or not _matches(rule, request):
+            return await deliver(sequel)
+        sequel.faults.append(rule.description)
+        return await _apply(rule, request, deliver)
+
 
 def _find(rules: Iterable[RequestRule], request: Request) -> RequestRule | None:
-    for rule in rules:
-        try:
-            matches = rule.match(request)
-        except ProtocolError:
-            raise
-        except Exception as error:
-            rule.fail(error)
-            continue
-        if matches and _can_apply(rule.action, request.header) and rule.meets(request):
-            return rule
-    return None
+    return next((rule for rule in rules if _matches(rule, request) and rule.meets(request)), None)
+
+
+def _matches(rule: RequestRule, request: Request) -> bool:
+    try:
+        return rule.match(request) and _can_apply(rule.action, request.header)
+    except ProtocolError:
+        raise
+    except Exception as error:
+        rule.fail(error)
+        return False
 
 
 def _can_apply(action: Action, header: RequestHeaderData) -> bool:
@@ -377,7 +399,6 @@ def _can_apply(action: Action, header: RequestHeaderData) -> bool:
 
 async def _apply(rule: RequestRule, request: Request, deliver: Deliver) -> bytes:
     action, sent, header = rule.action, request.sent, request.header
-    await Delay(action.delay_s, action.hold).wait(rule)
     if action.drop or action.close:
         raise NoResponseError(closes=action.close)
     if action.error:

@@ -33,7 +33,7 @@ import trio
 from msgspec.structs import replace
 
 from pykraft.controller.migration_differences import Difference
-from pykraft.gate import Gate
+from pykraft.gate import Gate, is_sequel
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import BrokerRegistration, Endpoint
@@ -422,15 +422,19 @@ class BrokerChannels:
         await trio.lowlevel.checkpoint_if_cancelled()  # A task that was already woken outlives its closed channel.
         self._missed.on_sent(channel.broker_id, request, queued.position)
         channel.lacks_response = True
-        with trio.fail_after(self._request_timeout_ms / 1000):
-            response = await connection.ask(request, version, response_class)
+        token = is_sequel.set(queued.is_sequel)
+        try:
+            with trio.fail_after(self._request_timeout_ms / 1000):
+                response = await connection.ask(request, version, response_class)
+        finally:
+            is_sequel.reset(token)
         await trio.lowlevel.checkpoint_if_cancelled()
         channel.lacks_response = False
         self._missed.on_response(channel.broker_id, request, response, queued.position)
         sequel = None if response.error_code else queued.sequel
         if is_rejected_full(request, response) and not self._as_kafka(Difference.STRAY_REPLICA):
             incremental = replace(request, type=RequestType.INCREMENTAL)
-            sequel = Queued(incremental, queued.position, queued.is_large, replaces_full=True)
+            sequel = Queued(incremental, queued.position, queued.is_large, is_sequel=True)
         else:
             channel.errors.log_response(request, response, replaces_full=queued.replaces_full)
         if channel.queue and channel.queue[0] is queued:

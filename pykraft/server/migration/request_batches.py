@@ -16,6 +16,7 @@ from pykraft.controller.migration_differences import Difference
 from pykraft.image.delta import MetadataDelta
 from pykraft.migration.image_excerpt import ImageExcerpt
 from pykraft.migration.propagator import ControlRequest, Missed, Propagator, RequestType, topic_ids
+from pykraft.protocol.api import ApiKey
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData, UpdateMetadataTopicState
 from pykraft.server.migration.encoded_topics import TopicEncoder
 
@@ -33,8 +34,13 @@ class Queued(NamedTuple):
     is_large: bool = False
     sequel: Queued | None = None
     """The request that follows at once if the broker accepts this one."""
-    replaces_full: bool = False
-    """Whether this is the INCREMENTAL form of a FULL LeaderAndIsr that the broker has rejected."""
+    is_sequel: bool = False
+    """Whether this completes a FULL request: as the topic ids, or as the INCREMENTAL form of a rejected one."""
+
+    @property
+    def replaces_full(self) -> bool:
+        """Whether this is the INCREMENTAL form of a FULL LeaderAndIsr that the broker has rejected."""
+        return self.is_sequel and self.request.API_KEY == ApiKey.LEADER_AND_ISR
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -98,6 +104,6 @@ class Batch:
             if first.topic_states and not propagator.differences.as_kafka(Difference.FULL_REQUESTS):
                 ids = ids or topic_ids(first.topic_states)
                 sequel = queued(replace(first, type=RequestType.INCREMENTAL, topic_states=ids))
-                metadata = metadata._replace(sequel=sequel)
+                metadata = metadata._replace(sequel=sequel._replace(is_sequel=True))
             built[broker_id] = [*map(queued, deletions[broker_id]), metadata, *map(queued, others)]
         return built
