@@ -13,6 +13,7 @@ Source: core/src/main/scala/kafka/controller/ControllerChannelManager.scala (Kaf
 5. An accepted FULL UpdateMetadata is followed by the topic ids, which it can erase at the broker.
 6. A request without a response is repeated until the broker responds or its registration changes, but not while the
    controller has no ZooKeeper: the broker may be waiting for it too, and each copy would take one of its threads.
+   If a fault rule has closed the connection, the broker has responded or lacks the request, so the copy does not wait.
 7. A rejected request is not repeated. The exception is a FULL LeaderAndIsr that fails as for a log without a topic id:
    it is sent once more, as INCREMENTAL.
 
@@ -33,7 +34,7 @@ import trio
 from msgspec.structs import replace
 
 from pykraft.controller.migration_differences import Difference
-from pykraft.gate import Gate, is_sequel
+from pykraft.gate import Gate, NoResponseError, is_sequel
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import BrokerRegistration, Endpoint
@@ -375,7 +376,9 @@ class BrokerChannels:
 
     async def _pause(self, channel: _Channel, error: Exception) -> None:
         """Wait before the next connection."""
-        awaits_zookeeper = channel.lacks_response and self._lacks_zookeeper
+        is_closed_by_rule = isinstance(error.__cause__, NoResponseError) and error.__cause__.closes
+        may_hold_a_thread = channel.lacks_response and not is_closed_by_rule
+        awaits_zookeeper = may_hold_a_thread and self._lacks_zookeeper
         log.info(
             "Channel to broker %d at %s:%d: %s; trying again %s",
             channel.broker_id,
@@ -385,7 +388,7 @@ class BrokerChannels:
             "when ZooKeeper is back" if awaits_zookeeper else f"in {RETRY_PAUSE_MS} ms",
         )
         await trio.sleep(RETRY_PAUSE_MS / 1000)
-        if channel.lacks_response and self._zookeeper is not None and self._lacks_zookeeper:
+        if may_hold_a_thread and self._zookeeper is not None and self._lacks_zookeeper:
             async for status in self._zookeeper.changes():
                 if status.state is SessionState.CONNECTED:
                     break
