@@ -1,0 +1,80 @@
+"""Rules on the requests to ZooKeeper-mode brokers keep their effect, although the controller repairs brokers."""
+
+import pytest
+
+from pykraft.migration.propagator import RequestType
+
+TIMEOUT_S = 30
+
+pytestmark = [pytest.mark.integration, pytest.mark.kafka_migration(simulated=True, topics={})]
+
+
+@pytest.fixture
+def m(kafka_migration):
+    kafka_migration.advance("dual-write")
+    announce(kafka_migration.controller, "first")
+    return kafka_migration
+
+
+def is_answered(request):
+    return request.response is not None
+
+
+def names(request):
+    return {topic.topic_name for topic in request.message.topic_states}
+
+
+def fail_over(c):
+    """Return a mark, after which the brokers have got the full metadata."""
+    before = c.mark()
+    c.restart()
+    for broker in 1, 2:
+        c.wait_request("LeaderAndIsr", broker=broker, when=is_answered, since=before, timeout_s=TIMEOUT_S)
+    return before
+
+
+def announce(c, name):
+    """The brokers have had all earlier requests when they have responded to those for a new topic."""
+    c.create_topic(name, assignments=[[2]])
+    of_topic = {"topic_states": {"topic_name": name}, "when": is_answered}
+    for broker in 1, 2:
+        c.wait_request("UpdateMetadata", broker=broker, timeout_s=TIMEOUT_S, **of_topic)
+
+
+def test_the_repetition_of_a_full_leader_and_isr_neither_undoes_nor_uses_up_a_rule(m):
+    c = m.controller
+    rule = c.on("LeaderAndIsr", broker=2, error="UNKNOWN_SERVER_ERROR", times=2)
+    before = fail_over(c)
+    announce(c, "rejected")
+    announce(c, "accepted")
+    accepted = [each for each in c.requests("LeaderAndIsr", broker=2, since=before) if not each.response.error_code]
+    assert ([*map(names, rule.requests)], [*map(names, accepted)]) == ([{"first"}, {"rejected"}], [{"accepted"}])
+
+
+def test_the_topic_ids_use_up_no_rule(m):
+    c = m.controller
+    both = c.on("UpdateMetadata", broker=2, delay_s=0.01, times=2)
+    change = c.on("UpdateMetadata", broker=1, type=RequestType.INCREMENTAL.value, delay_s=0.01)
+    fail_over(c)
+    announce(c, "next")
+    assert ([*map(names, both.requests)], [*map(names, change.requests)]) == ([{"first"}, {"next"}], [{"next"}])
+
+
+def test_the_topic_ids_do_not_undo_the_change_of_a_full_update_metadata(m):
+    c = m.controller
+    rule = c.on("UpdateMetadata", broker=2, change_request={"live_brokers": []})
+    sent = c.requests("UpdateMetadata", broker=2, since=fail_over(c))
+    assert ({tuple(each.faults) for each in sent}, len(rule.requests)) == ({(rule.description,)}, 1)
+
+
+@pytest.mark.parametrize("fault", ["close", "lose_response"])
+def test_a_request_whose_connection_a_rule_closes_is_repeated_without_zookeeper(m, fault):
+    c = m.controller
+    before = c.mark()
+    m.zookeeper.stop()
+    announce(c, "unwritten")
+    c.wait_event("migration_waiting", since=before, timeout_s=TIMEOUT_S)
+    rule = c.on("LeaderAndIsr", broker=2, **{fault: True})
+    announce(c, "new")
+    assert len(rule.requests) == 1
+    m.zookeeper.start()
