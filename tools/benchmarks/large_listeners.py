@@ -29,13 +29,15 @@ class Listeners:
         self._controller_ids = cycle(image.brokers)
         self.ports: dict[int, int] = {}
 
-    async def start(self, nursery: trio.Nursery) -> None:
-        for broker_id in self._image.brokers:
-            (listener,) = await trio.open_tcp_listeners(0, host=HOST)
-            self.ports[broker_id] = listener.socket.getsockname()[1]
-            nursery.start_soon(trio.serve_listeners, partial(self._serve, broker_id), [listener])
+    async def serve(self, task_status: trio.TaskStatus[None]) -> None:
+        async with trio.open_nursery() as nursery:
+            for broker_id in self._image.brokers:
+                (listener,) = await trio.open_tcp_listeners(0, host=HOST)
+                self.ports[broker_id] = listener.socket.getsockname()[1]
+                nursery.start_soon(trio.serve_listeners, partial(self._respond, broker_id), [listener])
+            task_status.started()
 
-    async def _serve(self, broker_id: int, stream: trio.SocketStream) -> None:
+    async def _respond(self, broker_id: int, stream: trio.SocketStream) -> None:
         frames = FrameStream(stream)
         with suppress(trio.BrokenResourceError):
             while frame := await frames.read():

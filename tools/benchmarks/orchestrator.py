@@ -11,11 +11,13 @@ import os
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
 import trio
 
+from pykraft.broker.background import BackgroundLoop
 from pykraft.lab import jars
 from pykraft.lab.cluster import HOST
 from pykraft.lab.facts import zookeeper_client
@@ -56,7 +58,8 @@ class Command:
                 raise SystemExit(2)
             self.processor.values[name].append(usage.ru_utime + usage.ru_stime)
             self.memory.values[name].append(usage.ru_maxrss / 1024)
-            progress(f"{self._name} of {name}: {self.processor.values[name][-1]:.1f} s")
+            notices = [line for line in output.read_text().splitlines() if line.startswith(("warning", "waiting"))]
+            progress("\n  ".join([f"{self._name} of {name}: {self.processor.values[name][-1]:.1f} s", *notices[:5]]))
 
 
 def _write_plan(folder: Path, zookeeper: str, brokers: int) -> None:
@@ -70,9 +73,10 @@ def _write_plan(folder: Path, zookeeper: str, brokers: int) -> None:
 
 def _write_files_in_migration_mode(folder: Path, cluster: LargeCluster, broker_ports: Mapping[int, int]) -> None:
     voters = ",".join(f"{node_id}@{HOST}:{port}" for node_id, port in cluster.controller_ports.items())
+    connect = f"zookeeper.connect={cluster.zookeeper}"
     shared = [
         "zookeeper.metadata.migration.enable=true",
-        f"zookeeper.connect={cluster.zookeeper}",
+        connect,
         f"controller.quorum.voters={voters}",
         "controller.listener.names=CONTROLLER",
         "listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT",
@@ -83,6 +87,7 @@ def _write_files_in_migration_mode(folder: Path, cluster: LargeCluster, broker_p
     for node_id, port in broker_ports.items():
         own = [f"broker.id={node_id}", f"listeners=PLAINTEXT://{HOST}:{port}"]
         (folder / f"broker-{node_id}.properties").write_text("\n".join(own + shared))
+        (folder / f"broker-{node_id}.properties.before-migration").write_text("\n".join([*own, connect]))
 
 
 def _advertise(zookeeper: str, ports: Mapping[int, int]) -> None:
@@ -94,17 +99,16 @@ def _advertise(zookeeper: str, ports: Mapping[int, int]) -> None:
     client.close()
 
 
-async def _poll(poll: Command, folder: Path, cluster: LargeCluster, runs: int) -> None:
-    image = await LeadersLog([f"{HOST}:{port}" for port in cluster.controller_ports.values()]).image()
-    listeners = Listeners(image)
-    async with trio.open_nursery() as nursery:
-        await listeners.start(nursery)
+def _poll(poll: Command, folder: Path, cluster: LargeCluster, runs: int) -> None:
+    log = LeadersLog([f"{HOST}:{port}" for port in cluster.controller_ports.values()])
+    listeners = Listeners(trio.run(log.image))
+    with closing(BackgroundLoop("listeners")) as loop:
+        loop.start(listeners.serve)
         _advertise(cluster.zookeeper, listeners.ports)
         _write_plan(folder, cluster.zookeeper, len(listeners.ports))
         _write_files_in_migration_mode(folder, cluster, listeners.ports)
         for _ in range(runs):
-            await trio.to_thread.run_sync(poll.measure, folder, ["rollback", "plan.toml", "--dry-run"])
-        nursery.cancel_scope.cancel()
+            poll.measure(folder, ["rollback", "plan.toml", "--dry-run"])
 
 
 def _measure_poll(trees: Mapping[str, Path], size: Size, runs: int) -> list[Figure]:
@@ -112,7 +116,7 @@ def _measure_poll(trees: Mapping[str, Path], size: Size, runs: int) -> list[Figu
     jars.ensure(jars.DEFAULT_VERSION, progress)
     data = large_tree.cached_zookeeper(CACHE, size, jars.DEFAULT_VERSION)
     with work_folder() as folder, migrated(folder / "lab", data, size, "pykraft", jars.DEFAULT_VERSION) as (cluster, _):
-        trio.run(_poll, poll, folder, cluster, runs)
+        _poll(poll, folder, cluster, runs)
     return [poll.processor, poll.memory]
 
 
