@@ -81,7 +81,7 @@ class _Judge:
         self._cluster = operator.cluster
         self._quorum = operator.cluster.quorum
         self._probes = 0
-        self._is_claim_hidden = False
+        self._is_claim_hidden = self._deletes_segments = False
         self._parser = argparse.ArgumentParser()
         command.add_status(self._parser)
         self.seen = set()
@@ -89,7 +89,8 @@ class _Judge:
     async def follow(self, story):
         steps = story["steps"]
         self._is_claim_hidden = story["like_kafka"] and story["has_frequent_snapshots"]
-        self._is_claim_hidden |= story.get("deletes_segments", False)
+        self._deletes_segments = story.get("deletes_segments", False)
+        self._is_claim_hidden |= self._deletes_segments
         patience = story.get("patience", self._operator.rng.randrange(len(steps)))
         for number, step in enumerate(steps):
             await self._operator.take(*step)
@@ -126,10 +127,15 @@ class _Judge:
             if is_dual_write and status["brokers"]["zk"] and NO_DRIVER in self._quorum.states.values():
                 self._fail("healthy, but the election of a standby would finalize the migration")
             blind_spot = await self._probe(is_dual_write=is_dual_write)
-            if is_dual_write and blind_spot is None and status["dual_write_lag"]:
+            if is_dual_write and blind_spot is None and status["dual_write_lag"] and not self._counts_edits:
                 self._fail(f"a lag of {status['dual_write_lag']} at rest, although dual write works")
         self.seen.add(f"cannot see {blind_spot}" if blind_spot else verdict)
         return []
+
+    @property
+    def _counts_edits(self):
+        """Once the records are deleted, a znode that another program has changed counts as lag too."""
+        return self._deletes_segments and any(step[0] in ("delete", "write") for step in self._operator.steps)
 
     def _true_cause(self, stage):
         cause = next((each for each in CAUSES if each.is_named_by(stage)), None)
