@@ -18,10 +18,14 @@ from typing import Final
 import trio
 
 from pykraft.broker.background import BackgroundLoop
+from pykraft.broker.broker import server_of
+from pykraft.client.metadata_log import fetch_request, set_replica
+from pykraft.image.metadata_image import MetadataImage
 from pykraft.lab import jars
 from pykraft.lab.cluster import HOST
 from pykraft.lab.facts import zookeeper_client
 from pykraft.migration_tools.leaders_log import LeadersLog
+from pykraft.protocol.api import ApiKey
 from pykraft.zookeeper.dump import ZnodeDump, tree_to_json
 from tools.benchmarks import large_tree, tree
 from tools.benchmarks.compare import CACHE, Figure, progress, report, work_folder
@@ -58,8 +62,8 @@ class Command:
                 raise SystemExit(2)
             self.processor.values[name].append(usage.ru_utime + usage.ru_stime)
             self.memory.values[name].append(usage.ru_maxrss / 1024)
-            notices = [line for line in output.read_text().splitlines() if line.startswith(("warning", "waiting"))]
-            progress("\n  ".join([f"{self._name} of {name}: {self.processor.values[name][-1]:.1f} s", *notices[:5]]))
+            first_lines = output.read_text().splitlines()[:3]
+            progress("\n  ".join([f"{self._name} of {name}: {self.processor.values[name][-1]:.1f} s", *first_lines]))
 
 
 def _write_plan(folder: Path, zookeeper: str, brokers: int) -> None:
@@ -99,15 +103,25 @@ def _advertise(zookeeper: str, ports: Mapping[int, int]) -> None:
     client.close()
 
 
+def _fetch_once(cluster: LargeCluster, image: MetadataImage) -> None:
+    """Make the brokers observers of the quorum for five minutes. A broker that is none counts as cut off."""
+    for broker in cluster.brokers:
+        request = fetch_request(image.epoch, image.offset + 1, image.epoch)
+        set_replica(request, server_of(broker).channel.version(ApiKey.FETCH), broker.broker_id)
+        broker.ask(request)
+
+
 def _poll(poll: Command, folder: Path, cluster: LargeCluster, runs: int) -> None:
     log = LeadersLog([f"{HOST}:{port}" for port in cluster.controller_ports.values()])
-    listeners = Listeners(trio.run(log.image))
+    image = trio.run(log.image)
+    listeners = Listeners(image)
     with closing(BackgroundLoop("listeners")) as loop:
         loop.start(listeners.serve)
         _advertise(cluster.zookeeper, listeners.ports)
         _write_plan(folder, cluster.zookeeper, len(listeners.ports))
         _write_files_in_migration_mode(folder, cluster, listeners.ports)
         for _ in range(runs):
+            _fetch_once(cluster, image)
             poll.measure(folder, ["rollback", "plan.toml", "--dry-run"])
 
 
