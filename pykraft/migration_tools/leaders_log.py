@@ -37,6 +37,7 @@ class LeadersLog:
         self._controllers, self._security = controllers, security
         self._reader: LogReader | None = None
         self.unwritten = Unwritten()
+        self.has_warned_of_closed_znodes = False
         self.silent_voters: dict[int, float] = {}
         """The seconds since the last Fetch of each voter that has not fetched for VOTER_SILENCE_S_MAX."""
         self._quorum: QuorumFacts | None = None

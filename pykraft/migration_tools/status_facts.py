@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import math
 from collections.abc import Callable
 from contextlib import suppress
@@ -123,9 +124,12 @@ async def _compare_znodes(log: LeadersLog, port: ZooKeeperPort, facts: StatusFac
     offset, topics = facts.image.offset, log.unwritten.only_topics(facts.image)
     try:
         differences = len(await missing_operations(port, read, UnknownSecrets(), READ_AGAIN_AFTER_S, topics=topics))
-    except RequestFailedError:  # The znodes of users and tokens may be closed to this reader.
+    except RequestFailedError as error:  # The znodes of users and tokens may be closed to this reader.
         if facts.unwritten <= facts.lag_max:
-            raise
+            if not log.has_warned_of_closed_znodes:
+                logging.getLogger(__name__).warning("Not checked: whether dual write stands still. %s", error)
+            log.has_warned_of_closed_znodes = True
+            return 0
         differences = facts.unwritten
     log.unwritten.note_comparison(differences, offset, trio.current_time())
     return differences

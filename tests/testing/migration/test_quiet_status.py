@@ -189,6 +189,19 @@ def test_a_change_of_a_topic_is_judged_without_the_closed_znodes_of_users(migrat
     closed.times = 0
 
 
+def test_closed_znodes_of_users_leave_the_verdict_to_the_lag(migrated, status, monkeypatch, caplog):
+    monkeypatch.setattr(status_facts, "STANDSTILL_S", 0)
+    m = migrated("dual-write")
+    write = m.controller.on_zookeeper("create", "/config/brokers/1", hold=True)
+    m.controller.alter_configs({"log.retention.ms": 6}, broker=1)
+    closed = m.zookeeper.inject(Fault(FaultKind.NO_AUTH, On.READ, "/config/users", times=100))
+    assert status(m)["verdict"] == "on track"
+    assert caplog.text.count("Not checked: whether dual write stands still") == 1
+    assert status(m, "--max-lag", "0")["verdict"] == "blocked"
+    closed.times = 0
+    write.release()
+
+
 def test_a_voter_that_could_finalize_is_named_and_stops_no_test(migrated, status, capsys):
     m = migrated("dual-write", controllers=3, like_kafka=True)
     standby = restart_a_standby(m, "kraft")
