@@ -87,8 +87,9 @@ class BrokerErrors:
     def _warn_of_old_logs(self, partitions: list[str]) -> None:
         log.log(
             logging.INFO if self._warned_of_old_logs else logging.WARNING,
-            "Broker %d does not serve %s: INCONSISTENT_TOPIC_ID. The likely cause is the log of a deleted topic of that"
-            " name. Stop the broker, move these directories out of its log.dirs, and start it",
+            "Broker %d: LeaderAndIsr of partition %s: INCONSISTENT_TOPIC_ID. The likely cause is the log of a deleted"
+            " topic of that name. Stop the broker, move these directories out of its log.dirs, and"
+            " start it",
             self._broker_id,
             some(partitions),
         )

@@ -69,7 +69,8 @@ class Story:
         self.lines.append(f"{trio.current_time():9.3f} {line}")
 
     def has_warned(self, broker_id):
-        return any(f"Broker {broker_id} " in line and "INCONSISTENT_TOPIC_ID" in line for line in self._warnings())
+        names = f"Broker {broker_id} ", f"Broker {broker_id}:"
+        return any(name in line and "INCONSISTENT_TOPIC_ID" in line for line in self._warnings() for name in names)
 
     async def run(self):
         try:
