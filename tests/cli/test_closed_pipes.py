@@ -26,7 +26,7 @@ def without_reader(*words, with_stderr=False):
 
 
 def test_a_verdict_stays_if_only_the_last_flush_fails():
-    assert without_reader("log", "diff", f"{CONTROLLER_DATA}@83", f"{CONTROLLER_DATA}@120") == (1, b"")
+    assert without_reader("log", "diff", f"{CONTROLLER_DATA}@60", f"{CONTROLLER_DATA}@120") == (1, b"")
 
 
 def test_an_error_stays_an_error_without_a_reader_of_stderr(tmp_path):
