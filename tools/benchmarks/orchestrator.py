@@ -62,8 +62,7 @@ class Command:
                 raise SystemExit(2)
             self.processor.values[name].append(usage.ru_utime + usage.ru_stime)
             self.memory.values[name].append(usage.ru_maxrss / 1024)
-            first_lines = output.read_text().splitlines()[:3]
-            progress("\n  ".join([f"{self._name} of {name}: {self.processor.values[name][-1]:.1f} s", *first_lines]))
+            progress(f"{self._name} of {name}: {self.processor.values[name][-1]:.1f} s")
 
 
 def _write_plan(folder: Path, zookeeper: str, brokers: int) -> None:
