@@ -46,7 +46,7 @@ def oracle(tmp_path_factory):
         yield started
 
 
-@pytest.mark.parametrize("seed", seeds(12, nightly=300))
+@pytest.mark.parametrize("seed", seeds(4, nightly=300))
 def test_a_starting_broker_reads_what_it_would_under_kafkas_controller(oracle, seed):
     async def migrate():
         async with (

@@ -27,6 +27,7 @@ from pykraft.protocol.records.feature_level_record import FeatureLevelRecord
 from pykraft.protocol.uuids import uuid_to_text
 from tests.controller.cluster import Cluster, directory_of
 from tests.jvm import quick_java
+from tests.profile import chosen
 
 SOURCE: Final = Path(__file__).parent / "PartitionChangeOracle.java"
 TIMEOUT_S: Final = 120
@@ -191,7 +192,7 @@ def _clusters(version: str) -> dict[tuple[MetadataVersion, bool], Cluster]:
     return clusters
 
 
-@pytest.mark.parametrize("version", LEVELS)
+@pytest.mark.parametrize("version", chosen("3.9.1", "4.4.0", nightly=["4.1.2"]))
 def test_kafka_s_builder_makes_the_same_records(version: str, kafka_class_path: str) -> None:
     jars.ensure(version)
     rng, clusters = Random(3_9), _clusters(version)

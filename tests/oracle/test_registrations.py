@@ -17,6 +17,7 @@ from pykraft.protocol.uuids import random_uuid
 from tests.controller.cluster import CLUSTER_ID, SESSION_MS, directory_of
 from tests.oracle.both_sides import BothSides
 from tests.oracle.replication_oracle import ReplicationOracle
+from tests.profile import chosen
 
 API_VERSIONS: Final = (0, 1, 2, 3, 4, 4, 4, 4)
 REGISTRATIONS: Final = 600
@@ -70,7 +71,7 @@ def _without_what_it_has_not(request: BrokerRegistrationRequestData, version: in
     return request
 
 
-@pytest.mark.parametrize(("version", "level"), [("3.9.1", 21), ("3.9.1", 8), ("4.1.2", 27)])
+@pytest.mark.parametrize(("version", "level"), chosen(("3.9.1", 21), ("4.1.2", 27), nightly=[("3.9.1", 8)]))
 def test_every_check_of_a_registration(version: str, level: int, tmp_path: Path) -> None:
     with ReplicationOracle(version, tmp_path) as oracle:
         rng = Random(62)
