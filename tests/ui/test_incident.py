@@ -188,7 +188,7 @@ def test_the_page_and_the_commands_agree_at_each_step(name, tmp_path, monkeypatc
         shown = html(page, at=str(offset)).partition('class="problems"')[2].partition("</ul>")[0]
         found = diagnose(log, Window(last=offset), None, 1)
         assert [each for each in texts(shown) if each.endswith(".")] == [
-            each.text(found.timestamp_ms) for each in found.problems
+            each.text(found.timestamp_ms) for each in found.summarized()
         ]
     listed = [line.text for number in range(len(page)) for line in page._index.lines(number, 1000) if not line.is_sum]
     assert sorted(each[:200] for each in listed) == sorted(each.text[:200] for each in RecordedLog(log).history())
