@@ -128,7 +128,7 @@ def errors_logged(caplog):
     return [each.getMessage() + (each.exc_text or "") for each in caplog.records if each.levelno >= logging.ERROR]
 
 
-@pytest.mark.parametrize("release", ["3.9", "4.4"])
+@pytest.mark.parametrize("release", [pytest.param("3.9", marks=pytest.mark.nightly), "4.4"])
 def test_random_and_damaged_requests_leave_the_brokers_working(caplog, release):
     rng = random.Random(SEED)
     with serving(2, release=release, properties={"offsets.topic.replication.factor": "1"}) as cluster:

@@ -125,9 +125,8 @@ KRAFT_MODE = [
 ]
 
 
-@pytest.mark.parametrize(
-    "mutants", [ZOOKEEPER_MODE, pytest.param(KRAFT_MODE, marks=pytest.mark.nightly)], ids=["zookeeper", "kraft"]
-)
+@pytest.mark.nightly
+@pytest.mark.parametrize("mutants", [ZOOKEEPER_MODE, KRAFT_MODE], ids=["zookeeper", "kraft"])
 def test_the_rules_own_case_fails(tmp_path, mutants):
     cases = {case.id: case for case in CASES}
     altered = [replace(cases[id_], mutant=mutant, symptom=symptom) for id_, mutant, symptom in mutants]
