@@ -9,6 +9,7 @@ import pytest
 import trio
 
 from pykraft.controller.releases import EVERY_FEATURE
+from pykraft.lab.cluster import free_port
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.add_raft_voter_request import AddRaftVoterRequestData, Listener
 from pykraft.protocol.messages.broker_registration_request import Feature
@@ -240,7 +241,7 @@ async def test_who_cannot_be_added_or_removed(nursery: trio.Nursery, tmp_path: P
 @pytest.mark.integration
 async def test_configured_voters_move_to_the_log(nursery: trio.Nursery, tmp_path: Path) -> None:
     """Each has told the leader who it is."""
-    ports = [await _free_port() for _ in range(3)]
+    ports = [free_port() for _ in range(3)]
     configured = ",".join(f"{node_id}@127.0.0.1:{port}" for node_id, port in enumerate(ports, 1))
     nodes: list[Node] = []
 
@@ -260,9 +261,3 @@ async def test_configured_voters_move_to_the_log(nursery: trio.Nursery, tmp_path
                 await trio.sleep(0.05)
     assert await voters(leader) == {node_id: DIRECTORIES[node_id] for node_id in (1, 2, 3)}
     await until(lambda: all(node.services.quorum.kraft_version == 1 for node in nodes))
-
-
-async def _free_port() -> int:
-    (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
-    async with listener:
-        return int(listener.socket.getsockname()[1])
