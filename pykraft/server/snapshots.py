@@ -55,6 +55,7 @@ class Snapshots:
         self._config = config
         self._now_ms = now_ms
         self._cursor: SnapshotCursor | None = None
+        self._takeovers_at_begin = 0
         self._last_bytes = 0
         self._last_s = 0.0
         writer.subscribe(self._add_delta)
@@ -97,7 +98,7 @@ class Snapshots:
         """Start a cursor on the current image; not while a transaction is open, because it may still be aborted."""
         if image.in_transaction or image.offset < 0:
             return False
-        self._cursor = SnapshotCursor(image)
+        self._cursor, self._takeovers_at_begin = SnapshotCursor(image), self._writer.takeovers
         return True
 
     def _add_delta(self, image: MetadataImage, delta: MetadataDelta) -> None:
@@ -131,7 +132,9 @@ class Snapshots:
         """The next records of the snapshot; none at its end, or after a change of the leader, which cancels it."""
 
         def take(image: MetadataImage) -> list[ApiMessageAndVersion] | None:
-            if image is not cursor.image or image.epoch != cursor.epoch:
+            # A standby may have applied the first record of its own epoch before it takes over.
+            has_new_leader = image.epoch != cursor.epoch or self._writer.takeovers != self._takeovers_at_begin
+            if image is not cursor.image or has_new_leader:
                 # Not all changes are published when an image is loaded again, or when a new leader takes over with it.
                 self._cursor = None
                 return []

@@ -118,6 +118,8 @@ class Writer:
         self._scheduler = Scheduler()
         self._lock = trio.Lock()
         self.last_append_s = 0.0
+        self.takeovers = 0
+        """How often `lead` has taken over. Each time it may have changed the image without publishing that."""
 
     @property
     def heartbeats(self) -> BrokerHeartbeatManager:
@@ -128,6 +130,7 @@ class Writer:
         """Accept operations as the active controller of `epoch`, once `catch_up` has applied the whole log."""
         async with self._lock:
             await self._adopt(catch_up(self._image, self._publish_changes))
+            self.takeovers += 1
             self._epoch, self._next_offset = epoch, self._image.offset + 1
             self._heartbeats.activate(self._image, monotonic_ms())
             self.last_append_s = trio.current_time()

@@ -14,6 +14,7 @@ import trio
 import trio.testing
 
 from pykraft.controller.configs.controller_config import ControllerConfig
+from pykraft.controller.releases import Release
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.replay import apply_values
 from pykraft.log.batch import encode_control_batch, iter_batches
@@ -170,6 +171,27 @@ async def test_it_is_given_up_when_leadership_is_lost(tmp_path: Path, monkeypatc
         await keeper.snapshots._write("the test says so")
         assert keeper.log.snapshots == []
         assert list(keeper.log.directory.glob("*.checkpoint*")) == []
+
+
+async def test_it_is_given_up_when_a_takeover_drops_configs_from_its_image(tmp_path, nursery):
+    """The standby has applied the first record of its own epoch before it takes over, so the epoch stays the same."""
+    standby = Keeper(tmp_path / "standby")
+    loader = ImageLoader(standby.log, Release(4, 4), [])
+    await nursery.start(standby.writer.run)
+    await standby.writer.follow(partial(loader.catch_up, end_offset=0))
+    async with keeping(tmp_path / "leader", **{BYTES_KEY: 10**9}) as leader:
+        await leader.writer.write(writes(config("message.format.version", "3.0")))
+    message = LeaderChangeMessage(leader_id=1).encode(0)
+    election = encode_control_batch([(2, message)], base_offset=1, leader_epoch=2, timestamp_ms=1)
+    standby.log.append([*leader.appends[0], election])
+    await standby.writer.follow(partial(loader.catch_up, end_offset=2))
+    assert await standby.writer.read(standby.snapshots._begin)
+    await standby.writer.lead(partial(loader.take_over, end_offset=2), 2)
+    await standby.snapshots._write("the test says so")
+    assert standby.log.snapshots == []
+    assert await standby.writer.read(standby.snapshots._begin)
+    await standby.snapshots._write("the test says so")
+    assert (standby.log.snapshots, configs(replay(standby.log))) == ([(2, 2)], {})
 
 
 class FetchingStandby(Keeper):
