@@ -25,7 +25,7 @@ from pykraft.testing import (
 )
 from tests.log_tools.following import WAIT_S, follow
 from tests.log_tools.logs import Log, topic
-from tests.log_tools.samples import CONTROLLER_DATA, DATA, dump_text, recorded
+from tests.log_tools.samples import CONTROLLER_DATA, DATA, SEGMENT, dump_text, recorded
 
 pytestmark = pytest.mark.integration
 
@@ -106,6 +106,52 @@ def test_a_replay_from_a_snapshot_and_from_a_text(tmp_path):
         with replay(source, start=start) as r, simulated_brokers(r, [7]) as [broker]:
             r.advance(wait_for=7, timeout_s=WAIT_S)
             assert broker.read(image_to_json)["topics"] == expected
+
+
+def with_a_fetched_snapshot(tmp_path, segment):
+    """Return a log whose snapshot has the topics a and b at offset 7, and whose segment does not lead there."""
+    leader = Log(tmp_path / "leader")
+    leader.add(*topic("a", [1]))
+    old = (leader.path / SEGMENT).read_bytes()
+    leader.elect(100)
+    assert leader.add(*topic("b", [2])) == 7
+    leader.compact()
+    follower = Log(tmp_path / "follower")
+    follower.add(*topic("a", [1]))
+    shutil.copy(*leader.path.glob("*.checkpoint"), follower.path)
+    if segment == "diverged":
+        follower.add(*topic("uncommitted", [3]))
+        follower.add(*topic("later", [3]))
+    else:
+        (follower.path / SEGMENT).write_bytes(old if segment == "short" else b"")
+    return follower.path
+
+
+@pytest.mark.parametrize(
+    ("segment", "options", "end", "topics"),
+    [
+        ("short", {}, 4, ["a"]),
+        ("short", {"start": 2}, 4, ["a"]),
+        ("diverged", {}, 6, ["a", "uncommitted"]),
+        ("short", {"start": 7}, 7, ["a", "b"]),
+        ("short", {"until": 7}, 7, ["a", "b"]),
+        ("diverged", {"until": 7}, 7, ["a", "b"]),
+        ("empty", {}, 7, ["a", "b"]),
+    ],
+)
+def test_a_replay_keeps_to_one_side_of_the_gap_before_a_snapshot(tmp_path, caplog, segment, options, end, topics):
+    with replay(with_a_fetched_snapshot(tmp_path, segment), **options) as r, simulated_brokers(r, [7]) as [broker]:
+        assert r.last_offset == end
+        r.advance(wait_for=7, timeout_s=WAIT_S)
+        assert (r.offset, broker.read(lambda image: sorted(image.topics_by_name))) == (end, topics)
+    assert ("start at offset 7" in caplog.text) == (end < 7)
+
+
+@pytest.mark.parametrize("options", [{"start": 2, "until": 7}, {"start": 5}])
+def test_a_replay_across_the_gap_before_a_snapshot_is_refused(tmp_path, options):
+    path = with_a_fetched_snapshot(tmp_path, "short")
+    with pytest.raises(LogError, match="start at offset 7"), replay(path, **options):
+        pass
 
 
 def test_brokers_get_no_recorded_address_unless_told(tmp_path):

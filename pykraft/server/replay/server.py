@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import count
 from typing import Final, TypeVar
 
@@ -57,6 +57,7 @@ from pykraft.server.replay.changes import CHANGES, NO_CHANGES, read_only_handler
 from pykraft.server.replay.cursor import Cursor
 from pykraft.server.replay.followers import Followers
 from pykraft.server.replay.served_log import ServedLog
+from pykraft.server.replay.snapshot_gap import points_on_one_side
 from pykraft.server.responder import controller_listener
 from pykraft.server.scheduler import Scheduling
 from pykraft.server.services import Handler, MetadataWriter, Operation, ReadImage, RequestContext, Services
@@ -268,6 +269,8 @@ class ReplayServer:
         """`for_clients` returns the services of the listener for admin clients. Raises LogError, OSError."""
         self._for_clients = for_clients
         self.clients_address = HostPort(LOOPBACK, 0)
+        start, end = points_on_one_side(recorded, settings.start, settings.until)
+        settings = replace(settings, start=start, until=end)
         self.last = image_of_whole_batch(recorded, settings.until)
         until = self.last.offset if settings.until is None else settings.until
         if settings.start is not None and settings.start > until:

@@ -1,0 +1,41 @@
+"""Keeps a replay on one side of the gap between the segments of a log and a snapshot that is ahead of them.
+
+A node leaves such a log if it stops just after it has fetched a snapshot. A replay releases records, and no records
+lead across the gap.
+"""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import replace
+
+from pykraft.log_tools.errors import PointError, warn_once
+from pykraft.log_tools.points import end_of
+from pykraft.log_tools.reader import StoredLog
+
+log = logging.getLogger(__name__)
+
+
+def points_on_one_side(recorded: StoredLog, start: int | None, until: int | None) -> tuple[int | None, int | None]:
+    """Return the `start` and `until` of a replay, which are the given ones unless a gap is between them.
+
+    A point that is not given yields to the other. Without either, the replay has the segments, if they have records
+    to step through. Raises PointError, LogError, OSError.
+    """
+    points = recorded.starting_points(until)
+    gaps = {each.end.offset - 1: gap for each in points if (gap := recorded.gap_before(each))}
+    if not gaps or (start is not None and start >= max(gaps)):
+        return start, until
+    snapshot_offset = max(gaps)
+    stored_offset = end_of(replace(recorded, checkpoints=())).offset
+    has_beginning = recorded.start_offset == 0 or len(points) > len(gaps)
+    if start is None and (until is not None or stored_offset < 0 or not has_beginning):
+        return snapshot_offset, until
+    # Segments that have diverged can go on beyond the snapshot, but from there on an offset means the snapshot.
+    last_offset = min(max(stored_offset, recorded.start_offset - 1), min(gaps) - 1)
+    remedy = f"To serve the snapshot, start at offset {snapshot_offset}"
+    if start is not None and (until is not None or start > last_offset):
+        raise PointError(f"the replay cannot go on from offset {start} to its end: {gaps[snapshot_offset]}. {remedy}")
+    warn_once(gaps[snapshot_offset])
+    log.warning("the replay ends with offset %d of the segments, and lacks the newest state. %s", last_offset, remedy)
+    return start, last_offset
