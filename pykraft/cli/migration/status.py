@@ -10,6 +10,7 @@ from functools import partial
 from typing import Final
 
 import msgspec
+import trio
 
 from pykraft.cli.argument_types import seconds
 from pykraft.cli.cluster_common import check_security_files, image_options, node_ids, zookeeper, zookeeper_option
@@ -26,7 +27,7 @@ from pykraft.migration_tools.status import (
     verdict,
 )
 from pykraft.migration_tools.status_facts import status_facts, with_copy_checked
-from pykraft.migration_tools.waiting import wait_for_stage
+from pykraft.migration_tools.waiting import WaitResult, wait_for_stage
 
 WAIT_TIMEOUT_S: Final = 600.0
 STAGES: Final = tuple(map(str, StageName))
@@ -108,13 +109,23 @@ async def _wait(options: argparse.Namespace) -> int:
         reasons.append(reason)
         say(reason)
 
-    # The watch for a standstill takes long and decides no other stage, but the JSON has the whole verdict.
-    is_watched = options.until == StageName.DUAL_WRITE or options.json
-    read = partial(_read, options, _leaders_log(options), report if is_watched else None)
-    facts, detail = await wait_for_stage(read, options.until, options.timeout, report, IF_UNKNOWN)
+    log, deadline_s = _leaders_log(options), trio.current_time() + options.timeout
+
+    async def wait(*, is_watched: bool) -> WaitResult:
+        read = partial(_read, options, log, report if is_watched else None)
+        return await wait_for_stage(read, options.until, deadline_s - trio.current_time(), report, IF_UNKNOWN)
+
+    # The watch for a standstill takes long, and decides no other stage.
+    needs_watch = options.until == StageName.DUAL_WRITE
+    facts, detail = await wait(is_watched=needs_watch)
     if facts is None:
         say(f"{options.until} was not done within {options.timeout:g} s: {reasons[-1] if reasons else detail}")
         return CHECK_FAILED
+    if options.json and not needs_watch and facts.is_lag_confirmed:  # The JSON has the verdict on all stages.
+        if (watched := (await wait(is_watched=True)).facts) is None:
+            say(f"Not checked within {options.timeout:g} s: whether dual write stands still")
+        else:
+            facts = watched
     print(_json(facts) if options.json else f"{options.until}: {detail}")
     return DONE
 
