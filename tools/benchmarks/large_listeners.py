@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from contextlib import suppress
 from functools import partial
-from itertools import cycle
+from itertools import cycle, filterfalse
 from typing import Any
 
 import trio
 
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.lab.cluster import HOST
+from pykraft.migration_tools.orchestrator.following import SAMPLED_TOPICS_MAX, hosted_topics
 from pykraft.protocol.api import ApiKey, spec
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.frame import decode_request, encode_response
@@ -28,6 +30,23 @@ class Listeners:
         self._image = image
         self._controller_ids = cycle(image.brokers)
         self.ports: dict[int, int] = {}
+        self._asked: defaultdict[int, set[str]] = defaultdict(set)
+
+    def forget_requests(self) -> None:
+        self._asked = defaultdict(set)
+
+    def not_treated_as_healthy(self) -> list[int]:
+        """Return the brokers that a rollback has not asked about just their own topics and a sample of the others.
+
+        It asks a doubtful broker about every topic, and one that it does not take for a follower about none.
+        """
+        hosted = hosted_topics(self._image)
+
+        def is_healthy(broker_id: int) -> bool:
+            asked, own = self._asked[broker_id], hosted.get(broker_id, set())
+            return bool(asked) and own <= asked and len(asked - own) <= SAMPLED_TOPICS_MAX
+
+        return sorted(filterfalse(is_healthy, self._image.brokers))
 
     async def serve(self, task_status: trio.TaskStatus[None]) -> None:
         async with trio.open_nursery() as nursery:
@@ -48,7 +67,9 @@ class Listeners:
 
     def _response(self, broker_id: int, key: ApiKey, request: Any) -> Message:
         if key is ApiKey.METADATA:
-            return self._metadata([topic.name for topic in request.topics])
+            names = [topic.name for topic in request.topics]
+            self._asked[broker_id].update(names)
+            return self._metadata(names)
         if key is ApiKey.OFFSET_FOR_LEADER_EPOCH:
             return epochs.OffsetForLeaderEpochResponseData(
                 topics=[self._epoch_ends(broker_id, topic) for topic in request.topics]

@@ -10,8 +10,9 @@ import compileall
 import os
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -20,6 +21,7 @@ import trio
 from pykraft.broker.background import BackgroundLoop
 from pykraft.broker.broker import server_of
 from pykraft.client.metadata_log import fetch_request, set_replica
+from pykraft.common.wording import some
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.lab import jars
 from pykraft.lab.cluster import HOST
@@ -49,16 +51,21 @@ class Command:
         self.processor = Figure(f"{name}, processor time", "s", PROCESSOR_RATIO_MAX, baseline="before")
         self.memory = Figure(f"{name}, peak memory", "MB", memory_ratio_max, baseline="before")
 
-    def measure(self, folder: Path, arguments: Sequence[str]) -> None:
-        """Run the command in `folder` with each package. Exits with 2 if it fails."""
+    def measure(self, folder: Path, arguments: Sequence[str], problem: Callable[[], str] = lambda: "") -> None:
+        """Run the command in `folder` with each package.
+
+        Exits with 2 if it fails, or if `problem` describes one after the run with today's package.
+        """
         for name, source in self._trees.items():
             command = [sys.executable, "-m", "pykraft", "migration", *arguments]
             environment, output = os.environ | {"PYTHONPATH": str(source)}, folder / "output"
             with output.open("w") as file:
                 process = subprocess.Popen(command, cwd=folder, env=environment, stdout=file, stderr=file)
                 _, status, usage = os.wait4(process.pid, 0)
-            if status:
-                progress(f"{self._name} of {name} has failed:\n{output.read_text()[-2000:]}")
+                process.returncode = os.waitstatus_to_exitcode(status)
+            found = problem() if source == ROOT else ""
+            if failure := "has failed" if status else found:
+                progress(f"{self._name} of {name} {failure}:\n{output.read_text()[-2000:]}")
                 raise SystemExit(2)
             self.processor.values[name].append(usage.ru_utime + usage.ru_stime)
             self.memory.values[name].append(usage.ru_maxrss / 1024)
@@ -121,7 +128,13 @@ def _poll(poll: Command, folder: Path, cluster: LargeCluster, runs: int) -> None
         _write_files_in_migration_mode(folder, cluster, listeners.ports)
         for _ in range(runs):
             _fetch_once(cluster, image)
-            poll.measure(folder, ["rollback", "plan.toml", "--dry-run"])
+            listeners.forget_requests()
+            poll.measure(folder, ["rollback", "plan.toml", "--dry-run"], partial(_unhealthy_brokers, listeners))
+
+
+def _unhealthy_brokers(listeners: Listeners) -> str:
+    found = listeners.not_treated_as_healthy()
+    return f"has not treated broker {some(found)} as healthy, so its figures are void" if found else ""
 
 
 def _measure_poll(trees: Mapping[str, Path], size: Size, runs: int) -> list[Figure]:
