@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from typing import Final
 
 from pykraft.common.wording import some
+from pykraft.migration.claim_record import ClaimRecord
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import finding_id
 from pykraft.migration_tools.orchestrator.following import FENCED
@@ -12,6 +14,9 @@ from pykraft.migration_tools.orchestrator.node_properties import Kind
 from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState
 from pykraft.migration_tools.orchestrator.waits import Reason, Wait, listed
 from pykraft.migration_tools.status import has_claimed_zookeeper
+
+IDLE_RECORDS_MAX: Final = 60
+"""The NoOpRecords of 30 seconds. Since 3.5 Kafka's controller moves /migration after each, if its writes succeed."""
 
 
 def lag_problems(state: ClusterState) -> Iterator[Reason]:
@@ -68,6 +73,23 @@ def unchecked_warnings(state: ClusterState, node: NodeState | None) -> Iterator[
         yield (
             f"not checked: that broker {listed(unproven)} follows controller {state.status.leader_id}"
             f" ({_first(unproven.values())}). If not, partitions take no writes once {node or 'a broker'} restarts"
+        )
+
+
+def idle_warnings(state: ClusterState, node: NodeState) -> Iterator[str]:
+    """Yield the warning for the first restart in KRaft mode if /migration has stood still while the cluster was idle.
+
+    That is no proof of a fault: a pykraft controller leaves the znode alone too, and not each one records its claim.
+    """
+    status, zookeeper = state.status, state.zookeeper
+    if status is None or zookeeper is None or zookeeper.migration is None:
+        return
+    is_pykraft = isinstance(zookeeper.claim, ClaimRecord) and zookeeper.claim.claimant.is_named_by(zookeeper.migration)
+    if not is_pykraft and status.image.offset - zookeeper.migration.kraft_metadata_offset > IDLE_RECORDS_MAX:
+        yield (
+            "not checked: that dual write works. The metadata log grows, and /migration does not move. If the"
+            f" controller's writes to ZooKeeper fail, partitions take no writes once {node} restarts. For a proof, stop"
+            " here, set a topic's config to a new value, and run again"
         )
 
 

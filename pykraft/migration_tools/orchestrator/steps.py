@@ -16,7 +16,12 @@ from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import finding_id
 from pykraft.migration_tools.orchestrator import membership
 from pykraft.migration_tools.orchestrator.advice import advice
-from pykraft.migration_tools.orchestrator.following_gates import lag_problems, rollback_problems, unchecked_warnings
+from pykraft.migration_tools.orchestrator.following_gates import (
+    idle_warnings,
+    lag_problems,
+    rollback_problems,
+    unchecked_warnings,
+)
 from pykraft.migration_tools.orchestrator.gates import (
     SMALL_QUORUM_MAX,
     health_problems,
@@ -159,6 +164,9 @@ def warnings(state: ClusterState, phases: Sequence[Phase]) -> list[str]:
     stops_a_node = step.action is Action.CHANGE and step.node is not None and step.node.runs
     if stops_a_node or (step.action is Action.DONE and FORWARD[1] in phases):
         found += unchecked_warnings(state, step.node)
+    has_kraft_broker = any(node.kind is Kind.BROKER and node.mode is Mode.KRAFT for node in state.nodes)
+    if stops_a_node and step.node is not None and step.mode is Mode.KRAFT and not has_kraft_broker:
+        found += idle_warnings(state, step.node)
     return [*found, *membership.rollback_warnings(state)] if phases is ROLLBACK else found
 
 

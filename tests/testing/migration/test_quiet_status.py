@@ -9,6 +9,7 @@ from pykraft import testing
 from pykraft.cli.main import main
 from pykraft.client import leader_proof
 from pykraft.migration_tools import leaders_log, status_facts, zk_survey
+from pykraft.migration_tools.orchestrator import following_gates
 from pykraft.raft.requests import end_quorum_epoch
 from pykraft.raft.voter_set import ReplicaKey
 from pykraft.zookeeper.fake.server import Fault, FaultKind, On
@@ -17,6 +18,8 @@ from tools.surface.samples import send_request
 
 pytestmark = pytest.mark.integration
 SNAPSHOTS = {"metadata.log.max.snapshot.interval.ms": 1000}
+OFTEN_IDLE = {"metadata.max.idle.interval.ms": 20}
+UNPROVEN = "not checked: that dual write works"
 DEADLINE_S = 60
 
 
@@ -112,6 +115,35 @@ def test_dual_write_that_stands_still_is_blocked_until_a_failover(migrated, stat
     assert main(["migration", "wait", "--until", "dual-write", "--timeout", "2", *nodes]) == 1
     m.controllers.restart()
     assert main(["migration", "wait", "--until", "dual-write", "--timeout", str(DEADLINE_S), *nodes]) == 0
+
+
+def idle_beyond_the_limit(m):
+    offset = m.controller.read(lambda image: image.offset)
+    m.controller.wait(lambda image: image.offset > offset + following_gates.IDLE_RECORDS_MAX, DEADLINE_S)
+
+
+@pytest.mark.parametrize("like_kafka", [True, False])
+def test_a_run_warns_before_its_first_restart_if_nothing_shows_that_dual_write_works(like_kafka, migrated, caplog):
+    m = migrated("dual-write", like_kafka=like_kafka, controller_settings=OFTEN_IDLE)
+    idle_beyond_the_limit(m)
+    with caplog.at_level("INFO"):
+        m.advance("kraft-brokers", timeout_s=DEADLINE_S)
+    before, _, after = caplog.text.partition("restart broker 1 in KRaft mode")
+    assert (UNPROVEN in before, UNPROVEN in after, bool(after)) == (like_kafka, False, True)
+
+
+def test_a_run_restarts_no_broker_after_the_proof_that_its_warning_asks_for_has_failed(migrated):
+    m = migrated("dual-write", like_kafka=True)
+    stop_dual_write(m)
+    m.controller.alter_configs({"retention.ms": 5}, topic="orders")
+
+    def has_named_the_change():
+        with pytest.raises(testing.WaitTimeoutError) as raised:
+            m.advance("kraft-brokers", timeout_s=1)
+        assert {broker.mode for broker in m.brokers} == {"migration"}
+        return "ZooKeeper lacks 1 changes" in str(raised.value)
+
+    until(has_named_the_change, "the timeout names the change", deadline_s=DEADLINE_S)
 
 
 def test_only_a_wait_for_dual_write_watches_it_and_says_so_at_its_timeout(migrated, monkeypatch, capsys):
