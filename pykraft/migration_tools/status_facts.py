@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from typing import Final
 
@@ -32,7 +32,9 @@ from pykraft.migration_tools.status import (
 from pykraft.migration_tools.zk_comparison import Compare, UnknownSecrets, missing_operations
 from pykraft.migration_tools.zk_survey import ReadStored, stored_metadata, zookeeper_facts
 from pykraft.server.migration.jobs import check_copy
+from pykraft.zookeeper import paths
 from pykraft.zookeeper.errors import RequestFailedError
+from pykraft.zookeeper.ops import get_children
 from pykraft.zookeeper.port import ZooKeeperPort
 from pykraft.zookeeper.znodes import ZnodeError
 
@@ -121,16 +123,23 @@ async def _compare_znodes(log: LeadersLog, port: ZooKeeperPort, facts: StatusFac
         image = await log.image()
         return log.unwritten.lacking(compare(image), image)
 
-    offset, topics = facts.image.offset, log.unwritten.only_topics(facts.image)
+    async def count(topics: Collection[str] | None) -> int:
+        return len(await missing_operations(port, read, UnknownSecrets(), READ_AGAIN_AFTER_S, topics=topics))
+
+    offset, topics = facts.image.offset, log.unwritten.topics(facts.image)
     try:
-        differences = len(await missing_operations(port, read, UnknownSecrets(), READ_AGAIN_AFTER_S, topics=topics))
-    except RequestFailedError as error:  # The znodes of users and tokens may be closed to this reader.
-        if facts.unwritten <= facts.lag_max:
+        differences = await count(topics if log.unwritten.has_only_topics else None)
+    except RequestFailedError as error:  # The znodes of users, tokens and brokers may be closed to this reader.
+        differences = 0
+        with suppress(RequestFailedError):
+            deleted = set(await get_children(port, paths.BROKER_TOPICS) or ()) - facts.image.topics_by_name.keys()
+            differences = await count(topics | deleted)
+        if not differences and facts.unwritten <= facts.lag_max:
             if not log.has_warned_of_closed_znodes:
                 logging.getLogger(__name__).warning("Not checked: whether dual write stands still. %s", error)
             log.has_warned_of_closed_znodes = True
             return 0
-        differences = facts.unwritten
+        differences = differences or facts.unwritten
     log.unwritten.note_comparison(differences, offset, trio.current_time())
     return differences
 

@@ -119,13 +119,15 @@ class Unwritten:
         """Return whether /migration has been seen to stay before a change since this time."""
         return self._unmoved_since_s is not None and self._unmoved_since_s <= time_s
 
-    def only_topics(self, image: MetadataImage) -> set[str] | None:
-        """Return the names of the changed topics, or None if other znodes may need a write too."""
-        if self.hidden or any(isinstance(each.subject, tuple) for each in self.changes):
-            return None
-        return self._topics(image)
+    @property
+    def has_only_topics(self) -> bool:
+        """Whether no other znodes than those of `topics` may need a write."""
+        return not self.hidden and not any(isinstance(each.subject, tuple) for each in self.changes)
 
-    def _topics(self, image: MetadataImage) -> set[str]:
+    def topics(self, image: MetadataImage) -> set[str]:
+        """Return the names of the topics that may have changed."""
+        if self.hidden:
+            return set(image.topics_by_name)
         subjects = {each.subject for each in self.changes}
         by_name = {subject for subject in subjects if isinstance(subject, str)}
         return by_name | {topic.name for id_, topic in image.topics_by_id.items() if id_ in subjects}
@@ -135,6 +137,6 @@ class Unwritten:
         writes = [operation for operation in operations if operation.ops]
         if self.hidden:
             return writes
-        topics = self._topics(image)
+        topics = self.topics(image)
         types = {type_ for each in self.changes if isinstance(each.subject, tuple) for type_ in each.subject}
         return [each for each in writes if each.type in types or paths.topic_of(each.ops[0].path) in topics]

@@ -234,6 +234,21 @@ def test_closed_znodes_of_users_leave_the_verdict_to_the_lag(migrated, status, m
     write.release()
 
 
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_closed_znodes_of_users_hide_no_standstill_of_a_topic(is_deleted, migrated, status, monkeypatch):
+    monkeypatch.setattr(status_facts, "STANDSTILL_S", 0)
+    m = migrated("dual-write", like_kafka=True)
+    stop_dual_write(m)
+    if is_deleted:
+        m.controller.delete_topic("orders")
+    else:
+        m.controller.alter_configs({"retention.ms": 5}, topic="orders")
+    m.controller.alter_configs({"log.retention.ms": 6}, broker=1)
+    closed = m.zookeeper.inject(Fault(FaultKind.NO_AUTH, On.READ, "/config/users", times=100))
+    assert status(m)["verdict"] == "blocked"
+    closed.times = 0
+
+
 def test_a_voter_that_could_finalize_is_named_and_stops_no_test(migrated, status, capsys):
     m = migrated("dual-write", controllers=3, like_kafka=True)
     standby = restart_a_standby(m, "kraft")
