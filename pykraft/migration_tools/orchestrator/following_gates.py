@@ -87,9 +87,9 @@ def idle_warnings(state: ClusterState, node: NodeState) -> Iterator[str]:
     is_pykraft = isinstance(zookeeper.claim, ClaimRecord) and zookeeper.claim.claimant.is_named_by(zookeeper.migration)
     if not is_pykraft and status.image.offset - zookeeper.migration.kraft_metadata_offset > IDLE_RECORDS_MAX:
         yield (
-            "not checked: that dual write works. The metadata log grows, and /migration does not move. If the"
-            f" controller's writes to ZooKeeper fail, partitions take no writes once {node} restarts. For a proof, stop"
-            " here, set a topic's config to a new value, and run again"
+            "nothing shows that dual write works: the metadata log grows, and /migration does not move. If the"
+            f" controller's writes to ZooKeeper fail, partitions take no writes once {node} restarts. For a proof, set"
+            " a topic's config to a new value before that restart, and run again"
         )
 
 

@@ -19,7 +19,7 @@ from tools.surface.samples import send_request
 pytestmark = pytest.mark.integration
 SNAPSHOTS = {"metadata.log.max.snapshot.interval.ms": 1000}
 OFTEN_IDLE = {"metadata.max.idle.interval.ms": 20}
-UNPROVEN = "not checked: that dual write works"
+UNPROVEN = "nothing shows that dual write works"
 DEADLINE_S = 60
 
 
