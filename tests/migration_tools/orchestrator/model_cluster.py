@@ -83,7 +83,7 @@ class Cluster:
     def migration(self) -> ZkMigrationLeadershipState | None:
         if self.holder is None or not self.holder.is_kraft:
             return None
-        return ZkMigrationLeadershipState(kraft_controller_id=3000, kraft_controller_epoch=1, kraft_metadata_offset=9)
+        return ZkMigrationLeadershipState(kraft_controller_id=3000, kraft_controller_epoch=1, kraft_metadata_offset=99)
 
     def status(self, zookeeper: ZooKeeperFacts) -> StatusFacts | None:
         if not self.has_quorum:
