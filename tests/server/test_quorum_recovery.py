@@ -75,9 +75,11 @@ def test_a_mistake_is_found(mistake, error, first_seed, tmp_path, monkeypatch):
         search()
 
 
+@pytest.mark.expiry
 def test_a_new_leader_serves_its_snapshot_to_the_voter_that_it_needs():
     with testing.quorum(3, metadata_log_max_snapshot_interval_ms=500) as quorum:
-        kept, _, empty = quorum.controllers.values()
+        absent = quorum.leader
+        kept, empty = (each for each in quorum.controllers.values() if each is not absent)
         until(lambda: list(kept.data_directory.rglob("0*[1-9]*.checkpoint")), "a snapshot", deadline_s=60)
         quorum.stop()
         (empty.data_directory / "__cluster_metadata-0").rename(empty.data_directory.with_name("lost"))
