@@ -79,7 +79,8 @@ def unchecked_warnings(state: ClusterState, node: NodeState | None) -> Iterator[
 def idle_warnings(state: ClusterState, node: NodeState) -> Iterator[str]:
     """Yield the warning for the first restart in KRaft mode if /migration has stood still while the cluster was idle.
 
-    That is no proof of a fault: a pykraft controller leaves the znode alone too, and not each one records its claim.
+    That is no proof of a fault, so it blocks nothing: an idle pykraft controller leaves the znode alone too. It is
+    known by its claim record, which it does not write with `like_kafka`.
     """
     status, zookeeper = state.status, state.zookeeper
     if status is None or zookeeper is None or zookeeper.migration is None:
