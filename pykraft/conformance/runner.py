@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Seque
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
+from string import digits
 from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
@@ -120,7 +121,7 @@ class Selection:
         cases = [case for group in groups for case in group]
         for pattern in (*self.run, *self.skip, *listed):
             if not any(_is_like(case.id, pattern) for case in cases):
-                meant = nearest(pattern, [case.id for case in cases])
+                meant = _meant_case(pattern, [case.id for case in cases])
                 hint = f"did you mean {meant}? " if meant else ""
                 raise SelectionError(f"there is no case {pattern}: {hint}`pykraft conformance list` prints all")
         if not any(map(self.includes, cases)):
@@ -140,6 +141,17 @@ class Selection:
 
 def _is_like(id_: str, pattern: str) -> bool:
     return any(fnmatchcase(each, pattern.upper()) for each in (id_, id_.rpartition("-")[0]))
+
+
+def _meant_case(pattern: str, ids: Sequence[str]) -> str | None:
+    """Return the group or case that an unknown id misspells. A case with another number is another rule."""
+    name = pattern.rstrip(digits)
+    group = nearest(name, [id_.rpartition("-")[0] for id_ in ids])
+    if name == pattern:
+        return group
+    number = pattern.removeprefix(name).lstrip("0")
+    meant = f"{group}-{number:0>2}"
+    return meant if meant in ids else None
 
 
 class Watcher:

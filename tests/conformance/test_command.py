@@ -247,3 +247,11 @@ def test_the_end_of_a_cut_recording_is_no_difference(controller, tmp_path):
     del case["wire"][[frame.get("api") for frame in case["wire"]].index("CreateTopics") + 1 :]
     path.write_text(json.dumps(report))
     assert conformance("replay", str(path), "--case", "C-TOP-08") == 0
+
+
+@pytest.mark.parametrize("flag", ["--bootstrap-controller", "--bootstrap", "--bootstrap-server"])
+@pytest.mark.parametrize("prefix", ["CONTROLLER://", "1@"])
+def test_an_address_with_a_prefix_is_refused_with_advice(flag, prefix, capsys):
+    with pytest.raises(SystemExit, match="2"):
+        main.parse(["conformance", "controller", flag, f"{prefix}127.0.0.1:9093"])
+    assert f"leave out {prefix}" in capsys.readouterr().err

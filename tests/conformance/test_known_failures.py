@@ -65,7 +65,7 @@ async def test_no_run_fails_for_a_listed_case_that_passes_since_its_rule_was_rel
 
 async def test_an_unknown_id_in_the_list_is_an_error(tmp_path: Path) -> None:
     path = tmp_path / "known.txt"
-    path.write_text("C-MUP-22\n")
+    path.write_text("C-MUP-2\n")
     with pytest.raises(SelectionError, match="did you mean C-MUP-02"):
         await run_cases(tmp_path, known_failures=path)
 

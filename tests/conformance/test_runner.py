@@ -54,7 +54,10 @@ async def test_run_and_skip_take_ids_groups_and_patterns(selection: Selection, c
 @pytest.mark.parametrize(
     ("selection", "message"),
     [
-        (Selection(run=["C-MUP-11"]), "there is no case C-MUP-11: did you mean C-MUP-01?"),
+        (Selection(run=["C-MUP-11"]), "there is no case C-MUP-11: `pykraft conformance list`"),
+        (Selection(run=["C-MUP-1"]), "did you mean C-MUP-01?"),
+        (Selection(run=["c_mpu_002"]), "did you mean C-MUP-02?"),
+        (Selection(run=["C-MPU"]), "did you mean C-MUP?"),
         (Selection(skip=["X-*"]), "there is no case X-*"),
         (Selection(skip=["C-MUP"]), "--skip leaves no case"),
     ],

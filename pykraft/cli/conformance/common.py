@@ -122,4 +122,8 @@ def _paint(lines: Iterable[Line]) -> None:
 def given(options: argparse.Namespace, *flags: str) -> list[str]:
     """Return each of these flags that has a value, with the value, for the command that repeats a run."""
     values = {flag: getattr(options, flag.removeprefix("--").replace("-", "_")) for flag in flags}
-    return [word for flag, value in values.items() if value is not None for word in (flag, str(value))]
+    words: list[str] = []
+    for flag, value in values.items():
+        if value is not None:
+            words += flag, ",".join(value) if isinstance(value, list) else str(value)
+    return words

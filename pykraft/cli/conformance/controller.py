@@ -8,6 +8,7 @@ from functools import partial
 
 import trio
 
+from pykraft.cli.cluster_common import addresses
 from pykraft.cli.common import alias, client_security, command_config_option
 from pykraft.cli.conformance.common import EXIT_CODES, add_run_options, given, output, seconds, selection
 from pykraft.cli.termination import terminated_as_interrupted
@@ -30,11 +31,13 @@ def add_controller(parser: argparse.ArgumentParser) -> None:
     option(
         "--bootstrap-controller",
         required=True,
+        type=addresses,
         metavar="HOST:PORT,…",
         help="controllers of the quorum; list several to test the followers too",
     )
     option(
         "--bootstrap-server",
+        type=addresses,
         metavar="HOST:PORT,…",
         help="a broker of the cluster: topics are created through it, and it gets the admin requests that the"
         " controller's listener does not offer",
@@ -79,8 +82,8 @@ def _run(options: argparse.Namespace) -> int:
 async def _test_controller(options: argparse.Namespace) -> int:
     selected, results = selection(options, groups()), output(options)
     settings = Settings(
-        options.bootstrap_controller.split(","),
-        brokers=() if options.bootstrap_server is None else options.bootstrap_server.split(","),
+        options.bootstrap_controller,
+        brokers=options.bootstrap_server or (),
         cluster_id=options.cluster_id,
         like_kafka=selected.like_kafka,
         timeout_s=options.timeout,
