@@ -60,8 +60,8 @@ def _summary(problems: Sequence[Problem]) -> Iterator[Element]:
     for kind, count in counts.items():
         # A partition has only its worst problem.
         is_rest = kind == "under-replicated" and not counts.keys().isdisjoint(("offline-partition", "under-min-isr"))
-        partitions = f"{count:,} more" if is_rest else f"{count:,}"
-        subject = {"partition": partitions, "cluster": ""}.get(nouns[kind], counted(count, nouns[kind]))
+        noun = f"more {nouns[kind]}" if is_rest else nouns[kind]
+        subject = "" if noun == "cluster" else counted(count, noun)
         yield e("span", f"{subject} {KINDS[kind].short}".strip(), class_=KINDS[kind].tone)
 
 

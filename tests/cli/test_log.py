@@ -265,3 +265,12 @@ def test_serve(until: list[str]) -> None:
         assert (ready["event"], ready["node_id"], ready["end_offset"]) == ("ready", 3000, end_offset)
         process.terminate()
         assert process.wait(TIMEOUT_S) == 0
+
+
+@pytest.mark.integration
+def test_the_counts_in_a_pages_summary_name_their_unit(tmp_path):
+    page = tmp_path / "page.html"
+    incident = Path(__file__).parents[1] / "data/incident/follower"
+    assert main(["log", "view", "--export", str(page), str(incident)]) == 0
+    assert "1 partition offline" in page.read_text()
+    assert "more partitions under-replicated" in page.read_text()
