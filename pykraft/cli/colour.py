@@ -6,6 +6,7 @@ import os
 import sys
 from typing import Final
 
+from pykraft.cli.wrapping import wrapped
 from pykraft.common.terminal import one_line, unguarded
 
 _CODES: Final = {"bad": "31", "good": "32", "warn": "33", "quiet": "2", "title": "1"}
@@ -16,6 +17,11 @@ class Painter:
 
     def __init__(self) -> None:
         self.has_colour = sys.stdout.isatty() and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
+
+    def paragraph(self, text: str, tone: str = "") -> None:
+        """Print a line that a terminal gets wrapped to its width, with each continuation indented."""
+        for line in wrapped(text, indent=4):
+            self.line((line, tone))
 
     def line(self, *parts: tuple[str, str]) -> None:
         """Print a line that consists of (text, tone). A tone is bad, good, warn, quiet, title, or empty."""

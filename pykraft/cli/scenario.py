@@ -9,6 +9,7 @@ import sys
 from typing import Final
 
 from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, add_subcommands, alias, json_option, table
+from pykraft.cli.wrapping import wrapped
 from pykraft.scenarios.cluster import scenario_cluster
 from pykraft.scenarios.scenario import ScenarioError, ScenarioRun, ScenarioStep, scenarios
 
@@ -64,7 +65,10 @@ def show_list(options: argparse.Namespace) -> int:
             print(json.dumps({"name": name, "title": scenario.title, "only_simulated": scenario.only_simulated}))
     else:
         notes = {name: f" Simulated brokers only: {s.only_simulated}." for name, s in found.items() if s.only_simulated}
-        print(table((name, scenario.title + notes.get(name, "")) for name, scenario in found.items()))
+        rows = table((name, scenario.title + notes.get(name, "")) for name, scenario in found.items())
+        title_column = max(map(len, found)) + 2
+        for row in rows.splitlines():
+            print(*wrapped(row, title_column), sep="\n")
     return DONE
 
 

@@ -12,6 +12,7 @@ from pykraft.cli.colour import Painter
 from pykraft.cli.common import CHECK_FAILED, DONE, UsageError, json_option, say, table
 from pykraft.cli.log.common import is_live, log_argument, log_path, paths, quorum_options
 from pykraft.cli.progress import Bar
+from pykraft.cli.wrapping import line_width
 from pykraft.log_tools.copies import Copy, compare
 from pykraft.log_tools.formatting import BAD, WARN, clock
 from pykraft.log_tools.reader import StoredLog
@@ -59,7 +60,7 @@ def run_compare(options: argparse.Namespace) -> int:
 
 
 def print_copies(copies: Sequence[Copy]) -> None:
-    """Print a table with the content, the last record and the state of each copy."""
+    """Print the content, the last record and the state of each copy, as a table if that fits the terminal."""
     cells = [
         (
             each.log,
@@ -74,8 +75,16 @@ def print_copies(copies: Sequence[Copy]) -> None:
     head = "log", "cluster id", "topics", "partitions", "last epoch", "last offset", "time (UTC)", "state"
     lines = table([head, *cells], right={2, 3, 4, 5}).split("\n")
     paint = Painter()
-    for line, tone in zip(lines, ("title", *(_TONES[each.state] for each in copies)), strict=True):
-        paint.line((line, tone))
+    if max(map(len, lines)) <= line_width():
+        for line, tone in zip(lines, ("title", *(_TONES[each.state] for each in copies)), strict=True):
+            paint.line((line, tone))
+    else:
+        for copy, row in zip(copies, cells, strict=True):
+            paint.paragraph(f"{copy.log}: {copy.text}", _TONES[copy.state])
+            facts = [f"{name} {value}" for name, value in zip(head[1:-1], row[1:-1], strict=True)]
+            content, last_record = facts[:3], facts[3:]
+            paint.paragraph("  " + ", ".join(content))
+            paint.paragraph("  " + ", ".join(last_record))
     for each in copies:
         if each.assumed:
-            paint.line((f"Assumed for {each.log}: {each.assumed}. Its log may go on with such records.", ""))
+            paint.paragraph(f"Assumed for {each.log}: {each.assumed}. Its log may go on with such records.")

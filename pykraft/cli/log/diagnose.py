@@ -117,20 +117,20 @@ def _print(found: Diagnosis) -> None:
         (PAST, "Earlier, and over:"),
     ):
         if level == PROBLEM or found.of_level(level):
-            paint.line((title, "title"))
+            paint.paragraph(title, "title")
         for problem in found.of_level(level):
-            paint.line((problem.text(found.timestamp_ms), problem.kind.tone))
+            paint.paragraph(problem.text(found.timestamp_ms), problem.kind.tone)
             if len(problem.subjects) > 1 and problem.subjects[0].topic is not None:
-                paint.line((f"  {problem.subjects[0].noun.capitalize()}s: {_partitions(problem)}", ""))
-            paint.line((f"  Repair: {problem.explanation.repair}", ""))
+                paint.paragraph(f"  {problem.subjects[0].noun.capitalize()}s: {_partitions(problem)}")
+            paint.paragraph(f"  Repair: {problem.explanation.repair}")
     if found.assumed:
-        paint.line((_assumption(found), "quiet"))
+        paint.paragraph(_assumption(found), "quiet")
     if found.lacks:
         return
     if not problems:
-        paint.line((f"Checked: {found.checked}.", "quiet"))
+        paint.paragraph(f"Checked: {found.checked}.", "quiet")
     if not problems or not found.checked:
-        paint.line((f"Not checked: {found.unchecked}.", "quiet"))
+        paint.paragraph(f"Not checked: {found.unchecked}.", "quiet")
 
 
 def _assumption(found: Diagnosis) -> str:
