@@ -8,7 +8,7 @@ use_directory_urls: false
 theme:
   name: material
   font: false  # nothing is loaded from other sites
-  features: [navigation.sections, navigation.footer, content.code.copy, search.highlight]
+  features: [navigation.tabs, navigation.sections, navigation.footer, content.code.copy, search.highlight]
   palette:
     - media: "(prefers-color-scheme: light)"
       scheme: default
@@ -17,8 +17,7 @@ theme:
       scheme: slate
       primary: black
 extra_css: [site.css]
-hooks: [tools/site_pages.py]
-not_in_nav: /system-tests.md
+hooks: [tools/site_pages.py, tools/site_redirects.py]
 exclude_docs: |
   conformance/**/*.gz
 plugins:
@@ -53,52 +52,50 @@ validation:
   anchors: warn
   links: {absolute_links: warn, unrecognized_links: warn}
 nav:
-  - Overview: README.md
-  - Install: install.md
-  - Choose a tool: choosing.md
-  - Stand in for the controller of ZooKeeper-mode brokers:
-      - Tutorial: tutorials/migration.md
-      - Migration tests: migration-testing.md
-      - Kafka's own start script: launcher.md
-      - Real Kafka clusters: lab.md
-  - Test protocol conformance:
-      - Tutorial: tutorials/conformance.md
-      - Controllers and brokers: conformance.md
-      - The client protocol: conformance-endpoint.md
-  - Replay recorded logs:
-      - Tutorial: tutorials/incident.md
-      - Replay: replay.md
-      - Inspect and share a log: recorded-logs.md
-      - Investigate an incident: incidents.md
-      - Logs and frames in Python: library.md
-  - Test an application or a broker:
-      - Tutorial: tutorials/application.md
-      - A cluster without Java: cluster.md
-      - asyncio and parallel tests: test-process.md
-      - Chaos runs: chaos.md
-      - Tests with a controller: testing.md
-      - Fault injection: faults.md
-      - Go, Java and other languages: other-languages.md
-      - HTTP control interface: control-api.md
-      - Protocol messages: messages.md
-  - Migrate or repair a real cluster:
-      - From ZooKeeper to KRaft: migration.md
-      - Migrate by hand: migration-manual.md
-      - Recover a lost quorum: lost-quorum.md
-  - Run a controller:
-      - Command line: controller.md
-      - Container: container.md
-      - Configuration files: configuration.md
-      - Quorum and failover: quorum.md
-      - TLS and SASL: security.md
-      - Handover to Kafka's controllers: handover.md
-  - Debug:
-      - Troubleshooting: troubleshooting.md
-      - Request journal: journal.md
-      - Web UI: ui.md
-  - Upgrade:
-      - Stability: stability.md
-      - Changelog: CHANGELOG.md
+  - Guide:
+      - Overview: README.md
+      - Install: install.md
+      - Upgrades and stability: stability.md
+      - Choose a tool: choosing.md
+      - Test a migration from ZooKeeper:
+          - Tutorial: tutorials/migration.md
+          - Migration tests: migration-testing.md
+          - Kafka's own start script: launcher.md
+          - Real Kafka clusters: lab.md
+      - Test protocol conformance:
+          - Tutorial: tutorials/conformance.md
+          - Controllers and brokers: conformance.md
+          - The client protocol: conformance-endpoint.md
+      - Replay recorded logs:
+          - Tutorial: tutorials/incident.md
+          - Replay: replay.md
+          - Inspect and share a log: recorded-logs.md
+          - Investigate an incident: incidents.md
+          - Logs and protocol messages in Python: library.md
+      - Test an application or a broker:
+          - Tutorial: tutorials/application.md
+          - A cluster without Java: cluster.md
+          - asyncio and parallel tests: test-process.md
+          - Chaos runs: chaos.md
+          - Tests with a controller: testing.md
+          - Fault injection: faults.md
+          - Go, Java and other languages: other-languages.md
+          - HTTP control interface: control-api.md
+      - Migrate or repair a real cluster:
+          - From ZooKeeper to KRaft: migration.md
+          - Migrate by hand: migration-manual.md
+          - Recover a lost quorum: lost-quorum.md
+      - Run a controller:
+          - Command line: controller.md
+          - Container: container.md
+          - Configuration files: configuration.md
+          - Quorum and failover: quorum.md
+          - TLS and SASL: security.md
+          - Handover to Kafka's controllers: handover.md
+      - Debug:
+          - Troubleshooting: troubleshooting.md
+          - Request journal: journal.md
+          - Web UI: ui.md
   - Reference:
       - Index: reference/README.md
       - Commands: reference/commands.md
@@ -121,30 +118,13 @@ nav:
           - reference/python/protocol.md
       - Migration fixture: reference/migration-testing.md
       - Differences from Kafka's controller: reference/migration-differences.md
-      - Launcher: reference/launcher.md
       - Migration plan: reference/migration-plan.md
       - Migration checks: reference/migration-checks.md
       - Conformance suite: reference/conformance.md
       - Endpoint suite: reference/conformance-endpoint.md
-      - Conformance results: conformance/README.md
-      - Protocol rules:
-          - Overview: conformance/rules/README.md
-          - conformance/rules/controller-protocol.md
-          - conformance/rules/controller-log.md
-          - conformance/rules/controller-brokers.md
-          - conformance/rules/controller-admin.md
-          - conformance/rules/controller-partitions.md
-          - conformance/rules/controller-quorum.md
-          - conformance/rules/controller-migration.md
-          - conformance/rules/broker-startup.md
-          - conformance/rules/broker-log.md
-          - conformance/rules/broker-requests.md
-          - conformance/rules/broker-failures.md
-          - conformance/rules/broker-zookeeper.md
       - Metadata logs: reference/recorded-logs.md
       - Diagnoses and histories: reference/incidents.md
       - Recovery of a quorum: reference/lost-quorum.md
-      - Web UI: reference/ui.md
       - Fixtures: reference/testing.md
       - Cluster: reference/cluster.md
       - Faults: reference/faults.md
@@ -159,6 +139,22 @@ nav:
       - Performance: reference/performance.md
       - Public names and formats: reference/stability.md
       - Glossary: reference/glossary.md
+  - Protocol rules:
+      - Overview: conformance/rules/README.md
+      - conformance/rules/controller-protocol.md
+      - conformance/rules/controller-log.md
+      - conformance/rules/controller-brokers.md
+      - conformance/rules/controller-admin.md
+      - conformance/rules/controller-partitions.md
+      - conformance/rules/controller-quorum.md
+      - conformance/rules/controller-migration.md
+      - conformance/rules/broker-startup.md
+      - conformance/rules/broker-log.md
+      - conformance/rules/broker-requests.md
+      - conformance/rules/broker-failures.md
+      - conformance/rules/broker-zookeeper.md
+      - Conformance results: conformance/README.md
+  - Changelog: CHANGELOG.md
   - Internals:
       - Contributing: CONTRIBUTING.md
       - Architecture: internals/architecture.md
@@ -170,8 +166,6 @@ nav:
       - Compatibility tests: internals/compatibility.md
       - Codec: internals/codec.md
       - Internal limits: internals/limits.md
-      - KIP-866 fixes: internals/kip-866.md
-      - Restored logs: internals/restored-logs.md
       - Add an API to the controller: internals/adding-an-api.md
       - Add a broker's API or a fault: internals/adding-a-broker-feature.md
       - Add a record: internals/adding-a-record.md

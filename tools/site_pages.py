@@ -150,8 +150,8 @@ PYTHON_PAGES: Final = {
 _PYTHON_INTRODUCTION: Final = """# Python API
 
 These pages describe the public functions and classes. Import them from `pykraft.testing`, unless a heading names
-another module. [Protocol messages](../messages.md) explains the classes of Kafka's requests, responses and records.
-Some classes also show internal members: [stability](stability.md) says which are public.
+another module. [Protocol messages](../library.md#protocol-messages) explains the classes of Kafka's requests, responses
+and records. Some classes also show internal members: [stability](stability.md) says which are public.
 
 | page | content |
 |---|---|

@@ -3,6 +3,15 @@
 Once its input has ended, a service that waits for a full batch looks like one that hangs. So the clients first get
 their time to catch up by themselves. If a service is still behind then, it gets further input and that time again. It
 owes only the input up to the healing.
+
+A service has caught up once that input is committed or in the output, but output does not make up for a failed commit.
+While new tokens arrive in the output, no group counts as stopped. In a run without input, a group has stalled if it
+stops with a lag of more than twice what it usually commits at once.
+
+A stall cannot be decided for a service that works only when it gets SIGTERM. Output outside Kafka is assumed to be
+written that way if all its tokens belong to input from before such a restart. A producer that is silent after an error
+may have nothing to send, as behind a filter. That is assumed if its topic has never had a successful write, or has gone
+without writes for as much input before.
 """
 
 from __future__ import annotations

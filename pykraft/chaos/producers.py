@@ -1,4 +1,16 @@
-"""Follows whether producers get their requests through; no IO."""
+"""Follows whether producers get their requests through; no IO.
+
+A producer is identified by its transactional id, or by its client id and producer id, and a new producer may take its
+place. If it falls silent without a failed request, `stalled` and `abandoned` are not checked. Nor is `abandoned` if the
+producer may have dropped records that no broker has read. There are three signs of that:
+
+- The producer was silent for a while, and no record from that time arrived later.
+- It does not retry a failed request.
+- It has no idempotence, changes its connection, and has had no failure that would show whether it retries.
+
+A complete output rules out the first and the third sign, unless the service also writes batches without an input's
+token, such as heartbeats.
+"""
 
 from __future__ import annotations
 

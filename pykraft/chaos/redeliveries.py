@@ -1,6 +1,8 @@
 """Tells which results an application may write twice because it was sent their input twice; no IO.
 
 A rebalance need not lie between the two writes: a consumer may first finish the records that it had fetched before.
+
+A result without a token cannot be matched with its input, so any redelivery in the last 10 seconds counts for it.
 """
 
 from __future__ import annotations

@@ -5,6 +5,9 @@ may also have a new timestamp and go to another partition (kafkajs, kafka-go). S
 key and a value, are compared, and one question decides: did the application know of a success when it sent again?
 
 `RULES` answer that for one content, in their order. `logical_records` then applies two rules about the whole topic.
+
+If a topic's records are otherwise unique, a record that the application sends again after its own timeout counts as a
+retry. Records that are repeated on purpose, such as heartbeats, are told apart by their timestamps.
 """
 
 from __future__ import annotations

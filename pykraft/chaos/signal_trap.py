@@ -3,6 +3,9 @@
 A service stores a result and commits an offset. Whichever it does first, an end between the two shows a missing or a
 repeated record. So a trap sees each request before its client has the response, and may keep it from the broker, as if
 the process had died just before sending it.
+
+A request is held back only if the application has a single instance, and no fault rule overrides that hold. A kill that
+needs a commit waits up to 8 seconds for other faults to end.
 """
 
 from __future__ import annotations

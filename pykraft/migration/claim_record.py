@@ -3,6 +3,23 @@
 Offsets and epochs do not identify a log: every attempt to migrate begins with epoch 1, and a restored log writes epochs
 of its own. So a claim stores the first record of its leader's epoch. That record is committed: every later leader of
 this log has it, and no other log has one with the same offset, epoch and timestamp.
+
+The claim's transaction creates the znode, and `pykraft migration rollback` deletes it. Its JSON has these keys:
+
+- `format` is 1.
+- `claimant` has `controller_id`, and `first_record` with that record's `epoch`, `offset` and `timestamp_ms`.
+- `timestamp_ms` and `zk_controller_epoch` are what the same transaction wrote to `/controller` and `/controller_epoch`.
+- `previous` is null, or the claimant that `/migration` named at the claim, because a leader can stop before it has
+  written `/migration`.
+
+A manual rollback can leave the znode in place, because it is valid only while both of these hold:
+
+- No other claim has followed. `/controller` has its id, epoch and timestamp or, if `/controller` is missing,
+  `/controller_epoch` has its value. A claim that does not write the znode, such as Kafka's, therefore invalidates it.
+- `/migration` names `claimant` or `previous`.
+
+A log that begins after the stored record may have deleted it. Such a log passes unless its first record is older than
+the stored one. A first record of a later epoch was dated by another host's clock, and may be older by up to a day.
 """
 
 from __future__ import annotations

@@ -1,5 +1,19 @@
 """The guard `older-log`: decides whether a leader's metadata log may go on writing ZooKeeper. Pure.
 
+A new leader in dual write makes ZooKeeper equal to its log, which deletes topics if ZooKeeper was written from another
+log. So before its claim, the leader reads `/migration`, `/controller` and the znodes of `refused_logs` and
+`claim_record` in one round trip. Unless the operator has accepted a loss by setting `kraft_metadata_epoch` to 0, the
+log is refused in these cases:
+
+1. It lacks the offset and epoch in `/migration`, or the epoch of the leader that `/migration` names.
+2. It has a record that `/pykraft-refused-logs` lists.
+3. `/pykraft-claiming-log` is valid, and the log lacks the record that it has for that leader.
+4. That znode is not valid, and the log began that leader's epoch after the last write to `/migration`.
+
+Check 4 needs two times from one controller's clock. It takes the timestamp in `/controller`, and adds the time between
+the last writes of `/controller` and `/migration`, which ZooKeeper's clock has measured. A log therefore passes if a
+controller went on writing it under a lost log's claim, after an accepted loss.
+
 Invariants:
 
 * The guard knows the log as it was at the last leader change, and ZooKeeper as it was at the last read before the
@@ -10,7 +24,12 @@ Invariants:
 * A refusal is stored only on evidence that the log is another one, never because a znode cannot be read.
 * Each read of ZooKeeper allows one attempt to store a refusal, so a refusal is reported even if it cannot be stored.
 
-docs/internals/restored-logs.md has the reasons, and the cases that the guard cannot see.
+`pykraft migration status` repeats these checks on the log that it fetches, which begins at the newest snapshot. A
+refused log can lead with the same controller id and epoch as the last claim, so the status also fetches the records at
+the offsets that the two znodes name. It cannot get a deleted record, or the log's first, for which a Fetch gets the
+snapshot.
+
+docs/reference/limits.md lists the restored logs that the guard cannot detect.
 """
 
 from __future__ import annotations

@@ -3,6 +3,10 @@
 A restored log writes epochs and offsets of its own, and may come to have those that `/migration` names. So the first
 leader that refuses it stores the first record of its own epoch. That record is committed: every later leader of this
 log has it, and no other log does. Its timestamp tells it from another log's record with the same offset and epoch.
+
+In the znode's JSON, `format` is 1, and `logs` has the `epoch`, `offset` and `timestamp_ms` of that record for each
+refused log. `migration` has the four numbers of `/migration` at the refusal, which ends when they change. It is null
+once a newer log has claimed ZooKeeper.
 """
 
 from __future__ import annotations

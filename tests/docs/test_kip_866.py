@@ -1,4 +1,4 @@
-"""docs/internals/kip-866.md has every row once, each with a test, and the counterparts of Kafka's tests exist."""
+"""tests/migration/kip-866.md has every row once, each with a test, and the counterparts of Kafka's tests exist."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 TESTS = Path(__file__).parent.parent
-PAGE = TESTS.parent / "docs" / "internals" / "kip-866.md"
+PAGE = TESTS / "migration" / "kip-866.md"
 COUNTERPARTS = TESTS / "migration" / "kafka_tests.md"
 ROWS = [f"C-{number}" for number in range(1, 71)] + [f"L-{number}" for number in range(1, 26)]
 ROWS_OF_A_TEST_MAX = 3

@@ -54,18 +54,19 @@ FOREIGN_OPTIONS: Final = {
     "--kafka",
     "--switch-interval",
     "--all",
-    "--assert",
+    "--minutes",
     "--mixed",
-    "--quick",
     "--part",
     "--weeks",
     "--no-snapshots",
 }
 """Options of Kafka's tools and of tools/ that the pages name by themselves."""
 
+NOTES: Final = ("tests/*/README.md", "tests/migration/kip-866.md", "tools/benchmarks/README.md")
+"""The pages for contributors that lie beside what they describe."""
 ALL: Final = {
     str(path.relative_to(ROOT)): path.read_text("utf-8")
-    for pattern in ("*.md", "docs/*.md", "docs/internals/*.md", "docs/reference/*.md", "docs/tutorials/*.md")
+    for pattern in ("*.md", "docs/*.md", "docs/internals/*.md", "docs/reference/*.md", "docs/tutorials/*.md", *NOTES)
     for path in sorted(ROOT.glob(pattern))
 }
 PAGES: Final = {
@@ -325,8 +326,7 @@ def test_the_modules_of_the_architecture_exist() -> None:
 
 def test_the_readme_links_to_every_page_of_the_manual() -> None:
     pages = [str(path.relative_to(ROOT)) for path in ROOT.glob("docs/*.md")]
-    only_a_link = ["docs/system-tests.md"]
-    assert [page for page in pages if f"]({page})" not in ALL["README.md"]] == only_a_link
+    assert [page for page in pages if f"]({page})" not in ALL["README.md"]] == []
 
 
 def test_the_index_links_to_every_page_of_the_reference() -> None:

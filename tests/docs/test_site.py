@@ -16,6 +16,7 @@ from pykraft.testing.pytest_plugin import MARKS
 from tests.docs.checkout import ROOT
 from tools.generators.diagrams import MACHINES
 from tools.screenshots import browser_path, launched
+from tools.site_redirects import MOVED
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
 
@@ -44,7 +45,7 @@ def test_the_site_is_complete_and_loads_nothing_from_elsewhere(site):
     pages = {str(path.relative_to(site)): path.read_text("utf-8") for path in site.rglob("*.html")}
     for name, text in pages.items():
         loaded = [found[1] or found[0] for found in _LOADED.finditer(text)]
-        assert loaded, name
+        assert loaded or name in MOVED, name
         assert [each for each in loaded if _ELSEWHERE.search(each)] == [], name
     assert "--anonymise" in pages["reference/commands.html"]
     assert "broker_session_timeout_ms=1000" in pages["reference/python/controller.html"]
@@ -70,7 +71,7 @@ def test_tables_fit_and_diagrams_follow_the_colour_scheme(site):
     with sync_playwright() as playwright, launched(playwright) as browser:
         page = browser.new_page(viewport={"width": 1440, "height": 900})
         names = "index", "conformance/index", "conformance/rules/index", "conformance/rules/broker-zookeeper"
-        for name in (*names, "reference/supported", "reference/performance", "troubleshooting", "internals/kip-866"):
+        for name in (*names, "reference/supported", "reference/performance", "troubleshooting", "launcher"):
             page.goto((site / f"{name}.html").as_uri())
             assert page.evaluate(_CUT_OFF) == [], name
         for scheme, colour in {"light": "rgb(51, 51, 51)", "dark": "rgb(204, 204, 204)"}.items():
@@ -101,3 +102,14 @@ def test_the_search_finds_the_guide_before_the_conformance_rules(site_url):
         first = pages_found("kill broker")[:5]
         assert not [name for name in first if name.startswith("conformance/")], first
         assert pages_found("FastAPI xdist")[0] == "test-process.html"
+
+
+@pytest.mark.skipif(browser_path() is None, reason="there is no Chromium: tools/setup installs it")
+def test_an_old_address_leads_to_the_new_page_and_keeps_its_section(site_url):
+    with sync_playwright() as playwright, launched(playwright) as browser:
+        for old, new in {**MOVED, "reference/launcher.html#loggers": "launcher.html#loggers"}.items():
+            page = browser.new_page()
+            page.goto(site_url + old, wait_until="commit")
+            page.wait_for_url(site_url + new)
+            assert page.locator(":target" if "#" in new else "article").count() == 1, old
+            page.close()

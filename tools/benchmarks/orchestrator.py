@@ -37,7 +37,7 @@ from tools.benchmarks.large_tree import Size
 from tools.commits import ROOT, unpack
 
 BASELINE: Final = "f14c3a7a"
-"""Release 0.9.0."""
+"""The commit that the two goals below are relative to."""
 PROCESSOR_RATIO_MAX: Final = 0.4
 MEMORY_RATIO_MAX: Final = 1 / 3
 PARTS: Final = ("poll", "rehearsal")

@@ -45,7 +45,7 @@ write a controller, begin with [the wire protocol](controller-protocol.md).
 | source | the class and method of Kafka that has or tests the behaviour, or the KIP |
 | command | tests one rule. It stands at the top of the page, and at each rule that needs other options. Replace `HOST:PORT` with your controller's or ZooKeeper's address, `START_COMMAND` with what [starts your broker](../../conformance.md#test-a-broker), `COMMAND` with what restarts your controller, and the value of `--release` with the release that you replace. |
 
-Names such as BrokerEpoch are fields of Kafka's [message schemas](../../messages.md), and names such as `NOT_CONTROLLER` are
+Names such as BrokerEpoch are fields of Kafka's [message schemas](../../library.md#protocol-messages), and names such as `NOT_CONTROLLER` are
 its error codes. A *top-level* error is that of the whole response, not of a topic or partition in it.
 """  # noqa: E501
 

@@ -1,4 +1,4 @@
-"""Writes the log lines that scripts can wait for, and Kafka's loggers, into docs/reference/launcher.md."""
+"""Writes the log lines that scripts can wait for, and Kafka's loggers, into docs/launcher.md."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pykraft.controller.log_lines import KAFKA_LOGGERS, LogLine
 from tools.generators import page_parts
 from tools.generators.page_parts import table
 
-PAGE: Final = Path(__file__).parents[2] / "docs" / "reference/launcher.md"
+PAGE: Final = Path(__file__).parents[2] / "docs" / "launcher.md"
 
 
 def render(page: str) -> str:

@@ -10,7 +10,22 @@ the chosen copy lacks is saved.
    a removal, and so can the checkpoints, which also tell of DeleteRecords and of settings that have changed since.
    But a gap counts where the disk shows damage that neither Kafka nor a crash causes.
 4. Otherwise a copy that has these parts leads, unless it ends before messages that are known to be acknowledged.
-5. Among copies with equal ends, the most complete one leads, whatever the checkpoints explain.
+5. Among copies with equal ends, the most complete one leads, whatever the checkpoints explain. A tie goes to a
+   copy in the ISR, but a stray copy gains nothing from its broker's place there.
+
+In step 3, the following gaps do not count against the tip, although the missing messages are still saved:
+
+- Offsets before the first entry of its `leader-epoch-checkpoint`. Kafka trims that file when it moves a log's start,
+  and `rm` does not. The trimming is asynchronous, so first segments that are renamed to `.deleted` count as trimmed.
+- Any missing beginning, if that file is empty (not absent) or the topic has tiered storage.
+- Holes inside a segment, or before the offset in a `cleaner-offset-checkpoint` or in the cleaner's temporary files.
+
+The following damage makes a gap count, unless a checkpoint shows its deletion or the known retention has expired it:
+
+- A flushed or cleaned segment has a cut batch, or an index that points beyond the file. The gap reaches to the next
+  segment, as it does for an index without its `.log`, `.log.deleted` or `.log.swap`.
+- The batches have epochs, but there is no `leader-epoch-checkpoint`. The missing beginning then counts, except with
+  tiered storage.
 """
 
 from __future__ import annotations
