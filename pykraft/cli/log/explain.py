@@ -52,7 +52,7 @@ def run_explain(options: argparse.Namespace) -> int:
 
 
 def _log_and_offset(first: Path, second: str) -> tuple[Path, int]:
-    """Accept LOG OFFSET, and the order of release 0.1.0, OFFSET LOG. Raises UsageError."""
+    """Accept both LOG OFFSET and OFFSET LOG. Raises UsageError."""
     if _OFFSET.fullmatch(str(first)) and (not _OFFSET.fullmatch(second) or Path(second).exists()):
         return log_path(second), int(str(first))
     if not _OFFSET.fullmatch(second):
