@@ -255,7 +255,7 @@ async def hand_over(
             if not reported or trio.current_time() - last_read_s > ELECTION_TIMEOUT_S:
                 raise
         else:
-            last_read_s, known = trio.current_time(), [*controllers, *facts.addresses(facts.voters)]
+            last_read_s, known = trio.current_time(), [facts.address, *controllers, *facts.addresses(facts.voters)]
             step = next_step(facts, leaving, wanted)
             if not execute or step.turn in (Turn.YOURS, Turn.DONE):
                 return facts, step

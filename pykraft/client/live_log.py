@@ -15,7 +15,7 @@ import trio
 
 from pykraft.client.log_copy import LogCopy
 from pykraft.client.metadata_log import FetchError
-from pykraft.client.quorum import NodeClient, NodeRequestError, RejectedError, connected, describe_controllers
+from pykraft.client.quorum import NodeClient, NodeRequestError, RejectedError, connected_to_first, describe_controllers
 from pykraft.common.blocking import run_blocking
 from pykraft.log.errors import CorruptBatchError, CorruptLogError
 from pykraft.protocol.errors import ErrorCode
@@ -144,26 +144,33 @@ class LiveLog:
     async def _try_each(self, is_done: Callable[[], bool]) -> list[NodeRequestError]:
         """Read from one controller after another until `is_done`; return why each failed if none leads."""
         failures: dict[str, NodeRequestError] = {}
-        while address := next((each for each in self._addresses if each not in failures), None):
-            progress_at = self._progress_at
-            try:
-                async with connected(address, RESPONSE_TIMEOUT_S, self._security) as node:
-                    if await self._read(node, is_done):
-                        return []
-                failures.clear()
-            except NodeRequestError as error:
-                if self._progress_at != progress_at:
-                    failures.clear()  # The others were tried before this one led.
-                failures[address] = error
-            self._addresses.remove(address)
-            self._addresses.append(address)
+        while untried := [address for address in self._addresses if address not in failures]:
+            search = connected_to_first(untried, lambda _: RESPONSE_TIMEOUT_S, self._security, self._describe, failures)
+            async with search as found:
+                if found is None:
+                    break
+                (node, _), progress_at = found, self._progress_at
+                try:
+                    with node.limited_to(RESPONSE_TIMEOUT_S):
+                        if await self._read(node, is_done):
+                            self._move_to_end(untried[: untried.index(node.address)])
+                            return []
+                    failures.clear()
+                except NodeRequestError as error:
+                    if self._progress_at != progress_at:
+                        failures.clear()  # The others were tried before this one led.
+                    failures[node.address] = error
+            self._move_to_end(untried[: untried.index(node.address) + 1])
         return [*failures.values()]
+
+    def _move_to_end(self, tried: Sequence[str]) -> None:
+        self._addresses.sort(key=lambda address: address in tried)
 
     async def _read(self, node: NodeClient, is_done: Callable[[], bool]) -> bool:
         """Read until `is_done` and return True, or until the leader commits nothing. Raises NodeRequestError."""
         copy, since = self.copy, trio.current_time()
         epoch = copy.last_fetched_epoch  # Not that of another node: an isolated candidate's exceeds the leader's.
-        describe_at = since
+        describe_at = since + DESCRIBE_INTERVAL_S
         while True:
             if trio.current_time() >= describe_at:
                 await self._describe(node)

@@ -6,8 +6,9 @@ A SASL_PLAINTEXT listener responds to ApiVersions without authentication, too.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+import math
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, contextmanager, nullcontext
 from functools import partial
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
@@ -15,6 +16,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 import trio
 
 from pykraft.client.api_versions import NodeApiVersions, request_api_versions
+from pykraft.client.slow_nodes import first_success, naming_the_wait
 from pykraft.common.address import AddressError, HostPort
 from pykraft.errors import PykraftError
 from pykraft.protocol.api import ApiKey, api_name
@@ -26,7 +28,7 @@ from pykraft.protocol.messages.end_quorum_epoch_response import EndQuorumEpochRe
 from pykraft.raft.requests import describe_quorum, end_quorum_epoch
 from pykraft.raft.voter_set import ReplicaKey
 from pykraft.security.settings import HandshakeError
-from pykraft.transport import Connection, FrameError, connect
+from pykraft.transport import Connection, FrameError, open_stream
 
 if TYPE_CHECKING:
     from pykraft.security.client import ClientSecurity
@@ -37,8 +39,15 @@ API_VERSIONS_VERSION: Final = 3
 CONTROLLERS: Final = 2
 """The endpoint type of DescribeCluster that names controllers."""
 CONTROLLERS_SINCE_VERSION: Final = 1
+SEARCH_TIMEOUT_S_MAX: Final = 60.0
+"""The longest time that a controller gets to say whether it leads, however long its log may take to read."""
+CLOSE_TIMEOUT_S: Final = 1.0
+"""The time for the last message of TLS."""
+RECHECK_TIMEOUT_S: Final = 0.5
+"""The time for a controller that has been silent for a full limit, and cannot have been elected since."""
 
 T = TypeVar("T", bound=Message)
+Found = TypeVar("Found")
 
 
 class NodeRequestError(PykraftError):
@@ -47,6 +56,14 @@ class NodeRequestError(PykraftError):
 
 class RejectedError(NodeRequestError):
     """A node runs, and rejects pykraft's login or does not authorize its request."""
+
+
+class _SilentError(NodeRequestError):
+    """A node has not responded within its time limit, as a frozen process or a host that drops packets."""
+
+
+class _UnreachableError(NodeRequestError):
+    """The connection to a node was refused or has broken."""
 
 
 class QuorumFacts(NamedTuple):
@@ -75,11 +92,11 @@ class Controllers(NamedTuple):
 class NodeClient:
     """A connection to one node, with the API versions that the node supports."""
 
-    def __init__(self, connection: Connection, address: str, scope: trio.CancelScope | None = None) -> None:
+    def __init__(self, connection: Connection, address: str) -> None:
         self.address = address
-        self.timeout_s: float | None = None
-        """The time that `extend_deadline` last gave."""
-        self._scope = scope
+        self.timeout_s = math.inf
+        """The time that `limited_to` or `extend_deadline` last gave."""
+        self._scope: trio.CancelScope | None = None
         self.zk_migration_ready = False
         self.feature_levels_max: dict[str, int] = {}
         self._connection = connection
@@ -90,7 +107,15 @@ class NodeClient:
 
         Raises NodeRequestError when the two sides have no version in common.
         """
-        return await self._connection.ask(request, self.version(request.API_KEY), response)
+        with nullcontext() if self._scope is None else naming_the_wait(self.address):
+            return await self._connection.ask(request, self.version(request.API_KEY), response)
+
+    @contextmanager
+    def limited_to(self, timeout_s: float) -> Iterator[None]:
+        """Limit the time of a block, and raise NodeRequestError for a timeout or a failure of the connection."""
+        self.timeout_s = timeout_s
+        with _as_request_errors(self.address, lambda: self.timeout_s), trio.fail_after(timeout_s) as self._scope:
+            yield
 
     def extend_deadline(self, timeout_s: float) -> None:
         """Replace the time limit of the `connected` block by `timeout_s` from now."""
@@ -123,27 +148,45 @@ class NodeClient:
 async def connected(
     address: str, timeout_s: float, security: ClientSecurity | None = None
 ) -> AsyncIterator[NodeClient]:
-    """Connect to the node at `host:port`; `timeout_s` limits the connection and the whole block.
+    """Connect to the node at `host:port`; `timeout_s` limits the connection, and then the whole block.
 
     Raises NodeRequestError.
     """
-    node = None
+    async with AsyncExitStack() as stack:
+        node = await _open(stack, address, timeout_s, security)
+        with node.limited_to(timeout_s):
+            yield node
+
+
+async def _open(stack: AsyncExitStack, address: str, timeout_s: float, security: ClientSecurity | None) -> NodeClient:
+    """Open a connection that `stack` closes, and read the node's API versions. Raises NodeRequestError."""
+    with _as_request_errors(address, lambda: timeout_s), trio.fail_after(timeout_s), naming_the_wait(address):
+        stream = await open_stream(*HostPort.parse(address), security)
+        stack.push_async_callback(_close, stream)
+        node = NodeClient(Connection(stream, address, CLIENT_ID), address)
+        await node.read_versions()
+        return node
+
+
+async def _close(stream: trio.abc.Stream) -> None:
+    with trio.move_on_after(CLOSE_TIMEOUT_S):
+        await stream.aclose()
+
+
+@contextmanager
+def _as_request_errors(address: str, timeout_s: Callable[[], float]) -> Iterator[None]:
     try:
-        with trio.fail_after(timeout_s) as scope:
-            async with connect(*HostPort.parse(address), CLIENT_ID, security=security) as connection:
-                node = NodeClient(connection, address, scope)
-                await node.read_versions()
-                yield node
+        yield
     except AddressError as error:
         raise NodeRequestError(str(error)) from None
     except trio.TooSlowError:
-        waited_s = (node and node.timeout_s) or timeout_s
-        raise NodeRequestError(f"{address} did not respond within {waited_s:g} s") from None
+        raise _SilentError(f"{address} did not respond within {timeout_s():g} s") from None
     except HandshakeError as error:
         raise RejectedError(f"{address} cannot be reached: {error}") from error
     except (OSError, trio.BrokenResourceError) as error:
+        kind = _SilentError if isinstance(error, TimeoutError) else _UnreachableError
         # A TLS error has its reason only in the cause.
-        raise NodeRequestError(f"{address} cannot be reached: {str(error) or error.__cause__}") from error
+        raise kind(f"{address} cannot be reached: {str(error) or error.__cause__}") from error
     except (FrameError, ProtocolError) as error:
         raise NodeRequestError(
             f"{address} sent a response that cannot be decoded ({error}): is it a Kafka listener, and does it use TLS?"
@@ -151,47 +194,106 @@ async def connected(
 
 
 @asynccontextmanager
-async def connected_to_leader(
-    addresses: Sequence[str], timeout_s: float, security: ClientSecurity | None = None
-) -> AsyncIterator[tuple[NodeClient, QuorumFacts]]:
-    """Connect to the quorum leader, found among these controllers or named by one of them. Raises NodeRequestError."""
-    open_addresses, tried, reasons = list(addresses), set[str](), []
-    is_rejected = False
-    while open_addresses:
-        address = open_addresses.pop(0)
-        if address in tried:
-            continue
-        tried.add(address)
-        facts: QuorumFacts | None = None
+async def connected_to_first(
+    addresses: Sequence[str],
+    timeout_s: Callable[[str], float],
+    security: ClientSecurity | None,
+    examine: Callable[[NodeClient], Awaitable[Found]],
+    failures: dict[str, NodeRequestError],
+) -> AsyncIterator[tuple[NodeClient, Found] | None]:
+    """Yield the first node that `examine` accepts, with its result, or None once every address has failed.
+
+    `examine` rejects a node by raising NodeRequestError, and may append to `addresses`. `failures` gets the last error
+    of each address. While a silent node is awaited, the others are tried again, since they may elect a leader.
+    `timeout_s` gives the limit for an address. The block itself has no limit.
+    """
+
+    async def attempt(address: str) -> tuple[NodeClient, Found] | None:
         try:
-            async with connected(address, timeout_s, security) as node:
-                facts, named = await _describe_quorum(node)
-                if facts is not None:
-                    yield node, facts
-                    return
-                open_addresses += named
-                reasons.append(f"{address} is not the leader")
+            async with AsyncExitStack() as opened:
+                node = await _open(opened, address, limit_s := timeout_s(address), security)
+                with node.limited_to(limit_s):
+                    found = await examine(node)
+                accepted.push_async_exit(opened.pop_all())
         except NodeRequestError as error:
-            if facts is not None:
-                raise
-            reasons.append(str(error))
-            is_rejected |= isinstance(error, RejectedError)
-    if is_rejected:
-        raise RejectedError(
-            f"the controllers reject pykraft ({'; '.join(reasons)}): check the login in --command-config or the plan's"
+            failures[address] = error
+            return None
+        return node, found
+
+    def is_repeated(address: str) -> bool:
+        return not isinstance(failures[address], RejectedError | _SilentError)
+
+    async with AsyncExitStack() as accepted:
+        yield await first_success(addresses, attempt, is_repeated)
+
+
+class LeaderSearch:
+    """Finds the leader among the controllers at `addresses` and those that they name, and begins with the last leader.
+
+    A rollback acts on "no leader", so that is reported only after every address has had its full limit. Later searches
+    do not wait that long for a silent address again while too many controllers are stopped to elect anyone.
+    """
+
+    def __init__(self, addresses: Sequence[str], security: ClientSecurity | None = None) -> None:
+        self._given, self._security = list(dict.fromkeys(addresses)), security
+        self.last_leader: str | None = None
+        self.are_all_stopped = False
+        """Set by a caller that has its own evidence that no controller runs. Otherwise refused connections count."""
+        self._silent: set[str] = set()
+        """The addresses that were silent in the last search, if it found no leader."""
+
+    @property
+    def addresses(self) -> list[str]:
+        """The addresses in the order of the next search."""
+        known = self._given if self.last_leader is None else dict.fromkeys([self.last_leader, *self._given])
+        return sorted(known, key=lambda address: address in self._silent)
+
+    @asynccontextmanager
+    async def connected(self, timeout_s: float) -> AsyncIterator[tuple[NodeClient, QuorumFacts]]:
+        """Connect to the leader; `timeout_s` limits each address, and then the block. Raises NodeRequestError."""
+        addresses = self.addresses
+        failures: dict[str, NodeRequestError] = {}
+
+        def limit_s(address: str) -> float:
+            stopped = [given for given in self._given if isinstance(failures.get(given), _UnreachableError)]
+            has_no_majority = self.are_all_stopped or 2 * len(stopped) >= len({*self._given, address})
+            cannot_lead = address in self._silent and has_no_majority
+            return min(timeout_s, RECHECK_TIMEOUT_S if cannot_lead else SEARCH_TIMEOUT_S_MAX)
+
+        async def require_leader(node: NodeClient) -> QuorumFacts:
+            if (facts := await described_quorum(node)) is not None:
+                return facts
+            if (named := await describe_controllers(node)) is not None:
+                addresses.extend(address for address in named.addresses if address not in addresses)
+            raise NodeRequestError(f"{node.address} is not the leader")
+
+        async with connected_to_first(addresses, limit_s, self._security, require_leader, failures) as found:
+            if found is None:
+                self._silent = {address for address, error in failures.items() if isinstance(error, _SilentError)}
+                raise _no_leader([failures[address] for address in dict.fromkeys([*self._given, *addresses])])
+            leader, _ = found
+            self.last_leader, self._silent = leader.address, set()
+            with leader.limited_to(timeout_s):
+                yield found
+
+
+def connected_to_leader(
+    addresses: Sequence[str], timeout_s: float, security: ClientSecurity | None = None
+) -> AbstractAsyncContextManager[tuple[NodeClient, QuorumFacts]]:
+    """Connect to the quorum leader with a new `LeaderSearch`. Raises NodeRequestError."""
+    return LeaderSearch(addresses, security).connected(timeout_s)
+
+
+def _no_leader(failures: Sequence[NodeRequestError]) -> NodeRequestError:
+    reasons = "; ".join(map(str, failures))
+    if any(isinstance(failure, RejectedError) for failure in failures):
+        return RejectedError(
+            f"the controllers reject pykraft ({reasons}): check the login in --command-config or the plan's"
             " `command_config`, and name its principal in the controllers' super.users (User:ANONYMOUS without a login)"
         )
-    raise NodeRequestError(
-        f"no leader of the quorum was found ({'; '.join(reasons)}): check that the controllers run, and name them all"
+    return NodeRequestError(
+        f"no leader of the quorum was found ({reasons}): check that the controllers run, and name them all"
     )
-
-
-async def _describe_quorum(node: NodeClient) -> tuple[QuorumFacts | None, list[str]]:
-    """Return the leader's facts, or else None and the addresses of the other controllers."""
-    if (facts := await described_quorum(node)) is not None:
-        return facts, []
-    others = await describe_controllers(node)
-    return None, [] if others is None else others.addresses
 
 
 async def described_quorum(node: NodeClient) -> QuorumFacts | None:
@@ -238,6 +340,6 @@ async def call_election(
     request = end_quorum_epoch(cluster_id, facts.leader_id, facts.leader_epoch, followers, {})
     for address in addresses:
         async with connected(address, timeout_s, security) as node:
-            as_leader, _named = await _describe_quorum(node)
+            as_leader = await described_quorum(node)
             if as_leader is None and (error := (await node.ask(request, EndQuorumEpochResponseData)).error_code):
                 raise NodeRequestError(f"{address} rejects EndQuorumEpoch with {error_name(error)}")

@@ -9,6 +9,7 @@ from typing import Any, Final
 from kazoo.exceptions import AuthFailedError
 
 from pykraft.common import real_time
+from pykraft.common.address import HostPort
 from pykraft.security.tls import failure_reason
 
 REMINDER_S: Final = 60.0
@@ -29,6 +30,8 @@ class OutageLog(logging.Logger):
         self._warned_s = 0.0
         self.reason = ""
         """Why the last attempt failed; empty while connected."""
+        self.server = hosts
+        """The HOST:PORT of the server that last accepted a session, and all servers until one has."""
         self.tls_failure = ""
         """Why the last TLS handshake of this outage failed. Another server that is down does not hide it."""
 
@@ -49,6 +52,8 @@ class OutageLog(logging.Logger):
 
         def connecting(*arguments: Any) -> Any:
             timeouts = connect(*arguments)
+            host, *_, port = arguments
+            self.server = str(HostPort(host, port))
             if self._since_s is not None:
                 lasted_s = real_time.monotonic() - self._since_s
                 self._destination.info("Connected to ZooKeeper at %s after %.0f s", self._hosts, lasted_s)

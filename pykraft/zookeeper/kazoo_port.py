@@ -220,7 +220,11 @@ class KazooPort:
 
     async def granted_session_ms(self, requested_ms: int) -> int:
         """Return the timeout that ZooKeeper grants to a new session that requests this one. Raises ZooKeeperError."""
-        config = msgspec.structs.replace(self._config, session_timeout_ms=requested_ms, create_chroot=False)
+        # A silent server would get its share of the requested timeout, which may be more than the time to connect.
+        server = self._outage.server
+        config = msgspec.structs.replace(
+            self._config, connect=server, session_timeout_ms=requested_ms, create_chroot=False
+        )
         async with open_zookeeper(config) as other:
             return other._granted_ms
 

@@ -7,8 +7,8 @@ QuorumController.java. Metadata for all topics never creates a topic. FindCoordi
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager
 from typing import Final, NamedTuple, TypeAlias, TypeVar
 
 import trio
@@ -118,11 +118,15 @@ class _Observer:
         self._found = Observation(listener=listener)
         self._responses: Facts = self._found.facts.setdefault(Aspect.RESPONSE, {})
 
-    def _connected(self, broker_id: int, timeout_s: float = TIMEOUT_S) -> AbstractAsyncContextManager[NodeClient]:
+    @asynccontextmanager
+    async def _connected(self, broker_id: int, timeout_s: float = TIMEOUT_S) -> AsyncIterator[NodeClient]:
         listener = self._target.brokers.get(broker_id, {}).get(self._listener)
         if listener is None:
             raise NodeRequestError(f"broker {broker_id} has not registered the listener {self._listener}")
-        return connected_to_listener(self._listener, listener, timeout_s, self._logins.brokers)
+        login = self._logins.brokers
+        async with connected_to_listener(self._listener, listener, FIRST_CONTACT_TIMEOUT_S, login) as node:
+            node.extend_deadline(timeout_s)
+            yield node
 
     async def has_rights(self) -> bool:
         """Return whether the login may describe the configs of every broker. Raises NodeRequestError."""

@@ -1,0 +1,75 @@
+"""Keeps a node that does not respond from holding up a command: tries other addresses meanwhile, and names the wait."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Final, TypeVar
+
+import trio
+
+HEAD_START_S: Final = 1.0
+"""How long one address is tried alone. Healthy nodes respond sooner, so they get no additional requests."""
+NOTICE_AFTER_S: Final = 4.0
+
+T = TypeVar("T")
+
+
+async def first_success(
+    addresses: Sequence[str], attempt: Callable[[str], Awaitable[T | None]], is_repeated: Callable[[str], bool]
+) -> T | None:
+    """Try the addresses in order, and return the first result that is not None. An attempt may append to `addresses`.
+
+    The next attempt begins when one fails, or after HEAD_START_S, while the earlier ones stay open. The result is None
+    only after every first attempt has ended by itself. Until then, an address that `is_repeated` is tried again
+    after each failure. Raises the error of an attempt.
+    """
+    outcomes: list[T | Exception] = []
+    started: set[str] = set()
+    failed: set[str] = set()
+    next_failure = trio.Event()
+
+    async def try_address(address: str) -> None:
+        try:
+            while (result := await attempt(address)) is None:
+                failed.add(address)
+                next_failure.set()
+                if not is_repeated(address):
+                    return
+                await trio.sleep(HEAD_START_S)
+            outcomes.append(result)
+        except Exception as error:  # The nursery would wrap the error in a group.
+            outcomes.append(error)
+        nursery.cancel_scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        while not failed.issuperset(addresses):
+            if untried := [address for address in addresses if address not in started]:
+                started.add(untried[0])
+                nursery.start_soon(try_address, untried[0])
+            next_failure = trio.Event()
+            with trio.move_on_after(HEAD_START_S):
+                await next_failure.wait()
+        nursery.cancel_scope.cancel()
+    outcome = outcomes[0] if outcomes else None
+    if isinstance(outcome, Exception):
+        raise outcome
+    return outcome
+
+
+@contextmanager
+def naming_the_wait(address: str) -> Iterator[None]:
+    """Log a warning with the address if the block lasts for NOTICE_AFTER_S."""
+    waiting = trio.CancelScope()
+
+    async def warn_later() -> None:
+        with waiting:
+            await trio.sleep(NOTICE_AFTER_S)
+            logging.getLogger(__name__).warning("Waiting for a response from %s", address)
+
+    trio.lowlevel.spawn_system_task(warn_later)  # A nursery would wrap the block's errors in a group.
+    try:
+        yield
+    finally:
+        waiting.cancel()
