@@ -200,9 +200,13 @@ class Runner:
         timeout_s: float = TIMEOUT_S,
         poll_interval_s: float | None = None,
         may_stand_by: bool = False,
+        is_settled: bool = False,
     ) -> None:
         """The `cluster` must be opened. It has `timeout_s` to become ready for each step. For a runner that
-        `may_stand_by`, as an agent's does, it is normal that another orchestrator holds the lock."""
+        `may_stand_by`, as an agent's does, it is normal that another orchestrator holds the lock. A cluster that
+        `is_settled` has been ready for the plan's `settle_s`, and no node has stopped or started since."""
+        self._is_settled = is_settled
+        self._last_poll_s = 0.0
         self._may_stand_by = may_stand_by
         self._stall = _StallClock()
         self._was_held_back = False
@@ -232,7 +236,8 @@ class Runner:
 
     async def _loop(self) -> Outcome:
         totals, counted_s = self._totals[self._progress.phase], trio.current_time()
-        progress_s, ready_s, is_fetched = counted_s, None, False
+        progress_s, is_fetched = counted_s, False
+        ready_s = -math.inf if self._is_settled else None
         while True:
             begun_s = trio.current_time()
             step, now_s = self._or_remedy(self._or_patience(await self._next()), begun_s), trio.current_time()
@@ -284,8 +289,12 @@ class Runner:
         return begins
 
     async def _pause(self, begun_s: float) -> None:
-        """Sleep after a poll that began at `begun_s`, so that polls take at most half of the time."""
-        await trio.sleep(max(self._poll_interval_s, trio.current_time() - begun_s))
+        """Sleep after a poll that began at `begun_s`, so that the polls of a large cluster take half of the time.
+
+        A single slow poll has probably waited for a silent node, and that wait is not doubled.
+        """
+        previous_s, self._last_poll_s = self._last_poll_s, trio.current_time() - begun_s
+        await trio.sleep(max(self._poll_interval_s, min(previous_s, self._last_poll_s)))
 
     async def _next(self) -> Step:
         """Return the next step. An expected error, such as an unreachable node, may pass, so it becomes a WAIT."""

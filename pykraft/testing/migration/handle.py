@@ -19,7 +19,7 @@ from pykraft.migration_tools.orchestrator.checks import MISSING_SETTLE_S
 from pykraft.migration_tools.orchestrator.node_properties import Kind, Mode
 from pykraft.migration_tools.orchestrator.runner import Outcome
 from pykraft.migration_tools.orchestrator.steps import FINALIZED, ROLLBACK_GOAL, STAGES
-from pykraft.testing.controller_handle import Controller
+from pykraft.testing.controller_handle import Controller, thread_of
 from pykraft.testing.errors import ControllerError, WaitTimeoutError
 from pykraft.testing.migration.controllers_handle import MigratingControllers
 from pykraft.testing.migration.injected_faults import InjectedFaults
@@ -176,6 +176,8 @@ class KafkaMigration(Explained):
         self._first_topics = set(topics)
         self._stages, self._lab = stages, lab
         self._controllers = stages.nodes.groups[Kind.CONTROLLER]
+        self._settled_nodes: list[object] | None = None
+        """The nodes that ran when the last stage or rollback was reached, which ends with a pause."""
         self._stop: Callable[[], object] = lambda: None
         self.zookeeper = zookeeper
         """The real server, whose `address` is its connect string, or the in-memory one. Both have `get`,
@@ -309,7 +311,9 @@ class KafkaMigration(Explained):
 
         ids = [accept] if isinstance(accept, str) else accept
         cluster_class = UnattendedCluster if timeout_s == STEP_TIMEOUT_S else FixtureCluster
-        outcome = self._stages.run(goal, report, timeout_s, ids, cluster_class=cluster_class).outcome
+        is_settled, self._settled_nodes = self._settled_nodes == self._running_nodes(), None
+        result = self._stages.run(goal, report, timeout_s, ids, cluster_class=cluster_class, is_settled=is_settled)
+        outcome = result.outcome
         if outcome is Outcome.TIMED_OUT:
             # The last lines have each reason to wait once more.
             shown = "\n".join([line for line in lines if ": waiting (" not in line][-LINES_SHOWN_MAX:-1])
@@ -318,6 +322,17 @@ class KafkaMigration(Explained):
             raise WaitTimeoutError(f"a step of {name} has not ended within {timeout_s:g} s:\n{shown}")
         if outcome is not Outcome.REACHED:
             raise ControllerError(f"{name} is refused: {lines[-1]}")
+        self._settled_nodes = self._running_nodes()
+
+    def _running_nodes(self) -> list[object]:
+        """Return a value that changes whenever a node of a real cluster stops or starts. No other cluster pauses."""
+        if self._lab is None:
+            return []
+        running: list[object] = [node.process.pid for node in self._lab.nodes.values() if node.is_running]
+        if isinstance(self._controllers, ThreadControllers):
+            threads = map(thread_of, self._controllers.handle.controllers.values())
+            running += [thread.node for thread in threads if thread.is_ready]
+        return running
 
 
 def stages_of(migration: KafkaMigration) -> Stages:

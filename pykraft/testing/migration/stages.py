@@ -62,9 +62,12 @@ class Stages:
         accept: Sequence[str] = (),
         approver: Approver = approve_all,
         cluster_class: type[LocalCluster] = LocalCluster,
+        *,
+        is_settled: bool = False,
     ) -> RunResult:
         """Bring the cluster to a key of GOALS, each step within `timeout_s`, with further ids to `accept`. Raises the
-        error of a node that fails after its restart. The default `cluster_class` has the checks of the command."""
+        error of a node that fails after its restart. The default `cluster_class` has the checks of the command.
+        `is_settled` is that of `Runner`."""
 
         async def run(cluster: PlannedCluster) -> RunResult:
             runner = Runner(
@@ -75,6 +78,7 @@ class Stages:
                 approver=approver,
                 timeout_s=timeout_s,
                 poll_interval_s=self._poll_interval_s,
+                is_settled=is_settled,
             )
             async with background_tasks() as nursery:
                 nursery.start_soon(self._watch_restarted)

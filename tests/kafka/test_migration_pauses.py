@@ -1,0 +1,17 @@
+"""`kafka_migration` lets a cluster of real brokers settle only if a node has stopped or started."""
+
+from pykraft.testing import kafka_migration
+
+
+def test_advance_repeats_the_last_pause_only_after_a_node_has_restarted(tmp_path, caplog):
+    def pauses():
+        caplog.clear()
+        with caplog.at_level("INFO"):
+            m.advance("quorum")
+        return "has to stay so" in caplog.text
+
+    with kafka_migration(tmp_path, brokers=1) as m:
+        assert [pauses(), pauses()] == [True, False]
+        for node in m.controller, m.broker(1):
+            node.restart()
+            assert [pauses(), pauses()] == [True, False]
