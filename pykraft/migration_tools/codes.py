@@ -112,6 +112,7 @@ class Code(StrEnum):
     ZOOKEEPER_LEFT = "zookeeper-left"
 
     # The waits of a run or a rollback.
+    DUAL_WRITE_STOPPED = "dual-write-stopped"
     FORMATTED_FOR_KRAFT = "formatted-for-kraft"
     LOG_UNREADABLE = "log-unreadable"
     NO_METADATA = "no-metadata"

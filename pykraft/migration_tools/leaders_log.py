@@ -8,18 +8,22 @@ from typing import Final
 
 from pykraft.client.leader_proof import proven_leader
 from pykraft.client.metadata_log import FetchError, LogReader, fetch
-from pykraft.client.quorum import NodeRequestError, QuorumFacts, connected_to_leader, describe_controllers
+from pykraft.client.quorum import LeaderSearch, NodeRequestError, QuorumFacts, describe_controllers
 from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.metadata_version import FEATURE_NAME
 from pykraft.log.batch import Batch, BatchHeader, iter_batches, whole_batches
 from pykraft.log.errors import LogError
 from pykraft.migration.refused_logs import EpochStart
 from pykraft.migration_tools.directory_history import DirectoryHistory
+from pykraft.migration_tools.idle_writes import OffsetWatch
 from pykraft.migration_tools.leader_history import LeaderHistory
 from pykraft.migration_tools.past_registrations import whole_history
 from pykraft.migration_tools.unwritten import Change, Unwritten, subject_of
 from pykraft.protocol.errors import ErrorCode, ProtocolError
 from pykraft.protocol.message import Message
 from pykraft.protocol.record_frame import decode_record
+from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
+from pykraft.protocol.records.zk_migration_state_record import ZkMigrationStateRecord
 from pykraft.security.client import ClientSecurity
 
 CONTROLLER_TIMEOUT_S: Final = 60.0
@@ -34,9 +38,12 @@ class LeadersLog:
     """The committed metadata log of the quorum at `controllers`, each HOST:PORT. Later reads fetch only new records."""
 
     def __init__(self, controllers: Sequence[str], security: ClientSecurity | None = None) -> None:
-        self._controllers, self._security = controllers, security
+        self.search, self._security = LeaderSearch(controllers, security), security
         self._reader: LogReader | None = None
         self.unwritten = Unwritten()
+        self.offset_watch = OffsetWatch()
+        self.metadata_level_max = 0
+        """The highest level of metadata.version that the active controller supports, which tells its release."""
         self.has_warned_of_closed_znodes = False
         self.silent_voters: dict[int, float] = {}
         """The seconds since the last Fetch of each voter that has not fetched for VOTER_SILENCE_S_MAX."""
@@ -52,7 +59,7 @@ class LeadersLog:
     async def read(self) -> tuple[QuorumFacts, MetadataImage]:
         """Return the quorum's state and the committed image, which later reads update. Raises NodeRequestError."""
         reader, self._reader = self._reader, None  # After an error, start over: the quorum may have been replaced.
-        async with connected_to_leader(self._controllers, CONTROLLER_TIMEOUT_S, self._security) as (node, quorum):
+        async with self.search.connected(CONTROLLER_TIMEOUT_S) as (node, quorum):
             if reader is None or quorum.high_watermark < reader.next_offset:
                 self.unwritten = Unwritten()
                 self.directories = DirectoryHistory()
@@ -62,6 +69,7 @@ class LeadersLog:
             first_unread = reader.next_offset
             image = await reader.read(node, quorum)
         self._reader, self._quorum = reader, quorum
+        self.metadata_level_max = node.feature_levels_max.get(FEATURE_NAME, 0)
         if reader.snapshot_end_offset > first_unread:
             self.unwritten.hide(range(first_unread, reader.snapshot_end_offset))
         self.leaders.epoch_start_offset = reader.epoch_start_offset
@@ -74,8 +82,7 @@ class LeadersLog:
 
     async def prove_leader(self) -> None:
         """Read from a leader that a majority follows from now on. Raises NodeRequestError."""
-        leader = await proven_leader(self._controllers, self._security)
-        self._controllers = list(dict.fromkeys([leader, *self._controllers]))
+        self.search.last_leader = await proven_leader(self.search.addresses, self._security)
 
     async def image(self) -> MetadataImage:
         """Return the committed image, as `read` does. Raises NodeRequestError."""
@@ -97,9 +104,17 @@ class LeadersLog:
             found.insert(0, record)
         return found
 
+    async def is_end_of_copy(self, offset: int, image: MetadataImage) -> bool:
+        """Return whether the leader has the last record of the copy at this offset. Raises NodeRequestError."""
+        if offset > self.leaders.copy_offset + 1:  # Only the end of the transaction follows the new migration state.
+            return False
+        batches = await self._batches_at(offset, image.epoch)  # After a snapshot, `copy_offset` is only an upper limit.
+        records = dict(_records_in(batches[0])) if batches else {}
+        return isinstance(records.get(offset), ZkMigrationStateRecord | EndTransactionRecord)
+
     async def _batches_at(self, offset: int, newest_epoch: int) -> list[Batch]:
         """A Fetch that names the newest epoch gets a snapshot only for deleted records, or from the log's start."""
-        async with connected_to_leader(self._controllers, CONTROLLER_TIMEOUT_S, self._security) as (node, now):
+        async with self.search.connected(CONTROLLER_TIMEOUT_S) as (node, now):
             try:
                 partition = await fetch(node, now.leader_epoch, offset, newest_epoch, 0)
                 return list(iter_batches(whole_batches(partition.records or b"")))
@@ -114,7 +129,7 @@ class LeadersLog:
         """
         if self._accepted_id == (cluster_id, quorum.leader_epoch):
             return None
-        async with connected_to_leader(self._controllers, CONTROLLER_TIMEOUT_S, self._security) as (node, now):
+        async with self.search.connected(CONTROLLER_TIMEOUT_S) as (node, now):
             try:
                 await fetch(node, now.leader_epoch, now.high_watermark, now.leader_epoch, 0, cluster_id)
             except FetchError as error:
@@ -127,7 +142,7 @@ class LeadersLog:
     async def read_history(self, image: MetadataImage) -> None:
         """Complete `directories` up to the last image, if a snapshot has hidden records. Raises NodeRequestError."""
         if self.directories.has_unread_past and self.directories.unknown(image):
-            whole = await whole_history(self._controllers, self._security, image.offset + 1) or self.directories
+            whole = await whole_history(self.search.addresses, self._security, image.offset + 1) or self.directories
             whole.supersede(self.directories)
             self.directories = whole
 
@@ -173,14 +188,17 @@ def _change(record: Message, offset: int, batch: BatchHeader) -> Change | None:
 
 
 def _changes_in(batch: Batch) -> Iterator[Change]:
-    """Raises NodeRequestError."""
+    """Return the records of a batch that change something in ZooKeeper. Raises NodeRequestError."""
+    return filter(None, (_change(record, offset, batch.header) for offset, record in _records_in(batch)))
+
+
+def _records_in(batch: Batch) -> Iterator[tuple[int, Message]]:
+    """Yield the metadata records of a batch with their offsets. Raises NodeRequestError."""
     for offset, value in enumerate(() if batch.header.is_control else batch.values, batch.header.base_offset):
         try:
-            change = _change(decode_record(value).message, offset, batch.header)
+            yield offset, decode_record(value).message
         except ProtocolError as error:
             raise NodeRequestError(f"offset {offset} of the metadata log cannot be read: {error}") from error
-        if change is not None:
-            yield change
 
 
 def _silent_voters(quorum: QuorumFacts, leads_since_ms: int) -> dict[int, float]:

@@ -21,9 +21,16 @@ BEFORE_FAILOVER: Final = (
 )
 """The conditions of any advice to restart a broker, or the active controller during dual write."""
 _BETWEEN_RESTARTS: Final = "restart a broker only while no partition is under-replicated"
+AFTER_IDLE_STANDSTILL: Final = (
+    "set a topic's config to a new value. If /migration still does not move, the controller's writes fail, as after a"
+    f" pause of ZooKeeper: restart no broker, and restart the active controller. {BEFORE_FAILOVER}"
+)
+IF_WRITES_ARE_REJECTED: Final = (
+    "If the active controller logs NoAuth, first correct the ACLs of those znodes or the controllers' ZooKeeper login"
+)
 _PROVE_DUAL_WRITE: Final = (
-    "first prove that dual write works, which an idle cluster does not show: set a topic's config to a new value, and"
-    " go on only if `pykraft migration status --max-lag 0` with these options then says `on track`"
+    "before each restart, prove that dual write works: set a topic's config to a new value, and go on only if"
+    " `pykraft migration status --max-lag 0` with these options then says `on track`"
 )
 
 
@@ -43,11 +50,11 @@ def into_migration_mode(image: MetadataImage, voters: Iterable[int], brokers: It
     )
 
 
-def into_kraft_mode(brokers: Sequence[int], *, is_first: bool) -> Steps:
-    """Restart brokers of migration mode in KRaft mode. A restart that `is_first` needs proof of dual write."""
+def into_kraft_mode(brokers: Sequence[int]) -> Steps:
+    """Restart brokers of migration mode in KRaft mode."""
     number = str(brokers[0]) if len(brokers) == 1 else "(its broker.id)"
     return (
-        *([_PROVE_DUAL_WRITE] if is_first else []),
+        _PROVE_DUAL_WRITE,
         f"change the server.properties of {_rolling_restart(brokers)}:",
         "  process.roles=broker",
         f"  node.id={number}",

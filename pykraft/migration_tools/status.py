@@ -7,13 +7,14 @@ Apache Kafka's controllers. Source: docs/ops.html (kraft_zk_migration), KRaftMig
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from enum import StrEnum
 from functools import partial
 from typing import Final, NamedTuple
 
 import msgspec
 
+from pykraft.common.terminal import one_line
 from pykraft.common.wording import some
 from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
@@ -116,6 +117,16 @@ class ZooKeeperFacts(msgspec.Struct, frozen=True, kw_only=True):
     """The record of the log that has made the last claim."""
     written_after_claim_ms: int = 0
     """The time from the last write of /controller to that of /migration."""
+    lacks_cluster_id: bool = False
+    """Whether /cluster/id does not exist. Unlike a malformed id, that is the sign of a wrong address."""
+    is_written_by_pykraft: bool = False
+    """Whether the content of /migration has the form that pykraft's controller gives it."""
+
+    @property
+    def has_pykraft_claim(self) -> bool:
+        """Whether the controller in /migration has recorded its claim, as pykraft's does without `like_kafka`."""
+        claim, stored = self.claim, self.migration
+        return isinstance(claim, claim_record.ClaimRecord) and stored is not None and claim.claimant.is_named_by(stored)
 
 
 class StatusFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -155,6 +166,14 @@ class StatusFacts(msgspec.Struct, frozen=True, kw_only=True):
     stands_still: bool = False
     silent_voters: Mapping[int, float] = {}
     allows_unready_voters: bool = False
+    is_idle_write_due: bool = False
+    """Whether /migration is behind the log although the controller writes it after every record."""
+    have_idle_writes_stopped: bool = False
+    """Whether such a write has been due for STANDSTILL_S, in which /migration was seen not to move."""
+    differing_znodes: Sequence[str] = ()
+    """The znodes that a comparison of all znodes has found to differ from the log."""
+    closed_znodes: Sequence[str] = ()
+    """The znodes that were left out of that comparison, because ZooKeeper does not let the status read them."""
 
 
 def has_claimed_zookeeper(facts: StatusFacts) -> bool:
@@ -205,6 +224,16 @@ def is_of_other_cluster(facts: StatusFacts) -> bool:
     return facts.other_cluster_id is not None
 
 
+def has_wrong_zookeeper(facts: StatusFacts) -> bool:
+    """Whether ZooKeeper has no cluster or another one at this address, so that its znodes prove nothing."""
+    if facts.zookeeper is None or facts.image.zk_migration_state is ZkMigrationState.POST_MIGRATION:
+        return False
+    holder = facts.zookeeper.controller
+    is_claimed_by_voter = holder is not None and holder.is_kraft and holder.broker_id in facts.voters
+    # A test's own znodes may lack the id. The claim of a voter shows that the address is right nonetheless.
+    return (facts.zookeeper.lacks_cluster_id and not is_claimed_by_voter) or is_of_other_cluster(facts)
+
+
 def identifying_offsets(zookeeper: ZooKeeperFacts) -> set[int]:
     """Return the offsets of the records by which ZooKeeper names the claiming log and the refused logs."""
     stored, claim, refusal = zookeeper.migration, zookeeper.claim, zookeeper.refusal
@@ -251,7 +280,7 @@ def contradicts(image: MetadataImage, zookeeper: ZooKeeperFacts) -> bool:
 
 def is_dual_write_working(facts: StatusFacts) -> bool:
     """Whether the stage dual-write is done."""
-    return _dual_write(facts).state is StageState.DONE
+    return not has_wrong_zookeeper(facts) and _dual_write(facts).state is StageState.DONE
 
 
 def stages(facts: StatusFacts, if_unknown: str = "") -> list[StageStatus]:
@@ -262,12 +291,20 @@ def stages(facts: StatusFacts, if_unknown: str = "") -> list[StageStatus]:
     checks = (_quorum, _controllers, _brokers, _reassignments, _copy, _dual_write, _kraft_brokers, _finalized)
     found: list[StageStatus] = []
     for name, check in zip(StageName, checks, strict=True):
-        state, detail, steps = check(facts)
+        state, detail, steps = _with_wrong_zookeeper(facts, name, check) if has_wrong_zookeeper(facts) else check(facts)
         if state is StageState.UNKNOWN:
             detail += if_unknown
         follows_blocked = any(each.state is StageState.BLOCKED for each in found)
         found.append(StageStatus(name, state, detail, () if follows_blocked else steps))
     return found
+
+
+def _with_wrong_zookeeper(facts: StatusFacts, name: StageName, check: Callable[[StatusFacts], _Result]) -> _Result:
+    """Return a stage of a status that names the wrong address, and otherwise only what the log shows to be done."""
+    if name in (StageName.QUORUM, StageName.CONTROLLERS, StageName.BROKERS):
+        return check(facts)
+    from_log = check(msgspec.structs.replace(facts, zookeeper=None))
+    return from_log if from_log.state is StageState.DONE else _waiting("not checked without this cluster's ZooKeeper")
 
 
 def verdict(found: Sequence[StageStatus]) -> str:
@@ -395,10 +432,22 @@ def _other_cluster_remedy(image: MetadataImage, zookeeper: ZooKeeperFacts) -> st
     )
 
 
+def _no_cluster_id(image: MetadataImage) -> str:
+    check = "ZooKeeper has no /cluster/id: check that its address is the brokers' zookeeper.connect, with the chroot"
+    if image.zk_migration_state is not ZkMigrationState.MIGRATION:
+        return f"{check}. If it is, no broker has started yet, or ZooKeeper has lost its data"
+    return (
+        f"{check}. If it is, ZooKeeper has lost data, and only the controllers may have the metadata: keep their data"
+        " directories, and restart no broker"
+    )
+
+
 def _brokers(facts: StatusFacts) -> _Result:
     image, zookeeper = facts.image, facts.zookeeper
     if is_of_other_cluster(facts):
         return _waiting("comes after controllers: restart no broker until then")
+    if has_wrong_zookeeper(facts):
+        return _blocked(_no_cluster_id(image))
     if _other_attempt(facts) is not None:
         return _waiting("restart no broker while copy is blocked: Kafka's controller would take over without a copy")
     missing = sorted(facts.expected - image.brokers.keys())
@@ -563,15 +612,42 @@ def _dual_write(facts: StatusFacts) -> _Result:
             f" {facts.leader_epoch}. That is normal for a moment after a failover. If it lasts, read the controller's"
             f" log, and {Link.CONTROLLER_TO_ZOOKEEPER.advice}"
         )
-    offsets = f"/migration is at offset {stored.kraft_metadata_offset}, the log at {image.offset}"
+    return _progress_of_dual_write(facts, holder.broker_id, stored)
+
+
+def _progress_of_dual_write(facts: StatusFacts, controller_id: int, stored: ZkMigrationLeadershipState) -> _Result:
+    offsets = f"/migration is at offset {stored.kraft_metadata_offset}, the log at {facts.image.offset}"
     if facts.is_lag_confirmed and (facts.stands_still or facts.unwritten > facts.lag_max):
         still = f", and nothing was written for {STANDSTILL_S:g} s" if facts.stands_still else ""
         return _blocked(
             f"ZooKeeper is {facts.unwritten} records behind{still} ({offsets}). Restart no broker. Read the active"
             " controller's log: it may still be catching up, as in the sync after a failover. If its writes fail, check"
-            f" that ZooKeeper is up; if they still fail, restart that controller. {next_steps.BEFORE_FAILOVER}"
+            f" that ZooKeeper is up. {next_steps.IF_WRITES_ARE_REJECTED}. If ZooKeeper still stays behind, restart that"
+            f" controller. {next_steps.BEFORE_FAILOVER}"
         )
-    return _done(f"controller {holder.broker_id} writes to ZooKeeper, {facts.unwritten} records behind")
+    if facts.have_idle_writes_stopped:
+        return _blocked(
+            f"/migration has not moved for {STANDSTILL_S:g} s, although controller {controller_id} writes it even when"
+            f" idle ({offsets}). To test dual write, {next_steps.AFTER_IDLE_STANDSTILL}"
+        )
+    not_compared = ""
+    if facts.closed_znodes:
+        not_compared = (
+            f". Not compared: {_znodes(facts.closed_znodes)}, which this command may not read without the brokers'"
+            " ZooKeeper login in --zk-tls-config-file"
+        )
+    if facts.differing_znodes:
+        return _blocked(
+            f"ZooKeeper differs from the metadata log in {_znodes(facts.differing_znodes)}: the controller has dropped"
+            " a write, or another program has changed the znodes. Restart no broker."
+            f" {next_steps.IF_WRITES_ARE_REJECTED}. To keep a value that is only in ZooKeeper, set it through the Admin"
+            f" API. Then restart the active controller. {next_steps.BEFORE_FAILOVER}{not_compared}"
+        )
+    return _done(f"controller {controller_id} writes to ZooKeeper, {facts.unwritten} records behind{not_compared}")
+
+
+def _znodes(paths: Sequence[str]) -> str:
+    return one_line(some(paths))
 
 
 def _kraft_brokers(facts: StatusFacts) -> _Result:
@@ -597,7 +673,7 @@ def _kraft_brokers(facts: StatusFacts) -> _Result:
         )
     if zk or not kraft:
         detail = f"{_named(zk)} in ZooKeeper mode, {_named(kraft)} in KRaft mode"
-        return _waiting(detail, next_steps.into_kraft_mode(zk, is_first=not kraft) if zk else ())
+        return _waiting(detail, next_steps.into_kraft_mode(zk) if zk else ())
     return _done(f"{_named(kraft)} in KRaft mode, none in ZooKeeper mode")
 
 

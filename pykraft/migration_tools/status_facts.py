@@ -1,28 +1,43 @@
-"""Reads the inputs of a migration's status from the metadata log, the quorum, ZooKeeper and its brokers."""
+"""Reads the inputs of a migration's status from the metadata log, the quorum, ZooKeeper and its brokers.
+
+The offset in /migration proves little in either direction. A later record may need no write, such as a config that is
+set to its present value. So the znodes are compared with the log before any block for lag: only those of the changed
+topics if nothing else has changed, and otherwise all. An earlier record may be missing, because Kafka's controller
+drops a write that ZooKeeper rejects and still stores later offsets. So a status that allows no lag compares all znodes.
+"""
 
 from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import trio
 from msgspec.structs import replace
 
+from pykraft.client.zk_reader import state_from
 from pykraft.common.polling import async_poll
+from pykraft.common.terminal import one_line
+from pykraft.common.wording import some
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration.operations import ZkOperation
 from pykraft.migration.refused_logs import EpochStart
 from pykraft.migration.zk_contents import PlainPasswords
+from pykraft.migration_tools.idle_writes import IDLE_WRITES_SINCE, RECORDS_IN_FLIGHT_MAX
 from pykraft.migration_tools.leaders_log import LeadersLog
+from pykraft.migration_tools.live_comparison import BusyZnodes, ClosedZnodes
+from pykraft.migration_tools.read_progress import ReportingPort
 from pykraft.migration_tools.status import (
     DUAL_WRITE_LAG_MAX,
     STANDSTILL_S,
     StatusFacts,
+    broker_ids,
     contradicts,
     has_claimed_zookeeper,
+    has_wrong_zookeeper,
     identifying_offsets,
     is_ahead_of_log,
     is_copy_due,
@@ -34,7 +49,7 @@ from pykraft.migration_tools.zk_survey import ReadStored, stored_metadata, zooke
 from pykraft.server.migration.jobs import check_copy
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.errors import RequestFailedError
-from pykraft.zookeeper.ops import get_children
+from pykraft.zookeeper.ops import get_data
 from pykraft.zookeeper.port import ZooKeeperPort
 from pykraft.zookeeper.znodes import ZnodeError
 
@@ -42,6 +57,8 @@ BROKER_TIMEOUT_S: Final = 5.0
 READ_AGAIN_AFTER_S: Final = 0.5
 """The time that a controller gets to claim ZooKeeper after its election, to record a copy, or to end a write."""
 WATCH_INTERVAL_S: Final = 1.0
+WRITE_IN_FLIGHT_S: Final = 3.0
+"""The time that a znode gets to catch up with the log if no lag is allowed."""
 
 
 async def status_facts(
@@ -60,8 +77,9 @@ async def status_facts(
     searched for formatted directories. Raises NodeRequestError, ZnodeError, ZooKeeperError.
 
     A standstill of dual write shows only to a `log` that has seen /migration for STANDSTILL_S: the time of that
-    znode's last change is from another clock than the log's. With `on_watch`, which gets a notice, this call goes on
-    until that is decided, if ZooKeeper lacks a change that is as old.
+    znode's last change is from another clock than the log's. Only with `on_watch`, which gets notices, does this call
+    make the slow checks of dual write: it watches a /migration that should move, and compares all znodes if `lag_max`
+    is 0.
     """
 
     async def read() -> StatusFacts:
@@ -70,7 +88,7 @@ async def status_facts(
 
     async def read_and_confirm() -> StatusFacts:
         facts = await read()
-        if port is None or facts.zookeeper is None:
+        if port is None or facts.zookeeper is None or has_wrong_zookeeper(facts):
             return facts
         is_failing_over = _is_copied(facts) and not has_claimed_zookeeper(facts)
         if is_failing_over or facts.is_log_behind or contradicts(facts.image, facts.zookeeper):
@@ -86,14 +104,25 @@ async def status_facts(
 
     def is_decided(now: StatusFacts) -> bool:
         has_moved = _stored_offset(now) != stored_offset
-        return has_moved or not now.is_lag_confirmed or not is_dual_write_working(now)
+        should_move = now.is_lag_confirmed or now.is_idle_write_due
+        return has_moved or not should_move or not is_dual_write_working(now)
 
     facts = await read_and_confirm()
-    stored_offset = _stored_offset(facts)
-    if on_watch is None or is_decided(facts) or log.oldest_change_age_s() < STANDSTILL_S:
+    if on_watch is None or port is None:
         return facts
-    on_watch(f"ZooKeeper lacks a change: watching for up to {STANDSTILL_S:g} s whether dual write goes on")
-    return await async_poll(read_and_confirm, math.inf, until=is_decided, interval_s=WATCH_INTERVAL_S)
+    stored_offset = _stored_offset(facts)
+    if facts.is_idle_write_due and not is_decided(facts):  # In a busy cluster this is normal, and needs no notice.
+        await trio.sleep(READ_AGAIN_AFTER_S)
+        facts = await read_and_confirm()
+    if not is_decided(facts) and (facts.is_idle_write_due or log.oldest_change_age_s() >= STANDSTILL_S):
+        sign = "ZooKeeper lacks a change" if facts.is_lag_confirmed else "/migration is behind the log"
+        on_watch(f"{sign}: watching for up to {STANDSTILL_S:g} s whether dual write goes on")
+        facts = await async_poll(read_and_confirm, math.inf, until=is_decided, interval_s=WATCH_INTERVAL_S)
+    if lag_max == 0 and _is_copied(facts) and is_dual_write_working(facts):
+        writes, closed = await _missing_writes(log, ReportingPort(port, on_watch), facts, only_unwritten=False)
+        differing = sorted({operation.ops[0].path for operation in writes})
+        return replace(facts, differing_znodes=differing, closed_znodes=closed)
+    return facts
 
 
 def _is_copied(facts: StatusFacts) -> bool:
@@ -116,32 +145,62 @@ def _needs_comparison(facts: StatusFacts, log: LeadersLog) -> bool:
     return is_old or facts.unwritten > facts.lag_max or bool(unwritten.hidden)
 
 
-async def _compare_znodes(log: LeadersLog, port: ZooKeeperPort, facts: StatusFacts) -> int:
-    """Count the differences that the unwritten changes explain."""
+async def _missing_writes(
+    log: LeadersLog, port: ZooKeeperPort, facts: StatusFacts, *, only_unwritten: bool
+) -> tuple[list[ZkOperation], list[str]]:
+    """Return the writes that ZooKeeper lacks, and the znodes that may not be read. With `only_unwritten`, return only
+    the writes that the records after the offset in /migration explain."""
+    closed, busy = ClosedZnodes(port), BusyZnodes(port)
 
     async def read(compare: Compare) -> list[ZkOperation]:
         image = await log.image()
-        return log.unwritten.lacking(compare(image), image)
+        writes = [operation for operation in closed.left_out_of(compare(image)) if operation.ops]
+        return await busy.left_out_of(log.unwritten.lacking(writes, image) if only_unwritten else writes, image.offset)
 
-    async def count(topics: Collection[str] | None) -> int:
-        return len(await missing_operations(port, read, UnknownSecrets(), READ_AGAIN_AFTER_S, topics=topics))
+    topics = log.unwritten.topics(facts.image) if only_unwritten and log.unwritten.has_only_topics else None
+    settle_s = READ_AGAIN_AFTER_S if facts.lag_max else WRITE_IN_FLIGHT_S
+    return await missing_operations(closed.port, read, UnknownSecrets(), settle_s, topics=topics), sorted(closed.paths)
 
-    offset, topics = facts.image.offset, log.unwritten.topics(facts.image)
-    try:
-        differences = await count(topics if log.unwritten.has_only_topics else None)
-    except RequestFailedError as error:  # The znodes of users, tokens and brokers may be closed to this reader.
-        differences = 0
-        with suppress(RequestFailedError):
-            deleted = set(await get_children(port, paths.BROKER_TOPICS) or ()) - facts.image.topics_by_name.keys()
-            differences = await count(topics | deleted)
-        if not differences and facts.unwritten <= facts.lag_max:
+
+async def _compare_znodes(log: LeadersLog, port: ZooKeeperPort, facts: StatusFacts) -> int:
+    """Count the differences that the unwritten changes explain. For closed znodes, only /migration can tell."""
+    offset = facts.image.offset
+    last_change = max((change.offset for change in log.unwritten.changes), default=offset)
+    writes, closed = await _missing_writes(log, port, facts, only_unwritten=True)
+    differences = len(writes)
+    if closed and not differences:
+        if facts.unwritten <= facts.lag_max:
             if not log.has_warned_of_closed_znodes:
-                logging.getLogger(__name__).warning("Not checked: whether dual write stands still. %s", error)
+                logging.getLogger(__name__).warning(
+                    "Not checked: whether dual write stands still. ZooKeeper does not let this command read %s",
+                    one_line(some(closed)),
+                )
             log.has_warned_of_closed_znodes = True
             return 0
-        differences = differences or facts.unwritten
+        if not await async_poll(partial(_has_stored, port, last_change), WRITE_IN_FLIGHT_S):
+            differences = facts.unwritten
     log.unwritten.note_comparison(differences, offset, trio.current_time())
     return differences
+
+
+async def _has_stored(port: ZooKeeperPort, offset: int) -> bool:
+    """Return whether /migration has reached an offset."""
+    stored = await get_data(port, paths.MIGRATION)
+    return stored is not None and state_from(stored).kraft_metadata_offset >= offset
+
+
+async def _is_idle_write_due(log: LeadersLog, facts: StatusFacts) -> bool:
+    """Return whether /migration is behind the log under a controller that is known to write it while idle, and a
+    ZooKeeper-mode broker still depends on that controller's writes. `idle_writes` has the reasons."""
+    image, zookeeper = facts.image, facts.zookeeper
+    if zookeeper is None or (stored := zookeeper.migration) is None or not _is_copied(facts):
+        return False
+    if zookeeper.is_written_by_pykraft or zookeeper.has_pykraft_claim or log.metadata_level_max < IDLE_WRITES_SINCE:
+        return False
+    if image.offset - stored.kraft_metadata_offset <= RECORDS_IN_FLIGHT_MAX or not broker_ids(image, zk=True):
+        return False
+    has_own_offset = stored.kraft_metadata_epoch == facts.leader_epoch and not has_wrong_zookeeper(facts)
+    return has_own_offset and not await log.is_end_of_copy(stored.kraft_metadata_offset, image)
 
 
 def _with_differences(facts: StatusFacts, log: LeadersLog, differences: int) -> StatusFacts:
@@ -205,4 +264,7 @@ async def _read_once(
         epoch_starts=log.epoch_starts,
         before_snapshot=before_snapshot,
     )
+    overdue_offset = _stored_offset(facts) if await _is_idle_write_due(log, facts) else None
+    if (unmoved_s := log.offset_watch.observe(overdue_offset, trio.current_time())) is not None:
+        facts = replace(facts, is_idle_write_due=True, have_idle_writes_stopped=unmoved_s >= STANDSTILL_S)
     return _with_differences(facts, log, log.unwritten.differences)

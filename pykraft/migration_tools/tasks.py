@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 
 import trio
 
@@ -23,3 +23,12 @@ async def background_tasks() -> AsyncIterator[trio.Nursery]:
         if others:
             raise
     raise error  # Outside the handler, so that the error keeps its own context.
+
+
+async def keep_open(
+    connection: AbstractAsyncContextManager[object], task_status: trio.TaskStatus[object] = trio.TASK_STATUS_IGNORED
+) -> None:
+    """Open a connection, hand it to the caller of `Nursery.start`, and keep it open until the task is cancelled."""
+    async with connection as opened:
+        task_status.started(opened)
+        await trio.sleep_forever()

@@ -16,6 +16,7 @@ from pykraft.config.kafka_config import KafkaConfig
 from pykraft.migration import claim_record, refused_logs
 from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration_tools.effective_config import ALL_BROKERS, requested_session_ms
+from pykraft.migration_tools.idle_writes import is_written_by_pykraft
 from pykraft.migration_tools.preflight import Survey
 from pykraft.migration_tools.preflight_znode_acls import FIXED_PATHS, closed_paths, needed_permissions, with_equal_acls
 from pykraft.migration_tools.status import ZooKeeperFacts
@@ -137,7 +138,10 @@ async def zookeeper_facts(
     holder = None if controller is None else znodes.decode_controller(controller.data)
     refusal, recorded = await get_data_many(port, [refused_logs.PATH, claim_record.PATH])
     brokers = await registered_brokers(port)
+    identity = await get_data(port, paths.CLUSTER_ID)
     facts = ZooKeeperFacts(
+        lacks_cluster_id=identity is None,
+        is_written_by_pykraft=stored is not None and is_written_by_pykraft(stored.data),
         brokers={id_: ", ".join(broker.endpoints) for id_, broker in brokers.items()},
         controller=holder,
         migration=migration,
@@ -146,8 +150,8 @@ async def zookeeper_facts(
     )
     if controller is not None and stored is not None:
         facts = replace(facts, written_after_claim_ms=stored.stat.mtime_ms - controller.stat.mtime_ms)
-    with suppress(znodes.ZnodeError):  # The preflight reports a missing id.
-        facts = replace(facts, cluster_id=await read_cluster_id(port))
+    with suppress(znodes.ZnodeError):  # The preflight reports a malformed id.
+        facts = replace(facts, cluster_id=znodes.decode_cluster_id(None if identity is None else identity.data))
     if not before_copy:
         return facts
     not_ready, silent = await _query_brokers(brokers, ask_timeout_s)

@@ -8,10 +8,38 @@ from kazoo.security import OPEN_ACL_UNSAFE, READ_ACL_UNSAFE, make_digest_acl
 from pykraft.cli.main import main
 from pykraft.lab.cluster import new_cluster_id
 from pykraft.lab.facts import zookeeper_session
+from pykraft.migration_tools import status_facts
 from pykraft.testing import WaitTimeoutError, kafka_migration
 from tests.waiting import until
 
 DEADLINE_S = 120
+
+
+def test_kafkas_idle_controller_is_blocked_once_its_writes_fail_until_a_failover(tmp_path, capsys, monkeypatch):
+    def run(*words):
+        capsys.readouterr()
+        nodes = "--bootstrap-controller", m.controller.address, "--zookeeper", m.zookeeper.address
+        return main(["migration", *words, *nodes, "--max-lag", "0"]), capsys.readouterr().out
+
+    def stored_offset():
+        return json.loads(m.zookeeper.get("/migration"))["kraft_metadata_offset"]
+
+    with kafka_migration(tmp_path, controller="kafka", brokers=1) as m:
+        m.advance("dual-write")
+        after_copy = stored_offset()
+        until(lambda: stored_offset() > after_copy, "the idle controller moves /migration", deadline_s=DEADLINE_S)
+        assert run("status")[0] == 0
+
+        m.zookeeper.set("/migration", m.zookeeper.get("/migration"))  # As a write whose response is lost.
+        with monkeypatch.context() as impatient:
+            impatient.setattr(status_facts, "STANDSTILL_S", 2)
+            until(lambda: "/migration has not moved" in run("status")[1], "the status blocks", deadline_s=DEADLINE_S)
+            with pytest.raises(WaitTimeoutError, match="dual-write-stopped:3000"):
+                m.advance("kraft-brokers", timeout_s=1)
+        assert m.broker(1).mode == "migration"
+
+        m.controllers.restart()
+        assert run("wait", "--until", "dual-write")[0] == 0
 
 
 @pytest.mark.nightly

@@ -1,8 +1,11 @@
 """`pykraft migration status` calls a cluster healthy only if it works, and its advice loses nothing."""
 
+from random import Random
+
 import pytest
 
 from tests.migration.procedures.generator import OTHER_CLUSTER_ID, config, draw_misleading_story
+from tests.migration.procedures.hidden_faults import HIDDEN_FAULTS
 from tests.migration.procedures.mistakes import FORGET, MIGRATE, RELEASE, START, STOP, short_story
 from tests.migration.procedures.verdicts import judge
 from tests.profile import seeds
@@ -35,7 +38,15 @@ def test_a_mistake_blocks_the_migration_until_the_advice_is_followed(cause, like
     assert {f"followed {cause}", "complete" if cause == "left-behind" else "on track"} <= seen
 
 
+@pytest.mark.parametrize("fault", HIDDEN_FAULTS)
+def test_a_hidden_fault_in_dual_write_gets_the_right_verdict(fault):
+    assert fault in judge(short_story(MIGRATE) | {"like_kafka": True, "hidden_faults": [fault]})
+
+
 @pytest.mark.parametrize("seed", seeds(22, nightly=200))
 def test_generated_procedures(seed):
-    if not judge(draw_misleading_story(seed)):
+    story, rng = draw_misleading_story(seed), Random(f"hidden faults {seed}")
+    story["hidden_faults"] = rng.sample(list(HIDDEN_FAULTS), 3)
+    story["hidden_faults_from"] = rng.randrange(len(story["steps"]))
+    if not judge(story):
         pytest.skip("every controller of this story exits, so there is no status to test")

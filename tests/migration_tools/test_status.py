@@ -73,7 +73,8 @@ def test_what_to_do_for_kraft_mode() -> None:
     image = image_of(ZkMigrationState.MIGRATION, broker(10, zk=True), broker(11, zk=False))
     found = stage_of(StageName.KRAFT_BROKERS, image, **CLAIMED)
     assert found.state is StageState.WAITING
-    assert found.steps[:3] == (
+    assert "--max-lag 0" in found.steps[0]
+    assert found.steps[1:4] == (
         "change the server.properties of broker 10, and restart it:",
         "  process.roles=broker",
         "  node.id=10",

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import argparse
 import json
-from collections.abc import Callable
-from contextlib import nullcontext
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
 from functools import partial
-from typing import Final
+from typing import Final, TypeAlias
 
 import msgspec
 import trio
@@ -27,11 +27,16 @@ from pykraft.migration_tools.status import (
     verdict,
 )
 from pykraft.migration_tools.status_facts import status_facts, with_copy_checked
+from pykraft.migration_tools.tasks import background_tasks, keep_open
 from pykraft.migration_tools.waiting import WaitResult, wait_for_stage
+from pykraft.zookeeper.port import ZooKeeperPort
 
 WAIT_TIMEOUT_S: Final = 600.0
 STAGES: Final = tuple(map(str, StageName))
 IF_UNKNOWN: Final = ": give --zookeeper"
+
+ReadFacts: TypeAlias = Callable[[Callable[[str], None] | None], Awaitable[StatusFacts]]
+"""Reads the inputs of a status. The argument is the `on_watch` of `status_facts`."""
 
 
 def _add_shared(parser: argparse.ArgumentParser) -> None:
@@ -47,7 +52,8 @@ def _add_shared(parser: argparse.ArgumentParser) -> None:
         default=DUAL_WRITE_LAG_MAX,
         metavar="RECORDS",
         help="report dual-write as blocked if ZooKeeper lags the metadata log by more records. Any lag blocks it"
-        f" once nothing was written for {STANDSTILL_S:g} s (default: %(default)s)",
+        f" once nothing was written for {STANDSTILL_S:g} s. With 0, all znodes are also compared with the log, which"
+        " finds a write that the controller has dropped (default: %(default)s)",
     )
     json_option(parser)
 
@@ -88,7 +94,8 @@ def add_wait(parser: argparse.ArgumentParser) -> None:
 
 
 async def _status(options: argparse.Namespace) -> int:
-    facts = await _read(options, _leaders_log(options), say)
+    async with _reader(options) as read:
+        facts = await read(say)
     found = stages(facts, IF_UNKNOWN)
     if options.json:
         print(_json(facts))
@@ -103,25 +110,31 @@ async def _status(options: argparse.Namespace) -> int:
 
 async def _wait(options: argparse.Namespace) -> int:
     check_security_files(options)
+    async with _reader(options) as read:
+        return await _wait_with(options, read)
+
+
+async def _wait_with(options: argparse.Namespace, read_facts: ReadFacts) -> int:
     reasons: list[str] = []
 
     def report(reason: str) -> None:
         reasons.append(reason)
         say(reason)
 
-    log, deadline_s = _leaders_log(options), trio.current_time() + options.timeout
+    deadline_s = trio.current_time() + options.timeout
 
     async def wait(*, is_watched: bool) -> WaitResult:
-        read = partial(_read, options, log, report if is_watched else None)
+        read = partial(read_facts, report if is_watched else None)
         return await wait_for_stage(read, options.until, deadline_s - trio.current_time(), report, IF_UNKNOWN)
 
-    # The watch for a standstill takes long, and decides no other stage.
+    # The watch for a standstill and the comparison of all znodes take long, and decide no other stage.
     needs_watch = options.until == StageName.DUAL_WRITE
     facts, detail = await wait(is_watched=needs_watch)
     if facts is None:
         say(f"{options.until} was not done within {options.timeout:g} s: {reasons[-1] if reasons else detail}")
         return CHECK_FAILED
-    if options.json and not needs_watch and facts.is_lag_confirmed:  # The JSON has the verdict on all stages.
+    is_dual_write_undecided = facts.is_lag_confirmed or facts.is_idle_write_due or options.max_lag == 0
+    if options.json and not needs_watch and is_dual_write_undecided:  # The JSON has the verdict on all stages.
         if (watched := (await wait(is_watched=True)).facts) is None:
             say(f"Not checked within {options.timeout:g} s: whether dual write stands still")
         else:
@@ -130,14 +143,21 @@ async def _wait(options: argparse.Namespace) -> int:
     return DONE
 
 
-def _leaders_log(options: argparse.Namespace) -> LeadersLog:
-    return LeadersLog(options.bootstrap_controller, client_security(options))
+@asynccontextmanager
+async def _reader(options: argparse.Namespace) -> AsyncIterator[ReadFacts]:
+    """Yield a reader that keeps its ZooKeeper session, since each new one may first try a silent server."""
+    log = LeadersLog(options.bootstrap_controller, client_security(options))
+    port: ZooKeeperPort | None = None
 
-
-async def _read(options: argparse.Namespace, log: LeadersLog, on_watch: Callable[[str], None] | None) -> StatusFacts:
-    async with nullcontext() if options.zookeeper is None else zookeeper(options) as port:
+    async def read(on_watch: Callable[[str], None] | None) -> StatusFacts:
+        nonlocal port
+        if port is None and options.zookeeper is not None:
+            port = await nursery.start(keep_open, zookeeper(options))
         facts = await status_facts(log, port, expected=options.broker_list, lag_max=options.max_lag, on_watch=on_watch)
         return facts if port is None else await with_copy_checked(facts, port)
+
+    async with background_tasks() as nursery:
+        yield read
 
 
 def _json(facts: StatusFacts) -> str:

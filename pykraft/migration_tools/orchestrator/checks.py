@@ -21,6 +21,7 @@ from pykraft.migration.zk_contents import PlainPasswords
 from pykraft.migration.znode_secrets import znode_text
 from pykraft.migration_tools.controller_certificates import presented_certificate, stored_certificates
 from pykraft.migration_tools.findings import Acceptances
+from pykraft.migration_tools.live_comparison import BusyZnodes
 from pykraft.migration_tools.orchestrator.cluster_files import ClusterFiles
 from pykraft.migration_tools.orchestrator.gates import missing_id
 from pykraft.migration_tools.preflight_properties import other_version
@@ -50,11 +51,13 @@ async def missing_writes(
 
     An ACL that only the log can hold does not count on the way `forward`, since KRaft-mode brokers apply it.
     """
+    busy = BusyZnodes(port)
 
     async def read(compare: Compare) -> list[ZkOperation]:
-        found = compare(await read_image())
+        found = compare(image := await read_image())
         if forward:
             found = [each for each in found if each.type is not ZkOperationType.LOG_ONLY_ACL]
+            found = await busy.left_out_of(found, image.offset)
         return found if acceptances is None else _unaccepted(found, acceptances)
 
     passwords = password_encoder(controller.known.get(SECRET, ""), controller.known) or PlainPasswords()

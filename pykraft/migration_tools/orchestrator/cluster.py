@@ -17,7 +17,6 @@ from pykraft.config.kafka_config import KafkaConfig
 from pykraft.controller.releases import Release
 from pykraft.errors import PykraftError
 from pykraft.image.model import ZkMigrationState
-from pykraft.migration.operations import ZkOperation
 from pykraft.migration_tools import zk_survey as survey
 from pykraft.migration_tools.behaviour.observer import Logins
 from pykraft.migration_tools.effective_config import ONLY_FILES, EffectiveConfig, LiveSettings
@@ -45,11 +44,21 @@ from pykraft.migration_tools.orchestrator.node_properties import (
 )
 from pykraft.migration_tools.orchestrator.plan import Plan, PlanError
 from pykraft.migration_tools.orchestrator.state import ClusterState, NodeState, is_seen
-from pykraft.migration_tools.orchestrator.steps import FORWARD, Phase, Step, changes_left, is_new
+from pykraft.migration_tools.orchestrator.steps import (
+    FORWARD,
+    GOALS,
+    LAST_REVERSIBLE,
+    Action,
+    Phase,
+    Step,
+    changes_left,
+    is_new,
+    next_step,
+)
 from pykraft.migration_tools.preflight import check_zookeeper
 from pykraft.migration_tools.status import StatusFacts
 from pykraft.migration_tools.status_facts import BROKER_TIMEOUT_S, status_facts
-from pykraft.migration_tools.tasks import background_tasks
+from pykraft.migration_tools.tasks import background_tasks, keep_open
 from pykraft.security.client import ClientSecurity
 from pykraft.security.zookeeper import ZooKeeperSecurity
 from pykraft.zookeeper.acls import ZkAcls
@@ -152,11 +161,6 @@ class PlannedCluster:
         async with background_tasks() as self._nursery:
             yield self
 
-    async def _stay_connected(self, task_status: trio.TaskStatus[ZooKeeperPort] = trio.TASK_STATUS_IGNORED) -> None:
-        async with self._connect() as port:
-            task_status.started(port)
-            await trio.sleep_forever()
-
     # -- polling ---------------------------------------------------------------------------------------------------
 
     async def poll(self, *, forward: bool, acquire_lock: bool = True) -> ClusterState:
@@ -218,7 +222,7 @@ class PlannedCluster:
         if self.following is not None:
             state = await self.following.added_to(state, port, self.partitions, self.controller, forward=forward)
         if forward:
-            return state
+            return await self._compared(port, state, forward=True) if _restarts_further_broker(state) else state
         behind = await self._brokers_behind(port, state)
         return msgspec.structs.replace(state, behind=behind, is_log_unread=is_log_unread(state, self.lock.state))
 
@@ -234,7 +238,7 @@ class PlannedCluster:
     async def connected(self) -> ZooKeeperPort:
         """Return the connection to ZooKeeper. Raises ZooKeeperError if the first connection fails."""
         if self.port is None:
-            self.port = await self._nursery.start(self._stay_connected)
+            self.port = await self._nursery.start(keep_open, self._connect())
         return self.port
 
     def _with_change(self, node: NodeState) -> NodeState:
@@ -252,6 +256,7 @@ class PlannedCluster:
     ) -> ClusterState:
         status, problem, zookeeper = None, None, None
         self.log = self.log or LeadersLog(controller_addresses(self.controller), self.security)
+        self.log.search.are_all_stopped = not any(node.runs for node in nodes if node.kind is Kind.CONTROLLER)
         try:
             status = await status_facts(
                 self.log,
@@ -269,8 +274,8 @@ class PlannedCluster:
                     port, before_copy=True, ask_timeout_s=BROKER_TIMEOUT_S, read_stored=self.read_stored
                 )
         self.partitions = await self._read_partitions(port, status)
-        missing, blockers, warnings = list[ZkOperation](), list[str](), list[str]()
-        # Both read all of ZooKeeper: skip them during a rolling restart of the brokers.
+        blockers, warnings = list[str](), list[str]()
+        # The preflight and the comparison read all of ZooKeeper, so they are not repeated while a broker restarts.
         modes = {node.mode for node in nodes if node.kind is Kind.BROKER}
         is_dual_write = status is not None and status.image.zk_migration_state is ZkMigrationState.MIGRATION
         if forward and port is not None:
@@ -278,16 +283,6 @@ class PlannedCluster:
             check = self._preflight(port, status) if modes == {Mode.ZOOKEEPER} else self._recheck(status)
             blockers, warnings = await check
         is_compared = len(modes) == 1 if forward else self._is_rollback_due(nodes, status)
-        if port is not None and is_dual_write and is_compared and modes != {Mode.ZOOKEEPER}:
-            missing, unchecked = await checks.missing_writes(
-                port,
-                self.log.image,
-                self.controller,
-                None,
-                self.acceptances,
-                forward=forward,
-            )
-            warnings += [*unchecked, *map(str, self.files.drift() if forward else ())]
         under_replicated = partitions.unaccepted(
             partitions.under_replicated(self.partitions),
             self.acceptances,
@@ -296,7 +291,7 @@ class PlannedCluster:
         )
         end_s = self.lock.state.changed_s + self.plan.reversible_days * DAY_S
         left_s = max(0.0, end_s - real_time.time())
-        return ClusterState(
+        state = ClusterState(
             nodes=nodes,
             status=status,
             no_leader="" if problem is None else str(problem),
@@ -304,8 +299,6 @@ class PlannedCluster:
             zookeeper=zookeeper,
             under_replicated=under_replicated,
             without_spare=partitions.without_spare_replica(self.partitions, self.acceptances),
-            missing=list(dict.fromkeys(each.subject for each in missing)),
-            missing_values=[] if port is None else await checks.both_values(port, missing),
             needed_brokers=partitions.needed_brokers(self.partitions),
             blockers=blockers,
             warnings=[*self.warnings, *warnings],
@@ -314,6 +307,24 @@ class PlannedCluster:
             without_backup=[] if forward else self._without_backup(),
             isr_leaders={each.leader for each in self.partitions if len(each.isr) < len(each.replicas)},
             accepts=self.acceptances.accepts,
+        )
+        if port is not None and is_dual_write and is_compared and modes != {Mode.ZOOKEEPER}:
+            state = await self._compared(port, state, forward=forward)
+            drift = self.files.drift() if forward else ()
+            return msgspec.structs.replace(state, warnings=[*state.warnings, *map(str, drift)])
+        return state
+
+    async def _compared(self, port: ZooKeeperPort, state: ClusterState, *, forward: bool) -> ClusterState:
+        """Return the state with the differences between ZooKeeper and the metadata log."""
+        assert self.log is not None
+        missing, unchecked = await checks.missing_writes(
+            port, self.log.image, self.controller, None, self.acceptances, forward=forward
+        )
+        return msgspec.structs.replace(
+            state,
+            missing=list(dict.fromkeys(operation.subject for operation in missing)),
+            missing_values=await checks.both_values(port, missing),
+            warnings=[*state.warnings, *unchecked],
         )
 
     def _is_rollback_due(self, nodes: Sequence[NodeState], status: StatusFacts | None) -> bool:
@@ -443,6 +454,15 @@ class PlannedCluster:
         ids |= {node_id for node_id, settings in self.settings.items() if settings.is_due and not nodes}
         ids |= {node_id for node_id, node in self.nodes.items() if node.changing is not None}
         return [str(node) for node_id, node in self.nodes.items() if node_id in ids or node_id == self.changed]
+
+
+def _restarts_further_broker(state: ClusterState) -> bool:
+    """Whether some brokers are in KRaft mode, and only the comparison with ZooKeeper is left before the next one."""
+    modes = {node.mode for node in state.nodes if node.kind is Kind.BROKER}
+    if not state.is_dual_write or len(modes) == 1:
+        return False
+    step = next_step(state, GOALS[LAST_REVERSIBLE])
+    return step.action is Action.CHANGE and step.mode is Mode.KRAFT and not step.is_urgent
 
 
 def zookeeper_security(plan: Plan, directory: Path) -> ZooKeeperSecurity:

@@ -6,7 +6,6 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from pykraft.common.wording import some
-from pykraft.migration.claim_record import ClaimRecord
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.findings import finding_id
 from pykraft.migration_tools.orchestrator.following import FENCED
@@ -76,17 +75,25 @@ def unchecked_warnings(state: ClusterState, node: NodeState | None) -> Iterator[
         )
 
 
+def idle_problems(state: ClusterState) -> Iterator[Reason]:
+    """Yield the reason to wait if a controller that writes /migration while it is idle has stopped doing so."""
+    if state.status is not None and state.status.have_idle_writes_stopped:
+        id_ = finding_id(Code.DUAL_WRITE_STOPPED, str(state.status.leader_id))
+        if not state.accepts(id_):
+            yield Wait.DUAL_WRITE_STOPPED(controller=state.status.leader_id, id_=id_)
+
+
 def idle_warnings(state: ClusterState, node: NodeState) -> Iterator[str]:
     """Yield the warning for the first restart in KRaft mode if /migration has stood still while the cluster was idle.
 
-    That is no proof of a fault, so it blocks nothing: an idle pykraft controller leaves the znode alone too. It is
-    known by its claim record, which it does not write with `like_kafka`.
+    This covers the controllers for which `idle_problems` has no proof of a fault, because they leave the znode alone
+    when they are healthy too. Only pykraft's controller without `like_kafka` recovers from a lost response by itself.
     """
     status, zookeeper = state.status, state.zookeeper
     if status is None or zookeeper is None or zookeeper.migration is None:
         return
-    is_pykraft = isinstance(zookeeper.claim, ClaimRecord) and zookeeper.claim.claimant.is_named_by(zookeeper.migration)
-    if not is_pykraft and status.image.offset - zookeeper.migration.kraft_metadata_offset > IDLE_RECORDS_MAX:
+    records_behind = status.image.offset - zookeeper.migration.kraft_metadata_offset
+    if records_behind > IDLE_RECORDS_MAX and not zookeeper.has_pykraft_claim:
         yield (
             "nothing shows that dual write works: the metadata log grows, and /migration does not move. If the"
             f" controller's writes to ZooKeeper fail, partitions take no writes once {node} restarts. For a proof, set"

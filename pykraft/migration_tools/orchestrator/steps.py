@@ -17,6 +17,7 @@ from pykraft.migration_tools.findings import finding_id
 from pykraft.migration_tools.orchestrator import membership
 from pykraft.migration_tools.orchestrator.advice import advice
 from pykraft.migration_tools.orchestrator.following_gates import (
+    idle_problems,
     idle_warnings,
     lag_problems,
     rollback_problems,
@@ -380,13 +381,15 @@ def _unfinished_stages(state: ClusterState, phase: Phase) -> tuple[Reason, ...]:
     wanted = {*phase.done}
     if (moving := reassigning(state.status)) and state.accepts(finding_id(Code.REASSIGNMENT, *moving)):
         wanted.discard(StageName.REASSIGNMENTS)
-    # `lag_problems` reports a leader that has not claimed ZooKeeper, with an id, and `health_problems` a dead voter.
-    status = msgspec.structs.replace(state.status, leader_epoch=UNKNOWN_EPOCH, silent_voters={})
+    # `lag_problems` and `idle_problems` report a leader that does not write, with ids; `health_problems` a dead voter.
+    status = msgspec.structs.replace(
+        state.status, leader_epoch=UNKNOWN_EPOCH, silent_voters={}, have_idle_writes_stopped=False
+    )
     reasons = [
         (Wait.STAGE if stage.state is StageState.WAITING else Wait.BLOCKED_STAGE)(**msgspec.structs.asdict(stage))
         for stage in stages(status)
         if stage.stage in wanted and stage.state is not StageState.DONE
     ]
     if StageName.DUAL_WRITE in phase.done:
-        reasons += [*missing_problems(state, forward=True), *lag_problems(state)]
+        reasons += [*missing_problems(state, forward=True), *idle_problems(state), *lag_problems(state)]
     return tuple(reasons)

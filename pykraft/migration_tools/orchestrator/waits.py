@@ -9,7 +9,12 @@ from typing import Final, Literal, NamedTuple, Self
 from pykraft.common.wording import some
 from pykraft.migration_tools.codes import Code
 from pykraft.migration_tools.links import Link
-from pykraft.migration_tools.next_steps import BEFORE_BROKER_RESTART, BEFORE_FAILOVER
+from pykraft.migration_tools.next_steps import (
+    AFTER_IDLE_STANDSTILL,
+    BEFORE_BROKER_RESTART,
+    BEFORE_FAILOVER,
+    IF_WRITES_ARE_REJECTED,
+)
 
 _REPAIR_OR_ROLL_BACK: Final = (
     "read the error in the log of controller {controller}, and {check}\n"
@@ -227,12 +232,17 @@ class Wait(Enum):
     )
     BLOCKED_STAGE = _Row("{stage} {state}: {detail}", "`pykraft migration status` shows the next steps")
     WRONG_LOG = _Row("{stage} {state}: {detail}", "no node is changed until that is resolved")
+    DUAL_WRITE_STOPPED = _Row(
+        "/migration does not move, although controller {controller} writes it even when idle",
+        f"to test dual write, {AFTER_IDLE_STANDSTILL}",
+        code=Code.DUAL_WRITE_STOPPED,
+    )
     ZOOKEEPER_LACKS = _Row(
         "ZooKeeper lacks {count} changes from the metadata log, which a rollback would lose, or another program has"
         " written these znodes, or a broker cannot read them: {subjects}{values}",
         "to keep a value that is in ZooKeeper, first repeat that change through the Admin API. Set missing SCRAM"
         " credentials again in the same way. For what is left, restart the active controller, whose successor writes"
-        f" the log's values{{if_older}}. {BEFORE_FAILOVER}",
+        f" the log's values{{if_older}}. {IF_WRITES_ARE_REJECTED}. {BEFORE_FAILOVER}",
         code=Code.ZOOKEEPER_LACKS,
     )
     LOG_UNREADABLE = _Row(

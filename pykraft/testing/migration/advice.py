@@ -31,6 +31,7 @@ _REMEDIES: Final = {
     Wait.NOT_IN_PLAN: "stop it, and add brokers with add_broker()",
     Wait.UNDER_REPLICATED: "start the brokers of their replicas, or remove the rules that keep them out of sync",
     Wait.NOT_FOLLOWING: "controller.restart() sends all metadata again",
+    Wait.DUAL_WRITE_STOPPED: "controller.restart() lets dual write begin again",
     Wait.UNREPLICATED: "if unclean.leader.election.enable is on for these topics, turn it off",
     Wait.ZOOKEEPER_LACKS: (
         "let a controller run without holds and rules until zk_diff() is empty. To keep a value that the test has"

@@ -20,7 +20,7 @@ class Operator:
         self.cluster = cluster
         self.rng = rng
         self.steps = []
-        self._zookeeper = zookeeper
+        self.zookeeper = zookeeper
         self._told = told
         self.has_restored = self.has_erased = False
         self.is_rolled_back = True
@@ -39,14 +39,14 @@ class Operator:
         self.is_rolled_back |= not self.is_claimed
 
     def znode(self, path):
-        node = self._zookeeper.tree.nodes.get(path)
+        node = self.zookeeper.tree.nodes.get(path)
         return None if node is None else node.data
 
     def fields(self, path):
         return json.loads(self.znode(path) or "{}")
 
     def children(self, path):
-        return set(self._zookeeper.tree.nodes[path].children)
+        return set(self.zookeeper.tree.nodes[path].children)
 
     @property
     def image(self):

@@ -1,7 +1,8 @@
 """Tests the result of `pykraft migration status` after each step of a story, by what the cluster does.
 
 A healthy verdict must survive a probe. A blocked stage must name a cause that holds. At one blocked point the operator
-leaves the story and follows the advice, which must lose no topic.
+leaves the story and follows the advice, which must lose no topic. At one healthy point of dual write, each of the
+story's `hidden_faults` is injected and repaired.
 """
 
 import argparse
@@ -9,6 +10,7 @@ import io
 import json
 import math
 import tempfile
+import traceback
 from contextlib import asynccontextmanager, redirect_stdout
 from functools import partial
 from pathlib import Path
@@ -29,6 +31,7 @@ from tests.migration.procedures.causes import CAUSES, Operator
 from tests.migration.procedures.cluster import started_cluster
 from tests.migration.procedures.comparison import SYNCS
 from tests.migration.procedures.controllers import NO_DRIVER, PykraftNode
+from tests.migration.procedures.hidden_faults import HIDDEN_FAULTS, STRICT, wrong_zookeeper
 from tests.migration.procedures.recording import first_zookeeper
 from tests.migration.stories.controllers import HOUR_MS
 
@@ -46,8 +49,8 @@ def judge(story):
     start_node = partial(PykraftNode, DEFAULT_VERSION, story["like_kafka"], told)
 
     @asynccontextmanager
-    async def read_only(*_, **__):
-        port = zookeeper.connect()
+    async def read_only(address, *_, **__):
+        port = (zookeeper if address == "zk" else wrong_zookeeper(address)).connect()
         port.multi = port.multi_pipelined = None
         yield port
         port.close()
@@ -65,6 +68,7 @@ def judge(story):
         tempfile.TemporaryDirectory() as directory,
         mock.patch.object(zk_survey, "zookeeper", read_only),
         mock.patch.object(status_facts, "READ_AGAIN_AFTER_S", 0),
+        mock.patch.object(status_facts, "WRITE_IN_FLIGHT_S", 0),
         mock.patch.object(status_facts, "STANDSTILL_S", math.inf),
         mock.patch.object(LeadersLog, "oldest_change_age_s", return_value=0),
         mock.patch.object(snapshots, "CLEAN_INTERVAL_MS", 50 if story.get("deletes_segments") else HOUR_MS),
@@ -81,6 +85,7 @@ class _Judge:
         self._cluster = operator.cluster
         self._quorum = operator.cluster.quorum
         self._probes = 0
+        self._hidden_faults = []
         self._is_claim_hidden = self._deletes_segments = False
         self._parser = argparse.ArgumentParser()
         command.add_status(self._parser)
@@ -92,7 +97,10 @@ class _Judge:
         self._deletes_segments = story.get("deletes_segments", False)
         self._is_claim_hidden |= self._deletes_segments
         patience = story.get("patience", self._operator.rng.randrange(len(steps)))
+        faults_from = story.get("hidden_faults_from", 0)
         for number, step in enumerate(steps):
+            if number == min(faults_from, patience):
+                self._hidden_faults = list(story.get("hidden_faults", ()))
             await self._operator.take(*step)
             blocked = await self._check()
             is_mistake = any(not cause.is_routine for cause, _ in blocked)
@@ -129,13 +137,32 @@ class _Judge:
             blind_spot = await self._probe(is_dual_write=is_dual_write)
             if is_dual_write and blind_spot is None and status["dual_write_lag"] and not self._counts_edits:
                 self._fail(f"a lag of {status['dual_write_lag']} at rest, although dual write works")
+            if is_dual_write and blind_spot is None and self._hidden_faults:
+                await self._inject_hidden_faults()
         self.seen.add(f"cannot see {blind_spot}" if blind_spot else verdict)
         return []
+
+    async def _inject_hidden_faults(self):
+        if (strict := await self._status(*STRICT))["verdict"] == "blocked":
+            if not self._has_edits:
+                self._fail(f"nobody has edited ZooKeeper, but it differs from the log: {strict['stages']}")
+            return
+        while self._hidden_faults:
+            name = self._hidden_faults.pop()
+            try:
+                if await HIDDEN_FAULTS[name](self._operator, self._status):
+                    self.seen.add(name)
+            except AssertionError as error:
+                self._fail(f"{name}: {''.join(traceback.format_tb(error.__traceback__))}{await self._status(*STRICT)}")
+
+    @property
+    def _has_edits(self):
+        return any(step[0] in ("delete", "write") for step in self._operator.steps)
 
     @property
     def _counts_edits(self):
         """Once the records are deleted, a znode that another program has changed counts as lag too."""
-        return self._deletes_segments and any(step[0] in ("delete", "write") for step in self._operator.steps)
+        return self._deletes_segments and self._has_edits
 
     def _true_cause(self, stage):
         cause = next((each for each in CAUSES if each.is_named_by(stage)), None)

@@ -1,18 +1,24 @@
-"""`pykraft migration status` is true of a cluster in which time passes and nothing changes."""
+"""`pykraft migration status` and `run` are right about a cluster that shows no sign of its faults."""
 
 import json
+import socket
 from contextlib import ExitStack, asynccontextmanager
+from itertools import count
 
 import pytest
+import trio
 
 from pykraft import testing
 from pykraft.cli.main import main
-from pykraft.client import leader_proof
+from pykraft.client import leader_proof, live_log
+from pykraft.migration.states import EMPTY
 from pykraft.migration_tools import leaders_log, status_facts, zk_survey
-from pykraft.migration_tools.orchestrator import following_gates
+from pykraft.migration_tools.idle_writes import is_written_by_pykraft
+from pykraft.migration_tools.orchestrator import checks, following_gates
 from pykraft.raft.requests import end_quorum_epoch
 from pykraft.raft.voter_set import ReplicaKey
 from pykraft.zookeeper.fake.server import Fault, FaultKind, On
+from tests.migration.procedures.hidden_faults import as_kafka_writes
 from tests.waiting import until
 from tools.surface.samples import send_request
 
@@ -44,7 +50,9 @@ def migrated(monkeypatch):
 
 
 @pytest.fixture
-def status(capsys):
+def status(capsys, monkeypatch):
+    monkeypatch.setattr(status_facts, "WRITE_IN_FLIGHT_S", 0.5)
+
     def read(m, *options, address=None):
         capsys.readouterr()
         nodes = "--bootstrap-controller", address or m.controller.address, "--zookeeper", "zk"
@@ -188,7 +196,7 @@ def test_records_that_need_no_write_are_no_lag(migrated, status, monkeypatch):
         return json.loads(m.zookeeper.get("/migration"))["kraft_metadata_offset"]
 
     def lag():
-        found = status(m, "--max-lag", "0")
+        found = status(m)
         return found["verdict"], found["dual_write_lag"], found["zookeeper_offset"]
 
     m.zookeeper.create("/config/clients/by-another-program", '{"version":1,"config":{"producer_byte_rate":"5"}}')
@@ -203,6 +211,9 @@ def test_records_that_need_no_write_are_no_lag(migrated, status, monkeypatch):
     assert lag() == ("on track", 0, altered_at)
     m.controller.alter_configs({"retention.ms": 5}, topic="orders")
     assert lag() == ("on track", 0, altered_at)
+    assert "by-another-program" in status(m, "--max-lag", "0")["dual-write"]["detail"]
+    m.zookeeper.delete("/config/clients/by-another-program")
+    assert status(m, "--max-lag", "0")["verdict"] == "on track"
 
 
 def test_a_change_of_a_topic_is_judged_without_the_closed_znodes_of_users(migrated, status):
@@ -217,16 +228,16 @@ def test_a_change_of_a_topic_is_judged_without_the_closed_znodes_of_users(migrat
     m.controller.alter_configs({"retention.ms": 6}, topic="orders")
     assert status(m, "--max-lag", "0")["verdict"] == "blocked"
     write.release()
-    assert closed.times == 100
+    assert "Not compared: /config/users" in found["dual-write"]["detail"]
     closed.times = 0
 
 
-def test_closed_znodes_of_users_leave_the_verdict_to_the_lag(migrated, status, monkeypatch, caplog):
+def test_a_change_of_closed_znodes_leaves_the_verdict_to_the_lag(migrated, status, monkeypatch, caplog):
     monkeypatch.setattr(status_facts, "STANDSTILL_S", 0)
     m = migrated("dual-write")
     write = m.controller.on_zookeeper("create", "/config/brokers/1", hold=True)
     m.controller.alter_configs({"log.retention.ms": 6}, broker=1)
-    closed = m.zookeeper.inject(Fault(FaultKind.NO_AUTH, On.READ, "/config/users", times=100))
+    closed = m.zookeeper.inject(Fault(FaultKind.NO_AUTH, On.READ, "/config/brokers", times=100))
     assert status(m)["verdict"] == "on track"
     assert caplog.text.count("Not checked: whether dual write stands still") == 1
     assert status(m, "--max-lag", "0")["verdict"] == "blocked"
@@ -247,6 +258,137 @@ def test_closed_znodes_of_users_hide_no_standstill_of_a_topic(is_deleted, migrat
     closed = m.zookeeper.inject(Fault(FaultKind.NO_AUTH, On.READ, "/config/users", times=100))
     assert status(m)["verdict"] == "blocked"
     closed.times = 0
+
+
+def drop_a_write(m):
+    """ZooKeeper rejects a config, and the next change moves /migration past it."""
+    rule = m.controller.on_zookeeper("set", "/config/topics/orders", error="NoAuth", times=1)
+    m.controller.alter_configs({"retention.ms": 777}, topic="orders")
+    rule.wait(timeout_s=DEADLINE_S)
+    m.controller.create_topic("later")
+    m.zookeeper.wait(lambda zk: "later" in zk.get_children("/brokers/topics"), DEADLINE_S)
+
+
+def wait_until_a_run_is_held_by(m, id_):
+    def has_named_the_id():
+        with pytest.raises(testing.WaitTimeoutError) as raised:
+            m.advance("kraft-brokers", timeout_s=1)
+        return id_ in str(raised.value)
+
+    until(has_named_the_id, f"the timeout names {id_}", deadline_s=DEADLINE_S)
+
+
+def test_a_dropped_write_blocks_the_restart_of_the_second_broker_until_a_failover(
+    migrated, status, monkeypatch, capsys
+):
+    monkeypatch.setattr(checks, "MISSING_SETTLE_S", 0.1)
+    m = migrated("dual-write", like_kafka=True)
+    m.broker(1).restart("kraft")
+    assert "--max-lag 0" in status(m)["kraft-brokers"]["steps"][0]
+    drop_a_write(m)
+    assert "/config/topics/orders" in status(m, "--max-lag", "0")["dual-write"]["detail"]
+    wait = "migration", "wait", "--bootstrap-controller", m.controller.address, "--zookeeper", "zk", "--max-lag", "0"
+    assert main([*wait, "--until", "dual-write", "--timeout", "1"]) == 1
+    assert main([*wait, "--until", "copy", "--json"]) == 0
+    assert json.loads(capsys.readouterr().out)["verdict"] == "blocked"
+    wait_until_a_run_is_held_by(m, "zookeeper-lacks")
+    assert m.broker(2).mode == "migration"
+    m.controllers.restart()
+    assert main([*wait, "--until", "dual-write", "--timeout", str(DEADLINE_S)]) == 0
+
+
+def test_closed_znodes_are_named_and_neither_block_nor_hide_a_dropped_write(migrated, status):
+    m = migrated("dual-write", like_kafka=True)
+    m.controller.create_topic("secret", partitions=2, configs={"retention.ms": 5})
+    assert m.zk_diff(timeout_s=DEADLINE_S) == []
+    topic = "/brokers/topics/secret"
+    for expected in "on track", "blocked":
+        for path in "/config/users", "/config/topics/secret", topic, f"{topic}/partitions/1/state":
+            closed = m.zookeeper.inject(Fault(FaultKind.NO_AUTH, On.READ, path, times=100))
+            found = status(m, "--max-lag", "0")
+            closed.times = 0
+            assert (found["verdict"], f"Not compared: {path}" in found["dual-write"]["detail"]) == (expected, True)
+        if expected == "on track":
+            drop_a_write(m)
+
+
+@pytest.mark.parametrize("is_written", [True, False])
+def test_a_config_that_changes_before_every_reading_passes_if_it_is_written(is_written, migrated, status, monkeypatch):
+    m = migrated("dual-write", like_kafka=True)
+    read_image, values = leaders_log.LeadersLog.image, count(1)
+
+    async def change_and_read(log):
+        m.controller.alter_configs({"retention.ms": next(values)}, topic="orders")
+        return await read_image(log)
+
+    if is_written:
+        monkeypatch.setattr(status_facts, "WRITE_IN_FLIGHT_S", 30)
+    else:
+        stop_dual_write(m)
+    monkeypatch.setattr(leaders_log.LeadersLog, "image", change_and_read)
+    assert status(m, "--max-lag", "0")["verdict"] == ("on track" if is_written else "blocked")
+
+
+def test_migration_has_the_order_of_keys_by_which_every_release_of_pykraft_is_recognised():
+    released = (
+        b'{"version":0,"kraft_controller_id":-1,"kraft_controller_epoch":-1,"kraft_metadata_offset":-1,'
+        b'"kraft_metadata_epoch":-1}'
+    )
+    assert (EMPTY.encode(), is_written_by_pykraft(released)) == (released, True)
+    assert not is_written_by_pykraft(as_kafka_writes(json.loads(released)).encode())
+
+
+def lose_the_response_to_an_idle_write(m, **fields):
+    """Write /migration as Kafka's controller does after a NoOpRecord, unknown to the controller, and stay idle."""
+    idle_beyond_the_limit(m)
+    fields = {"kraft_metadata_offset": m.controller.read(lambda image: image.offset)} | fields
+    m.zookeeper.set("/migration", as_kafka_writes(json.loads(m.zookeeper.get("/migration")) | fields))
+    idle_beyond_the_limit(m)
+
+
+def test_stopped_idle_writes_hold_a_run_unless_accepted_and_never_a_rollback(migrated, status, monkeypatch):
+    monkeypatch.setattr(status_facts, "STANDSTILL_S", 0)
+    m = migrated("dual-write", like_kafka=True, controller_settings=OFTEN_IDLE)
+    lose_the_response_to_an_idle_write(m)
+    wait_until_a_run_is_held_by(m, "dual-write-stopped:3000")
+    assert {broker.mode for broker in m.brokers} == {"migration"}
+    m.advance("dual-write", accept=["dual-write-stopped:3000"], timeout_s=DEADLINE_S)
+    with monkeypatch.context() as watched:
+        watched.setattr(status_facts, "STANDSTILL_S", 1)
+        assert status(m)["dual-write"]["state"] == "blocked"
+    m.rollback(timeout_s=DEADLINE_S)
+
+
+def test_an_idle_controller_of_3_4_is_not_blocked(migrated, status, monkeypatch):
+    monkeypatch.setattr(status_facts, "STANDSTILL_S", 0)
+    m = migrated("dual-write", like_kafka=True, release="3.4.1", controller_settings=OFTEN_IDLE)
+    lose_the_response_to_an_idle_write(m)
+    assert status(m)["verdict"] == "on track"
+
+
+@pytest.mark.parametrize("is_after_failover", [False, True])
+def test_a_controller_in_its_sync_is_not_blocked_for_being_idle(is_after_failover, migrated, status, monkeypatch):
+    m = migrated("dual-write", like_kafka=True, controller_settings=OFTEN_IDLE)
+    log = leaders_log.LeadersLog([m.controller.address])
+    image = trio.run(log.image)
+    offset = image.offset if is_after_failover else log.leaders.copy_offset + 1
+    if is_after_failover:
+        m.controllers.restart()
+        m.controller.migration.wait("DUAL_WRITE", DEADLINE_S)
+    lose_the_response_to_an_idle_write(m, kraft_metadata_offset=offset, kraft_metadata_epoch=image.epoch)
+    monkeypatch.setattr(status_facts, "STANDSTILL_S", 0)
+    assert status(m)["verdict"] == "on track"
+
+
+def test_a_silent_first_address_holds_up_no_command(migrated, monkeypatch):
+    monkeypatch.setattr(live_log, "RESPONSE_TIMEOUT_S", 3600)
+    m = migrated("dual-write")
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        quorum = "--bootstrap-controller", f"127.0.0.1:{silent.getsockname()[1]},{m.controller.address}"
+        assert (
+            main(["migration", "wait", "--until", "dual-write", "--timeout", "50", *quorum, "--zookeeper", "zk"]) == 0
+        )
+        assert main(["log", "image", *quorum]) == 0
 
 
 def test_a_voter_that_could_finalize_is_named_and_stops_no_test(migrated, status, capsys):

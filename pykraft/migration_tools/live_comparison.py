@@ -1,0 +1,87 @@
+"""Leaves out of a comparison with the metadata log the znodes that are closed to the reader or never at rest."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import cast
+
+from msgspec.structs import replace
+
+from pykraft.client.zk_reader import state_from
+from pykraft.migration.operations import ZkOperation, ZkOperationType
+from pykraft.zookeeper import paths
+from pykraft.zookeeper.errors import ZkCode
+from pykraft.zookeeper.ops import get_data_many
+from pykraft.zookeeper.port import DataResult, Op, ReadError, ReadRequest, ReadResult, ZooKeeperPort
+
+
+class ClosedZnodes:
+    """Collects the `paths` that ZooKeeper does not let this reader see. Through `port` they seem not to exist."""
+
+    def __init__(self, port: ZooKeeperPort) -> None:
+        self._port = port
+        self.paths: set[str] = set()
+        self.port = cast("ZooKeeperPort", self)
+        """A port that can only read."""
+
+    async def read_many(self, requests: Sequence[ReadRequest]) -> list[ReadResult]:
+        results = await self._port.read_many(requests)
+        for index, result in enumerate(results):
+            if isinstance(result, ReadError) and result.code is ZkCode.NO_AUTH:
+                self.paths.add(requests[index].path)
+                results[index] = ReadError(ZkCode.NO_NODE)
+        return results
+
+    def left_out_of(self, operations: Iterable[ZkOperation]) -> Iterator[ZkOperation]:
+        """Yield the differences that no closed znode explains. The partitions of a topic count one by one."""
+        for operation in operations:
+            if operation.type is ZkOperationType.UPDATE_PARTITION and self.paths:
+                states = (op for op in operation.ops if op.path.endswith("/state"))
+                if readable := tuple(op for op in states if not self._hides(op.path)):
+                    yield replace(operation, ops=readable)
+            elif not any(self._hides(op.path) for op in operation.ops):
+                yield operation
+
+    def _hides(self, path: str) -> bool:
+        if (topic := paths.topic_of(path)) is not None and self.paths & {paths.BROKER_TOPICS, paths.topic(topic)}:
+            return True  # A topic that seems not to exist also seems to need its config.
+        while path and path not in self.paths:
+            path = path.rpartition("/")[0]
+        return bool(path)
+
+
+class BusyZnodes:
+    """Finds the znodes that change so often that no reading of them equals the log, although dual write works.
+
+    A controller always writes a whole znode. So a znode has every change from before the comparison if it is written
+    again, for a new value in the log, after /migration has reached the offset at which the comparison began.
+    """
+
+    def __init__(self, port: ZooKeeperPort) -> None:
+        self._port = port
+        self._first_offset: int | None = None
+        self._first_seen: dict[str, tuple[Op, ReadResult]] = {}
+        self._busy: set[str] = set()
+
+    async def left_out_of(self, operations: list[ZkOperation], log_offset: int) -> list[ZkOperation]:
+        """Return the differences of one reading without those of busy znodes. Raises ZnodeError, ZooKeeperError."""
+        if self._first_offset is None:
+            self._first_offset = log_offset
+        writes = [op for operation in operations for op in _metadata_writes(operation)]
+        if not writes:
+            return operations
+        migration, *results = await get_data_many(self._port, [paths.MIGRATION, *(op.path for op in writes)])
+        if isinstance(migration, DataResult) and state_from(migration).kraft_metadata_offset >= self._first_offset:
+            for wanted, held in zip(writes, results, strict=True):
+                first_wanted, first_held = self._first_seen.setdefault(wanted.path, (wanted, held))
+                if getattr(wanted, "data", None) != getattr(first_wanted, "data", None) and held != first_held:
+                    self._busy.add(wanted.path)
+        return [operation for operation in operations if not self._is_busy(operation)]
+
+    def _is_busy(self, operation: ZkOperation) -> bool:
+        return bool(operation.ops) and all(op.path in self._busy for op in _metadata_writes(operation))
+
+
+def _metadata_writes(operation: ZkOperation) -> list[Op]:
+    """Return the writes of an operation without its notifications."""
+    return [op for op in operation.ops if not getattr(op, "sequential", False)]

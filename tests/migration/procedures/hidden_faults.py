@@ -1,0 +1,107 @@
+"""Faults that a status must judge rightly in a working dual write. Each check leaves the cluster working again.
+
+A check gets the `Operator` and a function that returns the status, and returns whether its fault has occurred.
+"""
+
+import json
+import socket
+from unittest import mock
+
+import trio
+
+from pykraft.client import slow_nodes
+from pykraft.migration_tools import status_facts
+from pykraft.zookeeper import paths
+from pykraft.zookeeper.fake.server import FakeZooKeeper, Fault, FaultKind, On
+from tests.migration.procedures.generator import OTHER_CLUSTER_ID
+
+STRICT = "--max-lag", "0"
+KAFKAS_KEYS = (
+    "version",
+    "kraft_metadata_offset",
+    "kraft_controller_id",
+    "kraft_metadata_epoch",
+    "kraft_controller_epoch",
+)
+LESS_THAN_A_FULL_LIMIT_S = 50
+
+
+def as_kafka_writes(fields):
+    """Return the content of /migration with Kafka's order of keys."""
+    return json.dumps({key: fields[key] for key in KAFKAS_KEYS})
+
+
+def _blocks(status):
+    return [stage["detail"] for stage in status["stages"] if stage["state"] == "blocked"]
+
+
+async def _failover_repairs(operator, status):
+    await operator.take("failover")
+    assert _blocks(await status(*STRICT)) == []
+
+
+async def dropped_write(operator, status):
+    """ZooKeeper rejects one write, and a later one moves /migration on. Only with `like_kafka` is the first lost."""
+    is_deletion, path = operator.rng.random() < 0.5, paths.topic("rejected")
+    if is_deletion:
+        await operator.take("create-topic", "rejected")
+    operator.zookeeper.inject(Fault(FaultKind.NO_AUTH, On.WRITE, path))
+    await operator.take("delete-topic" if is_deletion else "create-topic", "rejected")
+    await operator.take("create-topic", "accepted")
+    is_lost = (operator.znode(path) is not None) == is_deletion
+    assert [path in detail for detail in _blocks(await status(*STRICT))] == [True] * is_lost
+    if is_lost:
+        await _failover_repairs(operator, status)
+    return is_lost
+
+
+async def lost_response(operator, status):
+    """/migration gets the idle write of Kafka's controller, and the controller does not learn its new version."""
+    quorum = operator.cluster.quorum
+    with mock.patch.object(status_facts, "STANDSTILL_S", 0):
+        await quorum.idle(5)
+        assert _blocks(await status()) == []
+        position = {"kraft_metadata_offset": quorum.image.offset, "kraft_metadata_epoch": quorum.image.epoch}
+        await operator.cluster.write(paths.MIGRATION, as_kafka_writes(operator.fields(paths.MIGRATION) | position))
+        await quorum.idle(5)
+        found = await status()
+    await operator.take("create-topic", "proof")
+    has_stopped = operator.znode(paths.topic("proof")) is None
+    endangers_brokers = has_stopped and bool(found["brokers"]["zk"])
+    assert ["/migration has not moved" in detail for detail in _blocks(found)] == [True] * endangers_brokers
+    if has_stopped:
+        await _failover_repairs(operator, status)
+    return endangers_brokers
+
+
+async def silent_address(operator, status):
+    """The first address accepts connections and never responds."""
+    expected = await status()
+    with (
+        socket.create_server(("127.0.0.1", 0)) as silent,
+        mock.patch.object(slow_nodes, "HEAD_START_S", 0.05),
+        trio.fail_after(LESS_THAN_A_FULL_LIMIT_S),
+    ):
+        addresses = [f"127.0.0.1:{silent.getsockname()[1]}", *operator.cluster.quorum.addresses]
+        assert (await status("--bootstrap-controller", ",".join(addresses)))["stages"] == expected["stages"]
+    return True
+
+
+async def wrong_address(operator, status):
+    """--zookeeper names a path without a cluster, or that of another cluster."""
+    found = await status("--zookeeper", operator.rng.choice(["no-chroot", "other-cluster"]))
+    assert ["chroot" in detail for detail in _blocks(found)] == [True]
+    assert "empty data directory" not in json.dumps(found)
+    return True
+
+
+def wrong_zookeeper(address):
+    """Return the ZooKeeper at one of the addresses of `wrong_address`."""
+    zookeeper = FakeZooKeeper()
+    if address == "other-cluster":
+        zookeeper.create(paths.CLUSTER_ID, json.dumps({"version": "1", "id": OTHER_CLUSTER_ID}))
+        zookeeper.create(paths.CONTROLLER, json.dumps({"version": 1, "brokerid": 1, "timestamp": "1"}))
+    return zookeeper
+
+
+HIDDEN_FAULTS = {check.__name__: check for check in (dropped_write, lost_response, silent_address, wrong_address)}
