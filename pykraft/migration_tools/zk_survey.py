@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
+from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 
 import trio
@@ -50,7 +51,11 @@ ReadStored: TypeAlias = Callable[[ZooKeeperPort], Awaitable[StoredMetadata]]
 def zookeeper(
     connect: str, security: ZooKeeperSecurity = IN_PLAINTEXT, *, on_slow: Callable[[], None] | None = None
 ) -> AbstractAsyncContextManager[ZooKeeperPort]:
-    """Connect to `HOST:PORT,…/chroot` without creating the chroot, as `open_zookeeper` does. Raises ZooKeeperError."""
+    """Connect to `HOST:PORT,…/chroot` without creating the chroot, as `open_zookeeper` does. Raises ZooKeeperError.
+
+    If connecting takes long, `on_slow` is called. By default a warning with the address is logged.
+    """
+    on_slow = on_slow or partial(logging.getLogger(__name__).warning, "Waiting for ZooKeeper at %s", connect)
     # Without any handler, Python prints every failed attempt to stderr.
     logging.getLogger(kazoo_port.__name__).addHandler(logging.NullHandler())
     config = kazoo_port.ZooKeeperConfig(

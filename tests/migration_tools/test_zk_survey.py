@@ -1,0 +1,21 @@
+"""The connection of the migration tools to ZooKeeper."""
+
+import socket
+
+import pytest
+
+from pykraft.migration_tools import zk_survey
+from pykraft.zookeeper import kazoo_port
+from pykraft.zookeeper.errors import ConnectTimeoutError
+
+
+@pytest.mark.integration
+async def test_the_wait_for_a_silent_zookeeper_names_its_address(monkeypatch, caplog):
+    monkeypatch.setattr(kazoo_port, "SLOW_CONNECTION_S", 0)
+    monkeypatch.setattr(zk_survey, "ZOOKEEPER_TIMEOUT_MS", 1000)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        address = f"127.0.0.1:{silent.getsockname()[1]}"
+        with pytest.raises(ConnectTimeoutError):
+            async with zk_survey.zookeeper(address):
+                pass
+    assert f"Waiting for ZooKeeper at {address}" in caplog.messages
