@@ -25,7 +25,7 @@ from pykraft.log.batch import (
 )
 from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.errors import CorruptBatchError, CorruptLogError, LogWriteError
-from pykraft.log.files import open_private, sync_directory, write_all
+from pykraft.log.files import open_private, sync_directory, sync_file, write_all
 from pykraft.log.segment import Decode, iter_file, read_chunks
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.messages.snapshot_footer_record import SnapshotFooterRecord
@@ -186,7 +186,7 @@ class CheckpointWriter:
         footer = SnapshotFooterRecord(version=_CONTROL_RECORD_VERSION)
         self._control((ControlRecordType.SNAPSHOT_FOOTER, footer.encode(_CONTROL_RECORD_VERSION)))
         try:
-            os.fsync(self._fd)
+            sync_file(self._fd, self._part)
             os.close(self._fd)
             self._fd = -1
             self._part.replace(self._final)

@@ -8,8 +8,9 @@ import os
 import struct
 import sys
 import threading
+from collections.abc import Iterator
 from pathlib import Path
-from typing import ClassVar
+from typing import ClassVar, Final
 
 from pykraft.common.user_files import UserFileError, read_bytes
 from pykraft.common.written_files import naming
@@ -19,6 +20,32 @@ LOCK_NAME = ".lock"
 
 sync_data = getattr(os, "fdatasync", os.fsync)
 """fsync of a file's bytes and size; fdatasync where the system has it."""
+
+_unsynced: Final[list[Path]] = []
+
+
+@contextlib.contextmanager
+def without_sync(directory: Path) -> Iterator[Path]:
+    """During the block, skip each fsync below a temporary directory, whose files need not survive a power failure."""
+    spellings = [directory, directory.resolve()]
+    _unsynced.extend(spellings)
+    try:
+        yield directory
+    finally:
+        for spelling in spellings:
+            _unsynced.remove(spelling)
+
+
+def is_synced(path: Path) -> bool:
+    """Return whether changes of a file or directory are made durable. They are, except inside `without_sync`."""
+    parts = path.parts
+    return ".." in parts or not any(parts[: len(root.parts)] == root.parts for root in _unsynced.copy())
+
+
+def sync_file(fd: int, path: Path) -> None:
+    """Make the open file or directory at `path` durable, unless it is temporary. Raises OSError."""
+    if is_synced(path):
+        os.fsync(fd)
 
 
 def open_private(path: str | Path, flags: int) -> int:
@@ -41,7 +68,7 @@ def sync_directory(directory: Path) -> None:
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         with naming(directory):
-            os.fsync(fd)
+            sync_file(fd, directory)
     finally:
         os.close(fd)
 
@@ -63,7 +90,7 @@ def replace_file(path: Path, content: str, encoding: str = "utf-8") -> None:
         try:
             with naming(path):
                 write_all(fd, content.encode(encoding), 0)
-                os.fsync(fd)
+                sync_file(fd, path)
         finally:
             os.close(fd)
         temporary.replace(path)

@@ -18,7 +18,7 @@ from pykraft.log.checkpoint import (
 )
 from pykraft.log.epochs import LEADER_EPOCH_MAX, EpochCache, OffsetAndEpoch, latest_epoch_on_file
 from pykraft.log.errors import CorruptBatchError, CorruptLogError, LogStateError
-from pykraft.log.files import sync_directory
+from pykraft.log.files import sync_directory, sync_file
 from pykraft.log.recovery import RecoveryReport, TornTail
 from pykraft.log.segment import SUFFIX, Progress, Segment
 
@@ -169,7 +169,7 @@ class _Loader:
             reason = f"{bad.reason}; not a torn tail: {why_not}"
             raise CorruptLogError(segment.path, self._end_offset, bad.position, reason) from bad
         os.ftruncate(segment.fd, bad.position)
-        os.fsync(segment.fd)
+        sync_file(segment.fd, segment.path)
         return TornTail(segment.path, self._end_offset, bad.position, size - bad.position, bad.reason)
 
     def _check_checkpoints(self) -> None:

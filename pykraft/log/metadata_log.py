@@ -40,7 +40,7 @@ from pykraft.log.errors import (
     OffsetOutOfRangeError,
     UnusableDirectoryError,
 )
-from pykraft.log.files import DirectoryLock, open_private, sync_data, sync_directory, write_all
+from pykraft.log.files import DirectoryLock, is_synced, open_private, sync_data, sync_directory, sync_file, write_all
 from pykraft.log.loading import LoadedLog, load_log, start_over
 from pykraft.log.partition_metadata import check_topic
 from pykraft.log.segment import Progress, Segment, read_chunks
@@ -247,7 +247,7 @@ class MetadataLog:
                     del self._segments[-1], self._bases[-1]
                 self._end_offset = last.offset_at(position)
                 last.cut(position)
-                sync_data(last.fd)
+                _sync_segment(last)
                 self._epochs.truncate_from_end(self._end_offset)
                 self._epochs.write(self.directory)
                 sync_directory(self.directory)
@@ -379,7 +379,7 @@ class MetadataLog:
                     file.seek(position)
                     file.write(data)
                     file.flush()
-                    os.fsync(file.fileno())
+                    sync_file(file.fileno(), part)
                 if is_last:
                     try:
                         verify_checkpoint(part)
@@ -557,7 +557,7 @@ class _Append:
 
     def _sync(self, segment: Segment) -> None:
         try:
-            self._log.disk(DiskOperation(DiskStep.FSYNC, segment.path), partial(sync_data, segment.fd))
+            self._log.disk(DiskOperation(DiskStep.FSYNC, segment.path), partial(_sync_segment, segment))
         except OSError:
             # The kernel may have dropped the pages it could not write: the file's content is unknown even if it
             # reads well. Only opening the log again, which checks it, makes it usable.
@@ -574,7 +574,7 @@ class _Append:
                 segment.close()
             sync_directory(log.directory)
             os.ftruncate(active.fd, active.size)
-            os.fsync(active.fd)
+            sync_file(active.fd, active.path)
         except OSError:
             usable = False
         if not usable:
@@ -582,3 +582,8 @@ class _Append:
         with contextlib.suppress(OSError):
             log._epochs.write(log.directory)
         raise LogWriteError(active.path, str(error), usable=usable) from error
+
+
+def _sync_segment(segment: Segment) -> None:
+    if is_synced(segment.path):
+        sync_data(segment.fd)

@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from pykraft.log.errors import LogError
-from pykraft.log.files import sync_directory
+from pykraft.log.files import sync_directory, sync_file
 from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 
 
@@ -33,7 +33,7 @@ def new_log_directory(target: Path) -> Iterator[Path]:
         yield part
         for path in part.iterdir():
             with path.open("rb") as file:
-                os.fsync(file.fileno())
+                sync_file(file.fileno(), path)
         sync_directory(part)
         part.rename(target / METADATA_DIRECTORY)
     except BaseException:

@@ -25,7 +25,7 @@ from pykraft.log.batch import (
 from pykraft.log.checkpoint import DAMAGED_SUFFIX
 from pykraft.log.epochs import OffsetAndEpoch
 from pykraft.log.errors import CorruptBatchError, CorruptLogError
-from pykraft.log.files import open_private, sync_directory
+from pykraft.log.files import open_private, sync_directory, sync_file
 from pykraft.log.segment import Segment, segment_name
 
 # producerId, producerEpoch and baseSequence of every batch of this log: -1 in 14 bytes, 43 after the start.
@@ -111,7 +111,7 @@ def set_aside(segments: Sequence[Segment], damage: CorruptLogError) -> list[Segm
     if last.path == damage.path:
         _copy_tail(last.path, damage.position, last.path.with_name(segment_name(damage.offset) + DAMAGED_SUFFIX))
         os.ftruncate(last.fd, damage.position)
-        os.fsync(last.fd)
+        sync_file(last.fd, last.path)
     sync_directory(last.path.parent)
     return kept
 
@@ -121,7 +121,7 @@ def _copy_tail(path: Path, position: int, target: Path) -> None:
         source.seek(position)
         shutil.copyfileobj(source, copy)
         copy.flush()
-        os.fsync(copy.fileno())
+        sync_file(copy.fileno(), target)
 
 
 def _bad_partial_header(data: bytes) -> str | None:

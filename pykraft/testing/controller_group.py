@@ -75,7 +75,8 @@ class ControllerGroup:
         """Wait for the serving controller, and return it. Raises ControllerError."""
         thread = self.state.history.changes.wait_for(self.available, timeout_s)
         if thread is None:
-            raise ControllerError(f"no controller was active within {LEADER_TIMEOUT_S} s: is a majority running?")
+            advice = self.threads[0].slow_disk_advice or ": is a majority running?"
+            raise ControllerError(f"no controller was active within {LEADER_TIMEOUT_S} s{advice}")
         return thread
 
     def call(self, function: Callable[[Node], Awaitable[T]]) -> T:

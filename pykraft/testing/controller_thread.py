@@ -19,6 +19,7 @@ from pykraft.faults.interceptors import ends_by_rule
 from pykraft.gate import KilledError
 from pykraft.image.delta import MetadataDelta
 from pykraft.image.metadata_image import MetadataImage
+from pykraft.log.files import is_synced
 from pykraft.server.gated_node import NodeRunner
 from pykraft.server.node import Node
 from pykraft.server.node_thread import NodeThread, keep_sockets_from_children
@@ -165,8 +166,23 @@ class ControllerThread:
         if self._run.awaited is not None:
             return self._run.awaited
         if len(voters := self.config.voter_ids) > 1 or self.config.has_dynamic_quorum:
-            return f"a leader, which takes a majority of the voters {', '.join(map(str, sorted(voters)))}"
+            ids = ", ".join(map(str, sorted(voters)))
+            return f"a leader, which takes a majority of the voters {ids}{self.slow_disk_advice}"
         return "its metadata log to be loaded"
+
+    @property
+    def slow_disk_advice(self) -> str:
+        """The end of an error about a missing leader. It is empty if no election waits for the disk."""
+        if (len(self.config.voter_ids) < 2 and not self.config.has_dynamic_quorum) or not is_synced(
+            self.data_directory
+        ):
+            return ""
+        return (
+            f". If a majority is running and connected, the disk of {self.data_directory} may be too slow:"
+            " an election needs several fsyncs within its timeout. Use a faster disk, or raise"
+            f" controller.quorum.election.timeout.ms (now {self.config.controller_quorum_election_timeout_ms}) and"
+            f" controller.quorum.fetch.timeout.ms (now {self.config.controller_quorum_fetch_timeout_ms})"
+        )
 
     def kill(self) -> None:
         """End the controller as SIGKILL would."""

@@ -25,7 +25,8 @@ from __future__ import annotations
 import logging
 import sys
 from collections.abc import Callable, Generator, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
+from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, Final
 
@@ -217,11 +218,15 @@ def _shared_kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SharedKa
     _fail_unless(require_posix)
     from pykraft.testing.real_kafka import SharedKafka
 
-    shared = SharedKafka(tmp_path_factory.mktemp("kafka"))
-    try:
+    with _own_directory(tmp_path_factory, "kafka") as directory, closing(SharedKafka(directory)) as shared:
         yield shared
-    finally:
-        shared.close()
+
+
+def _own_directory(tmp_path_factory: pytest.TempPathFactory, name: str) -> AbstractContextManager[Path]:
+    """Take a new directory from pytest for a fixture's nodes, which do not sync it during the block."""
+    from pykraft.log.files import without_sync
+
+    return without_sync(tmp_path_factory.mktemp(name))
 
 
 @pytest.fixture(scope="session")
@@ -300,9 +305,10 @@ def kafka_migration(
     _fail_unless(require_host)
     from pykraft.testing import kafka_migration as start
 
-    options: dict[str, Any] = {"folder": tmp_path_factory.mktemp("migration"), **_marked(request, "kafka_migration")}
-    with _logs(), _skips_without_kafka(), start(**options) as migration:
-        yield migration
+    with _own_directory(tmp_path_factory, "migration") as directory:
+        options: dict[str, Any] = {"folder": directory, **_marked(request, "kafka_migration")}
+        with _logs(), _skips_without_kafka(), start(**options) as migration:
+            yield migration
 
 
 @pytest.fixture(scope="session")
@@ -319,7 +325,7 @@ def kafka_migration_factory(
             _fail_unless(require_host)
             from pykraft.testing import kafka_migration
 
-            options.setdefault("folder", tmp_path_factory.mktemp("migration"))
+            options.setdefault("folder", stack.enter_context(_own_directory(tmp_path_factory, "migration")))
             with _skips_without_kafka():
                 return stack.enter_context(kafka_migration(**options))
 

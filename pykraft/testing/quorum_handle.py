@@ -111,7 +111,8 @@ class Quorum(Handle):
         thread = self._wait_until(elected, timeout_s)
         if thread is None:
             other = "" if excluded is None else " other"
-            raise WaitTimeoutError(f"no{other} controller became active within {timeout_s} s")
+            advice = "" if self._serving() else self._threads[0].slow_disk_advice
+            raise WaitTimeoutError(f"no{other} controller became active within {timeout_s} s{advice}")
         return self[thread.config.node_id]
 
     def kill_leader(self) -> Controller:

@@ -21,6 +21,7 @@ from pykraft.config.errors import ConfigError
 from pykraft.config.setting_text import setting_texts
 from pykraft.controller.configs.controller_config import ControllerConfig
 from pykraft.controller.known_keys import check_keys
+from pykraft.log.files import without_sync
 from pykraft.server.node import Node, run_node
 from pykraft.server.settings import NodeSettings
 from pykraft.testing.blocks import explained_block
@@ -65,7 +66,7 @@ def controller(
             `inter_broker_protocol_version` sets another.
         node_id: The controller's `node.id`.
         cluster_id: By default a random one.
-        data_directory: The directory of the metadata log; by default a temporary one.
+        data_directory: The directory of the metadata log; by default a temporary one, which is not synced to disk.
         host: The address at which the controller listens.
         port: Its port, or 0 for a free one.
         zookeeper: The connect string of a cluster to migrate, or a `FakeZooKeeper` such as `small_zookeeper()`.
@@ -171,7 +172,10 @@ def _config(
 
 @contextmanager
 def directory_or_temporary(given: Path | str | None) -> Iterator[Path | str]:
-    """Use the given directory, or else a temporary one that is removed at the end of the block or of the process."""
+    """Use the given directory, or else a temporary one that is removed at the end of the block or of the process.
+
+    Nothing in the temporary one is synced, so that a slow disk neither delays a test nor lets its elections time out.
+    """
     if given is not None:
         yield given
         return
@@ -183,7 +187,8 @@ def directory_or_temporary(given: Path | str | None) -> Iterator[Path | str]:
             shutil.rmtree(directory, ignore_errors=True)
 
     try:
-        yield directory
+        with without_sync(Path(directory)):
+            yield directory
     finally:
         atexit.unregister(remove)
         remove()

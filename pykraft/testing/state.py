@@ -5,12 +5,13 @@ from __future__ import annotations
 import tempfile
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any, Final
 
 from pykraft.faults.rule import Rule, Rules
 from pykraft.faults.scope import Scope
+from pykraft.log.files import without_sync
 from pykraft.server.events import Emit
 from pykraft.server.fenced import FencedBrokers
 from pykraft.testing.history import History, QuorumFeed, Timeline
@@ -31,7 +32,8 @@ class HandleState:
         """Whether waits in other threads go on although no controller runs."""
         self.why_not_running = STOPPED
         self._restart = threading.Lock()
-        self._brokers: tempfile.TemporaryDirectory[str] | None = None
+        self._brokers: Path | None = None
+        self._brokers_lifetime = ExitStack()
 
     @contextmanager
     def restarting(self) -> Iterator[None]:
@@ -53,14 +55,15 @@ class HandleState:
         """Return the path for the log directory of a real broker."""
         with self.history.lock:
             if self._brokers is None:
-                self._brokers = tempfile.TemporaryDirectory(prefix="pykraft-brokers-", ignore_cleanup_errors=True)
-            return Path(self._brokers.name) / str(broker_id)
+                temporary = tempfile.TemporaryDirectory(prefix="pykraft-brokers-", ignore_cleanup_errors=True)
+                self._brokers = Path(self._brokers_lifetime.enter_context(temporary))
+                self._brokers_lifetime.enter_context(without_sync(self._brokers))
+            return self._brokers / str(broker_id)
 
     def remove_broker_directories(self) -> None:
         """Remove what real brokers have stored."""
-        brokers, self._brokers = self._brokers, None
-        if brokers is not None:
-            brokers.cleanup()
+        self._brokers = None
+        self._brokers_lifetime.close()
 
 
 class QuorumState(HandleState):

@@ -1,0 +1,64 @@
+"""Nodes in a temporary directory never wait for the disk, and nodes in a user's directory stay durable."""
+
+import os
+
+import pytest
+
+from pykraft import testing
+from pykraft.log import metadata_log
+from pykraft.log.files import is_synced, without_sync
+from pykraft.testing import ControllerError
+from pykraft.testing.quorum_handle import Quorum, quorum_nodes
+from tests.log_tools.samples import DATA
+
+pytestmark = pytest.mark.integration
+
+
+@pytest.fixture(autouse=True)
+def syncs(monkeypatch):
+    synced = []
+    monkeypatch.setattr(os, "fsync", synced.append)
+    monkeypatch.setattr(metadata_log, "sync_data", synced.append)
+    return synced
+
+
+@pytest.mark.parametrize("fixture", ["kraft_controller", "kraft_quorum", "kraft_cluster"])
+def test_a_fixture_starts_without_a_sync(request, syncs, fixture):
+    request.getfixturevalue(fixture)
+    assert syncs == []
+
+
+@pytest.mark.kafka_migration(simulated=True, controllers=3)
+def test_a_migration_in_pytests_directory_does_not_sync(kafka_migration, syncs):
+    kafka_migration.advance("dual-write")
+    assert syncs == []
+
+
+def test_a_replay_and_its_brokers_directories_are_not_synced(kraft_replay, syncs):
+    kraft_replay(DATA / "incident/follower").broker_properties(11)
+    assert syncs == []
+
+
+def test_each_commit_in_a_given_directory_is_synced(tmp_path, syncs):
+    with testing.controller(), testing.controller(data_directory=tmp_path) as c:
+        syncs.clear()
+        with testing.simulated_brokers(c, [2]):
+            assert syncs
+
+
+def test_only_paths_inside_a_temporary_directory_and_its_block_are_not_synced(tmp_path):
+    paths = [tmp_path / name for name in ("own", "own/log", "own-2", "own/../other", ".")]
+    with without_sync(tmp_path / "own"):
+        assert [is_synced(path) for path in paths] == [False, False, True, True, True]
+    assert all(map(is_synced, paths))
+
+
+def test_a_quorum_without_a_leader_in_a_given_directory_names_the_disk_and_the_timeouts(tmp_path):
+    q = Quorum.of(quorum_nodes(tmp_path, controller_quorum_election_timeout_ms=150))
+    for controller in q.controllers.values():
+        controller.on_disk("replace", delay_s=0.4, times=None)
+    try:
+        with pytest.raises(ControllerError, match=rf"{tmp_path}.*election.timeout.ms \(now 150\).*fetch.timeout.ms"):
+            q.start(timeout_s=0.5)
+    finally:
+        q.stop()
