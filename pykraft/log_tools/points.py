@@ -108,6 +108,8 @@ class Window(NamedTuple):
         window = cls(**edges)
         if window.first > window.last or window.first_ms > window.last_ms:
             raise PointError(f"the range is empty: {start} is after {until}")
+        if window.last_ms != NEVER and (early := log.offset_of_early_time(window.last_ms)) is not None:
+            return window._replace(last=early, last_ms=NEVER)
         return window
 
     def batches(

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from functools import partial
-from itertools import repeat
+from itertools import islice, repeat
 from pathlib import Path
 from typing import Final, Literal, NamedTuple, Self
 
@@ -40,6 +40,7 @@ from pykraft.protocol.message import Message
 from pykraft.protocol.record_frame import decode_record
 
 OFFSET_DIGITS_MAX: Final = 19
+_FIRST_BATCHES: Final = 16
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 Progress = Callable[[int, int], None]
@@ -273,6 +274,9 @@ class StoredLog:
 
     def starting_points(self, offset: int | None = None) -> list[Checkpoint]:
         """Return the checkpoints from which a replay can reach `offset` (inclusive), newest first."""
+        if not self.segments and offset is not None and offset + 1 < self.start_offset:
+            # No records lead on from an older snapshot, so it serves only its own last offset.
+            return [found for found in reversed(self.checkpoints) if found.end.offset == offset + 1]
         # The checkpoint at offset 0 holds the records that the log begins with.
         first = max(self.start_offset, 1 if self.segments else 0)
         return [
@@ -281,11 +285,28 @@ class StoredLog:
             if found.end.offset >= first and (offset is None or found.end.offset <= offset + 1)
         ]
 
+    def offset_of_early_time(self, time_ms: int) -> int | None:
+        """Return the offset for a time before the log's first batch, if batches right after that one are so old.
+
+        In Kafka 3.3 and 3.5, the first election can be some ms older than the batch before it. Raises OSError.
+        """
+        first = first_batch(self.segments[0]) if self.segments and not self.start_offset else None
+        if first is None or first.max_timestamp_ms <= time_ms:
+            return None
+        found = None
+        with suppress(CorruptLogError, RecordError):
+            for logged in islice(self.batches(is_live=True), _FIRST_BATCHES):
+                if logged.batch.header.max_timestamp_ms <= time_ms:
+                    found = logged.batch.header.next_offset - 1
+        return found
+
     def image(
         self, at: Point | None = None, *, salvage: bool = False, progress: Progress | None = None
     ) -> MetadataImage:
         """Return the metadata image at a point, as RecordedLog.image describes it."""
         offset, time_ms = _offset_or_time(at)
+        if time_ms is not None and (early := self.offset_of_early_time(time_ms)) is not None:
+            offset, time_ms = early, None
         replay = Replay.starting(self, offset, time_ms, nearest=True, salvage=salvage)
         try:
             if replay.place is not None and (offset is None or replay.image.offset < offset):
@@ -395,7 +416,10 @@ class Replay:
             if until_ms is not None:
                 what = time_text(until_ms)
             remedy = "name a directory that holds one, or use `pykraft log image --salvage` for a partial image"
-            if points := log.starting_points():
+            if not log.segments and len(log.checkpoints) > 1:
+                offsets = ", ".join(str(checkpoint.end.offset - 1) for checkpoint in log.checkpoints)
+                remedy = f"it has only snapshots, so give one of the offsets {offsets}"
+            elif points := log.starting_points():
                 remedy = f"its earliest point is offset {points[-1].end.offset - 1}"
             raise NotALogError(
                 f"{log.root} begins at offset {log.start_offset} and has no checkpoint to begin with for {what}:"

@@ -22,6 +22,12 @@ def points_on_one_side(recorded: StoredLog, start: int | None, until: int | None
     A point that is not given yields to the other. Without either, the replay has the segments, if they have records
     to step through. Raises PointError, LogError, OSError.
     """
+    if not recorded.segments and start is not None and start + 1 < recorded.start_offset:
+        if until is not None and until > start:
+            raise PointError(f"the replay cannot go on from offset {start}: {recorded.root} has only snapshots")
+        if until is None and recorded.starting_points(start):
+            log.warning("the replay ends with the snapshot at offset %d: no records lead to the newer ones", start)
+            return start, start
     points = recorded.starting_points(until)
     gaps = {each.end.offset - 1: gap for each in points if (gap := recorded.gap_before(each))}
     if not gaps or (start is not None and start >= max(gaps)):

@@ -1,0 +1,42 @@
+"""Points that a log has, although they lie before its first batch's time or before its newest snapshot."""
+
+import pytest
+
+from pykraft import open_log
+from pykraft.log_tools.errors import NotALogError, PointError
+from pykraft.log_tools.reader import time_text
+from pykraft.testing import replay
+from tests.log_tools.logs import NOON_MS, Log, topic
+
+
+def test_the_time_of_a_change_that_is_older_than_the_first_batch_includes_that_change(tmp_path):
+    written = Log(tmp_path, brokers=[1])
+    written.time_ms = NOON_MS - 1005
+    written.add(*topic("early", [1]))
+    offset = written.offset
+    written.add(*topic("late", [1]))
+    log, point = open_log(tmp_path), time_text(NOON_MS - 5)
+    assert log.image(point).offset == offset
+    assert list(log.history(until=point)) == list(log.history(until=offset))
+    with pytest.raises(NotALogError, match="nothing that early"):
+        log.image(time_text(NOON_MS - 6))
+
+
+@pytest.mark.integration
+def test_each_snapshot_of_a_log_without_segments_is_a_point(tmp_path):
+    written, offsets, snapshots = Log(tmp_path), [], {}
+    for name in "old", "new":
+        offsets.append(written.add(*topic(name, [1])))
+        written.compact()
+        snapshots |= {path: path.read_bytes() for path in tmp_path.iterdir()}
+    for path, content in snapshots.items():
+        path.write_bytes(content)
+    log, (older, newer) = open_log(tmp_path), offsets
+    assert list(log.image(older).topics_by_name) == ["old"]
+    with pytest.raises(NotALogError, match=f"{older}, {newer}"):
+        log.image(older + 1)
+    for point in {"start": older}, {"until": older}:
+        with replay(log, **point) as r:
+            assert (r.offset, r.last_offset) == (older, older)
+    with pytest.raises(PointError, match="only snapshots"), replay(log, start=older, until=newer):
+        pass
