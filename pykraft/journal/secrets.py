@@ -16,6 +16,7 @@ from pykraft.controller.secrets import SECRET_FIELDS, is_secret_config
 from pykraft.image.model import ResourceType
 from pykraft.log.batch import CRC_START, HEADER_SIZE, LENGTH_OVERHEAD, decode_batch, encode_batch, read_header
 from pykraft.log.errors import LogError
+from pykraft.log.no_ops import NO_OP_BATCH_BYTES, run_length
 from pykraft.protocol.api import ApiKey, record_class, request_class, response_class
 from pykraft.protocol.errors import ProtocolError
 from pykraft.protocol.frame import decode_request, decode_request_header, decode_response, encode_request
@@ -183,9 +184,17 @@ def blank_records(data: bytes) -> bytes:
 
 
 def _blanked_batches(data: bytes) -> Iterator[tuple[bytes, bool]]:
-    """Each batch, and whether it is as it was."""
+    """Yield each batch without its secrets, and whether it is unchanged.
+
+    A run of NoOpRecords is checked and yielded in one piece. A Fetch across a quiet day has so many of them that
+    decoding each would outlast the follower's timeout.
+    """
     position, end = 0, len(data)
     while position < end:
+        if run_bytes := run_length(data, position) * NO_OP_BATCH_BYTES:
+            yield data[position : position + run_bytes], True
+            position += run_bytes
+            continue
         size = read_header(data, position).size if end - position >= HEADER_SIZE else end + 1
         stop = position + size
         if size <= LENGTH_OVERHEAD or stop > end:

@@ -35,6 +35,7 @@ from pykraft.server.node import Node
 from pykraft.server.replay.addresses import LOOPBACK
 from pykraft.server.replay.changes import NO_CHANGES
 from pykraft.server.replay.server import ReplayServer, ReplaySettings
+from pykraft.server.replay.timeouts import are_timing_out
 from pykraft.testing.blocks import explained_block
 from pykraft.testing.broker_properties import BrokerProperties
 from pykraft.testing.cluster_layout import first_controller_id
@@ -50,6 +51,10 @@ HEARTBEAT_INTERVAL_MS: Final = 100
 LISTED_CHANGES_MAX: Final = 10
 NO_ZOOKEEPER_MODE: Final = (
     "a ZooKeeper-mode broker does not fetch the metadata log, and a replay sends it no metadata: use a KRaft broker"
+)
+_NOT_THE_RECORDS: Final = (
+    ". That says nothing about the released records: the machine may be overloaded, or a fault rule may delay or drop"
+    " these requests"
 )
 _KINDS_OF_THE_DIAGNOSIS: Final = {"offline-partition": "partition-offline", "fenced-broker": "broker-fenced"}
 _SUBJECTS: Final = (*Selection._fields, "kind")
@@ -173,14 +178,25 @@ class Replay(Controller):
         last, stable = self.read(lambda image: (image.offset, image.last_stable_offset))
         followers, released_s = self._server.followers, real_time.monotonic()
 
-        def lacks() -> list[str]:
-            return [lack for each in brokers if (lack := followers.lack(each, last, stable, released_s))]
+        def lacks() -> dict[int, str]:
+            return {broker: lack for broker in brokers if (lack := followers.lack(broker, last, stable, released_s))}
 
         if not self._group.wait_for(lambda: not lacks(), timeout_s) and (found := lacks()):
-            raise WaitTimeoutError(
-                f"offset {last} is released, but after {timeout_s} s {'; '.join(found)}{_listing(changes)}"
-            )
+            timeouts = {broker: self._timeouts_of(broker, last) for broker in found}
+            reasons = "; ".join(lack + timeouts[broker] for broker, lack in found.items())
+            ending = _NOT_THE_RECORDS if all(timeouts.values()) else _listing(changes)
+            raise WaitTimeoutError(f"offset {last} is released, but after {timeout_s} s {reasons}{ending}")
         return changes
+
+    def _timeouts_of(self, broker_id: int, offset: int) -> str:
+        """Return a remark if the requests that a broker needs to pass an offset are timing out, and else nothing."""
+        api = "BrokerHeartbeat" if self._server.followers.has_fetched(broker_id, offset) else "Fetch"
+        requests = [
+            request
+            for request in self.journal
+            if request.is_readable and request.api == api and request.broker == broker_id
+        ]
+        return f", as its {api} requests have timed out" if are_timing_out(requests, real_time.time_ms()) else ""
 
     def broker_properties(
         self, /, node_id: int, *, mode: BrokerMode = "kraft", **overrides: object

@@ -143,3 +143,15 @@ def test_the_step_that_kills_a_broker_fails(tmp_path):
         with pytest.raises(WaitTimeoutError, match=f"{created}: Topic payments"):
             r.step(wait_for=1, timeout_s=15)
         assert not kafka.is_running
+
+
+@pytest.mark.nightly
+def test_the_step_that_kills_a_starting_broker_fails(tmp_path):
+    log = open_log(DATA / "shapes/one-combined")
+    created = next(log.history(topic="payments")).offset
+    with replay(log, node_id=3000, start=created - 1) as r, Lab(tmp_path, "4.4.0") as lab:
+        Path(r.broker_properties(1)["log.dirs"], "payments-0").touch()
+        start_with_properties(lab, r, 1)
+        r.wait_request("Fetch", timeout_s=WAIT_S)
+        with pytest.raises(WaitTimeoutError, match=f"{created}: Topic payments"):
+            r.step(wait_for=1, timeout_s=30)

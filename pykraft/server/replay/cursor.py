@@ -106,12 +106,12 @@ class Cursor:
             self._next_change = next(self._changes, None)
         return Released(delta, changes)
 
-    def skip_idle(self, before: int) -> bool:
-        """Release the NoOpRecords that come next and lie before an offset, as bytes. Return whether there were many."""
+    def skip_idle(self, before: int) -> None:
+        """Release the NoOpRecords that come next and lie before an offset, as bytes, if they are many."""
         logged, size = self._next, NO_OP_BATCH_BYTES
         most = min(min(before, self.next_change_offset) - self.log.end_offset, IDLE_BATCHES_MAX)
         if logged is None or most < IDLE_BATCHES_MIN or logged.batch.values != [NO_OP_VALUE]:
-            return False
+            return
         runs, count = list[bytes](), 0
         with logged.path.open("rb", 0) as file:
             while True:
@@ -126,14 +126,13 @@ class Cursor:
                 runs.append(data[: length * size])
                 count += length
         if count < IDLE_BATCHES_MIN:
-            return False
+            return
         self.log.append_no_ops(b"".join(runs))
         self.image.offset = self.offset
         self._batches = self._recorded.batches(
             start=Place(logged.path, logged.position + count * size, self.offset + 1)
         )
         self._next = self._take()
-        return True
 
     def check_reachable(self, offset: int) -> None:
         """Raise PointError unless an offset is in the batch that was released last, or later."""

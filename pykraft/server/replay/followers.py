@@ -8,6 +8,8 @@ from pykraft.common import real_time
 
 SILENCE_S: Final = 9.0
 """After this time without a heartbeat, which is Kafka's session timeout, a broker's continued Fetch requests count."""
+RESTART_S: Final = 20.0
+"""The time that a broker which has connected anew gets to register, before its continued Fetch requests count."""
 
 
 class Report(NamedTuple):
@@ -24,6 +26,12 @@ class Followers:
         self._fetches: dict[int, Report] = {}
         self._repeated_fetches: dict[int, Report] = {}
         self._heartbeats: dict[int, Report] = {}
+        self._kafka_connected_s: dict[int, float] = {}
+        self._starting: set[int] = set()
+
+    def kafka_connected(self, broker_id: int) -> None:
+        """Note a new connection of the Raft client of Kafka's broker, which fetches for seconds before it registers."""
+        self._kafka_connected_s[broker_id] = real_time.monotonic()
 
     def fetched(self, broker_id: int, fetch_offset: int) -> None:
         """Note a Fetch."""
@@ -32,26 +40,40 @@ class Followers:
             self._repeated_fetches[broker_id] = Report(min(earlier.offset, fetch_offset), fetch.time_s)
         self._fetches[broker_id] = fetch
 
-    def applied(self, broker_id: int, offset: int) -> None:
-        """Note the last offset that a broker has applied, from its heartbeat."""
+    def applied(self, broker_id: int, offset: int, *, is_starting: bool = False) -> None:
+        """Note the last offset that a broker has applied, from its heartbeat. A starting broker wants to be fenced."""
+        if is_starting:
+            self._starting.add(broker_id)
+        else:
+            self._starting.discard(broker_id)
         self._heartbeats[broker_id] = Report(offset, real_time.monotonic())
+
+    def has_fetched(self, broker_id: int, offset: int) -> bool:
+        """Return whether a broker's last Fetch was past an offset."""
+        return broker_id in self._fetches and self._fetches[broker_id].offset > offset
 
     def lack(self, broker_id: int, offset: int, stable_offset: int, since_s: float) -> str | None:
         """Say what a broker lacks of the log through an offset, or return None if it has fetched and applied it.
 
         A broker applies records some time after it has fetched them, and not past `stable_offset` in a transaction.
-        A reader that has never registered need only fetch them. A broker whose heartbeats have ceased must show that
-        it has survived them: with a further Fetch, after the monotonic time `since_s`.
+        Kafka's broker must also have registered and finished its start, in which it first acts on the records. Any
+        other reader that has never registered need only fetch them. A broker whose heartbeats have ceased must show
+        that it has survived them: with a further Fetch, after the monotonic time `since_s`.
         """
         fetch, heartbeat = self._fetches.get(broker_id), self._heartbeats.get(broker_id)
         if fetch is None:
             return f"broker {broker_id} has sent no Fetch; those that have are {sorted(self._fetches)}"
+        is_kafka = broker_id in self._kafka_connected_s
         if fetch.offset <= offset:
             lack = f"has fetched only through offset {fetch.offset - 1}"
+        elif is_kafka and heartbeat is None:
+            lack = "has fetched it, but has not registered"
+        elif is_kafka and broker_id in self._starting:
+            lack = "has fetched it, but has not finished starting"
         elif (
             heartbeat is None
             or heartbeat.offset >= stable_offset
-            or self._goes_on_fetching(broker_id, offset, max(since_s, heartbeat.time_s + SILENCE_S))
+            or self._goes_on_fetching(broker_id, offset, max(since_s, self._silent_from_s(broker_id, heartbeat)))
         ):
             return None
         else:
@@ -59,6 +81,11 @@ class Followers:
         silent_s = real_time.monotonic() - max(fetch.time_s, (heartbeat or fetch).time_s)
         silence = f", and has sent no Fetch or heartbeat for {silent_s:.0f} s" if silent_s >= SILENCE_S else ""
         return f"broker {broker_id} {lack}{silence}"
+
+    def _silent_from_s(self, broker_id: int, heartbeat: Report) -> float:
+        """Return when a broker's heartbeats count as ceased. With a new connection, it may be starting again."""
+        connected_s = self._kafka_connected_s.get(broker_id, heartbeat.time_s)
+        return connected_s + RESTART_S if connected_s > heartbeat.time_s else heartbeat.time_s + SILENCE_S
 
     def _goes_on_fetching(self, broker_id: int, offset: int, since_s: float) -> bool:
         """Return whether a broker's last two Fetch requests were past an offset, and the last came after a time."""

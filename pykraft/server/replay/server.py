@@ -11,7 +11,6 @@ import math
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
-from itertools import count
 from typing import Final, TypeVar
 
 import msgspec
@@ -33,6 +32,7 @@ from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages import assign_replicas_to_dirs_response as assigned
 from pykraft.protocol.messages import describe_quorum_response as described
+from pykraft.protocol.messages.api_versions_request import ApiVersionsRequestData
 from pykraft.protocol.messages.assign_replicas_to_dirs_request import AssignReplicasToDirsRequestData
 from pykraft.protocol.messages.broker_heartbeat_request import BrokerHeartbeatRequestData
 from pykraft.protocol.messages.broker_heartbeat_response import BrokerHeartbeatResponseData
@@ -45,7 +45,6 @@ from pykraft.protocol.metadata_topic import METADATA_DIRECTORY
 from pykraft.raft import responses, snapshot_requests, voter_set
 from pykraft.raft.divergence import Valid, Verdict, fetch_verdict
 from pykraft.raft.events import RaftRequest, RaftResponse
-from pykraft.raft.requests import FETCH_BYTES_MAX
 from pykraft.security.settings import SecurityProtocol
 from pykraft.server.clock import wall_clock
 from pykraft.server.events import Emit
@@ -64,6 +63,7 @@ from pykraft.server.services import Handler, MetadataWriter, Operation, ReadImag
 from pykraft.server.settings import NodeSettings
 from pykraft.server.unsent import UnsentResponses
 from pykraft.server.writer import Publisher
+from pykraft.transport import broker_of
 
 OFFERED: Final = (
     ApiKey.FETCH,
@@ -77,8 +77,11 @@ OFFERED: Final = (
     ApiKey.ASSIGN_REPLICAS_TO_DIRS,
 )
 LISTENER_NAME: Final = "CONTROLLER"
-BATCHES_AT_ONCE: Final = 64
-"""Requests are served in between, about this often."""
+RECORDS_BYTES_MAX: Final = 128 * 1024
+"""The journal searches each response for secrets before it is sent, and a broker gives up a Fetch after 2 s."""
+RELEASE_SLICE_S: Final = 0.002
+"""While the log is being released, requests get their turn this often."""
+_KAFKA_SOFTWARE: Final = "apache-kafka-java"
 
 T = TypeVar("T")
 
@@ -159,7 +162,7 @@ class ServedQuorum:
         response = self._response(api_version, ErrorCode.NONE)
         if wanted.fetch_offset < self._log.end_offset:
             partition = response.responses[0].partitions[0]
-            partition.records = self._log.read(wanted.fetch_offset, min(request.max_bytes, FETCH_BYTES_MAX))
+            partition.records = self._log.read(wanted.fetch_offset, min(request.max_bytes, RECORDS_BYTES_MAX))
         return response
 
     async def change_voters(self, request: object, writer: MetadataWriter) -> None:
@@ -209,6 +212,14 @@ class RecordedBrokers:
         self._cursor, self._last, self._followers, self._emit = cursor, last, followers, emit
         self._offset_when_registered: dict[int, int] = {}
 
+    async def api_versions(self, context: RequestContext, request: ApiVersionsRequestData) -> object:
+        """Respond as a controller does, and note if the request comes from the Raft client of Kafka's broker."""
+        client_id = context.requester.client_id or ""
+        is_kafka = request.client_software_name == _KAFKA_SOFTWARE and client_id.startswith("raft-client-")
+        if is_kafka and (broker_id := broker_of(client_id)) is not None:
+            self._followers.kafka_connected(broker_id)
+        return await read_only_handler(ApiKey.API_VERSIONS).handle(context, request)
+
     async def register(
         self, context: RequestContext, request: BrokerRegistrationRequestData
     ) -> BrokerRegistrationResponseData:
@@ -217,7 +228,7 @@ class RecordedBrokers:
         key, image = request.broker_id, self._cursor.image
         recorded = image.brokers.get(key) or self._last.brokers.get(key)
         self._offset_when_registered[key] = image.last_stable_offset
-        self._followers.applied(key, -1)
+        self._followers.applied(key, -1, is_starting=True)
         self._emit("broker_registered", broker_id=key, recorded=recorded is not None)
         return BrokerRegistrationResponseData(broker_epoch=image.offset + 1 if recorded is None else recorded.epoch)
 
@@ -226,12 +237,17 @@ class RecordedBrokers:
     ) -> BrokerHeartbeatResponseData:
         needed = self._offset_when_registered.setdefault(request.broker_id, self._cursor.image.last_stable_offset)
         caught_up = request.current_metadata_offset >= needed
-        self._followers.applied(request.broker_id, request.current_metadata_offset)
+        self._followers.applied(request.broker_id, request.current_metadata_offset, is_starting=request.want_fence)
         return BrokerHeartbeatResponseData(
             is_caught_up=caught_up,
             is_fenced=request.want_fence or not caught_up,
             should_shut_down=request.want_shut_down,
         )
+
+
+async def _fetch_snapshot(context: RequestContext, request: FetchSnapshotRequestData) -> object:
+    limited = msgspec.structs.replace(request, max_bytes=min(request.max_bytes, RECORDS_BYTES_MAX))
+    return await read_only_handler(ApiKey.FETCH_SNAPSHOT).handle(context, limited)
 
 
 async def _acknowledge_directories(
@@ -342,15 +358,18 @@ class ReplayServer:
         """Release the log through an offset, at `pace` times the recorded speed. Raises LogError, OSError."""
         cursor, begun_s = self.cursor, trio.current_time()
         begun_ms = cursor.time_ms or cursor.next_time_ms or 0
-        for number in count():
+        slice_end_s = begun_s + RELEASE_SLICE_S
+        while True:
             if cursor.offset >= offset or (time_ms := cursor.next_time_ms) is None:
                 return
             due_s = begun_s + (time_ms - begun_ms) / 1000 / pace
-            if due_s > trio.current_time() or number % BATCHES_AT_ONCE == BATCHES_AT_ONCE - 1:
+            if not due_s <= trio.current_time() < slice_end_s:
                 await trio.sleep_until(due_s)
+                slice_end_s = trio.current_time() + RELEASE_SLICE_S
                 if cursor.offset >= offset or cursor.next_time_ms != time_ms:
                     continue  # Another call has released it meanwhile.
-            was_idle = pace == math.inf and cursor.skip_idle(offset)
+            if pace == math.inf:
+                cursor.skip_idle(offset)
             delta, changes = cursor.release()
             self._quorum.log_moved()
             if not cursor.image.in_transaction:
@@ -360,8 +379,6 @@ class ReplayServer:
                 self._emit("change", **msgspec.to_builtins(change))
                 on_change(change)
             self._report_end()
-            if was_idle:
-                await trio.lowlevel.checkpoint()
 
     def _report_end(self) -> None:
         if self.cursor.next_time_ms is None:
@@ -370,6 +387,8 @@ class ReplayServer:
     def _services(self, config: ControllerConfig, endpoint: Endpoint, gate: Gate) -> Services:
         brokers = RecordedBrokers(self.cursor, self.last, self.followers, self._emit)
         own = {
+            ApiKey.API_VERSIONS: read_only_handler(ApiKey.API_VERSIONS)._replace(handle=brokers.api_versions),
+            ApiKey.FETCH_SNAPSHOT: read_only_handler(ApiKey.FETCH_SNAPSHOT)._replace(handle=_fetch_snapshot),
             ApiKey.BROKER_REGISTRATION: Handler(brokers.register, top_level_code),
             ApiKey.BROKER_HEARTBEAT: Handler(brokers.heartbeat, top_level_code),
             ApiKey.ASSIGN_REPLICAS_TO_DIRS: Handler(_acknowledge_directories, top_level_code),

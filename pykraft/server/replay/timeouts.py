@@ -1,0 +1,41 @@
+"""Finds out from the journal whether a broker is behind because its requests get no response in time."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from pykraft.journal.request import Request
+from pykraft.server.replay.followers import SILENCE_S
+
+REQUEST_TIMEOUT_S: Final = 2.0
+"""Kafka's default of `controller.quorum.request.timeout.ms`."""
+
+
+def are_timing_out(requests: Sequence[Request], now_ms: int) -> bool:
+    """Return whether a broker's requests of one API, oldest first, end in a timeout.
+
+    Earlier timeouts do not count once a response has come in time, nor do those of a broker that has since fallen
+    silent: in both cases the records may well have killed it.
+    """
+    if not requests:
+        return False
+    *earlier, last = requests
+    if last.duration_s is not None and (now_ms - last.time_ms) / 1000 > last.duration_s + SILENCE_S:
+        return False
+    if _is_late(last, now_ms):
+        return True
+    if not earlier or last.answer is not None:
+        return False
+    return _is_late(earlier[-1], now_ms) or _was_given_up(earlier[-1], last)
+
+
+def _is_late(request: Request, now_ms: int) -> bool:
+    waited_s = (now_ms - request.time_ms) / 1000 if request.duration_s is None else request.duration_s
+    return bool(waited_s >= max(REQUEST_TIMEOUT_S, 2 * getattr(request.message, "max_wait_ms", 0) / 1000))
+
+
+def _was_given_up(request: Request, following: Request) -> bool:
+    """Return whether a broker has sent its next request, on a new connection, before it had a response."""
+    is_overtaken = request.answer is None or following.time_ms < request.time_ms + 1000 * (request.duration_s or 0)
+    return is_overtaken and following.sent.peer != request.sent.peer

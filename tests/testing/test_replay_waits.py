@@ -1,0 +1,100 @@
+"""A replay's Fetch stays cheap, and `wait_for` neither passes a starting broker nor blames a step for a timeout."""
+
+import shutil
+from contextlib import contextmanager
+from unittest.mock import patch
+
+import pytest
+
+from pykraft import open_log
+from pykraft.common.address import HostPort
+from pykraft.conformance.endpoint.messages import message
+from pykraft.journal import secrets
+from pykraft.log.batch import encode_batch
+from pykraft.log.no_ops import NO_OP_VALUE
+from pykraft.protocol.api import ApiKey as K
+from pykraft.protocol.api import response_class
+from pykraft.protocol.record_frame import encode_record
+from pykraft.protocol.records.config_record import ConfigRecord
+from pykraft.protocol.uuids import METADATA_TOPIC_ID
+from pykraft.server.replay import timeouts
+from pykraft.testing import WaitTimeoutError, replay, simulated_brokers
+from pykraft.transport import BlockingConnection
+from tests.log_tools.following import WAIT_S
+from tests.log_tools.samples import DATA
+
+pytestmark = pytest.mark.integration
+INCIDENT = DATA / "incident/follower"
+
+
+@contextmanager
+def reader(r, client_id="reader", software="reader"):
+    """Yield a function that sends a request to a replay."""
+    with BlockingConnection(*HostPort.parse(r.address), client_id, WAIT_S) as connection:
+
+        def send(key, version, **fields):
+            return connection.ask(message(key, **fields), version, response_class(key))
+
+        send(K.API_VERSIONS, 3, client_software_name=software, client_software_version="3.9.1")
+        yield send
+
+
+def fetch(send, offset):
+    epoch = open_log(INCIDENT).image().epoch
+    partition = {"current_leader_epoch": epoch, "fetch_offset": offset, "last_fetched_epoch": epoch}
+    topics = [{"topic_id": METADATA_TOPIC_ID, "partitions": [partition]}]
+    return send(K.FETCH, 13, replica_id=11, max_bytes=8 << 20, topics=topics).responses[0].partitions[0].records
+
+
+def test_a_fetch_across_idle_hours_is_small_and_its_journal_decodes_only_the_changes(tmp_path):
+    directory = shutil.copytree(INCIDENT, tmp_path / "log")
+    image = open_log(directory).image()
+    secret = encode_record(ConfigRecord(4, "11", "ssl.key.password", "open sesame"), 0)
+    with max(directory.rglob("*.log")).open("ab") as file:
+        for number, value in enumerate([NO_OP_VALUE] * 700 + [secret] + [NO_OP_VALUE] * 20_000, 1):
+            place = {"base_offset": image.offset + number, "timestamp_ms": 1_798_272_755_000 + 500 * number}
+            file.write(encode_batch([value], leader_epoch=image.epoch, **place))
+    with replay(directory) as r, reader(r) as send:
+        r.advance()
+        with patch.object(secrets, "decode_batch", wraps=secrets.decode_batch) as decode:
+            records = fetch(send, image.offset + 1)
+        [kept] = r.requests("Fetch")
+    assert len(records) <= 256 * 1024
+    assert decode.call_count < 10
+    assert (b"open sesame" in records, b"open sesame" in kept.answer) == (True, False)
+
+
+def test_kafkas_broker_passes_a_step_only_after_it_has_registered_and_started():
+    def assert_waits(reason):
+        with pytest.raises(WaitTimeoutError, match=reason):
+            r.advance(r.offset, wait_for=11, timeout_s=0.05)
+
+    with replay(INCIDENT, start=400) as r, reader(r, "raft-client-11", "apache-kafka-java") as send:
+        fetch(send, r.offset + 1)
+        assert_waits("has not registered")
+        send(K.BROKER_REGISTRATION, 0, broker_id=11, cluster_id=r.cluster_id)
+        send(K.BROKER_HEARTBEAT, 0, broker_id=11, current_metadata_offset=r.offset, want_fence=True)
+        assert_waits("has not finished starting")
+        send(K.BROKER_HEARTBEAT, 0, broker_id=11, current_metadata_offset=r.offset, want_fence=False)
+        assert r.advance(r.offset, wait_for=11, timeout_s=WAIT_S) == []
+
+
+@pytest.mark.parametrize(("client_id", "software"), [("raft-client-11", "kgo"), ("11", "apache-kafka-java")])
+def test_another_reader_passes_with_its_fetch_even_after_broker_properties(client_id, software):
+    with replay(INCIDENT, start=400) as r, reader(r, client_id, software) as send:
+        r.broker_properties(11)
+        fetch(send, r.offset + 1)
+        assert r.advance(r.offset, wait_for=11, timeout_s=WAIT_S) == []
+
+
+@pytest.mark.parametrize("api", ["Fetch", "BrokerHeartbeat"])
+def test_a_step_is_not_blamed_while_a_brokers_requests_time_out(monkeypatch, api):
+    monkeypatch.setattr(timeouts, "REQUEST_TIMEOUT_S", 0.1)
+    with replay(INCIDENT) as r, simulated_brokers(r, [99]):
+        r.step(wait_for=99, timeout_s=WAIT_S)
+        rule = r.on(api, hold=True, times=None)
+        rule.wait(WAIT_S)
+        with pytest.raises(WaitTimeoutError, match=f"its {api} requests have timed out") as raised:
+            r.step(wait_for=99, timeout_s=1.5)
+        rule.remove()
+    assert "Controller" not in str(raised.value)
