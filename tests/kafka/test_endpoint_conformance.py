@@ -1,10 +1,11 @@
-"""Apache Kafka passes `pykraft conformance endpoint`. Every build has one short run."""
+"""Apache Kafka passes `pykraft conformance endpoint`. Every build has one short run, and the workflows."""
 
 import pytest
 
+from pykraft.conformance.endpoint import search
 from pykraft.lab.prepare import prepare
 from tests.conformance.endpoint.proxy import Fault, proxied
-from tests.conformance.endpoint.runs import SHORT, compared, run
+from tests.conformance.endpoint.runs import compared, run
 from tests.conformance.endpoint.sample_kafka import sample_kafka, with_sasl_and_acls, with_zookeeper
 from tests.profile import NIGHTLY, seeds
 
@@ -13,11 +14,13 @@ OTHERS = [pytest.param(*each, marks=pytest.mark.nightly) for each in [("4.4.0", 
 
 @pytest.mark.timeout(1800 if NIGHTLY else 600)
 @pytest.mark.parametrize(("release", "brokers"), [("4.4.0", 1), *OTHERS])
-def test_kafka_has_neither_a_failure_nor_a_warning(tmp_path, release, brokers):
+def test_kafka_has_neither_a_failure_nor_a_warning(tmp_path, monkeypatch, release, brokers):
+    if not NIGHTLY:
+        monkeypatch.setattr(search, "ROUNDS", (2, 0, 1, 0))
     prepare(release)
     with sample_kafka(tmp_path, brokers, release) as address:
         for seed in sorted({0, *seeds(1, nightly=5)}):
-            code, report = run(tmp_path, address, "--strict", "--seed", seed, *(() if NIGHTLY else SHORT))
+            code, report = run(tmp_path, address, "--strict", "--seed", seed)
             assert code == 0, [each.title for each in report.causes]
             assert release.startswith(report.target.version)
             assert compared(report) >= {"JoinGroup", "SyncGroup", "EndTxn", "TxnOffsetCommit"}

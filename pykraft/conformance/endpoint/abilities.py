@@ -14,6 +14,7 @@ SERVE_RECORDS: Final = "serve records"
 LOOK_UP_OFFSETS: Final = "look up offsets"
 KEEP_OFFSETS: Final = "keep committed offsets"
 RUN_CLASSIC_GROUPS: Final = "run classic groups"
+RUN_KIP_848_GROUPS: Final = "run KIP-848 groups"
 ABILITIES: Final[Mapping[str, tuple[Sequence[ApiKey], Sequence[ApiKey]]]] = {
     DESCRIBE_TOPICS: ([K.METADATA], [K.DESCRIBE_CLUSTER, K.DESCRIBE_TOPIC_PARTITIONS]),
     "manage topics": ([K.CREATE_TOPICS, K.DELETE_TOPICS], [K.CREATE_PARTITIONS]),
@@ -24,7 +25,7 @@ ABILITIES: Final[Mapping[str, tuple[Sequence[ApiKey], Sequence[ApiKey]]]] = {
     "delete records": ([K.DELETE_RECORDS], []),
     KEEP_OFFSETS: ([K.OFFSET_COMMIT, K.OFFSET_FETCH], [K.FIND_COORDINATOR, K.OFFSET_DELETE]),
     RUN_CLASSIC_GROUPS: ([K.JOIN_GROUP, K.SYNC_GROUP, K.HEARTBEAT], [K.LEAVE_GROUP]),
-    "run KIP-848 groups": ([K.CONSUMER_GROUP_HEARTBEAT], [K.CONSUMER_GROUP_DESCRIBE]),
+    RUN_KIP_848_GROUPS: ([K.CONSUMER_GROUP_HEARTBEAT], [K.CONSUMER_GROUP_DESCRIBE]),
     "manage groups": ([K.DESCRIBE_GROUPS, K.LIST_GROUPS], [K.DELETE_GROUPS]),
     "give out producer ids": ([K.INIT_PRODUCER_ID], [K.DESCRIBE_PRODUCERS]),
     "run transactions": ([K.ADD_PARTITIONS_TO_TXN, K.END_TXN], [K.DESCRIBE_TRANSACTIONS, K.LIST_TRANSACTIONS]),

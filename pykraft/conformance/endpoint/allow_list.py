@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Final
 
@@ -45,10 +46,11 @@ _RANGES: Final = {
     "session_epoch": range(-1, 1 << 16),
     "enable2_pc": (False,),
     "keep_prepared_txn": (False,),
-    "subscribed_topic_regex": (None, ""),
     "resource_type": (TOPIC_RESOURCE, GROUP_RESOURCE),
 }
 """The values that a field may have."""
+_OWN_PATTERN: Final = re.compile(r"[a-z]+(\.\*)?")
+"""What may follow the run's prefix in a subscription's regular expression, so that it matches no topic of others."""
 _LISTINGS: Final[Mapping[int, tuple[str, str]]] = {
     K.METADATA: ("topics", "name"),
     K.LIST_GROUPS: ("groups", "group_id"),
@@ -143,6 +145,10 @@ class AllowList:
             return (request.API_KEY, value, epoch) == (K.INIT_PRODUCER_ID, -1, -1) or self._was_issued(value, epoch)
         if name == "session_id":
             return value in self._sessions
+        if name == "subscribed_topic_regex":
+            return not value or (
+                value.startswith(self.prefix) and bool(_OWN_PATTERN.fullmatch(value, len(self.prefix)))
+            )
         if name == "records":
             return _is_well_formed(value) and self._may_write(request.transactional_id, value)
         return name not in _RANGES or value in _RANGES[name]

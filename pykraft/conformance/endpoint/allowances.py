@@ -35,7 +35,10 @@ def _metadata(found: Compared, place: Place) -> Compared:
 
 
 def _create_topics(found: Compared, place: Place) -> Compared:
-    """A topic that is only validated needs no id."""
+    """A topic that is only validated needs no id. The default number of partitions may be any from 1 on."""
+    has_default_size = any(topic.num_partitions == -1 and not topic.assignments for topic in place.request.topics)
+    if has_default_size and found.get("num_partitions", 0) > 0:
+        found = found | {"num_partitions": "1 or more"}
     return _without(found, "has_topic_id") if place.request.validate_only else found
 
 
@@ -62,8 +65,10 @@ def _list_offsets(found: Compared, place: Place) -> Compared:
     return offset_first if found["offset"] >= 0 else _without(offset_first, "timestamp", "leader_epoch")
 
 
-def _leave_group(found: Compared, _: Place) -> Compared:
+def _leave_group(found: Compared, place: Place) -> Compared:
     """The error of the only member may stand where older versions have it."""
+    if len(place.request.members) > 1:
+        return found
     return dict(found["members"][0]) if found.get("members") and found["error_code"] == "NONE" else found
 
 

@@ -326,6 +326,10 @@ class Client:
                 return {self._coordinator(kind, names[0]): request}
         return {self.endpoint.controller_id if route is Route.CONTROLLER else self._first: request}
 
+    def group_coordinator(self, group_id: str) -> int:
+        """Return the node id of a group's coordinator."""
+        return self._coordinator(GROUP, group_id)
+
     def _leader(self, topic: str | bytes, index: int) -> int:
         known = self.topics.get(topic if isinstance(topic, str) else self.allowed.topic_names.get(topic, ""))
         partitions = known.partitions if known else ()
@@ -373,7 +377,11 @@ class Client:
             grown = {each.name for each in response.results if not each.error_code}
             self._wait_for_topics(key, {each.name: each.count for each in request.topics if each.name in grown})
         elif key == K.DELETE_TOPICS:
-            deleted = {topic.name for topic in response.responses if not topic.error_code}
+            deleted = {
+                topic.name or self.allowed.topic_names.get(topic.topic_id, "")
+                for topic in response.responses
+                if not topic.error_code
+            }
             self._deleted |= deleted
             self._wait_for_topics(key, dict.fromkeys(deleted, 0))
         elif key in (K.END_TXN, K.INIT_PRODUCER_ID) and request.transactional_id:

@@ -1,4 +1,17 @@
-"""Compares what a client can rely on in two responses, and leaves out what is only Kafka's habit."""
+"""Compares the target's response with the reference's, as a client would understand both.
+
+Two correct brokers rarely send the same bytes: they have other addresses, order their entries differently, and cut the
+same records into other batches. So each response is first reduced to a tree of dictionaries that holds only what a
+client can rely on, and `trees.compare` then finds the differences between the two trees. The reduction
+
+- leaves out the fields that cannot equal the reference's, which `own_values` and `consistency` check by rules instead,
+- replaces topic ids with names, error codes with their names, and null with an empty value,
+- replaces record batches with the list of records that a consumer would take from them,
+- applies the API's rule in `allowances`, and
+- keeps only the error and its subject in a struct that has an error.
+
+The ids and epochs in the reference's response must have been turned into the target's before; see `translation`.
+"""
 
 from __future__ import annotations
 
@@ -11,12 +24,26 @@ from pykraft.broker.storage.record_batch import decode_with_headers, split_batch
 from pykraft.conformance.endpoint.allowances import ALLOWANCES, Place
 from pykraft.conformance.endpoint.generator.episodes import AGE_MS
 from pykraft.conformance.endpoint.generator.requests import CONFIGS
-from pykraft.conformance.endpoint.messages import ApiMessage, ApiStruct, FieldValue, FieldValues, fields_of
+from pykraft.conformance.endpoint.messages import (
+    TOPIC_CONFIG_SOURCE,
+    ApiMessage,
+    ApiStruct,
+    FieldValue,
+    FieldValues,
+    fields_of,
+    values,
+)
 from pykraft.conformance.endpoint.outcomes import Outcome, is_response
 from pykraft.conformance.endpoint.own_values import is_own
 from pykraft.conformance.endpoint.trees import Difference, compare, merged
 from pykraft.errors import PykraftError
-from pykraft.log.batch import CONTROL_ATTRIBUTE, HEADER_SIZE, TRANSACTIONAL_ATTRIBUTE, read_header
+from pykraft.log.batch import (
+    CONTROL_ATTRIBUTE,
+    HEADER_SIZE,
+    LOG_APPEND_TIME_ATTRIBUTE,
+    TRANSACTIONAL_ATTRIBUTE,
+    read_header,
+)
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import error_name
 from pykraft.protocol.layout import Field
@@ -26,12 +53,19 @@ TOO_MANY: Final = "bytes_beyond_the_limit"
 """The field of the difference that a Fetch returns more batches than its limits allow."""
 _NAMES: Final = ("name", "topic", "group_id", "key", "transactional_id", "resource_name")
 _BESIDE_AN_ERROR: Final = (*_NAMES, "partition_index", "index", "partition", "error_code")
-_TOPIC_CONFIG: Final = 1
+_ABORT_MARKER: Final = "abort marker"
+_MARKERS: Final = {b"\0\0": _ABORT_MARKER, b"\0\1": "commit marker"}
+"""The markers by their type, which follows the version in a control record's key."""
+_AMPLE_BYTES: Final = 1_000_000
+"""A Fetch with this limit has room for all records of an episode."""
 
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """How the responses to one request are read. `truncated` has the topics that have got DeleteRecords."""
+    """Reads the responses to one request.
+
+    `now_ms` is the time of the episode's records, and `truncated` has the topics that have got DeleteRecords.
+    """
 
     request: ApiMessage
     version: int
@@ -42,12 +76,12 @@ class View:
 
     def differences(self, expected: Outcome, actual: Outcome) -> Iterator[Difference]:
         """Yield the differences between two responses, or other outcomes, that have the same ids."""
-        left, right = (self._struct(side) if is_response(side) else side for side in (expected, actual))
-        for each in compare(left, right):
-            if each.field.endswith(".records"):
-                yield from self._of_records(each)
+        expected_tree, actual_tree = (self._struct(side) if is_response(side) else side for side in (expected, actual))
+        for difference in compare(expected_tree, actual_tree):
+            if difference.field.endswith(".records"):
+                yield from self._record_differences(difference)
             else:
-                yield each
+                yield difference
 
     def looked_up(self, difference: Difference) -> int | None:
         """Return the timestamp in the request for a wrong offset of ListOffsets, and None for any other difference."""
@@ -58,10 +92,11 @@ class View:
         return None if wanted is None else int(wanted.timestamp)
 
     def _struct(self, struct: ApiStruct, topic: str = "") -> FieldValues:
+        """Reduce a response, or one of its structs, to a dictionary. `topic` is the topic that encloses the struct."""
         fields = {
-            each.attr: each
-            for each in fields_of(struct.__class__, self.version)
-            if not is_own(self.request.API_KEY, each.attr)
+            field.attr: field
+            for field in fields_of(struct.__class__, self.version)
+            if not is_own(self.request.API_KEY, field.attr)
         }
         found: FieldValues = {}
         if fields.pop("topic_id", None):
@@ -85,7 +120,7 @@ class View:
         return name or self.topic_names.get(getattr(struct, "topic_id", b""), "")
 
     def _value(self, field: Field, value: FieldValue, topic: str) -> FieldValue:
-        """Null is the same as empty here; `nulls` has the exceptions."""
+        """Reduce the value of one field. Null is the same as empty here; `nulls` has the exceptions."""
         if field.is_array and field.struct is not None:
             return merged(self._struct(each, topic) for each in value or () if self._is_compared(each))
         if field.is_array:
@@ -105,13 +140,14 @@ class View:
     def _is_compared(self, entry: ApiStruct) -> bool:
         """Leave out the internal topics of a transaction, and the configs that no request has set."""
         if hasattr(entry, "read_only"):
-            is_set = entry.config_source == _TOPIC_CONFIG if self.version else not entry.is_default
+            is_set = entry.config_source == TOPIC_CONFIG_SOURCE if self.version else not entry.is_default
             return is_set and entry.name in dict(CONFIGS)
         if self.request.API_KEY == K.DESCRIBE_TRANSACTIONS:
             return any(getattr(entry, each, "").startswith(self.prefix) for each in _NAMES)
         return True
 
     def _time(self, time_ms: int) -> int | str:
+        """Return a record's time, or a placeholder for a log append time, which is much later than the records'."""
         return "the broker's time" if AGE_MS / 2 < time_ms - self.now_ms < 10**8 else time_ms
 
     def _wanted(self, topic: str, index: int) -> ApiStruct | None:
@@ -124,44 +160,65 @@ class View:
 
     def _records(self, topic: str, partition: ApiStruct) -> tuple[FieldValues, ...] | str:
         """Return the records that a consumer takes from a partition, however they are batched and compressed."""
-        begin = getattr(self._wanted(topic, partition.partition_index), "fetch_offset", 0)
+        fetch_offset = getattr(self._wanted(topic, partition.partition_index), "fetch_offset", 0)
         listed = (partition.aborted_transactions or ()) if self.request.isolation_level else ()
-        aborted, found = {(each.producer_id, each.first_offset) for each in listed}, []
+        aborted = {(transaction.producer_id, transaction.first_offset) for transaction in listed}
+        records: list[FieldValues] = []
         for batch in split_batches(bytes(partition.records or b"")):
             header = read_header(batch)
-            begun = {each for each in aborted if each[0] == header.producer_id and each[1] <= header.base_offset}
+            # A consumer drops a producer's records from a listed first offset up to that producer's next abort marker.
+            being_dropped = {
+                (producer_id, first_offset)
+                for producer_id, first_offset in aborted
+                if producer_id == header.producer_id and first_offset <= header.base_offset
+            }
             try:
                 if with_crc(header, batch[HEADER_SIZE:]) != batch:
                     return "a batch with a wrong CRC"
-                records = list(decode_with_headers(batch))
+                of_batch = list(self._records_of_batch(batch, is_aborted=bool(being_dropped)))
             except (PykraftError, ValueError) as error:
                 return f"a batch that cannot be decoded: {error}"
-            for record, headers in records:
-                entry: FieldValues = {"offset": record.offset}
-                if header.attributes & CONTROL_ATTRIBUTE:
-                    entry["type"] = "commit marker" if any(record.key or b"") else "abort marker"
-                    aborted -= begun if entry["type"] == "abort marker" else set()
-                else:
-                    is_transactional = header.attributes & TRANSACTIONAL_ATTRIBUTE
-                    entry["type"] = (
-                        "data" if not is_transactional else "aborted data" if begun else "transactional data"
-                    )
-                    entry |= {"key": record.key, "value": record.value, "headers": headers}
-                    entry["timestamp"] = self._time(record.timestamp_ms)
-                found.append(entry)
-        return tuple(each for each in found if each["offset"] >= begin)
+            if any(record["type"] == _ABORT_MARKER for record in of_batch):
+                aborted -= being_dropped
+            records += of_batch
+        return tuple(record for record in records if record["offset"] >= fetch_offset)
 
-    def _of_records(self, difference: Difference) -> Iterator[Difference]:
-        """A broker may return fewer records than it has, as long as the consumer gets on."""
+    def _records_of_batch(self, batch: bytes, *, is_aborted: bool) -> Iterator[FieldValues]:
+        attributes = read_header(batch).attributes
+        type_of_data = "data"
+        if attributes & TRANSACTIONAL_ATTRIBUTE:
+            type_of_data = "aborted data" if is_aborted else "transactional data"
+        for record, headers in decode_with_headers(batch):
+            if attributes & CONTROL_ATTRIBUTE:
+                yield {"offset": record.offset, "type": _MARKERS.get(bytes(record.key or b"")[2:4], "unknown marker")}
+            else:
+                yield {
+                    "offset": record.offset,
+                    "type": type_of_data,
+                    "key": record.key,
+                    "value": record.value,
+                    "headers": headers,
+                    "timestamp": self._time(record.timestamp_ms),
+                    "timestamp_type": "LogAppendTime" if attributes & LOG_APPEND_TIME_ATTRIBUTE else "CreateTime",
+                }
+
+    def _record_differences(self, difference: Difference) -> Iterator[Difference]:
+        """Say how two lists of records differ. The target may return fewer records than the reference, but not none."""
         field, expected, actual, where = difference
         if isinstance(actual, str):
             yield Difference(field, "valid batches", actual, where)
             return
-        offsets = [[each["offset"] for each in records] for records in (expected, actual)]
-        if not (expected and actual) or any(one != other for one, other in zip(*offsets, strict=False)):
-            yield Difference(f"{field}.offset", offsets[0], offsets[1], where)
-        elif pairs := [(one, other) for one, other in zip(expected, actual, strict=False) if one != other]:
-            yield next(compare(*pairs[0], field, f"{where}/offset {pairs[0][0]['offset']}"))
-        elif len(actual) > len(expected):
-            limit = min(self.request.max_bytes, self.request.topics[0].partitions[0].partition_max_bytes)
-            yield Difference(f"{field}.{TOO_MANY if limit < 1_000_000 else 'offset'}", offsets[0], offsets[1], where)
+        expected_offsets, actual_offsets = ([record["offset"] for record in side] for side in (expected, actual))
+        shared = min(len(expected), len(actual))
+        if not shared or expected_offsets[:shared] != actual_offsets[:shared]:
+            yield Difference(f"{field}.offset", expected_offsets, actual_offsets, where)
+            return
+        first_by_field: dict[str, Difference] = {}
+        for wanted, found in zip(expected, actual, strict=False):
+            if wrong := next(compare(wanted, found, field, f"{where}/offset {wanted['offset']}"), None):
+                first_by_field.setdefault(wrong.field, wrong)
+        yield from first_by_field.values()
+        if len(actual) > len(expected):
+            limits = values(self.request, self.version, ["max_bytes", "partition_max_bytes"])
+            name = TOO_MANY if min(limits) < _AMPLE_BYTES else "offset"
+            yield Difference(f"{field}.{name}", expected_offsets, actual_offsets, where)

@@ -1,18 +1,16 @@
-"""Fixed cases for what no single response shows: negotiation, order, sizes, waits, sessions and authentication."""
+"""Fixed cases for what no single response shows: negotiation, order, sizes and authentication."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable
 from itertools import product
-from typing import Final, NamedTuple
+from typing import Final
 
 from pykraft.client.api_versions import NodeApiVersions
-from pykraft.conformance.case import Level
-from pykraft.conformance.endpoint import abilities
 from pykraft.conformance.endpoint.allow_list import BATCH_BYTES_MAX
-from pykraft.conformance.endpoint.apis import APIS, CONNECTION_GROUP
+from pykraft.conformance.endpoint.apis import APIS
 from pykraft.conformance.endpoint.discovery import listed_versions
-from pykraft.conformance.endpoint.generator.defaults import CLIENTS, JAVA, KAFKA_GO, KAFKA_GO_WAIT_MS, LIBRDKAFKA, MetBy
+from pykraft.conformance.endpoint.generator.defaults import CLIENTS, LIBRDKAFKA
 from pykraft.conformance.endpoint.own_values import contradictions
 from pykraft.conformance.endpoint.trial import FailedError, SkippedError, Trial, require
 from pykraft.protocol.api import ApiKey, request_class
@@ -26,8 +24,6 @@ _IN_FLIGHT: Final = 5
 _USUAL_BATCH_BYTES_MAX: Final = 1_000_000
 """librdkafka's default, for a target that does not tell its limit."""
 _BATCH_OVERHEAD_MAX: Final = 80
-_SESSIONS_SINCE: Final = 7
-_EARLY_S: Final = 0.2
 
 
 def _offered_versions(t: Trial, version: int) -> NodeApiVersions:
@@ -110,31 +106,6 @@ def a_batch_may_reach_the_limit(t: Trial) -> None:
     require("the sizes of the fetched values", [len(value)], [*map(len, t.fetch_until_records())])
 
 
-def a_fetch_waits_until_a_write(t: Trial) -> None:
-    t.create_topic()
-    version = KAFKA_GO.version(K.FETCH, t.client.versions[K.FETCH])
-    t.send(K.FETCH, version, max_wait_ms=KAFKA_GO_WAIT_MS)
-    if t.responds_within(K.FETCH, _EARLY_S):
-        raise FailedError("a Fetch without records", "a wait", "a response at once", Level.SHOULD)
-    t.write_elsewhere(b"news")
-    if not t.responds_within(K.FETCH, KAFKA_GO_WAIT_MS / 2000):
-        t.response(K.FETCH, extra_s=KAFKA_GO_WAIT_MS / 2000)
-        raise FailedError("a Fetch after a write", "a response at once", "a wait to the end", Level.SHOULD)
-    require("the fetched values", [b"news"], t.fetch_until_records(version=version))
-
-
-def a_fetch_session_is_kept(t: Trial) -> None:
-    if t.client.versions[K.FETCH][-1] < _SESSIONS_SINCE:
-        raise SkippedError("the target's Fetch has no sessions")
-    t.create_topic()
-    if not (session_id := t.response(t.send(K.FETCH, session_epoch=0)).session_id):
-        return  # A target may decline.
-    t.write_elsewhere(b"first")
-    require("the values of an unchanged partition", [b"first"], t.fetch_until_records(session_id, topics=[]))
-    t.write_elsewhere(b"second")
-    require("the last value from offset 1", [b"second"], t.fetch_until_records(session_id, fetch_offset=1)[-1:])
-
-
 def a_new_leader_has_its_address(t: Trial) -> None:
     if len(t.target.endpoint.brokers) < 2:
         raise SkippedError("the target has one broker")
@@ -160,45 +131,3 @@ def the_first_handshake_version_works(t: Trial) -> None:
     if not has_password or not t.target.listed.supports(K.SASL_HANDSHAKE, 0):
         raise SkippedError("it needs PLAIN or SCRAM, and SaslHandshake v0")
     t.authenticate("SaslHandshake v0, and tokens without a request header", t.connection.open_with_bare_tokens)
-
-
-class ConnectionCase(NamedTuple):
-    """`number` is part of the id. If the case fails, each client in `stops` lacks the ability beside it."""
-
-    number: int
-    subject: str
-    run: Callable[[Trial], None]
-    needs: Sequence[ApiKey] = ()
-    stops: Sequence[tuple[str, str]] = ()
-    met_by: MetBy = MetBy.DEFAULTS
-
-    @property
-    def id(self) -> str:
-        return f"{CONNECTION_GROUP}-{self.number:05X}"
-
-
-_RECORDS: Final = (K.PRODUCE, K.FETCH)
-CASES: Final = (
-    ConnectionCase(1, "Version negotiation by current clients", current_clients_negotiate),
-    ConnectionCase(2, "Version negotiation by a newer client", a_newer_client_negotiates, met_by=MetBy.OTHER_USES),
-    ConnectionCase(3, "Sending requests behind an open one", responses_keep_their_order, (K.FETCH,)),
-    ConnectionCase(4, "Having five writes in flight", writes_keep_their_order, (K.PRODUCE,)),
-    ConnectionCase(5, "A frame that arrives in pieces", a_frame_may_come_in_pieces),
-    ConnectionCase(
-        6, "A record as large as the target's limit", a_batch_may_reach_the_limit, _RECORDS, met_by=MetBy.OTHER_USES
-    ),
-    ConnectionCase(
-        7,
-        "A Fetch that waits until a write wakes it",
-        a_fetch_waits_until_a_write,
-        _RECORDS,
-        ((KAFKA_GO.name, abilities.SERVE_RECORDS),),
-    ),
-    ConnectionCase(8, "A fetch session", a_fetch_session_is_kept, _RECORDS, ((JAVA.name, abilities.SERVE_RECORDS),)),
-    ConnectionCase(9, "Naming the leader to a client at another broker", a_new_leader_has_its_address, _RECORDS),
-    ConnectionCase(10, "Re-authentication (KIP-368)", a_session_can_be_renewed),
-    ConnectionCase(
-        11, "Authentication after SaslHandshake v0", the_first_handshake_version_works, met_by=MetBy.OLD_VERSIONS
-    ),
-    ConnectionCase(12, "A request with a null client id", a_client_needs_no_id, met_by=MetBy.OTHER_USES),
-)

@@ -73,6 +73,11 @@ class Target:
     """That of the run's topics; -1 is the cluster's own."""
 
     @property
+    def pauses_between_assignments(self) -> bool:
+        """Whether a KIP-848 group waits for some time before it computes its next assignment."""
+        return self.settings.get(ASSIGNMENT_INTERVAL, "0") != "0"
+
+    @property
     def nearest_release(self) -> Release:
         """The latest of the releases whose API versions are nearest to the target's, and that has its groups."""
 

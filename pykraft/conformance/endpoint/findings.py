@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 from pykraft.conformance.case import Level
 from pykraft.conformance.endpoint.apis import APIS
 from pykraft.conformance.endpoint.comparison import TOO_MANY
+from pykraft.conformance.endpoint.consistency import REPEATED
 from pykraft.conformance.endpoint.generator.defaults import Unusual
 from pykraft.conformance.endpoint.messages import FieldValue
 from pykraft.conformance.endpoint.nulls import rejecting_client
@@ -59,18 +60,19 @@ _SHARED_CHECKS: Final = ("INVALID_CONFIG", "INVALID_PRODUCER_ID_MAPPING")
 _LISTED_AND_DESCRIBED: Final = ("group_state", "protocol_type", "transaction_state")
 _ESSENTIAL: Final = {
     K.METADATA: f"topics partitions leader_id brokers topic_id {ADDRESS}",
+    K.CREATE_TOPICS: "topic_id",
     K.DESCRIBE_CLUSTER: ADDRESS,
     K.DESCRIBE_CONFIGS: "error_message",
     K.PRODUCE: f"responses partition_responses base_offset {ADDRESS}",
     K.FETCH: "responses partitions high_watermark last_stable_offset records offset type key value headers"
-    f" preferred_read_replica {ADDRESS}",
+    f" last_offset_delta preferred_read_replica {ADDRESS}",
     K.LIST_OFFSETS: "topics partitions offset",
     K.DELETE_RECORDS: "low_watermark",
     K.FIND_COORDINATOR: f"coordinators has_node {ADDRESS}",
     K.OFFSET_FETCH: "groups committed_offset metadata",
-    K.JOIN_GROUP: f"members metadata protocol_name {LEADER_OF_MEMBERS}",
+    K.JOIN_GROUP: f"members metadata protocol_name {LEADER_OF_MEMBERS} new_member_id",
     K.SYNC_GROUP: "assignment",
-    K.INIT_PRODUCER_ID: "producer_epoch",
+    K.INIT_PRODUCER_ID: "producer_epoch new_producer_id",
     K.END_TXN: "producer_epoch",
 }
 """The fields of level MUST."""
@@ -108,6 +110,8 @@ _OF_THE_STATE: Final = frozenset(
         "partitions",
         "configs",
         "value",
+        "new_member_id",
+        "new_producer_id",
         "producer_id",
         "producer_epoch",
         "protocol_name",
@@ -138,6 +142,12 @@ class Symptom(NamedTuple):
     def of_look_up(self, timestamp: int | None) -> Symptom:
         """Return the part for a timestamp of ListOffsets, if there is one."""
         return self if timestamp is None else self.part(*_LOOK_UPS.get(timestamp, ("time", "for a time")))
+
+    def of_recoverable_request(self, difference: Difference) -> Symptom:
+        """Return the part for the rejection of a request that clients can do without, which is only a warning."""
+        if difference.expected != _NONE:
+            return self
+        return self.part("recoverable", "for a request that clients can do without")._replace(level=Level.SHOULD)
 
     def title_for(self, keys: Iterable[int]) -> str:
         """Return the title with the names of some APIs."""
@@ -175,7 +185,11 @@ def symptom(key: ApiKey, difference: Difference, *, is_usual: bool = False) -> S
         elif _is_a_choice(key, field) or "Assigning" in (expected, actual):
             level, facts = Level.KAFKA, (name, "a choice")
         title = _of_values(field, expected, actual)
-    return Symptom(_id(APIS[key].group, scope, *facts), level, title)
+    found = Symptom(_id(APIS[key].group, scope, *facts), level, title)
+    if key is K.INIT_PRODUCER_ID and field == "producer_epoch" and actual > expected:
+        # A client goes on with either epoch. An epoch that does not rise fences nobody, and keeps the level MUST.
+        return found.part("higher", "as it gives a new epoch where Kafka repeats one")._replace(level=Level.KAFKA)
+    return found
 
 
 def _id(group: str, *facts: str) -> str:
@@ -249,6 +263,10 @@ def _of_values(field: str, expected: FieldValue, actual: FieldValue) -> str:
     name = camel_case(field.rpartition(".")[2])
     if field == TRAILING:
         return "{} has bytes after the end of its response"
+    if field == REPEATED:
+        return "{} has the same entry twice"
+    if field in ("new_member_id", "new_producer_id"):
+        return "{} gives the same id to two clients"
     if field == ADDRESS:
         return "{} gives another address for a broker than Metadata did"
     if field.endswith(TOO_MANY):

@@ -5,9 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Final, NamedTuple, TypeAlias
 
+from pykraft.broker.storage.record_batch import decode_records, split_batches
 from pykraft.common.address import HostPort
 from pykraft.conformance.endpoint.messages import ApiMessage, ApiStruct, walk
 from pykraft.conformance.endpoint.trees import Difference
+from pykraft.errors import PykraftError
+from pykraft.log.batch import read_header
 from pykraft.protocol.api import ApiKey
 
 K = ApiKey
@@ -68,6 +71,8 @@ def _has_leader(partition: ApiStruct, name: str, cluster: ClusterMetadata) -> _M
 
 def _replicas(partition: ApiStruct, name: str, _: ClusterMetadata) -> _Mismatch | None:
     nodes = getattr(partition, name) or []
+    if len(set(nodes)) < len(nodes):
+        return name, "each broker at most once", nodes
     return None if set(nodes) <= set(partition.replica_nodes) else (name, f"some of {partition.replica_nodes}", nodes)
 
 
@@ -113,7 +118,46 @@ def _leader_has_members(joined: ApiStruct, _: str, __: ClusterMetadata) -> _Mism
     return (LEADER_OF_MEMBERS, "one of the members", joined.leader) if is_leaderless else None
 
 
+def _not_negative(struct: ApiStruct, name: str, _: ClusterMetadata) -> _Mismatch | None:
+    return (name, "0 or more", getattr(struct, name)) if getattr(struct, name) < 0 else None
+
+
+def _start_time(transaction: ApiStruct, name: str, _: ClusterMetadata) -> _Mismatch | None:
+    is_lacking = transaction.transaction_state == "Ongoing" and transaction.transaction_start_time_ms <= 0
+    return (name, "a time, as the transaction is open", transaction.transaction_start_time_ms) if is_lacking else None
+
+
+def _assignment_epoch(group: ApiStruct, name: str, _: ClusterMetadata) -> _Mismatch | None:
+    """An assignment follows its group's epoch, and a member follows the assignment (KIP-848)."""
+    epochs = [member.member_epoch for member in group.members]
+    if not epochs or max(epochs) <= group.assignment_epoch <= group.group_epoch:
+        return None
+    return name, f"from {max(epochs)}, a member's epoch, to {group.group_epoch}, the group's", group.assignment_epoch
+
+
+def _batch_headers(partition: ApiStruct, _: str, cluster: ClusterMetadata) -> _Mismatch | None:
+    """However a target batches records, each header must describe its batch. Consumers take their position from it."""
+    epochs = [known.leader_epoch for topic in cluster.topics.values() for known in topic.partitions]
+    for batch in split_batches(bytes(partition.records or b"")):
+        header = read_header(batch)
+        try:
+            records = decode_records(batch)
+        except (PykraftError, ValueError):
+            return None  # The comparison of the records reports this.
+        if not records:
+            continue
+        if (last_delta := records[-1].offset - header.base_offset) > header.last_offset_delta:
+            return "last_offset_delta", f"{last_delta}, as in the batch's last record", header.last_offset_delta
+        if (largest_ms := max(record.timestamp_ms for record in records)) != header.max_timestamp_ms:
+            return "max_timestamp", f"{largest_ms}, as in the batch's records", header.max_timestamp_ms
+        if epochs and min(epochs) >= 0 and not 0 <= header.leader_epoch <= max(epochs):
+            return "partition_leader_epoch", f"from 0 to {max(epochs)}, as in Metadata", header.leader_epoch
+    return None
+
+
 _ACLS: Final = "it depends on the target's ACLs"
+_BY_REQUEST: Final = "`consistency` checks it against the request, or against earlier responses"
+_BY_MEMBERS: Final = "a fixed case compares it with what the members were told"
 _ITS_CLOCK: Final = "it is a time on the target's clock"
 _ITS_COUNT: Final = "implementations count differently, and clients do not read it"
 _ITS_DEFINITION: Final = "it depends on how the target defines and stores its configs"
@@ -135,42 +179,43 @@ _NOT_COMPARED: Final[Mapping[str, _Rule | str]] = {
     "heartbeat_interval_ms": _interval,
     "error_message": _no_message,
     "record_errors": _no_record_errors,
-    "session_id": "a target may decline a fetch session; a case of the connection uses one",
+    "session_id": _BY_REQUEST,
     "aborted_transactions": "it is compared through the records that a consumer drops",
-    "resource_type": "the resource's name tells the run's topics and groups apart",
-    "throttle_time_ms": "it depends on the target's quotas",
+    "resource_type": _BY_REQUEST,
+    "throttle_time_ms": _not_negative,
     "client_host": "behind a proxy, it is the proxy's",
-    "authorized_operations": _ACLS,
-    "topic_authorized_operations": _ACLS,
-    "cluster_authorized_operations": _ACLS,
+    "authorized_operations": _BY_REQUEST,
+    "topic_authorized_operations": _BY_REQUEST,
+    "cluster_authorized_operations": _BY_REQUEST,
     "documentation": _ITS_DEFINITION,
-    "synonyms": _ITS_DEFINITION,
+    "synonyms": _BY_REQUEST,
     "config_type": _ITS_DEFINITION,
     "is_default": "it selects the configs that are compared",
     "config_source": "it selects the configs that are compared",
     "coordinator_epoch": _ITS_COUNT,
-    "group_epoch": _ITS_COUNT,
-    "assignment_epoch": _ITS_COUNT,
-    "transaction_start_time_ms": _ITS_CLOCK,
+    "group_epoch": "it is checked with the assignment epoch",
+    "assignment_epoch": _assignment_epoch,
+    "transaction_start_time_ms": _start_time,
     "last_timestamp": _ITS_CLOCK,
 }
 _NOT_COMPARED_IN: Final[Mapping[tuple[int, str], _Rule | str]] = {
     (K.CREATE_TOPICS, "configs"): _new_configs,
     (K.CREATE_TOPICS, "topic_config_error_code"): _ACLS,
     (K.FIND_COORDINATOR, "error_message"): "Kafka itself sends NONE",
-    (K.CONSUMER_GROUP_DESCRIBE, "assignment"): "the heartbeats' responses have it",
-    (K.CONSUMER_GROUP_DESCRIBE, "member_epoch"): "the heartbeats' responses have it",
+    (K.CONSUMER_GROUP_DESCRIBE, "assignment"): _BY_MEMBERS,
+    (K.CONSUMER_GROUP_DESCRIBE, "member_epoch"): _BY_MEMBERS,
     (K.CONSUMER_GROUP_DESCRIBE, "assignor_name"): "a group without members has the target's default",
-    (K.CONSUMER_GROUP_DESCRIBE, "topic_name"): "the topic id beside it is compared",
+    (K.CONSUMER_GROUP_DESCRIBE, "topic_name"): _BY_MEMBERS,
     (K.DESCRIBE_PRODUCERS, "producer_epoch"): _ITS_COUNT,
-    (K.DESCRIBE_TRANSACTIONS, "producer_epoch"): _ITS_COUNT,
-    (K.LEAVE_GROUP, "member_id"): "the request has one member, which either of its ids may name",
-    (K.LEAVE_GROUP, "group_instance_id"): "the request has one member, which either of its ids may name",
+    (K.DESCRIBE_TRANSACTIONS, "producer_epoch"): _BY_REQUEST,
+    (K.LEAVE_GROUP, "member_id"): _BY_REQUEST,
+    (K.LEAVE_GROUP, "group_instance_id"): _BY_REQUEST,
 }
 _COMPARED_IN_PART: Final[Mapping[tuple[int, str], _Rule]] = {
     **{(key, "leader_id"): _broker_or_none for key in (K.METADATA, K.DESCRIBE_TOPIC_PARTITIONS, K.PRODUCE, K.FETCH)},
     (K.METADATA, "topic_id"): _topic_id,
     (K.DESCRIBE_TOPIC_PARTITIONS, "topic_id"): _topic_id,
+    (K.FETCH, "records"): _batch_headers,
     (K.JOIN_GROUP, "leader"): _leader_has_members,
 }
 
@@ -181,7 +226,7 @@ def is_own(key: int, name: str) -> bool:
 
 
 def contradictions(response: ApiMessage, version: int, cluster: ClusterMetadata) -> Iterator[Difference]:
-    """Yield the values of a response that do not agree with what the target has cluster."""
+    """Yield the values of a response that do not agree with the target's other responses."""
     for struct, field, _ in walk(response, version):
         place = response.API_KEY, field.attr
         rule = _COMPARED_IN_PART.get(place) or _NOT_COMPARED_IN.get(place) or _NOT_COMPARED.get(field.attr)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -12,8 +12,9 @@ from pykraft.conformance.endpoint.allow_list import RefusedError
 from pykraft.conformance.endpoint.apis import APIS, Route
 from pykraft.conformance.endpoint.client import Client, poll
 from pykraft.conformance.endpoint.comparison import View
+from pykraft.conformance.endpoint.consistency import Consistency
 from pykraft.conformance.endpoint.findings import TRAILING, Symptom, splits_states, symptom
-from pykraft.conformance.endpoint.generator.episodes import STATE, Step
+from pykraft.conformance.endpoint.generator.episodes import DELAYED, RECOVERABLE, STATE, Step
 from pykraft.conformance.endpoint.messages import GROUP, TOPIC, TRANSACTIONAL_ID, ApiMessage, named, values, walk
 from pykraft.conformance.endpoint.nulls import rejected_nulls
 from pykraft.conformance.endpoint.outcomes import NO_RESPONSE, Outcome, is_response
@@ -92,6 +93,7 @@ class Playback:
     _diverged: set[str] = field(default_factory=set)
     """The topics, groups and transactional ids whose states may differ. Their responses are no longer compared."""
     _truncated: set[str] = field(default_factory=set)
+    _consistency: Consistency = field(default_factory=Consistency)
 
     def __iter__(self) -> Iterator[Compared]:
         translation = Translation(self.episode, self.client, is_strict=True)
@@ -114,7 +116,8 @@ class Playback:
             if diverged and any(kind == TRANSACTIONAL_ID for kind, _ in named(request, step.version)):
                 return  # A transaction reaches into topics and groups.
             self._diverged |= diverged
-            real_time.sleep(self.pause_s * changes)
+            if changes and self.pause_s:
+                real_time.sleep(max(self.pause_s, self.settle_s) if step.note == DELAYED else self.pause_s)
 
     def _subjects(self, step: Step) -> set[str]:
         """Return the groups that a request is about, or else its topics and transactional ids."""
@@ -139,35 +142,65 @@ class Playback:
 
         def classified(difference: Difference) -> Symptom:
             is_usual = step.need is not None and step.need.ability is not None
-            return symptom(key, difference, is_usual=is_usual).of_look_up(view.looked_up(difference))
-
-        def weight(difference: Difference) -> tuple[bool, bool]:
-            """What a client needs must not hide behind a harmless difference beside it."""
-            return step.need is not None and classified(difference).level is Level.MUST, splits_states(difference)
+            found = symptom(key, difference, is_usual=is_usual).of_look_up(view.looked_up(difference))
+            return found.of_recoverable_request(difference) if step.note == RECOVERABLE else found
 
         def is_settled() -> bool:
             with self.client.waiting_briefly_for(key if absence.id in self.known else None):
                 actual = _send(self.client, step, request)
             translation.pair_ids(step, actual)
             expected = translation.of(step.response, step)
-            first: dict[str, Difference] = {}
-            for each in view.differences(expected, actual):
-                if not any(name in each.where for name in self._diverged):
-                    place = "".join(each.where.split("/")[:2]) if key not in (K.JOIN_GROUP, K.LEAVE_GROUP) else ""
-                    if place not in first or weight(each) > weight(first[place]):
-                        first[place] = each  # The other fields of the same thing mostly follow from this one.
-            if excess := self.client.trailing_bytes.get((key, step.version)):
-                first[TRAILING] = Difference(TRAILING, 0, excess, "")
-            if is_response(actual):
-                for own in contradictions(actual, step.version, self.client.cluster_metadata):
-                    if own.where not in self._diverged:
-                        first.setdefault(own.field, own)
-                for null in rejected_nulls(actual, step.version):
-                    first.setdefault("a null", null)
-            found = [(classified(difference), difference) for difference in first.values()]
+            comparable = [
+                difference
+                for difference in view.differences(expected, actual)
+                if not any(name in difference.where for name in self._diverged)
+            ]
+            differences = [
+                *_most_telling(step, comparable, lambda difference: classified(difference).level),
+                *self._broken_rules(request, step.version, expected, actual),
+            ]
+            found = [(classified(difference), difference) for difference in differences]
             attempts.append(Compared(position, step._replace(request=request, response=expected), actual, found))
             return APIS[key].changes or not is_response(actual) or all(each.id in self.known for each, _ in found)
 
         if not poll(is_settled, lambda: self.settle_s) or attempts[-1].actual is NO_RESPONSE:
             self.known = {*self.known, *(each.id for each, _ in attempts[-1].differences)}
         return attempts[-1]
+
+    def _broken_rules(self, request: ApiMessage, version: int, expected: Outcome, actual: Outcome) -> list[Difference]:
+        """Return one violation of each rule for the values that are not compared with the reference's."""
+        first: dict[str, Difference] = {}
+        if excess := self.client.trailing_bytes.get((request.API_KEY, version)):
+            first[TRAILING] = Difference(TRAILING, 0, excess, "")
+        if is_response(actual):
+            cluster = self.client.cluster_metadata
+            for violation in (
+                *contradictions(actual, version, cluster),
+                *self._consistency.violations(request, version, expected, actual, cluster),
+            ):
+                if violation.where not in self._diverged:
+                    first.setdefault(violation.field, violation)
+            for null in rejected_nulls(actual, version):
+                first.setdefault("a null", null)
+        return list(first.values())
+
+
+def _most_telling(
+    step: Step, differences: Sequence[Difference], level: Callable[[Difference], Level]
+) -> Iterator[Difference]:
+    """Yield one difference for each topic or group of a response, since its other fields mostly follow from that one.
+
+    A harmless difference explains nothing else, so a difference of level MUST beside it is yielded too.
+    """
+    is_of_one_group = step.request.API_KEY in (K.JOIN_GROUP, K.LEAVE_GROUP)
+    by_subject: dict[str, list[Difference]] = {}
+    for difference in differences:
+        by_subject.setdefault("" if is_of_one_group else "".join(difference.where.split("/")[:2]), []).append(
+            difference
+        )
+    for found in by_subject.values():
+        grave = [difference for difference in found if level(difference) is Level.MUST]
+        first = max(grave if grave and step.need is not None else found, key=splits_states)
+        yield first
+        if grave and first not in grave and not splits_states(first):
+            yield grave[0]

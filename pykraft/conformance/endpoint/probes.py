@@ -51,12 +51,12 @@ def probe_topics(client: Client, target: Target) -> None:
     target.endpoint.config_names = described.intersection(_COMMON_CONFIGS)
 
 
-def create_topic(client: Client, replication_factor: int) -> ApiStruct:
+def create_topic(client: Client, replication_factor: int, name: str = "", partitions: int = PARTITIONS) -> ApiStruct:
     """Create a topic, and return its metadata. Raises TargetError."""
-    topic: FieldValues = {"name": f"{client.allowed.prefix}probe{replication_factor}"}
+    topic: FieldValues = {"name": client.allowed.prefix + (name or f"probe{replication_factor}")}
     key = K.CREATE_TOPICS if K.CREATE_TOPICS in client.versions else K.METADATA
     if key is K.CREATE_TOPICS:
-        topic |= {"num_partitions": PARTITIONS, "replication_factor": replication_factor}
+        topic |= {"num_partitions": partitions, "replication_factor": replication_factor}
     version = client.versions[key][-1]
     response = client.exchange(message_in(key, version, topics=[topic], timeout_ms=30_000), version)
     if topic["name"] not in client.topics:

@@ -1,6 +1,14 @@
 """Turns what a search has seen into the cases, abilities and coverage of a report.
 
-Each cause is a case. So is each API without a cause: it has passed, or was skipped.
+A search has no fixed list of tests: it sends thousands of requests and ends with a few *causes*, which are the kinds of
+difference that it could repeat. Reports, JUnit files and known failures need cases with stable ids, so a case is
+
+- each cause, with the verdict that its level calls for,
+- each API without a fault, which has passed or was skipped, and
+- each fixed case.
+
+The *abilities* sum these cases up for a reader who asks whether real clients can use the target, for example to store
+records. The *coverage* says which versions of each API were compared, and why the others were not.
 """
 
 from __future__ import annotations
@@ -11,12 +19,12 @@ from itertools import chain
 from typing import Final
 
 from pykraft.conformance.case import Level
-from pykraft.conformance.endpoint.abilities import ABILITIES
+from pykraft.conformance.endpoint.abilities import ABILITIES, RUN_KIP_848_GROUPS
 from pykraft.conformance.endpoint.apis import APIS, CONNECTION_GROUP, GROUPS
 from pykraft.conformance.endpoint.clusters import Clusters
-from pykraft.conformance.endpoint.connection_cases import ConnectionCase
 from pykraft.conformance.endpoint.findings import stops_clients
-from pykraft.conformance.endpoint.generator.defaults import CLIENTS, MetBy, is_current
+from pykraft.conformance.endpoint.fixed_cases import FixedCase
+from pykraft.conformance.endpoint.generator.defaults import CLIENTS, KAFKA_GO, MetBy, is_current
 from pykraft.conformance.endpoint.messages import FieldValue
 from pykraft.conformance.endpoint.search import Tally
 from pykraft.conformance.endpoint.trial import FailedError, Tried
@@ -38,7 +46,7 @@ class Results:
 
     def __init__(self, tally: Tally, clusters: Clusters, *, is_strict: bool) -> None:
         self._tally, self._target, self._clusters, self._is_strict = tally, clusters.target, clusters, is_strict
-        self._fixed: dict[ConnectionCase, Result] = {}
+        self._fixed: dict[FixedCase, Result] = {}
 
     def cases(self) -> list[Result]:
         """Return the cases in the order in which a maintainer would work them down."""
@@ -77,8 +85,8 @@ class Results:
             if need.ability
         )
 
-    def add_fixed(self, case: ConnectionCase, tried: Tried) -> None:
-        """Take the outcome of a case of the connection."""
+    def add_fixed(self, case: FixedCase, tried: Tried) -> None:
+        """Take the outcome of a fixed case."""
         title = f"{case.subject} works"
         if isinstance(failure := tried.problem, FailedError):
             title = f"{case.subject} fails"
@@ -105,47 +113,54 @@ class Results:
     def abilities(self, cases: Sequence[Result]) -> Iterator[Ability]:
         """Yield the abilities whose APIs are among the cases. If any client can connect, all count as connected."""
         lockouts = [case.id for case in cases if case.stops and CLIENTS.keys() <= {*case.stops.get(CONNECT, ())}]
-        for name, (needed, details) in ABILITIES.items():
-            keys = {*needed, *details}
-            own = [each for each in cases if keys & set(self._apis(each.id)) or each.id in map(_id_of, keys)]
-            of_connection = {fixed.id for fixed in self._fixed if not keys.isdisjoint(fixed.needs)}
-            stopping = {case.id: case.stops[name] for case in cases if case.stops and name in case.stops}
-            if own:
-                own = [case for case in cases if case in own or case.id in stopping or case.id in of_connection]
-            ids, departures = [each.id for each in own], [each.id for each in own if each.verdict in _FAULTY]
-            lacking = [key for key in needed if key not in self._tally.working]
-            if not own:
+        for name in ABILITIES:
+            if not (related := self._cases_of_ability(name, cases)):
                 continue
-            words = {id_: f"{id_} stops {', '.join(clients)}" for id_, clients in stopping.items()}
             if lockouts:
-                yield Ability(name, False, f"{lockouts[0]} stops clients", [*lockouts, *ids])
-            elif stopped := CLIENTS.keys() & chain.from_iterable(stopping.values()):
-                is_in_doubt = bool(lacking or self._unselected_in_the_way(name))
-                works_for_some = not is_in_doubt and bool(self._clients_tried(name) - stopped)
-                yield Ability(name, False, "; ".join(words.values()), ids, works_for_some=works_for_some)
-            elif unselected := self._unselected_in_the_way(name):
-                yield Ability(name, None, f"{unselected[0]} may stop clients, but is not selected", ids)
-            elif not lacking:
-                yield Ability(
-                    name,
-                    True,
-                    ("; " if words else ", ").join(words.get(id_, id_) for id_ in departures),
-                    ids,
-                    departures,
-                )
-            elif missing := [api_name(key) for key in lacking if key not in self._target.listed]:
-                yield Ability(name, False, f"{missing[0]} is missing", ids)
-            elif any(each.level == Level.MUST and lacking[0] in self._apis(each.id) for each in own):
-                yield Ability(name, False, f"no {api_name(lacking[0])} has succeeded", ids)
+                yield Ability(name, False, f"{lockouts[0]} stops clients", [*lockouts, *(case.id for case in related)])
             else:
-                yield Ability(
-                    name, None, self._why_not(lacking[0]) or "no valid request had the expected response", ids
-                )
+                yield self._ability(name, related)
+
+    def _cases_of_ability(self, name: str, cases: Sequence[Result]) -> list[Result]:
+        """Return the cases that bear on an ability, or none if no case is about one of its APIs."""
+        keys = set(chain.from_iterable(ABILITIES[name]))
+        of_apis = {case.id for case in cases if keys.intersection(self._apis(case.id)) or case.id in map(_id_of, keys)}
+        if not of_apis:
+            return []
+        related = of_apis | {fixed.id for fixed in self._fixed if keys.intersection(fixed.needs)}
+        return [case for case in cases if case.id in related or name in (case.stops or {})]
+
+    def _ability(self, name: str, cases: Sequence[Result]) -> Ability:
+        """Decide whether clients that can connect have an ability, from the cases that bear on it."""
+        ids = [case.id for case in cases]
+        stopped_by_case = {case.id: case.stops[name] for case in cases if case.stops and name in case.stops}
+        remarks = {id_: f"{id_} stops {', '.join(clients)}" for id_, clients in stopped_by_case.items()}
+        needed, _ = ABILITIES[name]
+        lacking = [key for key in needed if key not in self._tally.working]
+        unselected = self._unselected_in_the_way(name)
+        if stopped := CLIENTS.keys() & chain.from_iterable(stopped_by_case.values()):
+            works_for_some = not (lacking or unselected) and bool(self._clients_tried(name) - stopped)
+            return Ability(name, False, "; ".join(remarks.values()), ids, works_for_some=works_for_some)
+        if unselected:
+            return Ability(name, None, f"{unselected[0]} may stop clients, but is not selected", ids)
+        if lacking:
+            return Ability(name, *self._verdict_without(lacking, cases), ids)
+        faults = [case.id for case in cases if case.verdict in _FAULTY]
+        separator = "; " if remarks else ", "
+        return Ability(name, True, separator.join(remarks.get(id_, id_) for id_ in faults), ids, faults)
+
+    def _verdict_without(self, lacking: Sequence[ApiKey], cases: Sequence[Result]) -> tuple[bool | None, str]:
+        """For APIs that have never worked, return False if the target is to blame and else None, with the reason."""
+        if missing := [api_name(key) for key in lacking if key not in self._target.listed]:
+            return False, f"{missing[0]} is missing"
+        if any(case.level == Level.MUST and lacking[0] in self._apis(case.id) for case in cases):
+            return False, f"no {api_name(lacking[0])} has succeeded"
+        return None, self._why_not(lacking[0]) or "no valid request had the expected response"
 
     def _clients_tried(self, ability: str) -> set[str]:
-        """Return the clients of which no default request for an ability was left out."""
+        """Return the clients of which no default request for an ability was left out. kafka-go lacks KIP-848."""
         untried = {need.client for need in self._tally.untried if need.ability == ability and not need.compression}
-        return CLIENTS.keys() - untried
+        return CLIENTS.keys() - untried - ({KAFKA_GO.name} if ability == RUN_KIP_848_GROUPS else set())
 
     def _unselected_in_the_way(self, ability: str) -> list[str]:
         """Return the differences that were not followed up, in requests that clients need for an ability."""

@@ -9,20 +9,20 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 from pykraft.conformance.case import Level
 from pykraft.conformance.endpoint.apis import APIS, FOR_ALL_GROUPS, GROUPS, TRANSACTIONS_V2_SINCE
 from pykraft.conformance.endpoint.clusters import Clusters
-from pykraft.conformance.endpoint.discovery import ASSIGNMENT_INTERVAL, require_no_new_broker
+from pykraft.conformance.endpoint.discovery import require_no_new_broker
 from pykraft.conformance.endpoint.findings import Symptom, splits_states
-from pykraft.conformance.endpoint.generator.consumer_groups import ConsumerGroups
+from pykraft.conformance.endpoint.generator.consumer_groups import without_assignment_pause
 from pykraft.conformance.endpoint.generator.defaults import CLIENTS, UNUSUAL, Unusual
 from pykraft.conformance.endpoint.generator.episodes import PARTITIONS, Need
 from pykraft.conformance.endpoint.generator.requests import TOPICS
 from pykraft.conformance.endpoint.generator.themes import Theme
-from pykraft.conformance.endpoint.generator.transactions import Transactions
 from pykraft.conformance.endpoint.generator.usual import Activity
+from pykraft.conformance.endpoint.generator.workflows.application import Application
 from pykraft.conformance.endpoint.investigation import Evidence, Investigation
 from pykraft.conformance.endpoint.outcomes import is_response
 from pykraft.conformance.endpoint.playback import Compared, Playback
@@ -39,6 +39,9 @@ ROUNDS: Final = (2, 4, 5, 5)
 """The number of episodes of each theme in the rounds of one seed."""
 PATIENT_ROUND: Final = 1
 """In this round, one episode of each theme lets its fetches wait as a consumer does. That is too slow for all."""
+LATEST_VERSIONS_ROUND: Final = 2
+RANDOM_VERSIONS_ROUND: Final = 3
+"""Each workflow runs in these two rounds. By then the simple causes are known, and have their short sequences."""
 WORKERS: Final = 10
 ATTEMPTS_MAX: Final = 3
 """How many occurrences of a difference are followed up in a round before it counts as not repeated."""
@@ -67,6 +70,18 @@ class Tally:
     """The levels of the differences that were not followed up, without those of level KAFKA."""
     undecided: set[str] = field(default_factory=set)
     """The wider and finer ids under which those differences may be known failures."""
+
+    @property
+    def broken(self) -> set[ApiKey]:
+        """The APIs that have shown a difference and have never worked."""
+        return {key for occurrences in self.occurrences.values() for key, _ in occurrences} - self.working
+
+
+class _EpisodePlan(NamedTuple):
+    theme: Theme
+    seed: str
+    avoided: set[Unusual]
+    draws_versions: bool = True
 
 
 class Search:
@@ -108,7 +123,7 @@ class Search:
         """Run one of the ROUNDS of a seed. Raises TargetError, UnreachableError."""
         plans = list(self._plans(seed, number))
         stage = f"seed {seed}, round {number + 1} of {len(ROUNDS)}"
-        played = list(workers.map(lambda plan: self._episode(*plan), plans, stage + ": episode {number} of {count}"))
+        played = list(workers.map(self._episode, plans, stage + ": episode {number} of {count}"))
         new: dict[str, list[tuple[Episode, Symptom]]] = defaultdict(list)
         for episode, sequence in played:
             self.tally.generated += len(episode.steps)
@@ -142,16 +157,24 @@ class Search:
             if symptom.id in self._known and difference.actual == "NONE"
         }
 
-    def _plans(self, seed: int, number: int) -> Iterator[tuple[Theme, str, set[Unusual]]]:
-        """Yield the theme, the seed and the avoided values of each episode. A run begins with the usual ones."""
+    def _plans(self, seed: int, number: int) -> Iterator[_EpisodePlan]:
+        """Yield the episodes of a round. A run begins with those of real clients with their defaults."""
         themes = [theme for theme in self._themes if self.offered.keys() >= set(theme.needs)]
         usual = [theme for theme in themes if issubclass(theme.recorder, Activity)]
+        workflows = [(theme, theme.workflow) for theme in themes if theme.workflow is not None]
+        random = [theme for theme in themes if theme not in usual and theme.workflow is None]
         if not self.tally.generated:
-            yield from ((theme, client, set()) for theme in usual for client in CLIENTS)
+            yield from (_EpisodePlan(theme, client, set()) for theme in usual for client in CLIENTS)
         for position in range(ROUNDS[number]):
             is_patient = (number, position) == (PATIENT_ROUND, 0)
             avoided = self._avoided | {unusual for unusual in UNUSUAL if is_patient and unusual.field == "max_wait_ms"}
-            yield from ((theme, f"{seed}-{number}-{position}", avoided) for theme in themes if theme not in usual)
+            own_seed = f"{seed}-{number}-{position}"
+            yield from (_EpisodePlan(theme, own_seed, avoided) for theme in random)
+            if position == 0 and number in (LATEST_VERSIONS_ROUND, RANDOM_VERSIONS_ROUND):
+                for theme, workflow in workflows:
+                    yield _EpisodePlan(
+                        theme, f"{own_seed}-{workflow.__name__}", avoided, number == RANDOM_VERSIONS_ROUND
+                    )
 
     def _note_cause(self, first_id: str, evidence: Evidence, seed: int) -> None:
         tally = self.tally
@@ -184,7 +207,9 @@ class Search:
         tally, key, version = self.tally, compared.key, compared.step.version
         tally.compared[key][version] += 1
         if is_response(compared.actual) and not error_names([compared.actual, compared.step.response]):
-            tally.working |= set() if any(splits_states(each) for _, each in compared.differences) else {key}
+            faults = (difference for symptom, difference in compared.differences if symptom.level is not Level.KAFKA)
+            if not any(map(splits_states, faults)):
+                tally.working.add(key)
         for each, _ in compared.differences:
             tally.occurrences[each.id][key, version] += 1
             if compared.step.need is not None:
@@ -203,9 +228,10 @@ class Search:
                 return evidence
         return None
 
-    def _episode(self, theme: Theme, seed: str, avoided: set[Unusual]) -> tuple[Episode, list[Compared]]:
+    def _episode(self, plan: _EpisodePlan) -> tuple[Episode, list[Compared]]:
+        theme, seed, avoided, draws_versions = plan
         clusters, target, offered = self._clusters, self._clusters.target, dict(self.offered)
-        if theme.recorder is Transactions and target.features.get(TRANSACTION_VERSION, 0) < 2:
+        if K.END_TXN in theme.needs and target.features.get(TRANSACTION_VERSION, 0) < 2:
             for key in offered.keys() & TRANSACTIONS_V2_SINCE:
                 offered[key] = [each for each in offered[key] if each < TRANSACTIONS_V2_SINCE[key]] or offered[key]
         defined = broker_definitions(clusters.release)
@@ -216,9 +242,13 @@ class Search:
             recorder.create_topics(
                 {"num_partitions": PARTITIONS, "replication_factor": target.replication_factor}, too_new
             )
-            if isinstance(recorder, ConsumerGroups) and target.settings.get(ASSIGNMENT_INTERVAL, "0") != "0":
-                recorder.assign_at_once()
-            recorder.generate()
+            if K.CONSUMER_GROUP_HEARTBEAT in theme.needs and target.pauses_between_assignments:
+                fields = without_assignment_pause(f"{client.allowed.prefix}group")
+                recorder.send_fields(K.INCREMENTAL_ALTER_CONFIGS, **fields)
+            if isinstance(recorder, Application) and theme.workflow is not None:
+                recorder.run(theme.workflow, target.replication_factor, draws_versions=draws_versions)
+            else:
+                recorder.generate()
             episode = Episode(
                 client.allowed.prefix, recorder.builder.now_ms, recorder.steps, client.allowed.topic_names
             )

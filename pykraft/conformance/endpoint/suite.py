@@ -16,9 +16,9 @@ from pykraft.conformance.causes import causes
 from pykraft.conformance.endpoint.apis import APIS, CONNECTION_GROUP, GROUPS
 from pykraft.conformance.endpoint.clusters import Clusters
 from pykraft.conformance.endpoint.connection import UnreachableError
-from pykraft.conformance.endpoint.connection_cases import CASES, ConnectionCase
 from pykraft.conformance.endpoint.discovery import Target, TargetError
 from pykraft.conformance.endpoint.findings import ID
+from pykraft.conformance.endpoint.fixed_cases import CASES, FixedCase
 from pykraft.conformance.endpoint.generator.themes import THEMES, Theme
 from pykraft.conformance.endpoint.results import Results
 from pykraft.conformance.endpoint.search import ROUNDS, WORKERS, Search
@@ -150,20 +150,20 @@ class _Run:
                 if (seed, number) == (plan.seed, 0):
                     self._run_fixed_cases(workers)
                 is_late = plan.duration_s is not None and real_time.monotonic() - self._begun_s >= plan.duration_s
-                if is_late or not plan.themes or (plan.cases and self._search.tally.causes.keys() >= set(plan.cases)):
+                is_decided = bool(plan.cases) and self._search.tally.causes.keys() | self._tried >= set(plan.cases)
+                if is_late or is_decided or not plan.themes:
                     return
 
     def _run_fixed_cases(self, workers: Workers) -> None:
-        tally = self._search.tally
-        usable = self._search.offered.keys() - (tally.compared.keys() - tally.working)
+        usable = self._search.offered.keys() - self._search.tally.broken
 
-        def run(case: ConnectionCase) -> Tried:
-            if lacking := [api_name(key) for key in case.needs if key not in usable]:
+        def run(case: FixedCase) -> Tried:
+            if lacking := [api_name(key) for key in (*case.needs, *case.set_up) if key not in usable]:
                 return Tried(SkippedError(f"it needs a working {lacking[0]}"))
             return try_case(self._clusters, case.run)
 
         selected = [case for case in CASES if self._plan.includes(case.id)]
-        outcomes = workers.map(run, selected, "the connection: case {number} of {count}")
+        outcomes = workers.map(run, selected, "fixed case {number} of {count}")
         for case, tried in zip(selected, outcomes, strict=True):
             self._results.add_fixed(case, tried)
             if not isinstance(tried.problem, SkippedError):
@@ -173,7 +173,7 @@ class _Run:
     def compared_groups(self) -> set[str]:
         """The groups with a compared request. One that the target denies does not count, even if a part got through."""
         groups = {APIS[key].group for key in self._search.tally.compared} - self._clusters.target.denied
-        return groups | {CONNECTION_GROUP} if self._tried else groups
+        return groups | {CONNECTION_GROUP} if any(id_.startswith(CONNECTION_GROUP) for id_ in self._tried) else groups
 
     @property
     def offered_groups(self) -> set[str]:

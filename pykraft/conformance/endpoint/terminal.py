@@ -9,6 +9,7 @@ from typing import Final
 from pykraft.common.wording import counted
 from pykraft.conformance.case import Level
 from pykraft.conformance.endpoint.apis import CONNECTION_GROUP
+from pykraft.conformance.endpoint.fixed_cases import CASES
 from pykraft.conformance.endpoint.results import NOT_IN_THE_SUITE
 from pykraft.conformance.endpoint.wording import version_ranges
 from pykraft.conformance.report import Report, Result, Verdict
@@ -123,6 +124,8 @@ def _coverage(report: Report, *, verbose: bool) -> Iterator[Line]:
     if of_connection:
         passed = sum(case.verdict is Verdict.PASS for case in of_connection)
         yield [(f"The connection: {passed} of {counted(len(of_connection), 'case')} passed", "")]
-    for case in of_connection:
-        if case.verdict is Verdict.SKIP:
+    compared_groups = {case.group for case in report.cases if case.verdict is not Verdict.SKIP} | {CONNECTION_GROUP}
+    fixed_ids = {fixed.id for fixed in CASES}
+    for case in report.cases:
+        if case.id in fixed_ids and case.group in compared_groups and case.verdict is Verdict.SKIP:
             yield from _labelled("Not tested: ", f"{case.id} {case.title} ({case.reason})")

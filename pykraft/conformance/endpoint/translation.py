@@ -10,7 +10,15 @@ from typing import Final, NamedTuple, TypeVar
 from pykraft.broker.storage.record_batch import split_batches, with_crc
 from pykraft.conformance.endpoint.client import Client
 from pykraft.conformance.endpoint.generator.episodes import Step
-from pykraft.conformance.endpoint.messages import ApiMessage, ApiStruct, FieldValue, mapped, role, values
+from pykraft.conformance.endpoint.messages import (
+    UNKNOWN_BROKER_ID,
+    ApiMessage,
+    ApiStruct,
+    FieldValue,
+    mapped,
+    role,
+    values,
+)
 from pykraft.conformance.endpoint.outcomes import Outcome, is_response
 from pykraft.log.batch import HEADER_SIZE, read_header
 from pykraft.protocol.api import ApiKey
@@ -72,13 +80,14 @@ class Translation:
             self._pair(step.request.group_id, recorded.generation_id, actual.generation_id)
         elif key == K.CONSUMER_GROUP_HEARTBEAT:
             self._pair(recorded.member_id, recorded.member_epoch, actual.member_epoch, is_free=True)
+            self._epochs.pop(step.request.group_id, None)  # A later classic group counts its generations anew.
         elif key in (K.INIT_PRODUCER_ID, K.END_TXN) and actual.producer_id >= 0:
             self._producers.setdefault(recorded.producer_id, actual.producer_id)
             self._pair(recorded.producer_id, recorded.producer_epoch, actual.producer_epoch)
 
     def _pair(self, owner: object, recorded: int, actual: int, *, is_free: bool = False) -> None:
         pairs = self._epochs[owner]
-        is_in_step = not pairs or (recorded > pairs[-1][0]) == (actual > pairs[-1][1])
+        is_in_step = not pairs or _move_alike(recorded - pairs[-1][0], actual - pairs[-1][1])
         if min(recorded, actual) >= 0 and (is_in_step or is_free or not self._is_strict):
             pairs.append((recorded, actual))
 
@@ -100,8 +109,10 @@ class Translation:
             case "generation_id" | "generation_id_or_member_epoch" | "member_epoch":
                 is_of_member = self._epochs[struct.member_id]
                 return value and self._epoch(struct.member_id if is_of_member else group_id, value)
-            case "current_leader_epoch" | "leader_epoch" if value >= 0:
+            case "current_leader_epoch" | "leader_epoch" | "last_fetched_epoch" if value >= 0:
                 return value + max([0, *(each.partitions[0].leader_epoch for each in self._client.topics.values())])
+            case "broker_ids" if value != UNKNOWN_BROKER_ID:
+                return max(self._client.endpoint.brokers)
             case "records":
                 return b"".join(map(self._batch, split_batches(bytes(value))))
         old, new = self._prefixes
@@ -123,3 +134,8 @@ class Translation:
         producer_id = self._producers.get(header.producer_id, _NOT_ISSUED)
         epoch = self._epoch(header.producer_id, header.producer_epoch)
         return with_crc(header._replace(producer_id=producer_id, producer_epoch=epoch), batch[HEADER_SIZE:])
+
+
+def _move_alike(recorded_change: int, actual_change: int) -> bool:
+    """An epoch must rise where the reference's rises, by any amount, and stay where that stays."""
+    return actual_change == 0 if recorded_change == 0 else (recorded_change > 0) == (actual_change > 0)

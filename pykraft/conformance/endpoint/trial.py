@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Sequence
-from itertools import count
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from pykraft.broker.storage.record_batch import decode_records, split_batches
@@ -17,18 +16,26 @@ from pykraft.conformance.endpoint.clusters import Clusters
 from pykraft.conformance.endpoint.discovery import Target, TargetError
 from pykraft.conformance.endpoint.findings import camel_case
 from pykraft.conformance.endpoint.generator.defaults import JAVA
-from pykraft.conformance.endpoint.messages import ApiMessage, FieldValue, message_with, values
+from pykraft.conformance.endpoint.generator.episodes import PARTITIONS
+from pykraft.conformance.endpoint.generator.requests import TIMEOUT_MS
+from pykraft.conformance.endpoint.messages import ApiMessage, ApiStruct, FieldValue, FieldValues, message_with, values
 from pykraft.conformance.endpoint.outcomes import NO_RESPONSE, is_response
 from pykraft.conformance.endpoint.probes import create_topic
 from pykraft.conformance.rows import Comparison
 from pykraft.conformance.wire import Sent
 from pykraft.errors import PykraftError
 from pykraft.journal.request import error_names
+from pykraft.log.batch import read_header
 from pykraft.protocol.api import ApiKey, api_name
 from pykraft.protocol.errors import ErrorCode
 
 K = ApiKey
+FETCH_TOPIC_IDS_SINCE: Final = 13
 _ATTEMPTS: Final = 2
+_REPETITIONS_DESCRIBED_MAX: Final = 12
+_TEXT_BYTES_MAX: Final = 20
+_POLL_INTERVAL_S: Final = 0.02
+_OF_SETTINGS: Final = ("GROUP_MAX_SIZE_REACHED", "INVALID_SESSION_TIMEOUT")
 _VALUES: Final = {
     **JAVA.values,
     "client_software_name": "pykraft",
@@ -66,7 +73,7 @@ class Trial:
         self.sequence: list[str] = []
         self.connection = client.connection_to(next(iter(target.endpoint.brokers)))
         self._topic: dict[str, object] = {}
-        self._session_epochs = count(1)
+        self.group = f"{client.allowed.prefix}group"
 
     def connect_as(self, client_id: str | None, first_correlation_id: int = 1) -> None:
         """Go on with a new connection, whose requests have this header."""
@@ -76,9 +83,12 @@ class Trial:
         self.connection.correlation_id = first_correlation_id
         self.sequence.append(f"connect with clientId={json.dumps(client_id)} correlationId={first_correlation_id}")
 
-    def create_topic(self, *, connect_to_leader: bool = True) -> None:
+    def create_topic(
+        self, name: str = "plain", *, partitions: int = PARTITIONS, connect_to_leader: bool = True
+    ) -> ApiStruct:
+        """Create the topic that the following requests are about, and return its metadata."""
         try:
-            topic = create_topic(self.client, self.target.replication_factor)
+            topic = create_topic(self.client, self.target.replication_factor, name, partitions)
         except TargetError as error:
             raise SkippedError(str(error)) from error
         leader = min(topic.partitions, key=lambda partition: partition.partition_index).leader_id
@@ -86,12 +96,56 @@ class Trial:
         self.connection = self.client.connection_to(leader if connect_to_leader else next(others))
         self._topic = {"name": topic.name, "topic": topic.name, "topic_id": topic.topic_id}
         self._topic |= {name: [{}] for name in ("topics", "topic_data", "partitions", "partition_data")}
-        self.sequence.append(
-            f"create a topic, and connect to {'its leader' if connect_to_leader else 'another broker'}"
-        )
+        broker = "its leader" if connect_to_leader else "another broker"
+        self.sequence.append(f"create the topic {name}, and connect to {broker}")
+        return topic
 
-    def version(self, key: ApiKey) -> int:
-        return JAVA.version(key, self.client.versions[key])
+    def delete_topic(self) -> None:
+        self.prepare(K.DELETE_TOPICS, before=6, topic_names=[self._topic["name"]])
+
+    def init_transactions(self) -> FieldValues:
+        """Return the fields that name a new transactional producer."""
+        name = f"{self.client.allowed.prefix}tx"
+        given = self.prepare(K.INIT_PRODUCER_ID, transactional_id=name, transaction_timeout_ms=TIMEOUT_MS)
+        return {"transactional_id": name, "producer_id": given.producer_id, "producer_epoch": given.producer_epoch}
+
+    def version(self, key: ApiKey, before: int | None = None) -> int:
+        """Return the version that Java's client would choose, if possible among those `before` a version."""
+        offered = self.client.versions[key]
+        return JAVA.version(key, [version for version in offered if before is None or version < before] or offered)
+
+    def request(self, key: ApiKey, version: int, fields: Mapping[str, object]) -> ApiMessage:
+        """Return a request about the trial's topic and group."""
+        subject = {} if key is K.METADATA else self._topic
+        return message_with(key, version, {**_VALUES, **subject, "group_id": self.group, **fields})
+
+    def call(self, key: ApiKey, *allowed: ErrorCode, before: int | None = None, **fields: FieldValue) -> ApiMessage:
+        """Send a request to its leader or coordinator. Return its response, which has only `allowed` errors."""
+        version = self.version(key, before)
+        self._describe(key, version, fields)
+        return checked(key, self.client.exchange(self.request(key, version, fields), version), *allowed)
+
+    def prepare(self, key: ApiKey, **fields: FieldValue) -> ApiMessage:
+        """Like `call`, for a request that the case does not test. If it fails, the case is skipped."""
+        try:
+            return self.call(key, **fields)
+        except FailedError as failure:
+            raise SkippedError(f"its {api_name(key)} has failed") from failure
+
+    def repeat_until(self, is_done: Callable[[], object]) -> bool:
+        """Repeat some requests until a condition holds or the timeout ends. Only the first and last are described."""
+        described_max = len(self.sequence) + _REPETITIONS_DESCRIBED_MAX
+
+        def attempt() -> bool:
+            del self.sequence[described_max:]
+            return bool(is_done())
+
+        return poll(attempt, self.target.endpoint.timeout_s, interval_s=_POLL_INTERVAL_S)
+
+    def _describe(self, key: ApiKey, version: int, fields: Mapping[str, object]) -> None:
+        self.sequence.append(
+            f"{api_name(key)} v{version} {_text(fields)[1:-1]}".strip().replace(self.client.allowed.prefix, "")
+        )
 
     def values(self, response: ApiMessage, name: str) -> list[FieldValue]:
         return values(response, self.version(ApiKey(response.API_KEY)), [name])
@@ -99,49 +153,59 @@ class Trial:
     def send(self, key: ApiKey, version: int | None = None, *, in_pieces: bool = False, **fields: object) -> ApiKey:
         """Send a request without waiting for its response, and return its API."""
         version = self.version(key) if version is None else version
-        subject = {} if key is K.METADATA else self._topic
-        self.connection.send(message_with(key, version, _VALUES | subject | fields), version, in_pieces=in_pieces)
-        words = [f"{api_name(key)} v{version}"]
-        for name, value in ({"max_wait_ms": _VALUES["max_wait_ms"]} | fields if key is K.FETCH else fields).items():
-            words.append(f"{camel_case(name)}={f'({len(value)} bytes)' if isinstance(value, bytes) else value}")
-        self.sequence.append(" ".join(words))
+        self.connection.send(self.request(key, version, fields), version, in_pieces=in_pieces)
+        self._describe(key, version, {"max_wait_ms": _VALUES["max_wait_ms"]} | fields if key is K.FETCH else fields)
         return key
 
     def send_record(self, value: bytes) -> ApiKey:
         return self.send(K.PRODUCE, records=JAVA.encoding.batch([value], real_time.time_ms()))
 
-    def write_elsewhere(self, value: bytes) -> None:
-        """Write a record over another connection."""
-        version = self.version(K.PRODUCE)
-        fields = _VALUES | self._topic | {"records": JAVA.encoding.batch([value], real_time.time_ms())}
-        response = self.client.exchange(message_with(K.PRODUCE, version, fields), version)
-        if not is_response(response) or error_names(response):
-            raise SkippedError("its Produce has failed")
-        self.sequence.append(f"Produce v{version} of {value.decode()!r}, on another connection")
+    def write_elsewhere(self, value: bytes, index: int = 0) -> None:
+        """Write a record to a partition over another connection."""
+        self.prepare(K.PRODUCE, index=index, records=JAVA.encoding.batch([value], real_time.time_ms()))
+        self.sequence[-1] += f" with the value {_text(value)}, on another connection"
 
     def response(self, key: ApiKey, *allowed: ErrorCode, extra_s: float = 0) -> ApiMessage:
         """Return the next response, which is that of `key` and has no other error than the `allowed` ones."""
-        return _checked(key, self.connection.poll(self.target.endpoint.timeout_s + extra_s) or NO_RESPONSE, *allowed)
+        return checked(key, self.connection.poll(self.target.endpoint.timeout_s + extra_s) or NO_RESPONSE, *allowed)
 
-    def responds_within(self, key: ApiKey, timeout_s: float) -> bool:
+    def response_within(self, key: ApiKey, timeout_s: float, *allowed: ErrorCode) -> ApiMessage | None:
+        """Like `response`, but return None if the response takes longer."""
         outcome = self.connection.poll(timeout_s)
-        return outcome is not None and bool(_checked(key, outcome))
+        return None if outcome is None else checked(key, outcome, *allowed)
 
-    def fetch_until_records(self, session_id: int = 0, **fields: FieldValue) -> list[bytes]:
-        """Fetch as a consumer does, and return the values of the first response that has any."""
+    def fetched(self, response: ApiMessage, indexes: Collection[int]) -> dict[int, list[tuple[int, bytes | None]]]:
+        """Return the offsets and values in a Fetch response by partition. A transaction's marker has the value None.
 
-        def fetch() -> list[bytes]:
-            del self.sequence[described:]
-            session = {"session_id": session_id, "session_epoch": next(self._session_epochs)} if session_id else {}
-            response = self.response(self.send(K.FETCH, in_pieces=False, **fields | session))
-            data = b"".join(bytes(records or b"") for records in self.values(response, "records"))
-            try:
-                return [record.value or b"" for batch in split_batches(data) for record in decode_records(batch)]
-            except (PykraftError, ValueError) as error:
-                raise FailedError("FetchResponse", "valid batches", error) from error
+        The response must name the trial's topic and only these partitions, or a consumer cannot place the records.
+        """
+        found = {}
+        for topic in response.responses:
+            if topic.topic != self._topic["name"] and (topic.topic or topic.topic_id != self._topic["topic_id"]):
+                raise FailedError("FetchResponse.responses", "the requested topic", topic.topic or topic.topic_id.hex())
+            for partition in topic.partitions:
+                if (index := partition.partition_index) not in indexes:
+                    raise FailedError("FetchResponse.responses.partitions", f"some of {list(indexes)}", index)
+                try:
+                    found[index] = [
+                        (record.offset, None if read_header(batch).is_control else record.value or b"")
+                        for batch in split_batches(bytes(partition.records or b""))
+                        for record in decode_records(batch)
+                    ]
+                except (PykraftError, ValueError) as error:
+                    raise FailedError("FetchResponse", "valid batches", error) from error
+        return found
 
-        described = len(self.sequence)
-        return poll(fetch, self.target.endpoint.timeout_s)
+    def fetch_until_records(self, version: int | None = None) -> list[bytes]:
+        """Fetch without a session, and return the values of the first response that has any."""
+        records: list[tuple[int, bytes | None]] = []
+
+        def has_records() -> bool:
+            records.extend(self.fetched(self.response(self.send(K.FETCH, version)), [0]).get(0, ()))
+            return bool(records)
+
+        self.repeat_until(has_records)
+        return [value or b"" for _, value in records]
 
     def authenticate(self, description: str, log_in: Callable[[], None]) -> None:
         """Log in, and send a request that needs it."""
@@ -179,10 +243,24 @@ def try_case(clusters: Clusters, run: Callable[[Trial], None]) -> Tried:
     return failed
 
 
-def _checked(key: ApiKey, outcome: object, *allowed: ErrorCode) -> ApiMessage:
+def _text(value: object) -> str:
+    """Return the value of a request's field as a report shows it."""
+    if isinstance(value, Mapping):
+        return "{" + " ".join(f"{camel_case(name)}={_text(inner)}" for name, inner in value.items()) + "}"
+    if isinstance(value, list):
+        return f"[{', '.join(map(_text, value))}]"
+    if isinstance(value, bytes):
+        return f'"{value.decode()}"' if value.isalnum() and len(value) < _TEXT_BYTES_MAX else f"({len(value)} bytes)"
+    return json.dumps(value)
+
+
+def checked(key: ApiKey, outcome: object, *allowed: ErrorCode) -> ApiMessage:
+    """Return an outcome that is a response without other errors than the `allowed` ones, or else fail or skip."""
     if not is_response(outcome):
         raise FailedError(f"{api_name(key)}Response", "a response", outcome)
     if errors := sorted(set(error_names(outcome)) - {code.name for code in allowed}):
+        if errors[0] in _OF_SETTINGS:
+            raise SkippedError(f"the target's settings give its {api_name(key)} the error {errors[0]}")
         raise FailedError(
             f"{api_name(key)}Response.errorCode", " or ".join(c.name for c in allowed) or "NONE", errors[0]
         )

@@ -20,6 +20,7 @@ def test_a_mutant_is_found(tmp_path, monkeypatch, name):
     monkeypatch.setattr(suite, "THEMES", [each for each in suite.THEMES if group in each.groups])
     with mutated(MUTANTS[name]) as address:
         code, report = run(tmp_path, address, "--strict", "--timeout", "15")
-    titles = [each.title for each in report.causes]
+    of_fixed_cases = {case.id for case in suite.CASES}
+    titles = [each.title for each in report.causes if of_fixed_cases.isdisjoint(each.cases)]
     assert 1 <= len(titles) <= CAUSES_MAX.get(name, 2), titles
     assert code == 1

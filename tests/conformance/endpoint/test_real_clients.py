@@ -41,7 +41,7 @@ def test_every_run_sends_each_field_and_value_of_the_recorded_clients(tmp_path, 
 def test_the_recording_has_each_api_and_field_of_a_client(tmp_path, client):
     known = {(use.api, use.path) for name, use in real_clients.recorded() if name == client}
     used = {(use.api, use.path) for use in real_clients.record(client, tmp_path)}
-    # Timing decides whether a consumer removes a partition from its fetch session. The manual lists that as left out.
+    # Timing decides whether a consumer removes a partition from its fetch session. A fixed case does that.
     assert [(api, path) for api, path in used - known if not path.startswith("forgotten_topics_data.")] == []
 
 

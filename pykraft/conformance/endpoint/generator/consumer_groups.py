@@ -21,6 +21,12 @@ _UNSEEN: Final = frozenset({K.OFFSET_FETCH, *(key for key, api in APIS.items() i
 """The requests that do not show in a group before its next heartbeat."""
 
 
+def without_assignment_pause(group_id: str) -> FieldValues:
+    """Return the IncrementalAlterConfigs that ends a group's pause between assignments, so that time plays no part."""
+    configs = [{"name": "consumer.assignment.interval.ms", "value": "0"}]
+    return {"resources": [{"resource_type": GROUP_RESOURCE, "resource_name": group_id, "configs": configs}]}
+
+
 class ConsumerGroups(Recorder):
     """The assignor is `range`, which has only one right result."""
 
@@ -32,12 +38,6 @@ class ConsumerGroups(Recorder):
         self.described: dict[str, ApiStruct | None] = defaultdict(lambda: None)
         self.assignments: dict[str, list[list[FieldValues]]] = defaultdict(list)
         """The assignments that each member has got."""
-
-    def assign_at_once(self) -> None:
-        """Switch off the pause between two assignments, which would make the responses depend on time."""
-        configs = [{"name": "consumer.assignment.interval.ms", "value": "0"}]
-        resource = {"resource_type": GROUP_RESOURCE, "resource_name": self.group, "configs": configs}
-        self.send_fields(K.INCREMENTAL_ALTER_CONFIGS, resources=[resource])
 
     def actions(self) -> Mapping[Callable[[], None], int]:
         """Return what the members and an administrator do, and how often."""

@@ -10,6 +10,7 @@ from pykraft.conformance.endpoint.generator import encodings
 from pykraft.conformance.endpoint.generator.batches import Encoding
 from pykraft.conformance.endpoint.messages import ApiMessage, mapped, role, walk
 from pykraft.protocol.api import ApiKey
+from pykraft.protocol.messages.consumer_protocol_subscription import ConsumerProtocolSubscription
 
 K = ApiKey
 
@@ -110,6 +111,11 @@ KAFKA_GO_WAIT_MS: Final = 9000
 KAFKA_GO_WRITER_METADATA: Final = 8
 """Its producer has a connection of its own, on which it asks for all topics in this version."""
 CLIENTS: Final = {client.name: client for client in (JAVA, LIBRDKAFKA, KAFKA_GO)}
+
+
+def subscription(topic: str) -> bytes:
+    """Return the metadata with which a member of a classic group subscribes to a topic, in version 0."""
+    return bytes(2) + ConsumerProtocolSubscription([topic]).encode(0)
 
 
 class Unusual(NamedTuple):

@@ -9,6 +9,7 @@ from typing import ClassVar, Final, NamedTuple, Protocol, TypeAlias
 
 from pykraft.common import real_time
 from pykraft.conformance.endpoint.allow_list import RefusedError
+from pykraft.conformance.endpoint.apis import TRANSACTIONS_V2_SINCE
 from pykraft.conformance.endpoint.generator.defaults import Unusual, without
 from pykraft.conformance.endpoint.generator.requests import TOPICS, RequestBuilder
 from pykraft.conformance.endpoint.messages import ApiMessage, ApiStruct, FieldValues, message, message_in
@@ -28,6 +29,10 @@ DEFAULT_REPLICAS_SINCE: Final = 4
 OF_MEMBERS: Final = frozenset({K.JOIN_GROUP, K.SYNC_GROUP, K.HEARTBEAT, K.LEAVE_GROUP, K.OFFSET_COMMIT})
 STATE: Final = "the state"
 """The note of a request that looks at what the request before has changed."""
+DELAYED: Final = "delayed"
+"""The note of a change with effects that may come after its response, such as the removal of a topic's offsets."""
+RECOVERABLE: Final = "recoverable"
+"""The note of a request that clients can do without, so that a target which rejects it gets only a warning."""
 
 
 class Need(NamedTuple):
@@ -154,6 +159,15 @@ class Recorder:
         request = message(K.METADATA, topics=None, allow_auto_topic_creation=False)
         listed = response_of(self.side.exchange(request, 12)).topics
         self.builder.topic_ids |= {each.name: each.topic_id for each in listed}
+
+    def keep_to_one_transaction_protocol(self, prefers_new: Callable[[], bool]) -> bool:
+        """Use the versions from before KIP-890 or those since, as a client does. Return whether it is the latter."""
+        since = {key: first for key, first in TRANSACTIONS_V2_SINCE.items() if key in self.versions}
+        is_new = all(self.versions[key][-1] >= first for key, first in since.items()) and prefers_new()
+        for key, first in since.items():
+            versions = self.versions[key]
+            self.versions[key] = [each for each in versions if (each >= first) == is_new] or versions
+        return is_new
 
     def set_up(self) -> None:
         """Send what the actions need besides the topics."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import ClassVar, Final, NamedTuple
 
 from pykraft.conformance.endpoint.generator import usual
@@ -10,6 +10,8 @@ from pykraft.conformance.endpoint.generator.consumer_groups import ConsumerGroup
 from pykraft.conformance.endpoint.generator.episodes import PARTITIONS, Recorder
 from pykraft.conformance.endpoint.generator.requests import CONFIGS, TOPICS
 from pykraft.conformance.endpoint.generator.transactions import Transactions
+from pykraft.conformance.endpoint.generator.workflows import groups, records, topics, transactions
+from pykraft.conformance.endpoint.generator.workflows.application import Application
 from pykraft.conformance.endpoint.messages import TOPIC_RESOURCE, named
 from pykraft.conformance.endpoint.outcomes import response_of
 from pykraft.protocol.api import ApiKey
@@ -127,8 +129,46 @@ class Theme(NamedTuple):
     recorder: type[Recorder]
     groups: str
     needs: Sequence[ApiKey]
+    workflow: Callable[[Application], None] | None = None
 
 
+_RECREATION: Final = (K.CREATE_TOPICS, K.DELETE_TOPICS)
+_IDEMPOTENCE: Final = (K.PRODUCE, K.INIT_PRODUCER_ID)
+_OFFSETS: Final = (K.FIND_COORDINATOR, K.OFFSET_COMMIT)
+_CLASSIC: Final = (K.FIND_COORDINATOR, K.JOIN_GROUP, K.SYNC_GROUP)
+_KIP_848: Final = (K.FIND_COORDINATOR, K.CONSUMER_GROUP_HEARTBEAT)
+_TRANSACTIONS: Final = (K.FIND_COORDINATOR, K.INIT_PRODUCER_ID, K.END_TXN)
+_WORKFLOWS: Final = (
+    (topics.recreate_a_topic_with_records, "E-REC E-TOP", (*_RECREATION, K.PRODUCE)),
+    (topics.recreate_a_topic_under_a_producer, "E-REC E-TOP E-TXN", (*_RECREATION, *_IDEMPOTENCE)),
+    (topics.recreate_a_topic_under_a_group, "E-OFF E-TOP E-GRP", (*_RECREATION, *_OFFSETS)),
+    (topics.add_partitions_under_a_group, "E-GRP E-TOP E-OFF E-REC", (K.CREATE_PARTITIONS, *_CLASSIC)),
+    (topics.change_configs_under_a_producer, "E-TOP E-REC", (K.INCREMENTAL_ALTER_CONFIGS, K.PRODUCE)),
+    (topics.change_configs_in_every_way, "E-TOP", (K.INCREMENTAL_ALTER_CONFIGS,)),
+    (topics.assign_replicas_by_hand, "E-TOP", (K.CREATE_TOPICS,)),
+    (topics.name_and_list_topics, "E-TOP", (K.CREATE_TOPICS,)),
+    (records.retry_the_batches_in_flight, "E-REC E-TXN", _IDEMPOTENCE),
+    (records.keep_sequences_through_rejections_and_deletions, "E-REC", _IDEMPOTENCE),
+    (records.wrap_sequence_numbers_around, "E-REC E-TXN", _IDEMPOTENCE),
+    (records.seek_by_time, "E-REC", (K.PRODUCE,)),
+    (records.read_at_the_ends_of_a_shrinking_log, "E-REC", (K.PRODUCE,)),
+    (groups.commit_through_rebalances, "E-GRP E-OFF", _CLASSIC),
+    (groups.restart_static_members, "E-GRP E-OFF", _CLASSIC),
+    (groups.reject_members_that_do_not_fit, "E-GRP E-OFF", _CLASSIC),
+    (groups.delete_a_group_and_use_it_again, "E-GRP E-OFF", _CLASSIC),
+    (groups.reset_the_offsets_of_two_groups, "E-OFF", _OFFSETS),
+    (groups.move_a_group_between_the_protocols, "E-CON E-GRP E-OFF", (*_KIP_848, *_CLASSIC)),
+    (groups.administer_a_consumer_group, "E-CON E-GRP E-OFF", _KIP_848),
+    (transactions.interleave_transactions_in_a_partition, "E-TXN E-REC", _TRANSACTIONS),
+    (transactions.replace_a_producer_in_its_transaction, "E-TXN E-REC E-OFF", _TRANSACTIONS),
+    (transactions.retry_the_requests_of_a_transaction, "E-TXN E-REC", _TRANSACTIONS),
+    (transactions.list_transactions_with_filters, "E-TXN E-REC", _TRANSACTIONS),
+    (transactions.commit_offsets_in_and_beside_transactions, "E-TXN E-OFF", _TRANSACTIONS),
+    (transactions.fence_a_zombie_of_a_classic_group, "E-TXN E-OFF E-GRP", (*_TRANSACTIONS, *_CLASSIC)),
+    (transactions.fence_a_zombie_of_a_consumer_group, "E-TXN E-OFF E-CON", (*_TRANSACTIONS, *_KIP_848)),
+    (transactions.delete_a_topic_in_a_transaction, "E-TXN E-REC E-TOP", (*_TRANSACTIONS, *_RECREATION)),
+    (transactions.run_a_pipeline_through_random_events, "E-TXN E-REC E-OFF E-GRP E-TOP", (*_TRANSACTIONS, *_CLASSIC)),
+)
 THEMES: Final = (
     Theme(usual.Joining, "E-GRP E-OFF", [K.FIND_COORDINATOR, K.JOIN_GROUP]),
     Theme(usual.Listing, "E-TOP", [K.METADATA]),
@@ -142,4 +182,5 @@ THEMES: Final = (
     Theme(Offsets, "E-OFF E-GRP", [K.FIND_COORDINATOR, K.OFFSET_COMMIT]),
     Theme(ConsumerGroups, "E-CON E-OFF E-GRP", [K.FIND_COORDINATOR, K.CONSUMER_GROUP_HEARTBEAT]),
     Theme(Transactions, "E-TXN E-REC E-OFF", [K.FIND_COORDINATOR, K.INIT_PRODUCER_ID, K.END_TXN]),
+    *(Theme(Application, found_in, needs, workflow) for workflow, found_in, needs in _WORKFLOWS),
 )

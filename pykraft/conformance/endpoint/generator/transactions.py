@@ -50,15 +50,7 @@ class Transactions(Recorder):
         """The group of each transactional id."""
         self.known: dict[str, ApiStruct] = {}
         self.topics = [prefix + "plain"]
-        self._keep_to_one_protocol()
-
-    def _keep_to_one_protocol(self) -> None:
-        """Use the versions from before KIP-890 or those since, as a client does."""
-        since = {key: first for key, first in TRANSACTIONS_V2_SINCE.items() if key in self.versions}
-        is_new = all(self.versions[key][-1] >= first for key, first in since.items()) and self.rng.random() < 0.5
-        for key, first in since.items():
-            versions = self.versions[key]
-            self.versions[key] = [each for each in versions if (each >= first) == is_new] or versions
+        self.keep_to_one_transaction_protocol(lambda: self.rng.random() < 0.5)
 
     def run_action(self) -> None:
         self.id = self.rng.choice(list(self.groups))

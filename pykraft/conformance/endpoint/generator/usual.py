@@ -10,7 +10,13 @@ from typing import ClassVar, Final
 
 from pykraft.conformance.endpoint import abilities
 from pykraft.conformance.endpoint.generator import batches
-from pykraft.conformance.endpoint.generator.defaults import CLIENTS, KAFKA_GO, KAFKA_GO_WRITER_METADATA, UNUSUAL
+from pykraft.conformance.endpoint.generator.defaults import (
+    CLIENTS,
+    KAFKA_GO,
+    KAFKA_GO_WRITER_METADATA,
+    UNUSUAL,
+    subscription,
+)
 from pykraft.conformance.endpoint.generator.episodes import DEFAULT_REPLICAS_SINCE, Need, Recorder, Side, Versions
 from pykraft.conformance.endpoint.generator.requests import ZSTD_SINCE
 from pykraft.conformance.endpoint.messages import message_with
@@ -18,7 +24,6 @@ from pykraft.conformance.endpoint.outcomes import Outcome, is_response, response
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.messages.consumer_protocol_assignment import ConsumerProtocolAssignment, TopicPartition
-from pykraft.protocol.messages.consumer_protocol_subscription import ConsumerProtocolSubscription
 from pykraft.protocol.uuids import ZERO_UUID
 
 K = ApiKey
@@ -153,8 +158,7 @@ class Joining(Activity):
             self.call(K.OFFSET_COMMIT)
         self.ability = abilities.RUN_CLASSIC_GROUPS
         self.find_coordinator()
-        subscription = _VERSION_0 + ConsumerProtocolSubscription([self.topic]).encode(0)
-        protocols = [{"name": name, "metadata": subscription} for name in ("range", "roundrobin")]
+        protocols = [{"name": name, "metadata": subscription(self.topic)} for name in ("range", "roundrobin")]
         joined = response_of(self.call(K.JOIN_GROUP, protocols=protocols, reason=""))
         if joined.error_code == ErrorCode.MEMBER_ID_REQUIRED:
             joined = response_of(
