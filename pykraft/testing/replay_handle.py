@@ -338,5 +338,6 @@ def replay(
             cluster_id=cluster_id,
             address=HostPort(host, port),
         )
-        with closing(handle._server.addresses), running(handle):  # noqa: SLF001 - hidden from users, not from this module
+        # The start waits for no other node. It only releases the log through `start`, which can take minutes.
+        with closing(handle._server.addresses), running(handle, timeout_s=None):  # noqa: SLF001 - hidden from users, not from this module
             yield handle

@@ -26,6 +26,7 @@ from pykraft.server.node import Node, run_node
 from pykraft.server.settings import NodeSettings
 from pykraft.testing.blocks import explained_block
 from pykraft.testing.controller_handle import Controller
+from pykraft.testing.controller_thread import START_TIMEOUT_S
 from pykraft.testing.handle import Handle
 
 if TYPE_CHECKING:
@@ -91,11 +92,11 @@ def controller(
 
 
 @contextmanager
-def running(handle: HandleT, *members: Controller) -> Iterator[HandleT]:
+def running(handle: HandleT, *members: Controller, timeout_s: float | None = START_TIMEOUT_S) -> Iterator[HandleT]:
     """Run the controllers of a handle until the end of the block, and then check its rules and those of `members`."""
     started.update((handle, *members))
     try:
-        handle.start()
+        handle.start(timeout_s=timeout_s)
         yield handle
         handle.rules.check()
         for each in members:
