@@ -84,6 +84,9 @@ class _Group:
 
     def heartbeat(self, member: _Member, *, acknowledges: bool = True) -> None:
         """Send only what has changed. A member that does not acknowledge is still busy with its old partitions."""
+        if not member.epoch:
+            self.full_heartbeat(member, "has got no epoch yet, and joins again")
+            return
         fields = dict(_UNCHANGED)
         if acknowledges and member.acknowledged != member.assigned:
             member.acknowledged = member.assigned
