@@ -23,6 +23,7 @@ RELEASES: Final = (
     Release("0.7.0", "46ecef48"),
     Release("0.8.0", "fb7e5ba6"),
     Release("0.9.0", "f14c3a7a"),
+    Release("0.10.0", "5dd43ac5"),
 )
 """Oldest first."""
 

@@ -393,7 +393,7 @@ def test_a_survey_with_a_renamed_segment(stored):
 
 @since("0.7.0")
 def test_a_report_with_the_note_of_a_passed_case(stored, request):
-    suite = {"46ecef48": "3", "fb7e5ba6": "4", "f14c3a7a": "5"}[request.node.callspec.id]
+    suite = {"46ecef48": "3", "fb7e5ba6": "4", "f14c3a7a": "5", "5dd43ac5": "6"}[request.node.callspec.id]
     path = stored / "report-note.json.gz"
     written = json.loads(gzip.decompress(path.read_bytes()))
     (case,) = written["cases"]
