@@ -47,8 +47,11 @@ class TopicDelta(msgspec.Struct):
         return True
 
     def pieces(self, partitions_max: int) -> Iterator[TopicDelta]:
-        """The change in pieces of at most `partitions_max` partitions; a removed topic is one piece."""
-        if self.removed is not None or len(self.partitions) <= partitions_max:
+        """Yield the change in pieces of at most `partitions_max` partitions.
+
+        A change of the number of partitions is one piece: a producer that sees a part of it sends keys elsewhere.
+        """
+        if self.removed is not None or len(self.partitions) <= partitions_max or None in self.partitions.values():
             yield self
             return
         partitions = iter(self.partitions.items())
@@ -86,8 +89,10 @@ class MetadataDelta(msgspec.Struct):
         )
 
     def parts(self, partitions_max: int) -> Iterator[MetadataDelta]:
-        """The change in parts of at most `partitions_max` partitions, in order. A deleted topic is not split; the first
-        part has everything but topics."""
+        """Yield the change in order, in parts of at most `partitions_max` partitions, as far as `pieces` allows.
+
+        The first part also has all changes that do not concern topics.
+        """
         part, count = msgspec.structs.replace(self, topics={}), 0
         for topic_id, change in self.topics.items():
             for piece in change.pieces(partitions_max):

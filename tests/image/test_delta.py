@@ -17,7 +17,7 @@ def change() -> MetadataDelta:
     return MetadataDelta(
         features={"metadata.version": 20},
         topics={
-            KEPT: TopicDelta("kept", existed=True, partitions=dict.fromkeys(range(7))),
+            KEPT: TopicDelta("kept", existed=True, partitions=dict.fromkeys(range(7), state)),
             GONE: TopicDelta("gone", existed=True, removed=gone),
             GROWN: TopicDelta("grown", existed=False, partitions=dict.fromkeys(range(4))),
         },
@@ -35,6 +35,7 @@ def test_the_parts_of_a_change_are_the_change(partitions_max: int) -> None:
         assert sum(counts) <= max(partitions_max, 5)
         whole.merge(part)
     assert whole == change()
+    assert sum(GROWN in part.topics for part in parts) == 1
     assert [part.features for part in parts if part.features] == [parts[0].features]
     assert (len(parts) == 1) == (partitions_max >= 16)
 

@@ -364,7 +364,7 @@ async def test_the_kept_deletions_are_limited(monkeypatch: pytest.MonkeyPatch) -
         assert [topic.topic_name for topic in stop.topic_states] == ["t3", "t4"]
 
 
-async def test_a_large_change_is_sent_in_parts_and_whole(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_large_change_is_sent_in_parts_but_a_new_topic_is_not_split(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(broker_channels, "PARTITIONS_PER_STEP_MAX", 3)
     async with running() as cluster:
         cluster.channels.publish_full(cluster.image, 6)
@@ -378,7 +378,7 @@ async def test_a_large_change_is_sent_in_parts_and_whole(monkeypatch: pytest.Mon
             ),
             shrink(),
         )
-        cluster.publish(shrink())
+        cluster.publish(*(PartitionChangeRecord(topic_id=other, partition_id=number, leader=1) for number in range(8)))
 
         def sent(key: ApiKey) -> list[tuple[str, int]]:
             return [
@@ -389,7 +389,13 @@ async def test_a_large_change_is_sent_in_parts_and_whole(monkeypatch: pytest.Mon
                 for partition in topic.partition_states
             ]
 
-        wanted = [*(("u", number) for number in range(8)), ("t", 0), ("t", 0)]
+        wanted = [*(("u", number) for number in range(8)), ("t", 0), *(("u", number) for number in range(8))]
         await cluster.broker.wait_for(lambda: len(sent(ApiKey.UPDATE_METADATA)) == len(wanted))
         assert sent(ApiKey.LEADER_AND_ISR) == sent(ApiKey.UPDATE_METADATA) == wanted
-        assert max(len(body.topic_states[0].partition_states) for _, body in cluster.broker.received[2:]) == 3
+        assert [len(body.topic_states[0].partition_states) for _, body in cluster.broker.received[2::2]] == [
+            8,
+            1,
+            3,
+            3,
+            2,
+        ]
