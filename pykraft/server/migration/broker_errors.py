@@ -1,7 +1,7 @@
 """Logs the errors in the responses of one ZooKeeper-mode broker.
 
 Two states outlast the request that reveals them: a log without a topic id, and the log of an older topic under the name
-of a new one. Each gets one warning, with its likely cause and its remedy, until the broker returns or a failover.
+of a new one. Each gets one warning, with its possible causes and its remedy, until the broker returns or a failover.
 """
 
 from __future__ import annotations
@@ -26,19 +26,20 @@ ControlResponse: TypeAlias = LeaderAndIsrResponseData | UpdateMetadataResponseDa
 PARTITION_LINES_MAX: Final = 10
 """Partitions of one response whose errors get a line each."""
 
-_NO_TOPIC_ID: Final = (
-    "The likely cause is a directory in its log.dirs without a topic id in partition.metadata, as a kill leaves it"
+_CAUSES_OF_REJECTION: Final = (
+    "The broker's log has the cause, such as an expired ZooKeeper session, or a directory in its log.dirs without a"
+    " topic id in partition.metadata, as a kill leaves it"
 )
-_MOVE_LEFTOVER: Final = (
-    'stop the broker, move the directory that its log names with "does not have a topic ID" out of log.dirs unless'
-    " that partition is assigned to the broker, and start it"
+_REMEDY: Final = (
+    'stop the broker and start it again. If its log names a directory with "does not have a topic ID", move that'
+    " directory out of log.dirs before the start, unless the partition is assigned to the broker"
 )
 
 
 def is_rejected_full(request: ControlRequest, response: ControlResponse) -> bool:
     """Whether a broker has rejected a FULL LeaderAndIsr as it does while one of its logs has no topic id.
 
-    Source: LogManager.findStrayReplicas (Kafka 3.6.1 to 3.9).
+    Source: LogManager.findStrayReplicas (Kafka 3.6.2 to 3.9).
     """
     is_full = isinstance(request, LeaderAndIsrRequestData) and request.type == RequestType.FULL
     return is_full and response.error_code == ErrorCode.UNKNOWN_SERVER_ERROR
@@ -50,7 +51,7 @@ class BrokerErrors:
     def __init__(self, broker_id: int) -> None:
         self._broker_id = broker_id
         self._warned_of_old_logs = False
-        self._warned_of_missing_id = False
+        self._warned_of_rejected_full = False
 
     def log_response(self, request: ControlRequest, response: ControlResponse, *, replaces_full: bool) -> None:
         """Log the errors of a response. With `replaces_full`, the request follows a FULL one that was rejected."""
@@ -58,12 +59,10 @@ class BrokerErrors:
         errors = [] if response.error_code else list(_partition_errors(request, response))
         old_logs = [name for name, code in errors if code == ErrorCode.INCONSISTENT_TOPIC_ID]
         if replaces_full:
-            self._warn_of_missing_id(_after_replacement(response, old_logs))
+            self._warn_of_rejected_full(_after_replacement(response, old_logs))
             self._warned_of_old_logs |= bool(old_logs)
         elif is_rejected_full(request, response):
-            self._warn_of_missing_id(
-                "The broker has not got its partitions. Restart it; if it rejects the next FULL request too"
-            )
+            self._warn_of_rejected_full("The broker has not got its partitions. To repair that")
         elif response.error_code:
             log.warning("Broker %d rejected %s: %s", self._broker_id, api, error_name(response.error_code))
         elif old_logs:
@@ -75,14 +74,14 @@ class BrokerErrors:
             names = some(sorted({error_name(code) for _, code in rest}))
             log.warning("Broker %d: %s of %s: %s", self._broker_id, api, counted(len(rest), "more partition"), names)
 
-    def _warn_of_missing_id(self, outcome: str) -> None:
+    def _warn_of_rejected_full(self, outcome: str) -> None:
         log.log(
-            logging.INFO if self._warned_of_missing_id else logging.WARNING,
+            logging.INFO if self._warned_of_rejected_full else logging.WARNING,
             "Broker %d rejected LeaderAndIsr: UNKNOWN_SERVER_ERROR. %s",
             self._broker_id,
-            f"{_NO_TOPIC_ID}. {outcome}, {_MOVE_LEFTOVER}",
+            f"{_CAUSES_OF_REJECTION}. {outcome}, {_REMEDY}",
         )
-        self._warned_of_missing_id = True
+        self._warned_of_rejected_full = True
 
     def _warn_of_old_logs(self, partitions: list[str]) -> None:
         log.log(
@@ -101,7 +100,7 @@ def _after_replacement(response: ControlResponse, old_logs: list[str]) -> str:
     if response.error_code:
         return (
             f"The broker also rejected its partitions as an INCREMENTAL request, with {error_name(response.error_code)}"
-            ", and does not serve them. Its log has the reason. If that is a missing topic id"
+            ", and does not serve them. To repair that"
         )
     if old_logs:
         return (
@@ -110,7 +109,7 @@ def _after_replacement(response: ControlResponse, old_logs: list[str]) -> str:
         )
     return (
         "The broker got its partitions as an INCREMENTAL request, but has not looked for stray replicas."
-        " If this recurs at its next start"
+        " If one of its replicas stays out of the ISR, or if this recurs"
     )
 
 
