@@ -56,13 +56,14 @@ class Difference(Enum):
     )
     ZOOKEEPER_FIRST = Entry(
         "Each change is written to ZooKeeper by itself, and is sent to the brokers only afterwards.",
-        "Brokers get a change at once. Changes that wait for ZooKeeper are merged. A new topic's config is written and"
-        " announced with the topic, even if it is empty.",
-        "ZooKeeper-mode brokers learn of no new leader or topic until ZooKeeper is back",
+        "Only a change that adds a topic, a partition or a replica waits for ZooKeeper, and later changes wait behind"
+        " it. Several changes can share a write. A new topic's config is written and announced with the topic, even if"
+        " it is empty.",
+        "ZooKeeper-mode brokers learn of no new leader or ISR until ZooKeeper is back",
     )
     LOST_WRITE = Entry(
         "A change that ZooKeeper rejects is dropped, with its requests to the brokers.",
-        "All of ZooKeeper is compared with the log again, until that succeeds.",
+        "All of ZooKeeper is compared with the log again, until that succeeds. The brokers get the change meanwhile.",
         "neither ZooKeeper nor the ZooKeeper-mode brokers get the change before the next controller failover",
     )
     LAST_QUOTA = Entry(
@@ -252,7 +253,7 @@ class Difference(Enum):
     FULL_REQUESTS = Entry(
         "A new controller sends UpdateMetadata of type UNKNOWN, then a FULL LeaderAndIsr and a FULL UpdateMetadata, of"
         " which it leaves out those without partitions.",
-        "It sends a FULL UpdateMetadata, the topic ids once more, and a FULL LeaderAndIsr, also an empty one. A FULL"
+        "It sends a FULL UpdateMetadata, the same as INCREMENTAL, and a FULL LeaderAndIsr, also an empty one. A FULL"
         " LeaderAndIsr that gets UNKNOWN_SERVER_ERROR is sent once more, as INCREMENTAL.",
     )
     DELETION_REQUESTS = Entry(

@@ -4,10 +4,8 @@ Source: KRaftMigrationDriver.java (Kafka 3.9), states and transitions as there. 
 committed image, and returns effects. ZooKeeper work runs elsewhere, one job at a time, and its result comes back as an
 event. Deliberate differences from Kafka, most of which `like_kafka` undoes (see `Difference`):
 
-* In DUAL_WRITE brokers are sent changes at once, not after ZooKeeper was written, so partitions get new leaders while
-  ZooKeeper is away. That ends for a broker that is given a new replica: it waits for the topic's config, and takes no
-  further change until ZooKeeper is back. A broker that reads the config before it is written is corrected by the
-  change notification that comes with it, which a new topic has even if its config is empty.
+* Only a change that creates a log waits for ZooKeeper before it is sent to the brokers, and later changes wait behind
+  it (see `held_changes`). While no such change waits, partitions get new leaders even if ZooKeeper is unreachable.
 * What changes while a write runs is kept as one merged delta, and a write that failed, for whatever reason, is
   followed by a reconcile of everything: nothing is lost, and what has to be remembered does not grow.
 * A claim that another controller took away ends the term: INACTIVE until the next KRaft leader change.
@@ -30,6 +28,7 @@ from pykraft.image.metadata_image import MetadataImage
 from pykraft.image.model import ZkMigrationState
 from pykraft.migration import effects, events, preconditions
 from pykraft.migration.entity_znodes import Spellings
+from pykraft.migration.held_changes import HeldChanges
 from pykraft.migration.log_guard import LogGuard
 from pykraft.migration.merged_changes import MergedChanges, MergedWrite
 from pykraft.migration.operations import ZkOperationType
@@ -47,6 +46,7 @@ POLL_BACKOFF_JITTER: Final = 0.02
 S = MigrationDriverState
 REJECTIONS: Final = (events.ZkFailure.AUTH, events.ZkFailure.REFUSED, events.ZkFailure.REPRODUCED)
 """The failures after which Kafka drops a change."""
+_AFTER_THE_COPY: Final = (S.SYNC_KRAFT_TO_ZK, S.KRAFT_CONTROLLER_TO_BROKER_COMM, S.DUAL_WRITE)
 
 
 class MigrationDriver:
@@ -90,6 +90,10 @@ class MigrationDriver:
         self._held_before: frozenset[MigrationDriverState] = frozenset()
         self._merged = MergedChanges()
         self._queue = WriteQueue()
+        self.held_changes = HeldChanges()
+        self._paused_from_offset: int | None = None
+        self._job_offset = -1
+        """The offset up to which the latest Reconcile or WriteZk brings ZooKeeper."""
         self._spellings: Spellings = {}
         """As the last reconcile has found them. Each term has a reconcile before its first dual write."""
         self._effects: list[effects.Effect] = []
@@ -107,11 +111,13 @@ class MigrationDriver:
         elif job == self._job:
             self._job = None
             _HANDLERS[type(event)](self, event, image)
-        if isinstance(event, events.MetadataChanged) and not event.is_latest:
-            return self._effects
-        while self._poll_now:
+        may_poll = not isinstance(event, events.MetadataChanged) or event.is_latest
+        while may_poll and self._poll_now:
             self._poll_now = False
             self._poll(image)
+        if self.held_changes.first_offset != self._paused_from_offset:
+            self._paused_from_offset = self.held_changes.first_offset
+            self._effects.insert(0, effects.PauseRpcs(self._paused_from_offset))
         return self._effects
 
     @property
@@ -145,6 +151,9 @@ class MigrationDriver:
 
     def _on_metadata(self, event: events.MetadataChanged, image: MetadataImage) -> None:
         delta = event.delta
+        if self.state in _AFTER_THE_COPY and not self._differences.as_kafka(Difference.ZOOKEEPER_FIRST):
+            awaits_write = self.held_changes.on_change(image, delta)
+            self._poll_now |= awaits_write  # The brokers must not wait for the backoff after an earlier failure.
         if self.state is not S.DUAL_WRITE:
             self._note_change_before_dual_write(delta)
         elif delta is None or self._queue.is_full:
@@ -153,6 +162,9 @@ class MigrationDriver:
             self._enqueue(image, delta)
         else:
             self._send_and_merge(delta)
+
+    def _on_response(self, event: events.ZooKeeperResponded, image: MetadataImage) -> None:
+        self.held_changes.on_response(event.offset)
 
     def _on_held(self, event: events.HeldBefore, image: MetadataImage) -> None:
         self._held_before = event.states
@@ -222,6 +234,7 @@ class MigrationDriver:
         self.leadership = event.state
         self._polls = 0
         self._waiting = None
+        self._release_changes_of_job()
         if event.spellings is not None:
             self._spellings = event.spellings
         if self._queue.has_started(event.job):
@@ -259,6 +272,20 @@ class MigrationDriver:
         if is_dropped and (release := self._queue.on_rejected()) is not None:
             self._effects.append(release)
             self._poll_now = True
+        if self.state is S.DUAL_WRITE and event.failure is not events.ZkFailure.CONNECTION:
+            self._release_unwritten_changes(event.reason)
+
+    def _release_changes_of_job(self) -> None:
+        self.held_changes.on_written(self._job_offset)
+        self.held_changes.on_response(self._job_offset)
+
+    def _release_unwritten_changes(self, reason: str) -> None:
+        """Send the changes of a write that may fail for ever, so that one znode cannot starve the brokers."""
+        held_from_offset = self.held_changes.first_offset
+        self._release_changes_of_job()
+        if self.held_changes.first_offset != held_from_offset:
+            self._effects.append(effects.ReportUnwrittenRelease(self._job_offset, reason))
+        self._poll_now |= self.held_changes.awaits_write  # The changes since then get their own attempt.
 
     # -- where a change of the metadata goes ---------------------------------------------------------------------
 
@@ -377,8 +404,10 @@ class MigrationDriver:
         elif (write := self._merged.take()) is not None:
             self._write_merged(image, write)
         is_merged_written = self._job is None and not self._merged.needs_reconcile
-        if is_merged_written and self._queue.has_changes:
-            self._start(self._queue.start(self._next_job(), self.leadership))
+        if is_merged_written:
+            self.held_changes.on_written(image.offset)  # Changes that undo each other need no write.
+            if self._queue.has_changes:
+                self._start(self._queue.start(self._next_job(), self.leadership))
 
     def _write_merged(self, image: MetadataImage, write: MergedWrite) -> None:
         if write.may_leave_an_acl(image):
@@ -396,6 +425,7 @@ class MigrationDriver:
             return
         if operations:
             state = self.leadership.with_offset(image.offset, image.epoch)
+            self._job_offset = image.offset
             self._start(effects.WriteZk(self._next_job(), state, operations))
 
     def _adopt_offset_of_the_log(self, image: MetadataImage) -> None:
@@ -425,6 +455,7 @@ class MigrationDriver:
 
     def _start_reconcile(self, image: MetadataImage) -> None:
         self._merged.on_reconcile_started()
+        self._job_offset = image.offset
         self._start(effects.Reconcile(self._next_job(), self.leadership, image.offset, image.epoch), snapshot=True)
 
     def _next_job(self) -> int:
@@ -441,6 +472,7 @@ class MigrationDriver:
             self._job = None
             self._effects.append(effects.CancelJob())
         self._merged, self._queue = MergedChanges(), WriteQueue()
+        self.held_changes, self._paused_from_offset = HeldChanges(), None
         self._read_again = False
         if self.state is not S.INACTIVE:
             self._follow(Trigger.TERM_ENDED)
@@ -470,6 +502,7 @@ _HANDLERS: Final[dict[type, Callable[[MigrationDriver, Any, MetadataImage], None
     events.Poll: MigrationDriver._on_poll,
     events.LeaderChanged: MigrationDriver._on_leader,
     events.MetadataChanged: MigrationDriver._on_metadata,
+    events.ZooKeeperResponded: MigrationDriver._on_response,
     events.HeldBefore: MigrationDriver._on_held,
     events.MigrationStateRead: MigrationDriver._on_state_read,
     events.RefusalStored: MigrationDriver._on_refusal_stored,

@@ -133,8 +133,18 @@ class SendDeltaRpcs:
 
 
 @dataclass(frozen=True, slots=True)
+class PauseRpcs:
+    """Let the requests for the changes from this offset on wait, and full metadata that includes any of them.
+
+    This replaces the previous pause, and None ends it.
+    """
+
+    from_offset: int | None
+
+
+@dataclass(frozen=True, slots=True)
 class HoldDeltaRpcs:
-    """Build the requests for a change, and keep them until its ReleaseRpcs. SendFullRpcs and StopRpcs drop them."""
+    """With `like_kafka`, keep a change's requests until its ReleaseRpcs. SendFullRpcs and StopRpcs drop them."""
 
     delta: MetadataDelta
     zk_controller_epoch: int
@@ -168,6 +178,14 @@ class ReportWaiting:
 
 
 @dataclass(frozen=True, slots=True)
+class ReportUnwrittenRelease:
+    """Brokers get the new replicas up to `offset` although the write to ZooKeeper has failed, for this `reason`."""
+
+    offset: int
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
 class ReportWrites:
     """A Reconcile (`snapshot`) or WriteZk was done in `duration_ms`; `lag` is in records."""
 
@@ -184,10 +202,12 @@ Effect: TypeAlias = (
     | SetTimer
     | SendFullRpcs
     | SendDeltaRpcs
+    | PauseRpcs
     | HoldDeltaRpcs
     | ReleaseRpcs
     | StopRpcs
     | StateChanged
     | ReportWaiting
+    | ReportUnwrittenRelease
     | ReportWrites
 )

@@ -54,6 +54,13 @@ class MetadataChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class ZooKeeperResponded:
+    """ZooKeeper has responded to a read that was sent after `offset` of the metadata log was committed."""
+
+    offset: int
+
+
+@dataclass(frozen=True, slots=True)
 class HeldBefore:
     """A test has the driver do nothing in these states, once it has come there, until the next such event."""
 
@@ -157,6 +164,7 @@ Event: TypeAlias = (
     Poll
     | LeaderChanged
     | MetadataChanged
+    | ZooKeeperResponded
     | HeldBefore
     | MigrationStateRead
     | RefusalStored

@@ -19,6 +19,7 @@ from pykraft.protocol.uuids import Uuid
 class ImageExcerpt:
     """The brokers of an image, and all or some of its partitions. The attributes are those of MetadataImage."""
 
+    offset: int
     epoch: int
     brokers: Mapping[int, BrokerRegistration]
     leader_counts: Mapping[int, int]
@@ -53,7 +54,7 @@ class ImageExcerpt:
 
     @classmethod
     def _of(cls, image: MetadataImage, topics: Mapping[Uuid, TopicImage]) -> Self:
-        return cls(image.epoch, dict(image.brokers), dict(image.leader_counts), topics)
+        return cls(image.offset, image.epoch, dict(image.brokers), dict(image.leader_counts), topics)
 
     @property
     def partition_count(self) -> int:

@@ -10,16 +10,19 @@ only positions tell whether a request settles a loss, or belongs to an earlier t
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection, Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from pykraft.image.delta import MetadataDelta, TopicDelta
+from pykraft.image.model import BrokerRegistration
 from pykraft.migration.propagator import (
     EPOCH_DURING_DELETE,
     ControlRequest,
     Image,
     LostReplica,
+    Missed,
+    RequestType,
     is_deletion,
     lost_replicas,
 )
@@ -28,6 +31,7 @@ from pykraft.protocol.message import Message
 from pykraft.protocol.messages.leader_and_isr_request import LeaderAndIsrRequestData
 from pykraft.protocol.messages.stop_replica_response import StopReplicaResponseData
 from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData
+from pykraft.protocol.messages.update_metadata_response import UpdateMetadataResponseData
 from pykraft.protocol.uuids import Uuid
 
 
@@ -40,8 +44,11 @@ class _LostTopic(NamedTuple):
 
 @dataclass(slots=True)
 class _Broker:
+    incarnation_id: Uuid
     informed_position: int
     """The broker has responded to the UpdateMetadata for each topic that was deleted up to this position."""
+    has_metadata: bool = False
+    """Whether this incarnation has accepted a FULL UpdateMetadata of this controller."""
     lost: dict[Uuid, _LostTopic] = field(default_factory=dict)
     """By topic id, oldest first."""
 
@@ -54,9 +61,14 @@ class MissedDeletions:
         self._brokers: dict[int, _Broker] = {}
         self._deleted: deque[tuple[int, TopicDelta]] = deque(maxlen=topics_max)
 
-    def set_brokers(self, broker_ids: Collection[int], position: int) -> None:
+    def set_brokers(self, registrations: Iterable[BrokerRegistration], position: int) -> None:
         """Set the brokers that are registered in ZooKeeper mode. In KRaft mode, a broker reads deletions in the log."""
-        self._brokers = {each: self._brokers.get(each) or _Broker(position) for each in broker_ids}
+        known, self._brokers = self._brokers, {}
+        for registration in registrations:
+            broker = known.get(registration.id) or _Broker(registration.incarnation_id, position)
+            if broker.incarnation_id != registration.incarnation_id:  # A restart keeps the logs, but no metadata.
+                broker = _Broker(registration.incarnation_id, position, lost=broker.lost)
+            self._brokers[registration.id] = broker
 
     def on_change(self, image: Image, delta: MetadataDelta, position: int) -> None:
         """Note the deletions of a change that has led to `image`."""
@@ -88,10 +100,12 @@ class MissedDeletions:
 
     def on_response(self, broker_id: int, request: ControlRequest, response: Message, position: int) -> None:
         """Forget what a broker has confirmed. A replica whose StopReplica it has rejected stays."""
-        if isinstance(request, UpdateMetadataRequestData):
+        if isinstance(request, UpdateMetadataRequestData) and isinstance(response, UpdateMetadataResponseData):
+            broker, is_full = self._brokers[broker_id], request.type == RequestType.FULL
+            broker.has_metadata |= is_full and not response.error_code
             # Also after a rejection: later requests follow, and a deletion would then remove a newer topic's offsets.
-            if request.topic_states and is_deletion(request.topic_states[0]):
-                self._brokers[broker_id].informed_position = position
+            if is_full or (request.topic_states and is_deletion(request.topic_states[0])):
+                broker.informed_position = position
         elif isinstance(response, StopReplicaResponseData) and not response.error_code:
             stopped = {
                 (topic.topic_name, state.partition_index)
@@ -130,10 +144,11 @@ class MissedDeletions:
                     found.setdefault((name, number), replica)
         return list(found.values())
 
-    def deleted_topics(self, broker_id: int) -> list[TopicDelta]:
-        """Return the deleted topics that a broker may still have in its metadata, oldest first."""
-        informed_position = self._brokers[broker_id].informed_position
-        return [change for position, change in self._deleted if position > informed_position]
+    def of_broker(self, image: Image, broker_id: int) -> Missed:
+        """Return the deletions that a broker has to get with the full metadata of `image`."""
+        broker = self._brokers[broker_id]
+        topics = [change for position, change in self._deleted if position > broker.informed_position]
+        return Missed(self.replicas_to_stop(image, broker_id), topics, may_lack_metadata=not broker.has_metadata)
 
     def unconfirmed(self, broker_id: int) -> Iterator[tuple[str, int, Uuid]]:
         """Yield topic, partition and topic id of a broker's lost replicas: of deleted topics, then moved ones."""

@@ -81,6 +81,9 @@ class Missed(NamedTuple):
 
     replicas: Sequence[LostReplica]
     topics: Sequence[TopicDelta]
+    may_lack_metadata: bool = False
+    """Whether the broker may have had no UpdateMetadata since its start. If its first one had only deletions, it would
+    tell clients that no topic exists."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,7 +131,7 @@ class Propagator:
             stops.clear()
         states = [batch.deleted_metadata(change) for change in deleted]
         if is_recreated and not self.differences.as_kafka(Difference.DELETION_REQUESTS):
-            # In one request with the deletion, the new topic would lose its id: see `topic_ids`.
+            # In one request with the deletion, the new topic would lose its id in ZkMetadataCache.
             for broker_id in hosted:
                 batch.add_partitions(broker_id, {}, states, RequestType.INCREMENTAL)
             states = []
@@ -146,18 +149,26 @@ class Propagator:
         batch.add_stops(hosted, stops)
         return batch.requests
 
-    def missed(self, image: Image, missed: Mapping[int, Missed], zk_controller_epoch: int) -> ControlRequests:
-        """What precedes the full metadata for brokers that have missed deletions: StopReplica, then UpdateMetadata."""
-        batch = _Batch(self, image, zk_controller_epoch)
-        by_count: dict[int, list[UpdateMetadataTopicState]] = {}
-        for broker_id, (replicas, topics) in missed.items():
-            if len(topics) not in by_count:
-                by_count[len(topics)] = [
-                    _for_any_cache(each) for each in map(batch.deleted_metadata, topics) if is_deletion(each)
-                ]
-            batch.add_stops([broker_id], _stops(replicas))
-            batch.add_partitions(broker_id, {}, by_count[len(topics)], RequestType.INCREMENTAL)
-        return batch.requests
+    def missed(
+        self, image: Image, missed: Mapping[int, Missed], zk_controller_epoch: int
+    ) -> tuple[ControlRequests, ControlRequests]:
+        """Return the requests for the deletions that brokers have missed: before the full metadata, and after it.
+
+        StopReplica comes before, and so do the deleted topics unless the broker may lack metadata. After the full
+        metadata, only a name that no topic has now can be deleted. Brokers before 3.6.1 would keep listing it.
+        """
+        before, after = _Batch(self, image, zk_controller_epoch), _Batch(self, image, zk_controller_epoch)
+        shared_states: dict[tuple[int, bool], list[UpdateMetadataTopicState]] = {}
+        for broker_id, (replicas, topics, comes_after) in missed.items():
+            key = len(topics), comes_after
+            if key not in shared_states:
+                names_in_use = {topic.name for topic in image.topics_by_id.values()} if comes_after else set()
+                deletions = (before.deleted_metadata(topic) for topic in topics if topic.name not in names_in_use)
+                shared_states[key] = [_for_any_cache(deletion) for deletion in deletions if is_deletion(deletion)]
+            before.add_stops([broker_id], _stops(replicas))
+            batch = after if comes_after else before
+            batch.add_partitions(broker_id, {}, shared_states[key], RequestType.INCREMENTAL)
+        return before.requests, after.requests
 
     def refresh(self, image: ImageExcerpt, broker_ids: Iterable[int], zk_controller_epoch: int) -> ControlRequests:
         """An UpdateMetadata with the partitions of an excerpt, whose offline replicas have changed."""
@@ -180,13 +191,13 @@ class Propagator:
         return changes_a_target and self.differences.as_kafka(Difference.STRAY_REPLICA)
 
 
-def topic_ids(states: list[UpdateMetadataTopicState]) -> list[UpdateMetadataTopicState]:
-    """Return the content of the UpdateMetadata that follows a FULL one: each topic with its id and first partition.
+def incremental(full: ControlRequest) -> ControlRequest:
+    """Return a FULL request as an INCREMENTAL one, from which a broker concludes no deletion.
 
-    ZkMetadataCache stores the ids of a request, and then removes the id of each name whose last partition it deletes.
-    So a FULL request that replaces a topic with a newer one of that name leaves the broker without an id for it.
+    This follows each FULL UpdateMetadata. If that has replaced a topic with a newer one of the same name,
+    ZkMetadataCache loses the topic's id, and in Kafka 3.6.1 also its partitions.
     """
-    return [replace(topic, partition_states=topic.partition_states[:1]) for topic in states]
+    return replace(full, type=RequestType.INCREMENTAL)
 
 
 def is_deletion(topic: UpdateMetadataTopicState) -> bool:

@@ -89,7 +89,7 @@ class ZkPlanner:
     def _announces_new_topics(self) -> bool:
         """Whether a topic is created with its config, and that is announced even if it is empty.
 
-        Unlike under Kafka, a broker may have created the topic's logs by then: without a config, or with that of a
+        After a rejected write, a broker may have created the topic's logs by then: without a config, or with that of a
         deleted topic of the same name. A mere comparison names the missing config as a difference of its own.
         """
         return self.tidies and not self.differences.as_kafka(Difference.ZOOKEEPER_FIRST)

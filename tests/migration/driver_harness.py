@@ -20,12 +20,14 @@ What ZooKeeper holds, and what comes of the job that the driver started last:
     repeat                      and arrives once more
     failed FAILURE REASON       it gave up, for a reason of events.ZkFailure
     refused REASON              the claim was refused
+    responded                   ZooKeeper responds to a read that is no part of a job
 
 What is committed to the log, and reported to the driver as a delta: what changed, with the values before:
 
     register_brokers 0,1 [kraft=true] [listener=EXTERNAL] [security_protocol=3]
     register_controller ID [ready=false]
-    create_topic NAME           with one partition, on brokers 0 and 1
+    create_topic NAME [configured=true]
+                                with one partition, on brokers 0 and 1
     change_isr NAME 0,1
     delete_topic NAME
     set_config VALUE            of a broker
@@ -156,6 +158,9 @@ class DriverHarness:
         self._result = self._result_of(self._job)
         return committed + self.step(self._result)
 
+    def responded(self) -> list[effects.Effect]:
+        return self.step(events.ZooKeeperResponded(self.image.offset))
+
     def repeat(self) -> list[effects.Effect]:
         return self.step(self._result)
 
@@ -207,10 +212,12 @@ class DriverHarness:
     def register_controller(self, node_id: int, ready: bool = True) -> list[effects.Effect]:
         return self.change(RegisterControllerRecord(controller_id=node_id, zk_migration_ready=ready))
 
-    def create_topic(self, name: str) -> list[effects.Effect]:
+    def create_topic(self, name: str, configured: bool = False) -> list[effects.Effect]:
+        config = ConfigRecord(resource_type=2, resource_name=name, name="retention.ms", value="1")
         id_ = topic_id(name)
         return self.change(
             TopicRecord(name=name, topic_id=id_),
+            *([config] if configured else []),
             PartitionRecord(
                 topic_id=id_, partition_id=0, replicas=[0, 1], isr=[0, 1], leader=0, leader_epoch=0, partition_epoch=0
             ),

@@ -83,6 +83,9 @@ class FakeChannels:
         self.sent.append(f"delta {zk_controller_epoch}")
         self.on_send()
 
+    def pause_from(self, _offset):
+        pass
+
     def stop_all(self) -> None:
         self.sent.append("stop")
 
@@ -200,6 +203,7 @@ async def migrating_controller(
     register_controller: bool = True,
     passwords: PasswordEncoder | None = None,
     channels: Callable[[Writer], Any] = lambda writer: FakeChannels(),
+    like_kafka: bool = False,
 ) -> AsyncIterator[MigratingController]:
     """Run writer and runner on a log; `lead` activates and tells the runner so."""
     log = log if log is not None else Log()
@@ -208,6 +212,7 @@ async def migrating_controller(
         metadata_version=metadata_version,
         zookeeper_connect="zk:2181",
         zookeeper_metadata_migration_enable=True,
+        like_kafka=like_kafka,
     )
 
     async def reload(*_):

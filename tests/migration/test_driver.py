@@ -83,7 +83,7 @@ def test_held_before_dual_write_it_informs_brokers_and_remembers_the_rest() -> N
     harness = DriverHarness()
     harness.reach(S.DUAL_WRITE)
     harness.step(events.HeldBefore(frozenset({S.DUAL_WRITE})))
-    assert [type(effect) for effect in harness.create_topic("orders")] == [effects.SendDeltaRpcs]
+    assert [type(effect) for effect in harness.create_topic("orders")] == [effects.PauseRpcs, effects.SendDeltaRpcs]
     assert only(effects.WriteZk, harness.step(events.HeldBefore(frozenset()))).operations
 
 
@@ -143,7 +143,7 @@ def test_unknown_changes_during_the_sync_are_followed_by_another_reconcile() -> 
 
 @pytest.mark.defect("no such thing")
 def test_a_change_that_cannot_be_made_into_operations_is_not_lost(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Brokers are sent it all the same, and everything is compared as soon as the timer is due."""
+    """Everything is compared as soon as the timer is due."""
     harness = DriverHarness()
     harness.reach(S.DUAL_WRITE)
 
@@ -153,7 +153,12 @@ def test_a_change_that_cannot_be_made_into_operations_is_not_lost(monkeypatch: p
     with monkeypatch.context() as patched:
         patched.setattr(ZkPlanner, "delta", refuse)
         found = harness.create_topic("t")
-    assert [type(effect) for effect in found] == [effects.SendDeltaRpcs, effects.ReportWaiting, effects.SetTimer]
+    assert [type(effect) for effect in found] == [
+        effects.PauseRpcs,
+        effects.SendDeltaRpcs,
+        effects.ReportWaiting,
+        effects.SetTimer,
+    ]
     assert "ValueError: no such thing" in only(effects.ReportWaiting, found).reason
     assert harness.driver.is_writing
     only(effects.Reconcile, harness.wait())
@@ -227,9 +232,9 @@ def test_changes_that_the_image_has_together_are_written_together():
     harness.done()
     topic_id = harness.image.topics_by_name["orders"].id
     change = harness.commit(PartitionChangeRecord(partition_id=0, topic_id=topic_id, isr=[0]))
-    deletion = harness.commit(RemoveTopicRecord(topic_id))
     first = harness.step(events.MetadataChanged(change, is_latest=False))
     assert [type(effect) for effect in first] == [effects.SendDeltaRpcs]
+    deletion = harness.commit(RemoveTopicRecord(topic_id))
     write = only(effects.WriteZk, harness.step(events.MetadataChanged(deletion)))
     assert [operation.type.name for operation in write.operations] == ["DELETE_TOPIC"]
 

@@ -57,14 +57,14 @@ async def test_another_epoch_or_address_gets_a_new_channel(nursery, autojump_clo
     assert (sent, cluster.connections[-1]) == (expected, (0, port))
 
 
-@pytest.mark.parametrize("epoch", [4, 6])
+@pytest.mark.parametrize("epoch", [6, 8])
 async def test_a_channel_sends_nothing_to_another_incarnation_than_its_own(nursery, autojump_clock, epoch):
     cluster = await started(nursery)
-    cluster.channels.publish_full(cluster.image, 6)
+    cluster.channels.publish_delta(*cluster.commit(register(7)))
     cluster.commit(register(epoch))
     await trio.sleep(0.25)
     assert await cluster.sent() == ""
-    cluster.commit(register())
+    cluster.commit(register(7))
     await trio.sleep(0.06)
     assert await cluster.sent() == "U2 U1 L2"
 

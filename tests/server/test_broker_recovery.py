@@ -186,15 +186,18 @@ async def test_the_term_can_end_while_a_channel_is_about_to_run(nursery, has_res
 # -- topic ids -----------------------------------------------------------------------------------------------------
 
 
-async def test_the_topic_ids_follow_a_full_update_metadata(nursery):
-    full, ids, _ = (await started(nursery)).attempts
-    assert [(each.topic_name, each.topic_id) for each in ids.topic_states] == [("t", topic_id(1)), ("u", topic_id(2))]
-    assert [each.partition_states for each in ids.topic_states] == [t.partition_states[:1] for t in full.topic_states]
-    assert (ids.live_brokers, ids.broker_epoch) == (full.live_brokers, full.broker_epoch)
+async def test_a_full_update_metadata_is_repeated_as_an_incremental_one(nursery):
+    full, repeated, _ = (await started(nursery)).attempts
+    assert (full.type, repeated.type) == (RequestType.FULL, RequestType.INCREMENTAL)
+    assert [(topic.topic_name, topic.topic_id) for topic in full.topic_states] == [
+        ("t", topic_id(1)),
+        ("u", topic_id(2)),
+    ]
+    assert repeated.topic_states == full.topic_states
+    assert (repeated.live_brokers, repeated.broker_epoch) == (full.live_brokers, full.broker_epoch)
 
 
-async def test_no_topic_ids_follow_a_rejected_update_metadata(nursery):
-    """The broker would take the first partition of each topic for the whole topic."""
+async def test_a_rejected_full_update_metadata_is_not_repeated(nursery):
     cluster = await started(nursery)
     cluster.respond = rejecting(ApiKey.UPDATE_METADATA, ErrorCode.UNKNOWN_SERVER_ERROR)
     publish(cluster, register(6))

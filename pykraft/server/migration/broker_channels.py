@@ -3,6 +3,7 @@
 Source: core/src/main/scala/kafka/controller/ControllerChannelManager.scala (Kafka 3.9). The invariants:
 
 1. A broker gets its requests in the order of the changes, one at a time. Each has the state of its own change.
+   The driver can pause them at a change that waits for ZooKeeper. Nothing overtakes that change.
 2. A broker that loses a replica is told so. If it has not confirmed the StopReplica, it gets one before its next full
    metadata, unless the replica is its own again. Only this controller remembers that: a failover forgets it.
 3. A pending StopReplica is forgotten once a later LeaderAndIsr for that name and partition has been sent, even without
@@ -10,14 +11,14 @@ Source: core/src/main/scala/kafka/controller/ControllerChannelManager.scala (Kaf
 4. Nothing older follows the full metadata. A broker gets it after a claim, when it returns, and instead of more than
    QUEUED_REQUESTS_MAX requests. It is built and encoded once for the brokers that need it together. Only a claim
    discards it, so a broker makes progress however many changes arrive meanwhile.
-5. An accepted FULL UpdateMetadata is followed by the topic ids, which it can erase at the broker.
+5. An accepted FULL UpdateMetadata is sent once more as INCREMENTAL, because it can erase a recreated topic.
 6. A request without a response is repeated until the broker responds or its registration changes, but not while the
    controller has no ZooKeeper: the broker may be waiting for it too, and each copy would take one of its threads.
    If a fault rule has closed the connection, the broker has responded or lacks the request, so the copy does not wait.
 7. A rejected request is not repeated. The exception is a FULL LeaderAndIsr that fails as for a log without a topic id:
    it is sent once more, as INCREMENTAL.
 
-With `like_kafka` nothing is remembered (2), no topic ids follow (5), no repetition waits (6) and 7 has no exception.
+With `like_kafka` nothing is remembered (2) or added (5), no repetition waits (6) and 7 has no exception.
 `tests/oracle/test_broker_requests.py` sends the requests of generated stories to Kafka's own broker code.
 """
 
@@ -31,7 +32,6 @@ from dataclasses import dataclass, field
 from typing import Final, Protocol, TypeAlias, TypeVar
 
 import trio
-from msgspec.structs import replace
 
 from pykraft.controller.migration_differences import Difference
 from pykraft.gate import Gate, NoResponseError, is_sequel
@@ -45,9 +45,7 @@ from pykraft.migration.propagator import (
     LEADER_AND_ISR_VERSION,
     STOP_REPLICA_VERSION,
     UPDATE_METADATA_VERSION,
-    Missed,
     Propagator,
-    RequestType,
     repeatable,
 )
 from pykraft.protocol.api import ApiKey
@@ -182,6 +180,7 @@ class BrokerChannels:
         """Counts the parts of changes."""
         self._missed = MissedDeletions(MISSED_DELETIONS_MAX)
         self._unsent: deque[_Unbuilt] = deque()
+        self._paused_from_offset: int | None = None
         self._held: deque[_Unbuilt] = deque()
         self._more = trio.Event()
         self._large_requests = trio.Semaphore(LARGE_REQUESTS_MAX)
@@ -208,8 +207,7 @@ class BrokerChannels:
         self._sync(image)
         for channel in self._channels.values():
             channel.resend_everything()
-        if self._as_kafka(Difference.ZOOKEEPER_FIRST):  # A later image may be unwritten.
-            self._add_full(image)
+        self._add_full(image)  # A later image might have to wait for ZooKeeper.
 
     def publish_delta(self, image: MetadataImage, delta: MetadataDelta, zk_controller_epoch: int) -> None:
         """Send a change to the brokers; a broker that appeared with this change gets all metadata."""
@@ -218,6 +216,11 @@ class BrokerChannels:
             self._unsent = deque(each for each in self._unsent if each[0].is_full)
             for channel in self._channels.values():
                 channel.drop_changes(self._position)
+        self._more.set()
+
+    def pause_from(self, offset: int | None) -> None:
+        """Send nothing that includes a change from this offset of the metadata log on. None ends the pause."""
+        self._paused_from_offset = offset
         self._more.set()
 
     def hold_delta(self, image: MetadataImage, delta: MetadataDelta, zk_controller_epoch: int) -> None:
@@ -233,6 +236,7 @@ class BrokerChannels:
 
     def stop_all(self) -> None:
         """Close every channel: this node is not the controller any more."""
+        self._paused_from_offset = None
         self._unsent.clear()
         self._held.clear()
         for broker_id in list(self._channels):
@@ -267,10 +271,7 @@ class BrokerChannels:
         channels = [each for each in needy if _is_registered(image, each)]
         if not channels:
             return
-        missed = {
-            broker_id: Missed(self._missed.replicas_to_stop(image, broker_id), self._missed.deleted_topics(broker_id))
-            for broker_id in (each.broker_id for each in channels)
-        }
+        missed = {channel.broker_id: self._missed.of_broker(image, channel.broker_id) for channel in channels}
         excerpt = ImageExcerpt.with_all_topics(image)
         self._unsent.append((Batch(self._position, self._zk_controller_epoch, excerpt, None, missed), channels))
         self._more.set()
@@ -282,14 +283,21 @@ class BrokerChannels:
         is_wanted = any(channel.is_waiting_for_full for channel in self._channels.values())
         return is_wanted and not any(batch.is_full for batch, _ in self._unsent)
 
+    @property
+    def _may_build_oldest(self) -> bool:
+        if not self._unsent:
+            return False
+        batch, _ = self._unsent[0]
+        return self._paused_from_offset is None or batch.image.offset < self._paused_from_offset
+
     async def _build_batches(self) -> None:
         """Build the requests batch by batch, in the order of the changes, so that other work is done in between."""
         while True:
             await self._more.wait()
             self._more = trio.Event()
-            while self._unsent or self._is_full_due:
+            while self._may_build_oldest or self._is_full_due:
                 await self._writer.read(self._add_full_if_due, Scheduling.LOW_PRIORITY)
-                if self._unsent:
+                if self._may_build_oldest:
                     await self._build_some()
                 elif self._is_full_due:  # The image has another incarnation of the broker, or a claim has intervened.
                     await trio.sleep(RETRY_PAUSE_MS / 1000)
@@ -302,7 +310,7 @@ class BrokerChannels:
         """Build one step's worth of batches. With only one, a backlog would not shrink while the writer is busy."""
         partitions = 0
         for _ in range(BATCHES_PER_STEP_MAX):
-            if not self._unsent or partitions >= PARTITIONS_PER_STEP_MAX:
+            if not self._may_build_oldest or partitions >= PARTITIONS_PER_STEP_MAX:
                 return
             partitions += self._unsent[0][0].partition_count
             await self._build_oldest()
@@ -321,7 +329,7 @@ class BrokerChannels:
     def _sync(self, image: MetadataImage) -> None:
         zk_brokers = {broker.id: broker for broker in image.brokers.values() if broker.is_migrating_zk_broker}
         wanted = {id_: broker for id_, broker in zk_brokers.items() if not broker.fenced}
-        self._missed.set_brokers(zk_brokers.keys(), self._position)
+        self._missed.set_brokers(zk_brokers.values(), self._position)
         for broker_id, channel in list(self._channels.items()):
             broker = wanted.get(broker_id)
             if broker is None or broker.epoch != channel.epoch or self._endpoint(broker) != channel.endpoint:
@@ -436,8 +444,7 @@ class BrokerChannels:
         self._missed.on_response(channel.broker_id, request, response, queued.position)
         sequel = None if response.error_code else queued.sequel
         if is_rejected_full(request, response) and not self._as_kafka(Difference.STRAY_REPLICA):
-            incremental = replace(request, type=RequestType.INCREMENTAL)
-            sequel = Queued(incremental, queued.position, queued.is_large, is_sequel=True)
+            sequel = queued.as_sequel()
         else:
             channel.errors.log_response(request, response, replaces_full=queued.replaces_full)
         if channel.queue and channel.queue[0] is queued:

@@ -10,14 +10,12 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 import trio
-from msgspec.structs import replace
 
 from pykraft.controller.migration_differences import Difference
 from pykraft.image.delta import MetadataDelta
 from pykraft.migration.image_excerpt import ImageExcerpt
-from pykraft.migration.propagator import ControlRequest, Missed, Propagator, RequestType, topic_ids
+from pykraft.migration.propagator import ControlRequest, Missed, Propagator, incremental
 from pykraft.protocol.api import ApiKey
-from pykraft.protocol.messages.update_metadata_request import UpdateMetadataRequestData, UpdateMetadataTopicState
 from pykraft.server.migration.encoded_topics import TopicEncoder
 
 SMALL_BATCH_PARTITIONS_MAX: Final = 5_000
@@ -35,7 +33,11 @@ class Queued(NamedTuple):
     sequel: Queued | None = None
     """The request that follows at once if the broker accepts this one."""
     is_sequel: bool = False
-    """Whether this completes a FULL request: as the topic ids, or as the INCREMENTAL form of a rejected one."""
+    """Whether this repeats a FULL request as an INCREMENTAL one."""
+
+    def as_sequel(self) -> Queued:
+        """Return the INCREMENTAL repetition of this FULL request. Both share their encoded topics."""
+        return Queued(incremental(self.request), self.position, self.is_large, is_sequel=True)
 
     @property
     def replaces_full(self) -> bool:
@@ -96,14 +98,10 @@ class Batch:
                 changes = propagator.delta(self.image, self.delta, broker_ids, epoch)
             return {broker_id: [*map(queued, requests)] for broker_id, requests in changes.items()}
         built: dict[int, list[Queued]] = {}
-        ids: list[UpdateMetadataTopicState] = []
-        deletions = propagator.missed(self.image, self.missed, epoch)
+        before, after = propagator.missed(self.image, self.missed, epoch)
         for broker_id, (first, *others) in propagator.full(self.image, broker_ids, epoch).items():
-            assert isinstance(first, UpdateMetadataRequestData)
             metadata = queued(first)
             if first.topic_states and not propagator.differences.as_kafka(Difference.FULL_REQUESTS):
-                ids = ids or topic_ids(first.topic_states)
-                sequel = queued(replace(first, type=RequestType.INCREMENTAL, topic_states=ids))
-                metadata = metadata._replace(sequel=sequel._replace(is_sequel=True))
-            built[broker_id] = [*map(queued, deletions[broker_id]), metadata, *map(queued, others)]
+                metadata = metadata._replace(sequel=metadata.as_sequel())
+            built[broker_id] = [*map(queued, before[broker_id]), metadata, *map(queued, after[broker_id] + others)]
         return built

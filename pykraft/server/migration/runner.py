@@ -55,6 +55,7 @@ from pykraft.zookeeper.errors import (
     ZkCode,
     ZooKeeperError,
 )
+from pykraft.zookeeper.ops import get_data
 from pykraft.zookeeper.port import SessionState, ZooKeeperPort
 from pykraft.zookeeper.znodes import ZnodeError
 
@@ -62,6 +63,8 @@ log = logging.getLogger(__name__)
 
 RECONNECTED_DELAY_MS: Final = 100
 """Delay between a new connection and the poll that follows it, which limits the polls of an unstable connection."""
+PROBE_DELAY_MS: Final = 100
+"""How long a held change waits for its write before a read finds out whether ZooKeeper responds at all."""
 
 _AUTH_CODES: Final = (ZkCode.NO_AUTH, ZkCode.AUTH_FAILED, ZkCode.SESSION_CLOSED_REQUIRE_SASL_AUTH)
 _LOST: Final = (ConnectionLossError, NotConnectedError, SessionExpiredError)
@@ -77,7 +80,10 @@ class MigrationMetrics:
 
 
 class MigrationRunner:
-    """The migration of one controller. `now_ms` is the wall clock, in ms since 1970; the rest runs on trio's clock."""
+    """The migration of one controller. `now_ms` is the wall clock, in ms since 1970; the rest runs on trio's clock.
+
+    `ungated_port` has the session of `port`, but neither fault rules nor the journal see its requests.
+    """
 
     def __init__(
         self,
@@ -92,12 +98,14 @@ class MigrationRunner:
         now_ms: Callable[[], int],
         passwords: PasswordEncoder | None = None,
         gate: Gate | None = None,
+        ungated_port: ZooKeeperPort | None = None,
     ) -> None:
         self.metrics = MigrationMetrics()
         self._node_id = config.node_id
         self._batch_records_min = config.zookeeper_metadata_migration_min_batch_size
         self._zookeeper_connect = config.zookeeper_connect
         self._port = port
+        self._ungated_port = ungated_port or port
         self._differences = reporting_differences(config, emit)
         self._report_avoided = self._differences.on_avoided
         self.at_risk: list[str] = []
@@ -125,6 +133,7 @@ class MigrationRunner:
             self._differences,
         )
         self._changed = trio.Event()
+        self._probe_due = trio.Event()
         self._leader: events.LeaderChanged | None = None
         self._leader_set = trio.Event()
         self._timer_at_s = float("inf")
@@ -152,8 +161,9 @@ class MigrationRunner:
             if self.driver.state is MigrationDriverState.DUAL_WRITE:
                 for each in problems:
                     self._report_avoided(*each)
-                self._check_outage(image, delta)
         self._step(events.MetadataChanged(delta, is_latest=False), image)
+        if self.driver.state is MigrationDriverState.DUAL_WRITE and self.driver.held_changes.first_offset is None:
+            self._check_outage(image, delta)
         self._changed.set()
 
     def leader_changed(
@@ -175,6 +185,7 @@ class MigrationRunner:
                 self._watch_leader,
                 self._watch_session,
                 self._watch_timer,
+                self._probe_zookeeper,
                 self._run_jobs,
             ):
                 nursery.start_soon(self._until_writer_stops, task, nursery.cancel_scope)
@@ -204,6 +215,8 @@ class MigrationRunner:
             except Exception:  # An effect that fails, such as sending to brokers, must not stop the others.
                 log.exception("%s of the migration failed in %s", type(effect).__name__, self.driver.state.name)
         self.metrics.zk_write_behind_lag = self.driver.lag(image)
+        if self.driver.held_changes.offset_without_response is not None:
+            self._probe_due.set()
 
     async def _watch_changes(self) -> None:
         while True:
@@ -239,6 +252,28 @@ class MigrationRunner:
                 self._timer_at_s = float("inf")
                 await self._deliver(events.Poll())
 
+    async def _probe_zookeeper(self) -> None:
+        """Tell the driver that ZooKeeper responds to a read, if a change has waited PROBE_DELAY_MS for its write."""
+        while True:
+            await self._probe_due.wait()
+            self._probe_due = trio.Event()
+            offset = self.driver.held_changes.offset_without_response
+            await trio.sleep(PROBE_DELAY_MS / 1000)
+            held_from_offset = self.driver.held_changes.first_offset
+            if offset is None or held_from_offset is None or held_from_offset > offset:
+                continue
+            if await self._zookeeper_responds():
+                await self._take(events.ZooKeeperResponded(offset))
+            else:
+                self._probe_due.set()
+
+    async def _zookeeper_responds(self) -> bool:
+        try:
+            await get_data(self._ungated_port, paths.CONFIG_TOPICS)
+        except ZooKeeperError as error:
+            return _failure(error) is not events.ZkFailure.CONNECTION
+        return True
+
     # -- effects -------------------------------------------------------------------------------------------------
 
     def _do(self, effect: effects.Effect, cause: events.Event, image: MetadataImage) -> None:
@@ -255,6 +290,8 @@ class MigrationRunner:
                 self._channels.publish_full(image, effect.zk_controller_epoch)
             case effects.SendDeltaRpcs():
                 self._channels.publish_delta(image, effect.delta, effect.zk_controller_epoch)
+            case effects.PauseRpcs():
+                self._channels.pause_from(effect.from_offset)
             case effects.HoldDeltaRpcs():
                 self._channels.hold_delta(image, effect.delta, effect.zk_controller_epoch)
             case effects.ReleaseRpcs():
@@ -265,6 +302,13 @@ class MigrationRunner:
                 self._report_state(effect)
             case effects.ReportWaiting():
                 self._report_waiting(effect, cause, image)
+            case effects.ReportUnwrittenRelease():
+                log.warning(
+                    "ZooKeeper-mode brokers get the changes up to offset %d although the write to ZooKeeper has failed."
+                    " Their new replicas may use a wrong topic config until it succeeds. The failure: %s",
+                    effect.offset,
+                    effect.reason,
+                )
             case effects.ReportWrites():
                 self._report_writes(effect)
             case _:
@@ -426,7 +470,8 @@ class MigrationRunner:
             case events.ZkFailure.CONNECTION:
                 return (
                     f"ZooKeeper at {self._zookeeper_connect} cannot be reached ({error}): check that it runs and that"
-                    " zookeeper.connect is right; brokers are served meanwhile, and ZooKeeper is caught up afterwards"
+                    " zookeeper.connect is right. ZooKeeper is caught up afterwards. Until then, ZooKeeper-mode brokers"
+                    " get no new replica, and no change that follows one"
                 )
             case events.ZkFailure.AUTH:
                 return (

@@ -180,14 +180,8 @@ def _as_full(kafkas, pykrafts):
     """Kafka's first UpdateMetadata and its LeaderAndIsr have the content of pykraft's FULL requests."""
     kafkas[:] = [each | {"type": FULL} for each in kafkas if each is kafkas[0] or each["api"] == "LeaderAndIsr"]
     pykrafts[:] = [each for each in pykrafts if each["topic_states"]]
-    if pykrafts[1:] and pykrafts[1] == _topic_ids(pykrafts[0]):
+    if pykrafts[1:] and pykrafts[1] == pykrafts[0] | {"type": INCREMENTAL}:
         del pykrafts[1]
-
-
-def _topic_ids(full):
-    """Return the request that follows a FULL UpdateMetadata: each topic once more, with its first partition."""
-    topics = [each | {"partition_states": each["partition_states"][:1]} for each in full["topic_states"]]
-    return full | {"type": INCREMENTAL, "topic_states": topics}
 
 
 def _keep(request, is_kept):

@@ -1,0 +1,123 @@
+"""Decides how long a change that creates a log is kept from the ZooKeeper-mode brokers. Pure.
+
+A ZooKeeper-mode broker reads a topic's config from ZooKeeper when it creates a log. If the config is not there yet, the
+log gets the wrong one. If ZooKeeper does not respond, the broker blocks, and applies no further request. So a change
+that adds a topic, a partition or a replica is held until both of these are true:
+
+* ZooKeeper has every config and every deletion of these topic names that was committed up to the change.
+* ZooKeeper has responded since the change.
+
+The write of the change proves both. If that write is slow, as when a test holds it with a rule, a read can prove the
+second. Brokers get all changes in order, so everything from the oldest held change on waits, full metadata included.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final, NamedTuple
+
+from pykraft.image.delta import MetadataDelta, TopicDelta
+from pykraft.image.metadata_image import MetadataImage
+from pykraft.image.model import ResourceType, TopicImage
+
+HELD_CHANGES_MAX: Final = 10_000
+"""The most changes that are released one by one. Further ones are released together."""
+UNWRITTEN_NAMES_MAX: Final = 100_000
+"""The most topic names whose unwritten config is remembered. Beyond that, every topic counts as unwritten."""
+
+
+class _HeldChange(NamedTuple):
+    """One change, or several that are released together, with the offsets at which the first and the last one end."""
+
+    first_offset: int
+    last_offset: int
+    config_offset: int
+    """ZooKeeper has the configs of these topics once it is written up to this offset."""
+
+
+class HeldChanges:
+    """The changes of one leader epoch that wait for ZooKeeper, oldest first. All offsets are the metadata log's."""
+
+    def __init__(self) -> None:
+        self._held: deque[_HeldChange] = deque()
+        self._config_offsets: dict[str, int] = {}
+        """For each topic name, the offset of its latest config or deletion that ZooKeeper lacks."""
+        self._unnamed_config_offset = -1
+        """The offset up to which any topic may have an unwritten config that `_config_offsets` does not name."""
+        self._written_offset = -1
+        self._responded_offset = -1
+
+    @property
+    def first_offset(self) -> int | None:
+        """The offset from which on nothing may be sent to the brokers, or None if no change is held."""
+        return self._held[0].first_offset if self._held else None
+
+    @property
+    def offset_without_response(self) -> int | None:
+        """The offset of the latest held change if ZooKeeper has not responded since, or else None."""
+        if self._held and self._held[-1].last_offset > self._responded_offset:
+            return self._held[-1].last_offset
+        return None
+
+    @property
+    def awaits_write(self) -> bool:
+        """Whether a held change lacks its config in ZooKeeper, so that a response to a read cannot release it."""
+        return any(change.config_offset > self._written_offset for change in reversed(self._held))
+
+    def on_change(self, image: MetadataImage, delta: MetadataDelta | None) -> bool:
+        """Note the change that has led to `image`, and return whether it is held until a write.
+
+        A `delta` of None means that anything may have changed.
+        """
+        if delta is None:
+            self._unnamed_config_offset = config_offset = image.offset
+        else:
+            self._note_configs(delta, image.offset)
+            names = [
+                change.name
+                for topic_id, change in delta.topics.items()
+                if change.removed is None and _adds_replica(change, image.topics_by_id[topic_id])
+            ]
+            if not names:
+                return False
+            config_offset = max(self._config_offsets.get(name, self._unnamed_config_offset) for name in names)
+        held = _HeldChange(image.offset, image.offset, config_offset)
+        if len(self._held) >= HELD_CHANGES_MAX:
+            latest = self._held.pop()
+            held = _HeldChange(latest.first_offset, image.offset, max(config_offset, latest.config_offset))
+        self._held.append(held)
+        return config_offset > self._written_offset
+
+    def on_written(self, offset: int) -> None:
+        """Note that no change up to `offset` has to wait for a write any longer."""
+        self._written_offset = max(self._written_offset, offset)
+        self._config_offsets = {name: latest for name, latest in self._config_offsets.items() if latest > offset}
+        self._release()
+
+    def on_response(self, offset: int) -> None:
+        """Note that ZooKeeper has responded to a request that was sent after `offset` was committed."""
+        self._responded_offset = max(self._responded_offset, offset)
+        self._release()
+
+    def _note_configs(self, delta: MetadataDelta, offset: int) -> None:
+        configured = [resource.name for resource in delta.configs if resource.type == ResourceType.TOPIC]
+        deleted = [change.name for change in delta.topics.values() if change.removed is not None]
+        self._config_offsets |= dict.fromkeys(configured + deleted, offset)
+        if len(self._config_offsets) > UNWRITTEN_NAMES_MAX:
+            self._config_offsets, self._unnamed_config_offset = {}, offset
+
+    def _release(self) -> None:
+        while self._held:
+            oldest = self._held[0]
+            if oldest.config_offset > self._written_offset or oldest.last_offset > self._responded_offset:
+                return
+            self._held.popleft()
+
+
+def _adds_replica(change: TopicDelta, topic: TopicImage) -> bool:
+    """Return whether the change that has led to `topic` assigns a partition to a broker that did not have it."""
+    for number, before in change.partitions.items():
+        replicas = topic.partitions[number].replicas
+        if before is None or (replicas != before.replicas and not set(replicas) <= set(before.replicas)):
+            return True
+    return False

@@ -1,0 +1,90 @@
+"""The driver keeps a change that creates a log from the ZooKeeper-mode brokers until ZooKeeper is ready for it."""
+
+import pytest
+
+from pykraft.migration import effects, events, held_changes
+from pykraft.migration.states import MigrationDriverState
+from pykraft.protocol.records.partition_change_record import PartitionChangeRecord
+from tests.migration.driver_harness import DriverHarness, only, topic_id
+
+
+@pytest.fixture
+def harness():
+    harness = DriverHarness()
+    harness.reach(MigrationDriverState.DUAL_WRITE)
+    harness.create_topic("old", configured=True)
+    harness.done()
+    return harness
+
+
+def pauses(found):
+    return [effect.from_offset for effect in found if isinstance(effect, effects.PauseRpcs)]
+
+
+def test_a_topic_with_a_config_waits_for_its_own_write(harness):
+    assert pauses(harness.change_isr("old", [0])) == []
+    assert pauses(harness.create_topic("new", configured=True)) == [harness.image.offset]
+    assert pauses(harness.responded() + harness.done()) == []
+    assert pauses(harness.done()) == [None]
+
+
+def test_a_topic_without_a_config_waits_only_for_a_response_since_its_creation(harness):
+    before = harness.image.offset
+    harness.create_topic("new")
+    assert pauses(harness.step(events.ZooKeeperResponded(before))) == []
+    assert pauses(harness.responded()) == [None]
+
+
+def test_a_recreated_topic_waits_until_the_deletion_is_written(harness):
+    harness.delete_topic("old")
+    harness.create_topic("old")
+    assert pauses(harness.responded()) == []
+    assert pauses(harness.done()) == [None]
+
+
+@pytest.mark.parametrize(("replicas", "waits"), [([0, 1, 2], True), ([1, 0], False), ([0], False)])
+def test_a_reassignment_waits_only_if_it_adds_a_replica(harness, replicas, waits):
+    change = PartitionChangeRecord(topic_id=topic_id("old"), partition_id=0, replicas=replicas, isr=[0])
+    assert bool(pauses(harness.change(change))) == waits
+
+
+def test_a_topic_that_is_deleted_before_its_write_holds_nothing_up(harness):
+    harness.change_isr("old", [0])
+    harness.create_topic("brief", configured=True)
+    harness.delete_topic("brief")
+    assert pauses(harness.done() + harness.responded()) == [None]
+
+
+def test_a_lost_connection_releases_nothing_until_the_sync(harness):
+    harness.create_topic("new", configured=True)
+    assert pauses(harness.failed(events.ZkFailure.CONNECTION, "lost") + harness.wait()) == []
+    assert pauses(harness.done()) == [None]
+
+
+def test_each_rejected_write_releases_its_changes_with_a_warning_and_keeps_the_offset(harness):
+    written = harness.driver.leadership.kraft_metadata_offset
+    harness.create_topic("first", configured=True)
+    harness.create_topic("second", configured=True)
+    for paused_from in harness.image.offset, None:
+        found = harness.failed(events.ZkFailure.AUTH, "closed")
+        assert (pauses(found), only(effects.ReportUnwrittenRelease, found).reason) == ([paused_from], "closed")
+    retry = only(effects.Reconcile, harness.create_topic("third", configured=True))
+    assert retry.state.kraft_metadata_offset == written
+
+
+def test_full_metadata_waits_for_a_topic_that_was_created_during_the_sync():
+    harness = DriverHarness()
+    harness.reach(MigrationDriverState.SYNC_KRAFT_TO_ZK)
+    assert pauses(harness.create_topic("new", configured=True)) == [harness.image.offset]
+    found = harness.done()
+    only(effects.SendFullRpcs, found)
+    assert (pauses(found), pauses(harness.done())) == ([], [None])
+
+
+@pytest.mark.parametrize(("limit", "value"), [("HELD_CHANGES_MAX", 1), ("UNWRITTEN_NAMES_MAX", 0)])
+def test_no_change_is_released_early_beyond_a_limit(harness, monkeypatch, limit, value):
+    monkeypatch.setattr(held_changes, limit, value)
+    harness.create_topic("first", configured=True)
+    harness.create_topic("second", configured=True)
+    assert None not in pauses(harness.responded() + harness.done())
+    assert pauses(harness.done()) == [None]

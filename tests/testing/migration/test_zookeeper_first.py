@@ -1,0 +1,96 @@
+"""Clients of ZooKeeper-mode brokers see nothing that Kafka's order of writes and requests would prevent."""
+
+import pytest
+
+from pykraft import testing
+from pykraft.migration.propagator import RequestType
+
+TIMEOUT_S = 60
+LARGE_RECORDS = {"max.message.bytes": 3_000_000}
+
+pytestmark = pytest.mark.integration
+
+
+@pytest.fixture
+def m():
+    with testing.kafka_migration(simulated=True, topics={"orders": 3}) as migration:
+        migration.advance("dual-write")
+        migration.controller.create_topic("old", assignments=[[1, 2]])
+        migration.controller.reassign("old", 0, [2, 1])
+        migration.controller.create_topic("last", assignments=[[1]])
+        wait_for_topic(migration.controller, "last")
+        yield migration
+
+
+def wait_for_topic(controller, name, **options):
+    of_topic = {"topic_states": {"topic_name": name}, "when": lambda request: request.response is not None}
+    for broker in 1, 2:
+        controller.wait_request("UpdateMetadata", broker=broker, timeout_s=TIMEOUT_S, **of_topic, **options)
+
+
+def partition_counts(request):
+    return {topic.topic_name: len(topic.partition_states) for topic in request.message.topic_states}
+
+
+def test_zookeeper_has_the_config_when_a_broker_learns_of_the_topic(m):
+    m.controller.on_zookeeper("multi", delay_s=0.5, times=None)
+    m.controller.create_topic("large", assignments=[[2]], configs=LARGE_RECORDS)
+    wait_for_topic(m.controller, "large")
+    assert b"3000000" in m.zookeeper.get("/config/topics/large")
+
+
+def test_without_zookeeper_an_election_waits_behind_a_new_topic_and_no_problem_is_reported(m, caplog):
+    c = m.controller
+    m.zookeeper.stop()
+    before = c.mark()
+    c.create_topic("new", assignments=[[2]])
+    c.elect_leader("old", 0)
+    with pytest.raises(testing.WaitTimeoutError):
+        c.wait_request("LeaderAndIsr", since=before, timeout_s=0.5)
+    assert not c.requests("UpdateMetadata", since=before)
+    m.zookeeper.start()
+    wait_for_topic(c, "old", since=before)
+    assert "zookeeper-first" not in caplog.text
+
+
+def test_without_zookeeper_an_election_alone_reaches_the_brokers_and_is_reported(m):
+    c = m.controller
+    m.zookeeper.stop()
+    before = c.mark()
+    c.elect_leader("old", 0)
+    wait_for_topic(c, "old", since=before)
+    c.wait_event("kafka_problem_avoided", problem="zookeeper-first", since=before, timeout_s=TIMEOUT_S)
+    m.zookeeper.start()
+
+
+def test_a_closed_znode_does_not_keep_new_topics_from_the_brokers(m, caplog):
+    c = m.controller
+    c.on_zookeeper("create", "/config/topics/closed", error="NoAuth", times=None)
+    for name in "closed", "later":
+        c.create_topic(name, assignments=[[2]], configs=LARGE_RECORDS)
+        wait_for_topic(c, name)
+    assert "wrong topic config" in caplog.text
+
+
+def test_no_rule_sees_the_read_that_releases_a_topic_without_a_config(m):
+    c = m.controller
+    write = c.on_zookeeper("multi", hold=True)
+    c.on_zookeeper("get", hold=True, optional=True)
+    c.create_topic("plain", assignments=[[2]])
+    wait_for_topic(c, "plain")
+    assert "plain" not in m.zookeeper.get_children("/brokers/topics")
+    write.release()
+
+
+def test_the_first_metadata_of_a_restarted_broker_has_all_topics_and_is_repeated_whole(m):
+    c = m.controller
+    m.broker(2).stop()
+    c.wait(lambda image: image.brokers[2].fenced, timeout_s=TIMEOUT_S)
+    c.delete_topic("old")
+    before = c.mark()
+    m.broker(2).start()
+    c.wait_request("LeaderAndIsr", broker=2, since=before, timeout_s=TIMEOUT_S)
+    first, second, *_ = c.requests("UpdateMetadata", broker=2, since=before)
+    assert (first.message.type, second.message.type) == (RequestType.FULL, RequestType.INCREMENTAL)
+    assert partition_counts(first) == partition_counts(second) == {"orders": 3, "last": 1}
+    assert [*map(partition_counts, c.requests("StopReplica", broker=2, since=before))] == [{"old": 1}]
