@@ -170,7 +170,6 @@ public class ZkBrokers {
             ApiKeys api = ApiKeys.forId(command.get("api").asInt());
             AbstractRequest request = AbstractRequest.parseRequest(api, version, body).request;
             logsBeforeKill = command.get("logs_before_kill").asInt();
-            ArrayNode withoutOffsets = result.putArray("ids_without_offsets");
             ApiMessage response;
             try {
                 response = switch (api) {
@@ -178,7 +177,7 @@ public class ZkBrokers {
                         .becomeLeaderOrFollower(0, (LeaderAndIsrRequest) request, (leaders, others) -> BoxedUnit.UNIT)
                         .data();
                     case STOP_REPLICA -> stopReplicas((StopReplicaRequest) request);
-                    default -> updateMetadata((UpdateMetadataRequest) request, withoutOffsets);
+                    default -> updateMetadata((UpdateMetadataRequest) request);
                 };
             } catch (Killed killed) {
                 return;
@@ -204,12 +203,8 @@ public class ZkBrokers {
             return response;
         }
 
-        /** A group coordinator removes the committed offsets of the partitions that the cache reports as deleted. */
-        private ApiMessage updateMetadata(UpdateMetadataRequest request, ArrayNode withoutOffsets) {
-            Map<String, Uuid> before = new HashMap<>(cache.topicNamesToIds());
-            for (TopicPartition each : CollectionConverters.asJava(replicas.maybeUpdateMetadataCache(0, request))) {
-                withoutOffsets.add(text(before.get(each.topic())));
-            }
+        private ApiMessage updateMetadata(UpdateMetadataRequest request) {
+            replicas.maybeUpdateMetadataCache(0, request);
             return new UpdateMetadataResponseData();
         }
 
@@ -230,18 +225,6 @@ public class ZkBrokers {
         }
 
         void describe(ObjectNode result) {
-            ObjectNode ids = result.putObject("topic_ids");
-            cache.topicNamesToIds().forEach((name, id) -> ids.put(name, text(id)));
-            ArrayNode live = result.putArray("live_brokers");
-            CollectionConverters.asJava(cache.getAliveBrokers()).forEach(broker -> live.add(broker.id));
-            ObjectNode cached = result.putObject("metadata");
-            for (String name : CollectionConverters.asJava(cache.getAllTopics())) {
-                for (TopicPartition partition : CollectionConverters.asJava(cache.getTopicPartitions(name))) {
-                    var state = cache.getPartitionInfo(name, partition.partition()).get();
-                    cached.putPOJO(partition.toString(), List.of(
-                        state.leader(), state.leaderEpoch(), state.replicas(), state.isr(), state.offlineReplicas()));
-                }
-            }
             ObjectNode hosted = result.putObject("replicas");
             for (UnifiedLog log : CollectionConverters.asJava(logs.allLogs())) {
                 Option<Partition> online = replicas.onlinePartition(log.topicPartition());

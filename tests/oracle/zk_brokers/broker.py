@@ -11,6 +11,8 @@ from pykraft.migration.propagator import RequestType
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.uuids import uuid_to_text
+from tests.oracle.zk_brokers.cache import Cache
+from tests.oracle.zk_brokers.process import encoded
 from tests.situations import reached
 
 LEFTOVER = "long-gone", 0
@@ -39,6 +41,8 @@ class Broker:
         self._logs = {}
         """The topic id, or None, by topic, partition and whether it is a future replica."""
         self._given = {}
+        self._caches = []
+        self._has_rejected_metadata = False
         self._forgotten = set()
         """The old logs of which no controller can know any more, since a failover or a rejected StopReplica."""
         self._finds_strays = True
@@ -60,7 +64,10 @@ class Broker:
 
     def start(self):
         self._run("start", log_dirs=",".join(str(self._home / disk) for disk in self._disks))
-        self.is_running, self.has_rejected = True, False
+        self.is_running, self.has_rejected, self._has_rejected_metadata = True, False, False
+        self._caches = [
+            Cache(self.id, release, run, self._story, self._report) for release, run in self._story.caches.items()
+        ]
         without_id = [key for key, topic_id in self._logs.items() if topic_id is None and key[:2] != LEFTOVER]
         reached("a broker returns with a log without an id", without_id)
         reached("a broker returns with a future replica", any(is_future for _, _, is_future in self._logs))
@@ -96,15 +103,20 @@ class Broker:
 
     async def respond(self, starts, request, version, response_class):
         """Pass a request through the faults of the network to the incarnation that `starts` counts."""
+        is_metadata = request.API_KEY == ApiKey.UPDATE_METADATA
+        self._check_zookeeper_came_first(request)
         await self._travel(starts, "a request is lost")
         if self._rng.random() < self._story.rejection_rate:
             reached("a request is rejected")
             self.has_rejected = True
+            self._has_rejected_metadata |= is_metadata
             if request.API_KEY == ApiKey.STOP_REPLICA:
                 self._forgotten |= {key for key, _, _ in _partitions(request)}
             return response_class(error_code=self._rng.choice(REJECTIONS))
         response = self._apply(request, version, response_class)
         await self._travel(starts, "a response is lost")
+        for cache in self._caches if is_metadata else ():
+            cache.note_response(request)
         return response
 
     async def _travel(self, starts, loss):
@@ -118,15 +130,12 @@ class Broker:
 
     def _apply(self, request, version, response_class):
         is_leader_and_isr, before = request.API_KEY == ApiKey.LEADER_AND_ISR, self._logs
-        result = self._run(
-            "request",
-            api=request.API_KEY,
-            version=version,
-            body=base64.b64encode(request.encode(version)).decode(),
-            logs_before_kill=self._rng.randrange(3) if self.dies_in_creation else -1,
-        )
+        logs_before_kill = self._rng.randrange(3) if self.dies_in_creation else -1
+        result = self._run("request", logs_before_kill=logs_before_kill, **encoded(request, version))
         self._story.note(f"broker {self.id} gets {_summary(request)}: {result.get('exception', '')}")
-        self._check_deletions(before, result["ids_without_offsets"], request)
+        self._check_deletions(before, request)
+        for cache in self._caches if request.API_KEY == ApiKey.UPDATE_METADATA else ():
+            cache.apply(request, _summary(request), has_rejected=self._has_rejected_metadata)
         for key, topic_id, state in _partitions(request) if is_leader_and_isr and "exception" not in result else ():
             if self._logs.get((*key, False)) == topic_id:
                 self._given[key] = Given(topic_id, state.partition_epoch)
@@ -147,7 +156,13 @@ class Broker:
     def _report(self, finding):
         self._story.findings.append(f"broker {self.id}: {finding}")
 
-    def _check_deletions(self, before, ids_without_offsets, request):
+    def _check_zookeeper_came_first(self, request):
+        for (_, number), topic_id, state in _partitions(request) if request.API_KEY != ApiKey.STOP_REPLICA else ():
+            epoch = state.partition_epoch if request.API_KEY == ApiKey.LEADER_AND_ISR else state.zk_version
+            for problem in self._story.zookeeper_order.problems(topic_id, number, epoch):
+                self._report(f"{problem}, in {_summary(request)}")
+
+    def _check_deletions(self, before, request):
         """A log may go only if the broker has lost the replica since it was last told to host it."""
         for (topic, number, is_future), topic_id in before.items():
             now = self._logs.get((topic, number, is_future), "gone")
@@ -158,12 +173,12 @@ class Broker:
             given = self._given.pop((topic, number), None)
             if given and self._story.lost_at.get((given.topic_id, number, self.id), -math.inf) <= given.partition_epoch:
                 self._report(f"deleted log: {topic}-{number}, which it should keep, by {_summary(request)}")
-        if kept := self._story.topic_ids.intersection(ids_without_offsets):
-            self._report(f"deleted offsets: of the existing topics {kept}, by {_summary(request)}")
 
     def note_failover(self, image):
         """A new controller knows nothing of the deletions that the broker has missed so far."""
         self._forgotten |= self._old_logs(image)
+        for cache in self._caches:
+            cache.note_failover()
 
     def _assigned(self, image):
         return {
@@ -198,20 +213,8 @@ class Broker:
             wanted = topic_id, [state.leader, state.leader_epoch, list(state.replicas)]
             if (topic, number) not in old_logs and hosted != wanted:
                 self._report(f"replica: {topic}-{number} is {hosted} instead of {wanted}")
-        topics = image.topics_by_id.values()
-        self._compare("topic id", found["topic_ids"], {each.name: uuid_to_text(each.id) for each in topics})
-        metadata = {
-            f"{topic.name}-{number}": [state.leader, state.leader_epoch, list(state.replicas), list(state.isr), []]
-            for topic in topics
-            for number, state in topic.partitions.items()
-        }
-        self._compare("metadata", found["metadata"], metadata)
-        self._compare("live broker", dict.fromkeys(found["live_brokers"], "live"), dict.fromkeys(image.brokers, "live"))
-
-    def _compare(self, kind, found, wanted):
-        for key in sorted(found.keys() | wanted.keys()):
-            if found.get(key) != wanted.get(key):
-                self._report(f"{kind}: {key} has {found.get(key)} instead of {wanted.get(key)}")
+        for cache in self._caches:
+            cache.check_end(image)
 
 
 class _Connection(NamedTuple):

@@ -1,5 +1,6 @@
-"""The Java process with the brokers, which runs one command at a time."""
+"""The Java processes with Kafka's broker code, which run one command at a time."""
 
+import base64
 import json
 import subprocess
 from contextlib import contextmanager
@@ -8,16 +9,17 @@ from pathlib import Path
 from pykraft.lab import jars
 from tests.jvm import quick_java
 
-VERSION = "3.9.1"
-SOURCE = Path(__file__).with_name("ZkBrokers.java")
+
+def encoded(request, version):
+    """Return the arguments with which the command `request` takes a request."""
+    return {"api": request.API_KEY, "version": version, "body": base64.b64encode(request.encode(version)).decode()}
 
 
 @contextmanager
-def kafkas_brokers(directory):
-    """Yield a function that runs a command of ZkBrokers.java for a broker, and returns its result."""
-    jars.ensure(VERSION)
-    errors = directory / "stderr"
-    command = [*quick_java(), "-Xmx384m", "-XX:+ExitOnOutOfMemoryError", "-cp", jars.class_path(VERSION), str(SOURCE)]
+def java_program(source_name, release, directory):
+    """Start a program of this package on a Kafka release. Yield a function that runs one command for a broker."""
+    source, errors = Path(__file__).with_name(source_name), directory / "stderr"
+    command = [*quick_java(), "-Xmx384m", "-XX:+ExitOnOutOfMemoryError", "-cp", jars.ensure(release), str(source)]
     with errors.open("wb") as stderr:
         process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=stderr, text=True)
 

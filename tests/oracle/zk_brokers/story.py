@@ -10,10 +10,12 @@ from random import Random
 import trio
 from msgspec.structs import replace
 
+from pykraft.controller.alter_configs import incremental_alter_configs
 from pykraft.controller.alter_partition import alter_partition
 from pykraft.controller.election import elect_leaders
 from pykraft.controller.errors import ApiError
 from pykraft.controller.fencing import process_broker_heartbeat
+from pykraft.controller.migration_differences import Differences
 from pykraft.controller.partitions import create_partitions
 from pykraft.controller.reassignment import alter_partition_reassignments
 from pykraft.controller.registration import register_broker
@@ -27,9 +29,10 @@ from pykraft.protocol.messages.broker_registration_request import BrokerRegistra
 from pykraft.protocol.uuids import random_uuid, uuid_to_text
 from pykraft.server.migration.broker_channels import BrokerChannels
 from pykraft.testing import admin
-from pykraft.zookeeper.fake.server import FakeZooKeeper
+from pykraft.zookeeper.fake.server import FakeZooKeeper, Fault, FaultKind, On
 from tests.migration.migrating_controller import NODE_ID, Log, make, migrating_controller
 from tests.oracle.zk_brokers.broker import Broker
+from tests.oracle.zk_brokers.zookeeper_order import ZooKeeperOrder
 from tests.server.channels import is_sending
 from tests.situations import reached
 
@@ -42,11 +45,14 @@ LEVEL = MetadataVersion.IBP_3_9_IV0.value
 
 
 class Story:
-    """`findings` has what went wrong, and `lines` what happened. `warnings` returns the controller's warnings."""
+    """`findings` has what went wrong, and `lines` what happened. `warnings` returns the controller's warnings.
 
-    def __init__(self, seed, java, directory, warnings):
+    `java` runs the commands of ZkBrokers.java, and `caches` has such a function of ZkCaches.java for each release.
+    """
+
+    def __init__(self, seed, java, caches, directory, warnings, *, like_kafka=False):
         self.rng = rng = Random(seed)
-        self.java, self._warnings = java, warnings
+        self.java, self.caches, self._warnings, self._like_kafka = java, caches, warnings, like_kafka
         self.findings, self.lines = [], []
         self.fault_rate = rng.choice((0, 0.02, 0.1))
         self.rejection_rate = rng.choice((0, 0, 0, 0.05))
@@ -55,13 +61,17 @@ class Story:
             "UNSENT_PARTS_MAX": rng.choice((3, 1000, 1000)),
             "PARTITIONS_PER_STEP_MAX": rng.choice((1, 1000)),
         }
-        self.topic_ids = set()
+        self.topics = {}
+        """The name and the number of partitions of each existing topic, by its id."""
+        self.topics_as_created = {}
         self.lost_at = {}
         """By topic id, partition and broker: the partition epoch at which the broker last lost that replica."""
         self._replicas = set()
         self._brokers = {each: Broker(each, self, directory) for each in BROKER_IDS}
-        self._terms = rng.choice((1, 1, 2, 4))
-        self._log, self._zookeeper = Log(commit_s=rng.choice((0, 0.002))), FakeZooKeeper()
+        self._terms = 1 if like_kafka else rng.choice((1, 1, 2, 4))
+        self._log = Log(commit_s=rng.choice((0, 0.002)))
+        self._zookeeper = FakeZooKeeper(latency_s=rng.choice((0, 0.002, 0.02)))
+        self.zookeeper_order = ZooKeeperOrder(self._zookeeper)
         self._controller = None
         make(self._zookeeper, {"/controller_epoch": "1", **{f"/brokers/ids/{each}": "{}" for each in BROKER_IDS}})
 
@@ -85,9 +95,12 @@ class Story:
         self.note(f"controller of epoch {epoch}")
         reached("a failover", epoch > 1)
         port = self._zookeeper.connect()
-        channels = partial(_Channels, self._brokers, port.session)
+        self.zookeeper_order.watch(port)
+        channels = partial(_Channels, self._brokers, port.session, Differences(self._like_kafka))
         async with (
-            migrating_controller(port, log=self._log, epoch=epoch, channels=channels) as self._controller,
+            migrating_controller(
+                port, log=self._log, epoch=epoch, channels=channels, like_kafka=self._like_kafka
+            ) as self._controller,
             trio.open_nursery() as nursery,
         ):
             self._follow(self._controller.image)
@@ -106,7 +119,7 @@ class Story:
         port.close()
 
     def _follow(self, image, _delta=None):
-        """Note the replicas that a committed change has taken away, by comparing all of them."""
+        """Note the replicas that a committed change has added or taken away, by comparing all of them."""
         epochs, replicas = {}, set()
         for topic in image.topics_by_id.values():
             for number, state in topic.partitions.items():
@@ -114,12 +127,17 @@ class Story:
                 replicas |= {(uuid_to_text(topic.id), number, each) for each in state.replicas}
         self.lost_at |= {each: epochs.get(each[:2], math.inf) for each in self._replicas - replicas}
         reached("a replica returns to a broker", not self.lost_at.keys().isdisjoint(replicas - self._replicas))
-        self._replicas, self.topic_ids = replicas, {topic_id for topic_id, _ in epochs}
+        self.zookeeper_order.on_change(image, replicas - self._replicas)
+        self._replicas = replicas
+        topics = image.topics_by_id.values()
+        self.topics = {uuid_to_text(topic.id): (topic.name, len(topic.partitions)) for topic in topics}
+        self.topics_as_created = self.topics | self.topics_as_created
 
     async def _end(self):
         """End the faults, and compare the brokers with the log. A broker that has rejected a request is restarted."""
         self.note("the faults end")
         self.fault_rate = self.rejection_rate = 0
+        self._zookeeper.faults.clear()
         if not self._zookeeper.is_running:
             self._zookeeper.start()
         for broker in self._brokers.values():
@@ -149,6 +167,9 @@ class Story:
             self._move_and_return: 2,
             self._catch_up: 2,
             self._elect: 1,
+            self._configure: 1,
+            self._delay_write: 1,
+            self._close_config: 0.2,
         }
         on_brokers = {
             self._kill: 1,
@@ -158,7 +179,7 @@ class Story:
             self._bring_back: 6,
             self._flush: 3,
             self._use_other_disk: 1,
-            self._toggle_zookeeper: 0.3,
+            self._toggle_zookeeper: 0.4 if self._zookeeper.is_running else 3,
         }
         weights = on_topics | on_brokers
         [step] = self.rng.choices(list(weights), list(weights.values()))
@@ -185,7 +206,22 @@ class Story:
     def _creation(self, name):
         count = self.rng.randint(1, 3)
         assignments = [self._some_replicas(count) for _ in range(self.rng.randint(1, PARTITIONS_MAX - 1))]
-        return admin.create_topic(name, None, None, None, assignments)
+        configs = self._some_config() if self.rng.random() < 0.5 else None
+        return admin.create_topic(name, None, None, configs, assignments)
+
+    def _some_config(self):
+        return {"retention.ms": self.rng.randrange(10**9)}
+
+    async def _configure(self, name):
+        await self._write(incremental_alter_configs, admin.alter_configs(self._some_config(), name, None))
+
+    async def _delay_write(self, name):
+        delay_s = self.rng.choice((0.05, 1, 5))
+        self._zookeeper.inject(Fault(FaultKind.SLOW, On.WRITE, f"/brokers/topics/{name}", delay_s=delay_s))
+
+    async def _close_config(self, name):
+        times = self.rng.choice((1, 5))
+        self._zookeeper.inject(Fault(FaultKind.NO_AUTH, On.WRITE, f"/config/topics/{name}", times=times))
 
     async def _create(self, name):
         await self._write(create_topics, self._creation(name), 7)
@@ -287,11 +323,11 @@ class Story:
 class _Channels(BrokerChannels):
     """The real channels, connected to the brokers of a story."""
 
-    def __init__(self, brokers, session, writer):
+    def __init__(self, brokers, session, differences, writer):
         def connect(_host, port, *_):
             return brokers[port].connect()
 
-        super().__init__(Propagator(NODE_ID, "PLAINTEXT"), writer, connect=connect, zookeeper=session)
+        super().__init__(Propagator(NODE_ID, "PLAINTEXT", differences), writer, connect=connect, zookeeper=session)
         self._uninformed = list(brokers.values())
 
     def publish_full(self, image, zk_controller_epoch):
