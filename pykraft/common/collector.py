@@ -6,6 +6,7 @@ In a user's process nothing is excluded from collections: its cycles would never
 from __future__ import annotations
 
 import gc
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
@@ -15,6 +16,8 @@ FROZEN_OBJECTS_MIN: Final = 50_000
 freed with its last reference; only a cycle among them stays, so this must be rare."""
 
 _owns_process = False
+_frozen_blocks = 0
+"""An estimate of the interpreter's memory blocks that belong to excluded objects."""
 
 
 def own_process() -> None:
@@ -24,9 +27,23 @@ def own_process() -> None:
 
 
 def freeze_survivors(phase: str, info: dict[str, int]) -> None:
-    """For `gc.callbacks`: exclude the survivors of a full collection from later ones, if they are many."""
-    if phase == "stop" and info["generation"] == 2 and _owns_process and len(gc.get_objects(2)) >= FROZEN_OBJECTS_MIN:
-        gc.freeze()
+    """For `gc.callbacks`: exclude the survivors of a full collection from later ones, if they are many.
+
+    They are counted by their memory blocks. `gc.get_objects` would take a reference to a tuple that another thread is
+    still building, and CPython then raises SystemError in that thread.
+    """
+    global _frozen_blocks
+    if phase == "stop" and info["generation"] == 2 and _owns_process:
+        blocks = sys.getallocatedblocks()
+        _frozen_blocks = min(_frozen_blocks, blocks)
+        if blocks - _frozen_blocks >= FROZEN_OBJECTS_MIN:
+            _freeze()
+
+
+def _freeze() -> None:
+    global _frozen_blocks
+    gc.freeze()
+    _frozen_blocks = sys.getallocatedblocks()
 
 
 @contextmanager
@@ -41,6 +58,6 @@ def paused() -> Iterator[None]:
     try:
         yield
         if _owns_process and gc.get_count()[0] >= FROZEN_OBJECTS_MIN:
-            gc.freeze()
+            _freeze()
     finally:
         gc.enable()
