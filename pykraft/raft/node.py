@@ -515,8 +515,10 @@ class RaftNode:
             leader.deadline_ms = min(leader.deadline_ms or resign_ms, resign_ms)
 
     def _commit(self, follower: FollowerState) -> None:
-        """Advance the high watermark to the leader's, as far as this log reaches."""
+        """Advance the high watermark to the leader's, as far as this log reaches, and over a stored snapshot."""
         high_watermark = min(follower.leader_high_watermark, self._log.end_offset)
+        if self._log.start_offset > 0:  # A snapshot has only committed records.
+            high_watermark = max(high_watermark, self._log.start_offset)
         if high_watermark > (-1 if self._committed is None else self._committed):
             self._committed = high_watermark
             self._effects.append(events.HighWatermarkAdvanced(high_watermark))
@@ -685,7 +687,7 @@ class RaftNode:
     def _on_snapshot_response(
         self, follower: FollowerState, snapshot: tuple[int, int], chunk: PartitionSnapshot
     ) -> None:
-        """Store a chunk. After the last chunk the log starts at the snapshot's end, all of which is committed."""
+        """Store a chunk. After the last chunk the log starts at the snapshot's end, unless it has arrived damaged."""
         follower.deadline_ms = self._fetch_deadline()
         end_offset, epoch = snapshot
         data, position = chunk.unaligned_records or b"", self._snapshot_position
@@ -698,7 +700,6 @@ class RaftNode:
         self._write(events.StoreSnapshot(end_offset, epoch, position, data, is_last))
         if is_last:
             self._snapshot = None
-            follower.leader_high_watermark = max(follower.leader_high_watermark, end_offset)
 
     # Inbound requests
 

@@ -71,6 +71,12 @@ def test_a_snapshot_is_fetched_in_chunks_and_is_committed(follower):
     assert follower.sent.request.topics[0].partitions[0].fetch_offset == 20
 
 
+def test_a_snapshot_that_arrives_damaged_commits_nothing_of_the_old_log(follower):
+    follower.respond(fetched(snapshot_id=fetch_response.SnapshotId(20, 5)))
+    follower.respond(chunk(0, b"abcd"))
+    assert not of(events.HighWatermarkAdvanced, follower.step(events.LogFlushed(follower.log.end_offset)))
+
+
 @pytest.mark.parametrize(
     "response",
     [
