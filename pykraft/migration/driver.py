@@ -200,7 +200,8 @@ class MigrationDriver:
             self._wait(reason)
         else:
             self._registered_at_check = set(image.brokers)
-            self._start(effects.ReadAssignedBrokers(self._next_job()))
+            # The leader that holds the claim has checked the copy, and the cluster has no controller meanwhile.
+            self._start(effects.ReadAssignedBrokers(self._next_job(), checks_copy=not self._log_guard.holds_claim))
 
     def _on_assigned_brokers(self, event: events.AssignedBrokersRead, image: MetadataImage) -> None:
         reason = (
@@ -216,6 +217,8 @@ class MigrationDriver:
             self._wait(reason)
         elif (image.brokers.keys() - self._registered_at_check) & event.replicas.keys():
             self._poll_now = True  # A broker has returned during the read, so /brokers/ids may have further ones.
+        elif not event.is_copy_checked and not self._log_guard.holds_claim:
+            self._poll_now = True  # The reason for which the job skipped the check is gone.
         else:
             self._follow(Trigger.BROKERS_READY)
 
@@ -373,7 +376,8 @@ class MigrationDriver:
 
     def _poll_claim(self, image: MetadataImage) -> None:
         first_record = self._log_guard.first_record if self._guards_the_log else None
-        self._start(effects.Claim(self._next_job(), self.leadership, first_record))
+        lacks_check = self._log_guard.holds_claim and image.zk_migration_state is ZkMigrationState.PRE_MIGRATION
+        self._start(effects.Claim(self._next_job(), self.leadership, first_record, lacks_check))
 
     def _poll_copy(self, image: MetadataImage) -> None:
         """Copy, unless that is committed and only its result was lost."""

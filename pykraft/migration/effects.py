@@ -49,9 +49,13 @@ class ReadBrokerIds:
 
 @dataclass(frozen=True, slots=True)
 class ReadAssignedBrokers:
-    """Read all topic assignments, and check that all of ZooKeeper can be copied: AssignedBrokersRead."""
+    """Read all topic assignments: AssignedBrokersRead.
+
+    With `checks_copy`, also check that all of ZooKeeper can be copied, unless the driver has to wait anyway.
+    """
 
     job: int
+    checks_copy: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,11 +63,13 @@ class Claim:
     """Become ZooKeeper's controller, and write `/migration` to get its version: Claimed or ClaimRefused.
 
     With `first_record`, the first record of this leader's epoch, the claim also records which log has made it.
+    If the copy `lacks_check`, it is checked first, unless a KRaft controller still holds `/controller`.
     """
 
     job: int
     state: ZkMigrationLeadershipState
     first_record: EpochStart | None = None
+    lacks_check: bool = False
 
 
 @dataclass(frozen=True, slots=True)

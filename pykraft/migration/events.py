@@ -111,6 +111,8 @@ class AssignedBrokersRead:
     topics_without_id: Sequence[str]
     scram_users: Sequence[str] = ()
     tokens: Sequence[str] = ()
+    is_copy_checked: bool = True
+    """Whether the job has also found that all of ZooKeeper can be copied."""
 
 
 @dataclass(frozen=True, slots=True)

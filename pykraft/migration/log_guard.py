@@ -36,7 +36,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pykraft.migration import events, preconditions, refused_logs
+from pykraft.migration import claim_record, events, preconditions, refused_logs
 from pykraft.migration.refused_logs import EpochStart, RefusedLogs
 from pykraft.migration.states import EMPTY
 
@@ -67,6 +67,14 @@ class LogGuard:
     def first_record(self) -> EpochStart | None:
         """The first record of the leader's epoch, by which a claim or a refusal names this log."""
         return next((start for start in self._epoch_starts if start.epoch == self._leader_epoch), None)
+
+    @property
+    def holds_claim(self) -> bool:
+        """Whether an earlier leader of this very log holds `/controller`."""
+        record, holder = self._read.claim_record, self._read.last_claim
+        if holder is None or not isinstance(record, claim_record.ClaimRecord):
+            return False
+        return record.claimant.first_record in self._epoch_starts
 
     def objection(self) -> str | None:
         """Return why this log must not write ZooKeeper, with the advice; None if it may."""

@@ -7,7 +7,8 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from contextvars import ContextVar
 from enum import Enum, auto
 from typing import Any, Final, Generic, TypeVar, cast
@@ -34,6 +35,23 @@ SMALL_IMAGE_PARTITIONS_MAX: Final = 10_000
 
 is_large_request: Final[ContextVar[bool]] = ContextVar("is_large_request", default=False)
 """Whether the request that the current task handles exceeds SMALL_REQUEST_BYTES_MAX."""
+
+job_epoch: Final[ContextVar[int | None]] = ContextVar("job_epoch", default=None)
+"""The only leader epoch in which the operations of the current task may run, or None. `within_epoch` sets it."""
+
+
+@contextmanager
+def within_epoch(epoch: int) -> Iterator[None]:
+    """Let each operation that the block or its tasks submit fail with NOT_CONTROLLER in any other leader epoch.
+
+    A job needs this if an operation relies on what the job has read or written before. Between two submissions the
+    node can lose its leadership and win it back, which aborts the job's transaction, for example.
+    """
+    token = job_epoch.set(epoch)
+    try:
+        yield
+    finally:
+        job_epoch.reset(token)
 
 
 class Scheduling(Enum):

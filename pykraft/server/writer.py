@@ -37,6 +37,7 @@ from pykraft.server.scheduler import (
     Scheduling,
     Task,
     is_large_request,
+    job_epoch,
     not_controller,
 )
 from pykraft.server.services import Operation, ReadImage
@@ -180,10 +181,11 @@ class Writer:
         An operation that waited longer than `timeout_ms` is not run: REQUEST_TIMED_OUT is raised. The change of its
         broker's session that `on_timeout` returns is applied nevertheless.
         `raises` are errors of the operation that are passed to the caller unchanged.
-        Raises ApiError, also for unexpected errors (UNKNOWN_SERVER_ERROR) and once the writer has stopped
-        (NOT_CONTROLLER).
+        Raises ApiError, also for unexpected errors (UNKNOWN_SERVER_ERROR) and once the writer has stopped or the epoch
+        of `within_epoch` has ended (NOT_CONTROLLER).
         """
-        if self._epoch is None:  # The queue may be waiting for a load, and a term must begin with its activation.
+        # This is not left to the queue, which may be waiting for a load: an epoch must begin with its activation.
+        if self._epoch is None or job_epoch.get() not in (None, self._epoch):
             await trio.lowlevel.checkpoint()
             raise not_controller()
         deadline_s = None if timeout_ms is None else trio.current_time() + timeout_ms / 1000

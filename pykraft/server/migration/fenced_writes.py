@@ -131,12 +131,14 @@ class MigrationZooKeeper:
         state: ZkMigrationLeadershipState,
         confirm_leadership: Callable[[], Awaitable[None]] | None = None,
         claimant: claim_record.Claimant | None = None,
+        check_copy: Callable[[], Awaitable[None]] | None = None,
     ) -> ZkMigrationLeadershipState | ClaimRefusal:
         """Become ZooKeeper's controller, then store `state` in `/migration` to get its version.
 
         After a lost connection call it again: a claim that was made is recognised. Raises ZooKeeperError, ZnodeError.
         If a loss is accepted, the claim of a later epoch is replaced, unless `confirm_leadership` raises: then it may
         be that of this node's successor. With `claimant`, the claim records which log has made it.
+        `check_copy` is called before a claim that would depose a broker, or keep one from being elected.
         """
         port = self._port
         epoch_before, controller, epoch_after = [
@@ -160,6 +162,8 @@ class MigrationZooKeeper:
         )
         if isinstance(plan, ClaimRefusal):
             return plan
+        if check_copy is not None and (controller is None or not znodes.decode_controller(controller.data).is_kraft):
+            await check_copy()
         if isinstance(plan, AlreadyClaimed):
             self.imitation.on_claim_found(state.kraft_controller_epoch)
             claimed = plan.state

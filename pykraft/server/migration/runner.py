@@ -31,7 +31,7 @@ from pykraft.migration.claim import ClaimRefusal
 from pykraft.migration.claim_record import Claimant
 from pykraft.migration.driver import REJECTIONS, MigrationDriver
 from pykraft.migration.operations import UnrepairableError, count_by_type
-from pykraft.migration.preconditions import kafkas_line_for_missing_brokers
+from pykraft.migration.preconditions import kafkas_line_for_missing_brokers, replicas_not_registered
 from pykraft.migration.propagator import gets_requests
 from pykraft.migration.states import MigrationDriverState
 from pykraft.migration.zk_contents import PasswordEncoder, PlainPasswords
@@ -43,7 +43,7 @@ from pykraft.server.migration.fenced_writes import FencedError, MigrationZooKeep
 from pykraft.server.migration.jobs import copy_metadata, reconcile
 from pykraft.server.migration.refusals import GUARD_PATHS, confirm_leadership, first_read, replace_refusal
 from pykraft.server.problem_reports import reporting_differences
-from pykraft.server.scheduler import Scheduling
+from pykraft.server.scheduler import Scheduling, within_epoch
 from pykraft.server.services import MetadataWriter
 from pykraft.zookeeper import paths
 from pykraft.zookeeper.errors import (
@@ -369,7 +369,8 @@ class MigrationRunner:
     async def _perform(self, job: effects.Job) -> events.Event:
         """Run a job; an error of ZooKeeper or the log becomes its result. Raises ReproducedError to end the node."""
         try:
-            return await self._job_result(job)
+            with within_epoch(self.driver.leadership.kraft_controller_epoch):
+                return await self._job_result(job)
         except (ZooKeeperError, ZnodeError, UnrepairableError, ReproducedError, ApiError) as error:
             failure = _failure(error)
             is_failed_copy = isinstance(job, effects.CopyMetadata) and failure is events.ZkFailure.ZNODE
@@ -404,7 +405,8 @@ class MigrationRunner:
                 is_guarded = not self._differences.as_kafka(Difference.OLDER_LOG)
                 confirm = partial(confirm_leadership, self._writer) if is_guarded else None
                 claimant = None if job.first_record is None else Claimant(self._node_id, job.first_record)
-                outcome = await self._zookeeper.claim(job.state, confirm, claimant)
+                check_copy = self._source.check if job.lacks_check else None
+                outcome = await self._zookeeper.claim(job.state, confirm, claimant, check_copy)
                 if isinstance(outcome, ClaimRefusal):
                     return events.ClaimRefused(job.job, outcome.reason)
                 log.info("Claimed ZK controller leadership: epoch %d", outcome.zk_controller_epoch)
@@ -428,9 +430,12 @@ class MigrationRunner:
         version = await self._writer.read(lambda image: image.metadata_version)
         users = [] if version.is_scram_supported else await scram_users(self._port)
         tokens = [] if version.is_delegation_token_supported else await children(self._port, paths.DELEGATION_TOKENS)
-        if not (found.topics_without_id or users or tokens):  # The driver reports these, all in one message.
+        awaits_broker = await self._writer.read(lambda image: replicas_not_registered(image, found.replicas))
+        driver_will_wait = awaits_broker or found.topics_without_id or users or tokens
+        is_checked = job.checks_copy and not driver_will_wait
+        if is_checked:
             await self._source.check()
-        return events.AssignedBrokersRead(job.job, found.replicas, found.topics_without_id, users, tokens)
+        return events.AssignedBrokersRead(job.job, found.replicas, found.topics_without_id, users, tokens, is_checked)
 
     async def _copy(self, job: effects.CopyMetadata) -> events.Copied:
         log.info("%s", LogLine.COPY_STARTED.text())

@@ -14,7 +14,7 @@ import trio
 
 from pykraft.controller.errors import ApiError
 from pykraft.controller.registration import static_quorum_brokers
-from pykraft.controller.result import ControllerResult, ControlRecord, OperationContext
+from pykraft.controller.result import ControllerResult, ControlRecord
 from pykraft.image.metadata_version import KRAFT_VERSION
 from pykraft.protocol.errors import ErrorCode
 from pykraft.protocol.message import Message
@@ -27,6 +27,7 @@ from pykraft.raft.node import RaftNode
 from pykraft.raft.voter_changes import VoterChangeError
 from pykraft.raft.voter_set import Endpoint, ReplicaKey, VoterNode, VoterSet
 from pykraft.server.quorum.voter_connections import VoterUnreachableError
+from pykraft.server.scheduler import within_epoch
 from pykraft.server.services import MetadataWriter
 
 log = logging.getLogger(__name__)
@@ -239,13 +240,9 @@ class VoterChanges:
     async def _run_write(
         self, write: _Write, epoch: int, records: Sequence[ControlRecord], writer: MetadataWriter
     ) -> None:
-        def change_voters(ctx: OperationContext) -> ControllerResult[None]:
-            if self._quorum.epoch != epoch:
-                raise ApiError(ErrorCode.NOT_CONTROLLER, f"The leader of epoch {epoch} has changed.")
-            return ControllerResult(None, control_records=records)
-
         try:
-            await writer.write(change_voters, name="changeVoters")
+            with within_epoch(epoch):
+                await writer.write(lambda _: ControllerResult(None, control_records=records), name="changeVoters")
         except ApiError as error:
             log.info("The voter set change failed: %s", error.message)
             write.error = error

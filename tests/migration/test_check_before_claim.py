@@ -1,0 +1,87 @@
+"""The check of all znodes runs before each claim that deposes a broker, and not where its result cannot matter."""
+
+import pytest
+
+from pykraft import testing
+from pykraft.migration import effects, events
+from pykraft.migration.states import MigrationDriverState
+from pykraft.server.migration.copy_source import CopySource
+from pykraft.zookeeper.fake.server import FakeZooKeeper
+from tests.migration.driver_harness import DriverHarness, only
+from tests.migration.migrating_controller import make, migrating_controller
+
+TIMEOUT_S = 60
+BROKER_AS_CONTROLLER = b'{"version":2,"brokerid":1,"timestamp":"1","kraftControllerEpoch":-1}'
+
+
+@pytest.fixture
+def checks(monkeypatch):
+    """A list that grows with each check."""
+    made, check = [], CopySource.check
+
+    async def counted(source):
+        made.append(source)
+        await check(source)
+
+    monkeypatch.setattr(CopySource, "check", counted)
+    return made
+
+
+@pytest.fixture
+def claimed():
+    """A migration whose controller has claimed ZooKeeper, and is held before its copy."""
+    with testing.kafka_migration(simulated=True, topics={"orders": 1}) as m:
+        m.controllers.restart("migration")
+        m.controller.migration.hold(before="ZK_MIGRATION")
+        for broker in m.brokers:
+            broker.restart("migration")
+        m.controller.migration.wait_held(TIMEOUT_S)
+        yield m
+
+
+async def test_the_check_waits_until_every_broker_with_replicas_has_registered(checks, autojump_clock):
+    zookeeper = FakeZooKeeper()
+    assignment = '{"version":3,"topic_id":"MkU3OEVBNTcwNTJENDM2Qg","partitions":{"0":[1,2]}}'
+    make(zookeeper, {"/controller_epoch": "1", "/brokers/ids/1": "{}", "/brokers/topics/orders": assignment})
+    async with migrating_controller(zookeeper.connect()) as controller:
+        await controller.register_brokers(1)
+        await controller.until(lambda: "has replicas" in controller.waiting())
+        assert not checks
+        await controller.register_brokers(2)
+        await controller.until_written()
+        assert len(checks) == 1
+
+
+def test_a_result_without_the_check_leads_to_another_read_and_not_to_a_claim():
+    harness = DriverHarness()
+    harness.reach(MigrationDriverState.WAIT_FOR_BROKERS)
+    harness.register_brokers([0, 1])
+    job = only(effects.ReadAssignedBrokers, harness.done()).job
+    only(effects.ReadBrokerIds, harness.step(events.AssignedBrokersRead(job, {0: "t-0"}, [], is_copy_checked=False)))
+    assert harness.driver.state is MigrationDriverState.WAIT_FOR_BROKERS
+
+
+@pytest.mark.integration
+def test_the_successor_of_the_leader_that_holds_the_claim_does_not_repeat_the_check(claimed, checks):
+    claimed.controller.restart()
+    claimed.controller.migration.go()
+    claimed.controller.migration.wait("DUAL_WRITE", timeout_s=TIMEOUT_S)
+    assert not checks
+
+
+@pytest.mark.integration
+def test_a_successor_makes_the_check_if_a_broker_becomes_the_controller_just_before_its_claim(claimed):
+    controller, zookeeper = claimed.controller, claimed.zookeeper
+    controller.stop()
+    controller.migration.hold(before="BECOME_CONTROLLER")
+    controller.restart()
+    controller.migration.wait("BECOME_CONTROLLER", timeout_s=TIMEOUT_S)
+    zookeeper.set("/controller", BROKER_AS_CONTROLLER)
+    zookeeper.create("/config/users/broken", "not JSON")
+    before = controller.mark()
+    controller.migration.go()
+    assert (
+        "/config/users/broken"
+        in controller.wait_event("migration_waiting", since=before, timeout_s=TIMEOUT_S)["reason"]
+    )
+    assert zookeeper.get("/controller") == BROKER_AS_CONTROLLER
