@@ -2,6 +2,8 @@
 
 The nodes are those of `run_node`, with their listeners, handlers and files. They share one event loop and its virtual
 clock. The work of their threads is done in that loop, between random delays, so that a seed repeats its story.
+
+A story can begin with a migration from an in-memory ZooKeeper, whose copy is interrupted by failovers.
 """
 
 import os
@@ -15,6 +17,7 @@ import trio
 import trio.testing
 from msgspec.structs import replace
 
+from pykraft.client import zk_reader
 from pykraft.common.address import HostPort
 from pykraft.controller.authorizer import AclOperation, AclPermission, AclResourceType, PatternType
 from pykraft.controller.configs.controller_config import STANDARD_AUTHORIZER
@@ -22,22 +25,29 @@ from pykraft.controller.errors import ApiError
 from pykraft.controller.result import ControllerResult
 from pykraft.errors import root_causes
 from pykraft.gate import Gate, NoResponseError
+from pykraft.image.model import ZkMigrationState
 from pykraft.lab.ports import free_port
 from pykraft.log import metadata_log
+from pykraft.migration.events import LeaderChanged
+from pykraft.migration.states import MigrationDriverState
 from pykraft.protocol.api import ApiKey
 from pykraft.protocol.record_frame import ApiMessageAndVersion
 from pykraft.protocol.records.access_control_entry_record import AccessControlEntryRecord
 from pykraft.protocol.records.begin_transaction_record import BeginTransactionRecord
 from pykraft.protocol.records.config_record import ConfigRecord
 from pykraft.protocol.records.end_transaction_record import EndTransactionRecord
+from pykraft.protocol.records.register_broker_record import BrokerEndpoint, RegisterBrokerRecord
 from pykraft.protocol.records.remove_access_control_entry_record import RemoveAccessControlEntryRecord
 from pykraft.raft.roles import Role
 from pykraft.server import image_loader, node, snapshots, unsent
 from pykraft.server.clock import monotonic_ms
+from pykraft.server.migration import jobs
 from pykraft.server.scheduler import not_controller
 from pykraft.server.settings import Formation, InitialController
+from pykraft.testing import small_zookeeper
 from pykraft.testing.start import node_of
 from pykraft.transport import KafkaRequest
+from pykraft.zookeeper.gated_port import ZooKeeperReads
 from tests.image.contents import contents
 from tests.situations import reached
 
@@ -51,6 +61,8 @@ WAIT_S_MAX = 60
 POLL_S = 0.1
 TOPIC = 2
 ACL_TOPICS = [f"granted-{number}" for number in range(4)]
+ZK_BROKER_ID = 10
+ZK_TOPICS = {f"copied-{number}": 1 for number in range(6)}
 SETTINGS = {
     "metadata_log_segment_ms": 1_000,
     "metadata_log_max_record_bytes_between_snapshots": 1_500,
@@ -70,13 +82,13 @@ class WrongImageError(AssertionError):
     """The image of a node is not that of the committed log."""
 
 
-def play(seed, directory, patch):
+def play(seed, directory, patch, *, migrates=False):
     """Play a story and return its notes. `patch` is pytest's monkeypatch.
 
     Raises NoCommitError, WrongImageError, or the error of a node.
     """
     with patch.context() as during:
-        story = Story(seed, directory, during)
+        story = Story(seed, directory, during, migrates)
         try:
             trio.run(story.run, clock=trio.testing.MockClock(autojump_threshold=0))
         except BaseExceptionGroup as errors:
@@ -97,6 +109,8 @@ class Wire(Gate):
         self.is_killed = False
 
     async def _carry(self, message, deliver):
+        if isinstance(message, LeaderChanged | ZooKeeperReads) and self._voter.is_copying:
+            await self._story.delay_copy(message)
         if not isinstance(message, KafkaRequest) or message.is_incoming:
             return await deliver(message)
         peer = self._story.by_address[message.peer]
@@ -158,6 +172,14 @@ class Voter:
     def is_active(self):
         return self.node is not None and self.node.writer.is_active
 
+    @property
+    def migration_state(self):
+        return self.node and self.node.migration and self.node.migration.runner.driver.state
+
+    @property
+    def is_copying(self):
+        return self.migration_state is MigrationDriverState.ZK_MIGRATION
+
     def start(self, nursery):
         self.wire, self._scope, self._ended = Wire(self._story, self), trio.CancelScope(), trio.Event()
         nursery.start_soon(self._live, self._scope)
@@ -165,7 +187,7 @@ class Voter:
     async def _live(self, scope):
         story = self._story
         options = SETTINGS | story.voter_settings | {"seed": story.rng.getrandbits(32)}
-        settings, config = node_of(self.directory, story.release, self.id, CLUSTER_ID, HOST, self.port, **options)
+        settings, config = node_of(self.directory, story.release, self.id, story.cluster_id, HOST, self.port, **options)
         with scope:
             await node.run_node(config, replace(settings, formation=story.formation), self._on_event, self.wire)
         self._ended.set()
@@ -184,7 +206,7 @@ class Voter:
 class Story:
     """The quorum of a seed, a client that changes its metadata all the time, and the faults."""
 
-    def __init__(self, seed, directory, patch):
+    def __init__(self, seed, directory, patch, migrates):
         self.rng = rng = Random(seed)
         self.notes = []
         self.voters = [Voter(self, node_id, directory) for node_id in range(1, rng.choice((2, 3, 3, 3, 5)) + 1)]
@@ -193,6 +215,10 @@ class Story:
         self._chunk_s = rng.choice((0, 0.8))  # With the second, a download outlasts check-quorum.
         self._slice_s = rng.choice((0, 0.05, 0.3))  # With the last, a load outlasts an election.
         self._is_static = rng.random() < 0.7
+        self._migrates, self.cluster_id = migrates, CLUSTER_ID
+        self._is_zookeeper_slow = False
+        if migrates:  # Only Kafka 3 migrates, and only with static voters. ZooKeeper has the cluster id.
+            self.release, self._is_static, self.cluster_id = "3.9-IV0", True, None
         if self._is_static:
             self.formation = Formation()
             voters = ",".join(f"{each.id}@{address}" for address, each in self.by_address.items())
@@ -201,12 +227,17 @@ class Story:
             initial = (InitialController(v.id, HostPort(HOST, v.port), bytes([v.id]) * 16) for v in self.voters)
             self.formation = Formation(initial_controllers=tuple(initial))
             self.voter_settings = {"controller_quorum_bootstrap_servers": ",".join(self.by_address)}
+        if migrates:
+            self.voter_settings["zookeeper"] = small_zookeeper([ZK_BROKER_ID], ZK_TOPICS)
+            self.voter_settings["zookeeper_metadata_migration_min_batch_size"] = 1
         self._acknowledged = 0
         """The number of the last change that the client knows to be committed."""
         self._attempted = 0
         self._is_in_transaction = self._is_paused = False
         self._published = {}
         """By offset, the first node that published an image there, and that image's contents."""
+        self._epoch_offsets = {}
+        """For each leader epoch, the offset of its first record, which is committed."""
         self._failure = self._nursery = None
         self._speed_up(seed, patch)
 
@@ -220,6 +251,7 @@ class Story:
                 voter = story.voters[config.node_id - 1]
                 voter.node, voter.log = self, self.log
                 self.writer.subscribe(partial(story._compare_with_others, voter))
+                story._damage_a_snapshot(voter)
 
         async def run_sync(function, *arguments, abandon_on_cancel=False, **_):
             await trio.lowlevel.checkpoint_if_cancelled()
@@ -234,6 +266,8 @@ class Story:
         patch.setattr(node, "wall_clock", lambda: lambda: START_MS + monotonic_ms())
         patch.setattr(image_loader, "trio", slow)
         patch.setattr(image_loader, "SLICE_RECORDS", 3)
+        patch.setattr(zk_reader, "TOPICS_PER_READ_MAX", 1)
+        patch.setattr(jobs, "COPY_RECORDS_PER_WRITE_MIN", 1)
         patch.setattr(snapshots, "CHUNK_RECORDS", 10)
         patch.setattr(snapshots, "CLEAN_INTERVAL_MS", 1_000)
         patch.setattr(unsent, "RECORDS_BYTES_MAX", 400 if self._chunk_s else 2_000)
@@ -259,6 +293,8 @@ class Story:
     async def run(self):
         async with trio.open_nursery() as self._nursery:
             self._note(f"{len(self.voters)} {'static' if self._is_static else 'dynamic'} voters of {self.release}")
+            if self._migrates:
+                await self._migrate()
             self._nursery.start_soon(self._change_for_ever)
             await self._heal()
             await self._require_commit()
@@ -360,6 +396,72 @@ class Story:
             await trio.sleep(self.rng.uniform(0, 5))
         await self._bring_back(voter)
 
+    def _damage_a_snapshot(self, voter):
+        """Let the first snapshot that this life of a voter downloads arrive with a wrong last byte."""
+        opened, receive = voter.log, voter.log.receive_snapshot
+
+        def receive_damaged(snapshot, position, data, *, is_last):
+            if is_last:
+                self._note(f"{voter.id} gets a damaged snapshot")
+                reached(
+                    "a voter with uncommitted records gets a damaged snapshot",
+                    self._is_overwritten(opened.end_offset - 1, opened.last_epoch),
+                )
+                opened.receive_snapshot, data = receive, bytes([*data[:-1], data[-1] ^ 1])
+            return receive(snapshot, position, data, is_last=is_last)
+
+        opened.receive_snapshot = receive_damaged
+
+    # The migration
+
+    async def _migrate(self):
+        """Depose two leaders during their copies. The last copy must then have exactly the topics of ZooKeeper."""
+        await self._heal()
+        await self._register_broker()
+        for _ in range(2):
+            await self._until(lambda: self._is_migrated() or (self._leader and self._leader.is_copying))
+            if not self._is_migrated():
+                await self._depose_during_copy(self._leader)
+        await self._until(self._is_migrated)
+        copied = await self._leader.node.writer.read(lambda image: sorted(image.topics_by_name))
+        if copied != sorted(ZK_TOPICS):
+            raise WrongImageError(f"the copy has the topics {copied}")
+
+    def _is_migrated(self):
+        return self._leader is not None and self._leader.migration_state is MigrationDriverState.DUAL_WRITE
+
+    async def _register_broker(self):
+        """Register the broker of ZooKeeper's topics. It stays fenced, so no request is sent to it."""
+        listener = BrokerEndpoint("PLAINTEXT", HOST, free_port(), 0)
+        record = RegisterBrokerRecord(broker_id=ZK_BROKER_ID, is_migrating_zk_broker=True, end_points=[listener])
+        result = ControllerResult(None, [ApiMessageAndVersion(record, 3)])
+        await self._until(lambda: self._leader)
+        await self._leader.node.writer.write(lambda _: result, runs_in_premigration=True)
+
+    async def _depose_during_copy(self, leader):
+        await trio.sleep(self.rng.uniform(0, 2))
+        self._is_zookeeper_slow = self.rng.random() < 0.8
+        await trio.sleep(1)
+        if self.rng.random() < 0.2:
+            await self._kill(leader)
+        for voter in self.voters:
+            await self._cut_off(voter)
+        await self._until(lambda: not leader.is_active)
+        await self._bring_back(leader)
+        while not self._has_majority:
+            await self._bring_back()
+        await self._until(lambda: self._leader)
+        reached("a leader is elected again before its copy is cancelled", self._leader is leader and leader.is_copying)
+        self._is_zookeeper_slow = False
+        await self._heal()
+        await trio.sleep(2)
+
+    async def delay_copy(self, message):
+        """Delay a read of a copy, or the event that cancels the copy, as a long read of the image does."""
+        while self._is_zookeeper_slow:  # noqa: ASYNC110  The clock is virtual.
+            await trio.sleep(POLL_S)
+        await trio.sleep(self.rng.uniform(0, 2 if isinstance(message, LeaderChanged) else 0.4))
+
     # The client
 
     async def _change_for_ever(self):
@@ -421,10 +523,18 @@ class Story:
         await self._until(lambda: all(each.applied_offset >= offset for each in self.voters))
         self._is_paused = False
 
+    def _is_overwritten(self, offset, epoch):
+        """Return whether a later leader has committed another record in the place of this one."""
+        return any(later > epoch and start <= offset for later, start in self._epoch_offsets.items())
+
     def _compare_with_others(self, voter, image, _):
         """A publisher, whose errors the writer would only log."""
         if not image.in_transaction:
-            own = contents(image)
+            own = _contents(image)
+            if image.zk_migration_state is ZkMigrationState.PRE_MIGRATION and image.topics_by_name:
+                self._failure = self._failure or WrongImageError(f"{voter.id} has a part of an aborted copy: {own}")
+            if self._is_overwritten(image.offset, image.epoch):
+                self._failure = self._failure or WrongImageError(f"{voter.id} has applied uncommitted records: {own}")
             first_id, first = self._published.setdefault(image.offset, (voter.id, own))
             if own != first and self._failure is None:
                 self._failure = WrongImageError(f"at offset {image.offset}, {voter.id} has {own}, {first_id} {first}")
@@ -432,6 +542,7 @@ class Story:
     def on_leader(self, voter, epoch):
         self._note(f"{voter.id} is active in epoch {epoch}")
         if voter.node is not None:
+            self._epoch_offsets[epoch], _ = voter.log.end_offset_for_epoch(epoch - 1)
             self._nursery.start_soon(self._check_leader, voter.node, epoch, self._acknowledged)
 
     async def _check_leader(self, leader, epoch, acknowledged):
@@ -439,7 +550,7 @@ class Story:
             if not leader.writer.is_active or image.epoch != epoch or image.in_transaction:
                 return
             reached("a new leader's image is compared with its log")
-            own, loaded = contents(image), contents(image_loader.replay(leader.log, end_offset=image.offset + 1))
+            own, loaded = _contents(image), _contents(image_loader.replay(leader.log, end_offset=image.offset + 1))
             if own != loaded:
                 raise WrongImageError(f"the leader of epoch {epoch} has {own}, and its log {loaded}")
             is_newest = all(each.node is None or each.quorum.epoch <= epoch for each in self.voters)
@@ -458,6 +569,16 @@ class Story:
 
         with suppress(ApiError):
             await leader.writer.read(check_in_writer)
+
+
+def _contents(image):
+    """Return the contents without what a snapshot changes: the offsets of registrations, and unset directories."""
+    brokers = {broker.id: replace(broker, registration_offset=0) for broker in image.brokers.values()}
+    topics = {
+        topic.id: (topic.name, {number: replace(state, directories=()) for number, state in topic.partitions.items()})
+        for topic in image.topics_by_id.values()
+    }
+    return contents(image) | {"brokers": brokers, "topics": topics}
 
 
 def _result(*records):

@@ -1,6 +1,7 @@
 """A quorum of real servers commits whenever a majority can talk, and each leader's image is that of its log."""
 
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 
 import pytest
 
@@ -9,6 +10,7 @@ from pykraft.image.errors import ReplayError
 from pykraft.protocol.errors import ErrorCode
 from pykraft.raft.node import RaftNode
 from pykraft.raft.states import LeaderState
+from pykraft.server.migration import runner
 from pykraft.server.writer import Writer
 from tests.profile import NIGHTLY, seeds
 from tests.server.quorum_stories import NoCommitError, WrongImageError, play
@@ -23,6 +25,7 @@ PARTS = 20 if NIGHTLY else 1
     "a leader is lost during a transaction",
     "a voter is behind the leader's first segment",
     "a voter loses its disk",
+    "a voter with uncommitted records gets a damaged snapshot",
     "a download before the leader's first commit",
     "a new leader's image is compared with its log",
 )
@@ -30,6 +33,23 @@ PARTS = 20 if NIGHTLY else 1
 def test_a_majority_commits_and_its_images_are_right(part, tmp_path, monkeypatch):
     for seed in seeds(25, nightly=600)[part::PARTS]:
         play(seed, tmp_path / str(seed), monkeypatch)
+
+
+@pytest.mark.reaches("a leader is elected again before its copy is cancelled")
+def test_a_migration_copies_each_topic_once_although_its_leaders_are_deposed(tmp_path, monkeypatch):
+    for seed in seeds(5, nightly=60):
+        play(seed, tmp_path / str(seed), monkeypatch, migrates=True)
+
+
+def test_a_copy_that_goes_on_in_a_later_epoch_is_found(tmp_path, monkeypatch):
+    monkeypatch.setattr(runner, "within_epoch", nullcontext)
+
+    def search():
+        for seed in range(40):
+            play(seed, tmp_path / str(seed), monkeypatch, migrates=True)
+
+    with pytest.raises(WrongImageError, match="aborted copy"):
+        search()
 
 
 def a_snapshot_is_served_only_after_the_first_commit(patch):
